@@ -10,13 +10,14 @@
 //! ```
 //!
 //! Each piece is synced before the next one. So a crash leaves a smaller hole, but never unchecked bytes.
+//! The old bytes are kept [`Aside`] first.
 
 use std::sync::Arc;
 
 use plimsoll_proto::batch::BatchHeader;
 use plimsoll_proto::ids::{LeaderEpoch, Offset};
 
-use super::{AppendError, AppendFailure, Appended, Env, Hole, PartitionLog};
+use super::{AppendError, AppendFailure, Appended, Aside, Env, Hole, PartitionLog};
 use crate::fs::{DiskError, DiskFile, OpenMode};
 use crate::segment::{ActiveSegment, Expect, FileKind, Room, SealedSegment, path_of};
 
@@ -73,6 +74,7 @@ impl PartitionLog {
     pub(crate) fn mend(
         &mut self,
         env: &mut Env<'_>,
+        aside: &mut Aside,
         bytes: &[u8],
         headers: &[BatchHeader],
     ) -> Result<Appended, AppendFailure> {
@@ -114,8 +116,8 @@ impl PartitionLog {
         let (bytes, headers) = (&bytes[..length], &headers[..count]);
         let needed_bytes = u64::try_from(length).expect("usize is at most 64 bits");
         let written = match self.segment_at(from) {
-            Some((at, segment)) if segment.missing => self.grow(env, at, bytes, headers),
-            Some(_) | None => self.overwrite(env, hole, bytes, (from, next)),
+            Some((at, segment)) if segment.missing => self.grow(env, aside, at, bytes, headers),
+            Some(_) | None => self.overwrite(env, aside, hole, bytes, (from, next)),
         };
         if matches!(written, Ok(Some(_))) {
             for header in headers {
@@ -161,6 +163,7 @@ impl PartitionLog {
     fn overwrite(
         &mut self,
         env: &mut Env<'_>,
+        aside: &mut Aside,
         hole: Hole,
         bytes: &[u8],
         (from, next): (Offset, Offset),
@@ -183,6 +186,8 @@ impl PartitionLog {
             (at, at.is_some_and(|at| at > place.position))
         };
         let Some(position) = at.filter(|_| fits) else { return Ok(None) };
+        let base = self.segment_at(from).map_or(self.active.base_offset, |(_, segment)| segment.base_offset);
+        aside.copy(env.disk, (self.id, base), &*file, (position, bytes.len()))?;
         file.allocate(position, length)?;
         file.write_over(bytes, position)?;
         file.sync_data()?;
@@ -194,6 +199,7 @@ impl PartitionLog {
     fn grow(
         &mut self,
         env: &mut Env<'_>,
+        aside: &mut Aside,
         mut at: usize,
         bytes: &[u8],
         headers: &[BatchHeader],
@@ -204,6 +210,7 @@ impl PartitionLog {
         let mut growing = match self.growing.take().filter(|growing| growing.end_offset == first) {
             Some(growing) => growing,
             None => {
+                aside.take(env.disk, (self.id, first), &self.dir)?;
                 let made = ActiveSegment::create(env.disk, &self.dir, first, lacking.last_append_ms)?;
                 self.dir_dirty = true;
                 self.sealed.insert(at, as_sealed(&made));

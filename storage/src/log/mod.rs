@@ -3,6 +3,7 @@
 //! A log knows nothing of other logs, of the disk level or of leaders; [`crate::volume`] does.
 
 mod append;
+mod aside;
 mod beside;
 mod buffers;
 mod checkpoint;
@@ -29,6 +30,7 @@ use std::time::Duration;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
 pub(crate) use append::AppendFailure;
+pub(crate) use aside::Aside;
 pub(crate) use beside::CheckpointFile;
 use beside::Cuts;
 pub(crate) use beside::LogErrand;

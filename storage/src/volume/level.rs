@@ -154,7 +154,7 @@ impl Volume {
 
     pub(super) fn own_use(&self) -> OwnUse {
         OwnUse {
-            used: self.accounts.used_bytes + self.reserve.bytes(),
+            used: self.accounts.used_bytes + self.reserve.bytes() + self.aside.bytes(),
             preallocated_unused: self.accounts.preallocated_bytes,
             written_total: self.accounts.written_total,
             active_replicas: u64::try_from(self.logs.len()).unwrap_or(u64::MAX),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_proto::disk::WriteClass;
+use plimsoll_proto::disk::{DiskLevel, WriteClass};
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::write::verified_headers;
@@ -50,9 +50,27 @@ impl Volume {
             entry.log.is_hole_in_file(first.base_offset.max(entry.log.offsets().log_start()))
         });
         let takes = if in_file { 0 } else { batches.len() };
-        self.append(partition, WriteClass::FollowerCatchUp, takes, Duration::MAX, |log, env| {
-            log.mend(env, batches, &headers)
-        })
+        let mut aside = std::mem::take(&mut self.aside);
+        aside.bytes_max = if self.keeps_aside() { self.extra_max() } else { 0 };
+        let mended = self.append(partition, WriteClass::FollowerCatchUp, takes, Duration::MAX, |log, env| {
+            log.mend(env, &mut aside, batches, &headers)
+        });
+        self.aside = aside;
+        mended
+    }
+
+    /// True while the volume has room for the old bytes of damaged logs.
+    fn keeps_aside(&self) -> bool {
+        self.sensor.view().level == DiskLevel::Normal
+    }
+
+    /// Removes the old bytes of logs that are whole again or deleted. If room is short, removes all of them.
+    pub(super) fn clear_aside(&mut self) {
+        let mut aside = std::mem::take(&mut self.aside);
+        let lacks =
+            |partition: &PartitionId| self.is_unread(partition) || self.damaged(partition).next().is_some();
+        aside.retain(self.disk.as_ref(), |partition| self.keeps_aside() && lacks(partition));
+        self.aside = aside;
     }
 
     /// Notes that no copy has the records from `from`, where a damaged range begins, up to `to`. Readers are

@@ -51,7 +51,7 @@ pub use settings::VolumeSettings;
 
 use crate::fs::{DiskError, LockGuard, SharedDisk};
 use crate::log::{
-    AppendError, CheckpointFile, Env, LogSettings, LogView, PartitionLog, ReadBuffers, ReadError,
+    AppendError, Aside, CheckpointFile, Env, LogSettings, LogView, PartitionLog, ReadBuffers, ReadError,
     TIME_UNKNOWN,
 };
 use crate::segment::ReadHandles;
@@ -96,6 +96,7 @@ pub struct Volume {
     events: Vec<VolumeEvent>,
     errands: errands::Errands,
     ahead: ahead::Ahead,
+    aside: Aside,
     page_cache: page_cache::PageCache,
     /// Dropped last, so that the directory stays locked until everything else is gone.
     lock: Arc<dyn LockGuard>,

@@ -18,7 +18,7 @@ use super::{
     Accounts, DamagedRange, OpenError, OpenReport, TailCut, Time, Volume, VolumeIdentity, VolumeSettings,
 };
 use crate::fs::{Disk, DiskError, LockGuard, SharedDisk, over_bad_blocks};
-use crate::log::{Env, PartitionLog, ReadBuffers, TIME_UNKNOWN};
+use crate::log::{Aside, Env, PartitionLog, ReadBuffers, TIME_UNKNOWN};
 use crate::recovery::{PARTITIONS_DIR, open_log};
 use crate::segment::{ReadHandles, clear_ahead};
 use crate::space::ledger::default_reserve_bytes;
@@ -69,6 +69,7 @@ impl Volume {
         let clock_note = ClockNote::open(disk.as_ref()).map_err(failed)?;
         let runs = Runs::open(disk.as_ref()).map_err(failed)?;
         clear_ahead(disk.as_ref()).map_err(failed)?;
+        let aside = Aside::open(disk.as_ref()).map_err(failed)?;
         let sample = disk.space().map_err(failed)?;
         let capacity_bytes =
             settings.byte_limit.map_or(sample.total_bytes, |limit| limit.min(sample.total_bytes));
@@ -98,7 +99,7 @@ impl Volume {
             written_total: counted.1,
         };
         let own = OwnUse {
-            used: accounts.used_bytes + reserve.bytes(),
+            used: accounts.used_bytes + reserve.bytes() + aside.bytes(),
             preallocated_unused: accounts.preallocated_bytes,
             written_total: counted.1,
             active_replicas: u64::try_from(logs.len()).unwrap_or(u64::MAX),
@@ -150,6 +151,7 @@ impl Volume {
             events: Vec::new(),
             errands: Errands::default(),
             ahead: Ahead::default(),
+            aside,
             page_cache: PageCache::after(counted.1),
             settings,
             lock,

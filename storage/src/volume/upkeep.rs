@@ -30,6 +30,7 @@ impl Volume {
         if !self.run_noted {
             self.note_run();
         }
+        self.clear_aside();
         if self.reclaims_at(now) {
             self.time.retention_at = now + self.settings.retention_interval;
             self.run_reclaim(guards);

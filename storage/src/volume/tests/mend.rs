@@ -1,6 +1,8 @@
 //! Damage on one copy, filled from another copy. Nothing is lost or invented, and both copies are equal in
 //! the end.
 
+mod old_bytes;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -188,62 +190,6 @@ fn a_file_that_goes_while_the_log_is_open_is_fetched_again() {
         mend(&mut volume, &mut whole, 5000);
         promises.check(&mut volume, "a file that went");
         assert_eq!(all_bytes(&mut volume), all_bytes(&mut whole), "segment {at}");
-    }
-}
-
-#[test]
-fn a_bad_spot_is_written_over_in_place() {
-    let count = files(&copy().0, ".log").len();
-    for at in 0..count {
-        for place in [0, 4096, 20_000] {
-            survives(&format!("{place} of segment {at}"), |disk| {
-                let file = disk.open(&files(disk, ".log")[at], OpenMode::Write).unwrap();
-                let place = place.min(file.len().unwrap() - 4096);
-                file.write_at(&[0; 4096], place).unwrap();
-            });
-        }
-    }
-}
-
-/// The file of before stays until verified records replace its bad bytes, and the rest of it stays for good.
-#[test]
-fn a_repair_changes_only_bad_bytes() {
-    let content = |disk: &MemoryDisk| {
-        let file = disk.open(&files(disk, ".log")[1], OpenMode::Read).unwrap();
-        let mut bytes = vec![0; usize::try_from(file.len().unwrap()).unwrap()];
-        assert_eq!(file.read_at(&mut bytes, 0).unwrap(), bytes.len());
-        bytes
-    };
-    let (mut whole, _) = open(shared(&copy().0), NOW);
-    for call in 1.. {
-        let (disk, _) = copy();
-        let good = content(&disk);
-        let file = disk.open(&files(&disk, ".log")[1], OpenMode::Write).unwrap();
-        file.write_at(&[0xff; 4096], 8192).unwrap();
-        drop(file);
-        let bad = content(&disk);
-        let (faulty, faults) = FaultyDisk::new(shared(&disk));
-        let (mut volume, _) = open(std::sync::Arc::new(faulty), NOW);
-        let mut from = offset(0);
-        while from < offset(RECORDS) {
-            from = match volume.read(&partition(0), from, offset(RECORDS), 64 * 1024) {
-                Ok(batches) => iter_batches(&batches).last().unwrap().unwrap().0.end_offset(),
-                Err(ReadError::Damaged { to, .. }) => to,
-                Err(other) => panic!("{other}"),
-            };
-        }
-        assert_eq!(content(&disk), bad, "finding damage changes nothing");
-        let range = first_damaged(&volume).unwrap();
-        faults.arm(Fault { kind: FaultKind::Dead, call, then: Then::StaysSo });
-        let mended = volume.mend(&partition(0), &fetch(&mut whole, range.from, 64 * 1024), NOW);
-        let now = content(&disk);
-        assert_eq!(now.len(), good.len(), "call {call}");
-        let differs = (0..good.len()).find(|at| now[*at] != bad[*at] && now[*at] != good[*at]);
-        assert_eq!(differs, None, "call {call}: each byte is the old one or the repaired one");
-        if faults.fired().is_empty() {
-            assert!(mended.is_ok() && now == good && call > 2, "call {call}: {mended:?}");
-            return;
-        }
     }
 }
 
