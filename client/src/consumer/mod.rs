@@ -4,6 +4,7 @@ mod beyond;
 mod builder;
 mod chunk;
 mod gap;
+mod owed;
 mod partitions;
 mod reader;
 mod settings;

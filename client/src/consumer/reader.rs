@@ -17,6 +17,7 @@ use tonic::Streaming;
 use super::beyond::BeyondEnd;
 use super::chunk::{Chunk, Decoder, Item, News};
 use super::gap::Gap;
+use super::owed::Owed;
 use super::settings::{ConsumerEvent, OnTrimmed, StartAt};
 use super::source::{Place, Source};
 use crate::error::{ConsumeError, LastCause};
@@ -240,9 +241,17 @@ impl Reader {
         };
         source.tell(ConsumerEvent::Connected { partition: source.partition.index, spu: place.spu });
         let mut images = source.client.watch_metadata();
+        let mut owed = Owed::new(credit);
         loop {
+            if let Some(bytes) = owed.take(clock.now()) {
+                let credit = FetchRequest { request: Some(fetch_request::Request::CreditBytes(bytes)) };
+                if requests.send(credit).await.is_err() {
+                    return again("the stream accepts no credit".to_owned());
+                }
+            }
             let answer = tokio::select! {
                 answer = clock.timeout(SILENCE_MAX, answers.message()) => answer,
+                () = clock.sleep_until(owed.due().unwrap_or_default()), if owed.due().is_some() => continue,
                 _ = images.changed() => {
                     if self.moved(place) {
                         return Stop::Again { why: "the leader changed".to_owned(), pause: false };
@@ -266,10 +275,7 @@ impl Reader {
                     if let ControlFlow::Break(stop) = self.take(batches).await {
                         return stop;
                     }
-                    let credit = FetchRequest { request: Some(fetch_request::Request::CreditBytes(bytes)) };
-                    if bytes > 0 && requests.send(credit).await.is_err() {
-                        return again("the stream accepts no credit".to_owned());
-                    }
+                    owed.add(bytes, clock.now());
                 }
             }
         }

@@ -111,7 +111,7 @@ impl Session {
             if position.credit.to_read().is_none() && self.input == Input::Closed {
                 return None;
             }
-            let event = self.event(position).await;
+            let event = self.event(&mut position).await;
             // Permissions may have changed since the last message. Nothing is sent without one.
             if let Err(detail) = self.allowed.check(position.opening.partition.topic_id) {
                 return self.refuse(detail, None);
@@ -146,9 +146,9 @@ impl Session {
     }
 
     /// Waits for records, for a message of the client or for the stop. Without credit, it asks only for the
-    /// ends of the partition, once per heartbeat. If a message of the client interrupts a fetch, the fetch is
-    /// repeated; it has no side effect.
-    async fn event(&mut self, position: Position) -> Event {
+    /// ends of the partition, once per heartbeat. More credit does not interrupt a fetch, because the volume would
+    /// read the same records twice. After any other message the fetch is repeated; it has no side effect.
+    async fn event(&mut self, position: &mut Position) -> Event {
         let Self { host, node, inbound, stopping, input, .. } = self;
         let heartbeat = self.heartbeat;
         let to_read = position.credit.to_read();
@@ -161,18 +161,29 @@ impl Session {
             leader_epoch: position.opening.leader_epoch,
             wait_max: heartbeat,
         };
-        let fetched = pin!(async {
+        let asked = *position;
+        let mut fetched = pin!(async {
             if to_read.is_some() {
                 return node.fetch(job).await;
             }
             host.clock.sleep(heartbeat).await;
-            ends(node, &position).await
+            ends(node, &asked).await
         });
-        tokio::select! {
-            biased;
-            _ = stopping.wait_for(|stopping| *stopping) => Event::Stopping,
-            message = inbound.message(), if *input == Input::Open => Event::Message(message),
-            fetched = fetched => Event::Fetched(fetched.map_err(Box::new)),
+        loop {
+            let message = tokio::select! {
+                biased;
+                _ = stopping.wait_for(|stopping| *stopping) => return Event::Stopping,
+                message = inbound.message(), if *input == Input::Open => message,
+                fetched = &mut fetched => return Event::Fetched(fetched.map_err(Box::new)),
+            };
+            match message {
+                Ok(Some(v1::FetchRequest { request: Some(Request::CreditBytes(more)) }))
+                    if to_read.is_some() =>
+                {
+                    position.credit.granted(more);
+                }
+                other => return Event::Message(other),
+            }
         }
     }
 
