@@ -7,6 +7,7 @@ use tokio::sync::mpsc;
 
 use super::figures::{Bar, figure, permille};
 use super::ours::{Ours, Result, spawned, value};
+use super::round::mib_s;
 
 const RECORDS: u32 = 400_000;
 const RECORD_BYTES: usize = 1024;
@@ -31,6 +32,15 @@ pub(crate) async fn run() -> Result<()> {
     let mut latencies = spawned(latencies(ours.clock.clone(), producer)).await?;
     let whole = rates.first().map_or(f64::NAN, |(_, rate)| *rate);
     let share = rates.last().map_or(f64::NAN, |(_, rate)| rate / whole);
+    let mut keyed = Vec::new();
+    for partitions in PARTITIONS {
+        let producer = ours.client.producer(format!("of-{partitions}")).build().await?;
+        // The first run opens the streams to all partitions.
+        spawned(keyed_rate(ours.clock.clone(), producer.clone(), RECORDS / 10)).await?;
+        let rate = spawned(keyed_rate(ours.clock.clone(), producer, RECORDS)).await?;
+        rates.push((format!("{partitions} with keys"), rate));
+        keyed.push(rate);
+    }
     for producers in STEPS {
         let topic = format!("by-{producers}");
         rates.push((format!("{producers} producers"), rate(&ours, &topic, 1, producers).await?));
@@ -42,6 +52,7 @@ pub(crate) async fn run() -> Result<()> {
         println!("PLOT {what:>16} {bar} {rate:.0} MiB/s");
     }
     figure("thousand_partitions_share", &[share], Bar::AtLeast(0.7));
+    figure("thousand_partitions_with_keys_share", &[keyed[2] / keyed[0]], Bar::AtLeast(0.7));
     figure("thousand_partitions_ack_p99_ms", &[permille(&mut latencies, 990)], Bar::AtMost(50.0));
     Ok(())
 }
@@ -70,6 +81,20 @@ async fn latencies(clock: Clock, producer: Producer) -> Result<Vec<f64>> {
         all.push(latency?);
     }
     Ok(all)
+}
+
+/// Rate in MiB per second of records whose keys spread them over all partitions. Their batches are small, while records
+/// without keys fill one batch after the other.
+async fn keyed_rate(clock: Clock, producer: Producer, records: u32) -> Result<f64> {
+    let (value, began) = (value(RECORD_BYTES), clock.now());
+    for number in 0..records {
+        drop(producer.send(Record::new(value.clone()).key(number.to_string())).await?);
+    }
+    producer.flush().await;
+    if producer.stats().failed_records > 0 {
+        return Err("records failed".into());
+    }
+    Ok(mib_s(records, u32::try_from(RECORD_BYTES)?, clock.now().saturating_sub(began)))
 }
 
 /// Total rate of all producers, in MiB per second.

@@ -80,6 +80,8 @@ pub(crate) async fn run() -> Result<()> {
     if producer.stats().failed_records > 0 {
         return Err("records failed".into());
     }
+    let oldest = ours.client.consumer("load").build().await?.next().await.ok_or("the topic is empty")??;
+    figure("deleted_by_retention_share", &[oldest.offset.get() as f64 / sent as f64], Bar::AtLeast(0.5));
     let longest: Vec<f64> = gaps.iter().rev().take(1).copied().collect();
     figure("longest_pause_ms", &longest, Bar::AtMost(20.0));
     let beyond = gaps.iter().filter(|gap| **gap > 20.0).count();
