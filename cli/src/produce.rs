@@ -122,7 +122,7 @@ pub(crate) struct ProducerArgs {
     /// Compression of batches: none, gzip, snappy, lz4, zstd
     #[arg(long, default_value = "none", value_parser = compression)]
     compression: Compression,
-    /// Time that a batch waits for more records; by default at most 2ms, and only while others are in flight
+    /// Time that a batch waits for more records; by default only while its partition has a batch in flight
     #[arg(long)]
     linger: Option<Span>,
     /// Size at which a batch is sent without waiting

@@ -1,6 +1,6 @@
 //! State that the clones of a producer and its workers share.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
 use plimsoll_proto::ids::TopicId;
@@ -25,6 +25,7 @@ pub(crate) struct Core {
     /// Bytes at which a batch is sent without waiting.
     pub(crate) batch_bytes: usize,
     partitions: RwLock<Partitions>,
+    partition_count: AtomicU32,
     /// Number of flushes in progress. While there is one, no batch waits for more records.
     pub(crate) flushing: AtomicUsize,
     pub(crate) counters: Counters,
@@ -68,6 +69,7 @@ impl Core {
             batch_bytes_max,
             batch_bytes,
             partitions: RwLock::new(Partitions { queues: Arc::default(), closed: false }),
+            partition_count: 0.into(),
             flushing: 0.into(),
             counters: Counters::default(),
             events: broadcast::Sender::new(EVENTS_MAX),
@@ -76,6 +78,11 @@ impl Core {
 
     pub(crate) fn queues(&self) -> Queues {
         Arc::clone(&self.partitions.read().unwrap_or_else(PoisonError::into_inner).queues)
+    }
+
+    /// Number of partitions. Takes no lock, so the caller may hold that of a queue.
+    pub(crate) fn partition_count(&self) -> u32 {
+        self.partition_count.load(Ordering::Relaxed)
     }
 
     /// Adds partitions until there are `count`. Returns the new ones with their indexes.
@@ -93,6 +100,7 @@ impl Core {
             .collect();
         let new = added.iter().map(|(_, queue)| Arc::clone(queue));
         partitions.queues = partitions.queues.iter().cloned().chain(new).collect();
+        self.partition_count.fetch_max(count, Ordering::Relaxed);
         added
     }
 
@@ -174,7 +182,7 @@ mod tests {
         assert_eq!(added(5), [2, 3, 4]);
         assert_eq!(added(3), [0; 0], "none is removed");
         let queues = core.queues();
-        assert_eq!((before.len(), queues.len()), (2, 5));
+        assert_eq!((before.len(), queues.len(), core.partition_count()), (2, 5, 5));
         assert!(Arc::ptr_eq(&before[1], &queues[1]), "those that are there stay");
         core.close();
         assert_eq!(added(9), [0; 0]);

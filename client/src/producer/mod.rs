@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use plimsoll_host::Task;
 use plimsoll_proto::batch::{HEADER_BYTES, NewRecord};
-use tokio::sync::{Semaphore, broadcast};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast};
 
 use self::accumulator::NotTaken;
 use self::core::{Core, Queues, count};
@@ -81,6 +81,11 @@ struct Inner {
     _workers: Workers,
 }
 
+/// A sender that never has to wait gives way after 16 records for each partition, and after 16,384 at the latest. See
+/// [`Producer::room`].
+const PARTITIONS_A_STEP: u32 = 8;
+const STEP_MAX: u32 = 128;
+
 /// One task for each partition.
 type Workers = Arc<Mutex<Vec<Task>>>;
 
@@ -118,7 +123,7 @@ impl Producer {
         // The conversion always fits: a record is at most one batch, a batch fits the buffer, and the buffer
         // is below 4 GiB.
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let Ok(permit) = Arc::clone(&self.inner.buffer).acquire_many_owned(permits).await else {
+        let Some(permit) = self.room(permits).await else {
             return Err(ProduceError::with_record(ProduceErrorKind::Closed, record));
         };
         let queues = core.queues();
@@ -145,6 +150,21 @@ impl Producer {
                 Err(ProduceError::with_record(ProduceErrorKind::Invalid(error.to_string()), record))
             }
         }
+    }
+
+    /// Takes room in the buffer. `None` if the producer is closed.
+    ///
+    /// After 128 awaits that were ready, tokio lets all other tasks run, also the worker of each partition. With many
+    /// partitions each worker would then find only a record or two. So only every n-th record counts as such an await.
+    async fn room(&self, bytes: u32) -> Option<OwnedSemaphorePermit> {
+        let Inner { core, buffer, .. } = &*self.inner;
+        let every = (core.partition_count() / PARTITIONS_A_STEP).clamp(1, STEP_MAX);
+        if !core.counters.accepted_records.load(Ordering::Relaxed).is_multiple_of(u64::from(every))
+            && let Ok(permit) = Arc::clone(buffer).try_acquire_many_owned(bytes)
+        {
+            return Some(permit);
+        }
+        Arc::clone(buffer).acquire_many_owned(bytes).await.ok()
     }
 
     fn choose(&self, record: &Record, queues: &Queues) -> Result<u32, ProduceErrorKind> {

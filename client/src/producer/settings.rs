@@ -115,14 +115,18 @@ impl Default for Settings {
 /// duplicates.
 pub(crate) const IDEMPOTENT_IN_FLIGHT_MAX: usize = 5;
 
-/// By default, longest time that a batch waits for more records while others are in flight.
-const GATHER_MAX: Duration = Duration::from_millis(2);
+/// By default, a batch waits this long for each partition of its topic while an earlier batch is in flight. Records
+/// that spread over more partitions need longer to fill a batch.
+const GATHER_EACH: Duration = Duration::from_micros(100);
+const GATHER_MIN: Duration = Duration::from_millis(2);
+const GATHER_MAX: Duration = Duration::from_millis(100);
 
 impl Settings {
     /// Time that a batch that is not full waits for more records. By default it does not wait when the
     /// partition has nothing in flight: there is no answer to wait for.
-    pub(crate) fn linger(&self, under_way: bool) -> Duration {
-        self.linger.unwrap_or(if under_way { GATHER_MAX } else { Duration::ZERO })
+    pub(crate) fn linger(&self, under_way: bool, partitions: u32) -> Duration {
+        let gather = GATHER_EACH.saturating_mul(partitions).clamp(GATHER_MIN, GATHER_MAX);
+        self.linger.unwrap_or(if under_way { gather } else { Duration::ZERO })
     }
 
     /// Number of batches of one partition that may be in flight. Without idempotence the default of 1
@@ -131,6 +135,22 @@ impl Settings {
         match (self.in_flight_max, self.idempotent) {
             (asked, true) => asked.unwrap_or(IDEMPOTENT_IN_FLIGHT_MAX).clamp(1, IDEMPOTENT_IN_FLIGHT_MAX),
             (asked, false) => asked.unwrap_or(1).clamp(1, 1024),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_gathers_only_behind_another_one_and_longer_with_many_partitions() {
+        let ms = Duration::from_millis;
+        let given = Settings { linger: Some(ms(7)), ..Settings::default() };
+        for (partitions, gather) in [(1, 2), (20, 2), (100, 10), (1000, 100), (u32::MAX, 100)] {
+            assert_eq!(Settings::default().linger(false, partitions), ms(0));
+            assert_eq!(Settings::default().linger(true, partitions), ms(gather));
+            assert_eq!(given.linger(true, partitions), ms(7));
         }
     }
 }

@@ -156,7 +156,7 @@ impl Worker {
     }
 
     fn linger(&self) -> Duration {
-        self.core.settings.linger(!self.held.is_empty())
+        self.core.settings.linger(!self.held.is_empty(), self.core.partition_count())
     }
 
     /// Moves batches into the window as soon as it wants them. Expired batches move at once, so that they
