@@ -133,9 +133,15 @@ fn xfs_that_is_full() {
 }
 
 /// `statvfs` does not show a quota. Only a refused call reveals it, and only a repetition of that call shows
-/// that it is gone.
+/// that it is gone. The size of the batches decides whether the quota stops an allocation or a write.
 #[test]
 fn btrfs_with_a_quota() {
+    for batch_bytes in [20_000, 60_000, 200_000, 900_000] {
+        reach_a_quota(batch_bytes);
+    }
+}
+
+fn reach_a_quota(batch_bytes: usize) {
     let Some(rig) = rig("btrfs-quota", Rig::image(256, &["mkfs.btrfs", "-q"], "loop")) else { return };
     let volume = rig.path().join("volume");
     let volume = rig::text(&volume);
@@ -148,7 +154,7 @@ fn btrfs_with_a_quota() {
     }
     let mut life = Life::begin(&rig.path());
     assert!(life.volume.facts().unreserved);
-    let refused = life.fill(60_000);
+    let refused = life.fill(batch_bytes);
     assert!(is_full(&refused, DiskCause::Quota), "{refused:?}");
     assert!(life.outside.space().unwrap().available_bytes > 64 << 20, "statvfs shows room");
     life.check("at the quota");

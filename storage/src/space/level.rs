@@ -15,6 +15,8 @@ use plimsoll_proto::disk::{DiskCause, DiskLevel};
 use super::changes::ChangeBudget;
 use super::due::{due, pressure_permille, shortage, wanted};
 use super::marks::Marks;
+use super::repeat::CANARY_BYTES_MIN;
+pub use super::repeat::Repeat;
 pub use super::view::LevelView;
 use crate::fs::FailureCause;
 
@@ -33,8 +35,6 @@ const CANARY_RETRY_MAX: Duration = Duration::from_secs(1);
 const FILLING_LASTS: Duration = Duration::from_secs(5);
 /// Shortest time between two commands to reclaim.
 const RECLAIM_INTERVAL: Duration = Duration::from_millis(200);
-/// Smallest number of bytes that a canary allocates.
-const CANARY_BYTES_MIN: u64 = 64 * 1024;
 
 /// Reason for the level of a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,23 +94,6 @@ pub enum Event {
     VolumeFailed(FailureCause),
     /// An operation failed with an error code that [`crate::fs`] does not know.
     Unclassified,
-}
-
-/// The operation that failed. The canary repeats it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repeat {
-    /// Allocation of blocks.
-    Allocate {
-        /// Number of bytes to allocate.
-        bytes: u64,
-    },
-    /// Creation of a file.
-    Create,
-    /// A write at this offset of a file. Tests the limit on file sizes.
-    WriteAt {
-        /// Offset in bytes.
-        offset: u64,
-    },
 }
 
 /// A trial before the volume accepts records again. The canary repeats the failed operation, writes, syncs,
@@ -316,7 +299,7 @@ impl LevelMachine {
         let mut probe = |machine: &mut Self, failures| {
             machine.attempts += 1;
             let attempt = machine.attempts;
-            commands.push(Command::RunCanary(Canary { attempt, repeat }));
+            commands.push(Command::RunCanary(Canary { attempt, repeat: repeat.with_margin(cause) }));
             Phase::Probing { attempt, since: now, failures }
         };
         let next = match phase {
@@ -356,7 +339,7 @@ impl LevelMachine {
         now: Duration,
         commands: &mut Vec<Command>,
     ) {
-        let repeat = bounded(repeat, marks);
+        let repeat = repeat.bounded(marks);
         let state = State::ReadOnly { cause, repeat, phase: Phase::Full };
         match self.state {
             State::Open { .. } => self.enter(state, now, commands),
@@ -474,17 +457,6 @@ fn read_only(cause: Option<LevelCause>) -> State {
 fn retry_phase(failures: u32, now: Duration) -> Phase {
     let pause = CANARY_RETRY_FIRST.saturating_mul(1 << failures.min(8)).min(CANARY_RETRY_MAX);
     Phase::Retry { after: now.saturating_add(pause), failures: failures.saturating_add(1) }
-}
-
-/// Limits the allocation of a canary. A volume that has just reached its exit mark must be able to pass.
-fn bounded(repeat: Repeat, marks: &Marks) -> Repeat {
-    match repeat {
-        Repeat::Allocate { bytes } => {
-            let most = (marks.bytes(DiskLevel::ReadOnly).exit / 2).max(CANARY_BYTES_MIN);
-            Repeat::Allocate { bytes: bytes.clamp(CANARY_BYTES_MIN, most) }
-        }
-        Repeat::Create | Repeat::WriteAt { .. } => repeat,
-    }
 }
 
 #[cfg(test)]

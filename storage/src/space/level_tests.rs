@@ -192,7 +192,6 @@ fn a_real_no_space_is_read_only_at_once_whatever_the_figures_say() {
     let mut now = s(1);
     for pause_ms in [100, 200, 400, 800, 1000, 1000] {
         let found = canary(&sample(&mut machine, ROOM, now)).expect("a canary runs");
-        assert_eq!(found.repeat, ALLOCATE);
         let failed = Event::CanaryFailed { attempt: found.attempt, cause: Some(DiskCause::Quota) };
         machine.handle(failed, &marks(), now);
         assert_eq!(machine.level(), DiskLevel::ReadOnly);
@@ -203,6 +202,27 @@ fn a_real_no_space_is_read_only_at_once_whatever_the_figures_say() {
     let found = canary(&sample(&mut machine, ROOM, now)).expect("a canary runs");
     machine.handle(Event::CanaryPassed { attempt: found.attempt }, &marks(), now);
     assert_eq!(machine.level(), DiskLevel::Normal);
+}
+
+#[test]
+fn a_canary_repeats_the_failed_operation_and_asks_a_quota_for_more() {
+    let far = Repeat::WriteAt { offset: 1 << 30 };
+    for (cause, repeat, expected) in [
+        (DiskCause::Bytes, ALLOCATE, ALLOCATE),
+        (DiskCause::Inodes, Repeat::Create, Repeat::Create),
+        (DiskCause::Limit, far, far),
+        (DiskCause::Quota, ALLOCATE, Repeat::Allocate { bytes: 3 << 20 }),
+        (DiskCause::Quota, Repeat::Create, Repeat::Allocate { bytes: 1 << 20 }),
+    ] {
+        let mut machine = machine(ROOM);
+        machine.handle(Event::NoSpace { cause, repeat }, &marks(), s(1));
+        for second in 1..4 {
+            let found = canary(&sample(&mut machine, ROOM, s(second))).expect("a canary runs");
+            assert_eq!(found.repeat, expected, "{cause:?} at {second} s");
+            let failed = Event::CanaryFailed { attempt: found.attempt, cause: Some(cause) };
+            machine.handle(failed, &marks(), s(second));
+        }
+    }
 }
 
 #[test]

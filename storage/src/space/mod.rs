@@ -21,6 +21,7 @@ pub mod marks;
 pub mod operator;
 pub mod plausibility;
 pub mod reclaim;
+mod repeat;
 pub mod reserve;
 pub mod sensor;
 pub mod spare;
