@@ -5,7 +5,7 @@ use std::error::Error;
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_client::testkit::TestCluster;
+use plimsoll_client::testkit::{TestCluster, TestClusterBuilder};
 use plimsoll_client::{Client, Delivery, Producer, Record, StartAt, TopicConfig};
 use plimsoll_host::{Clock, Host};
 use tokio::sync::oneshot;
@@ -41,7 +41,11 @@ impl Ours {
 
     /// Starts several storage nodes, each with this byte limit.
     pub(crate) async fn start_nodes(nodes: u32, byte_limit: u64) -> Result<Self> {
-        let cluster = TestCluster::builder().spus(nodes).byte_limit(byte_limit).start().await?;
+        Self::start_with(TestCluster::builder().spus(nodes).byte_limit(byte_limit)).await
+    }
+
+    pub(crate) async fn start_with(settings: TestClusterBuilder) -> Result<Self> {
+        let cluster = settings.start().await?;
         Ok(Self { client: cluster.client().clone(), cluster, clock: Host::real().clock })
     }
 

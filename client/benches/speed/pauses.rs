@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use plimsoll_client::testkit::TestCluster;
 use plimsoll_client::{Delivery, Record, TopicConfig};
 use plimsoll_host::Host;
 use tokio::sync::mpsc;
@@ -23,7 +24,9 @@ const WATCHED: u64 = 64;
 const QUEUE: usize = 65_536;
 
 pub(crate) async fn run() -> Result<()> {
-    let ours = Ours::start(VOLUME_BYTES).await?;
+    // The default interval is longer than the load.
+    let settings = TestCluster::builder().byte_limit(VOLUME_BYTES).spu_flag("--retention-check-interval=1s");
+    let ours = Ours::start_with(settings).await?;
     for number in 0..DELETED {
         let name = format!("deleted-{number}");
         ours.topic(&name, TopicConfig { partitions: 1, ..Default::default() }).await?;

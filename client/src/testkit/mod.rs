@@ -63,6 +63,7 @@ pub struct TestClusterBuilder {
     controllers: u32,
     spus: u32,
     byte_limit: u64,
+    spu_flags: Vec<String>,
     limit: Duration,
     binary: Option<PathBuf>,
     name: String,
@@ -97,6 +98,12 @@ impl TestClusterBuilder {
     /// [`BYTE_LIMIT_MIN`].
     pub fn byte_limit(mut self, bytes: u64) -> Self {
         self.byte_limit = bytes;
+        self
+    }
+
+    /// Gives each storage node a flag of `plimsoll spu run`, such as `--retention-check-interval=1s`.
+    pub fn spu_flag(mut self, flag: impl Into<String>) -> Self {
+        self.spu_flags.push(flag.into());
         self
     }
 
@@ -159,7 +166,7 @@ impl TestClusterBuilder {
             certificates: self.tls.then(|| self.certificates(binary, &folder)).transpose()?,
         };
         let start = |role, addresses| {
-            let server = |(id, address)| TestServer::start_new(&template, role, id, address, self.byte_limit);
+            let server = |(id, address)| TestServer::start_new(&template, role, id, address, self);
             (1..).zip(addresses).map(server).collect::<Result<Vec<_>, _>>()
         };
         let mut controllers = start(Role::Controller, controllers)?;
@@ -200,6 +207,7 @@ impl TestCluster {
             controllers: 1,
             spus: 1,
             byte_limit: 256 << 20,
+            spu_flags: Vec::new(),
             limit: Duration::from_secs(40),
             binary: None,
             name: "127.0.0.1".to_owned(),

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use plimsoll_host::process::{Role, Server, ServerTemplate};
 
+use super::TestClusterBuilder;
 use super::error::TestkitError;
 
 /// A controller or a storage node of a [`TestCluster`](super::TestCluster): a process that can be killed, stopped,
@@ -33,7 +34,7 @@ impl TestServer {
         role: Role,
         id: u32,
         address: String,
-        byte_limit: u64,
+        settings: &TestClusterBuilder,
     ) -> Result<Self, TestkitError> {
         let data = template.logs.join(format!("{role}-{id}"));
         std::fs::create_dir(&data).map_err(|error| TestkitError::host("make a folder", &data, &error))?;
@@ -41,7 +42,9 @@ impl TestServer {
         let server = template.server(role, id, &format!("127.0.0.1:{port}"), &[&data]);
         let server = match role {
             Role::Controller => server.with(["--bootstrap"]),
-            Role::Spu => server.with(["--byte-limit", &byte_limit.to_string(), "--advertise", &address]),
+            Role::Spu => server
+                .with(["--byte-limit", &settings.byte_limit.to_string(), "--advertise", &address])
+                .with(&settings.spu_flags),
         };
         let mut server = Self { server, address, data };
         server.start()?;

@@ -1,4 +1,4 @@
-use plimsoll_client::testkit::{BYTE_LIMIT_MIN, TestkitError};
+use plimsoll_client::testkit::{BYTE_LIMIT_MIN, TestCluster, TestkitError};
 use plimsoll_client::{Record, StartAt};
 
 use super::{LIMIT, TOPIC, all_led, cluster, next};
@@ -55,4 +55,16 @@ async fn clients_outlive_their_controller() {
     cluster.controller(1).start().expect("started");
     client.admin().list_topics().await.expect("it answers again");
     assert!(all_led(&client).await);
+}
+
+#[tokio::test]
+async fn a_flag_of_the_test_kit_reaches_the_storage_node() {
+    match TestCluster::builder().spu_flag("--retention-check-interval=1ms").start().await {
+        Err(error @ TestkitError::NoBinary) => println!("SKIPPED spu-flag: {error}"),
+        Err(TestkitError::Ended { name, log, .. }) => {
+            assert_eq!(name, "spu-1");
+            assert!(log.contains("retention_check_interval"), "{log}");
+        }
+        other => panic!("a node refuses this interval: {other:?}"),
+    }
 }
