@@ -16,9 +16,10 @@ use plimsoll_proto::ids::{ClusterId, LeaderEpoch, Offset, PartitionId, SpuId, To
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::fs::{Disk, DiskFile, OpenMode};
 use crate::inspect::Seen;
-use crate::log::{CHECKPOINT_MAGIC, Checkpoint, LogSettings, ReadError, SlotFile};
+use crate::log::{CHECKPOINT_MAGIC, Checkpoint, LogSettings, ReadError};
 use crate::recovery::dir_of;
 use crate::segment::{FileKind, IndexFile, IndexKind, path_of};
+use crate::slots::SlotFile;
 use crate::volume::{Volume, VolumeSettings};
 
 /// A fuzz target.

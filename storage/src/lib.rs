@@ -11,5 +11,6 @@ pub mod offsets;
 mod recovery;
 pub mod scrub;
 mod segment;
+pub mod slots;
 pub mod space;
 pub mod volume;

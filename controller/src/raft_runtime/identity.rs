@@ -1,7 +1,7 @@
 //! The identity file of a data directory: which controller owns it, and of which cluster.
 //!
 //! ```text
-//! controller.id: two slots as in `slots.rs`. Each change writes both, one after the other, and needs no space.
+//! controller.id: two slots as in `storage::slots`. Each change writes both, one after the other, and needs no space.
 //! Content of a slot, little endian, with its position in the slot:
 //! 24  state                   u32   1 being made, 2 ready
 //! 28  cluster id is known     u32   0 or 1
@@ -22,16 +22,16 @@
 
 use plimsoll_proto::ids::{ClusterId, ControllerId};
 use plimsoll_storage::fs::{DiskError, DiskFile, LockGuard, OpenMode, SharedDisk};
+use plimsoll_storage::slots::{self, Kind, PAIR_BYTES, SLOT_BYTES};
 
 use super::journal::{FileJournal, JournalError, JournalSettings, Recovered};
 use super::recall::Standing;
-use super::slots::{self, HEAD_BYTES, Kind, SLOT_BYTES};
 use super::standings::{KeptStandings, Standings};
 
 const FILE: &str = "controller.id";
 const NEW_FILE: &str = "controller.id.new";
 const LOCK: &str = "lock";
-const KIND: Kind = Kind { magic: b"PLCTRLID", version: 1 };
+const KIND: Kind<'static> = Kind::of_controller(b"PLCTRLID", 1);
 
 /// Reason why a data directory can't be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -375,7 +375,7 @@ fn create_file(disk: &SharedDisk, id: ControllerId) -> Result<Box<dyn DiskFile>,
         Err(error) => return Err(error),
     }
     let file = disk.open(NEW_FILE, OpenMode::CreateNew)?;
-    let mut contents = vec![0u8; HEAD_BYTES];
+    let mut contents = vec![0u8; PAIR_BYTES];
     let slot = Slot { sequence: 0, ready: false, controller: id.0, cluster: None, heard: 0 };
     contents[..SLOT_BYTES].copy_from_slice(&slot.encode());
     file.write_at(&contents, 0)?;
@@ -388,7 +388,7 @@ fn create_file(disk: &SharedDisk, id: ControllerId) -> Result<Box<dyn DiskFile>,
 
 /// Returns the newest valid slot. The flag is true if the other slot has the same content.
 fn read_slot(file: &dyn DiskFile) -> Result<Option<(Slot, bool)>, DiskError> {
-    let mut contents = vec![0u8; HEAD_BYTES];
+    let mut contents = vec![0u8; PAIR_BYTES];
     let read = file.read_at(&mut contents, 0)?;
     contents.truncate(read);
     let slots = KIND.good(&contents).map(|good| good.and_then(Slot::decode));
@@ -405,7 +405,7 @@ impl Slot {
         Self { sequence: self.sequence + 1, ..self }
     }
 
-    fn encode(self) -> [u8; SLOT_BYTES] {
+    fn encode(self) -> Vec<u8> {
         let mut facts = [0u8; 40];
         facts[..4].copy_from_slice(&u32::to_le_bytes(if self.ready { 2 } else { 1 }));
         facts[4..8].copy_from_slice(&u32::from(self.cluster.is_some()).to_le_bytes());

@@ -39,7 +39,6 @@ mod publish;
 mod recall;
 mod service;
 mod settings;
-mod slots;
 mod standings;
 mod start;
 #[cfg(test)]

@@ -16,10 +16,11 @@ pub use verify::{Finding, FindingKind, Verified};
 pub use walk::{BadBytes, Seen, SeenBatch, SeenSegment};
 
 use crate::fs::{Disk, DiskError};
-use crate::log::{CHECKPOINT_MAGIC, Checkpoint, SlotFile};
+use crate::log::{CHECKPOINT_MAGIC, Checkpoint};
 use crate::offsets::is_area;
 use crate::recovery::{CHECKPOINT_NAME, PARTITIONS_DIR};
 use crate::segment::{FileKind, parse_name};
+use crate::slots::SlotFile;
 
 /// Most producers that are read from a checkpoint. The others are ignored.
 const PRODUCERS_MAX: usize = 1 << 16;

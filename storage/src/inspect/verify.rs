@@ -8,8 +8,9 @@ use super::expect::Batches;
 use super::walk::{BadBytes, Seen, SeenBatch, SeenSegment};
 use super::{LogFiles, area, checkpoint_of};
 use crate::fs::{Disk, DiskError, OpenMode};
-use crate::log::{Checkpoint, SlotFile, TrimmedBy};
+use crate::log::{Checkpoint, TrimmedBy};
 use crate::segment::{FileKind, IndexContents, IndexFile, IndexKind, path_of};
+use crate::slots::SlotFile;
 
 /// Number of findings kept for one log. Further findings are only counted.
 const FINDINGS_MAX: usize = 1000;

@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use plimsoll_proto::ids::Offset;
 
-use super::{Checkpoint, Env, PartitionLog, SlotFile};
+use super::{Checkpoint, Env, PartitionLog};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::segment::{FileKind, SealedSegment, path_of};
+use crate::slots::SlotFile;
 
 /// A sync or a checkpoint that another thread carries out.
 pub(crate) enum LogErrand {

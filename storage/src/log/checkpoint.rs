@@ -21,7 +21,7 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, Produ
 use super::TrimmedBy;
 use super::epochs::Epochs;
 use super::producers::{BATCHES_KEPT, KeptBatch, Producer, Producers};
-use super::slots::PAYLOAD_BYTES_MAX;
+use crate::slots::PAYLOAD_BYTES_MAX;
 
 pub(crate) const MAGIC: [u8; 4] = *b"PLCP";
 const DELETED: u8 = 1;

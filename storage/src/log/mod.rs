@@ -18,7 +18,6 @@ mod read;
 mod recheck;
 mod removal;
 mod settings;
-mod slots;
 mod times;
 mod trimmed_by;
 mod view;
@@ -44,7 +43,6 @@ pub(crate) use producers::Producers;
 pub(crate) use recheck::Rechecked;
 pub(crate) use removal::Removal;
 pub use settings::{FlushPolicy, LogSettings, OnPressure};
-pub(crate) use slots::SlotFile;
 pub(crate) use times::UNKNOWN as TIME_UNKNOWN;
 pub use trimmed_by::TrimmedBy;
 pub use view::{Appended, LogView, Offsets};
@@ -53,6 +51,7 @@ use write_back::Unwritten;
 
 use crate::fs::{Disk, DiskFile, FailureCause};
 use crate::segment::{ActiveSegment, AheadSegment, ReadHandles, SealedSegment};
+use crate::slots::SlotFile;
 use crate::space::SpareFiles;
 
 /// Everything outside the log that an operation needs.

@@ -10,7 +10,8 @@ use super::record::{self, Change, Entry, SNAPSHOT_SHARE};
 use super::ring::{self, Span};
 use super::table::OffsetsTable;
 use crate::fs::{DiskError, DiskFile, FailureCause};
-use crate::log::{AppendError, Appended, Epochs, LogView, Offsets, ReadError, SlotFile};
+use crate::log::{AppendError, Appended, Epochs, LogView, Offsets, ReadError};
+use crate::slots::SlotFile;
 
 /// Bytes that a batch and its frame take beyond the records.
 const OVERHEAD_BYTES: u64 = 128;

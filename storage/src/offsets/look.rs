@@ -9,8 +9,8 @@ use super::open::{AREA_NAME, read_all, visit_counted};
 use super::ring::HEAD_BYTES;
 use super::salvage::{Start, find_start};
 use crate::fs::{Disk, DiskError, OpenMode};
-use crate::log::SlotFile;
 use crate::recovery::CHECKPOINT_NAME;
+use crate::slots::SlotFile;
 
 /// Most attempts to read the files. They are read again if their node has written a checkpoint in the
 /// meantime.

@@ -13,8 +13,9 @@ use super::ring::{Found, Walk};
 use super::salvage::{Start, find_start};
 use super::table::OffsetsTable;
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
-use crate::log::{Epochs, SlotFile};
+use crate::log::Epochs;
 use crate::recovery::{CHECKPOINT_NAME, PARTITIONS_DIR, dir_of};
+use crate::slots::SlotFile;
 
 /// Name of the ring's file.
 pub(crate) const AREA_NAME: &str = "offsets-area";

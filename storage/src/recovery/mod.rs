@@ -27,9 +27,9 @@ pub(crate) use open::open_log;
 use crate::fs::{Disk, DiskError};
 use crate::log::{
     CHECKPOINT_MAGIC, Env, Epochs, Holes, LogSettings, Offsets, PartitionLog, Producers, RecoveredLog,
-    SlotFile,
 };
 use crate::segment::ActiveSegment;
+use crate::slots::SlotFile;
 
 /// Name of a log's checkpoint file.
 pub(crate) const CHECKPOINT_NAME: &str = "checkpoint";

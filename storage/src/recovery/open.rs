@@ -10,12 +10,13 @@ use super::{CHECKPOINT_NAME, dir_of};
 use crate::fs::{DirEntry, DiskError, DiskFile, FailureCause, OpenMode};
 use crate::log::{
     CHECKPOINT_MAGIC, Checkpoint, Env, Epochs, Hole, Holes, LogSettings, Offsets, PartitionLog, Producers,
-    RecoveredLog, SlotFile, load_indexes, remove_partition_files,
+    RecoveredLog, load_indexes, remove_partition_files,
 };
 use crate::segment::{
     ActiveSegment, BLOCK_BYTES, Expect, FileKind, IndexFile, IndexKind, Seal, SealedSegment, WalkEnd,
     if_readable, load_index, parse_name, path_of, walk_headers, whole_blocks,
 };
+use crate::slots::SlotFile;
 
 /// Unused preallocation up to this size is not worth freeing when a log is opened.
 const SLACK_BYTES: u64 = 16 * BLOCK_BYTES;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::Volume;
 use crate::fs::{Disk, DiskError};
-use crate::log::SlotFile;
+use crate::slots::SlotFile;
 
 const MAGIC: [u8; 4] = *b"PLCK";
 const FILE: &str = "clock";

@@ -10,8 +10,8 @@ use plimsoll_proto::ids::{ClusterId, SpuId, VolumeId};
 
 use super::OpenError;
 use crate::fs::{Disk, DiskError, MountIdentity, OpenMode};
-use crate::log::SlotFile;
 use crate::recovery::PARTITIONS_DIR;
+use crate::slots::SlotFile;
 
 const MAGIC: [u8; 4] = *b"PLVI";
 const FILE: &str = "volume";

@@ -9,7 +9,7 @@
 
 use super::Volume;
 use crate::fs::{Disk, DiskError};
-use crate::log::SlotFile;
+use crate::slots::SlotFile;
 
 const MAGIC: [u8; 4] = *b"PLRN";
 const FILE: &str = "runs";

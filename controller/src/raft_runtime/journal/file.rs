@@ -15,10 +15,10 @@
 //! if it is after it.
 
 use plimsoll_storage::fs::{DiskError, DiskFile, FailureCause, OpenMode, SharedDisk};
+use plimsoll_storage::slots::SLOT_BYTES;
 use prost_raft::Message as _;
 use raft::eraftpb::{Entry, HardState};
 
-use super::super::slots::SLOT_BYTES;
 use super::header::{BODY, Slot, Use};
 use super::record::{self, Chain, Kind};
 use super::replay::{self, Damage};

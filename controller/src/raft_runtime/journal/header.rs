@@ -1,7 +1,7 @@
 //! The head of a journal file: two slots with the generation of the file and its use.
 //!
 //! ```text
-//! Two slots as in `slots.rs`. The records start at byte 8192.
+//! Two slots as in `storage::slots`. The records start at byte 8192.
 //! Content of a slot, little endian, with its position in the slot:
 //! 24  generation              u64
 //! 32  use                     u32   0 never, 1 current, 2 superseded
@@ -21,12 +21,13 @@
 //! To switch to another file, the journal first marks the new file as `current` and then the old one as
 //! `superseded`. A crash in between leaves two current files. The file with the higher generation counts.
 
-use super::super::slots::{self, Kind, SLOT_BYTES};
+use plimsoll_storage::slots::{self, Kind};
+
 use super::record::{u32_at, u64_at};
 
 /// Position of the first record.
 pub(super) const BODY: u64 = 8192;
-const KIND: Kind = Kind { magic: b"PLJOURNL", version: 2 };
+const KIND: Kind<'static> = Kind::of_controller(b"PLJOURNL", 2);
 
 /// Current use of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +60,7 @@ impl Slot {
         slots::place(self.sequence)
     }
 
-    pub(super) fn encode(self) -> [u8; SLOT_BYTES] {
+    pub(super) fn encode(self) -> Vec<u8> {
         let usage: u32 = match self.usage {
             Use::Never => 0,
             Use::Current => 1,
@@ -118,7 +119,7 @@ mod tests {
         assert_eq!(Slot::newest(&head), None);
         for slot in [older, newer] {
             let at = usize::try_from(slot.offset()).expect("small");
-            head[at..at + SLOT_BYTES].copy_from_slice(&slot.encode());
+            head[at..at + slots::SLOT_BYTES].copy_from_slice(&slot.encode());
         }
         assert_eq!(Slot::newest(&head), Some(newer));
         head[4096 + 20] ^= 1;

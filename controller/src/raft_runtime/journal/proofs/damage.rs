@@ -7,6 +7,7 @@ use plimsoll_proto::ids::{ClusterId, ControllerId};
 use plimsoll_storage::fs::faulty::{Fault, FaultKind, FaultyDisk, Then};
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use plimsoll_storage::fs::{DiskFile, OpenMode, SharedDisk};
+use plimsoll_storage::slots::SLOT_BYTES;
 use prost_raft::Message as _;
 
 use super::told::{self, Call};
@@ -15,7 +16,6 @@ use super::{entry, fresh, in_full, new_disk, seed, settings, snapshot, start, vo
 use crate::cluster::ClusterState;
 use crate::raft_runtime::journal::record::{self, Chain, Kind};
 use crate::raft_runtime::journal::{FileJournal, Journal as _, JournalError, header, replay};
-use crate::raft_runtime::slots::SLOT_BYTES;
 use crate::raft_runtime::{DataDir, DataDirError, Identity as _};
 
 const FILES: [&str; 2] = ["journal/a.log", "journal/b.log"];

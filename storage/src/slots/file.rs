@@ -1,12 +1,10 @@
-//! A small file that is overwritten again and again. A crash never leaves it torn, because it has two slots
-//! that are written in turn.
+//! A file of a volume that has nothing but slots.
 //!
 //! ```text
 //!   level 0: 2 x 4 KiB    level 1: 2 x 16 KiB      level 2: 2 x 64 KiB   level 3: 2 x 256 KiB
 //!   +------+------+-----------+-----------+----------------- ...
 //!   | slot | slot |   slot    |   slot    |
 //!   +------+------+-----------+-----------+----------------- ...
-//!   slot: magic 4, version 2, zero 2, sequence 8, length 4, CRC-32C 4, payload
 //! ```
 //!
 //! The valid slot with the highest sequence holds the content. A write always goes to another slot. The slots
@@ -14,10 +12,9 @@
 //! A payload that is too large for level 0 allocates the slots of a higher level once. If there is no space
 //! for them, the write fails and the old content stays.
 
+use super::{HEAD_BYTES, Kind, wide};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 
-const VERSION: u16 = 1;
-const HEAD_BYTES: usize = 24;
 const LEVELS: [Level; 4] = [
     Level { at: 0, slot_bytes: 4 << 10 },
     Level { at: 8 << 10, slot_bytes: 16 << 10 },
@@ -150,23 +147,14 @@ impl SlotFile {
         level: Level,
         slot: u64,
     ) -> Result<Option<(u64, Vec<u8>)>, DiskError> {
-        let mut head = [0u8; HEAD_BYTES];
-        if file.read_at(&mut head, level.slot_at(slot))? < HEAD_BYTES
-            || head[..4] != self.magic
-            || head[4..6] != VERSION.to_be_bytes()
-        {
-            return Ok(None);
-        }
-        let sequence = u64::from_be_bytes(head[8..16].try_into().expect("eight bytes"));
-        let length = u32::from_be_bytes(head[16..20].try_into().expect("four bytes"));
-        let Ok(length) = usize::try_from(length) else { return Ok(None) };
-        if length > level.slot_bytes - HEAD_BYTES {
-            return Ok(None);
-        }
-        let mut payload = vec![0u8; length];
-        let have = file.read_at(&mut payload, level.slot_at(slot) + wide(HEAD_BYTES))?;
-        let good = have == length && crc(&head, &payload).to_be_bytes() == head[20..24];
-        Ok(good.then_some((sequence, payload)))
+        let (kind, at) = (Kind::of_volume(&self.magic), level.slot_at(slot));
+        let mut bytes = vec![0u8; HEAD_BYTES];
+        let have = file.read_at(&mut bytes, at)?;
+        let length = kind.slot_bytes(&bytes[..have]).filter(|length| *length <= level.slot_bytes);
+        let Some(length) = length else { return Ok(None) };
+        bytes.resize(length, 0);
+        let have = HEAD_BYTES + file.read_at(&mut bytes[HEAD_BYTES..], at + wide(HEAD_BYTES))?;
+        Ok(kind.decode(&bytes[..have]).map(|(sequence, payload)| (sequence, payload.to_vec())))
     }
 
     /// Replaces the content and syncs it. After an error, the file has either the old content or the new one.
@@ -221,15 +209,7 @@ impl SlotFile {
             Some((current, slot)) if current == level => 1 - slot,
             _ => 0,
         };
-        let mut out = vec![0u8; HEAD_BYTES + payload.len()];
-        out[..4].copy_from_slice(&self.magic);
-        out[4..6].copy_from_slice(&VERSION.to_be_bytes());
-        out[8..16].copy_from_slice(&(self.sequence + 1).to_be_bytes());
-        let length = u32::try_from(payload.len()).expect("bounded above");
-        out[16..20].copy_from_slice(&length.to_be_bytes());
-        out[HEAD_BYTES..].copy_from_slice(payload);
-        let head: [u8; HEAD_BYTES] = *out.first_chunk().expect("longer than its head");
-        out[20..24].copy_from_slice(&crc(&head, payload).to_be_bytes());
+        let out = Kind::of_volume(&self.magic).encode(self.sequence + 1, payload);
         let file = match disk.open(&self.path, OpenMode::Write) {
             Err(DiskError::NotFound { .. }) => {
                 Self::create(disk, self.path.clone(), self.magic)?;
@@ -243,15 +223,6 @@ impl SlotFile {
         file.write_over(&out, slots.slot_at(slot))?;
         Ok((file, (level, slot)))
     }
-}
-
-/// CRC over the head up to the CRC field, and over the payload.
-fn crc(head: &[u8; HEAD_BYTES], payload: &[u8]) -> u32 {
-    crc32c::crc32c_append(crc32c::crc32c(&head[..20]), payload)
-}
-
-fn wide(bytes: usize) -> u64 {
-    u64::try_from(bytes).expect("usize is at most 64 bits")
 }
 
 #[cfg(test)]
