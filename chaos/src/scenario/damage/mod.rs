@@ -7,26 +7,28 @@
 //! A table says what happens to which copy; each kind of damage has a partition of its own, so one start meets all of
 //! them.
 
-use std::path::PathBuf;
+mod copies;
+
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use plimsoll_client::{SpuId, TopicConfig};
-use plimsoll_proto::ids::PartitionId;
 
+use self::copies::Copies;
 use super::Scenario;
 use super::bars::{Bar, EVERY_PARTITION, NO_REROUTE};
 use super::run::{Run, TOPIC, millis};
+use crate::cluster::Topology;
 use crate::filler::Filler;
 use crate::nemesis::damage::Damage::{
     self, BadEnd, Checkpoint, Emptied, Garbled, Index, Lost, NoCheckpoint, Removed, Seal, Zeroed,
 };
 use crate::nemesis::damage::Segment::{Active, First, Last, Middle};
 use crate::nemesis::damage::logs;
-use crate::rig::program;
+use crate::rig::{VolumeSpec, program};
 
 /// Damage for a single copy. It is applied to a partition that the node leads, and to one that it follows.
-const ON_ONE: [Damage; 10] = [
+const ON_ONE: [Damage; 11] = [
     Lost(First),
     Lost(Middle),
     Lost(Last),
@@ -36,6 +38,7 @@ const ON_ONE: [Damage; 10] = [
     Seal(Last),
     Checkpoint,
     NoCheckpoint,
+    Emptied,
     Removed,
 ];
 
@@ -67,6 +70,8 @@ const SEGMENT_BYTES: u64 = 64 << 10;
 const BATCH_BYTES: u32 = 16 << 10;
 /// Number of segments of each copy before the damage.
 const SEGMENTS: usize = 6;
+/// Bytes that a copy loses in `large-repair`.
+const LARGE_BYTES: u64 = 256 << 20;
 /// Time limit until everything is read, and until every copy is complete again.
 const HEAL_MAX: Duration = Duration::from_secs(30);
 
@@ -91,9 +96,11 @@ const WHILE_FULL: super::Without = &[
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     vec![
-        Scenario::new("damaged-copies", "one node starts with copies that are damaged in ten ways", |run| {
-            Box::pin(damaged_copies(run, &ON_ONE, false))
-        })
+        Scenario::new(
+            "damaged-copies",
+            "one node starts with copies that are damaged in eleven ways",
+            |run| Box::pin(damaged_copies(run, &ON_ONE, false)),
+        )
         .smoke()
         .without(AT_REST),
         Scenario::new("damaged-copies-while-full", "the same with 0 bytes free on its disk", |run| {
@@ -112,9 +119,15 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             |run| Box::pin(damaged_copies(run, &[Lost(Active), BadEnd], false)),
         )
         .without(AT_REST),
-        Scenario::new("lost-ends", "the same, and the other two copies are damaged in other places", |run| {
-            Box::pin(damaged_everywhere(run, &ENDS_LOST))
+        Scenario::new("lost-end-while-full", "the same with 0 bytes free on its disk", |run| {
+            Box::pin(damaged_copies(run, &[Lost(Active), BadEnd], true))
         })
+        .without(WHILE_FULL),
+        Scenario::new(
+            "lost-ends",
+            "one copy lacks its end, and the other two copies are damaged in other places",
+            |run| Box::pin(damaged_everywhere(run, &ENDS_LOST)),
+        )
         .without(AT_REST),
         Scenario::new(
             "damaged-while-running",
@@ -130,7 +143,55 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             Box::pin(old_directory(run, true))
         })
         .without(WHILE_FULL),
+        Scenario::new("large-repair", "a leader has lost 256 MiB of one partition", |run| {
+            Box::pin(large_repair(run))
+        })
+        .on(|| Topology::three_nodes(VolumeSpec::of_bytes(4 * LARGE_BYTES)))
+        .within(Duration::from_secs(240))
+        .without(AT_REST),
     ]
+}
+
+async fn large_repair(run: &mut Run) -> anyhow::Result<()> {
+    let config = TopicConfig { partitions: 1, segment_bytes: LARGE_BYTES / 16, ..TopicConfig::default() };
+    run.flowing_of(config, 1_000, 16 << 10).await?;
+    let copies = Copies::of(run, 1)?;
+    let enough = run.until(Duration::from_secs(90), |_| copies.all().all(|folder| logs(&folder).len() > 19));
+    enough.await.context("the copies do not have 19 sealed segments after 90 s")?;
+    slow_down(run).await?;
+    let spu = run.a_leader()?;
+    let before = copies.stop_all(run)?;
+    let mut lost = 0;
+    for log in logs(&copies.folder(spu, 0)) {
+        if lost < LARGE_BYTES {
+            lost += std::fs::metadata(&log)?.len();
+            rustix::fs::unlink(log)?;
+        }
+    }
+    run.say(&format!("spu {spu} has lost {} MiB", lost >> 20));
+    let started = run.now();
+    for spu in NODES {
+        run.start_again(spu)?;
+    }
+    health_names(run, "REPLICA_REPAIR").await?;
+    read_everything(run, started).await?;
+    healed(run, &copies, &before, started).await
+}
+
+/// Waits until `plimsoll cluster health` has a finding with this code.
+async fn health_names(run: &mut Run, code: &str) -> anyhow::Result<()> {
+    let deadline = run.now() + Duration::from_secs(10);
+    loop {
+        // Its exit code is not 0 while the cluster is degraded.
+        let output = run.cluster.start_command(&["cluster", "health"])?.wait_with_output().await?;
+        let health = String::from_utf8_lossy(&output.stdout);
+        if health.contains(code) {
+            run.say(&format!("health names {code}"));
+            return Ok(());
+        }
+        anyhow::ensure!(run.now() < deadline, "health does not name {code}:\n{health}");
+        run.pause(0.2).await;
+    }
 }
 
 async fn damaged_copies(run: &mut Run, ways: &[Damage], full: bool) -> anyhow::Result<()> {
@@ -227,6 +288,9 @@ async fn first_of_all(
         run.expect_flow("while the disk of damaged copies is full").await;
         let told = run.facts(spu).await?.iter().map(|volume| volume.replicas_damaged).sum::<u32>();
         run.say(&format!("spu {spu} reports {told} damaged copies that it has no room to repair"));
+        if told > 0 {
+            health_names(run, "REPLICA_DAMAGED").await?;
+        }
         from = run.now();
         filler.remove()?;
         let recover = run.recover_ms(spu, from).await;
@@ -285,99 +349,23 @@ async fn written(run: &mut Run) -> anyhow::Result<Copies> {
         ..TopicConfig::default()
     };
     run.flowing_of(config, 2_000, 4_096).await?;
-    let copies = Copies::of(run)?;
+    let copies = Copies::of(run, PARTITIONS)?;
     let enough =
         run.until(Duration::from_secs(40), |_| copies.all().all(|folder| logs(&folder).len() > SEGMENTS));
     if enough.await.is_none() {
         bail!("the copies do not have {SEGMENTS} sealed segments after 40 s");
     }
+    slow_down(run).await?;
+    Ok(copies)
+}
+
+/// Replaces the first producer by a slower one.
+async fn slow_down(run: &mut Run) -> anyhow::Result<()> {
     run.loads[0].stop();
     run.load(TOPIC, 600, 2_048).await?;
     let acked = run.acked();
     if run.until(Duration::from_secs(10), |run| run.acked() > acked + 600).await.is_none() {
         bail!("nothing is acknowledged to the second producer");
     }
-    Ok(copies)
-}
-
-/// The folders of the copies of the judged topic.
-struct Copies {
-    topic: plimsoll_client::TopicId,
-    /// Data directories of the nodes, in order.
-    data: Vec<PathBuf>,
-}
-
-impl Copies {
-    fn of(run: &Run) -> anyhow::Result<Self> {
-        let topic = run.client.topic_id(TOPIC).context("the judged topic")?;
-        Ok(Self { topic, data: NODES.map(|spu| run.cluster.disk(spu).data().to_owned()).to_vec() })
-    }
-
-    fn of_partition(&self, index: u32) -> impl Iterator<Item = PathBuf> {
-        let id = PartitionId { topic_id: self.topic, index };
-        self.data.iter().map(move |data| data.join("partitions").join(id.to_string()))
-    }
-
-    fn all(&self) -> impl Iterator<Item = PathBuf> {
-        (0..PARTITIONS).flat_map(move |index| self.of_partition(index))
-    }
-
-    fn folder(&self, spu: u32, index: u32) -> PathBuf {
-        let at = usize::try_from(spu).unwrap_or(0).saturating_sub(1);
-        self.of_partition(index).nth(at).unwrap_or_default()
-    }
-
-    /// Kills all nodes at once. Returns for each partition the length that all copies have in common.
-    fn stop_all(&self, run: &mut Run) -> anyhow::Result<Vec<u64>> {
-        for spu in NODES {
-            run.cluster.spu(spu).strike();
-        }
-        for spu in NODES {
-            run.kill(spu);
-        }
-        Ok(self.bytes_in_common())
-    }
-
-    /// Length that all copies of each partition have in common. A copy that is behind has only the beginning.
-    fn bytes_in_common(&self) -> Vec<u64> {
-        let bytes = |folder: PathBuf| -> u64 {
-            logs(&folder).iter().filter_map(|log| std::fs::metadata(log).ok()).map(|found| found.len()).sum()
-        };
-        (0..PARTITIONS).map(|index| self.of_partition(index).map(bytes).min().unwrap_or(0)).collect()
-    }
-
-    /// Applies each row of the table to another partition, and each time to other nodes.
-    fn strike_all(&self, table: &[[Damage; 3]]) -> anyhow::Result<()> {
-        for index in 0..PARTITIONS {
-            let at = usize::try_from(index)?;
-            let row = table[at % table.len()];
-            for (node, folder) in self.of_partition(index).enumerate() {
-                row[(node + at / table.len()) % row.len()].strike(&folder)?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Compares the first `lengths` bytes of the copies. Returns the place of the first difference.
-    fn difference(&self, lengths: &[u64]) -> anyhow::Result<Option<String>> {
-        for (index, length) in (0..).zip(lengths) {
-            let length = usize::try_from(*length)?;
-            let mut first: Option<Vec<u8>> = None;
-            for folder in self.of_partition(index) {
-                let mut bytes = Vec::new();
-                for log in logs(&folder) {
-                    bytes.extend(std::fs::read(log).unwrap_or_default());
-                }
-                bytes.truncate(length);
-                if bytes.len() < length {
-                    return Ok(Some(format!("{} has {} of {length} bytes", folder.display(), bytes.len())));
-                }
-                let first = first.get_or_insert_with(|| bytes.clone());
-                if let Some(at) = first.iter().zip(&bytes).position(|(one, other)| one != other) {
-                    return Ok(Some(format!("{} differs at byte {at} of {length}", folder.display())));
-                }
-            }
-        }
-        Ok(None)
-    }
+    Ok(())
 }
