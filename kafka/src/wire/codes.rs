@@ -77,26 +77,34 @@ fn codes(reason: Reason) -> Row {
 
 /// Code for a refused Produce, Fetch or ListOffsets. `me` is the node that answers.
 pub(crate) fn data(detail: &ErrorDetail, me: SpuId) -> i16 {
-    // The disk is full, and the controllers have decided already: the client finds the records' new place.
-    let moved = detail.leader.as_ref().is_some_and(|leader| leader.spu_id != 0 && leader.spu_id != me.0);
-    let code = match (detail.reason(), detail.outcome()) {
-        // The batch may be in the log. Clients take 6 and 56 for "not written", but not these two.
-        (Reason::TimedOut, Outcome::Unknown) => Code::RequestTimedOut,
-        (_, Outcome::Unknown) => Code::NotEnoughReplicasAfterAppend,
-        (Reason::DiskFull | Reason::VolumeFailed, _) if moved => Code::NotLeaderOrFollower,
-        (reason, _) => codes(reason).data,
+    let refusal = match detail.reason() {
+        // The controllers have decided already: the client finds the records' new place.
+        Reason::DiskFull | Reason::VolumeFailed if has_moved(detail, me) => Code::NotLeaderOrFollower,
+        reason => codes(reason).data,
+    };
+    let code = match refusal {
+        _ if detail.outcome() != Outcome::Unknown => refusal,
+        // Only these two make a client look for the leader. They say that this request wrote nothing, and the
+        // client remembers that its earlier request may have.
+        Code::NotLeaderOrFollower | Code::KafkaStorageError if detail.appended_before => refusal,
+        // The batch may be in the log. Clients do not take these two for "not written".
+        Code::RequestTimedOut => refusal,
+        _ => Code::NotEnoughReplicasAfterAppend,
     };
     code.code()
 }
 
+fn has_moved(detail: &ErrorDetail, me: SpuId) -> bool {
+    detail.leader.as_ref().is_some_and(|leader| leader.spu_id != 0 && leader.spu_id != me.0)
+}
+
 /// Code for a refused Produce. If `is_final`, a full disk ends the attempts of the client.
 pub(crate) fn produce(detail: &ErrorDetail, me: SpuId, is_final: bool) -> i16 {
-    match data(detail, me) {
-        // The full disk refused the batch, and no other node leads the partition.
-        code if is_final && detail.reason() == Reason::DiskFull && code == Code::KafkaStorageError.code() => {
-            Code::PolicyViolation.code()
-        }
-        code => code,
+    let is_refused = detail.reason() == Reason::DiskFull && detail.outcome() != Outcome::Unknown;
+    if is_final && is_refused && !has_moved(detail, me) {
+        Code::PolicyViolation.code()
+    } else {
+        data(detail, me)
     }
 }
 
@@ -135,7 +143,9 @@ pub(crate) fn admin(detail: &ErrorDetail) -> i16 {
 /// Time in milliseconds for which a client should send nothing to this node.
 pub(crate) fn throttle_ms<'a>(refused: impl IntoIterator<Item = &'a ErrorDetail>, me: SpuId) -> i32 {
     // A client that has to go elsewhere must not wait first.
-    let stays = |detail: &&ErrorDetail| data(detail, me) != ResponseError::NotLeaderOrFollower.code();
+    let stays = |detail: &&ErrorDetail| {
+        !has_moved(detail, me) && data(detail, me) != ResponseError::NotLeaderOrFollower.code()
+    };
     let longest = refused.into_iter().filter(stays).map(|detail| detail.retry_after_ms).max();
     i32::try_from(signed_long(longest.unwrap_or(0).min(THROTTLE_MS_MAX))).unwrap_or(0)
 }
@@ -183,6 +193,27 @@ mod tests {
                 assert!([7, 20].contains(&data(&detail, ME)), "{reason:?}");
                 assert!([7, 20].contains(&produce(&detail, ME, true)), "{reason:?}");
             }
+        }
+    }
+
+    #[test]
+    fn a_repeated_batch_makes_the_client_look_for_the_leader_and_never_give_up() {
+        let elsewhere = Some(LeaderHint { spu_id: 2, ..LeaderHint::default() });
+        for (reason, leader, expected) in [
+            (Reason::NotLeader, elsewhere.clone(), 6),
+            (Reason::DiskFull, elsewhere, 6),
+            (Reason::NoLeader, None, 6),
+            (Reason::ShuttingDown, None, 6),
+            (Reason::DiskFull, None, 56),
+            (Reason::VolumeFailed, None, 56),
+            (Reason::NotEnoughInSync, None, 20),
+        ] {
+            let detail = ErrorDetail { appended_before: true, leader, ..ErrorDetail::unknown(reason, "") };
+            assert_eq!(
+                [false, true].map(|is_final| produce(&detail, ME, is_final)),
+                [expected; 2],
+                "{reason:?}"
+            );
         }
     }
 

@@ -216,7 +216,8 @@ pub(super) fn damaged_batch(base: Offset, spu: SpuId) -> ErrorDetail {
     let message = format!(
         "the log has this batch at offset {base}, but its records are damaged on SPU {spu}; it copies them from another replica if one has them"
     );
-    ErrorDetail::unknown(Reason::VolumeFailed, message).retry_after(SHORT_RETRY)
+    let detail = ErrorDetail::unknown(Reason::VolumeFailed, message).retry_after(SHORT_RETRY);
+    ErrorDetail { appended_before: true, ..detail }
 }
 
 /// The topic or partition is not in the metadata.

@@ -150,6 +150,7 @@ async fn whoever_does_not_lead_in_that_epoch_says_unknown() {
         cluster.replicate_round().await;
     }
     let detail = refused(produce(cluster.node(2), to_follower(0)).await, Reason::NotLeader, Outcome::Unknown);
+    assert!(detail.appended_before);
     assert_eq!(detail.leader.map(|leader| leader.spu_id), Some(1));
     refused(produce(cluster.node(2), to_follower(1)).await, Reason::NotLeader, Outcome::NotWritten);
 }

@@ -112,6 +112,7 @@ impl Worker {
                 return self.await_ack(queued, repeated);
             }
             detail.outcome = v1::Outcome::Unknown.into();
+            detail.appended_before = true;
         }
         self.pulse.meter().refused.count(&detail);
         drop(queued.reply.send(produce_response::Result::Error(detail)));
