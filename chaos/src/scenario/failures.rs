@@ -65,7 +65,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             Box::pin(directory_removed(run))
         })
         .without(NOTHING_FILLS)
-        .whole(Whole::Never("the node without its files is killed and stays so")),
+        .whole(Whole::Exempt("the node without its files is killed and stays so")),
     ]
 }
 

@@ -202,7 +202,7 @@ mod tests {
                 scenario.without.iter().map(|(bar, _)| *bar).collect();
             assert_eq!(bars.len(), scenario.without.len(), "{} strikes a bar out twice", scenario.name);
             assert!(scenario.without.iter().all(|(_, why)| !why.is_empty()), "{}", scenario.name);
-            if let Whole::AfterHolds(why) | Whole::Never(why) = scenario.whole {
+            if let Whole::AfterHolds(why) | Whole::Exempt(why) = scenario.whole {
                 assert!(!why.is_empty(), "{}", scenario.name);
             }
         }

@@ -49,7 +49,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             (Bar::LogLines, "it fails and does not return to Normal"),
             EVERY_PARTITION,
         ])
-        .whole(Whole::Never("the volume that failed stays out until its node starts again")),
+        .whole(Whole::Exempt("the volume that failed stays out until its node starts again")),
     ]
 }
 

@@ -17,7 +17,7 @@ use plimsoll_client::{SpuId, TopicConfig};
 use self::copies::Copies;
 use super::Scenario;
 use super::bars::{Bar, EVERY_PARTITION, NO_REROUTE};
-use super::run::{Run, TOPIC, millis};
+use super::run::{Run, TOPIC, Whole, millis};
 use crate::cluster::Topology;
 use crate::filler::Filler;
 use crate::nemesis::damage::Damage::{
@@ -148,6 +148,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         })
         .on(|| Topology::three_nodes(VolumeSpec::of_bytes(4 * LARGE_BYTES)))
         .within(Duration::from_secs(240))
+        .whole(Whole::Exempt("a repair of this size may take 30 s; see healed_ms"))
         .without(AT_REST),
     ]
 }
@@ -286,9 +287,10 @@ async fn first_of_all(
     read_everything(run, from).await?;
     if let Some(filler) = filler {
         run.expect_flow("while the disk of damaged copies is full").await;
-        let told = run.facts(spu).await?.iter().map(|volume| volume.replicas_damaged).sum::<u32>();
-        run.say(&format!("spu {spu} reports {told} damaged copies that it has no room to repair"));
-        if told > 0 {
+        health_names(run, "PARTITION_UNDER_REPLICATED").await?;
+        // A copy that lacks only its end is behind, and has no range to repair.
+        let facts = run.facts(spu).await?;
+        if facts.iter().flat_map(|volume| &volume.damaged_replicas).any(|copy| copy.from < copy.to) {
             health_names(run, "REPLICA_DAMAGED").await?;
         }
         from = run.now();

@@ -29,8 +29,8 @@ pub(in crate::scenario) enum Whole {
     InTime,
     /// Within this limit after the end of all delayed recoveries. Contains the reason for the delays.
     AfterHolds(&'static str),
-    /// Never, because the scenario leaves something broken. Contains what that is.
-    Never(&'static str),
+    /// The limit does not apply, for example because the scenario leaves something broken. Contains the reason.
+    Exempt(&'static str),
 }
 
 /// Replicas and partitions that have not recovered yet.
@@ -87,7 +87,7 @@ impl Run {
     pub(super) async fn come_back(&mut self, whole: Whole) -> anyhow::Result<()> {
         const FIGURE: &str = "whole_after_ms";
         let held = match whole {
-            Whole::Never(why) => {
+            Whole::Exempt(why) => {
                 self.not_applicable(FIGURE, why);
                 return Ok(());
             }
