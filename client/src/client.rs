@@ -84,6 +84,7 @@ impl Shared {
 pub struct ClientBuilder {
     host: Option<Host>,
     tls: Option<TlsFiles>,
+    framed: bool,
     /// Name and password.
     credentials: Option<(String, Secret)>,
     controllers: Vec<String>,
@@ -101,6 +102,7 @@ impl Client {
         ClientBuilder {
             host: None,
             tls: None,
+            framed: true,
             credentials: None,
             controllers: Vec::new(),
             cluster_id: None,
@@ -270,6 +272,13 @@ impl ClientBuilder {
         self
     }
 
+    /// With `false`, the client uses only gRPC. By default, records travel on up to 8 further connections to each
+    /// storage node, without HTTP/2, which is faster. If a node or a proxy declines these, the client uses gRPC by itself.
+    pub fn framed(mut self, allowed: bool) -> Self {
+        self.framed = allowed;
+        self
+    }
+
     /// Connects and waits for the first metadata. Call it inside a tokio runtime: the client's background
     /// tasks run there.
     ///
@@ -293,7 +302,7 @@ impl ClientBuilder {
             host = host.with_tls(files).map_err(|error| ConnectError::Settings(error.to_string()))?;
         }
         let login = login(self.credentials, host.network.tls())?;
-        let connections = Connections::new(host.network.clone(), login);
+        let connections = Connections::new(host.network.clone(), login).framed(self.framed);
         let watch = metadata::Source {
             host: host.clone(),
             connections: connections.clone(),

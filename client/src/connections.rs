@@ -15,11 +15,15 @@ use plimsoll_proto::v1::group_client::GroupClient;
 use plimsoll_proto::v1::metadata_client::MetadataClient;
 use plimsoll_proto::v1::spu_client::SpuClient;
 use plimsoll_proto::v1::volumes_client::VolumesClient;
+use tokio::sync::Semaphore;
 
 use crate::login::{Channel, Login};
+use crate::streams::SpuStream;
 
 /// Largest message accepted from a server. A batch larger than the credit arrives as a whole.
-const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+pub(crate) const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+/// Largest number of framed connections to one node. Further streams use gRPC.
+const FRAMED_MAX: usize = 8;
 
 /// Channels by `host:port`. A channel connects on first use and reconnects by itself.
 #[derive(Clone, Debug)]
@@ -27,6 +31,9 @@ pub(crate) struct Connections {
     network: Network,
     login: Login,
     nodes: Arc<Mutex<BTreeMap<String, Vec<Shared>>>>,
+    /// The unused framed connections, by node.
+    framed: Arc<Mutex<BTreeMap<String, Arc<Semaphore>>>>,
+    framed_max: usize,
 }
 
 /// Longest wait for an answer to a short call. Connecting may take 3 s. This limit is longer, because only
@@ -43,22 +50,19 @@ struct Shared {
     streams: Arc<()>,
 }
 
-/// A client for one long-lived stream to a storage node. Keep it as long as the stream is open.
-#[derive(Debug)]
-pub(crate) struct SpuStream {
-    pub(crate) spu: SpuClient<Channel>,
-    pub(crate) address: String,
-    _open: Arc<()>,
-}
-
 impl Connections {
     pub(crate) fn new(network: Network, login: Login) -> Self {
-        Self { network, login, nodes: Arc::default() }
+        Self { network, login, nodes: Arc::default(), framed: Arc::default(), framed_max: FRAMED_MAX }
+    }
+
+    /// Allows or forbids framed connections.
+    pub(crate) fn framed(self, allowed: bool) -> Self {
+        Self { framed_max: if allowed { FRAMED_MAX } else { 0 }, ..self }
     }
 
     /// Connections of their own, with the same login.
     pub(crate) fn separate(&self) -> Self {
-        Self::new(self.network.clone(), self.login.clone())
+        Self { nodes: Arc::default(), ..self.clone() }
     }
 
     /// Asks a controller that closed a connection if TLS is the reason.
@@ -100,7 +104,11 @@ impl Connections {
     pub(crate) fn spu_stream(&self, authority: &str) -> Result<SpuStream, Invalid> {
         let (channel, open) = self.share(authority, STREAMS_PER_CHANNEL_MAX)?;
         let spu = SpuClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-        Ok(SpuStream { spu, address: authority.to_owned(), _open: open })
+        let mut nodes = self.framed.lock().unwrap_or_else(PoisonError::into_inner);
+        let unused =
+            nodes.entry(authority.to_owned()).or_insert_with(|| Semaphore::new(self.framed_max).into());
+        let framed = Arc::clone(unused).try_acquire_owned().ok();
+        Ok(SpuStream { spu, address: authority.to_owned(), login: self.login.clone(), framed, _open: open })
     }
 
     pub(crate) fn volumes(&self, authority: &str) -> Result<VolumesClient<Channel>, Invalid> {
@@ -123,6 +131,17 @@ impl Connections {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn only_a_few_streams_to_a_node_get_framed_connections() {
+        let connections = Connections::new(Network::real(), Login::default());
+        let framed = |node| connections.spu_stream(node).expect("an authority").framed;
+        let mut taken: Vec<_> = std::iter::from_fn(|| framed("n:1")).take(99).collect();
+        assert_eq!(taken.len(), FRAMED_MAX);
+        assert!(framed("n:2").is_some());
+        drop(taken.pop());
+        assert!(framed("n:1").is_some());
+    }
 
     #[tokio::test]
     async fn streams_get_further_connections_as_they_need_them() {

@@ -62,6 +62,7 @@ mod raw;
 mod record;
 mod refusal;
 mod retry;
+mod streams;
 #[cfg(feature = "testkit")]
 pub mod testkit;
 mod trace;

@@ -27,6 +27,11 @@ impl Login {
         authorization.iter_mut().for_each(|value| value.set_sensitive(true));
         Self { authorization }
     }
+
+    /// The value of the header. Empty without a password.
+    pub(crate) fn authorization(&self) -> &[u8] {
+        self.authorization.as_ref().map_or(&[], MetadataValue::as_encoded_bytes)
+    }
 }
 
 impl fmt::Debug for Login {

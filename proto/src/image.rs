@@ -172,7 +172,10 @@ impl MetadataImage {
 
     /// Returns a partition.
     pub fn partition(&self, id: &PartitionId) -> Option<&v1::PartitionInfo> {
-        self.topics.get(&id.topic_id)?.partitions.iter().find(|partition| partition.index == id.index)
+        let all = &self.topics.get(&id.topic_id)?.partitions;
+        let is_it = |partition: &&v1::PartitionInfo| partition.index == id.index;
+        // Controllers list partitions in order.
+        all.get(usize::try_from(id.index).ok()?).filter(is_it).or_else(|| all.iter().find(is_it))
     }
 
     /// Returns the address of a storage node. `None` if it is not known.

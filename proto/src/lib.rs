@@ -12,6 +12,7 @@ pub mod group;
 pub mod ids;
 pub mod image;
 pub mod invalid;
+pub mod methods;
 pub mod parts;
 pub mod reasons;
 pub mod status;

@@ -160,6 +160,8 @@ fn seeds_that_failed_once() {
         // A connection was cut without notice. This was detected only after 10 s, but the producers must work
         // again by then.
         233_686_391_854,
+        // A framed connection was cut only towards the node, whose pings still arrived.
+        421_225_850_043,
         // The leader lost its power, and no controller noticed. A complete member left the in-sync set. The
         // last intact member was killed and left as well. The leader came back without its page cache, and
         // led nevertheless (docs/rfcs/0004-eligible-leaders.md).

@@ -113,6 +113,12 @@ const KEYS: &[Key] = &[
     ),
     key("scrub_rate", Kind::Size, "64KiB", "Bytes per second that a scrub reads from each volume"),
     key(
+        "dirty_bytes_max",
+        Kind::Size,
+        "16MiB",
+        "Bytes of each volume that may wait in the page cache for the disk",
+    ),
+    key(
         "offsets_retention",
         Kind::Span,
         "1s; at most 3650d",

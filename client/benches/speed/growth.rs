@@ -1,7 +1,7 @@
 //! Measures the rate with growing numbers of partitions and producers, and the latency with 1,000 partitions.
 
 use futures::future::try_join_all;
-use plimsoll_client::{Producer, Record, TopicConfig};
+use plimsoll_client::{FlushPolicy, Producer, Record, TopicConfig};
 use plimsoll_host::{Clock, Host};
 use tokio::sync::mpsc;
 
@@ -44,6 +44,15 @@ pub(crate) async fn run() -> Result<()> {
     for producers in STEPS {
         let topic = format!("by-{producers}");
         rates.push((format!("{producers} producers"), rate(&ours, &topic, 1, producers).await?));
+    }
+    for partitions in [1, 100] {
+        let topic = format!("synced-{partitions}");
+        ours.topic(&topic, TopicConfig { partitions, flush: FlushPolicy::Ack.into(), ..Default::default() })
+            .await?;
+        let producer = ours.client.producer(topic).build().await?;
+        spawned(keyed_rate(ours.clock.clone(), producer.clone(), RECORDS / 10)).await?;
+        let rate = spawned(keyed_rate(ours.clock.clone(), producer, RECORDS)).await?;
+        rates.push((format!("{partitions} keys, synced"), rate));
     }
     let most = rates.iter().map(|(_, rate)| *rate).fold(0.0, f64::max);
     for (what, rate) in &rates {

@@ -50,7 +50,7 @@ impl Node {
         node.start()?;
         let settings = Client::builder().controllers(template.controllers.clone());
         let alive = || leading.check_alive().and_then(|()| node.check_alive());
-        let client = settings.build_online(1, Duration::from_secs(40), alive).await?;
+        let client = settings.framed(false).build_online(1, Duration::from_secs(40), alive).await?;
         let client = client.ok_or("the node is not online after 40 s")?;
         Ok(Self { _controller: leading, spu: node, client, folder })
     }

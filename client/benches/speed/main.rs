@@ -1,9 +1,10 @@
-//! `speed [peers] [pauses] [growth] [kafka]` measures the rates and latencies of writing and reading. `scripts/bench`
+//! `speed NAME...` measures the rates and latencies of writing and reading. `scripts/bench`
 //! runs it, and docs/performance.md explains the results. For the echo, the program starts itself again as a server.
 
 #![allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, reason = "figures for people")]
 
 mod connection;
+mod costs;
 mod echo;
 mod figures;
 mod growth;
@@ -14,6 +15,7 @@ mod paced;
 mod pauses;
 mod peer;
 mod peers;
+mod plain;
 mod processes;
 mod rabbit;
 mod recovery;
@@ -39,6 +41,8 @@ fn main() -> Result<()> {
         match name.as_str() {
             "peers" => runtime.block_on(peers::run())?,
             "pauses" => runtime.block_on(pauses::run())?,
+            "scrub" => runtime.block_on(costs::scrub())?,
+            "write-back" => runtime.block_on(costs::write_back())?,
             "kafka" => runtime.block_on(kafka::run())?,
             "growth" => runtime.block_on(growth::run())?,
             _ => return Err(format!("no figure is called {name}").into()),

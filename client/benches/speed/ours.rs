@@ -49,6 +49,16 @@ impl Ours {
         Ok(Self { client: cluster.client().clone(), cluster, clock: Host::real().clock })
     }
 
+    /// From now on the client uses framed connections, or only gRPC.
+    pub(crate) async fn framed(mut self, allowed: bool) -> Result<Self> {
+        self.client = Client::builder()
+            .controllers(self.cluster.controller_addresses())
+            .framed(allowed)
+            .build()
+            .await?;
+        Ok(self)
+    }
+
     /// The process id of the first storage node.
     pub(crate) fn pid(&mut self) -> Option<u32> {
         self.cluster.spu(1).pid()

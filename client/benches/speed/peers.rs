@@ -16,10 +16,13 @@ use super::{recovery, replicated, synced};
 pub(crate) async fn run() -> Result<()> {
     let (mut ceilings, mut ours, mut fresh) = (Vec::new(), Vec::new(), Vec::new());
     let (mut redis, mut nats, mut rabbit) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut grpc_ceilings, mut grpc) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         fresh.push(fresh_memory_s_per_gib(&Host::real().clock));
-        ceilings.push(echo::round().await?);
-        ours.push(of_ours().await?);
+        grpc_ceilings.push(echo::round(false).await?);
+        grpc.push(of_ours(false).await?);
+        ceilings.push(echo::round(true).await?);
+        ours.push(of_ours(true).await?);
         // A server that could not be measured once is not tried again.
         if redis.len() == round {
             redis.extend(measured("redis", Redis::ALONE, of_peer));
@@ -32,8 +35,11 @@ pub(crate) async fn run() -> Result<()> {
         }
     }
     figure("fresh_memory_s_per_gib", &fresh, Bar::None);
-    echo::print(&ceilings);
-    for (name, rounds) in [("ours", &ours), ("redis", &redis), ("nats", &nats), ("rabbitmq", &rabbit)] {
+    echo::print("grpc_echo", &grpc_ceilings);
+    echo::print("echo", &ceilings);
+    for (name, rounds) in
+        [("ours", &ours), ("grpc", &grpc), ("redis", &redis), ("nats", &nats), ("rabbitmq", &rabbit)]
+    {
         for (row, value, bar) in &ROWS {
             let bar = if name == "ours" { *bar } else { Bar::None };
             figure(&format!("{name}_{row}"), &rounds.iter().map(value).collect::<Vec<_>>(), bar);
@@ -53,6 +59,7 @@ fn beside_echo(ours: &[Round], ceilings: &[Ceiling]) {
     figure("one_in_flight_to_echo", &ratio(|r| r.one_p50_us, |e| e.one_p50_us), Bar::None);
     figure("one_in_flight_to_echo_lane", &ratio(|r| r.one_p50_us, |e| e.lane_p50_us), Bar::None);
     figure("produce_to_echo", &ratio(|r| r.produce_mib_s, |e| e.produce_mib_s), Bar::None);
+    figure("produce_to_echo_file", &ratio(|r| r.produce_mib_s, |e| e.file_mib_s), Bar::None);
     figure("read_to_echo", &ratio(|r| r.read_mib_s, |e| e.read_mib_s), Bar::None);
 }
 

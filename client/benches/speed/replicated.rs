@@ -15,17 +15,20 @@ const WARM_UP: u32 = 1024;
 
 pub(crate) async fn run() -> Result<()> {
     let (mut ours, mut redis, mut nats) = (Vec::new(), Vec::new(), Vec::new());
+    let mut files = Vec::new();
     for round in 0..ROUNDS {
         ours.push(of_ours().await?);
         if redis.len() == round {
             let replicated = Redis { sync: "no", replicas: NODES - 1 };
             redis.extend(measured("redis with replicas", replicated, of_peer));
         }
+        files.push(super::plain::write_mib_s(NODES, RECORDS >> 10).await?);
         if nats.len() == round {
             nats.extend(measured("nats with replicas", Nats { replicas: NODES }, of_peer));
         }
     }
     figure("ours_replicated_mib_s", &ours, Bar::None);
+    figure("three_plain_files_mib_s", &files, Bar::None);
     figure("redis_replicated_mib_s", &redis, Bar::None);
     figure("nats_replicated_mib_s", &nats, Bar::None);
     figure("replicated_to_redis", &ratios(&ours, &redis), Bar::AtLeast(6.0));

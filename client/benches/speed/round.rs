@@ -63,8 +63,8 @@ fn thousands_s(records: u32, time: std::time::Duration) -> f64 {
 }
 
 /// Measures one storage node.
-pub(crate) async fn of_ours() -> Result<Round> {
-    let mut ours = Ours::start(VOLUME_BYTES).await?;
+pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
+    let mut ours = Ours::start(VOLUME_BYTES).await?.framed(framed).await?;
     let pid = ours.pid();
     for topic in ["load", "small"] {
         ours.topic(topic, TopicConfig { partitions: 1, ..Default::default() }).await?;

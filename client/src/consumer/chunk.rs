@@ -135,6 +135,7 @@ impl Decoder {
     }
 }
 
+#[inline]
 fn consumed(record: batch::Record, partition: u32, leader_epoch: LeaderEpoch) -> ConsumedRecord {
     ConsumedRecord {
         partition,

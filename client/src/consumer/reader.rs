@@ -4,15 +4,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::TryStreamExt as _;
 use plimsoll_host::retry::Backoff;
 use plimsoll_proto::ids::Offset;
 use plimsoll_proto::v1::{
-    self, ErrorDetail, FetchBatches, FetchOpen, FetchRequest, FetchResponse, Reason, fetch_request,
-    fetch_response,
+    self, ErrorDetail, FetchBatches, FetchOpen, FetchRequest, Reason, fetch_request, fetch_response,
 };
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 
 use super::beyond::BeyondEnd;
 use super::chunk::{Chunk, Decoder, Item, News};
@@ -233,11 +232,12 @@ impl Reader {
             Ok(node) => node,
             Err(invalid) => return again(invalid.to_string()),
         };
-        let opened = clock.timeout(SILENCE_MAX, node.spu.fetch(ReceiverStream::new(outgoing))).await;
-        let mut answers: Streaming<FetchResponse> = match opened {
+        let opening = node.fetch(&source.client.shared.host, ReceiverStream::new(outgoing));
+        let opened = clock.timeout(SILENCE_MAX, opening).await;
+        let mut answers = match opened {
             Err(_) => return again(format!("{}: no answer", place.address)),
             Ok(Err(status)) => return self.status(place, &status).await,
-            Ok(Ok(answer)) => answer.into_inner(),
+            Ok(Ok(answers)) => answers,
         };
         source.tell(ConsumerEvent::Connected { partition: source.partition.index, spu: place.spu });
         let mut images = source.client.watch_metadata();
@@ -250,7 +250,7 @@ impl Reader {
                 }
             }
             let answer = tokio::select! {
-                answer = clock.timeout(SILENCE_MAX, answers.message()) => answer,
+                answer = clock.timeout(SILENCE_MAX, answers.try_next()) => answer,
                 () = clock.sleep_until(owed.due().unwrap_or_default()), if owed.due().is_some() => continue,
                 _ = images.changed() => {
                     if self.moved(place) {

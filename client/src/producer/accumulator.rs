@@ -66,12 +66,12 @@ impl Accumulator {
         }
     }
 
-    /// Adds one record. `now` is the current time.
+    /// Adds one record. `now` reads the clock, which only the first record of a batch needs.
     pub(crate) fn push(
         &mut self,
         record: &NewRecord<'_>,
         permit: Option<OwnedSemaphorePermit>,
-        now: Duration,
+        now: impl FnOnce() -> Duration,
     ) -> Result<Pushed, NotTaken> {
         if self.closed {
             return Err(NotTaken::Closed);
@@ -81,7 +81,7 @@ impl Accumulator {
             !open.builder.is_empty() && open.builder.plain_bytes() + record.bytes_max() > self.batch_bytes
         };
         if let Some(open) = self.open.take_if(|open| full(open)) {
-            self.likely_bytes = open.builder.plain_bytes();
+            self.likely_bytes = likely_after(&open.builder);
             self.sealed.push_back(open);
             sealed = true;
         }
@@ -92,7 +92,7 @@ impl Accumulator {
             SealedBatch {
                 builder: BatchBuilder::new(self.compression).likely(likely),
                 completion: Completion::new(self.partition),
-                since: now,
+                since: now(),
                 permit: None,
             }
         });
@@ -103,8 +103,11 @@ impl Accumulator {
             (none, more) => *none = more,
         }
         let delivery = Delivery::new(Arc::clone(&open.completion), index);
-        if open.builder.plain_bytes() >= self.batch_bytes {
-            self.likely_bytes = open.builder.plain_bytes();
+        // If a record like this one would not fit any more, it would begin a new batch here. Records without keys go on in
+        // another partition, so it would stay alone.
+        let next_bytes = record.bytes_max().min(self.batch_bytes / 16);
+        if open.builder.plain_bytes() + next_bytes >= self.batch_bytes {
+            self.likely_bytes = likely_after(&open.builder);
             self.sealed.extend(self.open.take());
             (wake, sealed) = (true, true);
         }
@@ -163,6 +166,11 @@ impl Accumulator {
     }
 }
 
+/// A little more than a full batch, because a batch that outgrows its expected size is copied.
+fn likely_after(full: &BatchBuilder) -> usize {
+    full.plain_bytes() + full.plain_bytes() / 32
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -181,8 +189,8 @@ mod tests {
     fn an_open_batch_waits_for_linger_or_flush() {
         let mut accumulator = Accumulator::new(0, Compression::None, 1000);
         assert!(accumulator.pop(ms(0), LINGER, true).is_none());
-        let first = accumulator.push(&record(b"a"), None, ms(10)).expect("taken");
-        let second = accumulator.push(&record(b"b"), None, ms(12)).expect("taken");
+        let first = accumulator.push(&record(b"a"), None, || ms(10)).expect("taken");
+        let second = accumulator.push(&record(b"b"), None, || ms(12)).expect("taken");
         assert!(first.wake && !second.wake);
         assert_eq!(accumulator.ready_at(LINGER), Some(ms(15)));
         assert!(accumulator.pop(ms(14), LINGER, false).is_none());
@@ -190,7 +198,7 @@ mod tests {
         assert_eq!((batch.builder.len(), batch.since), (2, ms(10)));
         assert!(accumulator.is_empty());
 
-        let _third = accumulator.push(&record(b"c"), None, ms(20)).expect("taken");
+        let _third = accumulator.push(&record(b"c"), None, || ms(20)).expect("taken");
         assert!(accumulator.pop(ms(20), LINGER, true).is_some());
     }
 
@@ -198,19 +206,27 @@ mod tests {
     fn a_full_batch_does_not_wait() {
         let mut accumulator = Accumulator::new(0, Compression::None, 300);
         let value = [7u8; 150];
-        let first = accumulator.push(&record(&value), None, ms(0)).expect("taken");
-        let second = accumulator.push(&record(&value), None, ms(0)).expect("taken");
+        let first = accumulator.push(&record(&value), None, || ms(0)).expect("taken");
+        let second = accumulator.push(&record(&value), None, || ms(0)).expect("taken");
         assert!(!first.sealed && second.sealed && second.wake);
         assert_eq!(accumulator.pop(ms(0), LINGER, false).map(|b| b.builder.len()), Some(1));
         assert!(accumulator.pop(ms(0), LINGER, false).is_none());
     }
 
     #[test]
+    fn records_of_one_size_leave_none_behind_a_full_batch() {
+        let mut accumulator = Accumulator::new(0, Compression::None, 64 << 10);
+        while !accumulator.push(&record(&[7; 1000]), None, || ms(0)).expect("taken").sealed {}
+        assert_eq!(accumulator.pop(ms(0), LINGER, false).map(|b| b.builder.len()), Some(64));
+        assert!(accumulator.is_empty());
+    }
+
+    #[test]
     fn a_closed_one_takes_no_more_and_gives_what_it_has() {
         let mut accumulator = Accumulator::new(0, Compression::None, 300);
-        let _first = accumulator.push(&record(b"a"), None, ms(0)).expect("taken");
+        let _first = accumulator.push(&record(b"a"), None, || ms(0)).expect("taken");
         accumulator.close();
-        assert!(matches!(accumulator.push(&record(b"b"), None, ms(0)), Err(NotTaken::Closed)));
+        assert!(matches!(accumulator.push(&record(b"b"), None, || ms(0)), Err(NotTaken::Closed)));
         assert!(accumulator.pop(ms(0), LINGER, true).is_some());
     }
 }

@@ -1,16 +1,20 @@
-//! The Produce stream of one partition.
+//! The Produce streams of a producer. Partitions whose leaders are on the same volume share a stream, so that one
+//! write carries the batches of many partitions, and one write their answers.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, Waker};
 
+use bytes::Bytes;
 use futures::StreamExt;
-use plimsoll_host::{Task, Tasks};
+use plimsoll_host::{Host, Task};
+use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::v1::{ProduceRequest, ProduceResponse};
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
 
-use crate::connections::SpuStream;
+use crate::client::Shared;
 use crate::metadata::why_at;
+use crate::streams::SpuStream;
 
 /// A message from the connection to the worker.
 #[derive(Debug)]
@@ -29,69 +33,245 @@ pub(crate) struct Lost {
     pub(crate) sent: bool,
 }
 
-/// An open stream. It closes when dropped.
+/// Partitions with the same destination share a stream.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Destination {
+    pub(crate) address: String,
+    /// A slow volume must not delay the partitions of another one.
+    pub(crate) volume_id: Bytes,
+    /// Divides the partitions, because a node takes only so many requests from one stream.
+    pub(crate) group: u32,
+}
+
+/// The open streams of a producer.
+#[derive(Debug, Default)]
+pub(crate) struct Streams(Mutex<BTreeMap<Destination, Weak<SharedStream>>>);
+
+/// It closes with its last connection.
 #[derive(Debug)]
-pub(crate) struct Connection {
-    pub(crate) number: u64,
-    requests: mpsc::Sender<ProduceRequest>,
-    sent: Arc<AtomicBool>,
+struct SharedStream {
+    traffic: Arc<Mutex<Traffic>>,
     _task: Task,
 }
 
-impl Connection {
-    /// Opens a stream for at most `in_flight_max` unanswered requests.
-    pub(crate) fn open(
-        tasks: &Tasks,
-        node: SpuStream,
+/// The partitions on one stream, each with a seat, and their requests.
+#[derive(Debug, Default)]
+struct Traffic {
+    seats: BTreeMap<u64, Seat>,
+    /// Requests that the transport has not taken yet. The window of each partition limits their number.
+    queued: VecDeque<(u64, ProduceRequest)>,
+    /// The seat and the partition's own request id, by the request id on the stream.
+    in_flight: BTreeMap<u64, (u64, u64)>,
+    /// The last number that a seat or a request got.
+    numbered: u64,
+    transport: Option<Waker>,
+    ended: bool,
+}
+
+#[derive(Debug)]
+struct Seat {
+    connection: u64,
+    sent: bool,
+    incoming: mpsc::Sender<Incoming>,
+}
+
+/// The seat of one partition on a stream. Requests that have not left when it is dropped never do.
+#[derive(Debug)]
+pub(crate) struct Connection {
+    pub(crate) number: u64,
+    seat: u64,
+    stream: Arc<SharedStream>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Streams {
+    /// Joins the stream to a destination, and opens it if necessary.
+    pub(crate) fn connect(
+        &self,
+        client: &Shared,
+        to: Destination,
         number: u64,
-        in_flight_max: usize,
-        incoming: mpsc::Sender<Incoming>,
-    ) -> Self {
-        let (requests, outgoing) = mpsc::channel(in_flight_max.max(1));
-        let sent = Arc::new(AtomicBool::new(false));
-        let task = tasks.spawn("produce", run(node, outgoing, number, Arc::clone(&sent), incoming));
-        Self { number, requests, sent, _task: task }
-    }
-
-    /// True if a request may have left this client.
-    pub(crate) fn has_sent(&self) -> bool {
-        self.sent.load(Ordering::Acquire)
-    }
-
-    /// Queues a request. Returns false if the stream is closed or full.
-    pub(crate) fn send(&self, request: ProduceRequest) -> bool {
-        self.requests.try_send(request).is_ok()
+        incoming: &mpsc::Sender<Incoming>,
+    ) -> Result<Connection, Invalid> {
+        let mut streams = lock(&self.0);
+        if let Some(stream) = streams.get(&to).and_then(Weak::upgrade) {
+            let mut traffic = lock(&stream.traffic);
+            if !traffic.ended {
+                let seat = traffic.join(number, incoming);
+                return Ok(Connection { number, seat, stream: Arc::clone(&stream) });
+            }
+        }
+        let node = client.connections.spu_stream(&to.address)?;
+        let traffic = Arc::<Mutex<Traffic>>::default();
+        let seat = lock(&traffic).join(number, incoming);
+        let task = client.host.tasks.spawn("produce", run(client.host.clone(), node, Arc::clone(&traffic)));
+        let stream = Arc::new(SharedStream { traffic, _task: task });
+        streams.retain(|_, stream| stream.strong_count() > 0);
+        streams.insert(to, Arc::downgrade(&stream));
+        Ok(Connection { number, seat, stream })
     }
 }
 
-async fn run(
-    mut node: SpuStream,
-    outgoing: mpsc::Receiver<ProduceRequest>,
-    number: u64,
-    sent: Arc<AtomicBool>,
-    incoming: mpsc::Sender<Incoming>,
-) {
-    // The transport takes a request from the queue only once it is connected.
-    let taken = Arc::clone(&sent);
-    let requests = ReceiverStream::new(outgoing).inspect(move |_| taken.store(true, Ordering::Release));
-    let why = match node.spu.produce(requests).await {
-        Err(status) => why_at(&node.address, &status),
-        Ok(answer) => {
-            let mut answers = answer.into_inner();
-            loop {
-                match answers.next().await {
-                    Some(Ok(answer)) => {
-                        if incoming.send(Incoming::Answer(Box::new(answer))).await.is_err() {
-                            return;
-                        }
-                    }
-                    Some(Err(status)) => break why_at(&node.address, &status),
-                    None => break "the server closed the stream".to_owned(),
-                }
-            }
+impl Connection {
+    /// Queues a request. If the stream has ended, the worker gets [`Incoming::Lost`] instead of an answer.
+    pub(crate) fn send(&self, request: ProduceRequest) {
+        let mut traffic = lock(&self.stream.traffic);
+        traffic.queued.push_back((self.seat, request));
+        let transport = traffic.transport.take();
+        // The transport needs the lock first.
+        drop(traffic);
+        transport.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        lock(&self.stream.traffic).leave(self.seat);
+    }
+}
+
+impl Drop for SharedStream {
+    fn drop(&mut self) {
+        lock(&self.traffic).end();
+    }
+}
+
+impl Traffic {
+    fn join(&mut self, connection: u64, incoming: &mpsc::Sender<Incoming>) -> u64 {
+        self.numbered += 1;
+        self.seats.insert(self.numbered, Seat { connection, sent: false, incoming: incoming.clone() });
+        self.numbered
+    }
+
+    fn leave(&mut self, seat: u64) {
+        self.seats.remove(&seat);
+        self.queued.retain(|(of, _)| *of != seat);
+        self.in_flight.retain(|_, (of, _)| *of != seat);
+    }
+
+    /// Gives the next request to the transport.
+    fn poll_request(&mut self, context: &Context<'_>) -> Poll<Option<ProduceRequest>> {
+        if self.ended {
+            return Poll::Ready(None);
         }
+        let Some((seat, request)) = self.queued.pop_front() else {
+            self.transport = Some(context.waker().clone());
+            return Poll::Pending;
+        };
+        self.seats.entry(seat).and_modify(|seat| seat.sent = true);
+        self.numbered += 1;
+        self.in_flight.insert(self.numbered, (seat, request.request_id));
+        Poll::Ready(Some(ProduceRequest { request_id: self.numbered, ..request }))
+    }
+
+    /// Gives an answer the partition's own request id, and returns the way to its worker. `None` if it has left.
+    fn address(&mut self, answer: &mut ProduceResponse) -> Option<mpsc::Sender<Incoming>> {
+        let (seat, request_id) = self.in_flight.remove(&answer.request_id)?;
+        answer.request_id = request_id;
+        Some(self.seats.get(&seat)?.incoming.clone())
+    }
+
+    /// From now on no request leaves. Returns all seats.
+    fn end(&mut self) -> BTreeMap<u64, Seat> {
+        self.ended = true;
+        self.transport.take().into_iter().for_each(Waker::wake);
+        std::mem::take(&mut self.seats)
+    }
+}
+
+async fn run(host: Host, mut node: SpuStream, traffic: Arc<Mutex<Traffic>>) {
+    let why = match carry(&host, &mut node, &traffic).await {
+        Ok(()) => "the server closed the stream".to_owned(),
+        Err(status) => why_at(&node.address, &status),
     };
-    // The send fails only if the worker is gone.
-    let lost = Lost { number, why, sent: sent.load(Ordering::Acquire) };
-    drop(incoming.send(Incoming::Lost(lost)).await);
+    // The next stream may need its framed connection.
+    drop(node);
+    let seats = lock(&traffic).end();
+    for Seat { connection, sent, incoming } in seats.into_values() {
+        // Sending fails only if the worker is gone. The same applies below.
+        drop(incoming.send(Incoming::Lost(Lost { number: connection, why: why.clone(), sent })).await);
+    }
+}
+
+async fn carry(
+    host: &Host,
+    node: &mut SpuStream,
+    traffic: &Arc<Mutex<Traffic>>,
+) -> Result<(), tonic::Status> {
+    let queue = Arc::clone(traffic);
+    let requests = futures::stream::poll_fn(move |context| lock(&queue).poll_request(context));
+    let mut answers = node.produce(host, requests).await?;
+    while let Some(mut answer) = answers.next().await.transpose()? {
+        let worker = lock(traffic).address(&mut answer);
+        if let Some(worker) = worker {
+            drop(worker.send(Incoming::Answer(Box::new(answer))).await);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Three partitions, each with a request of the id 7 in the queue.
+    fn three() -> (Traffic, [(u64, mpsc::Sender<Incoming>); 3]) {
+        let mut traffic = Traffic::default();
+        let seats = [0, 1, 2].map(|partition| {
+            let worker = mpsc::channel(1).0;
+            let seat = traffic.join(1, &worker);
+            traffic
+                .queued
+                .push_back((seat, ProduceRequest { partition, request_id: 7, ..Default::default() }));
+            (seat, worker)
+        });
+        (traffic, seats)
+    }
+
+    fn take(traffic: &mut Traffic) -> Option<ProduceRequest> {
+        match traffic.poll_request(&Context::from_waker(Waker::noop())) {
+            Poll::Ready(request) => request,
+            Poll::Pending => None,
+        }
+    }
+
+    fn answer_to(request: &ProduceRequest) -> ProduceResponse {
+        ProduceResponse { request_id: request.request_id, ..Default::default() }
+    }
+
+    #[test]
+    fn answers_in_any_order_reach_their_partitions_once() {
+        let (mut traffic, seats) = three();
+        let sent = [(); 3].map(|()| take(&mut traffic).unwrap());
+        for at in [2, 0, 1] {
+            let mut answer = answer_to(&sent[at]);
+            assert!(traffic.address(&mut answer).unwrap().same_channel(&seats[at].1));
+            assert_eq!(answer.request_id, 7);
+            assert!(traffic.address(&mut answer_to(&sent[at])).is_none());
+        }
+    }
+
+    #[test]
+    fn a_partition_that_has_left_sends_nothing_and_gets_nothing() {
+        let (mut traffic, seats) = three();
+        let first = take(&mut traffic).unwrap();
+        traffic.leave(seats[0].0);
+        traffic.leave(seats[1].0);
+        traffic.join(2, &seats[0].1);
+        assert!(traffic.address(&mut answer_to(&first)).is_none());
+        assert_eq!(take(&mut traffic).map(|request| request.partition), Some(2));
+        assert_eq!(take(&mut traffic), None);
+    }
+
+    #[test]
+    fn a_request_that_counts_as_not_sent_never_leaves() {
+        let (mut traffic, _) = three();
+        take(&mut traffic).unwrap();
+        let sent: Vec<bool> = traffic.end().values().map(|seat| seat.sent).collect();
+        assert_eq!(sent, [true, false, false]);
+        assert_eq!(take(&mut traffic), None);
+    }
 }

@@ -7,6 +7,7 @@ use plimsoll_proto::ids::TopicId;
 use tokio::sync::{Notify, broadcast, watch};
 
 use super::accumulator::Accumulator;
+use super::connection::Streams;
 use super::event::{ProducerEvent, ProducerStats};
 use super::settings::Settings;
 use crate::client::Client;
@@ -28,6 +29,7 @@ pub(crate) struct Core {
     partition_count: AtomicU32,
     /// Number of flushes in progress. While there is one, no batch waits for more records.
     pub(crate) flushing: AtomicUsize,
+    pub(crate) streams: Streams,
     pub(crate) counters: Counters,
     pub(crate) events: broadcast::Sender<ProducerEvent>,
 }
@@ -71,6 +73,7 @@ impl Core {
             partitions: RwLock::new(Partitions { queues: Arc::default(), closed: false }),
             partition_count: 0.into(),
             flushing: 0.into(),
+            streams: Streams::default(),
             counters: Counters::default(),
             events: broadcast::Sender::new(EVENTS_MAX),
         }
@@ -186,7 +189,7 @@ mod tests {
         assert!(Arc::ptr_eq(&before[1], &queues[1]), "those that are there stay");
         core.close();
         assert_eq!(added(9), [0; 0]);
-        let late = queues[4].lock().push(&Default::default(), None, std::time::Duration::ZERO);
+        let late = queues[4].lock().push(&Default::default(), None, || std::time::Duration::ZERO);
         assert!(late.is_err(), "closed");
     }
 }

@@ -132,7 +132,7 @@ impl Producer {
             Err(kind) => return Err(ProduceError::with_record(kind, record)),
         };
         let queue = &queues[usize::try_from(partition).expect("a u32 fits into usize")];
-        let now = core.client.shared.host.clock.now();
+        let now = || core.client.shared.host.clock.now();
         let pushed = queue.lock().push(&new, Some(permit), now);
         match pushed {
             Ok(pushed) => {

@@ -121,7 +121,25 @@ const GATHER_EACH: Duration = Duration::from_micros(100);
 const GATHER_MIN: Duration = Duration::from_millis(2);
 const GATHER_MAX: Duration = Duration::from_millis(100);
 
+/// Requests and bytes that a node takes from one stream before it answers.
+const STREAM_REQUESTS_MAX: usize = 1024;
+const STREAM_BYTES_MAX: usize = 32 << 20;
+
 impl Settings {
+    /// Number of partitions that may share a stream. A node must take all that they have in flight. Otherwise
+    /// partitions that wait for a follower would delay the others.
+    pub(crate) fn partitions_a_stream(&self, batch_bytes_max: usize) -> u32 {
+        let requests = if self.in_flight() > IDEMPOTENT_IN_FLIGHT_MAX {
+            // A node that is short of room stops reading behind so many batches of one partition.
+            0
+        } else if self.buffer_bytes <= STREAM_BYTES_MAX {
+            STREAM_REQUESTS_MAX
+        } else {
+            STREAM_REQUESTS_MAX.min(STREAM_BYTES_MAX / batch_bytes_max.max(1))
+        };
+        u32::try_from(requests / self.in_flight()).unwrap_or(1).max(1)
+    }
+
     /// Time that a batch that is not full waits for more records. By default it does not wait when the
     /// partition has nothing in flight: there is no answer to wait for.
     pub(crate) fn linger(&self, under_way: bool, partitions: u32) -> Duration {
@@ -142,6 +160,15 @@ impl Settings {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn partitions_share_a_stream_as_far_as_a_node_takes_all_their_requests() {
+        let of = |settings: Settings| settings.partitions_a_stream(1 << 20);
+        assert_eq!(of(Settings::default()), 204);
+        assert_eq!(of(Settings { idempotent: false, ..Settings::default() }), 1024);
+        assert_eq!(of(Settings { buffer_bytes: 64 << 20, ..Settings::default() }), 6);
+        assert_eq!(of(Settings { idempotent: false, in_flight_max: Some(6), ..Settings::default() }), 1);
+    }
 
     #[test]
     fn a_batch_gathers_only_behind_another_one_and_longer_with_many_partitions() {

@@ -11,7 +11,7 @@ use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, ProduceRequest, ProduceResponse, Reason, produce_response};
 use tokio::sync::{mpsc, watch};
 
-use super::connection::{Connection, Incoming, Lost};
+use super::connection::{Connection, Destination, Incoming, Lost};
 use super::core::{Core, PartitionQueue, count};
 use super::event::ProducerEvent;
 use super::held::{Held, Payload, hold};
@@ -337,19 +337,24 @@ impl Worker {
             timeout_ms: u32::try_from(SERVER_WAIT_MAX.as_millis()).unwrap_or(u32::MAX),
             batch: bytes,
         };
-        if !self.connection.as_ref().is_some_and(|open| open.send(request)) {
-            let sent = self.connection.take().is_some_and(|open| open.has_sent());
-            let lost =
-                Lost { number: connection, why: "the stream accepts no more requests".to_owned(), sent };
-            self.window.connection_lost(&lost, now, &mut self.commands);
+        if let Some(open) = &self.connection {
+            open.send(request);
         }
     }
 
     fn connect(&self, number: u64, target: &Target) -> Result<Connection, String> {
-        let shared = &self.core.client.shared;
-        let node = shared.connections.spu_stream(&target.address).map_err(|invalid| invalid.to_string())?;
-        let in_flight_max = self.core.settings.in_flight();
-        Ok(Connection::open(&shared.host.tasks, node, number, in_flight_max, self.incoming_sender.clone()))
+        let Core { client, settings, streams, .. } = &*self.core;
+        let image = client.metadata();
+        let replicas = image.partition(&self.partition).map_or(&[][..], |partition| &partition.replicas);
+        let leader = replicas.iter().find(|replica| replica.spu_id == target.spu.0);
+        let to = Destination {
+            address: target.address.clone(),
+            volume_id: leader.map(|replica| replica.volume_id.clone()).unwrap_or_default(),
+            group: self.partition.index / settings.partitions_a_stream(self.core.batch_bytes_max),
+        };
+        streams
+            .connect(&client.shared, to, number, &self.incoming_sender)
+            .map_err(|invalid| invalid.to_string())
     }
 
     fn acked(&mut self, batch: BatchNo, ack: Ack) {

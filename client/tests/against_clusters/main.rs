@@ -5,6 +5,7 @@ mod deadlines;
 mod dual_stack;
 mod earlier_programs;
 mod examples;
+mod framed;
 mod full_disks;
 mod producing;
 mod python;

@@ -72,7 +72,7 @@ where
 
 impl Gate {
     /// Decides about a call. The handler decides about topics and groups, because only the handler reads their names.
-    pub(super) fn admit<B>(&self, request: &Request<B>) -> Result<Permit, Status> {
+    pub(crate) fn admit<B>(&self, request: &Request<B>) -> Result<Permit, Status> {
         let path = request.uri().path();
         let Some(needs) = table::grpc(path) else {
             return Err(Status::unimplemented("this server does not know the method"));

@@ -178,6 +178,15 @@ impl Places {
     }
 }
 
+impl Place {
+    /// True if more than a quarter of the places is taken, of this address or of the port.
+    pub(super) fn is_crowded(&self) -> bool {
+        let Limits { port, address, .. } = self.places.limits;
+        let open = self.places.open.lock().unwrap_or_else(PoisonError::into_inner);
+        open.get(&self.from).is_some_and(|same| *same > address / 4) || open.values().sum::<u64>() > port / 4
+    }
+}
+
 impl Drop for Place {
     fn drop(&mut self) {
         self.places.connections.counts.closed.fetch_add(1, Ordering::AcqRel);

@@ -7,6 +7,7 @@
 mod connections;
 mod crowd;
 mod dial;
+pub mod framed;
 mod happy_eyeballs;
 #[cfg(test)]
 mod hostile_tests;

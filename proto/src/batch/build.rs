@@ -1,10 +1,11 @@
 //! Builds a batch record by record.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 
 use super::codec::{self, Compression};
 use super::error::BatchError;
-use super::header::{ATTRIBUTES_AT, BatchHeader, CRC_AT, HEADER_BYTES, ProducerSequence, put};
+use super::growing::Growing;
+use super::header::{BatchHeader, CRC_AT, HEADER_BYTES, ProducerSequence, crc_of, put};
 use super::varint;
 use crate::ids::Offset;
 
@@ -23,6 +24,7 @@ pub struct NewRecord<'a> {
 
 impl NewRecord<'_> {
     /// Returns the largest number of bytes that the record adds to a batch, before compression.
+    #[inline]
     pub fn bytes_max(&self) -> usize {
         // Length, attributes, timestamp delta, offset delta and header count: 5 + 1 + 10 + 5 + 5.
         26 + part_bytes(self.key)
@@ -43,14 +45,9 @@ pub struct BatchBuilder {
     base_timestamp_ms: i64,
     max_timestamp_ms: i64,
     count: u32,
-    /// Expected size of the batch in bytes. 0 if it is unknown.
-    likely_bytes: usize,
     /// Space for the header, then the uncompressed records.
-    out: BytesMut,
+    out: Growing,
 }
-
-/// When a batch has reached 1/8 of its expected size, memory for the whole expected size is allocated.
-const LIKELY_FROM: usize = 8;
 
 impl BatchBuilder {
     /// Creates an empty batch.
@@ -60,17 +57,9 @@ impl BatchBuilder {
 
     /// Creates an empty batch with memory for `bytes` of uncompressed records.
     pub fn with_capacity(compression: Compression, bytes: usize) -> Self {
-        let mut out = BytesMut::with_capacity(HEADER_BYTES.saturating_add(bytes));
-        out.put_bytes(0, HEADER_BYTES);
-        Self {
-            compression,
-            producer: None,
-            base_timestamp_ms: -1,
-            max_timestamp_ms: -1,
-            count: 0,
-            likely_bytes: 0,
-            out,
-        }
+        let mut out = Growing::with_capacity(HEADER_BYTES.saturating_add(bytes));
+        out.extend(&[0; HEADER_BYTES]);
+        Self { compression, producer: None, base_timestamp_ms: -1, max_timestamp_ms: -1, count: 0, out }
     }
 
     /// Sets the expected size of the batch before compression, in bytes. The batch is then copied less often
@@ -78,7 +67,7 @@ impl BatchBuilder {
     /// it.
     #[must_use]
     pub fn likely(mut self, bytes: usize) -> Self {
-        self.likely_bytes = bytes;
+        self.out.likely_bytes = bytes;
         self
     }
 
@@ -135,9 +124,8 @@ impl BatchBuilder {
                 .iter()
                 .map(|(k, v)| sized_len(Some(k.as_bytes())) + sized_len(*v))
                 .sum::<usize>();
-        self.make_room(varint::len(signed(length)) + length);
         varint::put(&mut self.out, signed(length));
-        self.out.put_u8(0);
+        self.out.push(0);
         varint::put(&mut self.out, timestamp_delta);
         varint::put(&mut self.out, offset_delta);
         put_sized(&mut self.out, record.key);
@@ -151,36 +139,31 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Allocates memory for `more` bytes. The memory grows only by an eighth, unless a larger size is
-    /// expected. If it doubled, a batch could use twice the size of its records. Callers limit the memory of
-    /// many batches by the size of the records, so this limit would be wrong.
-    fn make_room(&mut self, more: usize) {
-        let needed = self.out.len().saturating_add(more);
-        if needed > self.out.capacity() {
-            let eighth_more = self.out.len().saturating_add(self.out.len() / 8 + 512);
-            let likely = if needed >= self.likely_bytes / LIKELY_FROM { self.likely_bytes } else { 0 };
-            let mut grown = BytesMut::with_capacity(needed.max(eighth_more).max(likely));
-            grown.extend_from_slice(&self.out);
-            self.out = grown;
-        }
-    }
-
     /// Encodes the batch.
     ///
     /// # Errors
     /// [`BatchError::Encode`] if there are no records or if the compression fails.
-    pub fn build(mut self) -> Result<BytesMut, BatchError> {
+    pub fn build(self) -> Result<BytesMut, BatchError> {
+        self.build_shared().map(BytesMut::from)
+    }
+
+    /// Like [`BatchBuilder::build`], but returns shared bytes.
+    ///
+    /// # Errors
+    /// As [`BatchBuilder::build`].
+    pub fn build_shared(self) -> Result<Bytes, BatchError> {
         let Some(last_offset_delta) = self.count.checked_sub(1) else {
             return Err(BatchError::Encode { why: "the batch has no record" });
         };
+        let mut out = self.out.into_vec();
         if self.compression != Compression::None {
-            let packed = codec::compress(self.compression, &self.out[HEADER_BYTES..])?;
-            self.out.truncate(HEADER_BYTES);
-            self.out.extend_from_slice(&packed);
+            let packed = codec::compress(self.compression, &out[HEADER_BYTES..])?;
+            out.truncate(HEADER_BYTES);
+            out.extend_from_slice(&packed);
         }
         let header = BatchHeader {
             base_offset: Offset::ZERO,
-            size_bytes: self.out.len(),
+            size_bytes: out.len(),
             leader_epoch: None,
             crc: 0,
             compression: self.compression,
@@ -193,19 +176,11 @@ impl BatchBuilder {
             producer: self.producer,
             record_count: self.count,
         };
-        let room = self.out.first_chunk_mut().expect("room for the header was made at the start");
+        let room = out.first_chunk_mut().expect("room for the header was made at the start");
         header.write_without_crc(room)?;
-        let crc = crc32c::crc32c(&self.out[ATTRIBUTES_AT..]);
-        put(&mut self.out, CRC_AT, crc.to_be_bytes());
-        Ok(self.out)
-    }
-
-    /// Like [`BatchBuilder::build`], but returns shared bytes.
-    ///
-    /// # Errors
-    /// As [`BatchBuilder::build`].
-    pub fn build_shared(self) -> Result<Bytes, BatchError> {
-        self.build().map(BytesMut::freeze)
+        let crc = crc_of(&out);
+        put(&mut out, CRC_AT, crc.to_be_bytes());
+        Ok(out.into())
     }
 }
 
@@ -217,12 +192,13 @@ fn sized_len(part: Option<&[u8]>) -> usize {
     part.map_or(1, |p| varint::len(signed(p.len())) + p.len())
 }
 
-fn put_sized(out: &mut BytesMut, part: Option<&[u8]>) {
+#[inline]
+fn put_sized(out: &mut Growing, part: Option<&[u8]>) {
     match part {
         None => varint::put(out, -1),
         Some(part) => {
             varint::put(out, signed(part.len()));
-            out.extend_from_slice(part);
+            out.extend(part);
         }
     }
 }

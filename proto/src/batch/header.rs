@@ -99,6 +99,11 @@ pub struct BatchHeader {
     pub record_count: u32,
 }
 
+/// Computes the CRC-32C of a whole batch.
+pub(super) fn crc_of(batch: &[u8]) -> u32 {
+    crc_fast::crc32_iscsi(&batch[ATTRIBUTES_AT..])
+}
+
 impl BatchHeader {
     /// Reads the header at the start of `bytes` and checks each field. Does not need the records, and does
     /// not check the CRC.

@@ -24,6 +24,7 @@
 mod build;
 mod codec;
 mod error;
+mod growing;
 mod header;
 mod record;
 mod split;

@@ -74,6 +74,7 @@ impl Records {
         &self.header
     }
 
+    #[inline]
     fn read(&mut self) -> Result<Record, BatchError> {
         let mut rest = &self.plain[self.at..];
         let span = walk(&mut rest, self.next)?;
@@ -114,6 +115,7 @@ impl Records {
 impl Iterator for Records {
     type Item = Result<Record, BatchError>;
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         if self.next >= self.header.record_count {
             return None;
@@ -178,6 +180,7 @@ struct Span<'a> {
 }
 
 /// Reads one record from the start of `bytes`. Checks every length against the remaining bytes.
+#[inline]
 fn walk<'a>(bytes: &mut &'a [u8], index: u32) -> Result<Span<'a>, BatchError> {
     let bad = |why| BatchError::Record { index, why };
     let length = varint::take(bytes).ok_or(bad("length is cut off"))?;
@@ -209,6 +212,7 @@ fn walk<'a>(bytes: &mut &'a [u8], index: u32) -> Result<Span<'a>, BatchError> {
 /// Reads a length and the bytes that it counts. The inner `None` means a length of -1, the outer one means
 /// invalid bytes.
 #[expect(clippy::option_option, reason = "absent value and broken encoding are two things")]
+#[inline]
 fn sized<'a>(fields: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let length = varint::take(fields)?;
     if length == -1 {

@@ -3,9 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::error::BatchError;
-use super::header::{
-    ATTRIBUTES_AT, BatchHeader, CRC_AT, HEADER_BYTES, LEADER_EPOCH_AT, MAX_TIMESTAMP_AT, put,
-};
+use super::header::{BatchHeader, CRC_AT, HEADER_BYTES, LEADER_EPOCH_AT, MAX_TIMESTAMP_AT, crc_of, put};
 use super::record;
 use crate::ids::{LeaderEpoch, Offset};
 use crate::v1::TopicConfig;
@@ -129,7 +127,7 @@ impl CheckedBatch {
         }
         let mut dated = BytesMut::from(&bytes[..]);
         put(&mut dated, MAX_TIMESTAMP_AT, latest.to_be_bytes());
-        let crc = crc32c::crc32c(&dated[ATTRIBUTES_AT..]);
+        let crc = crc_of(&dated);
         put(&mut dated, CRC_AT, crc.to_be_bytes());
         (header.max_timestamp_ms, header.crc) = (latest, crc);
         Ok(Self { bytes: dated.freeze(), header })
@@ -166,7 +164,7 @@ fn verify_header(bytes: &[u8], limits: &Limits) -> Result<BatchHeader, BatchErro
     if bytes.len() > header.size_bytes {
         return Err(BatchError::TrailingBytes { extra: bytes.len() - header.size_bytes });
     }
-    let found = crc32c::crc32c(&bytes[ATTRIBUTES_AT..]);
+    let found = crc_of(bytes);
     if found != header.crc {
         return Err(BatchError::Checksum { expected: header.crc, found });
     }

@@ -3,15 +3,17 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use futures::TryStreamExt as _;
 use plimsoll_host::log_budget::{Key, LogBudget};
+use plimsoll_host::net::framed::Messages;
 use plimsoll_host::retry::Backoff;
 use plimsoll_host::{ChannelOptions, Host};
+use plimsoll_proto::methods;
 use plimsoll_proto::status::reason_name;
 use plimsoll_proto::v1;
 use plimsoll_proto::v1::peer_client::PeerClient;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
 
 use crate::runtime::{Following, NodeHandle, POSITIONS_MAX};
 
@@ -36,6 +38,7 @@ pub(super) struct Fetcher {
     node: NodeHandle,
     following: Following,
     log_budget: LogBudget,
+    synced: watch::Receiver<()>,
     next_fetch: u64,
     /// Index of the first position in the next fetch, if there are more positions than fit in one fetch.
     next_position: usize,
@@ -61,14 +64,24 @@ enum Ended {
 /// An open stream to the leader.
 struct Stream {
     requests: mpsc::Sender<v1::ReplicateRequest>,
-    answers: Streaming<v1::ReplicateResponse>,
+    answers: Messages<v1::ReplicateResponse>,
     /// Positions of the fetches in flight; at most two fetches.
     under_way: VecDeque<Vec<v1::ReplicaPosition>>,
 }
 
 impl Fetcher {
     pub(super) fn new(host: Host, node: NodeHandle, following: Following, log_budget: LogBudget) -> Self {
-        Self { host, node, following, log_budget, next_fetch: 1, next_position: 0, interrupted_at: None }
+        let synced = node.followers_synced();
+        Self {
+            host,
+            node,
+            following,
+            log_budget,
+            synced,
+            next_fetch: 1,
+            next_position: 0,
+            interrupted_at: None,
+        }
     }
 
     /// Fetches until the task is dropped.
@@ -107,6 +120,7 @@ impl Fetcher {
         let mut stream: Option<Stream> = None;
         loop {
             changes.mark_unchanged();
+            self.synced.mark_unchanged();
             let positions = self.node.positions(&self.following).await;
             let positions = positions.map_err(|detail| Ended::Refused(Box::new(detail)))?;
             if positions.is_empty() {
@@ -137,12 +151,24 @@ impl Fetcher {
     }
 
     async fn open(&self) -> Result<Stream, Ended> {
-        let channel = self.host.network.channel(&self.following.address, &ChannelOptions::default())?;
-        let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
         let (requests, outbound) = mpsc::channel(2);
-        let opening = client.replicate(ReceiverStream::new(outbound));
+        let opening = self.call(ReceiverStream::new(outbound));
         let answers = self.host.clock.timeout(ANSWER_GRACE, opening).await.map_err(|_| Ended::Silent)??;
-        Ok(Stream { requests, answers: answers.into_inner(), under_way: VecDeque::new() })
+        Ok(Stream { requests, answers, under_way: VecDeque::new() })
+    }
+
+    /// Calls the leader on a framed connection if possible, otherwise over gRPC.
+    async fn call(
+        &self,
+        requests: ReceiverStream<v1::ReplicateRequest>,
+    ) -> Result<Messages<v1::ReplicateResponse>, Ended> {
+        let (network, address) = (&self.host.network, &self.following.address);
+        if let Some(call) = network.open_framed(address, methods::REPLICATE, &[]).await? {
+            return Ok(Box::pin(call.start(&self.host.tasks, requests, MESSAGE_BYTES_MAX)));
+        }
+        let channel = network.channel(address, &ChannelOptions::default())?;
+        let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        Ok(Box::pin(client.replicate(requests).await?.into_inner()))
     }
 
     async fn send(
@@ -150,17 +176,26 @@ impl Fetcher {
         stream: &mut Stream,
         mut positions: Vec<v1::ReplicaPosition>,
     ) -> Result<(), Ended> {
-        let (spu, incarnation) = self.node.identity();
         let fetches = u32::try_from(positions.len().div_ceil(POSITIONS_MAX)).unwrap_or(u32::MAX).max(1);
         self.next_position = take_turn(&mut positions, self.next_position, POSITIONS_MAX);
+        // If the positions need several fetches, all of them are sent within one wait.
+        self.ask(stream, positions, WAIT_MAX / fetches).await
+    }
+
+    async fn ask(
+        &mut self,
+        stream: &mut Stream,
+        positions: Vec<v1::ReplicaPosition>,
+        wait: Duration,
+    ) -> Result<(), Ended> {
+        let (spu, incarnation) = self.node.identity();
         stream.under_way.push_back(positions.clone());
         let request = v1::ReplicateRequest {
             cluster_id: self.node.cluster_id().to_bytes(),
             fetch_id: self.next_fetch,
             spu_id: spu.0,
             incarnation: incarnation.0,
-            // If the positions need several fetches, all of them are sent within one wait.
-            wait_ms_max: u32::try_from((WAIT_MAX / fetches).as_millis()).unwrap_or(u32::MAX),
+            wait_ms_max: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
             bytes_max: BYTES_MAX,
             positions,
         };
@@ -169,16 +204,23 @@ impl Fetcher {
     }
 
     /// Takes the answers to all fetches in flight. If the assignment of followers to leaders changes
-    /// meanwhile, a second fetch ends the wait of the first.
+    /// meanwhile, or if a follower was synced, a second fetch ends the wait of the first.
     async fn take_answers(
         &mut self,
         stream: &mut Stream,
         changes: &mut watch::Receiver<u64>,
     ) -> Result<(), Ended> {
         while !stream.under_way.is_empty() {
+            let unsynced = |position: &v1::ReplicaPosition| position.durable_end < position.log_end;
+            let awaits_sync = stream.under_way.len() == 1 && stream.under_way[0].iter().any(unsynced);
             let answer = tokio::select! {
-                answer = self.host.clock.timeout(WAIT_MAX + ANSWER_GRACE, stream.answers.message()) => {
+                answer = self.host.clock.timeout(WAIT_MAX + ANSWER_GRACE, stream.answers.try_next()) => {
                     answer.map_err(|_| Ended::Silent)??.ok_or(Ended::Closed)?
+                }
+                Ok(()) = self.synced.changed(), if awaits_sync => {
+                    // It only ends the wait. With positions, the leader could send the same records twice.
+                    self.ask(stream, Vec::new(), Duration::ZERO).await?;
+                    continue;
                 }
                 Ok(()) = changes.changed(), if stream.under_way.len() == 1 => {
                     let positions = self.node.positions(&self.following).await.unwrap_or_default();

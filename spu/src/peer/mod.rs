@@ -16,6 +16,6 @@ mod fetchers;
 mod mender;
 mod service;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use service::PeerService;

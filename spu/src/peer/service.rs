@@ -1,14 +1,14 @@
 //! The service that other storage nodes call.
 
-use std::pin::Pin;
 use std::time::Duration;
 
+use futures::TryStreamExt as _;
+use plimsoll_host::net::framed::Messages;
 use plimsoll_host::{ChannelOptions, Host, Probe, Task};
 use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_proto::v1::peer_client::PeerClient;
 use plimsoll_proto::v1::{self, peer_server::Peer};
 use tokio::sync::{mpsc, watch};
-use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -40,9 +40,17 @@ impl PeerService {
         let menders = node.volumes().into_iter().map(mend).collect();
         Self { host, node, _fetchers: fetchers, _menders: menders }
     }
+
+    /// Serves the stream of a follower, whichever kind of connection carries it.
+    pub(crate) fn open_replicate(&self, requests: Messages<v1::ReplicateRequest>) -> Responses {
+        let (responses, outbound) = mpsc::channel(READ_AHEAD);
+        let serve = serve_follower(self.host.clone(), self.node.clone(), requests, responses);
+        self.host.tasks.spawn("peer stream", serve).detach();
+        Box::pin(ReceiverStream::new(outbound))
+    }
 }
 
-type Responses = Pin<Box<dyn Stream<Item = Result<v1::ReplicateResponse, Status>> + Send>>;
+type Responses = Messages<v1::ReplicateResponse>;
 
 #[tonic::async_trait]
 impl Peer for PeerService {
@@ -52,10 +60,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<v1::ReplicateRequest>>,
     ) -> Result<Response<Responses>, Status> {
-        let (responses, outbound) = mpsc::channel(READ_AHEAD);
-        let serve = serve_follower(self.host.clone(), self.node.clone(), request.into_inner(), responses);
-        self.host.tasks.spawn("peer stream", serve).detach();
-        Ok(Response::new(Box::pin(ReceiverStream::new(outbound))))
+        Ok(Response::new(self.open_replicate(Box::pin(request.into_inner()))))
     }
 
     async fn standing(
@@ -118,13 +123,13 @@ impl PeerService {
 async fn serve_follower(
     host: Host,
     node: NodeHandle,
-    mut inbound: Streaming<v1::ReplicateRequest>,
+    mut inbound: Messages<v1::ReplicateRequest>,
     responses: mpsc::Sender<Result<v1::ReplicateResponse, Status>>,
 ) {
     let (count, arrived) = watch::channel(0u64);
     let (queue, mut queued) = mpsc::channel(READ_AHEAD);
     let reader = host.tasks.spawn("peer requests", async move {
-        while let Ok(Some(request)) = inbound.message().await {
+        while let Ok(Some(request)) = inbound.try_next().await {
             count.send_modify(|count| *count += 1);
             if queue.send(request).await.is_err() {
                 return;

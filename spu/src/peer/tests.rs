@@ -13,7 +13,7 @@ use crate::runtime::testing::{
 use crate::runtime::{FetchFrom, ProduceResult};
 
 /// Serves each node at its own port, and tells all nodes the addresses.
-async fn serve(cluster: &mut TestCluster) -> (Vec<Task>, Vec<String>) {
+pub(crate) async fn serve(cluster: &mut TestCluster) -> (Vec<Task>, Vec<String>) {
     let (mut servers, mut addresses) = (Vec::new(), Vec::new());
     for at in 0..cluster.nodes.len() {
         let listener = cluster.host.network.bind("127.0.0.1:0").await.expect("a free port");

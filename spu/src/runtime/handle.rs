@@ -87,11 +87,24 @@ impl NodeHandle {
     /// Queues a batch. Returns once the batch has its place in the order of appends, and after a delay if the
     /// volume slows producers down. The answer, or a refusal, comes through the returned receiver.
     pub async fn produce(&self, job: ProduceJob) -> oneshot::Receiver<ProduceResult> {
+        let (answer, delay) = self.begin_produce(job).await;
+        if let Some(delay) = delay {
+            delay.await;
+        }
+        answer
+    }
+
+    /// As [`NodeHandle::produce`], but returns the delay. The next batch of the partition must wait for it.
+    pub(crate) async fn begin_produce(
+        &self,
+        job: ProduceJob,
+    ) -> (oneshot::Receiver<ProduceResult>, Option<impl Future<Output = ()> + use<>>) {
         let (reply, answer) = oneshot::channel();
+        let mut let_in = None;
         let routes = self.inner.shared.routes.borrow().clone();
         let opened = self.route(&routes, &job.partition).map(|door| (door, self.enter(&routes, door, &job)));
         match opened {
-            Ok((door, Ok(()))) => self.queue(door, job, None, reply).await,
+            Ok((door, Ok(()))) => let_in = self.queue(door, job, None, reply).await,
             Ok((door, Err(refused))) if self.may_be_repeated(door, &job) => {
                 self.queue(door, job, Some(refused), reply).await;
             }
@@ -105,7 +118,12 @@ impl NodeHandle {
                 drop(reply.send(ProduceResult::Error(*refused)));
             }
         }
-        answer
+        let delay = let_in.map(|let_in| {
+            let clock = self.clock().clone();
+            // The batch has its place in the queue, even if this wait times out.
+            async move { drop(clock.timeout(HOLD_MAX, let_in).await) }
+        });
+        (answer, delay)
     }
 
     /// Returns whether a refused batch must still be queued, because it may be in the log already.
@@ -143,24 +161,19 @@ impl NodeHandle {
         Ok(())
     }
 
+    /// If the volume slows producers down, the result tells when it has let the batch in.
     async fn queue(
         &self,
         door: &VolumeDoor,
         job: ProduceJob,
         refused: Option<Box<ErrorDetail>>,
         reply: oneshot::Sender<ProduceResult>,
-    ) {
+    ) -> Option<oneshot::Receiver<()>> {
         let now = self.clock().now();
         let slow = refused.is_none() && door.view.borrow().gate == Gate::Slow;
-        let (admitted, let_in) = oneshot::channel();
-        let queued = QueuedProduce {
-            deadline: now + job.timeout,
-            asked_at: now,
-            admitted: slow.then_some(admitted),
-            refused,
-            job,
-            reply,
-        };
+        let (admitted, let_in) = slow.then(oneshot::channel).unzip();
+        let queued =
+            QueuedProduce { deadline: now + job.timeout, asked_at: now, admitted, refused, job, reply };
         let queued = match door.produce.try_send(queued) {
             Ok(()) => None,
             Err(mpsc::error::TrySendError::Full(queued) | mpsc::error::TrySendError::Closed(queued)) => {
@@ -170,10 +183,7 @@ impl NodeHandle {
         if let Some(queued) = queued {
             self.queue_later(door, queued).await;
         }
-        if slow {
-            // The batch has its place in the queue, even if this wait times out.
-            drop(self.clock().timeout(HOLD_MAX, let_in).await);
-        }
+        let_in
     }
 
     /// Waits for a place in the full queue, unless the volume is stuck.

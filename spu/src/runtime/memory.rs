@@ -5,8 +5,8 @@
 //! | pressure | buffers for requests are halved; the page cache forgets old records |
 //! | critical | new records are refused, too |
 //!
-//! Heartbeats, replication and commits of offsets go on at every level. At every level, producers wait for a disk that
-//! is too slow for them, because the records that it lacks take memory from all processes.
+//! Heartbeats, replication and commits of offsets go on at every level. At every level, producers and followers wait for
+//! a disk that is too slow for them, because the records that it lacks take memory from all processes.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -23,9 +23,6 @@ use super::worker::Worker;
 const LOOK: Duration = Duration::from_millis(250);
 /// Pause between two times that the page cache is told to forget old records.
 const FORGET: Duration = Duration::from_secs(10);
-/// Bytes of records that the disk may not have been given yet. With those that a look at all logs leaves out, the
-/// page cache has at most 64 MiB of them.
-const UNWRITTEN_MAX: u64 = 32 << 20;
 
 /// Watches the memory until the node is gone. Has a thread of its own, because the kernel may take long to
 /// answer when memory is short.
@@ -76,11 +73,6 @@ impl NodeHandle {
 }
 
 impl Worker {
-    /// True while producers have to wait until the disk got more of their records.
-    pub(super) fn waits_for_disk(&self) -> bool {
-        self.volume.unwritten_bytes() > UNWRITTEN_MAX
-    }
-
     fn is_short_of_memory(&self) -> bool {
         self.shared.memory.borrow().level > MemoryLevel::Ok
     }

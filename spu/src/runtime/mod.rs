@@ -27,6 +27,8 @@ mod work;
 mod worker;
 
 #[cfg(test)]
+mod beside_tests;
+#[cfg(test)]
 mod catch_up_tests;
 #[cfg(test)]
 mod clock_tests;

@@ -71,6 +71,8 @@ pub struct VolumeTuning {
     pub reserve_bytes: Option<u64>,
     /// Time between two retention runs over all logs when there is no pressure. Default 5 minutes.
     pub retention_interval: Duration,
+    /// Bytes of records that the page cache may hold before the device gets them. Default 64 MiB.
+    pub dirty_bytes_max: u64,
     /// Time and speed of scrubs.
     pub scrub: ScrubSettings,
 }
@@ -81,6 +83,7 @@ impl Default for VolumeTuning {
             marks: MarkSettings::default(),
             reserve_bytes: None,
             retention_interval: Duration::from_secs(5 * 60),
+            dirty_bytes_max: 64 << 20,
             scrub: ScrubSettings::default(),
         }
     }
@@ -168,6 +171,7 @@ impl Node {
             time: watch::Sender::new(ClusterTime::default()),
             group_floors: watch::Sender::new(GroupFloors::default()),
             following: watch::Sender::new(0),
+            followers_synced: watch::Sender::new(()),
             stopping: watch::Sender::new(false),
             memory: watch::Sender::new(Assessment::default()),
             open_files: watch::Sender::new(OpenFiles::default()),
@@ -186,6 +190,7 @@ impl Node {
                 settings: VolumeSettings {
                     byte_limit: settings.byte_limit,
                     marks: settings.tuning.marks,
+                    dirty_bytes_max: settings.tuning.dirty_bytes_max,
                     reserve_bytes: settings.tuning.reserve_bytes,
                     retention_interval: settings.tuning.retention_interval,
                     ..VolumeSettings::new(settings.cluster_id, settings.spu_id, VolumeId(host.random.id16()))

@@ -96,6 +96,10 @@ impl Worker {
                 kept += 1;
                 continue;
             }
+            if self.volume.is_locked(&partition) {
+                self.unfinished = true;
+                continue;
+            }
             self.replicas.remove(&partition);
             self.disk.reported_at = None;
             self.copies.doubts.cache_lost.remove(&partition);
@@ -158,18 +162,23 @@ impl Worker {
             }
         }
         if self.volume.log(partition).is_none() {
+            let me = self.shared.spu.0;
+            // In its first leader epoch, a partition has no older records that this copy could lack.
+            let may_lack =
+                info.leader_epoch > 1 && (info.in_sync.contains(&me) || info.eligible.contains(&me));
+            if !may_lack && self.volume.create_soon(*partition, &settings) {
+                return false;
+            }
             match self.volume.create_partition(*partition, settings.clone(), now) {
                 Ok(()) => {
                     tracing::debug!(%partition, "the node created a replica");
-                    let me = self.shared.spu.0;
-                    // In its first leader epoch, a partition has no older records that this copy could lack.
-                    if info.leader_epoch > 1 && (info.in_sync.contains(&me) || info.eligible.contains(&me)) {
+                    if may_lack {
                         self.copies.doubts.unsure.insert(*partition, None);
                     }
                 }
                 Err(error) => {
                     self.unfinished = true;
-                    if !matches!(error, AppendError::OutOfSpace { .. }) {
+                    if !matches!(error, AppendError::OutOfSpace { .. } | AppendError::Later { .. }) {
                         self.report(
                             partition.to_string(),
                             "the node can't create a replica",

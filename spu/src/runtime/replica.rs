@@ -56,7 +56,7 @@ pub(super) struct AckToken {
     pub(super) reply: oneshot::Sender<ProduceResult>,
 }
 
-/// A consumer that waits at the end of the log.
+/// A consumer that waits at the end of the log, or for old records from the device.
 #[derive(Debug)]
 pub(super) struct FetchWaiter {
     pub(super) job: FetchJob,
@@ -84,6 +84,11 @@ impl Replica {
 
     pub(super) fn flush_ack(&self) -> bool {
         self.settings.flush == FlushPolicy::Ack
+    }
+
+    /// Producers may still wait for a sync after the topic got another flush policy.
+    pub(super) fn needs_sync(&self) -> bool {
+        self.flush_ack() || !self.waiting_syncs.is_empty()
     }
 
     /// If the replica is stopped, returns its follower and the reason.

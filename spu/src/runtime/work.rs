@@ -154,6 +154,8 @@ pub(super) struct Shared {
     pub(super) group_floors: watch::Sender<GroupFloors>,
     /// Grows whenever a worker has applied metadata. The replicas may then follow other leaders.
     pub(super) following: watch::Sender<u64>,
+    /// Changes when an errand has synced a follower. Its leader waits to hear that.
+    pub(super) followers_synced: watch::Sender<()>,
     pub(super) stopping: watch::Sender<bool>,
     pub(super) memory: watch::Sender<Assessment>,
     /// Zeros while they are not known.
@@ -265,7 +267,7 @@ impl VolumeView {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Gate {
     Open,
-    /// The worker holds batches back for a while. The session waits before it reads the next request.
+    /// The worker holds batches back for a while. The session waits before it queues the next batch of a partition.
     Slow,
     /// Refuse the batch with this error, after adding the details of the request.
     Shut {

@@ -108,7 +108,7 @@ impl Worker {
             }
             self.release_held();
             for _ in 0..PRODUCES_A_TURN {
-                if !self.takes_produce() {
+                if !self.takes_produce(self.now()) {
                     break;
                 }
                 let Ok(queued) = self.inbox.produce.try_recv() else { break };
@@ -125,8 +125,8 @@ impl Worker {
     }
 
     async fn wait(&mut self) -> Wake {
-        let deadline = self.next_deadline();
-        let takes_produce = self.takes_produce();
+        let now = self.now();
+        let (deadline, takes_produce) = (self.next_deadline(now), self.takes_produce(now));
         tokio::select! {
             work = self.inbox.work.recv() => work.map_or(Wake::Abandoned, Wake::Work),
             Some(queued) = self.inbox.produce.recv(), if takes_produce => Wake::Produce(queued),
@@ -166,7 +166,7 @@ impl Worker {
             Work::Replicate(work) => self.on_replicate(work),
             Work::StoreOffsets(work) => self.on_store_offsets(work),
             Work::ReadOffsets(work) => self.on_read_offsets(work),
-            Work::Positions { leader, reply } => drop(reply.send(self.positions(leader))),
+            Work::Positions { leader, reply } => self.pending.fetchers.push((leader, reply)),
             Work::Standing { partition, reply } => drop(reply.send(self.standing(&partition))),
             Work::Replicated { leader, asked, answers, reply } => {
                 self.on_replicated(leader, &asked, answers);
@@ -193,22 +193,23 @@ impl Worker {
         None
     }
 
-    fn takes_produce(&self) -> bool {
+    fn takes_produce(&self, now: Duration) -> bool {
         let (count, bytes) = self.pending.held.size();
-        count < HELD_MAX && bytes < HELD_BYTES_MAX && !self.waits_for_disk()
+        let is_due = self.pending.pace.next_at(self.volume.backlog()).is_some_and(|at| at <= now);
+        count < HELD_MAX && bytes < HELD_BYTES_MAX && is_due
     }
 
     pub(super) fn now(&self) -> Duration {
         self.host.clock.now()
     }
 
-    fn next_deadline(&self) -> Duration {
-        let now = self.now();
+    fn next_deadline(&self, now: Duration) -> Duration {
         let mut next = now + IDLE_TURN;
         if self.levels_matter() {
             next = now + TICK;
         }
-        if let Some(due) = self.pending.held.due() {
+        let paced = self.pending.pace.next_at(self.volume.backlog()).filter(|at| *at > now);
+        for due in [self.pending.held.due(), paced].into_iter().flatten() {
             next = next.min(due);
         }
         for replica in self.pending.waited_on.iter().filter_map(|partition| self.replicas.get(partition)) {
@@ -227,7 +228,9 @@ impl Worker {
     /// Ends a turn: syncs, answers, does the upkeep that is due, and publishes the state.
     fn end_turn(&mut self) {
         let now = self.now();
+        self.finish_errands();
         self.settle_dirty();
+        self.answer_fetchers();
         self.answer_late(now);
         if self.ticked_at.is_none_or(|at| now.saturating_sub(at) >= TICK) {
             self.ticked_at = Some(now);
@@ -237,7 +240,8 @@ impl Worker {
         self.run_errands();
         self.publish(now);
         if !self.disk.errands.are_stuck(self.now()) {
-            self.pulse.beat(self.now());
+            // A sync for which producers wait is part of their path, on whichever thread it runs.
+            self.pulse.beat(self.volume.flushes_since().unwrap_or_else(|| self.now()));
         }
     }
 
@@ -266,7 +270,7 @@ impl Worker {
         let Some(replica) = self.replicas.get_mut(partition) else { return };
         replica.role = Role::Idle;
         replica.wake_followers();
-        for token in replica.waiting_acks.take_all() {
+        for token in replica.waiting_acks.take_all().into_iter().chain(replica.waiting_syncs.drain(..)) {
             let mut detail = why.clone();
             detail.outcome = v1::Outcome::Unknown.into();
             drop(token.reply.send(v1::produce_response::Result::Error(detail)));

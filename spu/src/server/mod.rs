@@ -7,6 +7,7 @@
 mod error;
 mod identity;
 mod places;
+mod port;
 mod remembered;
 mod settings;
 mod spu;

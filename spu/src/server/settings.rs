@@ -78,6 +78,8 @@ pub struct SpuSettings {
     pub scrub_interval: Span,
     /// Bytes of each volume that a scrub reads in a second. Default "16MiB"; minimum "64KiB".
     pub scrub_rate: ByteSize,
+    /// Bytes of each volume that may wait in the page cache for the disk. Default "64MiB"; minimum "16MiB".
+    pub dirty_bytes_max: ByteSize,
     /// Time for which the offsets of a group without members and commits are kept. Default "7d"; minimum
     /// "1s", maximum "3650d".
     pub offsets_retention: Span,
@@ -143,6 +145,7 @@ impl Default for SpuSettings {
             reserve: None,
             retention_check_interval: Span(VolumeTuning::default().retention_interval),
             scrub_interval: Span(ScrubSettings::default().interval),
+            dirty_bytes_max: ByteSize(VolumeTuning::default().dirty_bytes_max),
             scrub_rate: ByteSize(ScrubSettings::default().bytes_a_second),
             offsets_retention: Span(Duration::from_secs(7 * 24 * 3600)),
             heartbeat_interval: Span(Duration::from_millis(500)),
@@ -272,6 +275,7 @@ impl SpuSettings {
         bytes("reserve", self.reserve, 2 << 20, u64::MAX)?;
         span("retention_check_interval", self.retention_check_interval, ms(100), s(24 * 3600))?;
         span("scrub_interval", self.scrub_interval, s(60), s(3650 * 24 * 3600))?;
+        bytes("dirty_bytes_max", Some(self.dirty_bytes_max), 16 << 20, u64::MAX)?;
         bytes("scrub_rate", Some(self.scrub_rate), 64 << 10, u64::MAX)?;
         span("offsets_retention", self.offsets_retention, s(1), s(3650 * 24 * 3600))?;
         self.tuning().marks.check().map_err(|error| {
@@ -329,6 +333,7 @@ impl SpuSettings {
             },
             reserve_bytes: self.reserve.map(|reserve| reserve.0),
             retention_interval: self.retention_check_interval.0,
+            dirty_bytes_max: self.dirty_bytes_max.0,
             scrub: ScrubSettings { interval: self.scrub_interval.0, bytes_a_second: self.scrub_rate.0 },
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_host::config::ByteSize;
-use plimsoll_host::{GateLayer, Health, Host, ServerOptions, Task, with_reflection};
+use plimsoll_host::{Health, Host, Task, with_reflection};
 use plimsoll_proto::ids::{ClusterId, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
@@ -16,6 +16,7 @@ use tonic::service::Routes;
 
 use super::error::StartError;
 use super::places::{Lookout, Places};
+use super::port::{MESSAGE_BYTES_MAX, Port};
 use super::settings::SpuSettings;
 use super::{identity, remembered};
 use crate::control::{ControlLink, ControlSettings, Controllers};
@@ -24,9 +25,6 @@ use crate::peer::PeerService;
 use crate::runtime::{Node, NodeHandle, NodeSettings, OpenReport};
 use crate::session::{SpuService, VolumesService, report_health};
 
-/// Largest accepted message. It is far above the largest batch of a topic. So a batch over its topic's limit
-/// is refused alone, and its stream goes on.
-const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// Time that streams get to end before the server is stopped.
 const STREAMS_END_MAX: Duration = Duration::from_secs(1);
 
@@ -103,12 +101,12 @@ impl Spu {
         let health = host.tasks.spawn("health", health);
         let service = SpuService::new(host.clone(), node.clone(), settings.sessions(), stop_seen.clone());
         let volumes = VolumesService::new(node.clone());
-        let peers = PeerService::new(host.clone(), node.clone());
+        let peers = Arc::new(PeerService::new(host.clone(), node.clone()));
         let group_service = GroupService::new(host.clone(), node.clone(), settings.offsets_retention.0);
         let groups = group_service.groups();
         let routes = Routes::new(health_service)
             .add_service(
-                v1::spu_server::SpuServer::new(service)
+                v1::spu_server::SpuServer::new(service.clone())
                     .max_decoding_message_size(MESSAGE_BYTES_MAX)
                     .accept_compressed(CompressionEncoding::Gzip),
             )
@@ -121,13 +119,15 @@ impl Spu {
                     .accept_compressed(CompressionEncoding::Gzip),
             )
             .add_service(
-                v1::peer_server::PeerServer::new(peers).max_decoding_message_size(MESSAGE_BYTES_MAX),
+                v1::peer_server::PeerServer::from_arc(peers.clone())
+                    .max_decoding_message_size(MESSAGE_BYTES_MAX),
             );
         let unreadable = |error| {
             StartError::Configuration(format!("the built-in service descriptors can't be read: {error}"))
         };
         let routes = with_reflection(routes).map_err(unreadable)?;
-        let server = host.tasks.spawn("server", serve(node.gate().layer(), routes, listener, stop_seen));
+        let port = Port { gate: node.gate(), routes, clients: service, peers };
+        let server = host.tasks.spawn("server", port.serve(host.tasks.clone(), listener, stop_seen));
         let link = ControlLink::start(
             controllers.clone(),
             &node,
@@ -219,23 +219,6 @@ impl Spu {
         }
         self.link.stop().await;
         tracing::info!("stopped");
-    }
-}
-
-async fn serve(
-    gate: GateLayer,
-    routes: Routes,
-    listener: plimsoll_host::Listener,
-    mut stopping: watch::Receiver<bool>,
-) {
-    let stopped = async move { drop(stopping.wait_for(|stopping| *stopping).await) };
-    let served = plimsoll_host::server(&ServerOptions::default())
-        .layer(gate)
-        .add_routes(routes)
-        .serve_with_incoming_shutdown(listener.into_incoming(), stopped)
-        .await;
-    if let Err(error) = served {
-        tracing::error!("the server stopped: {error}");
     }
 }
 

@@ -1,7 +1,7 @@
 //! Limits the produce in flight in a node and on one stream.
 //!
 //! Both limits count bytes and requests, from the moment a request was read until the transport took its
-//! answer. If a stream is at its limit, the node reads no further from it, so that HTTP/2 flow control slows
+//! answer. If a stream is at its limit, the node reads no further from it, so that flow control slows
 //! the producer down. If the node is at its limit, it refuses requests. Waiting there would let one stalled
 //! partition stop all others.
 

@@ -5,13 +5,14 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::stream::{self, Stream};
+use futures::stream::{self, Stream, TryStreamExt as _};
 use plimsoll_host::Host;
+use plimsoll_host::net::framed::Messages;
 use plimsoll_proto::v1::fetch_request::Request;
 use plimsoll_proto::v1::fetch_response::Result as Answer;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use tokio::sync::watch;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::credit::Credit;
 use super::request::{self, Opening};
@@ -29,7 +30,7 @@ pub(super) fn open(
     bytes_max: usize,
     heartbeat: Duration,
     stopping: watch::Receiver<bool>,
-    inbound: Streaming<v1::FetchRequest>,
+    inbound: Messages<v1::FetchRequest>,
 ) -> impl Stream<Item = Result<v1::FetchResponse, Status>> {
     let input = Input::Open;
     let session = Session { host, node, allowed, bytes_max, heartbeat, stopping, inbound, input };
@@ -72,7 +73,7 @@ struct Session {
     bytes_max: usize,
     heartbeat: Duration,
     stopping: watch::Receiver<bool>,
-    inbound: Streaming<v1::FetchRequest>,
+    inbound: Messages<v1::FetchRequest>,
     input: Input,
 }
 
@@ -85,7 +86,7 @@ enum Event {
 
 impl Session {
     async fn first(mut self: Box<Self>) -> Step {
-        let message = self.host.clock.timeout(OPEN_WAIT_MAX, self.inbound.message()).await;
+        let message = self.host.clock.timeout(OPEN_WAIT_MAX, self.inbound.try_next()).await;
         let opening = match message {
             Ok(Ok(Some(message))) => request::opening(message),
             Ok(Ok(None)) => return None,
@@ -173,7 +174,7 @@ impl Session {
             let message = tokio::select! {
                 biased;
                 _ = stopping.wait_for(|stopping| *stopping) => return Event::Stopping,
-                message = inbound.message(), if *input == Input::Open => message,
+                message = inbound.try_next(), if *input == Input::Open => message,
                 fetched = &mut fetched => return Event::Fetched(fetched.map_err(Box::new)),
             };
             match message {

@@ -12,6 +12,7 @@ mod health;
 mod produce;
 mod request;
 mod service;
+mod slowed;
 mod volumes;
 
 pub use budget::{Budget, BudgetLimits};

@@ -7,21 +7,23 @@
 //! the reader are dropped. Requests that the node had taken by then are appended all the same.
 
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 
 use futures::StreamExt as _;
 use futures::stream::{FuturesUnordered, Stream};
+use plimsoll_host::net::framed::Messages;
 use plimsoll_host::{Host, Task};
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1::produce_response::Result as Answer;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 use super::budget::{Budget, BudgetLimits, Share};
 use super::request;
+use super::slowed::{Slowed, named};
 use crate::runtime::{AllowedTopics, NodeHandle, ProduceResult};
 
 /// Pause after which a producer may retry a batch for which the node had no memory.
@@ -35,12 +37,13 @@ pub(super) fn open(
     node_budget: Budget,
     stream_limits: BudgetLimits,
     stopping: watch::Receiver<bool>,
-    inbound: Streaming<v1::ProduceRequest>,
+    inbound: Messages<v1::ProduceRequest>,
 ) -> Answers {
     let waiting_max = usize::try_from(stream_limits.requests_max).unwrap_or(usize::MAX).max(1);
     let (out, read) = mpsc::channel(waiting_max);
     let stream_budget = Budget::new(stream_limits);
-    let reader = Reader { node: node.clone(), allowed, node_budget, stream_budget, out };
+    let slowed = Slowed::new(usize::try_from(stream_limits.bytes_max).unwrap_or(usize::MAX));
+    let reader = Reader { node: node.clone(), allowed, node_budget, stream_budget, slowed, out };
     let task = host.tasks.spawn("produce reader", reader.run(inbound, stopping));
     Answers { node, read, waiting: FuturesUnordered::new(), end: None, closed: false, _reader: task }
 }
@@ -56,25 +59,38 @@ struct Reader {
     allowed: AllowedTopics,
     node_budget: Budget,
     stream_budget: Budget,
+    slowed: Slowed,
     out: mpsc::Sender<Read>,
 }
 
 impl Reader {
-    async fn run(mut self, mut inbound: Streaming<v1::ProduceRequest>, mut stopping: watch::Receiver<bool>) {
-        loop {
-            let message = tokio::select! {
-                message = inbound.message() => message,
-                _ = stopping.wait_for(|stopping| *stopping) => return,
-            };
-            let read = match message {
-                Ok(Some(request)) => Read::Request(self.take(request).await),
-                Ok(None) => return,
-                Err(status) => Read::Broken(status),
-            };
-            let last = matches!(read, Read::Broken(_));
-            if self.out.send(read).await.is_err() || last {
-                return;
+    async fn run(mut self, mut inbound: Messages<v1::ProduceRequest>, mut stopping: watch::Receiver<bool>) {
+        let mut stopped = pin!(async move { drop(stopping.wait_for(|stopping| *stopping).await) });
+        let mut is_open = true;
+        while is_open || !self.slowed.is_empty() {
+            let reads = is_open && !self.slowed.is_full();
+            tokio::select! {
+                message = inbound.next(), if reads => match message {
+                    Some(Ok(request)) => self.offer(request).await,
+                    None => is_open = false,
+                    // Sending fails if the answers were dropped, which ends this task. The same applies below.
+                    Some(Err(status)) => return drop(self.out.send(Read::Broken(status)).await),
+                },
+                Some(requests) = self.slowed.next() => {
+                    for request in requests {
+                        self.offer(request).await;
+                    }
+                }
+                () = &mut stopped => return,
             }
+        }
+    }
+
+    /// Takes a request now, unless it has to wait for an earlier one.
+    async fn offer(&mut self, request: v1::ProduceRequest) {
+        if let Some(request) = self.slowed.pass(request) {
+            let waiting = self.take(request).await;
+            drop(self.out.send(Read::Request(waiting)).await);
         }
     }
 
@@ -106,10 +122,15 @@ impl Reader {
             // The next check refuses it.
             Err(_) => Ok(()),
         };
+        let partition = named(&request);
         match allowed.and_then(|()| request::produce(request, rules)) {
             Ok(job) => {
                 waiting.partition = Some(job.partition);
-                waiting.answer = Due::Later(self.node.produce(job).await);
+                let (answer, delay) = self.node.begin_produce(job).await;
+                waiting.answer = Due::Later(answer);
+                if let Some(delay) = delay {
+                    self.slowed.begin(partition, delay);
+                }
             }
             Err(detail) => {
                 self.node.refused_produce(&detail);

@@ -1,9 +1,8 @@
 //! The gRPC service for producers and consumers.
 
-use std::pin::Pin;
 use std::time::Duration;
 
-use futures::Stream;
+use plimsoll_host::net::framed::Messages;
 use plimsoll_host::{Host, Permit};
 use plimsoll_proto::v1::{self, Operation};
 use tokio::sync::watch;
@@ -58,9 +57,38 @@ impl SpuService {
         Self { host, node, budget: Budget::new(settings.node_budget), settings, stopping }
     }
 
-    /// The topics on which the caller of a stream may do this.
-    fn allowed<T>(&self, request: &Request<T>, operation: Operation) -> Result<AllowedTopics, Status> {
-        Ok(AllowedTopics::new(self.node.clone(), Permit::of(request)?, operation))
+    /// Serves a produce stream, whichever kind of connection carries it.
+    pub(crate) fn open_produce(
+        &self,
+        permit: Permit,
+        requests: Messages<v1::ProduceRequest>,
+    ) -> produce::Answers {
+        produce::open(
+            &self.host,
+            self.node.clone(),
+            AllowedTopics::new(self.node.clone(), permit, Operation::Produce),
+            self.budget.clone(),
+            self.settings.stream_budget,
+            self.stopping.clone(),
+            requests,
+        )
+    }
+
+    /// Serves a fetch stream, whichever kind of connection carries it.
+    pub(crate) fn open_fetch(
+        &self,
+        permit: Permit,
+        requests: Messages<v1::FetchRequest>,
+    ) -> Messages<v1::FetchResponse> {
+        Box::pin(fetch::open(
+            self.host.clone(),
+            self.node.clone(),
+            AllowedTopics::new(self.node.clone(), permit, Operation::Consume),
+            self.settings.fetch_bytes_max,
+            self.settings.fetch_heartbeat,
+            self.stopping.clone(),
+            requests,
+        ))
     }
 }
 
@@ -72,34 +100,16 @@ impl v1::spu_server::Spu for SpuService {
         &self,
         request: Request<Streaming<v1::ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
-        let allowed = self.allowed(&request, Operation::Produce)?;
-        Ok(Response::new(produce::open(
-            &self.host,
-            self.node.clone(),
-            allowed,
-            self.budget.clone(),
-            self.settings.stream_budget,
-            self.stopping.clone(),
-            request.into_inner(),
-        )))
+        Ok(Response::new(self.open_produce(Permit::of(&request)?, Box::pin(request.into_inner()))))
     }
 
-    type FetchStream = Pin<Box<dyn Stream<Item = Result<v1::FetchResponse, Status>> + Send>>;
+    type FetchStream = Messages<v1::FetchResponse>;
 
     async fn fetch(
         &self,
         request: Request<Streaming<v1::FetchRequest>>,
     ) -> Result<Response<Self::FetchStream>, Status> {
-        let allowed = self.allowed(&request, Operation::Consume)?;
-        Ok(Response::new(Box::pin(fetch::open(
-            self.host.clone(),
-            self.node.clone(),
-            allowed,
-            self.settings.fetch_bytes_max,
-            self.settings.fetch_heartbeat,
-            self.stopping.clone(),
-            request.into_inner(),
-        ))))
+        Ok(Response::new(self.open_fetch(Permit::of(&request)?, Box::pin(request.into_inner()))))
     }
 
     async fn list_offsets(

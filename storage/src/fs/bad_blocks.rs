@@ -138,6 +138,10 @@ impl DiskFile for PatchyFile {
         self.file.clear(offset, len)
     }
 
+    fn is_cached(&self, offset: u64) -> bool {
+        self.file.is_cached(offset)
+    }
+
     fn start_write(&self, offset: u64, len: u64) {
         self.file.start_write(offset, len);
     }

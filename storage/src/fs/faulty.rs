@@ -325,6 +325,10 @@ impl DiskFile for FaultyFile {
         self.inner.clear(offset, len)
     }
 
+    fn is_cached(&self, offset: u64) -> bool {
+        self.inner.is_cached(offset)
+    }
+
     fn start_write(&self, offset: u64, len: u64) {
         self.inner.start_write(offset, len);
     }

@@ -288,6 +288,11 @@ pub trait DiskFile: Send + Sync {
     fn start_write(&self, offset: u64, len: u64) {
         let _ = (offset, len);
     }
+    /// False if a read of this byte would wait for the device. Only a hint; true if the filesystem does not tell.
+    fn is_cached(&self, offset: u64) -> bool {
+        let _ = offset;
+        true
+    }
     /// Drops a range from the page cache. Only for ranges that a sync has made durable: after a failed write,
     /// the page cache has the only copy.
     fn forget(&self, offset: u64, len: u64) {

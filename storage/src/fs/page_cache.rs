@@ -4,6 +4,7 @@ use std::num::NonZeroU64;
 use std::os::fd::{AsRawFd as _, OwnedFd};
 
 use rustix::fs::{Advice, fadvise};
+use rustix::io::{Errno, IoSliceMut, ReadWriteFlags, preadv2};
 
 /// Starts to write the dirty pages of a range to the device.
 ///
@@ -25,4 +26,9 @@ pub(super) fn forget(file: &OwnedFd, offset: u64, len: u64) {
         // Only advice: a filesystem may not support it.
         let _ = fadvise(file, offset, Some(len), Advice::DontNeed);
     }
+}
+
+/// False if a read of this byte would wait for the device.
+pub(super) fn is_cached(file: &OwnedFd, offset: u64) -> bool {
+    preadv2(file, &mut [IoSliceMut::new(&mut [0])], offset, ReadWriteFlags::NOWAIT) != Err(Errno::AGAIN)
 }

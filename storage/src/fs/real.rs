@@ -423,6 +423,10 @@ impl DiskFile for RealFile {
             .map_err(|errno| Self::error(Operation::Allocate, errno, 0))
     }
 
+    fn is_cached(&self, offset: u64) -> bool {
+        page_cache::is_cached(&self.fd, offset)
+    }
+
     fn start_write(&self, offset: u64, len: u64) {
         page_cache::start_write(&self.fd, offset, len);
     }

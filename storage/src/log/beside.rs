@@ -4,7 +4,7 @@
 //! the meantime: if it was cut, the result does not raise the durable end. Of two checkpoints, the later one
 //! wins.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 
 use plimsoll_proto::ids::Offset;
 
@@ -16,7 +16,16 @@ use crate::slots::SlotFile;
 /// A sync or a checkpoint that another thread carries out.
 pub(crate) enum LogErrand {
     /// Makes the log durable up to an offset.
-    Sync { files: Vec<SegmentFile>, dir: String, to: Offset, cuts: u64, all_cuts: Cuts },
+    Sync {
+        files: Vec<SegmentFile>,
+        /// The same files, for syncs of the owner in the meantime.
+        witnesses: Arc<Vec<Box<dyn DiskFile>>>,
+        /// `None` if the names of the files are durable.
+        dir: Option<String>,
+        to: Offset,
+        cuts: u64,
+        all_cuts: Cuts,
+    },
     /// Writes a checkpoint. If there is no room for all of it, writes only its essential part.
     Checkpoint { file: CheckpointFile, number: u64, whole: Vec<u8>, short: Vec<u8> },
 }
@@ -39,7 +48,7 @@ impl Cuts {
     }
 
     /// Must be called before records are removed or moved.
-    pub(super) fn note(&self) {
+    pub(crate) fn note(&self) {
         *self.lock() += 1;
     }
 }
@@ -58,12 +67,40 @@ impl SegmentFile {
 }
 
 impl LogErrand {
-    /// Blocks for as long as the disk takes.
-    pub(crate) fn run(&self, disk: &dyn Disk) -> Result<(), DiskError> {
+    /// A sync of one file whose name is durable.
+    pub(crate) fn sync_of(file: Box<dyn DiskFile>, to: Offset, cuts: &Cuts) -> Self {
+        let files = vec![SegmentFile { file, sealed_size: None }];
+        Self::Sync {
+            files,
+            witnesses: Arc::default(),
+            dir: None,
+            to,
+            cuts: *cuts.lock(),
+            all_cuts: cuts.clone(),
+        }
+    }
+
+    /// The offset up to which a success makes the log with these cuts durable. `None` if it has other records by now.
+    pub(crate) fn covers(&self, now: &Cuts) -> Option<Offset> {
+        let Self::Sync { to, cuts, all_cuts, .. } = self else { return None };
+        (Arc::ptr_eq(&all_cuts.0, &now.0) && *cuts == *now.lock()).then_some(*to)
+    }
+
+    /// Gives the records of a sync to the device, without waiting for it.
+    pub(crate) fn start_write(&self) {
+        if let Self::Sync { files, .. } = self {
+            files.iter().for_each(|SegmentFile { file, .. }| file.start_write(0, file.len().unwrap_or(0)));
+        }
+    }
+
+    /// Blocks for as long as the disk takes. Also closes the files, because that may wait for the disk, too.
+    pub(crate) fn run(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {
         match self {
-            Self::Sync { files, dir, cuts, all_cuts, .. } => {
-                files.iter().try_for_each(|file| file.sync(*cuts, all_cuts))?;
-                disk.sync_dir(dir)
+            Self::Sync { files, witnesses, dir, cuts, all_cuts, .. } => {
+                files.drain(..).try_for_each(|file| file.sync(*cuts, all_cuts))?;
+                dir.iter().try_for_each(|dir| disk.sync_dir(dir))?;
+                *witnesses = Arc::default();
+                Ok(())
             }
             Self::Checkpoint { file, number, whole, short } => {
                 file.write_if_latest(disk, *number, whole, short)
@@ -102,6 +139,18 @@ impl CheckpointFile {
         write_either(&checkpoint.encode(), || checkpoint.encode_short(), |p| numbered.slots.write(disk, p))
     }
 
+    /// As [`CheckpointFile::write`], for the checkpoint of an offsets area.
+    pub(crate) fn write_bytes(&self, disk: &dyn Disk, payload: &[u8]) -> Result<(), DiskError> {
+        let mut numbered = self.lock();
+        numbered.latest += 1;
+        numbered.slots.write(disk, payload)
+    }
+
+    /// True while an errand works with the file. Any other call would wait for it.
+    pub(crate) fn is_locked(&self) -> bool {
+        matches!(self.0.try_lock(), Err(TryLockError::WouldBlock))
+    }
+
     /// Like [`CheckpointFile::write`], but durable only after [`CheckpointFile::unless_gone`].
     pub(super) fn put(&self, disk: &dyn Disk, checkpoint: &Checkpoint) -> Result<(), DiskError> {
         let mut numbered = self.lock();
@@ -136,10 +185,11 @@ impl CheckpointFile {
         self.lock().slots.is_readable(disk)
     }
 
-    fn begin(&self) -> u64 {
+    /// Returns the errand that writes a new checkpoint.
+    pub(crate) fn begin(&self, whole: Vec<u8>, short: Vec<u8>) -> LogErrand {
         let mut numbered = self.lock();
         numbered.latest += 1;
-        numbered.latest
+        LogErrand::Checkpoint { file: self.clone(), number: numbered.latest, whole, short }
     }
 
     fn write_if_latest(
@@ -186,10 +236,28 @@ impl PartitionLog {
         self.sync_failed.is_some() || self.is_distrusted() || self.start_unnoted
     }
 
+    /// True while another thread syncs the log, or has met an error that the log does not know yet. A second errand
+    /// would not get that error.
+    pub(crate) fn is_being_synced(&self) -> bool {
+        self.being_synced.strong_count() > 0
+    }
+
+    /// Begins a sync of everything written, and leaves out all work that an acknowledgement does not need. `None` if
+    /// there is nothing to sync, or if only the owner can do it.
+    pub(crate) fn begin_flush(&mut self, env: &Env<'_>) -> Option<LogErrand> {
+        let mut errand = self.begin_sync(env, true).ok()??;
+        if let LogErrand::Sync { files, dir, .. } = &mut errand {
+            files.iter_mut().for_each(|file| file.sealed_size = None);
+            // A file with durable records has a durable name.
+            dir.take_if(|_| self.durable_end > self.active.base_offset);
+        }
+        Some(errand)
+    }
+
     /// Begins a sync: of everything written if `all` is true, else of the first sealed segment that is not
     /// synced. `None` if there is nothing to sync, or if only the owner may do it.
     pub(crate) fn begin_sync(&mut self, env: &Env<'_>, all: bool) -> Result<Option<LogErrand>, DiskError> {
-        if self.needs_its_owner() {
+        if self.needs_its_owner() || self.is_being_synced() {
             return Ok(None);
         }
         let unsynced = self.sealed.iter().filter(|segment| self.is_unsynced(segment));
@@ -207,9 +275,10 @@ impl PartitionLog {
         let open = |base: Offset| env.disk.open(&path_of(&self.dir, base, FileKind::Log), OpenMode::Write);
         let file = |(base, _, sealed_size)| Ok(SegmentFile { file: open(base)?, sealed_size });
         let files = segments.iter().copied().map(file).collect::<Result<_, _>>()?;
-        self.being_synced = segments.iter().map(|(base, ..)| open(*base)).collect::<Result<_, _>>()?;
+        let witnesses = Arc::new(segments.iter().map(|(base, ..)| open(*base)).collect::<Result<_, _>>()?);
+        self.being_synced = Arc::downgrade(&witnesses);
         let (cuts, all_cuts) = (*self.cuts.lock(), self.cuts.clone());
-        Ok(Some(LogErrand::Sync { files, dir: self.dir.clone(), to, cuts, all_cuts }))
+        Ok(Some(LogErrand::Sync { files, witnesses, dir: Some(self.dir.clone()), to, cuts, all_cuts }))
     }
 
     /// Begins a checkpoint. `None` if only the owner may write it.
@@ -220,30 +289,25 @@ impl PartitionLog {
         self.active.persist_index(env.disk, &self.dir)?;
         let checkpoint = self.to_checkpoint(false);
         self.changed = false;
-        let (whole, short) = (checkpoint.encode(), checkpoint.encode_short());
-        let file = self.checkpoint.clone();
-        Ok(Some(LogErrand::Checkpoint { number: file.begin(), file, whole, short }))
+        Ok(Some(self.checkpoint.begin(checkpoint.encode(), checkpoint.encode_short())))
     }
 
     /// Applies the result of an errand to the log.
     pub(crate) fn end_errand(&mut self, errand: &LogErrand, result: &Result<(), DiskError>) {
-        match (errand, result) {
-            (LogErrand::Sync { to, cuts, .. }, Ok(())) => {
-                if *cuts == *self.cuts.lock() && *to > self.durable_end {
-                    self.durable_end = *to;
+        match result {
+            Ok(()) => {
+                let to = errand.covers(&self.cuts).filter(|_| self.sync_failed.is_none());
+                if let Some(to) = to.filter(|to| *to > self.durable_end) {
+                    self.durable_end = to;
                     self.changed = true;
                 }
             }
-            (LogErrand::Checkpoint { .. }, Ok(())) => {}
-            (_, Err(error)) => {
+            Err(error) => {
                 self.changed = true;
                 if let DiskError::VolumeFailed { cause, .. } = error {
                     self.sync_failed.get_or_insert(*cause);
                 }
             }
-        }
-        if matches!(errand, LogErrand::Sync { .. }) {
-            self.being_synced.clear();
         }
     }
 }

@@ -7,6 +7,7 @@ mod aside;
 mod beside;
 mod buffers;
 mod checkpoint;
+mod cold;
 mod cut;
 mod epochs;
 mod error;
@@ -24,17 +25,17 @@ mod view;
 mod write_back;
 
 use std::collections::VecDeque;
+use std::sync::Weak;
 use std::time::Duration;
 
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
 pub(crate) use append::AppendFailure;
 pub(crate) use aside::Aside;
-pub(crate) use beside::CheckpointFile;
-use beside::Cuts;
-pub(crate) use beside::LogErrand;
+pub(crate) use beside::{CheckpointFile, Cuts, LogErrand};
 pub(crate) use buffers::ReadBuffers;
 pub(crate) use checkpoint::{Checkpoint, MAGIC as CHECKPOINT_MAGIC};
+pub(crate) use cold::ColdRead;
 pub(crate) use cut::{load_indexes, remove_partition_files};
 pub(crate) use epochs::Epochs;
 pub use error::{AppendError, ReadError};
@@ -103,8 +104,8 @@ pub(crate) struct PartitionLog {
     checkpoint: CheckpointFile,
     /// The files that another thread is syncing, opened here as well. The kernel reports a device error once
     /// to each file handle that was open before the error. With these handles, a sync on this thread also
-    /// gets the error.
-    being_synced: Vec<Box<dyn DiskFile>>,
+    /// gets the error. The errand closes them if it succeeds.
+    being_synced: Weak<Vec<Box<dyn DiskFile>>>,
     cuts: Cuts,
     /// Set after a failed sync. Records at or above `durable_end` then no longer count.
     sync_failed: Option<FailureCause>,
@@ -174,7 +175,7 @@ impl PartitionLog {
             producers: parts.producers,
             producers_max: parts.producers_max,
             checkpoint: CheckpointFile::new(parts.checkpoint),
-            being_synced: Vec::new(),
+            being_synced: Weak::new(),
             cuts: Cuts::default(),
             sync_failed: None,
             rewrite_to: Offset::ZERO,

@@ -79,7 +79,7 @@ impl PartitionLog {
     }
 
     fn sync_files(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
-        self.being_synced.iter().try_for_each(|file| file.sync_data())?;
+        self.being_synced.upgrade().unwrap_or_default().iter().try_for_each(|file| file.sync_data())?;
         let behind: Vec<Offset> =
             self.sealed.iter().filter(|s| self.is_unsynced(s)).map(|s| s.base_offset).collect();
         for base in behind {

@@ -10,7 +10,7 @@ use super::record::{self, Change, Entry, SNAPSHOT_SHARE};
 use super::ring::{self, Span};
 use super::table::OffsetsTable;
 use crate::fs::{DiskError, DiskFile, FailureCause};
-use crate::log::{AppendError, Appended, Epochs, LogView, Offsets, ReadError};
+use crate::log::{AppendError, Appended, CheckpointFile, Cuts, Epochs, LogView, Offsets, ReadError};
 use crate::slots::SlotFile;
 
 /// Bytes that a batch and its frame take beyond the records.
@@ -100,7 +100,8 @@ pub(crate) struct AreaLog {
     pub(super) id: PartitionId,
     pub(super) file: Box<dyn DiskFile>,
     pub(super) size: u64,
-    pub(super) checkpoint: SlotFile,
+    pub(super) checkpoint: CheckpointFile,
+    pub(super) cuts: Cuts,
     pub(super) log_start: Offset,
     pub(super) high_watermark: Offset,
     pub(super) durable_end: Offset,

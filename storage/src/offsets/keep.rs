@@ -38,7 +38,7 @@ impl AreaLog {
         Ok(self.durable_end)
     }
 
-    fn note_sync(&mut self, result: &Result<(), DiskError>) {
+    pub(super) fn note_sync(&mut self, result: &Result<(), DiskError>) {
         if let Err(DiskError::VolumeFailed { cause, .. }) = result {
             self.sync_failed = Some(*cause);
         }
@@ -125,7 +125,7 @@ impl AreaLog {
         self.put(disk, &checkpoint)
     }
 
-    fn to_checkpoint(&self, deleted: bool) -> Checkpoint {
+    pub(super) fn to_checkpoint(&self, deleted: bool) -> Checkpoint {
         let (position, chain) =
             self.batches.front().map_or(self.tail, |first| (first.position, first.chain_before));
         Checkpoint {
@@ -141,7 +141,7 @@ impl AreaLog {
     }
 
     fn put(&mut self, disk: &dyn Disk, checkpoint: &Checkpoint) -> Result<(), DiskError> {
-        let result = self.checkpoint.write(disk, &checkpoint.encode());
+        let result = self.checkpoint.write_bytes(disk, &checkpoint.encode());
         if matches!(result, Err(DiskError::VolumeFailed { cause: FailureCause::SyncFailed, .. })) {
             self.note_sync(&result);
         }
@@ -163,11 +163,13 @@ impl AreaLog {
     /// durable before the space in front of it is used again.
     ///
     /// # Errors
-    /// The error of the disk. The log start has moved nevertheless, and nothing was overwritten yet.
+    /// The error of the disk. The log start may have moved nevertheless, but nothing was overwritten yet.
     pub(crate) fn trim_head(&mut self, disk: &dyn Disk, to: Offset) -> Result<(), DiskError> {
         if to <= self.log_start {
             return Ok(());
         }
+        // The snapshot that supersedes the head may still wait for an errand.
+        self.sync()?;
         let restarts = to > self.log_end();
         self.kept_head.get_or_insert(self.batches.front().map_or(self.tail.0, |first| first.position));
         while let Some(first) = self.batches.front().copied().filter(|first| first.end <= to) {
@@ -197,6 +199,7 @@ impl AreaLog {
         if to >= self.log_end() {
             return Ok(());
         }
+        self.cuts.note();
         let durable_before = self.durable_end;
         let mut restored = None;
         while let Some(last) = self.batches.back().copied().filter(|last| last.end > to) {

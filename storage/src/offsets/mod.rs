@@ -19,6 +19,7 @@
 //! This module does not know group members, sessions or peers; `spu` does.
 
 mod area;
+mod beside;
 mod checkpoint;
 mod keep;
 mod look;

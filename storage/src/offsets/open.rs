@@ -13,7 +13,7 @@ use super::ring::{Found, Walk};
 use super::salvage::{Start, find_start};
 use super::table::OffsetsTable;
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
-use crate::log::Epochs;
+use crate::log::{CheckpointFile, Cuts, Epochs};
 use crate::recovery::{CHECKPOINT_NAME, PARTITIONS_DIR, dir_of};
 use crate::slots::SlotFile;
 
@@ -82,7 +82,8 @@ pub(crate) fn open_area(
         id: partition,
         file,
         size: wide(ring.len()),
-        checkpoint,
+        checkpoint: CheckpointFile::new(checkpoint),
+        cuts: Cuts::default(),
         log_start: known.log_start,
         high_watermark: known.log_start,
         durable_end: known.log_start,
@@ -182,7 +183,8 @@ impl AreaLog {
             id: partition,
             file,
             size,
-            checkpoint,
+            checkpoint: CheckpointFile::new(checkpoint),
+            cuts: Cuts::default(),
             log_start: Offset::ZERO,
             high_watermark: Offset::ZERO,
             durable_end: Offset::ZERO,

@@ -40,7 +40,7 @@ pub struct RunningReclaim {
 pub enum Verdict {
     /// Append now.
     Accept,
-    /// Hold the batch, read no further batches from its stream, and ask again after this time.
+    /// Hold the batch, take no further batches of its partition from its stream, and ask again after this time.
     Delay {
         /// Time until the next question. All delays of one batch together take at most [`DELAY_MAX`].
         retry_after: Duration,

@@ -10,9 +10,10 @@ use bytes::Bytes;
 
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
+use super::errands::Work;
 use super::{DamagedRange, Deleting, OpenReport, Volume};
 use crate::fs::{Disk, DiskError};
-use crate::log::{AppendError, Appended};
+use crate::log::{AppendError, Appended, LogErrand};
 use crate::offsets::{
     AreaFailure, AreaLog, Change, OffsetsError, OffsetsTable, OpenedArea, is_area, open_area,
 };
@@ -23,6 +24,8 @@ use crate::space::Repeat;
 pub(super) struct AreaEntry {
     pub(super) area: AreaLog,
     checkpoint_at: Duration,
+    /// An errand writes its checkpoint.
+    is_busy: bool,
 }
 
 pub(super) type Areas = BTreeMap<PartitionId, AreaEntry>;
@@ -46,7 +49,7 @@ pub(super) fn open_if_area(
         Ok(None) => {}
         Ok(Some(OpenedArea { area, damaged })) => {
             report.damaged.extend(damaged.map(|(from, to)| DamagedRange { partition, from, to }));
-            areas.insert(partition, AreaEntry { area, checkpoint_at: Duration::ZERO });
+            areas.insert(partition, AreaEntry { area, checkpoint_at: Duration::ZERO, is_busy: false });
         }
         Err(error) => report.failed.push((partition, error)),
     }
@@ -118,15 +121,20 @@ impl Volume {
         }
     }
 
-    pub(super) fn create_area(&mut self, partition: PartitionId, bytes: u64) -> Result<(), AppendError> {
-        self.check_open(bytes)?;
-        match AreaLog::create(self.disk.as_ref(), partition, bytes) {
-            Ok(area) => {
-                self.accounts.used_bytes += area.disk_bytes();
-                self.areas.insert(partition, AreaEntry { area, checkpoint_at: self.time.now });
-                Ok(())
-            }
-            Err(error) => Err(self.disk_refused(&error, bytes, Repeat::Allocate { bytes }, false)),
+    pub(super) fn insert_area(&mut self, partition: PartitionId, area: AreaLog) {
+        self.accounts.used_bytes += area.disk_bytes();
+        self.areas.insert(partition, AreaEntry { area, checkpoint_at: self.time.now, is_busy: false });
+    }
+
+    pub(super) fn end_area_checkpoint(
+        &mut self,
+        partition: &PartitionId,
+        errand: &LogErrand,
+        result: &Result<(), DiskError>,
+    ) {
+        if let Some(entry) = self.areas.get_mut(partition) {
+            entry.is_busy = false;
+            entry.area.end_errand(errand, result);
         }
     }
 
@@ -199,9 +207,16 @@ impl Volume {
         let now = self.time.now;
         let interval = self.settings.checkpoint_interval;
         let mut failure = None;
-        for entry in self.areas.values_mut() {
-            if entry.checkpoint_at <= now && entry.area.is_changed() {
+        for (partition, entry) in &mut self.areas {
+            if entry.checkpoint_at <= now && entry.area.is_changed() && !entry.is_busy {
                 entry.checkpoint_at = now + interval;
+                if self.errands.wanted
+                    && let Some(errand) = entry.area.begin_checkpoint()
+                {
+                    entry.is_busy = true;
+                    self.errands.waiting.push(Work::Area { partition: *partition, errand });
+                    continue;
+                }
                 failure = entry.area.write_checkpoint(self.disk.as_ref()).err().or(failure);
             }
         }

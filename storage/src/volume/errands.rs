@@ -6,11 +6,13 @@
 
 use std::sync::{Arc, PoisonError, RwLock};
 
-use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::ids::{Offset, PartitionId};
 
+use super::create::NewLog;
+use super::flush::{self, Flush};
 use super::{Entry, Volume};
 use crate::fs::{Disk, DiskError, OpenMode, SharedDisk};
-use crate::log::{FileRange, LogErrand, Removal};
+use crate::log::{ColdRead, FileRange, LogErrand, Removal};
 use crate::segment::AheadSegment;
 
 /// A piece of work for another thread. If an errand is dropped, the volume regards it as in flight forever
@@ -27,7 +29,31 @@ pub struct ErrandDone {
     result: Result<(), DiskError>,
 }
 
-enum Work {
+/// The end of work that the owner of a volume has asked for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Finished {
+    /// After [`Volume::sync_soon`]: the durable end of this log tells which records count now.
+    Synced(PartitionId),
+    /// After [`Volume::sync_soon`]: call [`Volume::sync`], which succeeds or tells the error.
+    NotSynced(PartitionId),
+    /// After [`Volume::read_soon`].
+    Read(PartitionId),
+    /// After [`Volume::create_soon`].
+    Created,
+}
+
+pub(super) enum Work {
+    Flush(Vec<Flush>),
+    Create(Box<NewLog>),
+    Read {
+        at: (PartitionId, Offset),
+        read: ColdRead,
+    },
+    /// The checkpoint of an offsets area.
+    Area {
+        partition: PartitionId,
+        errand: LogErrand,
+    },
     Log {
         partition: PartitionId,
         number: u64,
@@ -65,8 +91,14 @@ impl Advice {
 }
 
 /// Kinds of errands. An errand should not wait for errands of another kind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ErrandKind {
+    /// It makes records durable whose acknowledgements wait.
+    Flush,
+    /// It creates a log.
+    Create,
+    /// It brings old records into the page cache.
+    Read,
     /// It makes records and checkpoints durable.
     Sync,
     /// It removes files.
@@ -84,13 +116,22 @@ type Open = Arc<RwLock<bool>>;
 impl Errand {
     /// Blocks for as long as the disk takes. `None` if the volume was closed; nothing was done then.
     pub fn run(self) -> Option<ErrandDone> {
-        let Self { disk, open, work } = self;
-        let open = open.read().unwrap_or_else(PoisonError::into_inner);
-        if !*open {
+        let Self { disk, open, mut work } = self;
+        let is_open = open.read().unwrap_or_else(PoisonError::into_inner);
+        if !*is_open {
             return None;
         }
-        let result = match &work {
-            Work::Log { errand, .. } => errand.run(disk.as_ref()),
+        let result = match &mut work {
+            Work::Flush(flushes) => {
+                flush::run(flushes, disk.as_ref());
+                Ok(())
+            }
+            Work::Create(new) => new.make(disk.as_ref()),
+            Work::Read { read, .. } => {
+                read.run(disk.as_ref());
+                Ok(())
+            }
+            Work::Log { errand, .. } | Work::Area { errand, .. } => errand.run(disk.as_ref()),
             Work::Remove(removal) => removal.run(disk.as_ref()),
             Work::Ahead { segment, make: true } => segment.make(disk.as_ref()),
             Work::Ahead { segment, make: false } => segment.remove(disk.as_ref()),
@@ -99,7 +140,7 @@ impl Errand {
                 Ok(())
             }
         };
-        drop(open);
+        drop(is_open);
         Some(ErrandDone { work, result })
     }
 
@@ -107,7 +148,10 @@ impl Errand {
     /// kind.
     pub fn kind(&self) -> ErrandKind {
         match self.work {
-            Work::Log { .. } => ErrandKind::Sync,
+            Work::Flush(_) => ErrandKind::Flush,
+            Work::Create(_) => ErrandKind::Create,
+            Work::Read { .. } => ErrandKind::Read,
+            Work::Log { .. } | Work::Area { .. } => ErrandKind::Sync,
             Work::Remove(_) | Work::Ahead { make: false, .. } => ErrandKind::Remove,
             Work::Ahead { make: true, .. } => ErrandKind::Make,
             Work::Advise(_) => ErrandKind::Advise,
@@ -137,7 +181,8 @@ pub(super) struct Errands {
     /// True if the owner takes errands.
     pub(super) wanted: bool,
     open: Open,
-    waiting: Vec<Work>,
+    pub(super) waiting: Vec<Work>,
+    pub(super) finished: Vec<Finished>,
     /// Removals that the owner has not taken yet.
     pub(super) removals: Vec<Removal>,
     /// Bytes that other threads are freeing.
@@ -162,6 +207,7 @@ impl Volume {
 
     /// Returns the waiting errands, in the order in which they should run.
     pub fn take_errands(&mut self) -> Vec<Errand> {
+        self.begin_flushes();
         self.begin_write_back();
         self.errands.being_freed = self.pending_bytes();
         let errands = &mut self.errands;
@@ -170,9 +216,18 @@ impl Volume {
         errands.waiting.drain(..).chain(removals).map(errand).collect()
     }
 
+    /// Returns the work that has ended since the last call. Call it after [`Volume::errand_done`].
+    pub fn take_finished(&mut self) -> Vec<Finished> {
+        std::mem::take(&mut self.errands.finished)
+    }
+
     /// Applies the result of an errand.
     pub fn errand_done(&mut self, done: ErrandDone) {
         match done.work {
+            Work::Flush(flushes) => self.end_flushes(flushes),
+            Work::Create(new) => self.end_create(*new),
+            Work::Read { at, .. } => self.end_read(at),
+            Work::Area { partition, errand } => self.end_area_checkpoint(&partition, &errand, &done.result),
             Work::Log { partition, number, errand } => {
                 // If a log was deleted and created again, the result belongs to the old log.
                 let entry = self.logs.get_mut(&partition).filter(|entry| entry.errand == Some(number));
@@ -265,6 +320,11 @@ impl Volume {
 }
 
 impl Entry {
+    /// True while an errand works with the checkpoint of this log. A trim or another checkpoint would wait for it.
+    pub(super) fn is_locked(&self) -> bool {
+        self.log.checkpoint_file().is_locked()
+    }
+
     /// True while an errand for this log is in flight.
     pub(super) fn is_busy(&self) -> bool {
         self.errand.is_some()

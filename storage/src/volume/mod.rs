@@ -12,7 +12,10 @@
 mod ahead;
 mod areas;
 mod clock_note;
+mod cold;
+mod create;
 mod errands;
+mod flush;
 mod identity;
 mod level;
 mod mend;
@@ -38,9 +41,10 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, VolumeId};
 use plimsoll_proto::steady::Steady;
 
-pub use errands::{Errand, ErrandDone, ErrandKind};
+pub use errands::{Errand, ErrandDone, ErrandKind, Finished};
 pub use identity::{VolumeIdentity, begun_volume, read_identity};
 pub use open::{LOCK_FILE, replace_volume};
+pub use page_cache::Backlog;
 pub use rebuild::RebuildError;
 pub use report::{
     DamagedRange, OpenError, OpenReport, ReplicaGuard, ReplicaGuards, TailCut, VolumeEvent, VolumeFacts,
@@ -98,6 +102,10 @@ pub struct Volume {
     ahead: ahead::Ahead,
     aside: Aside,
     page_cache: page_cache::PageCache,
+    in_use: flush::InUse,
+    flushes: flush::Flushes,
+    creating: create::Creating,
+    cold_reads: cold::ColdReads,
     /// Dropped last, so that the directory stays locked until everything else is gone.
     lock: Arc<dyn LockGuard>,
 }

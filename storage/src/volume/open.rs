@@ -153,6 +153,10 @@ impl Volume {
             ahead: Ahead::default(),
             aside,
             page_cache: PageCache::after(counted.1),
+            in_use: Default::default(),
+            flushes: Default::default(),
+            creating: Default::default(),
+            cold_reads: Default::default(),
             settings,
             lock,
         };

@@ -43,7 +43,8 @@ impl Volume {
     /// The volume is then in the same state as after a restart of the process. Its logs have default
     /// settings, and retention ignores them until [`Volume::configure`]. `loss_untold` in the report means
     /// that no replica of this volume may be trusted to hold the records that it acknowledged. Call this only
-    /// after the cluster has committed that the volume failed, so that nobody relies on its replicas.
+    /// after the cluster has committed that the volume failed, so that nobody relies on its replicas. No errand
+    /// may be in flight.
     ///
     /// # Errors
     /// [`RebuildError`]: the volume stays failed. Even after `Ok` the volume may be failed again, if a log
@@ -75,6 +76,9 @@ impl Volume {
         let mut events = std::mem::take(&mut self.events);
         events.append(&mut fresh.events);
         fresh.events = events;
+        if self.errands.wanted {
+            fresh.want_errands();
+        }
         *self = fresh;
         Ok(report)
     }

@@ -63,6 +63,11 @@ impl Volume {
         let trims = trims(&plan);
         let (mut freed, mut segments) = (0u64, 0usize);
         for (partition, deletions) in trims.iter().take(TRIMS_A_TURN) {
+            if pressed.is_none() && self.is_locked(partition) {
+                // The next tick tries again.
+                self.time.retention_at = self.time.now;
+                continue;
+            }
             freed += self.carry_out(*partition, deletions, pressed);
             segments += deletions.len();
         }

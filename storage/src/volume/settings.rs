@@ -28,6 +28,8 @@ pub struct VolumeSettings {
     pub retention_interval: Duration,
     /// Time between two checkpoints of a log that changes. Default 10 s.
     pub checkpoint_interval: Duration,
+    /// Bytes of records that the page cache may hold before the device gets them. Default 64 MiB.
+    pub dirty_bytes_max: u64,
     /// Number of logs that keep a file open for appending. Beyond it, the least recently used files are
     /// closed. Default 256, which the volumes of a node share ([`Self::one_of`]).
     pub open_logs_max: usize,
@@ -49,6 +51,7 @@ impl VolumeSettings {
             reserve_bytes: None,
             retention_interval: Duration::from_secs(5 * 60),
             checkpoint_interval: Duration::from_secs(10),
+            dirty_bytes_max: 64 << 20,
             open_logs_max: 256,
             read_handles_max: 128,
             producers_max: 1000,

@@ -13,6 +13,8 @@ use crate::log::{Env, FlushPolicy, PartitionLog};
 const CHECKPOINTS_A_TURN: usize = 8;
 /// If nothing is appended for this long, a log keeps no preallocation and no open file.
 const IDLE_AFTER: Duration = Duration::from_secs(30);
+/// While preallocation may take this much more, nobody misses the blocks of idle logs.
+const AMPLE_BYTES: u64 = 512 << 20;
 
 type LogWork = fn(&mut PartitionLog, &mut Env<'_>) -> Result<(), DiskError>;
 
@@ -105,7 +107,9 @@ impl Volume {
 
     fn write_checkpoints(&mut self) {
         let now = self.time.now;
-        let due = |entry: &Entry| entry.checkpoint_at <= now && entry.log.is_changed() && !entry.is_busy();
+        let due = |entry: &Entry| {
+            entry.checkpoint_at <= now && entry.log.is_changed() && !entry.is_busy() && !entry.is_locked()
+        };
         for partition in self.select(CHECKPOINTS_A_TURN, due) {
             let interval = self.settings.checkpoint_interval;
             if let Some(entry) = self.logs.get_mut(&partition) {
@@ -124,6 +128,10 @@ impl Volume {
     }
 
     fn settle_idle(&mut self) {
+        // Freeing blocks waits for the writes of other logs.
+        if self.writes_back() && self.extra_max() >= AMPLE_BYTES {
+            return;
+        }
         let now = self.time.now;
         let idle = |entry: &Entry| {
             now.saturating_sub(entry.appended_at) >= IDLE_AFTER

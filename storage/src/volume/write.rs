@@ -10,69 +10,12 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use super::{Deleting, Entry, Volume};
 use crate::fs::{DiskError, FailureCause};
 use crate::log::{
-    AppendError, AppendFailure, Appended, Env, LogSettings, PartitionLog, TrimmedBy, remove_partition_files,
+    AppendError, AppendFailure, Appended, Env, PartitionLog, TrimmedBy, remove_partition_files,
 };
 use crate::recovery;
 use crate::space::{LevelCause, Refusal, Repeat, Shortage, Verdict, canary};
 
-/// Space that the files of a new log need, in bytes.
-const NEW_LOG_BYTES: u64 = 16 * 1024;
-const NEW_LOG: Repeat = Repeat::Allocate { bytes: NEW_LOG_BYTES };
-
 impl Volume {
-    /// Creates a log, durable when this returns. If the log exists already, it gets the new settings. If its
-    /// files could not be opened before, tries again and never replaces them.
-    ///
-    /// # Errors
-    /// `OutOfSpace`: no log was created. `VolumeFailed`, `Temporary`.
-    pub fn create_partition(
-        &mut self,
-        partition: PartitionId,
-        settings: LogSettings,
-        now: Duration,
-    ) -> Result<(), AppendError> {
-        if self.logs.contains_key(&partition) {
-            self.configure(&partition, settings);
-            return Ok(());
-        }
-        self.time.now = now;
-        if self.areas.contains_key(&partition) {
-            return Ok(());
-        }
-        self.check_open(NEW_LOG_BYTES)?;
-        if self.deleting.contains_key(&partition) {
-            self.finish_deletion(&partition)
-                .map_err(|error| self.disk_refused(&error, NEW_LOG_BYTES, NEW_LOG, false))?;
-        }
-        if self.open_unread(&partition, now)?.is_some() {
-            self.configure(&partition, settings);
-            return Ok(());
-        }
-        if let Some(bytes) = settings.offsets_area_bytes {
-            return self.create_area(partition, bytes);
-        }
-        let mut env = Env {
-            disk: self.disk.as_ref(),
-            handles: &mut self.handles,
-            buffers: &mut self.buffers,
-            spares: None,
-            now,
-            wall_ms: self.time.ms(),
-            capacity_bytes: self.sensor.marks().shape().capacity_bytes,
-            extra_max: 0,
-            ahead: None,
-            removals: None,
-        };
-        match recovery::create_log(&mut env, partition, settings, self.settings.producers_max) {
-            Ok(log) => {
-                self.accounts.used_bytes += log.disk_bytes();
-                self.insert(partition, log, true);
-                Ok(())
-            }
-            Err(error) => Err(self.disk_refused(&error, NEW_LOG_BYTES, NEW_LOG, false)),
-        }
-    }
-
     pub(super) fn insert(&mut self, partition: PartitionId, log: PartitionLog, configured: bool) {
         let now = self.time.now;
         let checkpoint_at = now + self.settings.checkpoint_interval;
@@ -119,6 +62,11 @@ impl Volume {
             }
         }
         self.finish_deletion(partition)
+    }
+
+    /// True if [`Volume::delete_partition`] would wait for an errand now.
+    pub fn is_locked(&self, partition: &PartitionId) -> bool {
+        self.logs.get(partition).is_some_and(Entry::is_locked)
     }
 
     /// Removes the files of a log that is being deleted.
@@ -246,6 +194,7 @@ impl Volume {
                 self.meter.set(self.ledger.committed_total(), self.accounts.preallocated_bytes);
                 self.note_success();
                 let now = self.time.now;
+                self.in_use.note(*partition, now);
                 if let Some(entry) = self.logs.get_mut(partition) {
                     entry.appended_at = now;
                     entry.unsynced_since.get_or_insert(now);
@@ -366,7 +315,8 @@ impl Volume {
     /// `to`, and returns the number of freed bytes. The high watermark moves along. If `to` lies beyond the
     /// log end, the log restarts empty at `to`. Needs no space.
     ///
-    /// Does nothing while another thread removes the segments of the last trim. Call this again later.
+    /// Does nothing while another thread removes the segments of the last trim, or writes the checkpoint. Call
+    /// this again later.
     ///
     /// # Errors
     /// The error of the disk. The log start has moved nevertheless.
@@ -387,7 +337,8 @@ impl Volume {
         if let Some(trimmed) = self.trim_area(partition, to) {
             return trimmed;
         }
-        let waits = |entry: &Entry| entry.is_being_trimmed() && to <= entry.log.log_end();
+        let waits =
+            |entry: &Entry| (entry.is_being_trimmed() || entry.is_locked()) && to <= entry.log.log_end();
         if self.logs.get(partition).is_some_and(waits) {
             return Ok(0);
         }

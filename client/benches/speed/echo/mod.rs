@@ -1,15 +1,17 @@
-//! An echo over gRPC with the messages of a storage node: the ceiling of what our clients and servers can reach on this
-//! path. The server is a process of its own, as a storage node is.
+//! An echo with the messages of a storage node, over gRPC or a framed connection: the ceiling of what our clients and
+//! servers can reach on that path. The server is a process of its own, as a storage node is.
 
 mod server;
 
 use std::path::Path;
 use std::time::Duration;
 
+use futures::TryStreamExt as _;
+use plimsoll_host::net::framed::{Messages, Opened};
 use plimsoll_host::process::{Server, free_address};
 use plimsoll_host::{ChannelOptions, Clock, Host, Network};
-use plimsoll_proto::v1;
 use plimsoll_proto::v1::spu_client::SpuClient;
+use plimsoll_proto::{methods, v1};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -30,9 +32,12 @@ const IN_FLIGHT: u32 = 5;
 /// 1 GiB and 256 MiB.
 const BATCHES: u32 = 4096;
 const SYNCED_BATCHES: u32 = 1024;
+/// As much as the servers get.
+const WRITTEN_BATCHES: u32 = 1600;
 /// Size of a message from a storage node to a consumer, and the number of messages: 2 GiB.
 const CHUNK_BYTES: u32 = 1 << 20;
 const CHUNKS: u32 = 2048;
+const MESSAGE_BYTES_MAX: usize = 4 << 20;
 const STARTED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The work of the server before an answer. The partition of a request selects it.
@@ -41,7 +46,9 @@ enum Work {
     None,
     /// Hands the message to another thread and back.
     Lane,
-    /// The other thread also writes the batch to a file and syncs it.
+    /// The other thread appends the batch to a file.
+    Write,
+    /// It also syncs the file.
     Sync,
 }
 
@@ -50,7 +57,8 @@ impl Work {
         match self {
             Self::None => 0,
             Self::Lane => 1,
-            Self::Sync => 2,
+            Self::Write => 2,
+            Self::Sync => 3,
         }
     }
 }
@@ -63,6 +71,7 @@ pub(crate) struct Ceiling {
     pub(crate) lane_p50_us: f64,
     lane_p99_us: f64,
     pub(crate) produce_mib_s: f64,
+    pub(crate) file_mib_s: f64,
     pub(crate) read_mib_s: f64,
     pub(crate) synced_one_p50_us: f64,
     pub(crate) synced_mib_s: f64,
@@ -70,45 +79,46 @@ pub(crate) struct Ceiling {
 
 type Row = (&'static str, fn(&Ceiling) -> f64);
 
-const ROWS: [Row; 8] = [
-    ("echo_one_in_flight_p50_us", |echo| echo.one_p50_us),
-    ("echo_one_in_flight_p99_us", |echo| echo.one_p99_us),
-    ("echo_lane_one_in_flight_p50_us", |echo| echo.lane_p50_us),
-    ("echo_lane_one_in_flight_p99_us", |echo| echo.lane_p99_us),
-    ("echo_produce_mib_s", |echo| echo.produce_mib_s),
-    ("echo_read_mib_s", |echo| echo.read_mib_s),
-    ("echo_synced_one_in_flight_p50_us", |echo| echo.synced_one_p50_us),
-    ("echo_synced_mib_s", |echo| echo.synced_mib_s),
+const ROWS: [Row; 9] = [
+    ("one_in_flight_p50_us", |echo| echo.one_p50_us),
+    ("one_in_flight_p99_us", |echo| echo.one_p99_us),
+    ("lane_one_in_flight_p50_us", |echo| echo.lane_p50_us),
+    ("lane_one_in_flight_p99_us", |echo| echo.lane_p99_us),
+    ("produce_mib_s", |echo| echo.produce_mib_s),
+    ("file_mib_s", |echo| echo.file_mib_s),
+    ("read_mib_s", |echo| echo.read_mib_s),
+    ("synced_one_in_flight_p50_us", |echo| echo.synced_one_p50_us),
+    ("synced_mib_s", |echo| echo.synced_mib_s),
 ];
 
-pub(crate) fn print(rounds: &[Ceiling]) {
+pub(crate) fn print(echo: &str, rounds: &[Ceiling]) {
     for (name, value) in &ROWS {
-        figure(name, &rounds.iter().map(value).collect::<Vec<_>>(), Bar::None);
+        figure(&format!("{echo}_{name}"), &rounds.iter().map(value).collect::<Vec<_>>(), Bar::None);
     }
 }
 
 /// Starts the server, measures, and ends it.
-pub(crate) async fn round() -> Result<Ceiling> {
+pub(crate) async fn round(framed: bool) -> Result<Ceiling> {
     let host = Host::real();
     let folder = std::env::temp_dir().join(format!("plimsoll-echo-{:016x}", host.random.next_u64()));
     std::fs::create_dir(&folder)?;
-    let result = round_in(&folder, host.clock).await;
+    let result = round_in(&folder, host.clock, framed).await;
     drop(std::fs::remove_dir_all(&folder));
     result
 }
 
-async fn round_in(folder: &Path, clock: Clock) -> Result<Ceiling> {
+async fn round_in(folder: &Path, clock: Clock, framed: bool) -> Result<Ceiling> {
     let address = free_address()?;
     let program = std::env::current_exe()?;
     let mut server = Server::new("echo", &program, [SERVER, &address], folder.join("log")).with([folder]);
     server.start()?;
-    let result = spawned(measure(address, clock)).await;
+    let result = spawned(measure(address, clock, framed)).await;
     result.map_err(|error| format!("{error}; the log of the echo ends:\n{}", server.last_lines(5)).into())
 }
 
-async fn measure(address: String, clock: Clock) -> Result<Ceiling> {
+async fn measure(address: String, clock: Clock, framed: bool) -> Result<Ceiling> {
     let channel = Network::real().channel(&address, &ChannelOptions::default())?;
-    let mut client = Client { spu: SpuClient::new(channel), clock };
+    let mut client = Client { spu: SpuClient::new(channel), clock, framed_at: framed.then_some(address) };
     client.wait_started().await?;
     let mut one = client.one_by_one(Work::None, CALLS, 100).await?;
     let mut lane = client.one_by_one(Work::Lane, CALLS, 100).await?;
@@ -122,15 +132,50 @@ async fn measure(address: String, clock: Clock) -> Result<Ceiling> {
         read_mib_s: client.read().await?,
         synced_one_p50_us: median(&synced),
         synced_mib_s: client.produce(Work::Sync, SYNCED_BATCHES).await?,
+        file_mib_s: client.produce(Work::Write, WRITTEN_BATCHES).await?,
     })
 }
 
 struct Client {
     spu: SpuClient<Channel>,
     clock: Clock,
+    /// The address, if streams use framed connections.
+    framed_at: Option<String>,
+}
+
+async fn open_framed(address: &str, path: &str) -> Result<Opened> {
+    Ok(Network::real().open_framed(address, path, &[]).await?.ok_or("the echo declines")?)
 }
 
 impl Client {
+    async fn open_produce(
+        &mut self,
+        requests: ReceiverStream<v1::ProduceRequest>,
+    ) -> Result<Messages<v1::ProduceResponse>> {
+        let Some(address) = &self.framed_at else {
+            return Ok(Box::pin(self.spu.produce(requests).await?.into_inner()));
+        };
+        Ok(Box::pin(open_framed(address, methods::PRODUCE).await?.start(
+            &Host::real().tasks,
+            requests,
+            MESSAGE_BYTES_MAX,
+        )))
+    }
+
+    async fn open_fetch(
+        &mut self,
+        requests: ReceiverStream<v1::FetchRequest>,
+    ) -> Result<Messages<v1::FetchResponse>> {
+        let Some(address) = &self.framed_at else {
+            return Ok(Box::pin(self.spu.fetch(requests).await?.into_inner()));
+        };
+        Ok(Box::pin(open_framed(address, methods::FETCH).await?.start(
+            &Host::real().tasks,
+            requests,
+            MESSAGE_BYTES_MAX,
+        )))
+    }
+
     async fn wait_started(&mut self) -> Result<()> {
         let began = self.clock.now();
         while let Err(error) = self.spu.list_offsets(v1::ListOffsetsRequest::default()).await {
@@ -145,13 +190,13 @@ impl Client {
     /// Sends one record after the other. Returns the latency of each in microseconds.
     async fn one_by_one(&mut self, work: Work, records: u32, bytes: usize) -> Result<Vec<f64>> {
         let (requests, outgoing) = mpsc::channel(1);
-        let mut answers = self.spu.produce(ReceiverStream::new(outgoing)).await?.into_inner();
+        let mut answers = self.open_produce(outgoing.into()).await?;
         let request = request(work, bytes);
         let mut times = Vec::new();
         for _ in 0..records {
             let began = self.clock.now();
             requests.send(request.clone()).await?;
-            answers.message().await?.ok_or("the echo has ended")?;
+            answers.try_next().await?.ok_or("the echo has ended")?;
             times.push(self.clock.now().saturating_sub(began).as_secs_f64() * 1e6);
         }
         Ok(times)
@@ -160,17 +205,17 @@ impl Client {
     /// Sends batches and awaits all answers. Returns the rate in MiB per second.
     async fn produce(&mut self, work: Work, batches: u32) -> Result<f64> {
         let (requests, outgoing) = mpsc::channel(1);
-        let mut answers = self.spu.produce(ReceiverStream::new(outgoing)).await?.into_inner();
+        let mut answers = self.open_produce(outgoing.into()).await?;
         let request = request(work, usize::try_from(BATCH_BYTES)?);
         let began = self.clock.now();
         for number in 0..batches {
             if number >= IN_FLIGHT {
-                answers.message().await?.ok_or("the echo has ended")?;
+                answers.try_next().await?.ok_or("the echo has ended")?;
             }
             requests.send(request.clone()).await?;
         }
         for _ in 0..IN_FLIGHT {
-            answers.message().await?.ok_or("the echo has ended")?;
+            answers.try_next().await?.ok_or("the echo has ended")?;
         }
         Ok(self.rate(began, batches, BATCH_BYTES))
     }
@@ -182,9 +227,9 @@ impl Client {
         let (requests, outgoing) = mpsc::channel(1);
         requests.send(v1::FetchRequest { request: Some(v1::fetch_request::Request::Open(open)) }).await?;
         let began = self.clock.now();
-        let mut chunks = self.spu.fetch(ReceiverStream::new(outgoing)).await?.into_inner();
+        let mut chunks = self.open_fetch(outgoing.into()).await?;
         let mut bytes = 0;
-        while let Some(chunk) = chunks.message().await? {
+        while let Some(chunk) = chunks.try_next().await? {
             if let Some(v1::fetch_response::Result::Batches(batches)) = chunk.result {
                 bytes += batches.batches.len();
             }

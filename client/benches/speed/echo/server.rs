@@ -1,34 +1,36 @@
 //! The server of the echo: a process of its own that answers as a storage node does, without a log behind it.
 
 use std::fs::File;
-use std::io;
-use std::os::unix::fs::FileExt as _;
+use std::future::ready;
+use std::io::Write as _;
 use std::path::Path;
-use std::pin::Pin;
+use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt as _};
-use plimsoll_host::{Host, ServerOptions};
-use plimsoll_proto::v1;
+use futures::{StreamExt as _, TryStreamExt as _};
+use plimsoll_host::net::framed::{Call, FramedCalls, Messages};
+use plimsoll_host::{Gate, Host, ServerOptions};
 use plimsoll_proto::v1::spu_server::{Spu, SpuServer};
+use plimsoll_proto::{methods, v1};
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{CHUNK_BYTES, Work};
+use super::{CHUNK_BYTES, MESSAGE_BYTES_MAX, Work};
 use crate::ours::{Result, value};
+use crate::plain::create;
 
 /// Largest number of messages on their way to the other thread.
 const QUEUE: usize = 64;
 
-type Boxed<T> = Pin<Box<dyn Stream<Item = std::result::Result<T, Status>> + Send>>;
-
 /// A message for the other thread.
 struct Job {
-    /// A batch to write and sync.
-    batch: Option<Bytes>,
+    /// Selects the [`Work`].
+    partition: u32,
+    batch: Bytes,
     done: oneshot::Sender<()>,
 }
 
+#[derive(Clone)]
 struct Echo {
     lane: mpsc::Sender<Job>,
     /// The message that is sent to consumers again and again.
@@ -46,22 +48,23 @@ pub(crate) async fn serve(address: &str, folder: &Path) -> Result<()> {
     let result = Some(v1::fetch_response::Result::Batches(batches));
     let chunk = v1::FetchResponse { result, ..Default::default() };
     let listener = host.network.bind(address).await?;
+    let (echo, gate) = (Echo { lane, chunk }, Gate::new(&host, Arc::new(Arc::default)));
+    let service = SpuServer::new(echo.clone());
+    let mut framed = FramedCalls::new(host.tasks, gate, move |call| echo.serve(call));
     plimsoll_host::server(&ServerOptions::default())
-        .add_service(SpuServer::new(Echo { lane, chunk }))
-        .serve_with_incoming(listener.into_incoming())
+        .add_service(service)
+        .serve_with_incoming(listener.into_incoming().try_filter_map(|io| ready(Ok(framed.take(io)))))
         .await?;
     Ok(())
 }
 
-#[expect(clippy::disallowed_methods, reason = "a file without records")]
-fn create(path: &Path) -> io::Result<File> {
-    File::create(path)
-}
-
 /// The other thread, in place of the one that writes the logs of a volume.
-async fn work(file: File, mut jobs: mpsc::Receiver<Job>) {
-    while let Some(Job { batch, done }) = jobs.recv().await {
-        let stored = batch.map_or(Ok(()), |batch| store(&file, &batch));
+async fn work(mut file: File, mut jobs: mpsc::Receiver<Job>) {
+    while let Some(Job { partition, batch, done }) = jobs.recv().await {
+        let mut stored = if partition == Work::Lane.partition() { Ok(()) } else { file.write_all(&batch) };
+        if partition == Work::Sync.partition() {
+            stored = stored.and_then(|()| file.sync_data());
+        }
         if let Err(error) = stored {
             // Without an answer, the measurement fails.
             eprintln!("the file of the echo: {error}");
@@ -72,61 +75,80 @@ async fn work(file: File, mut jobs: mpsc::Receiver<Job>) {
     }
 }
 
-/// Writes always at the same place. So the sync is as cheap as possible, because the file does not grow.
-fn store(file: &File, batch: &[u8]) -> io::Result<()> {
-    file.write_all_at(batch, 0)?;
-    file.sync_data()
+/// The id of a request, and the end of its work.
+type Begun = (u64, Option<oneshot::Receiver<()>>);
+
+async fn begin(lane: &mpsc::Sender<Job>, request: tonic::Result<v1::ProduceRequest>) -> tonic::Result<Begun> {
+    let v1::ProduceRequest { request_id, partition, batch, .. } = request?;
+    if partition == Work::None.partition() {
+        return Ok((request_id, None));
+    }
+    let (done, finished) = oneshot::channel();
+    // If the thread has ended, `finished` tells it.
+    drop(lane.send(Job { partition, batch, done }).await);
+    Ok((request_id, Some(finished)))
 }
 
-async fn answer(
-    lane: mpsc::Sender<Job>,
-    request: std::result::Result<v1::ProduceRequest, Status>,
-) -> std::result::Result<v1::ProduceResponse, Status> {
-    let v1::ProduceRequest { request_id, partition, batch, .. } = request?;
-    if partition != Work::None.partition() {
-        let (done, finished) = oneshot::channel();
-        let batch = (partition == Work::Sync.partition()).then_some(batch);
-        let gone = || Status::unavailable("the other thread has ended");
-        lane.send(Job { batch, done }).await.map_err(|_| gone())?;
-        finished.await.map_err(|_| gone())?;
+async fn answer((request_id, finished): Begun) -> tonic::Result<v1::ProduceResponse> {
+    if let Some(finished) = finished {
+        finished.await.map_err(|_| Status::unavailable("the other thread has ended"))?;
     }
     let ack = v1::ProduceAck { meaning: v1::AckMeaning::Leader.into(), ..Default::default() };
     let result = Some(v1::produce_response::Result::Ack(ack));
     Ok(v1::ProduceResponse { request_id, result, ..Default::default() })
 }
 
+impl Echo {
+    async fn serve(self, call: Call) {
+        if call.path() == methods::PRODUCE {
+            call.answer(MESSAGE_BYTES_MAX, |_, requests| self.answers(requests.boxed())).await;
+        } else {
+            call.answer(MESSAGE_BYTES_MAX, |_, requests| self.chunks(requests.boxed())).await;
+        }
+    }
+
+    /// Reads the next requests while the other thread works.
+    fn answers(self, mut requests: Messages<v1::ProduceRequest>) -> Messages<v1::ProduceResponse> {
+        let (read, mut waiting) = mpsc::channel(QUEUE);
+        let reading = async move {
+            while let Some(request) = requests.next().await {
+                drop(read.send(begin(&self.lane, request).await).await);
+            }
+        };
+        Host::real().tasks.spawn("reader", reading).detach();
+        futures::stream::poll_fn(move |cx| waiting.poll_recv(cx)).and_then(answer).boxed()
+    }
+
+    /// Sends as many bytes as the first message grants.
+    fn chunks(self, requests: Messages<v1::FetchRequest>) -> Messages<v1::FetchResponse> {
+        let chunks = requests.take(1).flat_map(move |first| {
+            let bytes = match first.map(|first| first.request) {
+                Ok(Some(v1::fetch_request::Request::Open(open))) => open.credit_bytes,
+                _ => 0,
+            };
+            futures::stream::repeat(Ok(self.chunk.clone())).take((bytes / u64::from(CHUNK_BYTES)) as usize)
+        });
+        chunks.boxed()
+    }
+}
+
 #[tonic::async_trait]
 impl Spu for Echo {
-    type ProduceStream = Boxed<v1::ProduceResponse>;
-    type FetchStream = Boxed<v1::FetchResponse>;
+    type ProduceStream = Messages<v1::ProduceResponse>;
+    type FetchStream = Messages<v1::FetchResponse>;
 
     async fn produce(
         &self,
         request: Request<Streaming<v1::ProduceRequest>>,
     ) -> std::result::Result<Response<Self::ProduceStream>, Status> {
-        let lane = self.lane.clone();
-        let answers = request.into_inner().then(move |request| answer(lane.clone(), request));
-        Ok(Response::new(Box::pin(answers)))
+        Ok(Response::new(self.clone().answers(request.into_inner().boxed())))
     }
 
-    /// Sends as many bytes as the first message grants.
     async fn fetch(
         &self,
         request: Request<Streaming<v1::FetchRequest>>,
     ) -> std::result::Result<Response<Self::FetchStream>, Status> {
-        let mut requests = request.into_inner();
-        let first = requests.message().await?.and_then(|first| first.request);
-        let Some(v1::fetch_request::Request::Open(open)) = first else {
-            return Err(Status::invalid_argument("the first message opens the stream"));
-        };
-        let chunk = self.chunk.clone();
-        // The stream of requests stays open as long as the answers.
-        let state = (requests, open.credit_bytes / u64::from(CHUNK_BYTES));
-        let chunks = futures::stream::unfold(state, move |(requests, left)| {
-            let next = (left > 0).then(|| (Ok::<_, Status>(chunk.clone()), (requests, left - 1)));
-            futures::future::ready(next)
-        });
-        Ok(Response::new(Box::pin(chunks)))
+        Ok(Response::new(self.clone().chunks(request.into_inner().boxed())))
     }
 
     async fn list_offsets(

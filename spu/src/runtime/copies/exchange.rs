@@ -204,6 +204,11 @@ impl NodeHandle {
         self.shared().following.subscribe()
     }
 
+    /// Changes when the durable end of a follower has moved between two fetches.
+    pub fn followers_synced(&self) -> watch::Receiver<()> {
+        self.shared().followers_synced.subscribe()
+    }
+
     /// Positions for the next fetch from a leader.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, SpuId};
 use plimsoll_proto::v1::{self, Reason, replica_batches};
 use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{AppendError, LogView};
+use plimsoll_storage::volume::Backlog;
 
 use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, OwnLog};
 use crate::runtime::replica::{Role, epoch_lookup};
@@ -21,6 +22,17 @@ const FULL_PAUSE: Duration = Duration::from_millis(500);
 const BROKEN_PAUSE: Duration = Duration::from_secs(5);
 
 impl Worker {
+    /// Gives fetchers their positions, unless the page cache may take no more records.
+    pub(in crate::runtime) fn answer_fetchers(&mut self) {
+        if self.volume.backlog() == Backlog::Full {
+            return self.pending.fetchers.retain(|(_, reply)| !reply.is_closed());
+        }
+        for (leader, reply) in std::mem::take(&mut self.pending.fetchers) {
+            // Sending fails if the fetcher no longer waits.
+            drop(reply.send(self.positions(leader)));
+        }
+    }
+
     /// Positions of the replicas that follow `leader` and may fetch now.
     pub(in crate::runtime) fn positions(&self, leader: SpuId) -> Vec<v1::ReplicaPosition> {
         let now = self.now();
@@ -122,7 +134,7 @@ impl Worker {
     /// Takes the leader's high watermark and log start, once its batches are appended. Before that, syncs
     /// records that need it, because the next fetch reports the durable end.
     fn follow_ends(&mut self, partition: &PartitionId, high_watermark: Offset, log_start: Offset) {
-        self.sync_what_was_left(partition);
+        self.sync_what_was_left(partition, high_watermark);
         let Some(own) = self.own_log(partition) else { return };
         let Some(Role::Follows(follower)) = self.replicas.get(partition).map(|replica| &replica.role) else {
             return;
@@ -146,11 +158,16 @@ impl Worker {
 
     /// If only synced records count, syncs records that an earlier run left unsynced. No append would do that
     /// while the leader accepts no records, because it lacks in-sync replicas.
-    fn sync_what_was_left(&mut self, partition: &PartitionId) {
+    ///
+    /// A replica that catches up syncs at once, because from now on it claims to have the committed records.
+    fn sync_what_was_left(&mut self, partition: &PartitionId, high_watermark: Offset) {
         let counts = self.replicas.get(partition).is_some_and(crate::runtime::replica::Replica::flush_ack);
-        let left = self.volume.log(partition).is_some_and(|log| log.durable_end < log.log_end);
-        if counts && left && !self.disk.failed {
+        let left = self.volume.log(partition).filter(|log| log.durable_end < log.log_end);
+        let Some(log) = left.filter(|_| counts && !self.disk.failed) else { return };
+        if log.durable_end < high_watermark {
             self.sync(partition);
+        } else {
+            self.flush(partition);
         }
     }
 
@@ -216,7 +233,7 @@ impl Worker {
         replica.tracked.stored_bytes += bytes;
         replica.paused_until = Duration::ZERO;
         if replica.flush_ack() {
-            return self.sync(partition);
+            return self.flush(partition);
         }
         self.pending.dirty.insert(*partition);
         true

@@ -32,6 +32,9 @@ impl Worker {
         let mut share = Share::new(bytes_max, any_live, wishes);
         while let Some((wish, bytes)) = share.next_wish() {
             let Some((partition, position)) = positions.get(wish.at) else { continue };
+            if self.volume.read_soon(partition, offset(position.log_end), bytes) {
+                continue;
+            }
             let result = self.batches_for(spu, partition, position, bytes);
             if let replica_batches::Result::Batches(batches) = &result {
                 share.took(wish, batches.len());

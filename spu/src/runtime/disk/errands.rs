@@ -1,11 +1,13 @@
 //! Runs the slow disk work of a volume on other threads, so that no append waits for it.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_host::{Clock, Host};
-use plimsoll_storage::volume::{Errand, ErrandDone, ErrandKind};
+use plimsoll_storage::volume::{Errand, ErrandDone, ErrandKind, Finished};
 use tokio::sync::mpsc;
 
+use crate::runtime::replica::Replica;
 use crate::runtime::work::{Pulse, Work};
 use crate::runtime::worker::Worker;
 
@@ -14,14 +16,21 @@ use crate::runtime::worker::Worker;
 const QUEUE: usize = 1024;
 /// If no errand ends for this long, the disk is stuck, even if its page cache still accepts writes.
 const STUCK_AFTER: Duration = Duration::from_secs(20);
+/// Each kind of errand, and the name of its thread.
+const LANES: [(ErrandKind, &str); 7] = [
+    (ErrandKind::Flush, "flushes"),
+    (ErrandKind::Sync, "syncs"),
+    (ErrandKind::Remove, "removes"),
+    (ErrandKind::Make, "makes"),
+    (ErrandKind::Create, "creates"),
+    (ErrandKind::Read, "reads"),
+    (ErrandKind::Advise, "page cache"),
+];
 
 /// The worker's side of its errands.
 #[derive(Debug)]
 pub(in crate::runtime) struct Errands {
-    syncs: mpsc::Sender<Errand>,
-    removes: mpsc::Sender<Errand>,
-    makes: mpsc::Sender<Errand>,
-    advice: mpsc::Sender<Errand>,
+    lanes: BTreeMap<ErrandKind, mpsc::Sender<Errand>>,
     under_way: usize,
     /// Time at which the last errand ended, or at which the first one began.
     moved_at: Duration,
@@ -38,9 +47,12 @@ impl Errands {
             host.tasks.spawn_lane(name, move || Box::pin(run(errands, worker, clock, pulse)));
             queue
         };
-        let (syncs, removes, makes) = (lane("syncs"), lane("removes"), lane("makes"));
-        let advice = lane("page cache");
-        Self { syncs, removes, makes, advice, under_way: 0, moved_at: Duration::ZERO }
+        let lanes = LANES.map(|(kind, name)| (kind, lane(name))).into();
+        Self { lanes, under_way: 0, moved_at: Duration::ZERO }
+    }
+
+    pub(in crate::runtime) fn are_idle(&self) -> bool {
+        self.under_way == 0
     }
 
     pub(in crate::runtime) fn are_stuck(&self, now: Duration) -> bool {
@@ -57,7 +69,7 @@ async fn run(
     while let Some(errand) = errands.recv().await {
         let (kind, began) = (errand.kind(), clock.now());
         let Some(done) = errand.run() else { return };
-        if kind == ErrandKind::Sync {
+        if matches!(kind, ErrandKind::Sync | ErrandKind::Flush) {
             pulse.meter().sync.observe(clock.now().saturating_sub(began));
         }
         let Some(worker) = worker.upgrade() else { return };
@@ -71,17 +83,9 @@ impl Worker {
     /// Gives the waiting errands of the volume to the threads.
     pub(in crate::runtime) fn run_errands(&mut self) {
         for errand in self.volume.take_errands() {
-            let lane = match errand.kind() {
-                ErrandKind::Sync => &self.disk.errands.syncs,
-                ErrandKind::Remove => &self.disk.errands.removes,
-                ErrandKind::Make => &self.disk.errands.makes,
-                ErrandKind::Advise => &self.disk.errands.advice,
-            };
-            let refused = match lane.try_send(errand) {
-                Ok(()) => None,
-                Err(mpsc::error::TrySendError::Full(errand) | mpsc::error::TrySendError::Closed(errand)) => {
-                    Some(errand)
-                }
+            let refused = match self.disk.errands.lanes.get(&errand.kind()) {
+                Some(lane) => lane.try_send(errand).err().map(mpsc::error::TrySendError::into_inner),
+                None => Some(errand),
             };
             if let Some(errand) = refused {
                 if let Some(done) = errand.run() {
@@ -93,6 +97,22 @@ impl Worker {
                 self.disk.errands.moved_at = self.now();
             }
             self.disk.errands.under_way += 1;
+        }
+    }
+
+    /// Goes on with the requests that waited for errands.
+    pub(in crate::runtime) fn finish_errands(&mut self) {
+        for finished in self.volume.take_finished() {
+            match finished {
+                Finished::NotSynced(partition) if !self.sync(&partition) => {}
+                Finished::Synced(partition) | Finished::NotSynced(partition) => self.flushed(&partition),
+                Finished::Read(partition) => {
+                    self.replicas.entry(partition).and_modify(Replica::wake_followers);
+                    self.serve_waiting_fetches(&partition);
+                    self.find_oldest_of(partition);
+                }
+                Finished::Created => self.reconcile(),
+            }
         }
     }
 

@@ -90,7 +90,11 @@ impl Worker {
         let Some(incarnation) = self.shared.incarnation() else { return };
         // Until the cluster has committed the failure, it may still rely on these replicas.
         let committed = self.shared.image().volume_state(self.shared.spu, self.place.volume);
-        if self.disk.failed && committed == v1::VolumeState::Failed && self.disk.rebuilding.is_due(now) {
+        if self.disk.failed
+            && committed == v1::VolumeState::Failed
+            && self.disk.rebuilding.is_due(now)
+            && self.disk.errands.are_idle()
+        {
             let why = self.place.failed(&self.volume.facts());
             let wall_ms = self.shared.time.borrow().ms_at(now);
             match self.volume.rebuild(now, wall_ms) {

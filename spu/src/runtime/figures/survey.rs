@@ -170,30 +170,37 @@ impl Worker {
 
     /// Reads the time of the first record of logs whose start has moved.
     fn find_oldest(&mut self) {
-        let unknown: Vec<(PartitionId, LogView)> = self
-            .replicas
-            .iter()
-            .filter(|(partition, replica)| {
-                matches!(replica.role, Role::Leads(_)) && !self.volume.is_offsets_area(partition)
-            })
-            .filter_map(|(partition, replica)| {
-                let log = self.volume.log(partition)?;
-                let known = replica.tracked.oldest.is_some_and(|(start, _)| start == log.log_start);
-                (!known && log.log_start < log.high_watermark).then_some((*partition, log))
-            })
-            .collect();
+        let unknown: Vec<PartitionId> =
+            self.replicas.keys().copied().filter(|id| self.without_oldest(id).is_some()).collect();
         let ends = self.now() + READING_MAX;
-        for (partition, log) in unknown {
-            // A log that can't be read has no time. Consumers and the scrub report the damage.
-            let batch = self.volume.read(&partition, log.log_start, log.high_watermark, 1).ok();
-            let header = batch.and_then(|batch| BatchHeader::parse(&batch).ok());
-            let ms = header.and_then(|header| u64::try_from(header.base_timestamp_ms).ok());
-            if let Some(replica) = self.replicas.get_mut(&partition) {
-                replica.tracked.oldest = Some((log.log_start, ms));
-            }
+        for partition in unknown {
+            self.find_oldest_of(partition);
             if self.now() >= ends {
                 return;
             }
+        }
+    }
+
+    /// Returns the log if this node leads it, and does not know the time of its first record.
+    fn without_oldest(&self, partition: &PartitionId) -> Option<LogView> {
+        let replica =
+            self.replicas.get(partition).filter(|replica| matches!(replica.role, Role::Leads(_)))?;
+        let log = self.volume.log(partition).filter(|_| !self.volume.is_offsets_area(partition))?;
+        let known = replica.tracked.oldest.is_some_and(|(start, _)| start == log.log_start);
+        (!known && log.log_start < log.high_watermark).then_some(log)
+    }
+
+    pub(in crate::runtime) fn find_oldest_of(&mut self, partition: PartitionId) {
+        let Some(log) = self.without_oldest(&partition) else { return };
+        if self.volume.read_soon(&partition, log.log_start, 1) {
+            return;
+        }
+        // A log that can't be read has no time. Consumers and the scrub report the damage.
+        let batch = self.volume.read(&partition, log.log_start, log.high_watermark, 1).ok();
+        let header = batch.and_then(|batch| BatchHeader::parse(&batch).ok());
+        let ms = header.and_then(|header| u64::try_from(header.base_timestamp_ms).ok());
+        if let Some(replica) = self.replicas.get_mut(&partition) {
+            replica.tracked.oldest = Some((log.log_start, ms));
         }
     }
 }

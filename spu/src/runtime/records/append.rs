@@ -10,7 +10,6 @@ use plimsoll_storage::log::{AppendError, Appended};
 use plimsoll_storage::space::Refusal;
 use plimsoll_storage::volume::DamagedRange;
 
-use crate::replica::LogEnds;
 use crate::runtime::figures::Stopwatch;
 use crate::runtime::job::ProduceJob;
 use crate::runtime::refusal;
@@ -61,6 +60,7 @@ impl From<ErrorDetail> for NotAppended {
 
 impl Worker {
     pub(in crate::runtime) fn on_produce(&mut self, queued: QueuedProduce) {
+        self.pending.pace.took(queued.job.batch.size(), self.volume.backlog(), self.now());
         // Held batches go first: batches are appended in the order of the queue.
         let waits = if self.pending.held.queue.is_empty() { self.try_produce(queued) } else { Some(queued) };
         if let Some(queued) = waits {
@@ -136,19 +136,19 @@ impl Worker {
     fn append(&mut self, queued: &QueuedProduce) -> Result<Appended, NotAppended> {
         let now = self.now();
         let job = &queued.job;
-        let image = self.shared.image();
-        let hint = Shared::hint(&image, &job.partition);
+        let shared = &self.shared;
+        let hint = || Shared::hint(&shared.image(), &job.partition);
         let lease_runs = self.shared.lease.borrow().runs(now);
         let replica = self.replicas.get(&job.partition);
         let leader = match replica.map(|replica| &replica.role) {
             Some(Role::Leads(leader)) => leader,
             Some(Role::Idle | Role::Follows(_)) | None => {
-                return Err(refusal::not_leader(&job.partition, hint, self.shared.spu).into());
+                return Err(refusal::not_leader(&job.partition, hint(), self.shared.spu).into());
             }
         };
         let epoch = leader.term().epoch;
         if job.leader_epoch != epoch {
-            return Err(refusal::stale_epoch(job.leader_epoch.0, epoch.0, hint).into());
+            return Err(refusal::stale_epoch(job.leader_epoch.0, epoch.0, hint()).into());
         }
         leader.admit(job.acks, lease_runs).map_err(refusal::produce_refusal)?;
         if replica.is_some_and(|replica| replica.waiting_acks.len() >= WAITING_ACKS_MAX) {
@@ -159,7 +159,7 @@ impl Worker {
         appended.map_err(|error| match error {
             AppendError::Later { retry_after } => NotAppended::Later(retry_after),
             AppendError::OutOfSpace(shortage) => {
-                let elsewhere = hint.filter(|leader| leader.spu_id != self.shared.spu.0);
+                let elsewhere = hint().filter(|leader| leader.spu_id != self.shared.spu.0);
                 self.refused(Refusal::Full(shortage)).led_by(elsewhere).into()
             }
             other => self.place.append_error(&other, &self.volume.facts()).into(),
@@ -188,45 +188,6 @@ impl Worker {
             Acks::Leader if replica.flush_ack() => replica.waiting_syncs.push(token),
             Acks::Leader => self.acknowledge(&job.partition, token, v1::AckMeaning::Leader, 1),
             Acks::None => self.acknowledge(&job.partition, token, v1::AckMeaning::None, 0),
-        }
-    }
-
-    /// Finishes the appends of this turn: syncs each log at most once, moves high watermarks, acknowledges.
-    pub(in crate::runtime) fn settle_dirty(&mut self) {
-        for partition in std::mem::take(&mut self.pending.dirty) {
-            self.settle(&partition);
-        }
-    }
-
-    fn settle(&mut self, partition: &PartitionId) {
-        let flush_ack = self.replicas.get(partition).is_some_and(Replica::flush_ack);
-        if flush_ack && !self.sync(partition) {
-            return;
-        }
-        let Some(view) = self.volume.log(partition) else { return };
-        let Some(replica) = self.replicas.get_mut(partition) else { return };
-        replica.wake_followers();
-        if let Role::Leads(leader) = &mut replica.role {
-            leader.on_own_log(LogEnds { log_end: view.log_end, durable_end: view.durable_end });
-        }
-        for token in std::mem::take(&mut replica.waiting_syncs) {
-            self.acknowledge(partition, token, v1::AckMeaning::Synced, 1);
-        }
-        self.committed(partition);
-    }
-
-    /// Returns whether the sync succeeded. A failed sync is final for the volume.
-    pub(in crate::runtime) fn sync(&mut self, partition: &PartitionId) -> bool {
-        let began = self.now();
-        let synced = self.volume.sync(partition);
-        self.pulse.meter().sync.observe(self.now().saturating_sub(began));
-        match synced {
-            Ok(_) => true,
-            Err(error) => {
-                self.report_disk_error("the node can't sync a log", &error);
-                self.check_failed();
-                false
-            }
         }
     }
 

@@ -33,7 +33,11 @@ struct Readable {
 
 enum Outcome {
     Answer(Result<Fetched, ErrorDetail>),
-    AtEnd { from: Offset, readable: Readable },
+    /// There are no records yet, or an errand brings them from the device.
+    Later {
+        from: Offset,
+        readable: Readable,
+    },
 }
 
 impl Worker {
@@ -43,20 +47,24 @@ impl Worker {
         deadline: Duration,
         reply: oneshot::Sender<Result<Fetched, ErrorDetail>>,
     ) {
-        match self.read(&job, None) {
+        let now = self.now();
+        // The start of a log may move during a wait.
+        let may_wait =
+            deadline > now && self.pending.waiters < WAITERS_MAX && job.from != FetchFrom::Earliest;
+        match self.read(&job, None, may_wait) {
             // Sending fails if the consumer has disconnected. The same applies below.
             Outcome::Answer(answer) => {
                 let asked_at = deadline.saturating_sub(job.wait_max);
                 self.pulse.meter().fetched(self.now().saturating_sub(asked_at));
                 drop(reply.send(answer));
             }
-            Outcome::AtEnd { from, readable } if deadline <= self.now() => {
+            Outcome::Later { from, readable } if deadline <= now => {
                 drop(reply.send(at_end(from, readable)));
             }
-            Outcome::AtEnd { .. } if self.pending.waiters >= WAITERS_MAX => {
+            Outcome::Later { .. } if self.pending.waiters >= WAITERS_MAX => {
                 drop(reply.send(Err(refusal::busy("consumers wait on this volume"))));
             }
-            Outcome::AtEnd { from, .. } => {
+            Outcome::Later { from, .. } => {
                 if let Some(replica) = self.replicas.get_mut(&job.partition) {
                     self.pending.waiters += 1;
                     self.pending.waited_on.insert(job.partition);
@@ -66,7 +74,7 @@ impl Worker {
         }
     }
 
-    fn read(&mut self, job: &FetchJob, resume: Option<Offset>) -> Outcome {
+    fn read(&mut self, job: &FetchJob, resume: Option<Offset>, may_wait: bool) -> Outcome {
         let readable = match self.readable(&job.partition, job.any_replica, job.leader_epoch) {
             Ok(readable) => readable,
             Err(detail) => return Outcome::Answer(Err(detail)),
@@ -92,8 +100,10 @@ impl Worker {
             );
             return Outcome::Answer(Err(detail));
         }
-        if from >= readable.high_watermark {
-            return Outcome::AtEnd { from, readable };
+        if from >= readable.high_watermark
+            || (may_wait && self.volume.read_soon(&job.partition, from, job.bytes_max))
+        {
+            return Outcome::Later { from, readable };
         }
         match self.volume.read(&job.partition, from, readable.high_watermark, job.bytes_max) {
             Ok(batches) => {
@@ -214,12 +224,12 @@ impl Worker {
     pub(in crate::runtime) fn serve_waiting_fetches(&mut self, partition: &PartitionId) {
         let Some(replica) = self.replicas.get_mut(partition) else { return };
         for waiter in std::mem::take(&mut replica.waiting_fetches) {
-            match self.read(&waiter.job, Some(waiter.from)) {
+            match self.read(&waiter.job, Some(waiter.from), true) {
                 Outcome::Answer(answer) => {
                     self.pending.waiters -= 1;
                     drop(waiter.reply.send(answer));
                 }
-                Outcome::AtEnd { .. } => {
+                Outcome::Later { .. } => {
                     if let Some(replica) = self.replicas.get_mut(partition) {
                         replica.waiting_fetches.push(waiter);
                     }
@@ -247,9 +257,9 @@ impl Worker {
             replica.waiting_fetches = waiting;
             for waiter in over {
                 self.pending.waiters -= 1;
-                let answer = match self.read(&waiter.job, Some(waiter.from)) {
+                let answer = match self.read(&waiter.job, Some(waiter.from), false) {
                     Outcome::Answer(answer) => answer,
-                    Outcome::AtEnd { from, readable } => at_end(from, readable),
+                    Outcome::Later { from, readable } => at_end(from, readable),
                 };
                 drop(waiter.reply.send(answer));
             }

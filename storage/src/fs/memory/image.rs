@@ -1,6 +1,7 @@
 //! The state of a memory disk: names, inodes, and the account of blocks.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 use plimsoll_proto::disk::DiskCause;
 
@@ -30,6 +31,10 @@ pub(super) struct Image {
     pub(super) statvfs: StatvfsFault,
     /// Bytes that files were asked to start writing, and to forget.
     pub(super) advised_bytes: (u64, u64),
+    /// Files say that the page cache has none of their bytes.
+    pub(super) is_cold: bool,
+    /// Syncs of files wait until this is set.
+    pub(super) syncs_held: Option<Arc<OnceLock<()>>>,
 }
 
 impl Image {
@@ -53,6 +58,8 @@ impl Image {
             vanished: false,
             statvfs: StatvfsFault::Honest,
             advised_bytes: (0, 0),
+            is_cold: false,
+            syncs_held: None,
         }
     }
 

@@ -13,7 +13,7 @@ mod inode;
 mod names;
 mod power;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use plimsoll_proto::disk::DiskCause;
 
@@ -219,6 +219,16 @@ impl MemoryDisk {
         self.image().unlinked_open_bytes()
     }
 
+    /// Syncs and write-back of files block their threads until the caller sets the result.
+    pub fn hold_syncs(&self) -> Arc<OnceLock<()>> {
+        Arc::clone(self.image().syncs_held.insert(Arc::default()))
+    }
+
+    /// From now on files say that the page cache has none of their bytes.
+    pub fn set_cold(&self) {
+        self.image().is_cold = true;
+    }
+
     /// Bytes that files were asked to start writing, and to forget.
     pub fn advised_bytes(&self) -> (u64, u64) {
         self.image().advised_bytes
@@ -334,6 +344,13 @@ struct MemoryFile {
 }
 
 impl MemoryFile {
+    fn wait_for_device(&self) {
+        let held = self.live("sync").ok().and_then(|image| image.syncs_held.clone());
+        if let Some(held) = held {
+            held.wait();
+        }
+    }
+
     /// Returns the image, unless a power loss ended this handle.
     fn live(&self, operation: &'static str) -> Result<MutexGuard<'_, Image>, DiskError> {
         let image = self.disk.image();
@@ -378,6 +395,7 @@ impl DiskFile for MemoryFile {
     }
 
     fn sync_data(&self) -> Result<(), DiskError> {
+        self.wait_for_device();
         self.live("sync")?.sync(self.inode)
     }
 
@@ -393,7 +411,12 @@ impl DiskFile for MemoryFile {
         self.changing("allocate")?.clear(self.inode, offset, len)
     }
 
+    fn is_cached(&self, _offset: u64) -> bool {
+        !self.live("read").is_ok_and(|image| image.is_cold)
+    }
+
     fn start_write(&self, offset: u64, len: u64) {
+        self.wait_for_device();
         if let Ok(mut image) = self.live("write") {
             image.start_write(self.inode, offset, len);
         }

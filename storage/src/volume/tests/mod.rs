@@ -16,6 +16,7 @@ mod passing;
 mod rebuild;
 mod recovery;
 mod scrub;
+mod soon;
 mod taken;
 mod trimmed_by;
 mod upkeep;

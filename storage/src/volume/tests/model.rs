@@ -11,7 +11,7 @@ use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::inspect::{Finding, FindingKind};
 use crate::log::AppendError;
-use crate::volume::{Errand, ErrandDone, ReplicaGuards, Volume};
+use crate::volume::{Errand, ErrandDone, Finished, ReplicaGuards, Volume};
 
 #[derive(Clone, Debug)]
 enum Op {
@@ -20,6 +20,8 @@ enum Op {
     /// Send the producer's last batch again.
     Again,
     Sync,
+    /// Ask for a sync by an errand.
+    SyncSoon,
     TrimTo(u8),
     TruncateTo(u8),
     Reopen {
@@ -40,6 +42,7 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
         8 => (1u8..4, 1u16..4000).prop_map(|(n, bytes)| Op::Append(n, bytes)),
         2 => Just(Op::Again),
         2 => Just(Op::Sync),
+        2 => Just(Op::SyncSoon),
         1 => any::<u8>().prop_map(Op::TrimTo),
         1 => any::<u8>().prop_map(Op::TruncateTo),
         1 => any::<bool>().prop_map(|in_order| Op::Reopen { in_order }),
@@ -155,6 +158,10 @@ fn step(mut volume: Volume, disk: &MemoryDisk, model: &mut Model, op: &Op) -> Vo
             assert_eq!(volume.sync(&partition(0)).unwrap().get(), u64::try_from(end).unwrap());
             model.synced = end;
         }
+        Op::SyncSoon => {
+            volume.in_use.note(partition(1), Duration::from_millis(model.now));
+            volume.sync_soon(&partition(0));
+        }
         Op::TrimTo(share) => {
             let to = between(*share);
             volume.trim_head(&partition(0), offset(u64::try_from(to).unwrap())).unwrap();
@@ -221,6 +228,10 @@ fn step(mut volume: Volume, disk: &MemoryDisk, model: &mut Model, op: &Op) -> Vo
         Op::TellErrand => {
             if let Some(done) = model.done.pop_front() {
                 volume.errand_done(done);
+            }
+            if volume.take_finished().contains(&Finished::Synced(partition(0))) {
+                let durable_end = volume.log(&partition(0)).unwrap().durable_end;
+                model.synced = model.synced.max(usize::try_from(durable_end.get()).unwrap());
             }
         }
         Op::ForeignFill => {

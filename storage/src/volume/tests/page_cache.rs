@@ -7,7 +7,7 @@ use plimsoll_proto::ids::LeaderEpoch;
 use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::log::LogSettings;
-use crate::volume::{ErrandKind, Volume};
+use crate::volume::{Backlog, ErrandKind, Volume};
 
 const S: Duration = Duration::from_secs(1);
 const MIB: u64 = 1 << 20;
@@ -108,4 +108,26 @@ fn records_that_are_being_read_are_kept() {
     };
     let (all, without_the_first) = (forgotten(), forgotten());
     assert!(all > 7 * MIB && without_the_first + 3 * MIB < all, "{all} {without_the_first}");
+}
+
+#[test]
+fn producers_slow_down_and_then_wait_before_64_mib_wait_for_the_device() {
+    const LOGS: u32 = 500;
+    let (disk, mut volume) = helped(LOGS);
+    // Rounds leave these bytes out, but they count.
+    for _ in 0..8 {
+        (0..LOGS).for_each(|index| append(&mut volume, index, 5));
+        advise(&mut volume);
+    }
+    assert_eq!(disk.advised_bytes().0, 0);
+    let mut seen = vec![volume.backlog()];
+    while volume.backlog() != Backlog::Full {
+        append(&mut volume, 0, 512);
+        seen.push(volume.backlog());
+        assert!(volume.accounts.written_total < 60 * MIB);
+    }
+    advise(&mut volume);
+    seen.push(volume.backlog());
+    seen.dedup();
+    assert_eq!(seen, [Backlog::Small, Backlog::Large, Backlog::Full, Backlog::Small]);
 }

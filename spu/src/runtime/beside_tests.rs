@@ -1,0 +1,172 @@
+//! Appends go on while other topics of their volume wait for the disk.
+
+use std::time::Duration;
+
+use plimsoll_host::Host;
+use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
+use plimsoll_proto::v1::{self, AckMeaning, Acks, Outcome};
+use tokio::sync::oneshot::Receiver;
+
+use super::testing::{LIMIT, PARTITION, TestCluster, batch, config, job, produce_when_led, read, values};
+use super::{FetchFrom, FetchJob, ProduceJob, ProduceResult, VolumeTuning};
+use crate::peer::tests::serve;
+
+/// The first topic has `flush = ack`. This one has `flush = os`.
+const OTHER: PartitionId = PartitionId { topic_id: TopicId([0xb1; 16]), index: 0 };
+const NEW: PartitionId = PartitionId { topic_id: TopicId([0xb2; 16]), index: 0 };
+
+fn add_topic(cluster: &mut TestCluster, partition: PartitionId) {
+    let mut topic = cluster.image.topics[&PARTITION.topic_id].clone();
+    (topic.topic_id, topic.name) = (partition.topic_id.to_bytes(), partition.to_string());
+    topic.config.as_mut().unwrap().set_flush(v1::FlushPolicy::Os);
+    cluster.image.topics.insert(partition.topic_id, topic);
+    cluster.publish();
+}
+
+async fn two_topics(nodes: u32) -> TestCluster {
+    let synced = v1::TopicConfig { flush: v1::FlushPolicy::Ack.into(), ..config(nodes, nodes) };
+    let mut cluster = TestCluster::new(nodes, 256 << 20, synced).await;
+    add_topic(&mut cluster, OTHER);
+    goes_on(&cluster, OTHER).await;
+    cluster
+}
+
+async fn answer(cluster: &TestCluster, mut waiting: Receiver<ProduceResult>) -> ProduceResult {
+    let until = cluster.host.clock.now() + LIMIT;
+    loop {
+        cluster.replicate_round().await;
+        if let Ok(answer) = cluster.host.clock.timeout(Duration::from_millis(1), &mut waiting).await {
+            return answer.unwrap();
+        }
+        assert!(cluster.host.clock.now() < until, "no answer");
+    }
+}
+
+/// A record reaches all replicas of this partition.
+async fn goes_on(cluster: &TestCluster, partition: PartitionId) {
+    let to = |acks| ProduceJob { partition, ..job(1, acks, batch(b"x")) };
+    cluster.host.clock.timeout(LIMIT, produce_when_led(cluster.node(1), to(Acks::Leader))).await.unwrap();
+    let answer = answer(cluster, cluster.node(1).handle.produce(to(Acks::All)).await).await;
+    assert!(matches!(answer, ProduceResult::Ack(_)), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_sync_delays_only_the_records_that_need_it() {
+    for (acks, slow_node) in [(Acks::Leader, 1), (Acks::All, 1), (Acks::All, 2)] {
+        let cluster = two_topics(2).await;
+        let held = cluster.node(slow_node).disk.hold_syncs();
+        let mut waiting = cluster.node(1).handle.produce(job(1, acks, batch(b"synced"))).await;
+        goes_on(&cluster, OTHER).await;
+        goes_on(&cluster, OTHER).await;
+        assert!(waiting.try_recv().is_err(), "{acks:?}: acknowledged before node {slow_node} synced");
+        assert!(read(cluster.node(1), FetchFrom::Earliest, false).await.unwrap().batches.is_empty());
+        held.set(()).unwrap();
+        let answer = answer(&cluster, waiting).await;
+        assert!(
+            matches!(&answer, ProduceResult::Ack(ack) if ack.meaning() == AckMeaning::Synced),
+            "{answer:?}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sync_that_fails_or_outlasts_its_leader_acknowledges_nothing() {
+    for (acks, fails) in [(Acks::Leader, true), (Acks::All, true), (Acks::Leader, false), (Acks::All, false)]
+    {
+        let mut cluster = two_topics(2).await;
+        let held = cluster.node(1).disk.hold_syncs();
+        let waiting = cluster.node(1).handle.produce(job(1, acks, batch(b"synced"))).await;
+        goes_on(&cluster, OTHER).await;
+        if fails {
+            cluster.node(1).disk.set_sync_fails(true);
+            held.set(()).unwrap();
+        } else {
+            cluster.lead(2);
+        }
+        let answer = cluster.host.clock.timeout(LIMIT, waiting).await.unwrap().unwrap();
+        assert!(
+            matches!(&answer, ProduceResult::Error(why) if why.outcome() == Outcome::Unknown),
+            "{answer:?}"
+        );
+        held.get_or_init(|| ());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_topic_delays_no_other() {
+    let mut cluster = two_topics(1).await;
+    let held = cluster.node(1).disk.hold_syncs();
+    add_topic(&mut cluster, NEW);
+    for _ in 0..20 {
+        goes_on(&cluster, OTHER).await;
+    }
+    assert!(!cluster.node(1).handle.standing(&NEW).await.unwrap().held, "its files are not durable yet");
+    held.set(()).unwrap();
+    goes_on(&cluster, NEW).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_and_consumers_get_records_that_the_page_cache_lacks() {
+    let cluster = two_topics(2).await;
+    cluster.node(1).disk.set_cold();
+    for _ in 0..6 {
+        let large = ProduceJob { partition: OTHER, ..job(1, Acks::Leader, batch(&vec![b'v'; 500_000])) };
+        produce_when_led(cluster.node(1), large).await;
+    }
+    goes_on(&cluster, OTHER).await;
+    let from = FetchFrom::Offset(Offset::new(1).unwrap());
+    let job = FetchJob {
+        partition: OTHER,
+        from,
+        bytes_max: 1,
+        any_replica: false,
+        leader_epoch: None,
+        wait_max: 2 * LIMIT,
+    };
+    let fetched = cluster.host.clock.timeout(LIMIT, cluster.node(1).handle.fetch(job)).await.unwrap();
+    assert_eq!(values(&fetched.unwrap()), ["x"]);
+}
+
+/// A leader holds a fetch for half a second. If the follower waited for that each time, the test would take 100 s.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_reports_a_sync_while_its_fetch_waits() {
+    let mut cluster = two_topics(2).await;
+    let _servers = serve(&mut cluster).await;
+    let (clock, leader) = (&cluster.host.clock, cluster.node(1));
+    let rounds = async {
+        for _ in 0..200 {
+            leader.handle.heartbeat_answered(clock.now());
+            produce_when_led(leader, ProduceJob { partition: OTHER, ..job(1, Acks::All, batch(b"x")) }).await;
+            let held = cluster.node(2).disk.hold_syncs();
+            let waiting = leader.handle.produce(job(1, Acks::All, batch(b"synced"))).await;
+            clock.sleep(Duration::from_millis(2)).await;
+            held.set(()).unwrap();
+            assert!(matches!(waiting.await, Ok(ProduceResult::Ack(_))));
+        }
+    };
+    clock.timeout(2 * LIMIT, rounds).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leaders_and_followers_take_no_more_than_the_page_cache_may_hold() {
+    for slow_node in [1, 2] {
+        let tuning = VolumeTuning { dirty_bytes_max: 16 << 20, ..VolumeTuning::default() };
+        let cluster = TestCluster::on(Host::real(), 2, 1 << 30, config(2, 2), tuning).await;
+        goes_on(&cluster, PARTITION).await;
+        let (clock, held) = (&cluster.host.clock, cluster.node(slow_node).disk.hold_syncs());
+        let half_mib = job(1, Acks::Leader, batch(&vec![b'v'; 512 << 10]));
+        for _ in 0..48 {
+            drop(cluster.node(1).handle.produce(half_mib.clone()).await);
+        }
+        let (until, mut batches) = (clock.now() + LIMIT, 0);
+        while batches < 28 {
+            assert!(clock.now() < until, "node {slow_node} has only {batches}");
+            clock.timeout(Duration::from_secs(1), cluster.replicate_until(|| false)).await.unwrap_err();
+            batches = cluster.node(slow_node).handle.standing(&PARTITION).await.unwrap().log_end - 2;
+        }
+        assert!(batches < 32, "node {slow_node} has {batches}");
+        held.set(()).unwrap();
+        cluster.node(1).handle.heartbeat_answered(clock.now());
+        goes_on(&cluster, PARTITION).await;
+    }
+}

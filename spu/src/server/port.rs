@@ -1,0 +1,59 @@
+//! Serves the port of a storage node: gRPC, and framed connections for the streams that carry records.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use plimsoll_host::net::framed::{Call, FramedCalls};
+use plimsoll_host::{Gate, Listener, ServerOptions, Tasks};
+use plimsoll_proto::methods;
+use tokio::sync::watch;
+use tonic::service::Routes;
+
+use crate::peer::PeerService;
+use crate::session::SpuService;
+
+/// Largest accepted message. It is far above the largest batch of a topic. So a batch over its topic's limit
+/// is refused alone, and its stream goes on.
+pub(super) const MESSAGE_BYTES_MAX: usize = 32 << 20;
+
+/// The services behind the port.
+pub(super) struct Port {
+    pub(super) gate: Gate,
+    /// All services, for gRPC.
+    pub(super) routes: Routes,
+    pub(super) clients: SpuService,
+    pub(super) peers: Arc<PeerService>,
+}
+
+impl Port {
+    /// Serves until `stopping` is true and all calls have ended.
+    pub(super) async fn serve(self, tasks: Tasks, listener: Listener, mut stopping: watch::Receiver<bool>) {
+        let Self { gate, routes, clients, peers } = self;
+        let stopped = async move { drop(stopping.wait_for(|stopping| *stopping).await) };
+        let mut framed = FramedCalls::new(tasks, gate.clone(), move |call| answer(call, clients, peers));
+        let others =
+            listener.into_incoming().filter_map(|io| ready(io.map(|io| framed.take(io)).transpose()));
+        let served = plimsoll_host::server(&ServerOptions::default())
+            .layer(gate.layer())
+            .add_routes(routes)
+            .serve_with_incoming_shutdown(others, stopped)
+            .await;
+        if let Err(error) = served {
+            tracing::error!("the server stopped: {error}");
+        }
+        framed.finished().await;
+    }
+}
+
+async fn answer(call: Call, clients: SpuService, peers: Arc<PeerService>) {
+    let most = MESSAGE_BYTES_MAX;
+    match call.path() {
+        methods::PRODUCE => {
+            call.answer(most, |permit, asks| clients.open_produce(permit, asks.boxed())).await
+        }
+        methods::FETCH => call.answer(most, |permit, asks| clients.open_fetch(permit, asks.boxed())).await,
+        methods::REPLICATE => call.answer(most, move |_, asks| peers.open_replicate(asks.boxed())).await,
+        _ => {}
+    }
+}

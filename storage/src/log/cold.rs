@@ -1,0 +1,83 @@
+//! Finds reads that would wait for the device, and brings their bytes into the page cache on another thread.
+//!
+//! Errors are ignored here. The read that follows meets them, too, and reports them.
+
+use plimsoll_proto::ids::Offset;
+
+use super::{Env, PartitionLog};
+use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
+use crate::segment::{FileKind, INDEX_ENTRIES, IndexKind, SparseIndex, load_index, path_of};
+
+/// The end of a log was just written, so its readers skip the check.
+const HOT_BYTES: u64 = 1 << 20;
+/// A read takes a whole batch, however few bytes it asks for.
+const READ_BYTES_MIN: u64 = 256 << 10;
+const STEP_BYTES: usize = 128 << 10;
+
+/// A read from one segment.
+pub(crate) struct ColdRead {
+    dir: String,
+    base: Offset,
+    size: u64,
+    from: Offset,
+    bytes: u64,
+    /// Position at which the read begins to look for `from`. `None` if the index is not loaded.
+    begin: Option<u64>,
+}
+
+impl ColdRead {
+    fn begin_by(&self, index: &SparseIndex) -> u64 {
+        index.floor(self.from.get()).map_or(0, |(_, position)| position)
+    }
+
+    fn end(&self, begin: u64) -> u64 {
+        begin.saturating_add(self.bytes).saturating_add(self.size / INDEX_ENTRIES).min(self.size)
+    }
+
+    fn open(&self, disk: &dyn Disk, kind: FileKind) -> Result<Box<dyn DiskFile>, DiskError> {
+        disk.open(&path_of(&self.dir, self.base, kind), OpenMode::Read)
+    }
+
+    /// Blocks for as long as the disk takes.
+    pub(crate) fn run(&self, disk: &dyn Disk) {
+        let index = || load_index(disk, &self.dir, self.base, FileKind::Index, IndexKind::Offsets);
+        let begin = self.begin.unwrap_or_else(|| self.begin_by(&index().unwrap_or_default()));
+        let Ok(file) = self.open(disk, FileKind::Log) else { return };
+        let mut unused = vec![0; STEP_BYTES];
+        let _ = (begin..self.end(begin))
+            .step_by(STEP_BYTES)
+            .try_for_each(|at| file.read_at(&mut unused, at).map(drop));
+    }
+}
+
+impl PartitionLog {
+    /// Returns the work for another thread if the page cache lacks the beginning or the end of this read.
+    pub(crate) fn cold_read(&mut self, env: &mut Env<'_>, from: Offset, bytes: u64) -> Option<ColdRead> {
+        if from < self.log_start || from >= self.log_end() || self.holes.covering(from).is_some() {
+            return None;
+        }
+        let sealed = self.sealed.get(self.sealed.partition_point(|s| s.end_offset <= from));
+        let (base, size, is_open) = match sealed {
+            Some(s) => (s.base_offset, s.size_bytes, env.handles.is_used_since(self.id, s.base_offset, 0)),
+            None => (self.active.base_offset, self.active.size, self.active.is_open()),
+        };
+        let bytes = bytes.max(READ_BYTES_MIN);
+        let read = ColdRead { dir: self.dir.clone(), base, size, from, bytes, begin: None };
+        if !is_open && !read.open(env.disk, FileKind::Index).ok()?.is_cached(0) {
+            return Some(read);
+        }
+        let has = |file: &dyn DiskFile, begin| {
+            file.is_cached(begin) && file.is_cached(read.end(begin).saturating_sub(1))
+        };
+        let (begin, is_cached) = if sealed.is_some() {
+            let reader = env.handles.get(env.disk, self.id, &self.dir, base).ok()?;
+            let begin = read.begin_by(&reader.index);
+            (begin, has(&*reader.file, begin))
+        } else {
+            let file = self.active.file(env.disk, &self.dir).ok()?;
+            let begin = read.begin_by(&self.active.index);
+            (begin, (is_open && size.saturating_sub(begin) <= HOT_BYTES) || has(&*file, begin))
+        };
+        (!is_cached).then_some(ColdRead { begin: Some(begin), ..read })
+    }
+}

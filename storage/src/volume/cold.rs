@@ -1,0 +1,46 @@
+//! Keeps reads of old records from delaying appends: an errand waits for the device, and the owner reads afterwards.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use plimsoll_proto::ids::{Offset, PartitionId};
+
+use super::Volume;
+use super::errands::{Finished, Work};
+
+/// Largest number of reads in errands, and of finished ones that are remembered.
+const READS_MAX: usize = 512;
+
+#[derive(Debug, Default)]
+pub(super) struct ColdReads {
+    in_flight: BTreeSet<(PartitionId, Offset)>,
+    /// These reads do not wait again, even if the page cache has already dropped their bytes.
+    brought: VecDeque<(PartitionId, Offset)>,
+}
+
+impl Volume {
+    /// Returns true if [`Volume::read`] would wait for the device, and an errand does that instead.
+    /// [`Volume::take_finished`] tells when to ask again.
+    pub fn read_soon(&mut self, partition: &PartitionId, from: Offset, bytes: usize) -> bool {
+        let at = (*partition, from);
+        if self.cold_reads.in_flight.contains(&at) {
+            return true;
+        }
+        if !self.errands.wanted || self.cold_reads.in_flight.len() >= READS_MAX {
+            return false;
+        }
+        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+        let read = self.with_log(partition, |log, env| log.cold_read(env, from, bytes)).flatten();
+        let Some(read) = read.filter(|_| !self.cold_reads.brought.contains(&at)) else { return false };
+        self.cold_reads.in_flight.insert(at);
+        self.errands.waiting.push(Work::Read { at, read });
+        true
+    }
+
+    pub(super) fn end_read(&mut self, at: (PartitionId, Offset)) {
+        let ColdReads { in_flight, brought } = &mut self.cold_reads;
+        in_flight.remove(&at);
+        brought.push_front(at);
+        brought.truncate(READS_MAX);
+        self.errands.finished.push(Finished::Read(at.0));
+    }
+}

@@ -1,0 +1,203 @@
+//! Syncs, new logs and reads that errands do while another log gets records.
+
+use std::time::Duration;
+
+use plimsoll_proto::ids::LeaderEpoch;
+
+use super::world::*;
+use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
+use crate::log::{AppendError, LogSettings};
+use crate::offsets::{Change, GroupValue};
+use crate::volume::{ErrandDone, ErrandKind, Finished, ReplicaGuards, Volume};
+
+const S: Duration = Duration::from_secs(1);
+const LOG: u32 = 0;
+const AREA: u32 = 1;
+const BUSY: u32 = 2;
+
+fn settings_of(index: u32) -> LogSettings {
+    LogSettings { offsets_area_bytes: (index == AREA).then_some(64 << 10), ..small_segments() }
+}
+
+/// A volume with a log that has just got a record, and with these further logs.
+fn busy(logs: impl IntoIterator<Item = u32>) -> (MemoryDisk, Volume) {
+    let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
+    let (mut volume, _) = open(shared(&disk), S);
+    volume.want_errands();
+    for index in logs.into_iter().chain([BUSY]) {
+        volume.create_partition(partition(index), settings_of(index), S).unwrap();
+    }
+    append(&mut volume, BUSY, 1);
+    (disk, volume)
+}
+
+/// Returns the new end of the log.
+fn append(volume: &mut Volume, index: u32, batches: u64) -> u64 {
+    for changed_ms in 0..batches {
+        if index == AREA {
+            let value = Some(GroupValue { has_members: true, changed_ms, session_ms: 0 });
+            let change = Change::Group { group: "g".to_owned(), value };
+            volume.commit_offsets(&partition(index), &[change], LeaderEpoch(1), S, WALL_MS).unwrap();
+        } else {
+            let one = batch(&[&[b'v'; 1500]], None);
+            volume.append_as_leader(&partition(index), one, LeaderEpoch(1), S, WALL_MS).unwrap();
+        }
+    }
+    volume.log(&partition(index)).unwrap().log_end.get()
+}
+
+/// Runs the waiting errands. The volume does not know their results yet.
+fn run(volume: &mut Volume) -> Vec<ErrandDone> {
+    volume.take_errands().into_iter().map(|errand| errand.run().unwrap()).collect()
+}
+
+fn tell(volume: &mut Volume, done: Vec<ErrandDone>) -> Vec<Finished> {
+    done.into_iter().for_each(|done| volume.errand_done(done));
+    volume.take_finished()
+}
+
+fn finish(volume: &mut Volume) -> Vec<Finished> {
+    let done = run(volume);
+    tell(volume, done)
+}
+
+fn durable(volume: &Volume, index: u32) -> u64 {
+    volume.log(&partition(index)).unwrap().durable_end.get()
+}
+
+fn after_power_loss(disk: &MemoryDisk, volume: Volume) -> Volume {
+    drop(volume);
+    disk.power_loss(PowerLoss::LosesAllUnsynced);
+    open(shared(disk), S).0
+}
+
+#[test]
+fn one_errand_syncs_many_logs_and_what_it_covers_survives_a_power_loss() {
+    let (disk, mut volume) = busy([LOG, AREA]);
+    assert!(!volume.sync_soon(&partition(BUSY)), "no other log would wait");
+    let mut ends = [0, 0];
+    // The last round begins new segments.
+    for batches in [1, 1, 100] {
+        let before = ends;
+        ends = [LOG, AREA].map(|index| append(&mut volume, index, batches));
+        assert!(volume.sync_soon(&partition(LOG)) && volume.sync_soon(&partition(AREA)));
+        let done = run(&mut volume);
+        assert_eq!((done.len(), [LOG, AREA].map(|index| durable(&volume, index))), (1, before));
+        append(&mut volume, LOG, 1);
+        append(&mut volume, AREA, 1);
+        assert_eq!(tell(&mut volume, done), [LOG, AREA].map(|index| Finished::Synced(partition(index))));
+        assert_eq!([LOG, AREA].map(|index| durable(&volume, index)), ends);
+    }
+    let mut volume = after_power_loss(&disk, volume);
+    assert_eq!([LOG, AREA].map(|index| append(&mut volume, index, 0)), ends);
+}
+
+#[test]
+fn a_late_sync_does_not_count_for_other_records_at_the_same_offsets() {
+    for (index, deletes) in [(LOG, false), (LOG, true), (AREA, false), (AREA, true)] {
+        let (_disk, mut volume) = busy([index]);
+        append(&mut volume, index, 3);
+        assert!(volume.sync_soon(&partition(index)));
+        let done = run(&mut volume);
+        if deletes {
+            volume.delete_partition(&partition(index)).unwrap();
+            volume.create_partition(partition(index), settings_of(index), S).unwrap();
+        } else {
+            volume.truncate_tail(&partition(index), offset(0)).unwrap();
+        }
+        append(&mut volume, index, 3);
+        tell(&mut volume, done);
+        assert_eq!(durable(&volume, index), 0, "{index} {deletes}");
+    }
+}
+
+#[test]
+fn a_failed_sync_is_final() {
+    for index in [LOG, AREA] {
+        let (disk, mut volume) = busy([index]);
+        append(&mut volume, index, 3);
+        assert!(volume.sync_soon(&partition(index)));
+        disk.set_sync_fails(true);
+        assert_eq!(finish(&mut volume), [Finished::NotSynced(partition(index))]);
+        disk.set_sync_fails(false);
+        assert!(volume.facts().failure.is_some());
+        assert!(!volume.sync_soon(&partition(index)) && volume.sync(&partition(index)).is_err());
+        assert_eq!(durable(&volume, index), 0);
+
+        volume.rebuild(2 * S, WALL_MS).unwrap();
+        append(&mut volume, BUSY, 1);
+        assert!(volume.unwritten_bytes() > 0, "a volume that is back in service has errands again");
+    }
+}
+
+#[test]
+fn no_second_errand_syncs_a_log_before_the_error_of_the_first_is_known() {
+    let (disk, mut volume) = busy([LOG]);
+    append(&mut volume, LOG, 200);
+    volume.tick(20 * S, WALL_MS + 19_000, &ReplicaGuards::new());
+    disk.set_sync_fails(true);
+    let upkeep = run(&mut volume);
+    disk.set_sync_fails(false);
+    append(&mut volume, BUSY, 1);
+    assert!(volume.sync_soon(&partition(LOG)));
+    assert_eq!(finish(&mut volume), []);
+    tell(&mut volume, upkeep);
+    assert_eq!((finish(&mut volume), durable(&volume, LOG)), (vec![Finished::NotSynced(partition(LOG))], 0));
+}
+
+#[test]
+fn each_of_many_busy_logs_gets_its_turn() {
+    let (_disk, mut volume) = busy(10..80);
+    for _ in 0..3 {
+        for index in 10..80 {
+            append(&mut volume, index, 1);
+            assert!(volume.sync_soon(&partition(index)));
+        }
+        finish(&mut volume);
+    }
+    assert!((10..80).all(|index| durable(&volume, index) > 0));
+}
+
+#[test]
+fn an_errand_creates_a_log_once_and_durably() {
+    for index in [LOG, AREA] {
+        let ((disk, mut volume), new) = (busy([]), partition(index));
+        assert!(volume.create_soon(new, &settings_of(index)) && volume.create_soon(new, &settings_of(index)));
+        let done = run(&mut volume);
+        assert!(done.len() == 1 && volume.log(&new).is_none());
+        assert!(matches!(
+            volume.create_partition(new, settings_of(index), S),
+            Err(AppendError::Later { .. })
+        ));
+        assert_eq!(tell(&mut volume, done), [Finished::Created]);
+        assert_eq!(volume.is_offsets_area(&new), index == AREA);
+        assert!(!volume.create_soon(new, &settings_of(index)), "it would replace the files");
+        assert!(after_power_loss(&disk, volume).log(&new).is_some());
+    }
+}
+
+#[test]
+fn the_owner_gets_the_error_if_an_errand_finds_no_room_for_a_log() {
+    let ((disk, mut volume), new) = (busy([]), partition(LOG));
+    assert!(volume.create_soon(new, &small_segments()));
+    disk.take_all_bytes();
+    assert_eq!(finish(&mut volume), [Finished::Created]);
+    assert!(!volume.create_soon(new, &small_segments()));
+    assert!(matches!(volume.create_partition(new, small_segments(), S), Err(AppendError::OutOfSpace(_))));
+}
+
+#[test]
+fn only_a_read_of_cold_records_waits_for_an_errand_and_only_once() {
+    let ((disk, mut volume), log) = (busy([LOG]), partition(LOG));
+    append(&mut volume, LOG, 200);
+    assert!(!volume.read_soon(&log, offset(0), 1));
+    disk.set_cold();
+    assert!(!volume.read_soon(&log, offset(199), 1), "it was just written");
+    for from in [offset(0), offset(100)] {
+        assert!(volume.read_soon(&log, from, 1) && volume.read_soon(&log, from, 1));
+        let [errand] = volume.take_errands().try_into().unwrap();
+        assert_eq!(errand.kind(), ErrandKind::Read);
+        assert_eq!(tell(&mut volume, vec![errand.run().unwrap()]), [Finished::Read(log)]);
+        assert!(!volume.read_soon(&log, from, 1));
+    }
+}
