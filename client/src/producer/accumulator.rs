@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_proto::batch::{BatchBuilder, BatchError, Compression, NewRecord};
+use plimsoll_proto::batch::{BatchBuilder, BatchError, Compression, NewRecord, Spares};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::delivery::{Completion, Delivery};
@@ -33,6 +33,7 @@ pub(crate) struct Accumulator {
     /// Size of the last batch if it was sealed because it was full, otherwise 0. The next batch will probably
     /// have the same size.
     likely_bytes: usize,
+    spares: Spares,
 }
 
 /// The result of [`Accumulator::push`].
@@ -53,7 +54,7 @@ pub(crate) enum NotTaken {
 }
 
 impl Accumulator {
-    pub(crate) fn new(partition: u32, compression: Compression, batch_bytes: usize) -> Self {
+    pub(crate) fn new(partition: u32, compression: Compression, batch_bytes: usize, spares: Spares) -> Self {
         Self {
             partition,
             compression,
@@ -63,6 +64,7 @@ impl Accumulator {
             popped: 0,
             closed: false,
             likely_bytes: 0,
+            spares,
         }
     }
 
@@ -90,7 +92,7 @@ impl Accumulator {
         let open = self.open.get_or_insert_with(|| {
             wake = true;
             SealedBatch {
-                builder: BatchBuilder::new(self.compression).likely(likely),
+                builder: BatchBuilder::new(self.compression).likely(likely).reusing(self.spares.clone()),
                 completion: Completion::new(self.partition),
                 since: now(),
                 permit: None,
@@ -187,7 +189,7 @@ mod tests {
 
     #[test]
     fn an_open_batch_waits_for_linger_or_flush() {
-        let mut accumulator = Accumulator::new(0, Compression::None, 1000);
+        let mut accumulator = Accumulator::new(0, Compression::None, 1000, Spares::default());
         assert!(accumulator.pop(ms(0), LINGER, true).is_none());
         let first = accumulator.push(&record(b"a"), None, || ms(10)).expect("taken");
         let second = accumulator.push(&record(b"b"), None, || ms(12)).expect("taken");
@@ -204,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_full_batch_does_not_wait() {
-        let mut accumulator = Accumulator::new(0, Compression::None, 300);
+        let mut accumulator = Accumulator::new(0, Compression::None, 300, Spares::default());
         let value = [7u8; 150];
         let first = accumulator.push(&record(&value), None, || ms(0)).expect("taken");
         let second = accumulator.push(&record(&value), None, || ms(0)).expect("taken");
@@ -215,7 +217,7 @@ mod tests {
 
     #[test]
     fn records_of_one_size_leave_none_behind_a_full_batch() {
-        let mut accumulator = Accumulator::new(0, Compression::None, 64 << 10);
+        let mut accumulator = Accumulator::new(0, Compression::None, 64 << 10, Spares::default());
         while !accumulator.push(&record(&[7; 1000]), None, || ms(0)).expect("taken").sealed {}
         assert_eq!(accumulator.pop(ms(0), LINGER, false).map(|b| b.builder.len()), Some(64));
         assert!(accumulator.is_empty());
@@ -223,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_closed_one_takes_no_more_and_gives_what_it_has() {
-        let mut accumulator = Accumulator::new(0, Compression::None, 300);
+        let mut accumulator = Accumulator::new(0, Compression::None, 300, Spares::default());
         let _first = accumulator.push(&record(b"a"), None, || ms(0)).expect("taken");
         accumulator.close();
         assert!(matches!(accumulator.push(&record(b"b"), None, || ms(0)), Err(NotTaken::Closed)));

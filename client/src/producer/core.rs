@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 
+use plimsoll_proto::batch::Spares;
 use plimsoll_proto::ids::TopicId;
 use tokio::sync::{Notify, broadcast, watch};
 
@@ -30,6 +31,7 @@ pub(crate) struct Core {
     /// Number of flushes in progress. While there is one, no batch waits for more records.
     pub(crate) flushing: AtomicUsize,
     pub(crate) streams: Streams,
+    spares: Spares,
     pub(crate) counters: Counters,
     pub(crate) events: broadcast::Sender<ProducerEvent>,
 }
@@ -74,6 +76,7 @@ impl Core {
             partition_count: 0.into(),
             flushing: 0.into(),
             streams: Streams::default(),
+            spares: Spares::default(),
             counters: Counters::default(),
             events: broadcast::Sender::new(EVENTS_MAX),
         }
@@ -97,7 +100,8 @@ impl Core {
         let known = u32::try_from(partitions.queues.len()).unwrap_or(u32::MAX);
         let added: Vec<_> = (known..count)
             .map(|index| {
-                let accumulator = Accumulator::new(index, self.settings.compression, self.batch_bytes);
+                let accumulator =
+                    Accumulator::new(index, self.settings.compression, self.batch_bytes, self.spares.clone());
                 (index, Arc::new(PartitionQueue::new(accumulator)))
             })
             .collect();

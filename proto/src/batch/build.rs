@@ -6,6 +6,7 @@ use super::codec::{self, Compression};
 use super::error::BatchError;
 use super::growing::Growing;
 use super::header::{BatchHeader, CRC_AT, HEADER_BYTES, ProducerSequence, crc_of, put};
+use super::spares::Spares;
 use super::varint;
 use crate::ids::Offset;
 
@@ -68,6 +69,13 @@ impl BatchBuilder {
     #[must_use]
     pub fn likely(mut self, bytes: usize) -> Self {
         self.out.likely_bytes = bytes;
+        self
+    }
+
+    /// Takes the memory for the expected size from `spares`, and returns it there when the encoded batch is dropped.
+    #[must_use]
+    pub fn reusing(mut self, spares: Spares) -> Self {
+        self.out.spares = Some(spares);
         self
     }
 
@@ -151,10 +159,11 @@ impl BatchBuilder {
     ///
     /// # Errors
     /// As [`BatchBuilder::build`].
-    pub fn build_shared(self) -> Result<Bytes, BatchError> {
+    pub fn build_shared(mut self) -> Result<Bytes, BatchError> {
         let Some(last_offset_delta) = self.count.checked_sub(1) else {
             return Err(BatchError::Encode { why: "the batch has no record" });
         };
+        let spares = self.out.spares.take();
         let mut out = self.out.into_vec();
         if self.compression != Compression::None {
             let packed = codec::compress(self.compression, &out[HEADER_BYTES..])?;
@@ -180,7 +189,10 @@ impl BatchBuilder {
         header.write_without_crc(room)?;
         let crc = crc_of(&out);
         put(&mut out, CRC_AT, crc.to_be_bytes());
-        Ok(out.into())
+        Ok(match spares {
+            Some(spares) => spares.share(out),
+            None => out.into(),
+        })
     }
 }
 

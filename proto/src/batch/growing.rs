@@ -3,6 +3,8 @@
 //! Callers limit the memory of many batches by the size of their records. So the memory grows only by an eighth at a
 //! time. It grows in pieces, which are joined once: a buffer that grew in such steps would copy each byte nine times.
 
+use super::spares::Spares;
+
 /// When the bytes have reached 1/8 of their expected size, memory for the whole expected size is allocated.
 const LIKELY_FROM: usize = 8;
 const PIECE_BYTES_MIN: usize = 512;
@@ -14,6 +16,7 @@ pub(super) struct Growing {
     last: Vec<u8>,
     /// Expected size. 0 if it is unknown.
     pub(super) likely_bytes: usize,
+    pub(super) spares: Option<Spares>,
 }
 
 impl Growing {
@@ -46,10 +49,13 @@ impl Growing {
         self.last.extend_from_slice(fits);
         let (have, needed) = (self.len(), self.len() + rest.len());
         if (self.likely_bytes / LIKELY_FROM..=self.likely_bytes).contains(&needed) {
-            self.join(self.likely_bytes);
+            let bytes = self.likely_bytes;
+            self.join(
+                self.spares.as_ref().map_or_else(|| Vec::with_capacity(bytes), |spares| spares.take(bytes)),
+            );
         } else if have <= PIECE_BYTES_MIN {
             // A batch of one record stays in one piece, however large it is.
-            self.join(needed + PIECE_BYTES_MIN);
+            self.join(Vec::with_capacity(needed + PIECE_BYTES_MIN));
         } else {
             let piece = Vec::with_capacity(rest.len().max(have / 8) + PIECE_BYTES_MIN);
             self.full.push(std::mem::replace(&mut self.last, piece));
@@ -58,15 +64,14 @@ impl Growing {
         self.last.extend_from_slice(rest);
     }
 
-    fn join(&mut self, capacity: usize) {
-        let mut all = Vec::with_capacity(capacity);
+    fn join(&mut self, mut all: Vec<u8>) {
         self.full.iter().chain([&self.last]).for_each(|piece| all.extend_from_slice(piece));
         (self.full, self.full_bytes, self.last) = (Vec::new(), 0, all);
     }
 
     pub(super) fn into_vec(mut self) -> Vec<u8> {
         if !self.full.is_empty() {
-            self.join(self.len());
+            self.join(Vec::with_capacity(self.len()));
         }
         self.last
     }
