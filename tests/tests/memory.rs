@@ -170,6 +170,7 @@ async fn a_node_with_little_memory_appends_nearly_as_fast() {
         );
         small.spu.check_alive()?;
         ensure!(group.kills() == 0, "the kernel killed a process: {figures}");
+        ensure!(dirty <= 64 * MIB, "too many bytes waited for the disk: {figures}");
         ensure!(percent >= 70.0 && gap <= 1.0, "too slow: {figures}");
         Ok(figures)
     })

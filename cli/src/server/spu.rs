@@ -116,7 +116,7 @@ const KEYS: &[Key] = &[
         "dirty_bytes_max",
         Kind::Size,
         "16MiB",
-        "Bytes of each volume that may wait in the page cache for the disk",
+        "Bytes that may wait in the page cache for the disks of a node",
     ),
     key(
         "offsets_retention",

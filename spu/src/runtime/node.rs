@@ -71,7 +71,8 @@ pub struct VolumeTuning {
     pub reserve_bytes: Option<u64>,
     /// Time between two retention runs over all logs when there is no pressure. Default 5 minutes.
     pub retention_interval: Duration,
-    /// Bytes of records that the page cache may hold before the device gets them. Default 64 MiB.
+    /// Bytes of records that the page cache may hold before the devices get them, for all volumes together. Default
+    /// 64 MiB.
     pub dirty_bytes_max: u64,
     /// Time and speed of scrubs.
     pub scrub: ScrubSettings,
@@ -194,8 +195,8 @@ impl Node {
                     reserve_bytes: settings.tuning.reserve_bytes,
                     retention_interval: settings.tuning.retention_interval,
                     ..VolumeSettings::new(settings.cluster_id, settings.spu_id, VolumeId(host.random.id16()))
-                        .one_of(settings.disks.len())
-                },
+                }
+                .one_of(settings.disks.len()),
                 disk: disk.clone(),
                 scrub: settings.tuning.scrub,
                 control: control.clone(),

@@ -78,7 +78,7 @@ pub struct SpuSettings {
     pub scrub_interval: Span,
     /// Bytes of each volume that a scrub reads in a second. Default "16MiB"; minimum "64KiB".
     pub scrub_rate: ByteSize,
-    /// Bytes of each volume that may wait in the page cache for the disk. Default "64MiB"; minimum "16MiB".
+    /// Bytes that may wait in the page cache for the disks of a node. Default "64MiB"; minimum "16MiB".
     pub dirty_bytes_max: ByteSize,
     /// Time for which the offsets of a group without members and commits are kept. Default "7d"; minimum
     /// "1s", maximum "3650d".

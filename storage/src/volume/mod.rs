@@ -130,6 +130,8 @@ struct Entry {
     /// Time of the first append that no sync covers.
     unsynced_since: Option<Duration>,
     checkpoint_at: Duration,
+    /// Bytes that were appended since upkeep last began a checkpoint.
+    since_checkpoint_bytes: u64,
     /// Number of the errand that is in flight for this log.
     errand: Option<u64>,
     /// Number of segment removals that are in flight.

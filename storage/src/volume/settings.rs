@@ -8,6 +8,8 @@ use crate::space::MarkSettings;
 
 /// Each volume may keep at least this many files of each kind open, however many volumes there are.
 const OPEN_FILES_MIN: usize = 8;
+/// Each volume may have at least this many bytes in the page cache that its device lacks.
+const DIRTY_BYTES_MIN: u64 = 4 << 20;
 
 /// Settings of one volume. The identities are required: a directory of another cluster or node is refused.
 #[derive(Clone, Debug)]
@@ -28,7 +30,11 @@ pub struct VolumeSettings {
     pub retention_interval: Duration,
     /// Time between two checkpoints of a log that changes. Default 10 s.
     pub checkpoint_interval: Duration,
-    /// Bytes of records that the page cache may hold before the device gets them. Default 64 MiB.
+    /// A log gets its next checkpoint earlier when it has grown by this many bytes, because the start after a crash
+    /// verifies all later records. Default 256 MiB.
+    pub checkpoint_bytes: u64,
+    /// Bytes of records that the page cache may hold before the device gets them. Default 64 MiB, which the volumes of a
+    /// node share ([`Self::one_of`]).
     pub dirty_bytes_max: u64,
     /// Number of logs that keep a file open for appending. Beyond it, the least recently used files are
     /// closed. Default 256, which the volumes of a node share ([`Self::one_of`]).
@@ -51,6 +57,7 @@ impl VolumeSettings {
             reserve_bytes: None,
             retention_interval: Duration::from_secs(5 * 60),
             checkpoint_interval: Duration::from_secs(10),
+            checkpoint_bytes: 256 << 20,
             dirty_bytes_max: 64 << 20,
             open_logs_max: 256,
             read_handles_max: 128,
@@ -58,12 +65,27 @@ impl VolumeSettings {
         }
     }
 
-    /// Adapts the settings to a process with this many volumes: they share the number of open files.
+    /// Adapts the settings to a process with this many volumes: they share the number of open files, and the
+    /// page cache. Each has a fixed part, so that a slow disk delays no other one.
     #[must_use]
     pub fn one_of(mut self, volumes: usize) -> Self {
         let share = |files: usize| (files / volumes.max(1)).max(OPEN_FILES_MIN);
         self.open_logs_max = share(self.open_logs_max);
         self.read_handles_max = share(self.read_handles_max);
+        let volumes = u64::try_from(volumes.max(1)).unwrap_or(u64::MAX);
+        self.dirty_bytes_max = (self.dirty_bytes_max / volumes).max(DIRTY_BYTES_MIN);
         self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_volumes_of_a_node_share_the_page_cache() {
+        let settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(1), VolumeId([2; 16]));
+        let mib = [1, 2, 16, 40].map(|volumes| settings.clone().one_of(volumes).dirty_bytes_max >> 20);
+        assert_eq!(mib, [64, 32, 4, 4]);
     }
 }

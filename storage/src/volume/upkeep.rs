@@ -106,14 +106,17 @@ impl Volume {
     }
 
     fn write_checkpoints(&mut self) {
-        let now = self.time.now;
+        let (now, bytes) = (self.time.now, self.settings.checkpoint_bytes);
         let due = |entry: &Entry| {
-            entry.checkpoint_at <= now && entry.log.is_changed() && !entry.is_busy() && !entry.is_locked()
+            (entry.checkpoint_at <= now || entry.since_checkpoint_bytes >= bytes)
+                && entry.log.is_changed()
+                && !entry.is_busy()
+                && !entry.is_locked()
         };
         for partition in self.select(CHECKPOINTS_A_TURN, due) {
             let interval = self.settings.checkpoint_interval;
             if let Some(entry) = self.logs.get_mut(&partition) {
-                entry.checkpoint_at = now + interval;
+                (entry.checkpoint_at, entry.since_checkpoint_bytes) = (now + interval, 0);
             }
             if self.checkpoint_elsewhere(&partition) {
                 continue;

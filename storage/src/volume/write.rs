@@ -26,6 +26,7 @@ impl Volume {
             appended_at: now,
             unsynced_since: None,
             checkpoint_at,
+            since_checkpoint_bytes: 0,
             errand: None,
             removing: 0,
         };
@@ -197,6 +198,7 @@ impl Volume {
                 self.in_use.note(*partition, now);
                 if let Some(entry) = self.logs.get_mut(partition) {
                     entry.appended_at = now;
+                    entry.since_checkpoint_bytes += bytes;
                     entry.unsynced_since.get_or_insert(now);
                 }
                 Ok(appended)
