@@ -278,7 +278,17 @@ impl PartitionLog {
         let witnesses = Arc::new(segments.iter().map(|(base, ..)| open(*base)).collect::<Result<_, _>>()?);
         self.being_synced = Arc::downgrade(&witnesses);
         let (cuts, all_cuts) = (*self.cuts.lock(), self.cuts.clone());
-        Ok(Some(LogErrand::Sync { files, witnesses, dir: Some(self.dir.clone()), to, cuts, all_cuts }))
+        // A roll may have to wait while the directory is synced. So one sync of it serves all segments that exist now.
+        let dir = (all || to > self.named_to).then(|| self.dir.clone());
+        if !all && dir.is_some() {
+            self.named_to = self.sealed.back().map_or(to, |last| last.base_offset);
+        }
+        Ok(Some(LogErrand::Sync { files, witnesses, dir, to, cuts, all_cuts }))
+    }
+
+    /// Must be called when files are created or removed other than by a roll or a trim.
+    pub(super) fn names_changed(&mut self) {
+        (self.dir_dirty, self.named_to) = (true, Offset::ZERO);
     }
 
     /// Begins a checkpoint. `None` if only the owner may write it.
@@ -303,7 +313,7 @@ impl PartitionLog {
                 }
             }
             Err(error) => {
-                self.changed = true;
+                (self.changed, self.named_to) = (true, Offset::ZERO);
                 if let DiskError::VolumeFailed { cause, .. } = error {
                     self.sync_failed.get_or_insert(*cause);
                 }

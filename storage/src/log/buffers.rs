@@ -7,9 +7,10 @@ use bytes::{Bytes, BytesMut};
 
 /// Smaller reads get a buffer of their own: the allocator has small blocks at hand.
 const KEPT_MIN: usize = 64 * 1024;
-/// Sizes of the buffers that are kept. Larger reads get a buffer of their own.
-const SIZES: [usize; 2] = [256 * 1024, 1024 * 1024];
-/// Number of buffers kept from the latest reads: at most 8 MiB.
+/// Sizes of the buffers that are kept. Larger reads get a buffer of their own. The last size is for a follower that
+/// gets all batches that a producer has in flight.
+const SIZES: [usize; 3] = [256 * 1024, 1024 * 1024, 1536 * 1024];
+/// Number of buffers kept from the latest reads: at most 12 MiB.
 const KEPT: usize = 8;
 /// If a read fills less than this part of its buffer (a quarter), its bytes are copied. A few bytes then do
 /// not keep a large buffer in use.
@@ -115,7 +116,8 @@ mod tests {
             (SIZES[0], Some(SIZES[0])),
             (SIZES[0] + 1, Some(SIZES[1])),
             (SIZES[1], Some(SIZES[1])),
-            (SIZES[1] + 1, None),
+            (SIZES[1] + 1, Some(SIZES[2])),
+            (SIZES[2] + 1, None),
         ] {
             assert_eq!(size_for(bytes), size, "{bytes}");
             let buffer = ReadBuffers::default().take(bytes);

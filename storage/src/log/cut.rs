@@ -150,7 +150,7 @@ impl PartitionLog {
             let path = |offset| path_of(&self.dir, offset, FileKind::Log);
             env.disk.rename(&path(base), &path(to))?;
         }
-        self.dir_dirty = true;
+        self.names_changed();
         // After a crash here, the first batch of the file is not at its base offset. Recovery cuts such a
         // file.
         let wall_ms = env.wall_ms;
@@ -258,7 +258,7 @@ impl PartitionLog {
         let revived = self.revive(env, &before)?;
         self.active.close();
         SealedSegment::remove(env.disk, &self.dir, self.active.base_offset)?;
-        self.dir_dirty = true;
+        self.names_changed();
         self.sealed.pop_back();
         self.sum_up();
         env.handles.close(self.id, before.base_offset);

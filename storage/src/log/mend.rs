@@ -212,7 +212,7 @@ impl PartitionLog {
             None => {
                 aside.take(env.disk, (self.id, first), &self.dir)?;
                 let made = ActiveSegment::create(env.disk, &self.dir, first, lacking.last_append_ms)?;
-                self.dir_dirty = true;
+                self.names_changed();
                 self.sealed.insert(at, as_sealed(&made));
                 at += 1;
                 made

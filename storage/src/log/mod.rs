@@ -114,6 +114,8 @@ pub(crate) struct PartitionLog {
     rewrite_to: Offset,
     /// True if files were created or removed since the last sync of the directory.
     dir_dirty: bool,
+    /// Errands need not sync the directory again for segments that begin at or before this offset.
+    named_to: Offset,
     /// True if something that belongs into a checkpoint changed since the last one.
     changed: bool,
     /// There was no space for a new segment; the log does not try again before this time.
@@ -180,6 +182,7 @@ impl PartitionLog {
             sync_failed: None,
             rewrite_to: Offset::ZERO,
             dir_dirty: true,
+            named_to: Offset::ZERO,
             changed: true,
             roll_again_at: Duration::ZERO,
             rolled: (Duration::ZERO, Duration::MAX),

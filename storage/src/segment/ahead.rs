@@ -12,6 +12,8 @@ use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 
 /// Directory of these files. The next run does not use them.
 pub(crate) const AHEAD_DIR: &str = "ahead";
+/// Most segments that are kept ready.
+pub(crate) const AHEAD_MAX: u32 = 16;
 /// Blocks for the index entries of a whole segment.
 const INDEX_BYTES: u64 = 24 * 1024;
 const INDEXES: [(FileKind, IndexKind); 2] =
@@ -26,6 +28,12 @@ pub(crate) struct AheadSegment {
 }
 
 impl AheadSegment {
+    /// A rename may have to wait while its directory is synced. So the segment that is being made has another directory
+    /// than the ready ones.
+    fn dir(&self) -> String {
+        format!("{AHEAD_DIR}/{}", self.number.get() % u64::from(AHEAD_MAX + 1))
+    }
+
     /// Creates the files, which may take long. On an error it removes them again.
     pub(crate) fn make(&self, disk: &dyn Disk) -> Result<(), DiskError> {
         let made = self.make_files(disk);
@@ -36,8 +44,10 @@ impl AheadSegment {
     }
 
     fn make_files(&self, disk: &dyn Disk) -> Result<(), DiskError> {
+        let dir = self.dir();
         disk.create_dir(AHEAD_DIR)?;
-        let make = |kind| disk.open(&path_of(AHEAD_DIR, self.number, kind), OpenMode::CreateNew);
+        disk.create_dir(&dir)?;
+        let make = |kind| disk.open(&path_of(&dir, self.number, kind), OpenMode::CreateNew);
         for (kind, index) in INDEXES {
             let file = make(kind)?;
             file.allocate(0, INDEX_BYTES)?;
@@ -45,12 +55,11 @@ impl AheadSegment {
         }
         make(FileKind::Log)?.allocate(0, self.bytes)?;
         // The names must be durable before a log can take the files for good.
-        disk.sync_dir(AHEAD_DIR)?;
-        disk.sync_dir("")
+        [&dir, AHEAD_DIR, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))
     }
 
     pub(crate) fn remove(&self, disk: &dyn Disk) -> Result<(), DiskError> {
-        SealedSegment::remove(disk, AHEAD_DIR, self.number)
+        SealedSegment::remove(disk, &self.dir(), self.number)
     }
 
     /// Gives the files to a log that continues at `base`.
@@ -73,23 +82,31 @@ impl AheadSegment {
 
     fn take_files(&self, disk: &dyn Disk, dir: &str, base: Offset) -> Result<Arc<dyn DiskFile>, DiskError> {
         for (kind, index) in INDEXES {
-            let (from, to) = (path_of(AHEAD_DIR, self.number, kind), path_of(dir, base, kind));
+            let (from, to) = (path_of(&self.dir(), self.number, kind), path_of(dir, base, kind));
             disk.rename(&from, &to)?;
             IndexFile::new(disk.open(&to, OpenMode::Write)?, index, base).write_header()?;
         }
         let to = path_of(dir, base, FileKind::Log);
-        disk.rename(&path_of(AHEAD_DIR, self.number, FileKind::Log), &to)?;
+        disk.rename(&path_of(&self.dir(), self.number, FileKind::Log), &to)?;
         disk.open(&to, OpenMode::Write).map(Arc::from)
     }
 }
 
 /// Removes the files that an earlier run left.
 pub(crate) fn clear(disk: &dyn Disk) -> Result<(), DiskError> {
-    let left = match disk.list(AHEAD_DIR) {
+    let dirs = match clear_files(disk, AHEAD_DIR) {
         Err(DiskError::NotFound { .. }) => return Ok(()),
-        left => left?,
+        dirs => dirs?,
     };
-    left.iter()
-        .filter(|entry| !entry.is_dir)
-        .try_for_each(|entry| disk.remove_file(&format!("{AHEAD_DIR}/{}", entry.name)))
+    dirs.iter().try_for_each(|dir| clear_files(disk, dir).map(drop))
+}
+
+/// Removes the files of a directory, and returns the paths of its directories.
+fn clear_files(disk: &dyn Disk, dir: &str) -> Result<Vec<String>, DiskError> {
+    let mut dirs = Vec::new();
+    for entry in disk.list(dir)? {
+        let path = format!("{dir}/{}", entry.name);
+        if entry.is_dir { dirs.push(path) } else { disk.remove_file(&path)? }
+    }
+    Ok(dirs)
 }

@@ -20,7 +20,7 @@ mod sealed;
 mod walk;
 
 pub(crate) use active::{ActiveSegment, INDEX_ENTRIES, Room, load_index, open_index};
-pub(crate) use ahead::{AheadSegment, clear as clear_ahead};
+pub(crate) use ahead::{AHEAD_MAX, AheadSegment, clear as clear_ahead};
 pub(crate) use handles::{ReadHandles, SegmentReader};
 pub(crate) use index::{IndexContents, IndexFile, IndexKind, Seal, SparseIndex, if_readable};
 pub(crate) use name::{FileKind, parse_name, path_of};

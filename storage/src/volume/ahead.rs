@@ -5,10 +5,8 @@ use std::time::Duration;
 use plimsoll_proto::ids::Offset;
 
 use super::Volume;
-use crate::segment::AheadSegment;
+use crate::segment::{AHEAD_MAX, AheadSegment};
 
-/// Most segments that are kept ready.
-const AHEAD_MAX: u32 = 16;
 /// The ready segments last for this long. While a filesystem frees large files, it may need two seconds to find
 /// room for a segment.
 const LASTS: Duration = Duration::from_secs(3);

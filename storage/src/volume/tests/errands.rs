@@ -5,9 +5,12 @@ use std::time::Duration;
 use plimsoll_proto::ids::LeaderEpoch;
 
 use super::world::*;
+use crate::fs::Disk as _;
+use crate::fs::classify::Operation;
+use crate::fs::faulty::FaultyDisk;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::log::{FlushPolicy, LogSettings};
-use crate::volume::{Errand, ReplicaGuards, Volume};
+use crate::volume::{Errand, ErrandKind, ReplicaGuards, Volume, VolumeSettings};
 
 const S: Duration = Duration::from_secs(1);
 
@@ -42,6 +45,12 @@ fn run_all(volume: &mut Volume, now: Duration) -> bool {
 
 fn durable(volume: &Volume) -> u64 {
     volume.log(&partition(0)).unwrap().durable_end.get()
+}
+
+/// Number of files in each directory for segments that are made in advance.
+fn files_ahead(disk: &MemoryDisk) -> Vec<usize> {
+    let files = |name: &str| disk.list(&format!("ahead/{name}")).unwrap().len();
+    disk.list("ahead").unwrap().iter().map(|dir| files(&dir.name)).collect()
 }
 
 #[test]
@@ -99,10 +108,11 @@ fn a_log_that_fills_segments_quickly_finds_the_next_ones_made() {
     let (disk, mut volume) = helped(small_segments());
     append(&mut volume, 200, S);
     while run_all(&mut volume, 2 * S) {}
-    let ahead = || crate::fs::Disk::list(&disk, "ahead").unwrap().len();
+    let ahead = || files_ahead(&disk).iter().sum::<usize>();
     let before = volume.log(&partition(0)).unwrap().segments;
     let made = (before - 1).min(16);
     assert_eq!(ahead(), made * 3, "three files for each segment");
+    assert!(files_ahead(&disk).iter().all(|files| *files == 3), "a directory for each");
     while volume.log(&partition(0)).unwrap().segments < before + 2 {
         append(&mut volume, 1, 2 * S);
     }
@@ -128,6 +138,60 @@ fn a_log_that_fills_segments_quickly_finds_the_next_ones_made() {
     let (volume, report) = open(shared(&disk), S);
     assert!(report.damaged.is_empty());
     assert_eq!(volume.log(&partition(0)).unwrap().log_end, synced);
+}
+
+#[test]
+fn the_next_run_removes_segments_that_were_made_in_advance() {
+    let (disk, mut volume) = helped(small_segments());
+    append(&mut volume, 200, S);
+    while run_all(&mut volume, 2 * S) {}
+    assert!(files_ahead(&disk).contains(&3));
+    drop(volume);
+    drop(open(shared(&disk), S));
+    assert!(files_ahead(&disk).iter().all(|files| *files == 0));
+}
+
+#[test]
+fn one_sync_of_a_directory_serves_all_its_sealed_segments() {
+    let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
+    let (watched, calls) = FaultyDisk::new(shared(&disk));
+    let (mut volume, _) = open(std::sync::Arc::new(watched), S);
+    volume.want_errands();
+    volume.create_partition(partition(0), small_segments(), S).unwrap();
+    for round in 1..=2 {
+        append(&mut volume, 200, round * 20 * S);
+        calls.reset();
+        while run_all(&mut volume, (round + 1) * 20 * S) {}
+        let is_of_log = |(call, path): &&(Operation, String)| {
+            *call == Operation::SyncDir && path.starts_with("partitions/")
+        };
+        // The last sealed segment needs one of its own, for the name of the active segment.
+        assert_eq!(calls.trace().iter().filter(is_of_log).count(), 2);
+    }
+    let synced = durable(&volume);
+    assert!(synced > 300, "{synced}");
+    drop(volume);
+    disk.power_loss(PowerLoss::LosesAllUnsynced);
+    let (mut volume, report) = open(shared(&disk), S);
+    assert!(report.damaged.is_empty());
+    assert!(read_all(&mut volume, &partition(0), None).len() as u64 >= synced);
+}
+
+#[test]
+fn a_log_that_grows_fast_gets_its_checkpoints_early() {
+    let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
+    let settings = VolumeSettings { checkpoint_bytes: 100_000, ..settings() };
+    let (mut volume, _) = Volume::open(shared(&disk), settings, S, WALL_MS).unwrap();
+    volume.want_errands();
+    volume.create_partition(partition(0), LogSettings::default(), S).unwrap();
+    let checkpoints = [40, 40, 40, 40].map(|records| {
+        append(&mut volume, records, S);
+        let errands = tick(&mut volume, S);
+        let count = errands.iter().filter(|errand| errand.kind() == ErrandKind::Sync).count();
+        errands.into_iter().for_each(|errand| volume.errand_done(errand.run().unwrap()));
+        count
+    });
+    assert_eq!((checkpoints, durable(&volume)), ([0, 1, 0, 1], 0));
 }
 
 #[test]
