@@ -5,9 +5,10 @@ use plimsoll_client::{FlushPolicy, Producer, Record, TopicConfig};
 use plimsoll_host::{Clock, Host};
 use tokio::sync::mpsc;
 
-use super::figures::{Bar, figure, permille};
+use super::figures::{Bar, figure, median, permille, ratios};
 use super::ours::{Ours, Result, spawned, value};
-use super::round::mib_s;
+use super::processes::warm_memory;
+use super::round::{ROUNDS, mib_s};
 
 const RECORDS: u32 = 400_000;
 const RECORD_BYTES: usize = 1024;
@@ -19,51 +20,80 @@ const WATCHED: u32 = 64;
 /// Length of the longest bar in characters.
 const WIDTH: u32 = 50;
 
+/// A line of the plot: its name, and its rate in each round.
+type Line = (String, Vec<f64>);
+
 pub(crate) async fn run() -> Result<()> {
-    let ours = Ours::start(VOLUME_BYTES).await?;
+    let mut lines: Vec<Line> = Vec::new();
+    let (mut p99_of_one, mut p99_of_thousand) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        let ours = Ours::start(VOLUME_BYTES).await?;
+        for (at, (name, rate)) in rates(&ours).await?.into_iter().enumerate() {
+            match lines.get_mut(at) {
+                Some((_, rounds)) => rounds.push(rate),
+                None => lines.push((name, vec![rate])),
+            }
+        }
+        p99_of_one.push(p99_ms(&ours, "of-1").await?);
+        p99_of_thousand.push(p99_ms(&ours, "of-1000").await?);
+    }
+    plot(&lines);
+    let of = |name: &str| lines.iter().find(|line| line.0 == name).map_or(&[][..], |line| &line.1);
+    let share = |kind: &str| ratios(of(&format!("1000 {kind}")), of(&format!("1 {kind}")));
+    figure("thousand_partitions_share", &share("partitions"), Bar::AtLeast(0.7));
+    figure("thousand_partitions_with_keys_share", &share("with keys"), Bar::AtLeast(0.7));
+    figure("one_partition_ack_p99_ms", &p99_of_one, Bar::None);
+    figure("thousand_partitions_ack_p99_ms", &p99_of_thousand, Bar::AtMost(50.0));
+    Ok(())
+}
+
+/// Measures each line of the plot once.
+async fn rates(ours: &Ours) -> Result<Vec<(String, f64)>> {
     let mut rates = Vec::new();
     for partitions in PARTITIONS {
         let topic = format!("of-{partitions}");
-        rates.push((format!("{partitions} partitions"), rate(&ours, &topic, partitions, 1).await?));
+        rates.push((format!("{partitions} partitions"), rate(ours, &topic, partitions, 1).await?));
     }
-    let producer = ours.client.producer("of-1000").build().await?;
-    // These records open the streams to all partitions.
-    ours.produce(&producer, RECORDS, RECORD_BYTES).await?;
-    let mut latencies = spawned(latencies(ours.clock.clone(), producer)).await?;
-    let whole = rates.first().map_or(f64::NAN, |(_, rate)| *rate);
-    let share = rates.last().map_or(f64::NAN, |(_, rate)| rate / whole);
-    let mut keyed = Vec::new();
     for partitions in PARTITIONS {
-        let producer = ours.client.producer(format!("of-{partitions}")).build().await?;
-        // The first run opens the streams to all partitions.
-        spawned(keyed_rate(ours.clock.clone(), producer.clone(), RECORDS / 10)).await?;
-        let rate = spawned(keyed_rate(ours.clock.clone(), producer, RECORDS)).await?;
-        rates.push((format!("{partitions} with keys"), rate));
-        keyed.push(rate);
+        rates.push((format!("{partitions} with keys"), keyed_rate(ours, &format!("of-{partitions}")).await?));
     }
     for producers in STEPS {
         let topic = format!("by-{producers}");
-        rates.push((format!("{producers} producers"), rate(&ours, &topic, 1, producers).await?));
+        rates.push((format!("{producers} producers"), rate(ours, &topic, 1, producers).await?));
     }
     for partitions in [1, 100] {
         let topic = format!("synced-{partitions}");
         ours.topic(&topic, TopicConfig { partitions, flush: FlushPolicy::Ack.into(), ..Default::default() })
             .await?;
-        let producer = ours.client.producer(topic).build().await?;
-        spawned(keyed_rate(ours.clock.clone(), producer.clone(), RECORDS / 10)).await?;
-        let rate = spawned(keyed_rate(ours.clock.clone(), producer, RECORDS)).await?;
-        rates.push((format!("{partitions} keys, synced"), rate));
+        rates.push((format!("{partitions} keys, synced"), keyed_rate(ours, &topic).await?));
     }
-    let most = rates.iter().map(|(_, rate)| *rate).fold(0.0, f64::max);
-    for (what, rate) in &rates {
+    Ok(rates)
+}
+
+fn plot(lines: &[Line]) {
+    let most = lines.iter().map(|(_, rounds)| median(rounds)).fold(0.0, f64::max);
+    for (what, rounds) in lines {
+        let rate = median(rounds);
         let bar: String =
             (0..WIDTH).filter(|at| f64::from(*at) < rate / most * f64::from(WIDTH)).map(|_| '#').collect();
         println!("PLOT {what:>16} {bar} {rate:.0} MiB/s");
     }
-    figure("thousand_partitions_share", &[share], Bar::AtLeast(0.7));
-    figure("thousand_partitions_with_keys_share", &[keyed[2] / keyed[0]], Bar::AtLeast(0.7));
-    figure("thousand_partitions_ack_p99_ms", &[permille(&mut latencies, 990)], Bar::AtMost(50.0));
-    Ok(())
+}
+
+async fn p99_ms(ours: &Ours, topic: &str) -> Result<f64> {
+    let producer = ours.client.producer(topic).build().await?;
+    // These records open the streams to all partitions.
+    spawned(send_keyed(ours.clock.clone(), producer.clone(), RECORDS / 10)).await?;
+    warm_memory();
+    Ok(permille(&mut spawned(latencies(ours.clock.clone(), producer)).await?, 990))
+}
+
+async fn keyed_rate(ours: &Ours, topic: &str) -> Result<f64> {
+    let producer = ours.client.producer(topic).build().await?;
+    // The first run opens the streams to all partitions.
+    spawned(send_keyed(ours.clock.clone(), producer.clone(), RECORDS / 10)).await?;
+    warm_memory();
+    spawned(send_keyed(ours.clock.clone(), producer, RECORDS)).await
 }
 
 /// Sends records as fast as possible. Returns the milliseconds from `send` to the acknowledgement.
@@ -94,7 +124,7 @@ async fn latencies(clock: Clock, producer: Producer) -> Result<Vec<f64>> {
 
 /// Rate in MiB per second of records whose keys spread them over all partitions. Their batches are small, while records
 /// without keys fill one batch after the other.
-async fn keyed_rate(clock: Clock, producer: Producer, records: u32) -> Result<f64> {
+async fn send_keyed(clock: Clock, producer: Producer, records: u32) -> Result<f64> {
     let (value, began) = (value(RECORD_BYTES), clock.now());
     for number in 0..records {
         drop(producer.send(Record::new(value.clone()).key(number.to_string())).await?);
@@ -116,6 +146,7 @@ async fn rate(ours: &Ours, topic: &str, partitions: u32, producers: u32) -> Resu
         ours.produce(&producer, 2000, RECORD_BYTES).await?;
         all.push(producer);
     }
+    warm_memory();
     let began = ours.clock.now();
     try_join_all(all.iter().map(|producer| ours.produce(producer, RECORDS / producers, RECORD_BYTES)))
         .await?;

@@ -58,6 +58,7 @@ fn beside_echo(ours: &[Round], ceilings: &[Ceiling]) {
     };
     figure("one_in_flight_to_echo", &ratio(|r| r.one_p50_us, |e| e.one_p50_us), Bar::None);
     figure("one_in_flight_to_echo_lane", &ratio(|r| r.one_p50_us, |e| e.lane_p50_us), Bar::None);
+    figure("end_to_end_to_echo", &ratio(|r| r.end_to_end_p50_us, |e| e.end_to_end_p50_us), Bar::None);
     figure("produce_to_echo", &ratio(|r| r.produce_mib_s, |e| e.produce_mib_s), Bar::None);
     figure("produce_to_echo_file", &ratio(|r| r.produce_mib_s, |e| e.file_mib_s), Bar::None);
     figure("read_to_echo", &ratio(|r| r.read_mib_s, |e| e.read_mib_s), Bar::None);

@@ -17,13 +17,15 @@ const BATCH_BYTES: u32 = 256 << 10;
 /// About as many batches as a log under full load needs time for a segment, at the pace of [`longest_wait_ms`].
 const BATCHES_A_FILE: u32 = 32;
 
-/// Rate of each of several threads that write at the same time, in MiB per second. Nothing is synced.
+/// Rate of each of several threads that write at the same time, in MiB per second, until the disk has all bytes. A
+/// node lets only few bytes wait for its disk, so it can't be faster for long.
 pub(crate) async fn write_mib_s(threads: u32, mib: u32) -> Result<f64> {
     let batches = mib * (1 << 20) / BATCH_BYTES;
     let write = move |clock: &Clock, folder: &Path| {
         let (mut file, batch, began) =
             (create(&folder.join("file"))?, value(BATCH_BYTES as usize), clock.now());
         (0..batches).try_for_each(|_| file.write_all(&batch))?;
+        file.sync_data()?;
         // Other threads must not get the memory of this file.
         Ok((clock.now().saturating_sub(began), file))
     };

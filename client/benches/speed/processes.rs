@@ -6,9 +6,13 @@ use super::ours::Result;
 
 const PAGE_BYTES: usize = 4096;
 const FRESH_BYTES: usize = 256 << 20;
+/// More than any server takes for one load.
+const WARM_BYTES: usize = 1 << 30;
 
 /// Resident memory at this moment.
 pub(crate) const RESIDENT: &str = "VmRSS:";
+/// The part of it that is not the code of the program and its libraries.
+pub(crate) const RESIDENT_OWN: &str = "RssAnon:";
 /// The most resident memory since the process started.
 pub(crate) const RESIDENT_PEAK: &str = "VmHWM:";
 
@@ -25,7 +29,7 @@ pub(crate) fn processor_time(pid: Option<u32>) -> Result<f64> {
     Ok(f64::from(ticks) / 100.0)
 }
 
-/// Memory in MiB: [`RESIDENT`] or [`RESIDENT_PEAK`].
+/// Memory in MiB: [`RESIDENT`], [`RESIDENT_OWN`] or [`RESIDENT_PEAK`].
 pub(crate) fn memory_mib(pid: Option<u32>, field: &str) -> Result<f64> {
     let pid = pid.ok_or("the server has ended")?;
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -37,13 +41,38 @@ pub(crate) fn memory_mib(pid: Option<u32>, field: &str) -> Result<f64> {
 /// Seconds until a process has 1 GiB of new memory. A server pays this for all that it writes into the page cache. On
 /// a virtual machine, it includes the time of the host.
 pub(crate) fn fresh_memory_s_per_gib(clock: &Clock) -> f64 {
-    let mut memory: Vec<u8> = Vec::with_capacity(FRESH_BYTES);
     let began = clock.now();
+    let _memory = touched(FRESH_BYTES);
+    clock.now().saturating_sub(began).as_secs_f64() * (1_usize << 30) as f64 / FRESH_BYTES as f64
+}
+
+/// Uses memory and frees it, right before a load. A virtual machine returns idle memory to its host, and getting it back
+/// can cost more than the load itself.
+pub(crate) fn warm_memory() {
+    drop(touched(WARM_BYTES));
+}
+
+fn touched(bytes: usize) -> Vec<u8> {
+    let mut memory: Vec<u8> = Vec::with_capacity(bytes);
     for page in memory.spare_capacity_mut().chunks_mut(PAGE_BYTES) {
         if let Some(first) = page.first_mut() {
             first.write(1);
         }
     }
-    std::hint::black_box(&mut memory);
-    clock.now().saturating_sub(began).as_secs_f64() * (1_usize << 30) as f64 / FRESH_BYTES as f64
+    std::hint::black_box(memory)
+}
+
+/// Runs `load`, and also returns the share of the time in which the processors of the machine worked, from 0 to 1.
+pub(crate) async fn with_busy_share<T>(load: impl Future<Output = Result<T>>) -> Result<(T, f64)> {
+    let (idle, all) = machine_ticks()?;
+    let result = load.await?;
+    let (idle_after, all_after) = machine_ticks()?;
+    Ok((result, 1.0 - (idle_after - idle) / (all_after - all)))
+}
+
+/// Idle time and all time: fields 4 and 5, and 1 to 8, of the first line of `/proc/stat`.
+fn machine_ticks() -> Result<(f64, f64)> {
+    let stat = std::fs::read_to_string("/proc/stat")?;
+    let ticks: Vec<f64> = stat.split_whitespace().skip(1).take(8).flat_map(str::parse).collect();
+    Ok((ticks.iter().skip(3).take(2).sum(), ticks.iter().sum()))
 }

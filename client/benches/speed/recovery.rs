@@ -15,7 +15,11 @@ const RECORDS: u32 = 2 << 20;
 const LIMIT: Duration = Duration::from_secs(60);
 
 pub(crate) async fn run() -> Result<()> {
-    figure("ours_first_record_after_kill_s", &[of_ours().await?], Bar::None);
+    figure(
+        "ours_first_record_after_kill_s",
+        &[of_ours().await?, of_ours().await?, of_ours().await?],
+        Bar::None,
+    );
     let redis = measured("redis after a kill", Redis::ALONE, of_peer);
     figure("redis_first_record_after_kill_s", redis.as_slice(), Bar::None);
     let nats = measured("nats after a kill", Nats::ALONE, of_peer);

@@ -6,7 +6,7 @@ use super::figures::{Bar, median, permille};
 use super::ours::{Ours, Result};
 use super::paced::{PACED_RECORDS, through_ours};
 use super::peer::{Peer, Protocol};
-use super::processes::{RESIDENT, RESIDENT_PEAK, memory_mib, processor_time};
+use super::processes::{RESIDENT, RESIDENT_OWN, RESIDENT_PEAK, memory_mib, processor_time, warm_memory};
 
 /// Number of rounds in which the servers take turns.
 pub(crate) const ROUNDS: usize = 3;
@@ -30,13 +30,14 @@ pub(crate) struct Round {
     produce_s_per_gib: f64,
     read_s_per_gib: f64,
     idle_mib: f64,
+    idle_own_mib: f64,
     serving_mib: f64,
 }
 
 /// The name of a figure, its value, and our limit for it.
 type Row = (&'static str, fn(&Round) -> f64, Bar);
 
-pub(crate) const ROWS: [Row; 11] = [
+pub(crate) const ROWS: [Row; 12] = [
     ("produce_mib_s", |round| round.produce_mib_s, Bar::None),
     ("small_records_k_s", |round| round.small_k_s, Bar::None),
     ("one_in_flight_p50_us", |round| round.one_p50_us, Bar::None),
@@ -47,6 +48,7 @@ pub(crate) const ROWS: [Row; 11] = [
     ("produce_cpu_s_per_gib", |round| round.produce_s_per_gib, Bar::AtMost(1.2)),
     ("read_cpu_s_per_gib", |round| round.read_s_per_gib, Bar::AtMost(0.6)),
     ("idle_mib", |round| round.idle_mib, Bar::AtMost(25.0)),
+    ("idle_own_mib", |round| round.idle_own_mib, Bar::None),
     ("serving_mib", |round| round.serving_mib, Bar::AtMost(50.0)),
 ];
 
@@ -70,11 +72,12 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
         ours.topic(topic, TopicConfig { partitions: 1, ..Default::default() }).await?;
     }
     let producer = ours.client.producer("load").build().await?;
-    let idle_mib = memory_mib(pid, RESIDENT)?;
+    let (idle_mib, idle_own_mib) = (memory_mib(pid, RESIDENT)?, memory_mib(pid, RESIDENT_OWN)?);
     ours.produce(&producer, WARM_UP, 1024).await?;
     let mut calls = ours.one_by_one(&producer, CALLS, 100).await?;
     let mut paced = through_ours(&ours, &producer, WARM_UP + CALLS).await?;
 
+    warm_memory();
     let busy = processor_time(pid)?;
     let produced = ours.produce(&producer, RECORDS, 1024).await?;
     let busy_produced = processor_time(pid)?;
@@ -85,6 +88,7 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
     let busy_read = processor_time(pid)?;
 
     let producer = ours.client.producer("small").build().await?;
+    warm_memory();
     let small = ours.produce(&producer, SMALL_RECORDS, 100).await?;
     producer.close().await;
     Ok(Round {
@@ -98,6 +102,7 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
         produce_s_per_gib: (busy_produced - busy) / gib(RECORDS),
         read_s_per_gib: (busy_read - busy_produced) / gib(all - CALLS),
         idle_mib,
+        idle_own_mib,
         serving_mib,
     })
 }
@@ -105,11 +110,12 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
 /// Measures another server in the same way.
 pub(crate) fn of_peer<P: Protocol + Send + 'static>(peer: &mut Peer<P>) -> Result<Round> {
     let (records, small_records) = (RECORDS / P::SHARE, SMALL_RECORDS / P::SHARE);
-    let idle_mib = memory_mib(peer.pid(), RESIDENT)?;
+    let (idle_mib, idle_own_mib) = (memory_mib(peer.pid(), RESIDENT)?, memory_mib(peer.pid(), RESIDENT_OWN)?);
     peer.produce(WARM_UP, 1024)?;
     let mut calls = peer.one_by_one(CALLS, 100)?;
     let mut paced = peer.end_to_end()?;
 
+    warm_memory();
     let busy = processor_time(peer.pid())?;
     let produced = peer.produce(records, 1024)?;
     let busy_produced = processor_time(peer.pid())?;
@@ -118,6 +124,7 @@ pub(crate) fn of_peer<P: Protocol + Send + 'static>(peer: &mut Peer<P>) -> Resul
     let read = peer.read(all)?;
     let busy_read = processor_time(peer.pid())?;
 
+    warm_memory();
     let small = peer.produce(small_records, 100)?;
     Ok(Round {
         produce_mib_s: mib_s(records, RECORD_BYTES, produced),
@@ -130,6 +137,7 @@ pub(crate) fn of_peer<P: Protocol + Send + 'static>(peer: &mut Peer<P>) -> Resul
         produce_s_per_gib: (busy_produced - busy) / gib(records),
         read_s_per_gib: (busy_read - busy_produced) / gib(all - CALLS),
         idle_mib,
+        idle_own_mib,
         serving_mib,
     })
 }

@@ -18,6 +18,8 @@ use tonic::transport::Channel;
 
 use crate::figures::{Bar, figure, median, permille};
 use crate::ours::{Result, spawned, value};
+use crate::paced::{PACED_RECORDS, Pace, age_us};
+use crate::processes::warm_memory;
 
 pub(crate) use self::server::serve;
 
@@ -70,6 +72,8 @@ pub(crate) struct Ceiling {
     one_p99_us: f64,
     pub(crate) lane_p50_us: f64,
     lane_p99_us: f64,
+    pub(crate) end_to_end_p50_us: f64,
+    end_to_end_p99_us: f64,
     pub(crate) produce_mib_s: f64,
     pub(crate) file_mib_s: f64,
     pub(crate) read_mib_s: f64,
@@ -79,11 +83,13 @@ pub(crate) struct Ceiling {
 
 type Row = (&'static str, fn(&Ceiling) -> f64);
 
-const ROWS: [Row; 9] = [
+const ROWS: [Row; 11] = [
     ("one_in_flight_p50_us", |echo| echo.one_p50_us),
     ("one_in_flight_p99_us", |echo| echo.one_p99_us),
     ("lane_one_in_flight_p50_us", |echo| echo.lane_p50_us),
     ("lane_one_in_flight_p99_us", |echo| echo.lane_p99_us),
+    ("end_to_end_p50_us", |echo| echo.end_to_end_p50_us),
+    ("end_to_end_p99_us", |echo| echo.end_to_end_p99_us),
     ("produce_mib_s", |echo| echo.produce_mib_s),
     ("file_mib_s", |echo| echo.file_mib_s),
     ("read_mib_s", |echo| echo.read_mib_s),
@@ -122,17 +128,23 @@ async fn measure(address: String, clock: Clock, framed: bool) -> Result<Ceiling>
     client.wait_started().await?;
     let mut one = client.one_by_one(Work::None, CALLS, 100).await?;
     let mut lane = client.one_by_one(Work::Lane, CALLS, 100).await?;
+    let mut paced = client.paced().await?;
     let synced = client.one_by_one(Work::Sync, SYNCED_CALLS, 1024).await?;
     Ok(Ceiling {
         one_p50_us: median(&one),
         one_p99_us: permille(&mut one, 990),
         lane_p50_us: median(&lane),
         lane_p99_us: permille(&mut lane, 990),
+        end_to_end_p50_us: median(&paced),
+        end_to_end_p99_us: permille(&mut paced, 990),
         produce_mib_s: client.produce(Work::None, BATCHES).await?,
         read_mib_s: client.read().await?,
         synced_one_p50_us: median(&synced),
         synced_mib_s: client.produce(Work::Sync, SYNCED_BATCHES).await?,
-        file_mib_s: client.produce(Work::Write, WRITTEN_BATCHES).await?,
+        file_mib_s: {
+            warm_memory();
+            client.produce(Work::Write, WRITTEN_BATCHES).await?
+        },
     })
 }
 
@@ -198,6 +210,35 @@ impl Client {
             requests.send(request.clone()).await?;
             answers.try_next().await?.ok_or("the echo has ended")?;
             times.push(self.clock.now().saturating_sub(began).as_secs_f64() * 1e6);
+        }
+        Ok(times)
+    }
+
+    /// Sends records at the pace of the other end-to-end figures, from a thread of their own. The server appends each to its
+    /// file. Returns the time until each answer, in microseconds.
+    async fn paced(&mut self) -> Result<Vec<f64>> {
+        let (requests, outgoing) = mpsc::channel(usize::try_from(PACED_RECORDS)?);
+        let mut answers = self.open_produce(outgoing.into()).await?;
+        let mut pace = Pace::new(&self.clock);
+        let sending = async move {
+            for number in 0..PACED_RECORDS {
+                let batch = bytes::Bytes::copy_from_slice(pace.value(number));
+                // The answer returns the time at which the record was sent.
+                let request_id = batch.first_chunk().map_or(0, |stamp| u64::from_be_bytes(*stamp));
+                let partition = Work::Write.partition();
+                // If the stream has ended, the measurement fails for lack of answers.
+                drop(
+                    requests
+                        .send(v1::ProduceRequest { request_id, partition, batch, ..Default::default() })
+                        .await,
+                );
+            }
+        };
+        drop(Host::real().tasks.spawn_lane("producer", move || Box::pin(sending)));
+        let mut times = Vec::new();
+        for _ in 0..PACED_RECORDS {
+            let answer = answers.try_next().await?.ok_or("the echo has ended")?;
+            times.push(age_us(&self.clock, answer.request_id.to_be_bytes()));
         }
         Ok(times)
     }
