@@ -208,6 +208,9 @@ fn seeds_that_failed_once() {
         // Operators had left a partition two replicas. The volume of one was held back, and the checker blamed the
         // partition for the wait.
         13_903_271,
+        // A coordinator moved before a member had begun to read its new partitions. The member did not claim them, and
+        // the new coordinator refused its commit.
+        33_500_851,
     ] {
         whole(seed);
     }

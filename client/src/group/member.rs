@@ -177,7 +177,9 @@ impl Keeper {
         // After a lost membership, the member owns none of its former partitions, even if the consumer does
         // not know that yet.
         let current = owned.lost == self.told.borrow().lost;
-        let partitions = if current { owned.partitions.clone() } else { BTreeSet::new() };
+        let mut partitions = if current { owned.partitions.clone() } else { BTreeSet::new() };
+        // The consumer may begin to read these at any moment. A new coordinator knows only what the member claims.
+        partitions.extend(&self.told.borrow().assigned);
         v1::GroupHeartbeatRequest {
             group: self.settings.group.clone(),
             member_id: self.settings.member_id.clone(),
