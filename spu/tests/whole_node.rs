@@ -334,6 +334,9 @@ async fn a_stale_incarnation_registers_anew() {
         .collect();
     assert_eq!(nonces.len(), 2);
     assert_ne!(nonces[0], nonces[1], "a new registration is a new start");
+    // The metadata of the new incarnation arrives after the answer to its registration.
+    let epoch = || spu.node().metadata().partition(&PARTITION).map(|partition| partition.leader_epoch);
+    setup.until("the second leader epoch", async || epoch() == Some(2)).await;
     let mut producer = setup.producer(&spu).await;
     producer.produce_at_last(b"one").await;
     setup.in_time(spu.stop()).await;
