@@ -6,7 +6,8 @@
 //!
 //! Improvements of a volume that is not ReadOnly leave [`KEPT_FOR_RECOVERY`] changes unused. Two recoveries
 //! from ReadOnly need at most that many: each recovery is one change up, and up to three changes down can
-//! follow it.
+//! follow it. Space may come back in steps. So right after a recovery, improvements leave only the changes unused that
+//! the remaining immediate recoveries need.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -21,6 +22,8 @@ pub const CHANGES_MAX: usize = 20;
 pub const KEPT_FOR_RECOVERY: usize = 8;
 /// Number of recoveries in any [`WINDOW`] that happen without a hold.
 pub const RECOVERIES_FREE: usize = 2;
+/// Improvements within this time after a recovery count as a part of it.
+const RECOVERY_LASTS: Duration = Duration::from_secs(3);
 /// Length of the first hold. Each further hold is twice as long.
 pub const HOLD_FIRST: Duration = Duration::from_secs(10);
 /// Length of the longest hold.
@@ -66,7 +69,11 @@ impl ChangeBudget {
     /// Returns the earliest time at which the level may improve to `to`. This is `now`, or the time at which
     /// enough old changes leave the window.
     pub fn improvement_at(&mut self, to: DiskLevel, now: Duration) -> Duration {
-        self.allowed_at(to, CHANGES_MAX - KEPT_FOR_RECOVERY, now)
+        self.forget_old(now);
+        let recovers = self.recoveries.back().is_some_and(|at| now.saturating_sub(*at) < RECOVERY_LASTS);
+        let used = if recovers { self.recoveries.len().min(RECOVERIES_FREE) } else { 0 };
+        let kept = KEPT_FOR_RECOVERY / RECOVERIES_FREE * (RECOVERIES_FREE - used);
+        self.allowed_at(to, CHANGES_MAX - kept, now)
     }
 
     /// Returns the earliest time at which a ReadOnly volume may recover if it has space again at `now`.
@@ -145,5 +152,16 @@ mod tests {
         budget.record_change(s(7));
         assert_eq!(budget.improvement_at(DiskLevel::Normal, s(8)), s(600));
         assert_eq!(budget.recovery_at(s(8)), s(8));
+    }
+
+    #[test]
+    fn a_recovery_in_steps_reaches_normal_after_a_fill_with_many_changes() {
+        let (mut budget, now) = (ChangeBudget::default(), Duration::from_secs(20));
+        (0..9).for_each(|_| budget.record_change(now));
+        assert!(budget.improvement_at(DiskLevel::Normal, now) > now);
+        budget.record_recovery(now);
+        assert_eq!(budget.improvement_at(DiskLevel::Normal, now), now);
+        let later = now + RECOVERY_LASTS;
+        assert!(budget.improvement_at(DiskLevel::Normal, later) > later);
     }
 }
