@@ -132,6 +132,15 @@ impl Limits {
     }
 }
 
+/// Number of descriptors that stay free if all ports of this process are full.
+pub fn files_beside_connections() -> u64 {
+    files_beside(getrlimit(Resource::Nofile).current)
+}
+
+fn files_beside(files: Option<u64>) -> u64 {
+    files.unwrap_or(u64::MAX) - PORTS * Limits::of(files).port
+}
+
 /// The connections of one port, by network. Clones share them.
 #[derive(Clone, Debug)]
 pub(super) struct Places {
@@ -221,6 +230,7 @@ mod tests {
         ] {
             assert_eq!(Limits::of(files), expected, "{files:?}");
         }
+        assert_eq!([256, 1024, 16_640, 20_000].map(|files| files_beside(Some(files))), [128, 256, 256, 3616]);
     }
 
     #[test]

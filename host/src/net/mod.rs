@@ -36,7 +36,7 @@ use self::dial::Dialler;
 use self::stall::Stall;
 use crate::tls::{CertificateFacts, HandshakeError, Tls, WebAuthorities};
 
-pub use connections::{Connections, Refusal};
+pub use connections::{Connections, Refusal, files_beside_connections};
 pub use listener::{Incoming, Listener, Protocol};
 pub use offered::{Health, with_reflection};
 pub(crate) use peer::network;

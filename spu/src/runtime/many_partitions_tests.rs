@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use plimsoll_host::Host;
 use plimsoll_proto::v1::{self, Acks, replica_batches};
 use tokio::sync::{Notify, oneshot};
 
 use super::testing::{CLUSTER, LIMIT, PARTITION, TestCluster, batch, config, job, partition};
 use super::work::{ReplicateAnswer, ReplicateWork, Work};
-use super::{ProduceJob, ProduceResult};
+use super::{ProduceJob, ProduceResult, VolumeTuning};
 
 /// Largest answer in bytes, even if a follower asks for more.
 const ANSWER_MAX: usize = 16 << 20;
@@ -15,7 +16,11 @@ const BATCH_BYTES: usize = 20 << 10;
 
 /// Two nodes. Node 1 leads `count` partitions, and node 2 follows in all of them.
 async fn partitions(count: u32) -> TestCluster {
-    let mut cluster = TestCluster::new(2, 8 << 30, config(2, 1)).await;
+    partitions_with(count, VolumeTuning::default()).await
+}
+
+async fn partitions_with(count: u32, tuning: VolumeTuning) -> TestCluster {
+    let mut cluster = TestCluster::on(Host::real(), 2, 8 << 30, config(2, 1), tuning).await;
     let topic = cluster.image.topics.get_mut(&PARTITION.topic_id).expect("the topic is there");
     let one = topic.partitions[0].clone();
     topic.partitions = (0..count).map(|index| v1::PartitionInfo { index, ..one.clone() }).collect();
@@ -52,6 +57,19 @@ fn request(bytes_max: u32, ends: &[u64]) -> v1::ReplicateRequest {
         bytes_max,
         positions: (0..).zip(ends).map(position).collect(),
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logs_keep_their_files_open_as_far_as_the_process_can_afford() {
+    for (free_files, open) in [(100, 200..300), (2000, 400..450)] {
+        let cluster = partitions_with(400, VolumeTuning::default().with_free_files(free_files)).await;
+        for index in 0..400 {
+            append(&cluster, index, b"x").await;
+        }
+        let handles = cluster.node(1).disk.open_handles();
+        assert!(open.contains(&handles), "{handles} of {free_files}");
+    }
+    assert_eq!(VolumeTuning::default().with_free_files(u64::MAX).open_logs_max, 4096);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -74,8 +74,19 @@ pub struct VolumeTuning {
     /// Bytes of records that the page cache may hold before the devices get them, for all volumes together. Default
     /// 64 MiB.
     pub dirty_bytes_max: u64,
+    /// Number of logs that keep their file open, for all volumes together. Default 256.
+    pub open_logs_max: usize,
     /// Time and speed of scrubs.
     pub scrub: ScrubSettings,
+}
+
+impl VolumeTuning {
+    /// Lets logs keep half of `free_files` open, but at most 4,096. The number never falls.
+    #[must_use]
+    pub fn with_free_files(self, free_files: u64) -> Self {
+        let half = usize::try_from(free_files / 2).unwrap_or(usize::MAX);
+        Self { open_logs_max: half.min(4096).max(self.open_logs_max), ..self }
+    }
 }
 
 impl Default for VolumeTuning {
@@ -85,6 +96,7 @@ impl Default for VolumeTuning {
             reserve_bytes: None,
             retention_interval: Duration::from_secs(5 * 60),
             dirty_bytes_max: 64 << 20,
+            open_logs_max: 256,
             scrub: ScrubSettings::default(),
         }
     }
@@ -192,6 +204,7 @@ impl Node {
                     byte_limit: settings.byte_limit,
                     marks: settings.tuning.marks,
                     dirty_bytes_max: settings.tuning.dirty_bytes_max,
+                    open_logs_max: settings.tuning.open_logs_max,
                     reserve_bytes: settings.tuning.reserve_bytes,
                     retention_interval: settings.tuning.retention_interval,
                     ..VolumeSettings::new(settings.cluster_id, settings.spu_id, VolumeId(host.random.id16()))

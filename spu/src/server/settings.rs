@@ -335,6 +335,7 @@ impl SpuSettings {
             retention_interval: self.retention_check_interval.0,
             dirty_bytes_max: self.dirty_bytes_max.0,
             scrub: ScrubSettings { interval: self.scrub_interval.0, bytes_a_second: self.scrub_rate.0 },
+            ..VolumeTuning::default()
         }
     }
 

@@ -82,7 +82,7 @@ impl Spu {
             disks: places.open.clone(),
             missing: places.missing.clone(),
             byte_limit: settings.byte_limit.map(|limit| limit.0),
-            tuning: settings.tuning(),
+            tuning: settings.tuning().with_free_files(plimsoll_host::net::files_beside_connections()),
         };
         let (node, report) = Node::open(host.clone(), node_settings).await?;
         tracing::info!("{}", start_line(spu_id, cluster_id, address, &advertise, &report));
