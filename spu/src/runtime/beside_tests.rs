@@ -1,5 +1,6 @@
 //! Appends go on while other topics of their volume wait for the disk.
 
+use std::pin::pin;
 use std::time::Duration;
 
 use plimsoll_host::Host;
@@ -48,6 +49,17 @@ async fn goes_on(cluster: &TestCluster, partition: PartitionId) {
     cluster.host.clock.timeout(LIMIT, produce_when_led(cluster.node(1), to(Acks::Leader))).await.unwrap();
     let answer = answer(cluster, cluster.node(1).handle.produce(to(Acks::All)).await).await;
     assert!(matches!(answer, ProduceResult::Ack(_)), "{answer:?}");
+}
+
+fn one_batch(from: FetchFrom) -> FetchJob {
+    FetchJob {
+        partition: OTHER,
+        from,
+        bytes_max: 1,
+        any_replica: false,
+        leader_epoch: None,
+        wait_max: 2 * LIMIT,
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,6 +118,52 @@ async fn a_new_topic_delays_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_catches_up_delays_no_other_and_claims_only_synced_records() {
+    let flush = v1::FlushPolicy::Ack.into();
+    let synced = v1::TopicConfig { flush, segment_bytes: 16 << 20, ..config(2, 1) };
+    let mut cluster = TestCluster::new(2, 1 << 30, synced).await;
+    add_topic(&mut cluster, OTHER);
+    goes_on(&cluster, OTHER).await;
+    cluster.change(|partition| partition.in_sync = vec![1]);
+    for _ in 0..6 {
+        let answer = produce_when_led(cluster.node(1), job(1, Acks::All, batch(&vec![b'v'; 500_000]))).await;
+        assert!(matches!(answer, ProduceResult::Ack(_)), "{answer:?}");
+    }
+    let (clock, follower) = (&cluster.host.clock, cluster.node(2));
+    let ends_after = async |is_done: fn(&v1::StandingResponse) -> bool| loop {
+        cluster.replicate_by(2).await;
+        let standing = follower.handle.standing(&PARTITION).await.unwrap();
+        if is_done(&standing) {
+            return (standing.high_watermark, standing.durable_end);
+        }
+    };
+    let held = follower.disk.hold_syncs();
+    assert_eq!(clock.timeout(LIMIT, ends_after(|now| now.log_end > 0)).await.unwrap(), (0, 0));
+    held.set(()).unwrap();
+    assert_eq!(clock.timeout(LIMIT, ends_after(|now| now.log_end == 6)).await.unwrap(), (6, 6));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_end_of_a_scrub_delays_no_append() {
+    let cluster = two_topics(1).await;
+    let (clock, node) = (&cluster.host.clock, cluster.node(1));
+    let held = node.disk.hold_syncs();
+    let scrubs = async {
+        // The second scrub ends while the note of the first one is not durable.
+        for _ in 0..2 {
+            node.handle.scrub(&node.volume.0, false).await.unwrap();
+            while node.handle.scrub(&node.volume.0, true).await.unwrap().running {
+                clock.sleep(Duration::from_millis(1)).await;
+            }
+        }
+    };
+    clock.timeout(LIMIT, scrubs).await.unwrap();
+    node.handle.heartbeat_answered(clock.now());
+    goes_on(&cluster, OTHER).await;
+    held.set(()).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn followers_and_consumers_get_records_that_the_page_cache_lacks() {
     let cluster = two_topics(2).await;
     cluster.node(1).disk.set_cold();
@@ -114,17 +172,28 @@ async fn followers_and_consumers_get_records_that_the_page_cache_lacks() {
         produce_when_led(cluster.node(1), large).await;
     }
     goes_on(&cluster, OTHER).await;
-    let from = FetchFrom::Offset(Offset::new(1).unwrap());
-    let job = FetchJob {
-        partition: OTHER,
-        from,
-        bytes_max: 1,
-        any_replica: false,
-        leader_epoch: None,
-        wait_max: 2 * LIMIT,
-    };
+    let job = one_batch(FetchFrom::Offset(Offset::new(1).unwrap()));
     let fetched = cluster.host.clock.timeout(LIMIT, cluster.node(1).handle.fetch(job)).await.unwrap();
     assert_eq!(values(&fetched.unwrap()), ["x"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_read_of_old_records_delays_no_append() {
+    for from in [FetchFrom::Earliest, FetchFrom::Offset(Offset::ZERO)] {
+        let cluster = two_topics(1).await;
+        let (clock, node) = (&cluster.host.clock, cluster.node(1));
+        for _ in 0..6 {
+            let large = ProduceJob { partition: OTHER, ..job(1, Acks::Leader, batch(&vec![b'v'; 500_000])) };
+            produce_when_led(node, large).await;
+        }
+        node.disk.set_cold();
+        let held = node.disk.hold_syncs();
+        let mut fetched = pin!(node.handle.fetch(one_batch(from)));
+        clock.timeout(Duration::from_millis(1), &mut fetched).await.unwrap_err();
+        goes_on(&cluster, OTHER).await;
+        held.set(()).unwrap();
+        assert_eq!(values(&clock.timeout(LIMIT, fetched).await.unwrap().unwrap()), ["x"], "{from:?}");
+    }
 }
 
 /// A leader holds a fetch for half a second. If the follower waited for that each time, the test would take 100 s.

@@ -181,8 +181,13 @@ impl CheckpointFile {
         self.lock().gone = true;
     }
 
+    /// Does not wait for an errand. The file counts as readable then, because it gets new content.
     pub(crate) fn is_readable(&self, disk: &dyn Disk) -> bool {
-        self.lock().slots.is_readable(disk)
+        match self.0.try_lock() {
+            Ok(numbered) => numbered.slots.is_readable(disk),
+            Err(TryLockError::Poisoned(numbered)) => numbered.into_inner().slots.is_readable(disk),
+            Err(TryLockError::WouldBlock) => true,
+        }
     }
 
     /// Returns the errand that writes a new checkpoint.

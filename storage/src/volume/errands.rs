@@ -14,6 +14,7 @@ use super::{Entry, Volume};
 use crate::fs::{Disk, DiskError, OpenMode, SharedDisk};
 use crate::log::{ColdRead, FileRange, LogErrand, Removal};
 use crate::segment::AheadSegment;
+use crate::slots::SlotFile;
 
 /// A piece of work for another thread. If an errand is dropped, the volume regards it as in flight forever
 /// and does not start it again.
@@ -59,6 +60,8 @@ pub(super) enum Work {
         number: u64,
         errand: LogErrand,
     },
+    /// Syncs the file `runs`.
+    Runs(SlotFile),
     Remove(Removal),
     /// Creates the files of a segment, or removes them.
     Ahead {
@@ -132,6 +135,7 @@ impl Errand {
                 Ok(())
             }
             Work::Log { errand, .. } | Work::Area { errand, .. } => errand.run(disk.as_ref()),
+            Work::Runs(slots) => slots.sync(disk.as_ref()),
             Work::Remove(removal) => removal.run(disk.as_ref()),
             Work::Ahead { segment, make: true } => segment.make(disk.as_ref()),
             Work::Ahead { segment, make: false } => segment.remove(disk.as_ref()),
@@ -151,7 +155,7 @@ impl Errand {
             Work::Flush(_) => ErrandKind::Flush,
             Work::Create(_) => ErrandKind::Create,
             Work::Read { .. } => ErrandKind::Read,
-            Work::Log { .. } | Work::Area { .. } => ErrandKind::Sync,
+            Work::Log { .. } | Work::Area { .. } | Work::Runs(_) => ErrandKind::Sync,
             Work::Remove(_) | Work::Ahead { make: false, .. } => ErrandKind::Remove,
             Work::Ahead { make: true, .. } => ErrandKind::Make,
             Work::Advise(_) => ErrandKind::Advise,
@@ -240,6 +244,7 @@ impl Volume {
                     entry.unsynced_since.get_or_insert(self.time.now);
                 }
             }
+            Work::Runs(slots) => self.runs.slots.synced_as(&slots),
             Work::Remove(removal) => self.end_removal(&removal, &done.result),
             Work::Ahead { segment, make: true } => self.made_ahead(segment, done.result.is_ok()),
             Work::Ahead { segment, make: false } => self.removed_ahead(segment),

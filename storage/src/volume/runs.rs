@@ -8,6 +8,7 @@
 //! older copy of itself.
 
 use super::Volume;
+use super::errands::Work;
 use crate::fs::{Disk, DiskError};
 use crate::slots::SlotFile;
 
@@ -23,9 +24,9 @@ pub type RunNonce = [u8; NONCE_BYTES];
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Runs {
-    slots: SlotFile,
-    pub(super) nonces: Vec<RunNonce>,
-    pub(super) scrubbed_ms: Option<u64>,
+    pub(super) slots: SlotFile,
+    nonces: Vec<RunNonce>,
+    scrubbed_ms: Option<u64>,
 }
 
 impl Runs {
@@ -40,13 +41,17 @@ impl Runs {
         Ok(Self { slots, nonces, scrubbed_ms })
     }
 
-    pub(super) fn write(&mut self, disk: &dyn Disk, nonces: Vec<RunNonce>) -> Result<(), DiskError> {
+    fn write(&mut self, disk: &dyn Disk, nonces: Vec<RunNonce>) -> Result<(), DiskError> {
+        self.slots.write(disk, &self.encode(&nonces))?;
+        self.nonces = nonces;
+        Ok(())
+    }
+
+    fn encode(&self, nonces: &[RunNonce]) -> Vec<u8> {
         let count = u8::try_from(nonces.len()).expect("bounded");
         let mut payload: Vec<u8> = std::iter::once(count).chain(nonces.iter().flatten().copied()).collect();
         payload.extend(self.scrubbed_ms.unwrap_or(0).to_be_bytes());
-        self.slots.write(disk, &payload)?;
-        self.nonces = nonces;
-        Ok(())
+        payload
     }
 }
 
@@ -88,6 +93,29 @@ impl Volume {
     /// The error of the disk. Nothing depends on this note.
     pub fn run_accepted(&mut self, nonce: RunNonce) -> Result<(), DiskError> {
         self.runs.write(self.disk.as_ref(), vec![nonce])
+    }
+
+    /// End of the last complete scrub, in milliseconds since 1970. `None` if there was none.
+    pub fn scrubbed_ms(&self) -> Option<u64> {
+        self.runs.scrubbed_ms
+    }
+
+    /// Notes that a scrub has read everything. If the owner takes errands, one of them syncs the note.
+    ///
+    /// # Errors
+    /// The error of the disk. The next scrub then begins earlier after a restart.
+    pub fn scrub_ended(&mut self, wall_ms: u64) -> Result<(), DiskError> {
+        self.runs.scrubbed_ms = Some(wall_ms);
+        let payload = self.runs.encode(&self.runs.nonces);
+        if !self.errands.wanted {
+            return self.runs.slots.write(self.disk.as_ref(), &payload);
+        }
+        // A second note would wait for the sync of the first one, which is almost as new.
+        if self.runs.slots.is_synced() {
+            self.runs.slots.put(self.disk.as_ref(), &payload)?;
+        }
+        self.errands.waiting.push(Work::Runs(self.runs.slots.clone()));
+        Ok(())
     }
 }
 

@@ -115,19 +115,4 @@ impl Volume {
             entry.area.renew();
         }
     }
-
-    /// End of the last complete scrub, in milliseconds since 1970. `None` if there was none.
-    pub fn scrubbed_ms(&self) -> Option<u64> {
-        self.runs.scrubbed_ms
-    }
-
-    /// Notes that a scrub has read everything.
-    ///
-    /// # Errors
-    /// The error of the disk. The next scrub then begins earlier after a restart.
-    pub fn scrub_ended(&mut self, wall_ms: u64) -> Result<(), DiskError> {
-        self.runs.scrubbed_ms = Some(wall_ms);
-        let nonces = self.runs.nonces.clone();
-        self.runs.write(self.disk.as_ref(), nonces)
-    }
 }

@@ -134,19 +134,17 @@ impl Worker {
     /// Takes the leader's high watermark and log start, once its batches are appended. Before that, syncs
     /// records that need it, because the next fetch reports the durable end.
     fn follow_ends(&mut self, partition: &PartitionId, high_watermark: Offset, log_start: Offset) {
-        self.sync_what_was_left(partition, high_watermark);
+        let claimed = self.sync_what_was_left(partition, high_watermark);
         let Some(own) = self.own_log(partition) else { return };
         let Some(Role::Follows(follower)) = self.replicas.get(partition).map(|replica| &replica.role) else {
             return;
         };
-        for step in follower.after_append(own, high_watermark, log_start) {
+        for step in follower.after_append(own, claimed, log_start) {
             self.take_step(partition, step);
         }
         if own.log_end >= high_watermark {
             self.copies.doubts.unsure.remove(partition);
             self.forget_late_member(partition);
-        }
-        if own.log_end >= high_watermark {
             self.copies.doubts.lost_ends.remove(partition);
         }
         if own.log_end >= high_watermark && self.copies.doubts.cache_lost.remove(partition) {
@@ -159,16 +157,20 @@ impl Worker {
     /// If only synced records count, syncs records that an earlier run left unsynced. No append would do that
     /// while the leader accepts no records, because it lacks in-sync replicas.
     ///
-    /// A replica that catches up syncs at once, because from now on it claims to have the committed records.
-    fn sync_what_was_left(&mut self, partition: &PartitionId, high_watermark: Offset) {
+    /// Returns the offset up to which the replica may claim to have the committed records. While it catches up, that is
+    /// its durable end. When it reaches the high watermark, it syncs at once, because it then counts as complete. So does
+    /// an offsets area, which must follow each trim to have room.
+    fn sync_what_was_left(&mut self, partition: &PartitionId, high_watermark: Offset) -> Offset {
         let counts = self.replicas.get(partition).is_some_and(crate::runtime::replica::Replica::flush_ack);
         let left = self.volume.log(partition).filter(|log| log.durable_end < log.log_end);
-        let Some(log) = left.filter(|_| counts && !self.disk.failed) else { return };
-        if log.durable_end < high_watermark {
+        let Some(log) = left.filter(|_| counts && !self.disk.failed) else { return high_watermark };
+        let is_behind = log.log_end < high_watermark && !self.volume.is_offsets_area(partition);
+        if log.durable_end < high_watermark && !is_behind {
             self.sync(partition);
-        } else {
-            self.flush(partition);
+            return high_watermark;
         }
+        self.flush(partition);
+        self.volume.log(partition).map_or(Offset::ZERO, |log| log.durable_end).min(high_watermark)
     }
 
     /// Carries out a step. Returns whether it succeeded.

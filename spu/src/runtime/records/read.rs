@@ -48,9 +48,7 @@ impl Worker {
         reply: oneshot::Sender<Result<Fetched, ErrorDetail>>,
     ) {
         let now = self.now();
-        // The start of a log may move during a wait.
-        let may_wait =
-            deadline > now && self.pending.waiters < WAITERS_MAX && job.from != FetchFrom::Earliest;
+        let may_wait = deadline > now && self.pending.waiters < WAITERS_MAX;
         match self.read(&job, None, may_wait) {
             // Sending fails if the consumer has disconnected. The same applies below.
             Outcome::Answer(answer) => {
@@ -80,8 +78,9 @@ impl Worker {
             Err(detail) => return Outcome::Answer(Err(detail)),
         };
         let from = match (resume, job.from) {
+            // The start of a log may move during a wait.
+            (_, FetchFrom::Earliest) => readable.log.log_start,
             (Some(from), _) | (None, FetchFrom::Offset(from)) => from,
-            (None, FetchFrom::Earliest) => readable.log.log_start,
             (None, FetchFrom::Latest) => match readable.latest {
                 Some(latest) => latest,
                 None => return Outcome::Answer(Err(unconfirmed(readable))),

@@ -219,7 +219,7 @@ impl MemoryDisk {
         self.image().unlinked_open_bytes()
     }
 
-    /// Syncs and write-back of files block their threads until the caller sets the result.
+    /// Syncs, write-back and [cold](Self::set_cold) reads of files block their threads until the caller sets the result.
     pub fn hold_syncs(&self) -> Arc<OnceLock<()>> {
         Arc::clone(self.image().syncs_held.insert(Arc::default()))
     }
@@ -382,6 +382,9 @@ impl Drop for MemoryFile {
 
 impl DiskFile for MemoryFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize, DiskError> {
+        if !self.is_cached(offset) {
+            self.wait_for_device();
+        }
         let image = self.live("read")?;
         let inode = image.inode(self.inode);
         if !self.disk.sees_all && inode.has_bad_block(offset, buf.len()) {
