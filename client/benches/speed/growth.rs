@@ -17,6 +17,8 @@ const STEPS: [u32; 3] = [1, 10, 100];
 const PARTITIONS: [u32; 3] = [1, 100, 1000];
 /// The latency is that of every 64th record.
 const WATCHED: u32 = 64;
+/// A quarter of the default.
+const SMALL_BUFFER_BYTES: usize = 8 << 20;
 /// Length of the longest bar in characters.
 const WIDTH: u32 = 50;
 
@@ -25,7 +27,7 @@ type Line = (String, Vec<f64>);
 
 pub(crate) async fn run() -> Result<()> {
     let mut lines: Vec<Line> = Vec::new();
-    let (mut p99_of_one, mut p99_of_thousand) = (Vec::new(), Vec::new());
+    let (mut p99_of_one, mut p99_of_thousand, mut p99_of_small) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         let ours = Ours::start(VOLUME_BYTES).await?;
         for (at, (name, rate)) in rates(&ours).await?.into_iter().enumerate() {
@@ -34,8 +36,11 @@ pub(crate) async fn run() -> Result<()> {
                 None => lines.push((name, vec![rate])),
             }
         }
-        p99_of_one.push(p99_ms(&ours, "of-1").await?);
-        p99_of_thousand.push(p99_ms(&ours, "of-1000").await?);
+        let producer = |topic| ours.client.producer(topic);
+        p99_of_one.push(p99_ms(&ours, producer("of-1").build().await?).await?);
+        p99_of_thousand.push(p99_ms(&ours, producer("of-1000").build().await?).await?);
+        p99_of_small
+            .push(p99_ms(&ours, producer("of-1000").buffer_bytes(SMALL_BUFFER_BYTES).build().await?).await?);
     }
     plot(&lines);
     let of = |name: &str| lines.iter().find(|line| line.0 == name).map_or(&[][..], |line| &line.1);
@@ -44,6 +49,7 @@ pub(crate) async fn run() -> Result<()> {
     figure("thousand_partitions_with_keys_share", &share("with keys"), Bar::AtLeast(0.7));
     figure("one_partition_ack_p99_ms", &p99_of_one, Bar::None);
     figure("thousand_partitions_ack_p99_ms", &p99_of_thousand, Bar::AtMost(50.0));
+    figure("thousand_partitions_small_buffer_ack_p99_ms", &p99_of_small, Bar::None);
     Ok(())
 }
 
@@ -80,8 +86,7 @@ fn plot(lines: &[Line]) {
     }
 }
 
-async fn p99_ms(ours: &Ours, topic: &str) -> Result<f64> {
-    let producer = ours.client.producer(topic).build().await?;
+async fn p99_ms(ours: &Ours, producer: Producer) -> Result<f64> {
     // These records open the streams to all partitions.
     spawned(send_keyed(ours.clock.clone(), producer.clone(), RECORDS / 10)).await?;
     warm_memory();

@@ -62,6 +62,7 @@ fn beside_echo(ours: &[Round], ceilings: &[Ceiling]) {
     figure("produce_to_echo", &ratio(|r| r.produce_mib_s, |e| e.produce_mib_s), Bar::None);
     figure("produce_to_echo_file", &ratio(|r| r.produce_mib_s, |e| e.file_mib_s), Bar::None);
     figure("read_to_echo", &ratio(|r| r.read_mib_s, |e| e.read_mib_s), Bar::None);
+    figure("read_to_echo_file", &ratio(|r| r.read_mib_s, |e| e.read_file_mib_s), Bar::None);
 }
 
 fn beside_peers(ours: &[Round], peers: [&[Round]; 3]) {

@@ -69,5 +69,5 @@ fn on_thread<T: Send + 'static>(
 
 #[expect(clippy::disallowed_methods, reason = "a file without records")]
 pub(crate) fn create(path: &Path) -> io::Result<File> {
-    File::create(path)
+    File::options().read(true).write(true).create_new(true).open(path)
 }

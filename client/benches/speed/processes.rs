@@ -38,6 +38,20 @@ pub(crate) fn memory_mib(pid: Option<u32>, field: &str) -> Result<f64> {
     Ok(f64::from(kib) / 1024.0)
 }
 
+/// Resident memory in MiB that holds shared libraries.
+pub(crate) fn libraries_mib(pid: Option<u32>) -> Result<f64> {
+    let pid = pid.ok_or("the server has ended")?;
+    let (mut is_library, mut kib) = (false, 0);
+    for line in std::fs::read_to_string(format!("/proc/{pid}/smaps"))?.lines() {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            ["Rss:", size, _] if is_library => kib += size.parse::<u32>()?,
+            [first, .., last] if !first.ends_with(':') => is_library = last.contains(".so"),
+            _ => {}
+        }
+    }
+    Ok(f64::from(kib) / 1024.0)
+}
+
 /// Seconds until a process has 1 GiB of new memory. A server pays this for all that it writes into the page cache. On
 /// a virtual machine, it includes the time of the host.
 pub(crate) fn fresh_memory_s_per_gib(clock: &Clock) -> f64 {

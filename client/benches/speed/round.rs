@@ -6,7 +6,9 @@ use super::figures::{Bar, median, permille};
 use super::ours::{Ours, Result};
 use super::paced::{PACED_RECORDS, through_ours};
 use super::peer::{Peer, Protocol};
-use super::processes::{RESIDENT, RESIDENT_OWN, RESIDENT_PEAK, memory_mib, processor_time, warm_memory};
+use super::processes::{
+    RESIDENT, RESIDENT_OWN, RESIDENT_PEAK, libraries_mib, memory_mib, processor_time, warm_memory,
+};
 
 /// Number of rounds in which the servers take turns.
 pub(crate) const ROUNDS: usize = 3;
@@ -31,13 +33,14 @@ pub(crate) struct Round {
     read_s_per_gib: f64,
     idle_mib: f64,
     idle_own_mib: f64,
+    idle_libraries_mib: f64,
     serving_mib: f64,
 }
 
 /// The name of a figure, its value, and our limit for it.
 type Row = (&'static str, fn(&Round) -> f64, Bar);
 
-pub(crate) const ROWS: [Row; 12] = [
+pub(crate) const ROWS: [Row; 13] = [
     ("produce_mib_s", |round| round.produce_mib_s, Bar::None),
     ("small_records_k_s", |round| round.small_k_s, Bar::None),
     ("one_in_flight_p50_us", |round| round.one_p50_us, Bar::None),
@@ -49,6 +52,7 @@ pub(crate) const ROWS: [Row; 12] = [
     ("read_cpu_s_per_gib", |round| round.read_s_per_gib, Bar::AtMost(0.6)),
     ("idle_mib", |round| round.idle_mib, Bar::AtMost(25.0)),
     ("idle_own_mib", |round| round.idle_own_mib, Bar::None),
+    ("idle_libraries_mib", |round| round.idle_libraries_mib, Bar::None),
     ("serving_mib", |round| round.serving_mib, Bar::AtMost(50.0)),
 ];
 
@@ -73,6 +77,7 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
     }
     let producer = ours.client.producer("load").build().await?;
     let (idle_mib, idle_own_mib) = (memory_mib(pid, RESIDENT)?, memory_mib(pid, RESIDENT_OWN)?);
+    let idle_libraries_mib = libraries_mib(pid)?;
     ours.produce(&producer, WARM_UP, 1024).await?;
     let mut calls = ours.one_by_one(&producer, CALLS, 100).await?;
     let mut paced = through_ours(&ours, &producer, WARM_UP + CALLS).await?;
@@ -103,6 +108,7 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
         read_s_per_gib: (busy_read - busy_produced) / gib(all - CALLS),
         idle_mib,
         idle_own_mib,
+        idle_libraries_mib,
         serving_mib,
     })
 }
@@ -111,6 +117,7 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
 pub(crate) fn of_peer<P: Protocol + Send + 'static>(peer: &mut Peer<P>) -> Result<Round> {
     let (records, small_records) = (RECORDS / P::SHARE, SMALL_RECORDS / P::SHARE);
     let (idle_mib, idle_own_mib) = (memory_mib(peer.pid(), RESIDENT)?, memory_mib(peer.pid(), RESIDENT_OWN)?);
+    let idle_libraries_mib = libraries_mib(peer.pid())?;
     peer.produce(WARM_UP, 1024)?;
     let mut calls = peer.one_by_one(CALLS, 100)?;
     let mut paced = peer.end_to_end()?;
@@ -138,6 +145,7 @@ pub(crate) fn of_peer<P: Protocol + Send + 'static>(peer: &mut Peer<P>) -> Resul
         read_s_per_gib: (busy_read - busy_produced) / gib(all - CALLS),
         idle_mib,
         idle_own_mib,
+        idle_libraries_mib,
         serving_mib,
     })
 }

@@ -43,7 +43,7 @@ const MESSAGE_BYTES_MAX: usize = 4 << 20;
 const STARTED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The work of the server before an answer. The partition of a request selects it.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
     None,
     /// Hands the message to another thread and back.
@@ -52,6 +52,8 @@ enum Work {
     Write,
     /// It also syncs the file.
     Sync,
+    /// The other thread reads the file. It computes the CRC of the bytes, and so does the client.
+    Read,
 }
 
 impl Work {
@@ -61,6 +63,7 @@ impl Work {
             Self::Lane => 1,
             Self::Write => 2,
             Self::Sync => 3,
+            Self::Read => 4,
         }
     }
 }
@@ -77,13 +80,14 @@ pub(crate) struct Ceiling {
     pub(crate) produce_mib_s: f64,
     pub(crate) file_mib_s: f64,
     pub(crate) read_mib_s: f64,
+    pub(crate) read_file_mib_s: f64,
     pub(crate) synced_one_p50_us: f64,
     pub(crate) synced_mib_s: f64,
 }
 
 type Row = (&'static str, fn(&Ceiling) -> f64);
 
-const ROWS: [Row; 11] = [
+const ROWS: [Row; 12] = [
     ("one_in_flight_p50_us", |echo| echo.one_p50_us),
     ("one_in_flight_p99_us", |echo| echo.one_p99_us),
     ("lane_one_in_flight_p50_us", |echo| echo.lane_p50_us),
@@ -93,6 +97,7 @@ const ROWS: [Row; 11] = [
     ("produce_mib_s", |echo| echo.produce_mib_s),
     ("file_mib_s", |echo| echo.file_mib_s),
     ("read_mib_s", |echo| echo.read_mib_s),
+    ("read_file_mib_s", |echo| echo.read_file_mib_s),
     ("synced_one_in_flight_p50_us", |echo| echo.synced_one_p50_us),
     ("synced_mib_s", |echo| echo.synced_mib_s),
 ];
@@ -138,13 +143,14 @@ async fn measure(address: String, clock: Clock, framed: bool) -> Result<Ceiling>
         end_to_end_p50_us: median(&paced),
         end_to_end_p99_us: permille(&mut paced, 990),
         produce_mib_s: client.produce(Work::None, BATCHES).await?,
-        read_mib_s: client.read().await?,
+        read_mib_s: client.read(Work::None, CHUNKS).await?,
         synced_one_p50_us: median(&synced),
         synced_mib_s: client.produce(Work::Sync, SYNCED_BATCHES).await?,
         file_mib_s: {
             warm_memory();
             client.produce(Work::Write, WRITTEN_BATCHES).await?
         },
+        read_file_mib_s: client.read(Work::Read, WRITTEN_BATCHES * BATCH_BYTES / CHUNK_BYTES).await?,
     })
 }
 
@@ -262,9 +268,9 @@ impl Client {
     }
 
     /// Counts the bytes that the server sends. Returns the rate in MiB per second.
-    async fn read(&mut self) -> Result<f64> {
-        let credit_bytes = u64::from(CHUNKS) * u64::from(CHUNK_BYTES);
-        let open = v1::FetchOpen { credit_bytes, ..Default::default() };
+    async fn read(&mut self, work: Work, count: u32) -> Result<f64> {
+        let credit_bytes = u64::from(count) * u64::from(CHUNK_BYTES);
+        let open = v1::FetchOpen { partition: work.partition(), credit_bytes, ..Default::default() };
         let (requests, outgoing) = mpsc::channel(1);
         requests.send(v1::FetchRequest { request: Some(v1::fetch_request::Request::Open(open)) }).await?;
         let began = self.clock.now();
@@ -272,6 +278,9 @@ impl Client {
         let mut bytes = 0;
         while let Some(chunk) = chunks.try_next().await? {
             if let Some(v1::fetch_response::Result::Batches(batches)) = chunk.result {
+                if work == Work::Read && crc(&batches.batches) != batches.next_offset {
+                    return Err("the bytes of the echo have changed on their way".into());
+                }
                 bytes += batches.batches.len();
             }
         }
@@ -279,13 +288,18 @@ impl Client {
         if u64::try_from(bytes)? != credit_bytes {
             return Err(format!("{bytes} bytes arrived of {credit_bytes}").into());
         }
-        Ok(self.rate(began, CHUNKS, CHUNK_BYTES))
+        Ok(self.rate(began, count, CHUNK_BYTES))
     }
 
     fn rate(&self, began: Duration, messages: u32, bytes: u32) -> f64 {
         let elapsed = self.clock.now().saturating_sub(began).as_secs_f64();
         f64::from(messages) * f64::from(bytes) / f64::from(1 << 20) / elapsed
     }
+}
+
+/// The checksum of record batches. The echo sends it in the field `next_offset`.
+fn crc(bytes: &[u8]) -> u64 {
+    crc_fast::crc32_iscsi(bytes).into()
 }
 
 fn request(work: Work, bytes: usize) -> v1::ProduceRequest {

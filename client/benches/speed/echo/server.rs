@@ -1,12 +1,14 @@
 //! The server of the echo: a process of its own that answers as a storage node does, without a log behind it.
 
+use std::collections::VecDeque;
 use std::fs::File;
 use std::future::ready;
 use std::io::Write as _;
+use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use futures::{StreamExt as _, TryStreamExt as _};
 use plimsoll_host::net::framed::{Call, FramedCalls, Messages};
 use plimsoll_host::{Gate, Host, ServerOptions};
@@ -15,7 +17,7 @@ use plimsoll_proto::{methods, v1};
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::{CHUNK_BYTES, MESSAGE_BYTES_MAX, Work};
+use super::{CHUNK_BYTES, MESSAGE_BYTES_MAX, Work, crc};
 use crate::ours::{Result, value};
 use crate::plain::create;
 
@@ -35,20 +37,20 @@ struct Echo {
     lane: mpsc::Sender<Job>,
     /// The message that is sent to consumers again and again.
     chunk: v1::FetchResponse,
+    /// The file that the other thread writes.
+    file: Arc<File>,
 }
 
 /// Serves at `address` until the process is killed. `folder` is for the file.
 pub(crate) async fn serve(address: &str, folder: &Path) -> Result<()> {
     let host = Host::real();
-    let file = create(&folder.join("echo"))?;
+    let written = create(&folder.join("echo"))?;
+    let file = Arc::new(written.try_clone()?);
     let (lane, jobs) = mpsc::channel(QUEUE);
-    drop(host.tasks.spawn_lane("echo", move || Box::pin(work(file, jobs))));
-    let batches = value(usize::try_from(CHUNK_BYTES)?);
-    let batches = v1::FetchBatches { batches, ..Default::default() };
-    let result = Some(v1::fetch_response::Result::Batches(batches));
-    let chunk = v1::FetchResponse { result, ..Default::default() };
+    drop(host.tasks.spawn_lane("echo", move || Box::pin(work(written, jobs))));
+    let chunk = chunk_of(value(usize::try_from(CHUNK_BYTES)?));
     let listener = host.network.bind(address).await?;
-    let (echo, gate) = (Echo { lane, chunk }, Gate::new(&host, Arc::new(Arc::default)));
+    let (echo, gate) = (Echo { lane, chunk, file }, Gate::new(&host, Arc::new(Arc::default)));
     let service = SpuServer::new(echo.clone());
     let mut framed = FramedCalls::new(host.tasks, gate, move |call| echo.serve(call));
     plimsoll_host::server(&ServerOptions::default())
@@ -73,6 +75,30 @@ async fn work(mut file: File, mut jobs: mpsc::Receiver<Job>) {
         // An error means that the client is gone.
         let _gone = done.send(());
     }
+}
+
+fn chunk_of(batches: Bytes) -> v1::FetchResponse {
+    let batches = v1::FetchBatches { next_offset: crc(&batches), batches, ..Default::default() };
+    v1::FetchResponse { result: Some(v1::fetch_response::Result::Batches(batches)), ..Default::default() }
+}
+
+/// Reads the first chunks of the file on another thread, into buffers that it uses again.
+fn read_chunks(file: Arc<File>, count: u64) -> Messages<v1::FetchResponse> {
+    let (read, mut chunks) = mpsc::channel(1);
+    let reading = async move {
+        let mut buffers = VecDeque::<Bytes>::new();
+        for number in 0..count {
+            let free = buffers.iter().position(Bytes::is_unique).and_then(|at| buffers.remove(at));
+            let mut buffer = free.map_or_else(|| BytesMut::zeroed(CHUNK_BYTES as usize), BytesMut::from);
+            let filled = file.read_exact_at(&mut buffer, number * u64::from(CHUNK_BYTES));
+            let buffer = buffer.freeze();
+            buffers.push_back(buffer.clone());
+            // An error of the channel means that the client is gone.
+            drop(read.send(filled.map(|()| chunk_of(buffer)).map_err(Status::from)).await);
+        }
+    };
+    drop(Host::real().tasks.spawn_lane("reads", move || Box::pin(reading)));
+    futures::stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed()
 }
 
 /// The id of a request, and the end of its work.
@@ -122,11 +148,15 @@ impl Echo {
     /// Sends as many bytes as the first message grants.
     fn chunks(self, requests: Messages<v1::FetchRequest>) -> Messages<v1::FetchResponse> {
         let chunks = requests.take(1).flat_map(move |first| {
-            let bytes = match first.map(|first| first.request) {
-                Ok(Some(v1::fetch_request::Request::Open(open))) => open.credit_bytes,
-                _ => 0,
+            let open = match first.map(|first| first.request) {
+                Ok(Some(v1::fetch_request::Request::Open(open))) => open,
+                _ => v1::FetchOpen::default(),
             };
-            futures::stream::repeat(Ok(self.chunk.clone())).take((bytes / u64::from(CHUNK_BYTES)) as usize)
+            let count = open.credit_bytes / u64::from(CHUNK_BYTES);
+            if open.partition == Work::Read.partition() {
+                return read_chunks(Arc::clone(&self.file), count);
+            }
+            futures::stream::repeat(Ok(self.chunk.clone())).take(count as usize).boxed()
         });
         chunks.boxed()
     }
