@@ -30,6 +30,8 @@ async fn partitions_with(count: u32, tuning: VolumeTuning) -> TestCluster {
 
 async fn append(cluster: &TestCluster, index: u32, value: &[u8]) {
     loop {
+        // A thousand partitions may take longer than a lease.
+        cluster.node(1).handle.heartbeat_answered(cluster.host.clock.now());
         let job = ProduceJob { partition: partition(index), ..job(1, Acks::Leader, batch(value)) };
         match cluster.node(1).handle.produce(job).await.await.expect("every produce is answered") {
             ProduceResult::Error(detail) => assert_eq!(detail.outcome(), v1::Outcome::NotWritten),

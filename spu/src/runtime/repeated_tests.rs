@@ -240,8 +240,7 @@ async fn a_batch_that_no_replica_has_any_more_is_not_acknowledged() {
     let file = node.disk.open(&logs_of(&node.disk, PARTITION)[0], OpenMode::Write).expect("it is there");
     let last_byte = first + sequenced(0, b"b").len() - 1;
     file.write_at(&[0x55], u64::try_from(last_byte).expect("small")).expect("it is written");
-    cluster.replicate_round().await;
-    cluster.replicate_round().await;
+    cluster.replicate_until(|| node.handle.volume_facts()[0].replicas_damaged > 0).await;
     let lacking = node.handle.lacking(node.volume).await.expect("it runs").expect("the follower met it");
     assert_eq!((lacking.from.get(), lacking.to.get()), (1, 2));
     node.handle.found(node.volume, lacking, Found::Nowhere(None)).await;

@@ -47,8 +47,10 @@ pub(super) struct Flushes {
 /// The share of one log in an errand.
 pub(super) struct Flush {
     partition: PartitionId,
-    /// `None` if only the owner can sync the log.
+    /// `None` if there was nothing to sync, or if only the owner can sync the log.
     errand: Option<LogErrand>,
+    /// All records were durable when the errand began. Later ones wait for the next errand.
+    was_durable: bool,
     result: Result<(), DiskError>,
 }
 
@@ -99,7 +101,8 @@ impl Volume {
                 Some(entry) => entry.area.begin_flush(self.disk.as_ref()),
                 None => self.with_log(&partition, |log, env| log.begin_flush(env)).flatten(),
             };
-            flushes.push(Flush { partition, errand, result: Ok(()) });
+            let was_durable = self.log(&partition).is_some_and(|log| log.durable_end == log.log_end);
+            flushes.push(Flush { partition, errand, was_durable, result: Ok(()) });
         }
         if !flushes.is_empty() {
             self.flushes.in_flight = Some(self.time.now);
@@ -109,7 +112,7 @@ impl Volume {
 
     pub(super) fn end_flushes(&mut self, flushes: Vec<Flush>) {
         self.flushes.in_flight = None;
-        for Flush { partition, errand, result } in flushes {
+        for Flush { partition, errand, was_durable, result } in flushes {
             match (&errand, self.logs.get_mut(&partition), self.areas.get_mut(&partition)) {
                 (Some(errand), Some(entry), _) => entry.log.end_errand(errand, &result),
                 (Some(errand), None, Some(entry)) => entry.area.end_errand(errand, &result),
@@ -119,8 +122,7 @@ impl Volume {
                 self.note_failure(error, 0);
             }
             let Some(log) = self.log(&partition) else { continue };
-            let is_whole = log.durable_end == log.log_end;
-            let is_synced = result.is_ok() && !log.sync_failed && (errand.is_some() || is_whole);
+            let is_synced = result.is_ok() && !log.sync_failed && (errand.is_some() || was_durable);
             let finished = if is_synced { Finished::Synced } else { Finished::NotSynced };
             self.errands.finished.push(finished(partition));
         }

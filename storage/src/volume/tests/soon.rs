@@ -93,6 +93,21 @@ fn one_errand_syncs_many_logs_and_what_it_covers_survives_a_power_loss() {
 }
 
 #[test]
+fn a_record_behind_an_errand_without_work_waits_for_the_next_errand_and_not_for_the_owner() {
+    for index in [LOG, AREA] {
+        let (_disk, mut volume) = busy([index]);
+        assert!(volume.sync_soon(&partition(index)));
+        let done = run(&mut volume);
+        let end = append(&mut volume, index, 1);
+        assert!(volume.sync_soon(&partition(index)));
+        assert_eq!(tell(&mut volume, done), [Finished::Synced(partition(index))]);
+        assert_eq!(durable(&volume, index), 0);
+        assert_eq!(finish(&mut volume), [Finished::Synced(partition(index))]);
+        assert_eq!(durable(&volume, index), end);
+    }
+}
+
+#[test]
 fn a_late_sync_does_not_count_for_other_records_at_the_same_offsets() {
     for (index, deletes) in [(LOG, false), (LOG, true), (AREA, false), (AREA, true)] {
         let (_disk, mut volume) = busy([index]);
