@@ -211,6 +211,9 @@ fn seeds_that_failed_once() {
         // A coordinator moved before a member had begun to read its new partitions. The member did not claim them, and
         // the new coordinator refused its commit.
         33_500_851,
+        // A leader came back with an old copy under a new leading controller. Both followers had restarted since their
+        // last checkpoint, and truncated committed records.
+        34_000_301,
     ] {
         whole(seed);
     }

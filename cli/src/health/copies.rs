@@ -27,9 +27,14 @@ fn more(spu: u32, facts: &VolumeFacts, more: u32, are: &str) -> Member {
 pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Found) {
     for stopped in &facts.stopped_replicas {
         let Some(partition) = partition(picture, &stopped.topic_id, stopped.partition) else { continue };
+        let why = if stopped.cut_to < stopped.high_watermark {
+            format!("all records below {} are committed", stopped.high_watermark)
+        } else {
+            "that leader has restarted, and later records may be committed".to_owned()
+        };
         let detail = format!(
-            "stopped in epoch {}: leader spu {} would truncate it to offset {}, but all records below {} are committed",
-            stopped.leader_epoch, stopped.leader, stopped.cut_to, stopped.high_watermark
+            "stopped in epoch {}: leader spu {} would truncate it to offset {}, but {why}",
+            stopped.leader_epoch, stopped.leader, stopped.cut_to
         );
         let since_ms = Some(picture.now_ms.saturating_sub(stopped.stopped_ms));
         let member = Member { name: format!("{partition} on spu {spu}"), detail, since_ms };

@@ -155,6 +155,12 @@ impl Partition {
             leader_incarnation: self.leader.map_or(0, |(_, incarnation)| incarnation.0),
             eligible: self.eligible.iter().map(|spu| spu.0).collect(),
             lossy_epoch: self.lossy_epoch.0,
+            incomplete: self
+                .replicas
+                .iter()
+                .filter(|at| at.cache_lost.is_some())
+                .map(|at| at.spu.0)
+                .collect(),
             reassignment: self.reassignment.as_ref().map(|moving| v1::Reassignment {
                 to: assignments(&moving.to),
                 from: assignments(&moving.from),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, SpuId};
 
-use super::position::EpochEnd;
+use super::position::{EpochEnd, Position};
 
 /// State of a follower. Made anew for each leader epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,7 +12,8 @@ pub struct Follower {
     pub leader: SpuId,
     /// Epoch of that leader.
     pub epoch: LeaderEpoch,
-    /// Reason for which it stopped; `None` if it still follows. Only another leader epoch starts it again.
+    /// Reason for which it stopped; `None` if it still follows. Another leader epoch starts it again; see also
+    /// [`Follower::yield_to_leader`].
     pub stopped: Option<StopReason>,
     /// Leader epoch of the last election that may have lost committed records; 0 if there was none. A log
     /// whose last record is older may be truncated below its high watermark.
@@ -30,6 +31,14 @@ pub enum StopReason {
         /// Offset to which the log would have been truncated.
         to: Offset,
         /// High watermark of this follower.
+        high_watermark: Offset,
+    },
+    /// This log continues that of a leader which may run on an old copy. The records behind it may be committed.
+    #[error("the leader has restarted, and only has the records up to offset {to}")]
+    LeaderMayBeOld {
+        /// End of the log with which the leader began.
+        to: Offset,
+        /// High watermark of this follower. It may be older than the last start.
         high_watermark: Offset,
     },
 }
@@ -149,6 +158,32 @@ impl Follower {
         steps
     }
 
+    /// Stops if this log holds the whole log with which an unproven leader `began`, and more. The high watermark can't tell
+    /// whether the rest is committed, because a restart sets it back. Only for a replica that may take over: that loses
+    /// no committed record, whichever of the two copies is old.
+    pub fn doubt_leader(
+        &mut self,
+        own: OwnLog,
+        began: Asked,
+        lookup: impl Fn(LeaderEpoch) -> Option<EpochEnd>,
+    ) -> Option<FollowerStep> {
+        let leader = Position::of(began.log_end, began.last_epoch, (own.log_start, own.log_end), lookup);
+        // Below the high watermark there is no doubt, and the answer itself stops the follower.
+        let has_more = (own.high_watermark..own.log_end).contains(&began.log_end);
+        let follows_already = own.last_epoch >= Some(self.epoch);
+        if self.stopped.is_some() || follows_already || leader != Position::Continues || !has_more {
+            return None;
+        }
+        let reason = StopReason::LeaderMayBeOld { to: began.log_end, high_watermark: own.high_watermark };
+        self.stopped = Some(reason.clone());
+        Some(FollowerStep::Stop(reason))
+    }
+
+    /// Ends a doubt about the leader, because this replica may no longer take over.
+    pub fn yield_to_leader(&mut self) {
+        self.stopped.take_if(|why| matches!(why, StopReason::LeaderMayBeOld { .. }));
+    }
+
     fn cut(&mut self, own: OwnLog, to: Offset) -> FollowerStep {
         // An election may have lost committed records, and the last record here is older than that election.
         let may_lose = own.last_epoch.is_some_and(|last| last < self.lossy_epoch);
@@ -199,6 +234,36 @@ mod tests {
             2 | 3 => Some(EpochEnd { epoch: LeaderEpoch(2), end: at(10) }),
             _ => Some(EpochEnd { epoch: LeaderEpoch(4), end: at(20) }),
         }
+    }
+
+    #[test]
+    fn only_a_log_that_continues_that_of_an_unproven_leader_doubts_it() {
+        // Last epoch and end of the leader's log, own high watermark.
+        for (epoch, end, high_watermark, doubts) in [
+            (4, 15, 0, true),
+            (4, 15, 15, true),
+            (2, 10, 5, true),
+            (0, 0, 0, true),
+            (4, 20, 0, false),
+            (4, 25, 0, false),
+            (2, 12, 0, false),
+            (3, 12, 0, false),
+            (5, 15, 0, false),
+            (4, 15, 16, false),
+        ] {
+            let mut follower = Follower::new(SpuId(1), LeaderEpoch(6));
+            let began = Asked { log_end: at(end), last_epoch: (epoch > 0).then_some(LeaderEpoch(epoch)) };
+            let step = follower.doubt_leader(own(0, high_watermark, 20), began, lookup);
+            assert_eq!((step.is_some(), follower.stopped.is_some()), (doubts, doubts), "{began:?}");
+            follower.yield_to_leader();
+            assert_eq!(follower.stopped, None);
+        }
+        let late = Asked { log_end: at(10), last_epoch: Some(LeaderEpoch(2)) };
+        assert_eq!(Follower::new(SpuId(1), LeaderEpoch(4)).doubt_leader(own(0, 0, 20), late, lookup), None);
+        let mut follower = Follower::new(SpuId(1), LeaderEpoch(6));
+        follower.cut(own(0, 16, 20), at(15));
+        follower.yield_to_leader();
+        assert!(follower.stopped.is_some(), "committed records stay");
     }
 
     #[test]

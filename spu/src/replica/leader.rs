@@ -28,6 +28,8 @@ pub struct Leader {
     proposed: Option<Proposed>,
     propose_not_before: Duration,
     ticked_at: Duration,
+    /// See [`Leader::unproven`].
+    is_unproven: bool,
 }
 
 /// Progress of a follower in this epoch.
@@ -39,6 +41,10 @@ struct Progress {
     level: DiskLevel,
     /// Number of the last answer that had records for the follower.
     served: u64,
+    /// Registered incarnation of its node.
+    registered: Option<Incarnation>,
+    /// Until this time the follower may still tell the controllers that it has more records than this leader.
+    may_object_until: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -118,6 +124,7 @@ impl Leader {
             proposed: None,
             propose_not_before: now,
             ticked_at: now,
+            is_unproven: false,
         };
         leader.term.in_sync.insert(leader.term.me);
         leader.follow_assignment(now);
@@ -125,9 +132,28 @@ impl Leader {
         leader
     }
 
+    /// Says whether the log may be an old copy. Until such a leader has committed a record, it changes no in-sync set
+    /// while a follower may object: that would take away the follower's right to replace it.
+    #[must_use]
+    pub fn unproven(self, is_unproven: bool) -> Self {
+        Self { is_unproven, ..self }
+    }
+
+    /// Notes that a follower was told to truncate its log.
+    pub fn on_diverging(&mut self, spu: SpuId, now: Duration) {
+        if let Some(progress) = self.followers.get_mut(&spu) {
+            progress.may_object_until = now + self.lag_max;
+        }
+    }
+
     /// The committed metadata of the partition, as this leader knows it.
     pub fn term(&self) -> &Term {
         &self.term
+    }
+
+    /// End of the log when this leader began.
+    pub fn epoch_start(&self) -> Offset {
+        self.epoch_start
     }
 
     /// End of committed records.
@@ -208,6 +234,7 @@ impl Leader {
             progress.caught_up_at = progress.caught_up_at.max(last.at);
         }
         progress.level = position.level;
+        progress.may_object_until = Duration::ZERO;
         progress.fetched = Some(Fetch {
             incarnation: position.incarnation,
             ends: position.ends,
@@ -315,6 +342,10 @@ impl Leader {
             for progress in self.followers.values_mut() {
                 progress.caught_up_at = (progress.caught_up_at + gap).min(now);
             }
+        }
+        let is_in_doubt = self.is_unproven && self.high_watermark <= self.epoch_start;
+        if is_in_doubt && self.followers.values().any(|progress| now < progress.may_object_until) {
+            return None;
         }
         if let Some(proposed) = &mut self.proposed {
             let due = proposed.send_at.is_some_and(|at| at <= now);
@@ -478,9 +509,16 @@ impl Leader {
                 caught_up_at: now,
                 level: DiskLevel::Normal,
                 served: 0,
+                registered: peer.incarnation,
+                may_object_until: Duration::ZERO,
             });
             // The follower's node has restarted since, perhaps with an old copy of its directory.
             progress.fetched = progress.fetched.filter(|fetch| Some(fetch.incarnation) >= peer.incarnation);
+            let has_returned =
+                std::mem::replace(&mut progress.registered, peer.incarnation) < peer.incarnation;
+            if has_returned && progress.fetched.is_none() {
+                progress.may_object_until = now + self.lag_max;
+            }
         }
     }
 }

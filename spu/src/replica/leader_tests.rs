@@ -70,6 +70,30 @@ fn the_high_watermark_is_the_least_of_the_set_and_latest_waits_for_the_epoch() {
 }
 
 #[test]
+fn an_unproven_leader_changes_no_set_while_a_follower_may_object() {
+    for is_unproven in [false, true] {
+        let wait = if is_unproven { 3 } else { 0 };
+        // Node 2 is eligible and was told to truncate. Node 3 would join, and end that.
+        let mut alone = leader(&[1], 2).unproven(is_unproven);
+        alone.on_diverging(SpuId(2), s(0));
+        fetch(&mut alone, 3, 10, DiskLevel::Normal, s(0));
+        assert_eq!(proposed(&mut alone, 0, 9), Some((wait, set(&[1, 3]))));
+
+        // Node 2 registers just when it is due to leave.
+        let mut waiting = leader(&[1, 2], 2).unproven(is_unproven);
+        assert_eq!(proposed(&mut waiting, 0, 2), None);
+        let mut returned = term(1, &[1, 2], 2);
+        returned.peers.insert(SpuId(2), Peer { incarnation: Some(Incarnation(6)), writable: true });
+        waiting.on_term(returned, s(3));
+        assert_eq!(proposed(&mut waiting, 3, 9), Some((3 + wait, set(&[1]))));
+    }
+    let mut followed = leader(&[1], 2).unproven(true);
+    followed.on_diverging(SpuId(2), s(0));
+    fetch(&mut followed, 2, 10, DiskLevel::Normal, s(0));
+    assert_eq!(proposed(&mut followed, 0, 9), Some((0, set(&[1, 2]))));
+}
+
+#[test]
 fn with_flush_ack_only_synced_records_count() {
     let mut flushed =
         Leader::new(Term { flush_ack: true, ..term(1, &[1, 2], 1) }, ends(10), at(0), s(3), s(0));

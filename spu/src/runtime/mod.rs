@@ -53,6 +53,8 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
+mod unproven_tests;
+#[cfg(test)]
 mod volume_tests;
 #[cfg(test)]
 mod waiting_tests;

@@ -34,6 +34,7 @@ use super::job::ControlRequest;
 use super::records::Pending;
 use super::records::offsets::GroupFloors;
 use super::refusal::Place;
+use super::replica::Replica;
 use super::work::{Gate, Pulse, Routes, Shared, VolumeDoor, VolumeView};
 use super::worker::{Inbox, Worker};
 use crate::replica::Lease;
@@ -415,7 +416,8 @@ impl Worker {
             let settings =
                 plimsoll_storage::log::LogSettings { flush: FlushPolicy::Os, ..Default::default() };
             let tracked = Tracked::new(self.shared.meter.topics.of(partition.topic_id));
-            self.replicas.insert(*partition, super::replica::Replica::new(settings, tracked));
+            let replica = Replica { is_unproven: true, ..Replica::new(settings, tracked) };
+            self.replicas.insert(*partition, replica);
         }
     }
 }

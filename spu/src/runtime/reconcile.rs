@@ -217,7 +217,8 @@ impl Worker {
         let info = wanted.info;
         let epoch = LeaderEpoch(info.leader_epoch);
         let now = self.now();
-        let may_lead = self.may_lead(&partition, info);
+        let (may_lead, may_take_over) =
+            (self.may_lead(&partition, info), self.may_take_over(image, &partition));
         let Some(replica) = self.replicas.get_mut(&partition) else { return };
         if epoch < replica.epoch {
             return;
@@ -238,7 +239,12 @@ impl Worker {
                 self.committed(&partition);
             }
             (Role::Follows(follower), false)
-                if replica.epoch == epoch && follower.leader.0 == info.leader => {}
+                if replica.epoch == epoch && follower.leader.0 == info.leader =>
+            {
+                if !may_take_over {
+                    follower.yield_to_leader();
+                }
+            }
             (Role::Idle, false) if replica.epoch == epoch && (info.leader == 0 || info.leader == me.0) => {}
             (_, true) => {
                 self.step_down(&partition, &refusal::not_leader(&partition, hint, me));
@@ -278,7 +284,8 @@ impl Worker {
         let Some(replica) = self.replicas.get_mut(&partition) else { return };
         let term = term(image, wanted, me, replica.flush_ack());
         let ends = LogEnds { log_end: log.log_end, durable_end: log.durable_end };
-        let leader = Leader::new(term, ends, log.high_watermark, REPLICA_LAG_MAX, now);
+        let leader =
+            Leader::new(term, ends, log.high_watermark, REPLICA_LAG_MAX, now).unproven(replica.is_unproven);
         replica.epoch = epoch;
         replica.role = Role::Leads(Box::new(leader));
         self.copies.doubts.cache_lost.remove(&partition);

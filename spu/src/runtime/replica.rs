@@ -29,6 +29,8 @@ pub(super) struct Replica {
     /// Leader epoch of the metadata that set the role.
     pub(super) epoch: LeaderEpoch,
     pub(super) settings: LogSettings,
+    /// True if the log was found on the disk and has not caught up with a leader since. It may be an old copy.
+    pub(super) is_unproven: bool,
     pub(super) waiting_acks: WaitingAcks<AckToken>,
     pub(super) waiting_fetches: Vec<FetchWaiter>,
     /// Appends with acks=leader and `flush = ack`. They wait for the sync at the end of the turn.
@@ -71,6 +73,7 @@ impl Replica {
             role: Role::Idle,
             epoch: LeaderEpoch(0),
             settings,
+            is_unproven: false,
             waiting_acks: WaitingAcks::default(),
             waiting_fetches: Vec::new(),
             waiting_syncs: Vec::new(),

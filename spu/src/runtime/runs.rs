@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId, VolumeId};
+use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_storage::volume::RunNonce;
 use tokio::sync::oneshot;
@@ -78,6 +79,19 @@ impl Worker {
                 "this data directory lacks records that it had before, perhaps because it is an older copy; its replicas must catch up before they can lead"
             );
         }
+    }
+
+    /// Returns whether the controllers would let this follower replace a leader that lacks records, at the latest when its
+    /// volume has room. An offsets area can't wait for that, because groups must commit on full disks, too.
+    pub(super) fn may_take_over(&self, image: &MetadataImage, partition: &PartitionId) -> bool {
+        let me = self.shared.spu;
+        let is_complete = image.partition(partition).is_some_and(|info| {
+            (info.in_sync.contains(&me.0) || info.eligible.contains(&me.0))
+                && !info.incomplete.contains(&me.0)
+        });
+        is_complete
+            && (!self.volume.is_offsets_area(partition)
+                || image.volume_state(me, self.place.volume) == v1::VolumeState::Writable)
     }
 
     /// Returns whether a replica may lead if the metadata names it as leader. A copy that may lack

@@ -9,7 +9,7 @@ use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{AppendError, LogView};
 use plimsoll_storage::volume::Backlog;
 
-use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, OwnLog};
+use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, OwnLog, StopReason};
 use crate::runtime::replica::{Role, epoch_lookup};
 use crate::runtime::work::{offset, partition_of};
 use crate::runtime::worker::Worker;
@@ -20,6 +20,11 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 const FULL_PAUSE: Duration = Duration::from_millis(500);
 /// Pause after an error that will probably last.
 const BROKEN_PAUSE: Duration = Duration::from_secs(5);
+
+/// The end of a log, from the fields of a message.
+fn place(log_end: u64, last_epoch: u32) -> Asked {
+    Asked { log_end: offset(log_end), last_epoch: (last_epoch > 0).then_some(LeaderEpoch(last_epoch)) }
+}
 
 impl Worker {
     /// Gives fetchers their positions, unless the page cache may take no more records.
@@ -73,8 +78,7 @@ impl Worker {
         let asked: BTreeMap<PartitionId, Asked> = asked
             .iter()
             .filter_map(|position| {
-                let last_epoch = (position.last_epoch > 0).then_some(LeaderEpoch(position.last_epoch));
-                let asked = Asked { log_end: offset(position.log_end), last_epoch };
+                let asked = place(position.log_end, position.last_epoch);
                 Some((partition_of(&position.topic_id, position.partition)?, asked))
             })
             .collect();
@@ -98,12 +102,16 @@ impl Worker {
         // start of the first file that it found, even if earlier files were lost.
         let decided = answer.log_start_decided || self.volume.is_offsets_area(partition);
         let log_start = if decided { leader_start } else { Offset::ZERO };
+        let mut unproven = None;
         let told = match answer.result {
             Some(replica_batches::Result::Batches(batches)) => LeaderAnswer::Batches(batches),
-            Some(replica_batches::Result::Diverging(end)) => LeaderAnswer::Diverging(EpochEnd {
-                epoch: LeaderEpoch(end.epoch),
-                end: offset(end.end_offset),
-            }),
+            Some(replica_batches::Result::Diverging(end)) => {
+                unproven = end.unproven.map(|log| place(log.log_end, log.last_epoch));
+                LeaderAnswer::Diverging(EpochEnd {
+                    epoch: LeaderEpoch(end.epoch),
+                    end: offset(end.end_offset),
+                })
+            }
             Some(replica_batches::Result::Error(detail)) if detail.reason() == Reason::OffsetTrimmed => {
                 if detail.lost {
                     LeaderAnswer::Lost(offset(detail.log_start))
@@ -122,9 +130,12 @@ impl Worker {
             self.follow_ends(partition, high_watermark, log_start);
         }
         let Some(own) = self.own_log(partition) else { return };
+        let unproven = unproven.filter(|_| self.may_take_over(&self.shared.image(), partition));
         let Some(replica) = self.replicas.get_mut(partition) else { return };
         let Role::Follows(follower) = &mut replica.role else { return };
-        let step = follower.on_answer(own, asked, told, leader_start, epoch_lookup(&self.volume, partition));
+        let lookup = || epoch_lookup(&self.volume, partition);
+        let doubt = unproven.and_then(|began| follower.doubt_leader(own, began, lookup()));
+        let step = doubt.or_else(|| follower.on_answer(own, asked, told, leader_start, lookup()));
         if step.is_some_and(|step| !self.take_step(partition, step)) {
             return;
         }
@@ -143,6 +154,7 @@ impl Worker {
             self.take_step(partition, step);
         }
         if own.log_end >= high_watermark {
+            self.replicas.entry(*partition).and_modify(|replica| replica.is_unproven = false);
             self.copies.doubts.unsure.remove(partition);
             self.forget_late_member(partition);
             self.copies.doubts.lost_ends.remove(partition);
@@ -213,10 +225,17 @@ impl Worker {
             }
             FollowerStep::TrimHead(to) => self.volume.trim_head(partition, to).map(drop),
             FollowerStep::Stop(reason) => {
-                self.copies.replica_stops += 1;
                 if let Some(replica) = self.replicas.get_mut(partition) {
                     replica.stopped_at = now;
                 }
+                if matches!(reason, StopReason::LeaderMayBeOld { .. }) {
+                    self.tell(
+                        partition,
+                        "the replica has more records than its restarted leader, and asks to lead",
+                    );
+                    return false;
+                }
+                self.copies.replica_stops += 1;
                 tracing::error!(%partition, %reason, "the replica stopped, because its records differ from those of the leader");
                 return false;
             }

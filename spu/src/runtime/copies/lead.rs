@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, PartitionId, SpuId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, replica_batches};
+use plimsoll_storage::log::LogView;
 use tokio::sync::oneshot;
 
 use crate::replica::{LogEnds, Position, Proposal, ProposalOutcome, ReportedPosition, Share, Wish};
@@ -141,7 +142,17 @@ impl Worker {
             }
             Position::Diverging(end) => {
                 leader.on_level(spu, level);
-                Ok(Compared::Diverging(v1::Diverging { epoch: end.epoch.0, end_offset: end.end.get() }))
+                leader.on_diverging(spu, now);
+                let began = replica.is_unproven.then(|| LogView { log_end: leader.epoch_start(), ..log });
+                let unproven = began.map(|began| v1::UnprovenLog {
+                    last_epoch: self.last_record_epoch(partition, &began).map_or(0, |epoch| epoch.0),
+                    log_end: began.log_end.get(),
+                });
+                Ok(Compared::Diverging(v1::Diverging {
+                    epoch: end.epoch.0,
+                    end_offset: end.end.get(),
+                    unproven,
+                }))
             }
             Position::Continues => {
                 let durable_end = offset(position.durable_end).min(log_end);

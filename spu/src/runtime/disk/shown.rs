@@ -132,7 +132,8 @@ impl Worker {
         stopped.sort_by_key(|(at, partition, _)| (*at, **partition));
         stopped.truncate(v1::VolumeFacts::STOPPED_REPLICAS_MAX);
         let named = stopped.into_iter().map(|(at, partition, (follower, why))| {
-            let StopReason::CutBelowHighWatermark { to, high_watermark } = why;
+            let (StopReason::CutBelowHighWatermark { to, high_watermark }
+            | StopReason::LeaderMayBeOld { to, high_watermark }) = why;
             v1::StoppedReplica {
                 topic_id: partition.topic_id.to_bytes(),
                 partition: partition.index,
