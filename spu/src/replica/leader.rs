@@ -7,7 +7,9 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Incarnation, Offset, SpuId};
 use plimsoll_proto::v1::Acks;
 
-use super::term::{LogEnds, Peer, ProduceRefusal, Proposal, Term};
+use super::term::{
+    LogEnds, Peer, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
+};
 
 /// If more time than this passes between two ticks, the leader itself was paused, and no follower is late.
 const OWN_PAUSE_MIN: Duration = Duration::from_millis(500);
@@ -63,50 +65,6 @@ struct Proposed {
     proposal: Proposal,
     /// Time to send it (again). `None` while the leader waits for an answer or for the committed set.
     send_at: Option<Duration>,
-}
-
-/// Position of a follower whose log continues the leader's. The caller has compared the two
-/// ([`super::Position::Continues`]).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReportedPosition {
-    /// Incarnation of its node.
-    pub incarnation: Incarnation,
-    /// Ends of its log.
-    pub ends: LogEnds,
-    /// Level of its volume.
-    pub level: DiskLevel,
-    /// True if it lacks records below its log end.
-    pub incomplete: bool,
-}
-
-/// Reason for which a fetch is ignored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum StaleFetch {
-    /// The sender has no replica of this partition.
-    #[error("the sender has no replica of this partition")]
-    NotAssigned,
-    /// The sender's node has restarted since.
-    #[error("the sender has restarted since; its incarnation is now {current}")]
-    OldIncarnation {
-        /// Latest known incarnation of the node.
-        current: Incarnation,
-    },
-}
-
-/// Result of a proposal.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProposalOutcome {
-    /// The proposal was committed; the metadata will show it.
-    Applied,
-    /// The proposal changed nothing. If the partition has a later version than the proposal expected, no
-    /// proposal made from the expected version can be committed any more. If it has the expected version, a
-    /// copy of the proposal in flight can still be committed.
-    Rejected {
-        /// Version of the partition when the proposal was refused.
-        partition_epoch: plimsoll_proto::ids::PartitionEpoch,
-    },
-    /// No answer came. The proposal may still be committed, so its set keeps counting and it is sent again.
-    Unknown,
 }
 
 impl Leader {

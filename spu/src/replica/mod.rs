@@ -26,9 +26,11 @@ mod leader_tests;
 mod model_tests;
 
 pub use follower::{Asked, Follower, FollowerStep, LeaderAnswer, OwnLog, StopReason};
-pub use leader::{Leader, ProposalOutcome, ReportedPosition, StaleFetch};
+pub use leader::Leader;
 pub use lease::Lease;
 pub use position::{EpochEnd, Position};
 pub use share::{Share, Wish};
-pub use term::{LogEnds, Peer, ProduceRefusal, Proposal, Term};
+pub use term::{
+    LogEnds, Peer, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
+};
 pub use waiting::WaitingAcks;

@@ -1,7 +1,8 @@
-//! Metadata that a leader gets, and the change that it can propose.
+//! What a leader gets from the metadata and from its followers, and what it answers and proposes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionEpoch, SpuId};
 
 /// Committed metadata of a partition, from the point of view of its leader.
@@ -69,4 +70,48 @@ pub enum ProduceRefusal {
     },
     /// No heartbeat was answered for the length of the lease. Another node may lead by now.
     LeaseRanOut,
+}
+
+/// Position of a follower whose log continues the leader's. The caller has compared the two
+/// ([`super::Position::Continues`]).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReportedPosition {
+    /// Incarnation of its node.
+    pub incarnation: Incarnation,
+    /// Ends of its log.
+    pub ends: LogEnds,
+    /// Level of its volume.
+    pub level: DiskLevel,
+    /// True if it lacks records below its log end.
+    pub incomplete: bool,
+}
+
+/// Reason for which a fetch is ignored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StaleFetch {
+    /// The sender has no replica of this partition.
+    #[error("the sender has no replica of this partition")]
+    NotAssigned,
+    /// The sender's node has restarted since.
+    #[error("the sender has restarted since; its incarnation is now {current}")]
+    OldIncarnation {
+        /// Latest known incarnation of the node.
+        current: Incarnation,
+    },
+}
+
+/// Result of a proposal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProposalOutcome {
+    /// The proposal was committed; the metadata will show it.
+    Applied,
+    /// The proposal changed nothing. If the partition has a later version than the proposal expected, no
+    /// proposal made from the expected version can be committed any more. If it has the expected version, a
+    /// copy of the proposal in flight can still be committed.
+    Rejected {
+        /// Version of the partition when the proposal was refused.
+        partition_epoch: PartitionEpoch,
+    },
+    /// No answer came. The proposal may still be committed, so its set keeps counting and it is sent again.
+    Unknown,
 }
