@@ -1,4 +1,4 @@
-//! What a leader gets from the metadata and from its followers, and what it answers and proposes.
+//! Inputs of a leader from the metadata and from its followers, and its proposals and refusals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
