@@ -8,6 +8,9 @@ use plimsoll_proto::v1::{DamagedReplica, MendingStop, SpuState};
 use super::codes::Code;
 use super::evaluate::{Found, Member, Picture};
 
+/// A follower that has more than its restarted leader normally leads within this time. That is no fault.
+const TAKEOVER_MS: u64 = 5_000;
+
 /// Name of a partition, such as "orders/3". `None` if the topic was deleted, which the node may not know yet.
 fn partition(picture: &Picture<'_>, topic_id: &[u8], index: u32) -> Option<String> {
     let topic = picture.topics.iter().find(|topic| topic.topic_id == topic_id)?;
@@ -29,6 +32,8 @@ pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, foun
         let Some(partition) = partition(picture, &stopped.topic_id, stopped.partition) else { continue };
         let why = if stopped.cut_to < stopped.high_watermark {
             format!("all records below {} are committed", stopped.high_watermark)
+        } else if stopped.stopped_ms < TAKEOVER_MS {
+            continue;
         } else {
             "that leader has restarted, and later records may be committed".to_owned()
         };

@@ -315,6 +315,20 @@ fn stopped_replicas_are_named_and_those_without_a_name_are_counted() {
 }
 
 #[test]
+fn a_doubt_about_a_restarted_leader_is_told_only_if_it_lasts() {
+    let lasts = "stopped in epoch 7: leader spu 2 would truncate it to offset 42, but that leader has restarted, and later records may be committed";
+    for (stopped_ms, expected) in [(400, vec![]), (6_000, vec![lasts])] {
+        let mut world = well();
+        stop_replicas(&mut world, 1, 1);
+        let stopped = &mut world.facts().stopped_replicas[0];
+        (stopped.cut_to, stopped.stopped_ms) = (42, stopped_ms);
+        let details: Vec<String> =
+            world.findings().iter().map(|found| found.members[0].detail.clone()).collect();
+        assert_eq!(details, expected);
+    }
+}
+
+#[test]
 fn damage_is_told_with_what_stands_in_the_way_and_a_loss_once_for_all_replicas() {
     let told = |world: &World| -> Vec<(&str, String, Option<u64>)> {
         world.findings().into_iter().map(|found| (found.code, found.summary, found.since_ms)).collect()

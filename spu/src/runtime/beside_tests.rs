@@ -6,10 +6,13 @@ use std::time::Duration;
 use plimsoll_host::Host;
 use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_proto::v1::{self, AckMeaning, Acks, Outcome};
+use plimsoll_storage::fs::{Disk, OpenMode};
 use tokio::sync::oneshot::Receiver;
 
-use super::testing::{LIMIT, PARTITION, TestCluster, batch, config, job, produce_when_led, read, values};
-use super::{FetchFrom, FetchJob, ProduceJob, ProduceResult, VolumeTuning};
+use super::testing::{
+    LIMIT, PARTITION, TestCluster, batch, config, job, logs_of, produce_when_led, read, values,
+};
+use super::{FetchFrom, FetchJob, Found, ProduceJob, ProduceResult, VolumeTuning};
 use crate::peer::tests::serve;
 
 /// The first topic has `flush = ack`. This one has `flush = os`.
@@ -138,9 +141,67 @@ async fn a_follower_that_catches_up_delays_no_other_and_claims_only_synced_recor
         }
     };
     let held = follower.disk.hold_syncs();
-    assert_eq!(clock.timeout(LIMIT, ends_after(|now| now.log_end > 0)).await.unwrap(), (0, 0));
+    assert_eq!(clock.timeout(LIMIT, ends_after(|now| now.log_end == 6)).await.unwrap(), (0, 0));
     held.set(()).unwrap();
-    assert_eq!(clock.timeout(LIMIT, ends_after(|now| now.log_end == 6)).await.unwrap(), (6, 6));
+    assert_eq!(
+        clock
+            .timeout(LIMIT, ends_after(|now| now.high_watermark > 0 && now.durable_end == 6))
+            .await
+            .unwrap()
+            .1,
+        6
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_truncates_its_log_delays_no_other_and_fetches_afterwards() {
+    let mut cluster = TestCluster::new(2, 256 << 20, config(2, 2)).await;
+    add_topic(&mut cluster, OTHER);
+    goes_on(&cluster, OTHER).await;
+    goes_on(&cluster, PARTITION).await;
+    produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"never committed"))).await;
+    let held = cluster.node(1).disk.hold_syncs();
+    cluster.lead(2);
+    produce_when_led(cluster.node(2), job(2, Acks::Leader, batch(b"new"))).await;
+    let mut waiting = cluster.node(2).handle.produce(job(2, Acks::All, batch(b"last"))).await;
+    for _ in 0..10 {
+        goes_on(&cluster, OTHER).await;
+    }
+    assert!(waiting.try_recv().is_err(), "acknowledged before the truncation was durable");
+    held.set(()).unwrap();
+    assert!(matches!(answer(&cluster, waiting).await, ProduceResult::Ack(_)));
+    cluster.replicate_round().await;
+    assert_eq!(
+        values(&read(cluster.node(1), FetchFrom::Earliest, true).await.unwrap()),
+        ["x", "x", "new", "last"]
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_repair_delays_no_other_log_and_its_readers_wait_for_it() {
+    let mut cluster = TestCluster::new(2, 256 << 20, config(2, 2)).await;
+    add_topic(&mut cluster, OTHER);
+    goes_on(&cluster, PARTITION).await;
+    goes_on(&cluster, OTHER).await;
+    let (clock, node) = (&cluster.host.clock, cluster.node(1));
+    let segment = node.disk.open(&logs_of(&node.disk, PARTITION)[0], OpenMode::Write).unwrap();
+    segment.write_at(b"rot", 62).unwrap();
+    read(node, FetchFrom::Earliest, false).await.unwrap_err();
+    let lacking = node.handle.lacking(node.volume).await.unwrap().unwrap();
+    let copy = cluster.node(2).handle.read_copy(PARTITION, lacking.from, 10_000).await.unwrap();
+    let held = node.disk.hold_syncs();
+    let mut mended = pin!(node.handle.found(node.volume, lacking, Found::Batches(copy.batches)));
+    let mut fetched =
+        pin!(node.handle.fetch(FetchJob { partition: PARTITION, ..one_batch(FetchFrom::Earliest) }));
+    clock.timeout(Duration::from_millis(1), &mut mended).await.unwrap_err();
+    clock.timeout(Duration::from_millis(1), &mut fetched).await.unwrap_err();
+    for _ in 0..10 {
+        goes_on(&cluster, OTHER).await;
+    }
+    clock.timeout(Duration::from_millis(1), &mut mended).await.unwrap_err();
+    held.set(()).unwrap();
+    clock.timeout(LIMIT, mended).await.unwrap();
+    assert_eq!(values(&clock.timeout(LIMIT, fetched).await.unwrap().unwrap()), ["x"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

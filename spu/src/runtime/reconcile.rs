@@ -43,6 +43,9 @@ impl Worker {
         let desired = desired(&image, self.shared.spu, self.place.volume);
         self.unfinished = false;
         self.delete_unwanted(&image, &desired);
+        let may_exist =
+            |partition: &PartitionId| desired.contains_key(partition) || self.volume.log(partition).is_some();
+        self.copies.doubts.unsure.retain(|partition, _| may_exist(partition));
         let ends = self.now() + CREATING_MAX;
         for wanted in desired.values() {
             if self.volume.log(&wanted.partition).is_none() && self.now() > ends {
@@ -166,16 +169,14 @@ impl Worker {
             // In its first leader epoch, a partition has no older records that this copy could lack.
             let may_lack =
                 info.leader_epoch > 1 && (info.in_sync.contains(&me) || info.eligible.contains(&me));
-            if !may_lack && self.volume.create_soon(*partition, &settings) {
+            if may_lack {
+                self.copies.doubts.unsure.entry(*partition).or_insert(None);
+            }
+            if self.volume.create_soon(*partition, &settings) {
                 return false;
             }
             match self.volume.create_partition(*partition, settings.clone(), now) {
-                Ok(()) => {
-                    tracing::debug!(%partition, "the node created a replica");
-                    if may_lack {
-                        self.copies.doubts.unsure.insert(*partition, None);
-                    }
-                }
+                Ok(()) => tracing::debug!(%partition, "the node created a replica"),
                 Err(error) => {
                     self.unfinished = true;
                     if !matches!(error, AppendError::OutOfSpace { .. } | AppendError::Later { .. }) {
@@ -265,6 +266,8 @@ impl Worker {
 
     fn lead(&mut self, image: &MetadataImage, wanted: &Desired<'_>, epoch: LeaderEpoch) {
         let partition = wanted.partition;
+        // A truncation for the former leader may still move the end of the log.
+        self.volume.finish_rework(&partition);
         let now = self.now();
         let Some(log) = self.volume.log(&partition) else { return };
         if log.last_epoch.is_some_and(|last| last > epoch) {

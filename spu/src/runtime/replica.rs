@@ -31,6 +31,10 @@ pub(super) struct Replica {
     pub(super) settings: LogSettings,
     /// True if the log was found on the disk and has not caught up with a leader since. It may be an old copy.
     pub(super) is_unproven: bool,
+    /// A follower has received all records that may be committed, which end here. It is complete when they count.
+    pub(super) complete_at: Option<Offset>,
+    /// True while an errand changes the end of the log.
+    pub(super) is_end_unknown: bool,
     pub(super) waiting_acks: WaitingAcks<AckToken>,
     pub(super) waiting_fetches: Vec<FetchWaiter>,
     /// Appends with acks=leader and `flush = ack`. They wait for the sync at the end of the turn.
@@ -74,6 +78,8 @@ impl Replica {
             epoch: LeaderEpoch(0),
             settings,
             is_unproven: false,
+            complete_at: None,
+            is_end_unknown: false,
             waiting_acks: WaitingAcks::default(),
             waiting_fetches: Vec::new(),
             waiting_syncs: Vec::new(),

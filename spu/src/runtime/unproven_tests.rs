@@ -1,8 +1,11 @@
-//! A leader starts on an old copy of its directory, and neither the controllers nor its followers know what was committed.
+//! A leader starts on an old copy of its directory, and the controllers do not know that.
 
 use plimsoll_proto::v1::{self, Acks};
 
-use super::testing::{LIMIT, PARTITION, TestCluster, batch, config, job, produce_when_led, restart};
+use super::FetchFrom;
+use super::testing::{
+    LIMIT, PARTITION, TestCluster, batch, config, job, produce_when_led, read, restart, values,
+};
 
 /// Node 2 has two records, but does not know that the second one is committed. Node 1 leads again with only the first.
 async fn led_by_an_old_copy(change: fn(&mut v1::PartitionInfo)) -> TestCluster {
@@ -62,4 +65,100 @@ async fn a_follower_that_may_not_take_over_does_not_wait_for_it() {
     for change in [leave, lose_records] {
         replicate_to(&led_by_an_old_copy(change).await, 1).await;
     }
+}
+
+async fn kill(cluster: &mut TestCluster, id: u32) {
+    let running = cluster.node(usize::try_from(id).unwrap()).disk.copy();
+    restart(cluster, id, |disk| disk.put_back(&running)).await;
+}
+
+/// Lets one node fetch until its replica meets a condition.
+async fn fetch_until(cluster: &TestCluster, id: usize, is_done: impl Fn(&v1::StandingResponse) -> bool) {
+    let until = cluster.host.clock.now() + LIMIT;
+    while !is_done(&cluster.node(id).handle.standing(&PARTITION).await.unwrap()) {
+        assert!(cluster.host.clock.now() < until, "{:?}", cluster.node(id).handle.standing(&PARTITION).await);
+        cluster.replicate_by(id).await;
+    }
+}
+
+async fn write(cluster: &TestCluster, id: usize, epoch: u32, value: &str) {
+    produce_when_led(cluster.node(id), job(epoch, Acks::Leader, batch(value.as_bytes()))).await;
+}
+
+/// Waits until node 2 refuses to truncate to offset 1. Returns its committed records.
+async fn kept_by_node_2(cluster: &TestCluster) -> Vec<String> {
+    let stopped = || cluster.node(2).handle.volume_facts().remove(0).stopped_replicas;
+    cluster.replicate_until(|| !stopped().is_empty()).await;
+    assert_eq!((stopped()[0].cut_to, stopped()[0].high_watermark), (1, 2));
+    values(&read(cluster.node(2), FetchFrom::Earliest, true).await.unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_follower_keeps_committed_records_although_the_set_went_on_without_it() {
+    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 1)).await;
+    write(&cluster, 1, 1, "a").await;
+    let old = cluster.node(1).disk.copy();
+    write(&cluster, 1, 1, "b").await;
+    fetch_until(&cluster, 2, |now| now.high_watermark == 2).await;
+    kill(&mut cluster, 2).await;
+    restart(&mut cluster, 1, |disk| disk.put_back(&old)).await;
+    cluster.change(|partition| {
+        (partition.leader_incarnation, partition.leader_epoch, partition.in_sync) = (11, 2, vec![1]);
+    });
+    write(&cluster, 1, 2, "another history").await;
+    assert_eq!(kept_by_node_2(&cluster).await, ["a", "b"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_killed_leader_keeps_what_it_acknowledged_although_an_old_copy_has_other_records() {
+    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 2)).await;
+    write(&cluster, 1, 1, "a").await;
+    fetch_until(&cluster, 2, |now| now.log_end == 1).await;
+    write(&cluster, 1, 1, "never committed").await;
+    let old = cluster.node(1).disk.copy();
+    cluster.lead(2);
+    write(&cluster, 2, 2, "b").await;
+    fetch_until(&cluster, 1, |now| now.high_watermark == 2).await;
+    kill(&mut cluster, 2).await;
+    restart(&mut cluster, 1, |disk| disk.put_back(&old)).await;
+    cluster.change(|partition| {
+        (partition.leader, partition.leader_incarnation, partition.leader_epoch) = (1, 11, 3)
+    });
+    assert_eq!(kept_by_node_2(&cluster).await, ["a", "b"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_copy_is_not_proven_by_the_low_high_watermark_of_a_new_leader() {
+    let mut cluster = TestCluster::new(3, 64 << 20, config(3, 2)).await;
+    let large = "v".repeat(700_000);
+    for _ in 0..4 {
+        write(&cluster, 1, 1, &large).await;
+    }
+    fetch_until(&cluster, 2, |now| now.log_end == 4).await;
+    kill(&mut cluster, 3).await;
+    cluster.lead(2);
+    fetch_until(&cluster, 3, |now| now.log_end > 0).await;
+    cluster.change(|partition| {
+        (partition.leader, partition.leader_incarnation, partition.leader_epoch) = (3, 31, 3)
+    });
+    let stopped = || cluster.node(2).handle.volume_facts().remove(0).stopped_replicas;
+    cluster.replicate_until(|| !stopped().is_empty()).await;
+    assert_eq!(cluster.node(2).handle.standing(&PARTITION).await.unwrap().log_end, 4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_needs_two_truncations_takes_no_high_watermark_after_the_first() {
+    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 1)).await;
+    write(&cluster, 1, 1, "a").await;
+    fetch_until(&cluster, 2, |now| now.log_end == 1).await;
+    for (leader, epoch, value) in [(1, 1, "lost"), (2, 2, "b"), (1, 3, "lost"), (2, 4, "c")] {
+        if epoch > 1 {
+            cluster.lead(leader);
+        }
+        write(&cluster, usize::try_from(leader).unwrap(), epoch, value).await;
+    }
+    cluster.change(|partition| partition.in_sync = vec![2]);
+    fetch_until(&cluster, 2, |now| now.high_watermark == 3).await;
+    fetch_until(&cluster, 1, |now| now.high_watermark == 3).await;
+    assert_eq!(values(&read(cluster.node(1), FetchFrom::Earliest, true).await.unwrap()), ["a", "b", "c"]);
 }

@@ -173,10 +173,7 @@ impl Worker {
                 let _ = reply.send(());
             }
             Work::Lacking { reply } => drop(reply.send(self.lacking())),
-            Work::Found { lacking, found, reply } => {
-                self.on_found(&lacking, found);
-                let _ = reply.send(());
-            }
+            Work::Found { lacking, found, reply } => self.on_found(lacking, found, reply),
             Work::ReadCopy { partition, from, bytes_max, reply } => {
                 drop(reply.send(self.read_copy(&partition, from, bytes_max)));
             }
@@ -268,7 +265,7 @@ impl Worker {
     /// log, but this node can't know whether they will be committed.
     pub(super) fn step_down(&mut self, partition: &PartitionId, why: &v1::ErrorDetail) {
         let Some(replica) = self.replicas.get_mut(partition) else { return };
-        replica.role = Role::Idle;
+        (replica.role, replica.complete_at) = (Role::Idle, None);
         replica.wake_followers();
         for token in replica.waiting_acks.take_all().into_iter().chain(replica.waiting_syncs.drain(..)) {
             let mut detail = why.clone();

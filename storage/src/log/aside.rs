@@ -13,7 +13,7 @@ use crate::segment::{FileKind, path_of, whole_blocks};
 const ASIDE_DIR: &str = "damaged";
 
 /// The files that one volume has set aside.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Aside {
     /// Partition and bytes of each file, by its path.
     files: BTreeMap<String, (PartitionId, u64)>,
@@ -107,6 +107,20 @@ impl Aside {
             Err(DiskError::VolumeFailed { cause: FailureCause::SyncFailed, .. }) => kept,
             Ok(()) | Err(_) => Ok(()),
         }
+    }
+
+    /// Adds the files that a copy of this list has got on another thread.
+    pub(crate) fn merge(&mut self, copy: Self) {
+        self.files.extend(copy.files);
+    }
+
+    /// Forgets the files of all partitions that `stays` does not name, and returns their paths. If the caller can't
+    /// remove one, the next start finds it again.
+    pub(crate) fn give_away(&mut self, stays: impl Fn(&PartitionId) -> bool) -> Vec<String> {
+        let (kept, gone) =
+            std::mem::take(&mut self.files).into_iter().partition(|(_, (partition, _))| stays(partition));
+        self.files = kept;
+        BTreeMap::into_keys(gone).collect()
     }
 
     /// Removes the files of all partitions that `stays` does not name. After an error, the next call tries again.

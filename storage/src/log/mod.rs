@@ -86,6 +86,7 @@ impl Env<'_> {
 const OFTEN: Duration = Duration::from_secs(5);
 
 /// See the module.
+#[derive(Clone)]
 pub(crate) struct PartitionLog {
     id: PartitionId,
     dir: String,
@@ -275,6 +276,11 @@ impl PartitionLog {
             self.high_watermark = to;
             self.changed = true;
         }
+    }
+
+    /// The high watermark, and the epoch of the record before it.
+    pub(crate) fn committed(&self) -> (Offset, Option<LeaderEpoch>) {
+        (self.high_watermark, self.epochs.last_below(self.high_watermark))
     }
 
     pub(crate) fn epoch_end(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {

@@ -19,7 +19,7 @@ pub(crate) struct FileRange {
 }
 
 /// Records that were given to the page cache, but not to the device.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Unwritten {
     /// Base offset of a segment, and the position up to which its write-back has begun.
     begun: (Offset, u64),

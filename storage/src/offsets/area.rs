@@ -123,6 +123,8 @@ pub(crate) struct AreaLog {
     /// Position of the log start on disk, as long as the log start in memory is further on. Data from there
     /// on must not be overwritten.
     pub(super) kept_head: Option<u64>,
+    /// An errand writes the checkpoint that ends `kept_head`, and no later checkpoint has replaced it.
+    pub(super) is_head_in_errand: bool,
 }
 
 impl AreaLog {
@@ -170,6 +172,11 @@ impl AreaLog {
     /// The offsets, including changes that are not committed yet.
     pub(crate) fn table(&self) -> &OffsetsTable {
         &self.table
+    }
+
+    /// The high watermark, and the epoch of the record before it.
+    pub(crate) fn committed(&self) -> (Offset, Option<LeaderEpoch>) {
+        (self.high_watermark, self.epochs.last_below(self.high_watermark))
     }
 
     /// Bytes that the area occupies on disk.

@@ -1,6 +1,8 @@
 //! Syncs and checkpoints of an area that run on another thread, as those of other logs do.
 
-use super::area::AreaLog;
+use plimsoll_proto::ids::Offset;
+
+use super::area::{AreaLog, Batch};
 use super::open::AREA_NAME;
 use crate::fs::{Disk, DiskError, OpenMode};
 use crate::log::LogErrand;
@@ -22,14 +24,38 @@ impl AreaLog {
         if self.sync_failed.is_some() || self.kept_head.is_some() {
             return None;
         }
+        Some(self.checkpoint_errand())
+    }
+
+    fn checkpoint_errand(&mut self) -> LogErrand {
         self.changed = false;
         let payload = self.to_checkpoint(false).encode();
-        Some(self.checkpoint.begin(payload.clone(), payload))
+        self.checkpoint.begin(payload.clone(), payload)
+    }
+
+    /// True if an errand can finish a trim: a durable snapshot begins at `to`, and the ring has room meanwhile.
+    pub(crate) fn may_trim_beside(&self, to: Offset) -> bool {
+        let begins = |batch: &Batch| batch.snapshot && batch.base == to && batch.end <= self.durable_end;
+        let has_room = self.used_bytes <= self.size / 4 * 3;
+        let is_plain = self.sync_failed.is_none() && self.kept_head.is_none();
+        to > self.log_start && is_plain && has_room && self.batches.iter().rev().any(begins)
+    }
+
+    /// Moves the log start, and begins the checkpoint that frees the space in front of it. No other errand may write a
+    /// checkpoint.
+    pub(crate) fn begin_trim(&mut self, to: Offset) -> LogErrand {
+        self.drop_head(to);
+        self.is_head_in_errand = true;
+        self.checkpoint_errand()
     }
 
     pub(crate) fn end_errand(&mut self, errand: &LogErrand, result: &Result<(), DiskError>) {
         self.note_sync(result);
         self.changed |= result.is_err();
+        let is_checkpoint = matches!(errand, LogErrand::Checkpoint { .. });
+        if is_checkpoint && std::mem::take(&mut self.is_head_in_errand) && result.is_ok() {
+            self.kept_head = None;
+        }
         if let Some(to) = errand.covers(&self.cuts).filter(|_| result.is_ok() && self.sync_failed.is_none()) {
             self.durable_end = self.durable_end.max(to);
             self.changed = true;

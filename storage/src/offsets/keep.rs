@@ -141,6 +141,7 @@ impl AreaLog {
     }
 
     fn put(&mut self, disk: &dyn Disk, checkpoint: &Checkpoint) -> Result<(), DiskError> {
+        self.is_head_in_errand = false;
         let result = self.checkpoint.write_bytes(disk, &checkpoint.encode());
         if matches!(result, Err(DiskError::VolumeFailed { cause: FailureCause::SyncFailed, .. })) {
             self.note_sync(&result);
@@ -170,6 +171,12 @@ impl AreaLog {
         }
         // The snapshot that supersedes the head may still wait for an errand.
         self.sync()?;
+        self.drop_head(to);
+        self.write_checkpoint(disk)
+    }
+
+    /// Moves the log start in memory. The space in front of it stays in use until a checkpoint has the new start.
+    pub(super) fn drop_head(&mut self, to: Offset) {
         let restarts = to > self.log_end();
         self.kept_head.get_or_insert(self.batches.front().map_or(self.tail.0, |first| first.position));
         while let Some(first) = self.batches.front().copied().filter(|first| first.end <= to) {
@@ -186,7 +193,6 @@ impl AreaLog {
         }
         self.durable_end = if restarts || self.batches.is_empty() { to } else { self.durable_end };
         self.changed = true;
-        self.write_checkpoint(disk)
     }
 
     /// Cuts the log to end at `to`. If `to` lies within a batch, the whole batch is cut. Durable when this

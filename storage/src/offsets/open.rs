@@ -98,6 +98,7 @@ pub(crate) fn open_area(
         snapshot_due: false,
         changed: is_lost,
         kept_head: None,
+        is_head_in_errand: false,
     };
     area.scan(&ring);
     let end = area.log_end();
@@ -199,6 +200,7 @@ impl AreaLog {
             snapshot_due: false,
             changed: true,
             kept_head: None,
+            is_head_in_errand: false,
         };
         area.write_checkpoint(disk)?;
         disk.sync_dir(PARTITIONS_DIR)?;

@@ -18,7 +18,7 @@ use plimsoll_proto::ids::Offset;
 
 use super::{
     BLOCK_BYTES, FileKind, IndexFile, IndexKind, Seal, SealedSegment, SparseIndex, bytes_of, if_readable,
-    path_of, whole_blocks,
+    load_index, open_index, path_of, whole_blocks,
 };
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::space::SpareFiles;
@@ -42,6 +42,7 @@ pub(crate) struct WriteFailure {
 }
 
 /// See the module.
+#[derive(Clone)]
 pub(crate) struct ActiveSegment {
     pub(crate) base_offset: Offset,
     pub(crate) end_offset: Offset,
@@ -411,36 +412,6 @@ pub(crate) struct Room {
     pub(crate) extra_max: u64,
     /// Effective segment size.
     pub(crate) segment_bytes: u64,
-}
-
-/// Opens an index file for writing. `None` if there is none: a missing index only costs time.
-pub(crate) fn open_index(
-    disk: &dyn Disk,
-    dir: &str,
-    base_offset: Offset,
-    kind: FileKind,
-    index: IndexKind,
-) -> Result<Option<IndexFile>, DiskError> {
-    match disk.open(&path_of(dir, base_offset, kind), OpenMode::Write) {
-        Ok(file) => Ok(Some(IndexFile::new(file, index, base_offset))),
-        Err(DiskError::NotFound { .. }) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// Returns the entries of an index file. Empty if there is no file.
-pub(crate) fn load_index(
-    disk: &dyn Disk,
-    dir: &str,
-    base_offset: Offset,
-    kind: FileKind,
-    index: IndexKind,
-) -> Result<SparseIndex, DiskError> {
-    match disk.open(&path_of(dir, base_offset, kind), OpenMode::Read) {
-        Ok(file) => IndexFile::new(file, index, base_offset).load(),
-        Err(DiskError::NotFound { .. }) => Ok(SparseIndex::default()),
-        Err(error) => Err(error),
-    }
 }
 
 fn ignore_full(result: Result<(), DiskError>) -> Result<(), DiskError> {

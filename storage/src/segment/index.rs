@@ -14,8 +14,8 @@
 
 use plimsoll_proto::ids::Offset;
 
-use super::BLOCK_BYTES;
-use crate::fs::{DiskError, DiskFile};
+use super::{BLOCK_BYTES, FileKind, path_of};
+use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 
 const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 32;
@@ -313,6 +313,36 @@ fn encode_entry((key, value): (u64, u64)) -> [u8; ENTRY_BYTES] {
     out[..8].copy_from_slice(&key.to_be_bytes());
     out[8..].copy_from_slice(&value.to_be_bytes());
     out
+}
+
+/// Opens an index file for writing. `None` if there is none: a missing index only costs time.
+pub(crate) fn open_index(
+    disk: &dyn Disk,
+    dir: &str,
+    base_offset: Offset,
+    kind: FileKind,
+    index: IndexKind,
+) -> Result<Option<IndexFile>, DiskError> {
+    match disk.open(&path_of(dir, base_offset, kind), OpenMode::Write) {
+        Ok(file) => Ok(Some(IndexFile::new(file, index, base_offset))),
+        Err(DiskError::NotFound { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the entries of an index file. Empty if there is no file.
+pub(crate) fn load_index(
+    disk: &dyn Disk,
+    dir: &str,
+    base_offset: Offset,
+    kind: FileKind,
+    index: IndexKind,
+) -> Result<SparseIndex, DiskError> {
+    match disk.open(&path_of(dir, base_offset, kind), OpenMode::Read) {
+        Ok(file) => IndexFile::new(file, index, base_offset).load(),
+        Err(DiskError::NotFound { .. }) => Ok(SparseIndex::default()),
+        Err(error) => Err(error),
+    }
 }
 
 #[cfg(test)]

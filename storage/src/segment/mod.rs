@@ -19,10 +19,12 @@ mod name;
 mod sealed;
 mod walk;
 
-pub(crate) use active::{ActiveSegment, INDEX_ENTRIES, Room, load_index, open_index};
+pub(crate) use active::{ActiveSegment, INDEX_ENTRIES, Room};
 pub(crate) use ahead::{AHEAD_MAX, AheadSegment, clear as clear_ahead};
 pub(crate) use handles::{ReadHandles, SegmentReader};
-pub(crate) use index::{IndexContents, IndexFile, IndexKind, Seal, SparseIndex, if_readable};
+pub(crate) use index::{
+    IndexContents, IndexFile, IndexKind, Seal, SparseIndex, if_readable, load_index, open_index,
+};
 pub(crate) use name::{FileKind, parse_name, path_of};
 pub(crate) use sealed::SealedSegment;
 pub(crate) use walk::{Anchors, Expect, Found, WalkEnd, find_next, verify_from, walk_headers};

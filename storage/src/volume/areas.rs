@@ -103,15 +103,13 @@ impl Volume {
     }
 
     /// Trims an offsets area to its newest committed snapshot. Only its leader may call this. Returns true if
-    /// it was trimmed. Needs no space.
+    /// it has such a snapshot. Needs no space.
     ///
     /// # Errors
     /// The error of the disk.
     pub fn settle_offsets(&mut self, partition: &PartitionId) -> Result<bool, DiskError> {
-        let Some(entry) = self.areas.get_mut(partition) else { return Ok(false) };
-        let Some(to) = entry.area.superseded_to() else { return Ok(false) };
-        let trimmed = entry.area.trim_head(self.disk.as_ref(), to);
-        self.noted(trimmed).map(|()| true)
+        let to = self.areas.get(partition).and_then(|entry| entry.area.superseded_to());
+        to.and_then(|to| self.trim_area(partition, to)).transpose().map(|trimmed| trimmed.is_some())
     }
 
     /// Notes that a replica that had lost records has caught up.
@@ -179,7 +177,17 @@ impl Volume {
         partition: &PartitionId,
         to: Offset,
     ) -> Option<Result<u64, DiskError>> {
-        let trimmed = self.areas.get_mut(partition)?.area.trim_head(self.disk.as_ref(), to);
+        let entry = self.areas.get_mut(partition)?;
+        let is_in_use = self.errands.wanted && self.in_use.by_others(partition, self.time.now);
+        if is_in_use && entry.area.may_trim_beside(to) {
+            // A later call begins the trim if an errand still writes a checkpoint.
+            if !std::mem::replace(&mut entry.is_busy, true) {
+                let errand = entry.area.begin_trim(to);
+                self.errands.waiting.push(Work::Area { partition: *partition, trims: true, errand });
+            }
+            return Some(Ok(0));
+        }
+        let trimmed = entry.area.trim_head(self.disk.as_ref(), to);
         Some(self.noted(trimmed).map(|()| 0))
     }
 
@@ -214,7 +222,7 @@ impl Volume {
                     && let Some(errand) = entry.area.begin_checkpoint()
                 {
                     entry.is_busy = true;
-                    self.errands.waiting.push(Work::Area { partition: *partition, errand });
+                    self.errands.waiting.push(Work::Area { partition: *partition, trims: false, errand });
                     continue;
                 }
                 failure = entry.area.write_checkpoint(self.disk.as_ref()).err().or(failure);

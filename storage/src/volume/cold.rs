@@ -22,7 +22,7 @@ impl Volume {
     /// [`Volume::take_finished`] tells when to ask again.
     pub fn read_soon(&mut self, partition: &PartitionId, from: Offset, bytes: usize) -> bool {
         let at = (*partition, from);
-        if self.cold_reads.in_flight.contains(&at) {
+        if self.cold_reads.in_flight.contains(&at) || self.is_reworked(partition) {
             return true;
         }
         if !self.errands.wanted || self.cold_reads.in_flight.len() >= READS_MAX {

@@ -10,9 +10,10 @@ use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::create::NewLog;
 use super::flush::{self, Flush};
+use super::rework::SharedBench;
 use super::{Entry, Volume};
 use crate::fs::{Disk, DiskError, OpenMode, SharedDisk};
-use crate::log::{ColdRead, FileRange, LogErrand, Removal};
+use crate::log::{AppendError, ColdRead, FileRange, LogErrand, Removal};
 use crate::segment::AheadSegment;
 use crate::slots::SlotFile;
 
@@ -31,7 +32,7 @@ pub struct ErrandDone {
 }
 
 /// The end of work that the owner of a volume has asked for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finished {
     /// After [`Volume::sync_soon`]: the durable end of this log tells which records count now.
     Synced(PartitionId),
@@ -41,18 +42,26 @@ pub enum Finished {
     Read(PartitionId),
     /// After [`Volume::create_soon`].
     Created,
+    /// After [`Volume::rework_soon`] or [`Volume::mend_soon`], or after retention has emptied a log. An error of the disk is `Temporary`, except
+    /// for a repair.
+    Reworked(PartitionId, Result<(), AppendError>),
 }
 
 pub(super) enum Work {
     Flush(Vec<Flush>),
     Create(Box<NewLog>),
+    Rework {
+        partition: PartitionId,
+        bench: SharedBench,
+    },
     Read {
         at: (PartitionId, Offset),
         read: ColdRead,
     },
-    /// The checkpoint of an offsets area.
+    /// The checkpoint of an offsets area. After a trim, commits need it to get room.
     Area {
         partition: PartitionId,
+        trims: bool,
         errand: LogErrand,
     },
     Log {
@@ -63,6 +72,8 @@ pub(super) enum Work {
     /// Syncs the file `runs`.
     Runs(SlotFile),
     Remove(Removal),
+    /// Removes a file that a repair has set aside.
+    Unlink(String),
     /// Creates the files of a segment, or removes them.
     Ahead {
         segment: AheadSegment,
@@ -98,7 +109,7 @@ impl Advice {
 pub enum ErrandKind {
     /// It makes records durable whose acknowledgements wait.
     Flush,
-    /// It creates a log.
+    /// It creates, cuts or repairs a log.
     Create,
     /// It brings old records into the page cache.
     Read,
@@ -130,6 +141,14 @@ impl Errand {
                 Ok(())
             }
             Work::Create(new) => new.make(disk.as_ref()),
+            Work::Rework { bench, .. } => {
+                bench.run(disk.as_ref());
+                Ok(())
+            }
+            Work::Unlink(path) => {
+                let _ = disk.remove_file(path);
+                Ok(())
+            }
             Work::Read { read, .. } => {
                 read.run(disk.as_ref());
                 Ok(())
@@ -152,11 +171,11 @@ impl Errand {
     /// kind.
     pub fn kind(&self) -> ErrandKind {
         match self.work {
-            Work::Flush(_) => ErrandKind::Flush,
-            Work::Create(_) => ErrandKind::Create,
+            Work::Flush(_) | Work::Area { trims: true, .. } => ErrandKind::Flush,
+            Work::Create(_) | Work::Rework { .. } => ErrandKind::Create,
             Work::Read { .. } => ErrandKind::Read,
-            Work::Log { .. } | Work::Area { .. } | Work::Runs(_) => ErrandKind::Sync,
-            Work::Remove(_) | Work::Ahead { make: false, .. } => ErrandKind::Remove,
+            Work::Log { .. } | Work::Area { trims: false, .. } | Work::Runs(_) => ErrandKind::Sync,
+            Work::Remove(_) | Work::Unlink(_) | Work::Ahead { make: false, .. } => ErrandKind::Remove,
             Work::Ahead { make: true, .. } => ErrandKind::Make,
             Work::Advise(_) => ErrandKind::Advise,
         }
@@ -231,13 +250,17 @@ impl Volume {
             Work::Flush(flushes) => self.end_flushes(flushes),
             Work::Create(new) => self.end_create(*new),
             Work::Read { at, .. } => self.end_read(at),
-            Work::Area { partition, errand } => self.end_area_checkpoint(&partition, &errand, &done.result),
+            Work::Rework { partition, bench } => self.end_rework(&partition, &bench),
+            Work::Unlink(_) => {}
+            Work::Area { partition, errand, .. } => {
+                self.end_area_checkpoint(&partition, &errand, &done.result)
+            }
             Work::Log { partition, number, errand } => {
                 // If a log was deleted and created again, the result belongs to the old log.
                 let entry = self.logs.get_mut(&partition).filter(|entry| entry.errand == Some(number));
                 let Some(entry) = entry else { return };
                 entry.errand = None;
-                entry.log.end_errand(&errand, &done.result);
+                entry.end_errand(errand, done.result.clone());
                 if done.result.is_err() {
                     // No sync covers the records of this log, so the interval until its next sync begins
                     // again.
@@ -325,9 +348,9 @@ impl Volume {
 }
 
 impl Entry {
-    /// True while an errand works with the checkpoint of this log. A trim or another checkpoint would wait for it.
+    /// True while an errand has this log or its checkpoint. A trim or another checkpoint would wait for it.
     pub(super) fn is_locked(&self) -> bool {
-        self.log.checkpoint_file().is_locked()
+        self.away.is_some() || self.log.checkpoint_file().is_locked()
     }
 
     /// True while an errand for this log is in flight.
@@ -335,9 +358,9 @@ impl Entry {
         self.errand.is_some()
     }
 
-    /// True while another thread still removes the segments of the last trim. A new trim would have to wait
-    /// for it.
+    /// True while another thread has the log, or still removes the segments of the last trim. A new trim would have to
+    /// wait for it.
     pub(super) fn is_being_trimmed(&self) -> bool {
-        self.removing > 0
+        self.away.is_some() || self.removing > 0
     }
 }

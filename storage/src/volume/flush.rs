@@ -91,7 +91,7 @@ impl Volume {
         let in_turn =
             wanted.iter().filter(is_later).chain(wanted.iter().filter(|partition| !is_later(partition)));
         let is_free = |partition: &&PartitionId| {
-            self.logs.get(partition).is_none_or(|entry| !entry.log.is_being_synced())
+            self.logs.get(partition).is_none_or(|entry| entry.away.is_none() && !entry.log.is_being_synced())
         };
         let mut flushes = Vec::new();
         for partition in in_turn.filter(is_free).take(LOGS_MAX).copied().collect::<Vec<_>>() {
@@ -113,16 +113,17 @@ impl Volume {
     pub(super) fn end_flushes(&mut self, flushes: Vec<Flush>) {
         self.flushes.in_flight = None;
         for Flush { partition, errand, was_durable, result } in flushes {
-            match (&errand, self.logs.get_mut(&partition), self.areas.get_mut(&partition)) {
-                (Some(errand), Some(entry), _) => entry.log.end_errand(errand, &result),
-                (Some(errand), None, Some(entry)) => entry.area.end_errand(errand, &result),
+            let has_synced = errand.is_some() || was_durable;
+            match (errand, self.logs.get_mut(&partition), self.areas.get_mut(&partition)) {
+                (Some(errand), Some(entry), _) => entry.end_errand(errand, result.clone()),
+                (Some(errand), None, Some(entry)) => entry.area.end_errand(&errand, &result),
                 (None, ..) | (_, None, None) => {}
             }
             if let Err(error @ DiskError::VolumeFailed { .. }) = &result {
                 self.note_failure(error, 0);
             }
             let Some(log) = self.log(&partition) else { continue };
-            let is_synced = result.is_ok() && !log.sync_failed && (errand.is_some() || was_durable);
+            let is_synced = result.is_ok() && !log.sync_failed && has_synced;
             let finished = if is_synced { Finished::Synced } else { Finished::NotSynced };
             self.errands.finished.push(finished(partition));
         }

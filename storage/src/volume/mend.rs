@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use plimsoll_proto::batch::BatchHeader;
 use plimsoll_proto::disk::{DiskLevel, WriteClass};
 use plimsoll_proto::ids::{Offset, PartitionId};
 
+use super::errands::Work;
 use super::write::verified_headers;
 use super::{DamagedRange, Volume};
 use crate::fs::DiskError;
@@ -46,17 +48,32 @@ impl Volume {
     ) -> Result<Appended, AppendError> {
         self.time.now = now;
         let headers = verified_headers(batches)?;
-        let in_file = self.logs.get(partition).zip(headers.first()).is_some_and(|(entry, first)| {
-            entry.log.is_hole_in_file(first.base_offset.max(entry.log.offsets().log_start()))
-        });
-        let takes = if in_file { 0 } else { batches.len() };
+        self.finish_rework(partition);
+        let takes = self.mend_takes(partition, batches, &headers);
         let mut aside = std::mem::take(&mut self.aside);
-        aside.bytes_max = if self.keeps_aside() { self.extra_max() } else { 0 };
+        aside.bytes_max = self.aside_bytes_max();
         let mended = self.append(partition, WriteClass::FollowerCatchUp, takes, Duration::MAX, |log, env| {
             log.mend(env, &mut aside, batches, &headers)
         });
         self.aside = aside;
         mended
+    }
+
+    /// Bytes of free space that a repair with these batches takes.
+    pub(super) fn mend_takes(
+        &self,
+        partition: &PartitionId,
+        batches: &Bytes,
+        headers: &[BatchHeader],
+    ) -> usize {
+        let in_file = self.logs.get(partition).zip(headers.first()).is_some_and(|(entry, first)| {
+            entry.log.is_hole_in_file(first.base_offset.max(entry.log.offsets().log_start()))
+        });
+        if in_file { 0 } else { batches.len() }
+    }
+
+    pub(super) fn aside_bytes_max(&self) -> u64 {
+        if self.keeps_aside() { self.extra_max() } else { 0 }
     }
 
     /// True while the volume has room for the old bytes of damaged logs.
@@ -69,7 +86,13 @@ impl Volume {
         let mut aside = std::mem::take(&mut self.aside);
         let lacks =
             |partition: &PartitionId| self.is_unread(partition) || self.damaged(partition).next().is_some();
-        aside.retain(self.disk.as_ref(), |partition| self.keeps_aside() && lacks(partition));
+        let stays = |partition: &PartitionId| self.keeps_aside() && lacks(partition);
+        if self.errands.wanted && self.keeps_aside() {
+            let paths = aside.give_away(stays);
+            self.errands.waiting.extend(paths.into_iter().map(Work::Unlink));
+        } else {
+            aside.retain(self.disk.as_ref(), stays);
+        }
         self.aside = aside;
     }
 
@@ -79,7 +102,7 @@ impl Volume {
     ///
     /// Returns false if the end of the range must be mended first.
     pub fn give_up(&mut self, partition: &PartitionId, from: Offset, to: Offset, lost: bool) -> bool {
-        self.logs.get_mut(partition).is_none_or(|entry| entry.log.set_lost(from, to, lost))
+        self.with_log(partition, |log, _| log.set_lost(from, to, lost)).unwrap_or(true)
     }
 
     /// Reads the damaged range at `offset` once more, before anybody declares it lost. Returns true if its

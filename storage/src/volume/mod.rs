@@ -13,6 +13,7 @@ mod ahead;
 mod areas;
 mod clock_note;
 mod cold;
+mod committed;
 mod create;
 mod errands;
 mod flush;
@@ -24,6 +25,7 @@ mod page_cache;
 mod rebuild;
 mod reclaim;
 mod report;
+mod rework;
 mod runs;
 mod sampler;
 mod scrub;
@@ -49,6 +51,7 @@ pub use rebuild::RebuildError;
 pub use report::{
     DamagedRange, OpenError, OpenReport, ReplicaGuard, ReplicaGuards, TailCut, VolumeEvent, VolumeFacts,
 };
+pub use rework::Rework;
 pub use runs::RunNonce;
 pub use sampler::{Measured, SpaceSampler};
 pub use settings::VolumeSettings;
@@ -96,6 +99,7 @@ pub struct Volume {
     unclassified: bool,
     time: Time,
     clock_note: clock_note::ClockNote,
+    committed: committed::Committed,
     uses: u64,
     events: Vec<VolumeEvent>,
     errands: errands::Errands,
@@ -136,6 +140,8 @@ struct Entry {
     errand: Option<u64>,
     /// Number of segment removals that are in flight.
     removing: usize,
+    /// Set while an errand has the log. `log` is then a copy of its former state, and must not be changed.
+    away: Option<rework::Away>,
 }
 
 /// Totals over all logs, updated with each change.
@@ -195,6 +201,7 @@ impl Volume {
 
     /// Gives a log its settings. In each run, retention ignores a log until this was called.
     pub fn configure(&mut self, partition: &PartitionId, settings: LogSettings) {
+        self.finish_rework(partition);
         if let Some(entry) = self.logs.get_mut(partition) {
             entry.log.configure(settings);
             entry.configured = true;
@@ -286,6 +293,7 @@ impl Volume {
                 log_end => Err(AppendError::NotContiguous { found: start, log_end }),
             };
         }
+        self.finish_rework(partition);
         let log = &mut self.logs.get_mut(partition).ok_or(AppendError::NotFound)?.log;
         if start != log.log_end() {
             return Err(AppendError::NotContiguous { found: start, log_end: log.log_end() });
@@ -297,6 +305,9 @@ impl Volume {
     pub fn set_high_watermark(&mut self, partition: &PartitionId, high_watermark: Offset) {
         if let Some(entry) = self.logs.get_mut(partition) {
             entry.log.set_high_watermark(high_watermark);
+            if let Some(away) = &mut entry.away {
+                away.high_watermark = away.high_watermark.max(high_watermark);
+            }
         } else if let Some(entry) = self.areas.get_mut(partition) {
             entry.area.set_high_watermark(high_watermark);
         }
@@ -330,6 +341,7 @@ impl Volume {
         partition: &PartitionId,
         work: impl FnOnce(&mut PartitionLog, &mut Env<'_>) -> T,
     ) -> Option<T> {
+        self.finish_rework(partition);
         let extra_max = self.extra_max();
         let capacity_bytes = self.sensor.marks().shape().capacity_bytes;
         let entry = self.logs.get_mut(partition)?;

@@ -9,6 +9,7 @@ use plimsoll_proto::ids::PartitionId;
 use super::ahead::Ahead;
 use super::areas::{Areas, open_if_area};
 use super::clock_note::ClockNote;
+use super::committed::Committed;
 use super::errands::Errands;
 use super::identity::{IdentityFile, RunState, begun_volume};
 use super::page_cache::PageCache;
@@ -124,6 +125,7 @@ impl Volume {
         let mut volume = Self {
             ledger: SpaceLedger::new(reserve_bytes).after(counted.0),
             clock_note,
+            committed: Committed::open(disk.as_ref()),
             runs,
             disk,
             identity,
@@ -163,6 +165,7 @@ impl Volume {
         for (partition, log) in logs {
             volume.insert(partition, log, false);
         }
+        volume.partitions().iter().for_each(|partition| volume.restore_high_watermark(partition));
         if let Some(wall_ms) = wall_ms {
             volume.synchronise(now, wall_ms);
         }

@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::steady::Steady;
 
+use super::rework::Step;
 use super::{Entry, ReplicaGuards, Volume, VolumeEvent};
 use crate::log::{OnPressure, TrimmedBy};
 use crate::space::reclaim::{Deletion, Pressure, ReclaimReason};
@@ -39,6 +40,7 @@ impl Volume {
     pub fn synchronise(&mut self, now: Duration, wall_ms: u64) {
         self.time.now = now;
         self.time.steady = Some(Steady::new(now, wall_ms));
+        self.partitions().iter().for_each(|partition| self.finish_rework(partition));
         self.logs.values_mut().for_each(|entry| entry.log.bound_times(wall_ms));
     }
 
@@ -96,6 +98,11 @@ impl Volume {
             ReclaimReason::Pressure => pressed.map_or(TrimmedBy::Pressure, |wanted| wanted.by),
             ReclaimReason::LeaderLogStart => TrimmedBy::OtherCopy,
         };
+        if pressed.is_none() && self.empties(&partition, to) && self.reworks_elsewhere(&partition) {
+            let events = deletions.iter().map(reclaimed).collect();
+            self.begin_rework(&partition, Step::Trim { to, by, events });
+            return 0;
+        }
         match self.with_log(&partition, |log, env| log.trim_head(env, to, by)) {
             Some(Ok(freed)) => {
                 self.events.extend(deletions.iter().map(reclaimed));

@@ -84,6 +84,7 @@ impl Volume {
     /// # Errors
     /// The error of the disk. Indexes are only hints: without them reads take longer.
     pub fn reindex(&mut self, segment: &SegmentToScrub, new: NewIndexes) -> Result<bool, DiskError> {
+        self.finish_rework(&segment.partition);
         let same = self.segments_to_scrub().contains(segment);
         if same {
             self.handles.close(segment.partition, segment.base_offset);
@@ -97,8 +98,8 @@ impl Volume {
     /// again. For a bad area see [`Volume::renew_offsets`].
     pub fn scrub_small_files(&mut self, partition: &PartitionId) -> SmallFiles {
         let disk = self.disk.as_ref();
-        // If the whole directory is gone, nothing may be written there.
-        if disk.space().is_err() {
+        // If the whole directory is gone, nothing may be written there. A log in a rework waits for the next scrub.
+        if disk.space().is_err() || self.is_reworked(partition) {
             return SmallFiles::default();
         }
         if let Some(entry) = self.areas.get_mut(partition) {

@@ -121,10 +121,11 @@ impl Volume {
             self.accounts.used_bytes += log.disk_bytes();
             self.accounts.preallocated_bytes += log.preallocated();
             self.insert(*partition, log, false);
-            return Ok(Some(report));
+        } else {
+            let Some(entry) = self.areas.get(partition) else { return Ok(None) };
+            self.accounts.used_bytes += entry.area.disk_bytes();
         }
-        let Some(entry) = self.areas.get(partition) else { return Ok(None) };
-        self.accounts.used_bytes += entry.area.disk_bytes();
+        self.restore_high_watermark(partition);
         Ok(Some(report))
     }
 }

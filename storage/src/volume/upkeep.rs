@@ -148,7 +148,12 @@ impl Volume {
     }
 
     fn select(&self, most: usize, due: impl Fn(&Entry) -> bool) -> Vec<PartitionId> {
-        self.logs.iter().filter(|(_, entry)| due(entry)).map(|(partition, _)| *partition).take(most).collect()
+        self.logs
+            .iter()
+            .filter(|(_, entry)| entry.away.is_none() && due(entry))
+            .map(|(partition, _)| *partition)
+            .take(most)
+            .collect()
     }
 
     /// Does `work` on a log. Returns true if upkeep may continue. If there is no space, upkeep just waits;

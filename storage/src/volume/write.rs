@@ -29,6 +29,7 @@ impl Volume {
             since_checkpoint_bytes: 0,
             errand: None,
             removing: 0,
+            away: None,
         };
         self.open_logs += usize::from(entry.log.is_open());
         self.logs.insert(partition, entry);
@@ -187,9 +188,20 @@ impl Volume {
     ) -> Result<Appended, AppendError> {
         let bytes = u64::try_from(length).expect("usize is at most 64 bits");
         self.check_room(class, bytes, waited)?;
-        match self.with_log(partition, work) {
-            Some(Ok(appended)) if appended.duplicate => Ok(appended),
-            Some(Ok(appended)) => {
+        let result = self.with_log(partition, work).ok_or(AppendError::NotFound)?;
+        self.end_append(partition, bytes, result)
+    }
+
+    /// Counts the bytes of an append, or turns its failure into an error for the caller.
+    pub(super) fn end_append(
+        &mut self,
+        partition: &PartitionId,
+        bytes: u64,
+        result: Result<Appended, AppendFailure>,
+    ) -> Result<Appended, AppendError> {
+        match result {
+            Ok(appended) if appended.duplicate => Ok(appended),
+            Ok(appended) => {
                 self.ledger.commit(bytes);
                 self.accounts.written_total += bytes;
                 self.meter.set(self.ledger.committed_total(), self.accounts.preallocated_bytes);
@@ -203,8 +215,8 @@ impl Volume {
                 }
                 Ok(appended)
             }
-            Some(Err(AppendFailure::Refused(error))) => Err(error),
-            Some(Err(AppendFailure::Disk { error, needed_bytes, file_end, uncut })) => {
+            Err(AppendFailure::Refused(error)) => Err(error),
+            Err(AppendFailure::Disk { error, needed_bytes, file_end, uncut }) => {
                 let repeat = match &error {
                     // A limit on the file size stops only writes at this position or later, so the canary
                     // must write there.
@@ -215,7 +227,6 @@ impl Volume {
                 };
                 Err(self.disk_refused(&error, needed_bytes, repeat, uncut))
             }
-            None => Err(AppendError::NotFound),
         }
     }
 
@@ -228,7 +239,12 @@ impl Volume {
     }
 
     /// Checks if the volume may do this write now. Every append goes through this check.
-    fn check_room(&mut self, class: WriteClass, bytes: u64, waited: Duration) -> Result<(), AppendError> {
+    pub(super) fn check_room(
+        &mut self,
+        class: WriteClass,
+        bytes: u64,
+        waited: Duration,
+    ) -> Result<(), AppendError> {
         self.check_open(bytes)?;
         match self.admit(class, bytes, waited) {
             Verdict::Accept => Ok(()),

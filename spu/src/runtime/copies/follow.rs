@@ -7,7 +7,7 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, SpuId};
 use plimsoll_proto::v1::{self, Reason, replica_batches};
 use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{AppendError, LogView};
-use plimsoll_storage::volume::Backlog;
+use plimsoll_storage::volume::{Backlog, Rework};
 
 use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, OwnLog, StopReason};
 use crate::runtime::replica::{Role, epoch_lookup};
@@ -52,6 +52,11 @@ impl Worker {
             if follower.leader != leader || follower.stopped.is_some() || replica.fetch_not_before > now {
                 return None;
             }
+            if replica.is_end_unknown {
+                return None;
+            }
+            // More records would keep the durable end behind the leader's high watermark.
+            let awaits_sync = replica.complete_at.is_some();
             let log = self.volume.log(partition)?;
             Some(v1::ReplicaPosition {
                 topic_id: partition.topic_id.to_bytes(),
@@ -61,7 +66,7 @@ impl Worker {
                 durable_end: log.durable_end.get(),
                 last_epoch: self.last_record_epoch(partition, &log).map_or(0, |epoch| epoch.0),
                 level,
-                paused: replica.paused_until > now,
+                paused: replica.paused_until > now || awaits_sync || self.volume.is_reworked(partition),
                 incomplete: log.damaged,
             })
         };
@@ -94,7 +99,10 @@ impl Worker {
         let now = self.now();
         let Some(replica) = self.replicas.get_mut(partition) else { return };
         let Role::Follows(follower) = &mut replica.role else { return };
-        if follower.leader != leader || follower.epoch.0 != answer.leader_epoch {
+        if follower.leader != leader
+            || follower.epoch.0 != answer.leader_epoch
+            || self.volume.is_reworked(partition)
+        {
             return;
         }
         let (leader_start, high_watermark) = (offset(answer.log_start), offset(answer.high_watermark));
@@ -102,6 +110,7 @@ impl Worker {
         // start of the first file that it found, even if earlier files were lost.
         let decided = answer.log_start_decided || self.volume.is_offsets_area(partition);
         let log_start = if decided { leader_start } else { Offset::ZERO };
+        let committed_max = high_watermark.max(offset(answer.epoch_start));
         let mut unproven = None;
         let told = match answer.result {
             Some(replica_batches::Result::Batches(batches)) => LeaderAnswer::Batches(batches),
@@ -125,6 +134,8 @@ impl Worker {
             }
         };
         let batches = matches!(told, LeaderAnswer::Batches(_));
+        // After one truncation the log may still differ from the leader's, so the leader's ends say nothing about it.
+        let continues = !matches!(told, LeaderAnswer::Diverging(_));
         if batches && self.volume.is_offsets_area(partition) {
             // An offsets area has a fixed size. First trim it as the leader did, so that the new records fit.
             self.follow_ends(partition, high_watermark, log_start);
@@ -136,10 +147,11 @@ impl Worker {
         let lookup = || epoch_lookup(&self.volume, partition);
         let doubt = unproven.and_then(|began| follower.doubt_leader(own, began, lookup()));
         let step = doubt.or_else(|| follower.on_answer(own, asked, told, leader_start, lookup()));
-        if step.is_some_and(|step| !self.take_step(partition, step)) {
-            return;
+        let has_failed = step.is_some_and(|step| !self.take_step(partition, step));
+        if continues && !has_failed && !self.volume.is_reworked(partition) {
+            self.follow_ends(partition, high_watermark, log_start);
+            self.compare_with_committed(partition, committed_max);
         }
-        self.follow_ends(partition, high_watermark, log_start);
     }
 
     /// Takes the leader's high watermark and log start, once its batches are appended. Before that, syncs
@@ -153,36 +165,93 @@ impl Worker {
         for step in follower.after_append(own, claimed, log_start) {
             self.take_step(partition, step);
         }
-        if own.log_end >= high_watermark {
-            self.replicas.entry(*partition).and_modify(|replica| replica.is_unproven = false);
-            self.copies.doubts.unsure.remove(partition);
-            self.forget_late_member(partition);
-            self.copies.doubts.lost_ends.remove(partition);
+        self.serve_waiting_fetches(partition);
+    }
+
+    /// Notes that the records up to `committed_max` may be committed, and no later ones.
+    fn compare_with_committed(&mut self, partition: &PartitionId, committed_max: Offset) {
+        let has_all = self.volume.log(partition).is_some_and(|log| log.log_end >= committed_max);
+        if let Some(replica) = self.replicas.get_mut(partition).filter(|_| has_all) {
+            replica.complete_at.get_or_insert(committed_max);
+            self.end_doubts(partition);
         }
-        if own.log_end >= high_watermark && self.copies.doubts.cache_lost.remove(partition) {
+    }
+
+    /// Ends all doubts about a follower that has caught up, as soon as its records count.
+    pub(in crate::runtime) fn end_doubts(&mut self, partition: &PartitionId) {
+        let Some((replica, log)) = self.replicas.get_mut(partition).zip(self.volume.log(partition)) else {
+            return;
+        };
+        let counted = if replica.flush_ack() { log.durable_end } else { log.log_end };
+        if replica.complete_at.take_if(|end| *end <= counted).is_none() {
+            return;
+        }
+        replica.is_unproven = false;
+        self.copies.doubts.unsure.remove(partition);
+        self.forget_late_member(partition);
+        self.copies.doubts.lost_ends.remove(partition);
+        if self.copies.doubts.cache_lost.remove(partition) {
             self.volume.offsets_repaired(partition);
             self.tell(partition, "the replica has caught up; it may have lacked records");
         }
-        self.serve_waiting_fetches(partition);
     }
 
     /// If only synced records count, syncs records that an earlier run left unsynced. No append would do that
     /// while the leader accepts no records, because it lacks in-sync replicas.
     ///
-    /// Returns the offset up to which the replica may claim to have the committed records. While it catches up, that is
-    /// its durable end. When it reaches the high watermark, it syncs at once, because it then counts as complete. So does
-    /// an offsets area, which must follow each trim to have room.
+    /// Returns the offset up to which the replica may claim to have the committed records. An offsets area that is behind
+    /// syncs at once, because it must follow each trim to have room.
     fn sync_what_was_left(&mut self, partition: &PartitionId, high_watermark: Offset) -> Offset {
         let counts = self.replicas.get(partition).is_some_and(crate::runtime::replica::Replica::flush_ack);
         let left = self.volume.log(partition).filter(|log| log.durable_end < log.log_end);
         let Some(log) = left.filter(|_| counts && !self.disk.failed) else { return high_watermark };
-        let is_behind = log.log_end < high_watermark && !self.volume.is_offsets_area(partition);
-        if log.durable_end < high_watermark && !is_behind {
+        if log.durable_end < high_watermark && self.volume.is_offsets_area(partition) {
             self.sync(partition);
             return high_watermark;
         }
         self.flush(partition);
         self.volume.log(partition).map_or(Offset::ZERO, |log| log.durable_end).min(high_watermark)
+    }
+
+    /// Does a rework, or lets an errand begin it.
+    fn rework(&mut self, partition: &PartitionId, rework: Rework) -> Result<(), DiskError> {
+        let log_end = self.volume.log(partition).map(|log| log.log_end);
+        if self.volume.rework_soon(partition, rework) {
+            let keeps_end = matches!(rework, Rework::Trim(to) if Some(to) == log_end);
+            self.replicas.entry(*partition).and_modify(|replica| replica.is_end_unknown = !keeps_end);
+            return Ok(());
+        }
+        match rework {
+            Rework::Truncate(to) => self.volume.truncate_tail(partition, to),
+            Rework::Trim(to) => self.volume.trim_head(partition, to).map(drop),
+            Rework::Skip(to) => self.volume.skip(partition, to),
+        }
+    }
+
+    /// Goes on with a log that an errand has changed.
+    pub(in crate::runtime) fn on_reworked(
+        &mut self,
+        partition: &PartitionId,
+        result: Result<(), AppendError>,
+    ) {
+        self.disk.reported_at = None;
+        if let Some(replica) = self.replicas.get_mut(partition) {
+            replica.is_end_unknown &= self.volume.is_reworked(partition);
+        }
+        if self.is_mending(partition) {
+            self.on_mended(result);
+        } else if let Err(AppendError::Temporary(error)) = result
+            && self.replicas.get(partition).is_some_and(|replica| matches!(replica.role, Role::Follows(_)))
+        {
+            self.follower_step_failed(partition, &error);
+        }
+        if self.volume.damaged(partition).next().is_some() {
+            self.note_damage(*partition, false);
+        }
+        self.flushed(partition);
+        self.find_oldest_of(*partition);
+        // The fetch in flight asks for no records of this log.
+        self.shared.following.send_modify(|generation| *generation += 1);
     }
 
     /// Carries out a step. Returns whether it succeeded.
@@ -203,7 +272,7 @@ impl Worker {
                 tracing::debug!(%partition, %to, "the replica truncates its log");
                 self.tell(partition, "the replica removed records that its leader does not have");
                 self.disk.reported_at = None;
-                self.volume.truncate_tail(partition, to)
+                self.rework(partition, Rework::Truncate(to))
             }
             FollowerStep::Restart(at) => {
                 tracing::debug!(%partition, log_start = %at, "the replica restarts its log");
@@ -211,19 +280,20 @@ impl Worker {
                     partition,
                     "the replica restarts its log at the first offset that the leader still has",
                 );
-                self.volume.trim_head(partition, at).map(drop)
+                self.rework(partition, Rework::Trim(at))
             }
             FollowerStep::Skip(to) => {
                 self.tell(partition, "the replica skipped records that no replica has");
-                let skipped = self.volume.skip(partition, to);
+                let skipped = self.rework(partition, Rework::Skip(to));
                 self.note_damage(*partition, false);
                 skipped
             }
             FollowerStep::HighWatermark(to) => {
                 self.volume.set_high_watermark(partition, to);
+                self.volume.keep_high_watermark(partition);
                 Ok(())
             }
-            FollowerStep::TrimHead(to) => self.volume.trim_head(partition, to).map(drop),
+            FollowerStep::TrimHead(to) => self.rework(partition, Rework::Trim(to)),
             FollowerStep::Stop(reason) => {
                 if let Some(replica) = self.replicas.get_mut(partition) {
                     replica.stopped_at = now;

@@ -43,6 +43,13 @@ pub(in crate::runtime) struct Damage {
     end_from: Option<Offset>,
 }
 
+/// Records from another copy on their way into the log.
+pub(in crate::runtime) struct Mending {
+    lacking: Lacking,
+    bytes: usize,
+    reply: oneshot::Sender<()>,
+}
+
 /// Records that a replica lacks, and the nodes that may have them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lacking {
@@ -190,13 +197,28 @@ impl Worker {
         if lost(&first) { Some(ranges.find(|range| !lost(range)).unwrap_or(first)) } else { Some(first) }
     }
 
-    pub(in crate::runtime) fn on_found(&mut self, lacking: &Lacking, found: Found) {
+    pub(in crate::runtime) fn on_found(
+        &mut self,
+        lacking: Lacking,
+        found: Found,
+        reply: oneshot::Sender<()>,
+    ) {
         let (partition, now) = (&lacking.partition, self.now());
+        // The next result of a rework must be that of this repair.
+        self.volume.finish_rework(partition);
+        self.finish_errands();
         if let Some(leader) = self.leader(partition) {
             leader.on_gap(None);
         }
         let (pause, stop) = match found {
-            Found::Batches(batches) => self.mend(lacking, &batches),
+            Found::Batches(batches) => {
+                if self.copies.repairs.under_way.is_none() && self.volume.mend_soon(partition, &batches) {
+                    self.copies.repairs.under_way = Some(Mending { lacking, bytes: batches.len(), reply });
+                    return;
+                }
+                let mended = self.volume.mend(partition, &batches, now).map(drop);
+                self.mended(&lacking, batches.len(), mended)
+            }
             Found::Trimmed(to) => match self.volume.trim_head(partition, to) {
                 Ok(_) => (Duration::ZERO, MendingStop::Unspecified),
                 Err(error) => {
@@ -204,9 +226,27 @@ impl Worker {
                     (FAILED_PAUSE, MendingStop::Refused)
                 }
             },
-            Found::Nowhere(next) => (self.give_up(lacking, next), MendingStop::Unspecified),
+            Found::Nowhere(next) => (self.give_up(&lacking, next), MendingStop::Unspecified),
             Found::Unanswered => (UNANSWERED_PAUSE, MendingStop::NoAnswer),
         };
+        self.go_on_mending(partition, pause, stop);
+        let _ = reply.send(());
+    }
+
+    pub(in crate::runtime) fn is_mending(&self, partition: &PartitionId) -> bool {
+        self.copies.repairs.under_way.as_ref().is_some_and(|mending| mending.lacking.partition == *partition)
+    }
+
+    /// Takes the result of the errand that wrote records from another copy.
+    pub(in crate::runtime) fn on_mended(&mut self, result: Result<(), AppendError>) {
+        let Some(Mending { lacking, bytes, reply }) = self.copies.repairs.under_way.take() else { return };
+        let (pause, stop) = self.mended(&lacking, bytes, result);
+        self.go_on_mending(&lacking.partition, pause, stop);
+        let _ = reply.send(());
+    }
+
+    fn go_on_mending(&mut self, partition: &PartitionId, pause: Duration, stop: MendingStop) {
+        let now = self.now();
         if self.volume.damaged(partition).next().is_none() {
             if self.copies.repairs.damaged.remove(partition).is_some() {
                 self.tell(
@@ -228,11 +268,16 @@ impl Worker {
         }
     }
 
-    fn mend(&mut self, lacking: &Lacking, batches: &Bytes) -> (Duration, MendingStop) {
-        let (partition, now) = (&lacking.partition, self.now());
-        match self.volume.mend(partition, batches, now) {
-            Ok(_) => {
-                let bytes = u64::try_from(batches.len()).unwrap_or(u64::MAX);
+    fn mended(
+        &mut self,
+        lacking: &Lacking,
+        bytes: usize,
+        result: Result<(), AppendError>,
+    ) -> (Duration, MendingStop) {
+        let partition = &lacking.partition;
+        match result {
+            Ok(()) => {
+                let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
                 self.copies.repairs.mended_bytes = self.copies.repairs.mended_bytes.saturating_add(bytes);
                 if let Some(damage) = self.copies.repairs.damaged.get_mut(partition) {
                     damage.end_from = None;
@@ -314,6 +359,7 @@ impl Worker {
         from: Offset,
         bytes_max: usize,
     ) -> Result<v1::ReadCopyResponse, ErrorDetail> {
+        self.volume.finish_rework(partition);
         let Some(log) = self.volume.log(partition) else {
             let is_unread = self.volume.is_unread(partition);
             let me = self.shared.spu;

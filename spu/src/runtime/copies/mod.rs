@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId};
 
-use self::mending::Damage;
+use self::mending::{Damage, Mending};
 use self::scrub::Scrubbing;
 use super::worker::ProposalAnswer;
 
@@ -47,6 +47,8 @@ pub(in crate::runtime) struct Doubts {
 /// Replicas that lack records below their log end, and their repair.
 pub(in crate::runtime) struct Repairs {
     pub(in crate::runtime) damaged: BTreeMap<PartitionId, Damage>,
+    /// The records that an errand is writing.
+    pub(in crate::runtime) under_way: Option<Mending>,
     /// Bytes fetched from other copies.
     pub(in crate::runtime) mended_bytes: u64,
     /// Records that no copy has.

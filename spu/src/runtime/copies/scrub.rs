@@ -341,6 +341,7 @@ impl Worker {
             return;
         }
         self.copies.doubts.cache_lost.insert(*partition);
+        self.replicas.entry(*partition).and_modify(|replica| replica.complete_at = None);
         if let Err(error) = self.volume.truncate_tail(partition, bad) {
             self.report_disk_error("the node can't remove damaged offsets", &error);
         }

@@ -112,6 +112,7 @@ impl Worker {
                     self.find_oldest_of(partition);
                 }
                 Finished::Created => self.reconcile(),
+                Finished::Reworked(partition, result) => self.on_reworked(&partition, result),
             }
         }
     }

@@ -197,6 +197,9 @@ impl Worker {
         if let Role::Leads(leader) = &replica.role {
             let high_watermark = leader.high_watermark();
             self.volume.set_high_watermark(partition, high_watermark);
+            if !leader.term().peers.is_empty() {
+                self.volume.keep_high_watermark(partition);
+            }
             self.volume_settles_offsets(partition);
             self.acknowledge_reached(partition);
         }

@@ -43,6 +43,7 @@ impl Worker {
     pub(in crate::runtime) fn flushed(&mut self, partition: &PartitionId) {
         self.settle(partition);
         if self.replicas.get(partition).is_some_and(|replica| matches!(replica.role, Role::Follows(_))) {
+            self.end_doubts(partition);
             self.shared.followers_synced.send_replace(());
         }
     }

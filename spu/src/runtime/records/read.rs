@@ -104,6 +104,11 @@ impl Worker {
         {
             return Outcome::Later { from, readable };
         }
+        if self.volume.is_reworked(&job.partition) {
+            // The rework may move the ends of the log.
+            self.volume.finish_rework(&job.partition);
+            return self.read(job, resume, may_wait);
+        }
         match self.volume.read(&job.partition, from, readable.high_watermark, job.bytes_max) {
             Ok(batches) => {
                 let next_offset = end_of(&batches).unwrap_or(from);
@@ -165,6 +170,9 @@ impl Worker {
         &mut self,
         job: &ListOffsetsJob,
     ) -> Result<v1::ListOffsetsResponse, ErrorDetail> {
+        if job.timestamp_ms.is_some() {
+            self.volume.finish_rework(&job.partition);
+        }
         let readable = self.readable(&job.partition, job.any_replica, None)?;
         let latest = readable.latest.ok_or_else(|| unconfirmed(readable))?;
         let at_time = match job.timestamp_ms {

@@ -3,6 +3,7 @@
 mod bad_blocks;
 mod basics;
 mod clocks;
+mod committed;
 mod crash;
 mod door;
 mod errands;
@@ -15,6 +16,7 @@ mod page_cache;
 mod passing;
 mod rebuild;
 mod recovery;
+mod rework;
 mod scrub;
 mod soon;
 mod taken;

@@ -10,9 +10,9 @@ use crate::log::{AppendError, LogSettings};
 use crate::offsets::{Change, GroupValue};
 use crate::volume::{ErrandDone, ErrandKind, Finished, ReplicaGuards, Volume};
 
-const S: Duration = Duration::from_secs(1);
-const LOG: u32 = 0;
-const AREA: u32 = 1;
+pub(super) const S: Duration = Duration::from_secs(1);
+pub(super) const LOG: u32 = 0;
+pub(super) const AREA: u32 = 1;
 const BUSY: u32 = 2;
 
 fn settings_of(index: u32) -> LogSettings {
@@ -20,7 +20,7 @@ fn settings_of(index: u32) -> LogSettings {
 }
 
 /// A volume with a log that has just got a record, and with these further logs.
-fn busy(logs: impl IntoIterator<Item = u32>) -> (MemoryDisk, Volume) {
+pub(super) fn busy(logs: impl IntoIterator<Item = u32>) -> (MemoryDisk, Volume) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let (mut volume, _) = open(shared(&disk), S);
     volume.want_errands();
@@ -32,7 +32,7 @@ fn busy(logs: impl IntoIterator<Item = u32>) -> (MemoryDisk, Volume) {
 }
 
 /// Returns the new end of the log.
-fn append(volume: &mut Volume, index: u32, batches: u64) -> u64 {
+pub(super) fn append(volume: &mut Volume, index: u32, batches: u64) -> u64 {
     for changed_ms in 0..batches {
         if index == AREA {
             let value = Some(GroupValue { has_members: true, changed_ms, session_ms: 0 });
@@ -47,25 +47,25 @@ fn append(volume: &mut Volume, index: u32, batches: u64) -> u64 {
 }
 
 /// Runs the waiting errands. The volume does not know their results yet.
-fn run(volume: &mut Volume) -> Vec<ErrandDone> {
+pub(super) fn run(volume: &mut Volume) -> Vec<ErrandDone> {
     volume.take_errands().into_iter().map(|errand| errand.run().unwrap()).collect()
 }
 
-fn tell(volume: &mut Volume, done: Vec<ErrandDone>) -> Vec<Finished> {
+pub(super) fn tell(volume: &mut Volume, done: Vec<ErrandDone>) -> Vec<Finished> {
     done.into_iter().for_each(|done| volume.errand_done(done));
     volume.take_finished()
 }
 
-fn finish(volume: &mut Volume) -> Vec<Finished> {
+pub(super) fn finish(volume: &mut Volume) -> Vec<Finished> {
     let done = run(volume);
     tell(volume, done)
 }
 
-fn durable(volume: &Volume, index: u32) -> u64 {
+pub(super) fn durable(volume: &Volume, index: u32) -> u64 {
     volume.log(&partition(index)).unwrap().durable_end.get()
 }
 
-fn after_power_loss(disk: &MemoryDisk, volume: Volume) -> Volume {
+pub(super) fn after_power_loss(disk: &MemoryDisk, volume: Volume) -> Volume {
     drop(volume);
     disk.power_loss(PowerLoss::LosesAllUnsynced);
     open(shared(disk), S).0

@@ -1,0 +1,232 @@
+//! Cuts and repairs. They sync and remove files, so an errand does them while other logs get records.
+//!
+//! The errand gets the log itself, and does the same steps that the owner would do. Meanwhile a copy of the log's former
+//! state answers questions about it. Any call that needs the log itself first waits for the rework, or does it.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use plimsoll_proto::batch::BatchHeader;
+use plimsoll_proto::disk::{DiskLevel, WriteClass};
+use plimsoll_proto::ids::{Offset, PartitionId};
+
+use super::errands::{Finished, Work};
+use super::write::verified_headers;
+use super::{Entry, Volume, VolumeEvent};
+use crate::fs::{Disk, DiskError};
+use crate::log::{
+    AppendError, AppendFailure, Appended, Aside, Env, LogErrand, PartitionLog, ReadBuffers, Removal,
+    TrimmedBy,
+};
+use crate::segment::ReadHandles;
+
+/// A change of a log that takes long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rework {
+    /// As [`Volume::truncate_tail`].
+    Truncate(Offset),
+    /// As [`Volume::trim_head`]. It takes long only if no record stays.
+    Trim(Offset),
+    /// As [`Volume::skip`].
+    Skip(Offset),
+}
+
+pub(super) enum Step {
+    Truncate(Offset),
+    /// `events` tell of the trim, if it succeeds.
+    Trim {
+        to: Offset,
+        by: TrimmedBy,
+        events: Vec<VolumeEvent>,
+    },
+    Skip(Offset),
+    Mend {
+        batches: Bytes,
+        headers: Vec<BatchHeader>,
+        takes: u64,
+        aside: Aside,
+    },
+}
+
+enum Outcome {
+    Changed(Result<(), DiskError>),
+    Mended(Result<Appended, AppendFailure>),
+}
+
+/// A log together with all that its rework needs, on any thread.
+struct Bench {
+    log: PartitionLog,
+    step: Step,
+    now: Duration,
+    wall_ms: u64,
+    capacity_bytes: u64,
+    removals: Vec<Removal>,
+    outcome: Option<Outcome>,
+}
+
+impl Bench {
+    fn work(&mut self, disk: &dyn Disk) -> Outcome {
+        let env = &mut Env {
+            disk,
+            handles: &mut ReadHandles::new(1),
+            buffers: &mut ReadBuffers::default(),
+            spares: None,
+            now: self.now,
+            wall_ms: self.wall_ms,
+            capacity_bytes: self.capacity_bytes,
+            extra_max: 0,
+            ahead: None,
+            removals: Some(&mut self.removals),
+        };
+        match &mut self.step {
+            Step::Truncate(to) => Outcome::Changed(self.log.truncate_tail(env, *to)),
+            Step::Trim { to, by, .. } => Outcome::Changed(self.log.trim_head(env, *to, *by).map(drop)),
+            Step::Skip(to) => Outcome::Changed(self.log.skip(env, *to)),
+            Step::Mend { batches, headers, aside, .. } => {
+                Outcome::Mended(self.log.mend(env, aside, batches, headers))
+            }
+        }
+    }
+}
+
+/// The owner and the errand share the bench. It is empty when the owner has taken the log back.
+#[derive(Clone)]
+pub(super) struct SharedBench(Arc<Mutex<Option<Bench>>>);
+
+impl SharedBench {
+    /// Blocks for as long as the disk takes.
+    pub(super) fn run(&self, disk: &dyn Disk) {
+        if let Some(bench) = self.0.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+            bench.outcome = Some(bench.work(disk));
+        }
+    }
+}
+
+/// A log's state while an errand has it.
+pub(super) struct Away {
+    bench: SharedBench,
+    /// Results of syncs and checkpoints that have come meanwhile.
+    ended: Vec<(LogErrand, Result<(), DiskError>)>,
+    /// The high watermark, if the owner has set it meanwhile.
+    pub(super) high_watermark: Offset,
+}
+
+impl Entry {
+    /// Applies the result of a sync or a checkpoint, at the latest when the log is back.
+    pub(super) fn end_errand(&mut self, errand: LogErrand, result: Result<(), DiskError>) {
+        match &mut self.away {
+            Some(away) => away.ended.push((errand, result)),
+            None => self.log.end_errand(&errand, &result),
+        }
+    }
+}
+
+impl Volume {
+    /// Lets an errand do a rework. [`Volume::take_finished`] tells its result. Returns false if the caller must use the
+    /// call that [`Rework`] names instead.
+    pub fn rework_soon(&mut self, partition: &PartitionId, rework: Rework) -> bool {
+        if !self.reworks_elsewhere(partition) {
+            return false;
+        }
+        let step = match rework {
+            Rework::Truncate(to) => Step::Truncate(to),
+            Rework::Trim(to) if self.empties(partition, to) => {
+                Step::Trim { to, by: TrimmedBy::OtherCopy, events: Vec::new() }
+            }
+            Rework::Trim(_) => return false,
+            Rework::Skip(to) => Step::Skip(to),
+        };
+        self.begin_rework(partition, step);
+        true
+    }
+
+    /// As [`Volume::rework_soon`], for [`Volume::mend`].
+    pub fn mend_soon(&mut self, partition: &PartitionId, batches: &Bytes) -> bool {
+        let headers = self.reworks_elsewhere(partition).then(|| verified_headers(batches));
+        let Some(Ok(headers)) = headers else { return false };
+        let takes = u64::try_from(self.mend_takes(partition, batches, &headers)).unwrap_or(u64::MAX);
+        if self.check_room(WriteClass::FollowerCatchUp, takes, Duration::MAX).is_err() {
+            return false;
+        }
+        let mut aside = self.aside.clone();
+        aside.bytes_max = self.aside_bytes_max();
+        self.begin_rework(partition, Step::Mend { batches: batches.clone(), headers, takes, aside });
+        true
+    }
+
+    /// True while an errand has the log. [`Volume::log`] then shows its state from before.
+    pub fn is_reworked(&self, partition: &PartitionId) -> bool {
+        self.logs.get(partition).is_some_and(|entry| entry.away.is_some())
+    }
+
+    /// When room is short, the owner does the work, because only it has the spare files.
+    pub(super) fn reworks_elsewhere(&self, partition: &PartitionId) -> bool {
+        self.errands.wanted
+            && self.in_use.by_others(partition, self.time.now)
+            && self.sensor.view().level < DiskLevel::Throttle
+            && self.logs.get(partition).is_some_and(|entry| entry.away.is_none())
+    }
+
+    /// True if a trim would leave no record in the log.
+    pub(super) fn empties(&self, partition: &PartitionId, to: Offset) -> bool {
+        self.log(partition).is_some_and(|log| to >= log.log_end && to > log.log_start)
+    }
+
+    pub(super) fn begin_rework(&mut self, partition: &PartitionId, step: Step) {
+        let (now, wall_ms) = (self.time.now, self.time.ms());
+        let capacity_bytes = self.sensor.marks().shape().capacity_bytes;
+        let Some(entry) = self.logs.get_mut(partition) else { return };
+        // The last handle of a removed file frees its blocks, so the owner keeps none.
+        self.handles.close_partition(*partition);
+        self.open_logs -= usize::from(entry.log.is_open());
+        let log = entry.log.clone();
+        entry.log.close_file();
+        let bench = Bench { log, step, now, wall_ms, capacity_bytes, removals: Vec::new(), outcome: None };
+        let bench = SharedBench(Arc::new(Mutex::new(Some(bench))));
+        entry.away = Some(Away { bench: bench.clone(), ended: Vec::new(), high_watermark: Offset::ZERO });
+        self.errands.waiting.push(Work::Rework { partition: *partition, bench });
+    }
+
+    pub(super) fn end_rework(&mut self, partition: &PartitionId, bench: &SharedBench) {
+        let away = self.logs.get(partition).and_then(|entry| entry.away.as_ref());
+        if away.is_some_and(|away| Arc::ptr_eq(&away.bench.0, &bench.0)) {
+            self.finish_rework(partition);
+        }
+    }
+
+    /// Waits for the rework of a log, if there is one. Does it here if its errand has not begun.
+    pub fn finish_rework(&mut self, partition: &PartitionId) {
+        let Some(away) = self.logs.get_mut(partition).and_then(|entry| entry.away.take()) else { return };
+        let taken = away.bench.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let mut bench = taken.expect("only the owner empties the bench");
+        let outcome = bench.outcome.take().unwrap_or_else(|| bench.work(self.disk.as_ref()));
+        let Bench { mut log, step, mut removals, .. } = bench;
+        away.ended.iter().for_each(|(errand, result)| log.end_errand(errand, result));
+        log.set_high_watermark(away.high_watermark);
+        self.with_log(partition, |former, env| {
+            *former = log;
+            env.removals.iter_mut().for_each(|waiting| waiting.append(&mut removals));
+        });
+        let result = self.reworked(partition, step, outcome);
+        self.errands.finished.push(Finished::Reworked(*partition, result));
+    }
+
+    fn reworked(&mut self, partition: &PartitionId, step: Step, outcome: Outcome) -> Result<(), AppendError> {
+        match (step, outcome) {
+            (Step::Mend { takes, aside, .. }, Outcome::Mended(mended)) => {
+                self.aside.merge(aside);
+                self.end_append(partition, takes, mended).map(drop)
+            }
+            (_, Outcome::Changed(Err(error))) => {
+                self.note_failure(&error, 0);
+                Err(AppendError::Temporary(error))
+            }
+            (Step::Trim { events, .. }, _) => {
+                self.events.extend(events);
+                Ok(())
+            }
+            (Step::Truncate(_) | Step::Skip(_) | Step::Mend { .. }, _) => Ok(()),
+        }
+    }
+}
