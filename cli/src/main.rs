@@ -205,7 +205,7 @@ async fn run(command: Command, matches: &ArgMatches) -> Outcome {
         None => once(command, &host).await,
         Some(pause) => {
             let again = async || once(parse(matches)?.command, &host).await;
-            watching::run(pause, &host, again).await
+            Box::pin(watching::run(pause, &host, again)).await
         }
     }
 }

@@ -214,6 +214,8 @@ fn seeds_that_failed_once() {
         // A leader came back with an old copy under a new leading controller. Both followers had restarted since their
         // last checkpoint, and truncated committed records.
         34_000_301,
+        // A member lost a partition and got it back without knowing. Its old position undid the commit of another member.
+        35_100_287,
     ] {
         whole(seed);
     }

@@ -154,6 +154,7 @@ pub(super) type Offsets = BTreeMap<PartitionId, (u64, u32)>;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Committer {
     pub(super) member_id: String,
+    pub(super) member_epoch: u64,
     pub(super) sequence: u64,
 }
 
@@ -191,6 +192,7 @@ async fn send_commits(
             offsets: part.to_vec(),
             timeout_ms: 0,
             sequence: by.sequence,
+            member_epoch: by.member_epoch,
         };
         call(&client, &group, |mut groups| {
             let request = request.clone();

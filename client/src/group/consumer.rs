@@ -52,7 +52,8 @@ const LEAVE_MAX: Duration = Duration::from_secs(5);
 pub struct GroupConsumer {
     client: Client,
     group: String,
-    member_id: String,
+    /// The member, with the numbers of its last commit.
+    committer: Committer,
     consumers: BTreeMap<TopicId, (Arc<str>, Consumer)>,
     membership: Membership,
     start: StartAt,
@@ -65,8 +66,6 @@ pub struct GroupConsumer {
     /// Committed offsets, as far as this member knows.
     committed: BTreeMap<PartitionId, u64>,
     step: Option<Step>,
-    /// Number of commits so far. It numbers the next commit.
-    commits: u64,
     committing: Option<(Offsets, BoxFuture<'static, Result<(), GroupError>>)>,
     commit_due: Option<BoxFuture<'static, ()>>,
     /// Next time at which a waiting application shows that it waits.
@@ -83,7 +82,7 @@ impl std::fmt::Debug for GroupConsumer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("GroupConsumer")
             .field("group", &self.group)
-            .field("member_id", &self.member_id)
+            .field("member_id", &self.committer.member_id)
             .field("owned", &self.owned)
             .finish_non_exhaustive()
     }
@@ -104,7 +103,7 @@ impl GroupConsumer {
         Self {
             client,
             group,
-            member_id,
+            committer: Committer { member_id, ..Committer::default() },
             consumers,
             membership,
             start,
@@ -114,7 +113,6 @@ impl GroupConsumer {
             epochs: BTreeMap::new(),
             committed: BTreeMap::new(),
             step: None,
-            commits: 0,
             committing: None,
             commit_due: None,
             presence_due: None,
@@ -153,7 +151,7 @@ impl GroupConsumer {
 
     /// The id of this member in its group.
     pub fn member_id(&self) -> &str {
-        &self.member_id
+        &self.committer.member_id
     }
 
     /// Commits all records returned so far, for every partition that this member reads. When the call
@@ -198,8 +196,12 @@ impl GroupConsumer {
     }
 
     fn next_commit(&mut self) -> Committer {
-        self.commits += 1;
-        Committer { member_id: self.member_id.clone(), sequence: self.commits }
+        self.committer.sequence += 1;
+        let told = self.membership.told.borrow();
+        if told.lost == self.lost {
+            self.committer.member_epoch = told.epoch;
+        }
+        self.committer.clone()
     }
 
     /// Returns, for each partition that this member reads, the number of records between the last returned
@@ -326,6 +328,7 @@ impl GroupConsumer {
     /// differ.
     fn follow(&mut self) -> Option<GroupError> {
         let told = self.membership.told.borrow_and_update().clone();
+        self.committer.member_epoch = told.epoch;
         if told.lost != self.lost {
             self.lost = told.lost;
             let lost = std::mem::take(&mut self.owned);

@@ -27,6 +27,8 @@ const WAIT_MAX: Duration = Duration::from_secs(1);
 pub(super) struct Told {
     /// The partitions that the member may read.
     pub(super) assigned: BTreeSet<PartitionId>,
+    /// Epoch of the group in the last answer.
+    pub(super) epoch: u64,
     /// Number of lost memberships. With each loss, all owned partitions went to other members.
     pub(super) lost: u64,
     /// True if a coordinator has accepted the member.
@@ -275,7 +277,7 @@ impl Keeper {
             tracing::debug!(group = self.settings.group, "rejoined the group");
         }
         self.publish(|told| {
-            told.assigned = assigned;
+            (told.assigned, told.epoch) = (assigned, answer.member_epoch);
             told.joined = true;
             told.refused = None;
         });

@@ -9,7 +9,7 @@ use plimsoll_proto::v1;
 
 use super::classic::{Answer, Classic, JoinRequest, Refusal, SyncRequest, assigned};
 use super::consumer::is_of_consumer;
-use super::coordinator::{Command, Coordinator, GROUPS_MAX, MEMBERS_MAX};
+use super::coordinator::{Command, CommitOrder, Coordinator, GROUPS_MAX, MEMBERS_MAX};
 use super::group::Ticket;
 use super::groups::GroupError;
 
@@ -137,7 +137,7 @@ impl Coordinator {
     ) -> Result<BTreeMap<PartitionId, u64>, GroupError> {
         // In the new protocol each partition has an owner, as in our own.
         if is_of_consumer(member.generation) {
-            return Ok(self.may_commit(name, &member.id, 0, partitions)?);
+            return Ok(self.may_commit(name, &member.id, CommitOrder::default(), partitions)?);
         }
         let epoch = self.may_commit_classic(name, member, now)?;
         Ok(partitions.iter().map(|partition| (*partition, epoch)).collect())

@@ -35,6 +35,15 @@ pub(super) enum Command {
     Note(String, GroupValue),
 }
 
+/// The numbers by which the coordinator recognises a late commit. 0 stands for a number that the caller does not tell.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CommitOrder {
+    /// Last epoch that the member has heard as the owner of the partitions.
+    pub(super) member_epoch: u64,
+    /// Counts the member's commits.
+    pub(super) sequence: u64,
+}
+
 /// State of the coordinator; see the module.
 #[derive(Debug, Default)]
 pub(super) struct Coordinator {
@@ -230,19 +239,19 @@ impl Coordinator {
     }
 
     /// Checks whether these offsets may be committed. Returns for each partition the epoch since which its
-    /// owner has it. `sequence` counts the member's commits; 0 stands for a commit that is not counted.
+    /// owner has it.
     ///
     /// # Errors
     /// - UNKNOWN_MEMBER. It names a time to try again while members of a former coordinator may come back,
     ///   because this may be one of them.
-    /// - NOT_PARTITION_OWNER.
+    /// - NOT_PARTITION_OWNER, also if the commit is from an earlier time in which the member had the partition.
     /// - GROUP_ACTIVE if the caller is no member and the group has members.
     /// - EXPECTATION_FAILED if a later commit has arrived.
     pub(super) fn may_commit(
         &mut self,
         name: &str,
         member_id: &str,
-        sequence: u64,
+        CommitOrder { member_epoch, sequence }: CommitOrder,
         partitions: &BTreeSet<PartitionId>,
     ) -> Result<BTreeMap<PartitionId, u64>, ErrorDetail> {
         if member_id.is_empty() {
@@ -266,7 +275,8 @@ impl Coordinator {
                     format!("partition {partition} is not assigned to member {member_id} of group {name}");
                 ErrorDetail::not_written(Reason::NotPartitionOwner, message)
             };
-            Ok((*partition, group.held_since(member_id, partition).ok_or_else(owner)?))
+            let is_known = |since: &u64| member_epoch == 0 || *since <= member_epoch;
+            Ok((*partition, group.held_since(member_id, partition).filter(is_known).ok_or_else(owner)?))
         };
         let since = partitions.iter().map(since).collect::<Result<_, ErrorDetail>>()?;
         if sequence > 0 && !group.take_commit(partitions, sequence) {

@@ -15,6 +15,10 @@ fn beat(member: &str, sequence: u64, leave: bool) -> Heartbeat {
     }
 }
 
+fn order(member_epoch: u64, sequence: u64) -> CommitOrder {
+    CommitOrder { member_epoch, sequence }
+}
+
 #[test]
 fn a_group_is_noted_when_it_begins_and_when_it_ends() {
     let image = MetadataImage::empty();
@@ -33,16 +37,16 @@ fn a_group_is_noted_when_it_begins_and_when_it_ends() {
     );
     assert!(coordinator.check_idle("g").is_err());
     let none = BTreeSet::new();
-    assert!(coordinator.may_commit("g", "a", 0, &none).is_ok());
+    assert!(coordinator.may_commit("g", "a", order(0, 0), &none).is_ok());
     assert_eq!(
-        coordinator.may_commit("g", "z", 0, &none).expect_err("unknown").reason(),
+        coordinator.may_commit("g", "z", order(0, 0), &none).expect_err("unknown").reason(),
         Reason::UnknownMember
     );
     let foreign = [PartitionId { topic_id: plimsoll_proto::ids::TopicId([1; 16]), index: 0 }].into();
-    let refused = coordinator.may_commit("g", "a", 0, &foreign).expect_err("not its own");
+    let refused = coordinator.may_commit("g", "a", order(0, 0), &foreign).expect_err("not its own");
     assert_eq!(refused.reason(), Reason::NotPartitionOwner);
     assert_eq!(
-        coordinator.may_commit("g", "", 0, &foreign).expect_err("active").reason(),
+        coordinator.may_commit("g", "", order(0, 0), &foreign).expect_err("active").reason(),
         Reason::GroupActive
     );
     let before = coordinator.describe("g", s(1), &image).map(|(epoch, _)| epoch);
@@ -55,7 +59,7 @@ fn a_group_is_noted_when_it_begins_and_when_it_ends() {
             if notes(&commands) == [false] {
                 assert!(second >= 64, "{second}");
                 coordinator.noted("g", false, Ok(()), s(66), &image);
-                assert!(coordinator.may_commit("g", "", 0, &foreign).is_ok());
+                assert!(coordinator.may_commit("g", "", order(0, 0), &foreign).is_ok());
                 assert!(coordinator.members().is_empty());
                 let mut again = |sequence, at| {
                     let commands = coordinator.heartbeat("g", beat("c", sequence, false), 9, at, &image);
@@ -107,14 +111,14 @@ fn who_may_come_back_to_a_new_coordinator_is_told_to_try_again() {
     let mut coordinator = Coordinator::new(3, &[("g".to_owned(), had)].into(), s(0));
     let partition = PartitionId { topic_id: plimsoll_proto::ids::TopicId([1; 16]), index: 0 };
     let mine = [partition].into();
-    let early = coordinator.may_commit("g", "a", 1, &mine).expect_err("not heard of yet");
+    let early = coordinator.may_commit("g", "a", order(0, 1), &mine).expect_err("not heard of yet");
     assert_eq!((early.reason(), early.retry_after_ms > 0), (Reason::UnknownMember, true));
     let back = Heartbeat { member_epoch: 2, owned: Some(mine.clone()), ..beat("a", 7, false) };
     coordinator.heartbeat("g", back, 1, s(1), &image);
-    assert_eq!(coordinator.may_commit("g", "a", 1, &mine), Ok([(partition, 2)].into()));
+    assert_eq!(coordinator.may_commit("g", "a", order(0, 1), &mine), Ok([(partition, 2)].into()));
     // The time for former members to come back is over.
     (2..40).for_each(|half| drop(coordinator.tick(Duration::from_millis(500) * half, &image)));
-    let late = coordinator.may_commit("g", "b", 1, &mine).expect_err("unknown");
+    let late = coordinator.may_commit("g", "b", order(0, 1), &mine).expect_err("unknown");
     assert_eq!((late.reason(), late.retry_after_ms), (Reason::UnknownMember, 0));
 }
 
@@ -143,4 +147,36 @@ fn a_dead_group_is_one_that_nobody_uses() {
         },
     );
     assert_eq!(Coordinator::new(2, &had, s(0)).dead(&had, 100), ["a", "b"]);
+}
+
+#[test]
+fn a_commit_from_before_a_partition_was_lost_and_given_back_is_refused() {
+    let mut image = MetadataImage::empty();
+    let topic_id = plimsoll_proto::ids::TopicId([1; 16]);
+    let topic = v1::TopicInfo {
+        topic_id: topic_id.to_bytes(),
+        name: "t".to_owned(),
+        partitions: vec![v1::PartitionInfo::default()],
+        ..Default::default()
+    };
+    image.topics.insert(topic_id, topic);
+    let (now, mine) = (Duration::ZERO, [PartitionId { topic_id, index: 0 }].into());
+    let mut coordinator = Coordinator::new(1, &BTreeMap::new(), now);
+    let hear = |coordinator: &mut Coordinator, member, sequence, leave| {
+        let reads = Heartbeat { topics: Some(["t".to_owned()].into()), ..beat(member, sequence, leave) };
+        coordinator.heartbeat("g", reads, sequence, now, &image);
+        coordinator.describe("g", now, &image).map_or(0, |(epoch, _)| epoch)
+    };
+    hear(&mut coordinator, "a", 1, false);
+    coordinator.noted("g", true, Ok(()), now, &image);
+    let first = hear(&mut coordinator, "b", 2, false);
+    assert!(coordinator.may_commit("g", "a", order(first, 1), &mine).is_ok());
+    hear(&mut coordinator, "a", 3, true);
+    assert!(coordinator.may_commit("g", "b", order(0, 1), &mine).is_ok());
+    hear(&mut coordinator, "a", 4, false);
+    let again = hear(&mut coordinator, "b", 5, true);
+    let late =
+        coordinator.may_commit("g", "a", order(first, 2), &mine).expect_err("it would undo the commit of b");
+    assert_eq!(late.reason(), Reason::NotPartitionOwner);
+    assert!(coordinator.may_commit("g", "a", order(again, 3), &mine).is_ok());
 }

@@ -13,6 +13,7 @@ use super::classic::{JoinRequest, Joined, Refusal, SyncRequest};
 use super::classic_groups::{ClassicGroup, ClassicMember};
 use super::classic_lane::ClassicJob;
 use super::consumer::{ConsumerBeat, ConsumerTold};
+use super::coordinator::CommitOrder;
 use super::lane::{Job, leader_epoch};
 use super::request;
 use crate::runtime::{LedOffsets, NodeHandle, OFFSETS_DELETED_AT_ONCE};
@@ -201,7 +202,7 @@ impl Groups {
         let job = Job::MayCommit {
             group: asked.group.clone(),
             member_id: asked.member_id,
-            sequence: asked.sequence,
+            order: CommitOrder { member_epoch: asked.member_epoch, sequence: asked.sequence },
             partitions: commits.keys().copied().collect(),
             reply,
         };

@@ -15,7 +15,7 @@ use plimsoll_storage::offsets::{Change, GroupOffsets, GroupValue};
 use tokio::sync::{mpsc, oneshot};
 
 use super::classic_lane::{ClassicJob, Waiting};
-use super::coordinator::{Command, Coordinator};
+use super::coordinator::{Command, CommitOrder, Coordinator};
 use super::expiry::Expiry;
 use super::group::{Heartbeat, Ticket, Told};
 use crate::runtime::{LedOffsets, NodeHandle};
@@ -46,7 +46,7 @@ pub(super) enum Job {
     MayCommit {
         group: String,
         member_id: String,
-        sequence: u64,
+        order: CommitOrder,
         partitions: BTreeSet<PartitionId>,
         reply: Reply<(LedOffsets, BTreeMap<PartitionId, u64>)>,
     },
@@ -346,9 +346,9 @@ impl Lane {
                     Err(detail) => drop(reply.send(Err(detail))),
                 }
             }
-            Job::MayCommit { group, member_id, sequence, partitions, reply } => {
+            Job::MayCommit { group, member_id, order, partitions, reply } => {
                 let may = self.coordinator(&group).and_then(|(led, coordinator)| {
-                    Ok((led, coordinator.may_commit(&group, &member_id, sequence, &partitions)?))
+                    Ok((led, coordinator.may_commit(&group, &member_id, order, &partitions)?))
                 });
                 drop(reply.send(may));
             }
