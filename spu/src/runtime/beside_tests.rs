@@ -127,9 +127,12 @@ async fn a_follower_that_catches_up_delays_no_other_and_claims_only_synced_recor
     let mut cluster = TestCluster::new(2, 1 << 30, synced).await;
     add_topic(&mut cluster, OTHER);
     goes_on(&cluster, OTHER).await;
-    cluster.change(|partition| partition.in_sync = vec![1]);
-    for _ in 0..6 {
-        let answer = produce_when_led(cluster.node(1), job(1, Acks::All, batch(&vec![b'v'; 500_000]))).await;
+    for acks in [Acks::Leader; 5].into_iter().chain([Acks::All]) {
+        if acks == Acks::All {
+            // The follower is behind by now, so the leader does not propose it again.
+            cluster.change(|partition| partition.in_sync = vec![1]);
+        }
+        let answer = produce_when_led(cluster.node(1), job(1, acks, batch(&vec![b'v'; 500_000]))).await;
         assert!(matches!(answer, ProduceResult::Ack(_)), "{answer:?}");
     }
     let (clock, follower) = (&cluster.host.clock, cluster.node(2));
@@ -143,14 +146,7 @@ async fn a_follower_that_catches_up_delays_no_other_and_claims_only_synced_recor
     let held = follower.disk.hold_syncs();
     assert_eq!(clock.timeout(LIMIT, ends_after(|now| now.log_end == 6)).await.unwrap(), (0, 0));
     held.set(()).unwrap();
-    assert_eq!(
-        clock
-            .timeout(LIMIT, ends_after(|now| now.high_watermark > 0 && now.durable_end == 6))
-            .await
-            .unwrap()
-            .1,
-        6
-    );
+    assert_eq!(clock.timeout(LIMIT, ends_after(|now| now.high_watermark == 6)).await.unwrap(), (6, 6));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
