@@ -231,6 +231,7 @@ mod tests {
             high_watermark: u64::MAX,
             cache_lost: true,
             lost_end: true,
+            is_damaged: true,
         };
         for (replicas, parts) in [(0, 1), (60_000, 1), (120_000, 6)] {
             let request = v1::RegisterRequest {

@@ -123,7 +123,10 @@ impl ClusterState {
         if matches!(outcome, Outcome::NoOp(_)) {
             self.no_ops = self.no_ops.saturating_add(1);
         }
-        self.version = self.version.max(index);
+        // These notes come every few seconds under load. A new version would wake every client.
+        if !matches!(entry.change, Some(Change::NoteHoldings(_))) {
+            self.version = self.version.max(index);
+        }
         self.rules = self.rules.max(entry.rules.min(RULES_VERSION));
         self.remember(&events, &mut touched);
         Applied { outcome, events, touched }
@@ -182,6 +185,7 @@ impl Applying<'_> {
             Change::CancelReassignment(change) => self.cancel_reassignment(change),
             Change::SetControllers(change) => self.set_controllers(change),
             Change::NoteLoan(change) => self.note_loan(change),
+            Change::NoteHoldings(change) => self.note_holdings(change),
             Change::RemoveSpu(change) => self.remove_spu(change),
             Change::SetMaintenance(change) => self.set_maintenance(change),
             Change::NoteNotified(change) => self.note_notified(change),

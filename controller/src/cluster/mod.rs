@@ -16,6 +16,7 @@ mod controllers;
 mod duty;
 mod expectation;
 mod forced;
+mod holdings;
 mod in_sync;
 mod maintenance;
 mod node;

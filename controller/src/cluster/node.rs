@@ -228,6 +228,8 @@ pub struct Spu {
     pub since_ms: u64,
     /// Notifications about the node and its volumes that receivers have taken.
     pub notified: Vec<v1::Notified>,
+    /// Amounts that the volumes of this run held, as last recorded.
+    pub holdings: Vec<v1::Holding>,
 }
 
 impl Spu {

@@ -14,6 +14,11 @@ pub struct CacheLoss {
     pub log_end: u64,
 }
 
+impl CacheLoss {
+    /// Stands for a log whose node is away. It is greater than every real log, so an election waits for its report.
+    pub const AWAITED: Self = Self { last_epoch: LeaderEpoch(u32::MAX), log_end: 0 };
+}
+
 /// One copy of a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Replica {
@@ -131,6 +136,17 @@ impl Partition {
     /// True if the replica holds every committed record, provided that its page cache is intact.
     pub fn is_complete(&self, spu: SpuId) -> bool {
         self.in_sync.contains(&spu) || self.eligible.contains(&spu)
+    }
+
+    /// True if another replica than that of this node holds every committed record.
+    pub fn is_whole_without(&self, spu: SpuId) -> bool {
+        self.intact_beside(spu).any(|other| self.is_complete(other))
+    }
+
+    /// Nodes of the other replicas that are not known to have lost records.
+    pub fn intact_beside(&self, spu: SpuId) -> impl Iterator<Item = SpuId> {
+        let is_intact = move |other: &&Replica| other.spu != spu && other.cache_lost.is_none();
+        self.replicas.iter().filter(is_intact).map(|other| other.spu)
     }
 
     /// True if the node holds a replica.

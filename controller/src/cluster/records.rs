@@ -78,6 +78,8 @@ struct SpuRecord {
     start_nonce: Bytes,
     #[prost(message, repeated, tag = "3")]
     notified: Vec<v1::Notified>,
+    #[prost(message, repeated, tag = "4")]
+    holdings: Vec<v1::Holding>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -302,6 +304,7 @@ impl ClusterState {
             since_index: info.since_index,
             since_ms: info.since_ms,
             notified: record.notified,
+            holdings: record.holdings,
         };
         self.spus.insert(SpuId(info.spu_id), Arc::new(spu));
         Ok(())
@@ -376,6 +379,7 @@ fn spu_value(id: SpuId, spu: &Spu) -> Vec<u8> {
         info: Some(spu.to_info(id)),
         start_nonce: Bytes::from(spu.start_nonce.clone()),
         notified: spu.notified.clone(),
+        holdings: spu.holdings.clone(),
     })
 }
 

@@ -10,6 +10,7 @@ use super::apply::{Applying, Effect, expect};
 use super::expectation::Mismatch;
 use super::node::{Duty, Spu, SpuState, Volume, VolumeState};
 use super::partition::{CacheLoss, Partition};
+use super::state::ClusterState;
 use crate::election;
 
 /// Most volumes of one node.
@@ -17,6 +18,13 @@ const VOLUMES_MAX: usize = 64;
 
 /// Failure cause of a volume that has replicas but that its node no longer declares.
 pub const NOT_DECLARED: &str = "not declared by its node";
+
+/// A replica that may lack records.
+struct Loss {
+    log: CacheLoss,
+    /// True if more than its page cache is lost.
+    is_damaged: bool,
+}
 
 impl Applying<'_> {
     /// Registers a run of a node. The index of this entry becomes its incarnation.
@@ -54,6 +62,7 @@ impl Applying<'_> {
             since_index: self.index,
             since_ms: self.time_ms,
             notified: before.as_ref().map_or_else(Vec::new, |before| before.notified.clone()),
+            holdings: Vec::new(),
         };
         self.state.spus.insert(spu_id, Arc::new(spu));
         self.touched.spus.insert(spu_id);
@@ -114,7 +123,7 @@ impl Applying<'_> {
     /// Updates the partitions of a node that registered. The partitions that it leads get a new leader epoch,
     /// which fences the former run. Replicas that lost their page cache are marked. Then in-sync sets and
     /// leaders are settled.
-    fn readmit(&mut self, spu: SpuId, incarnation: Incarnation, losses: &BTreeMap<PartitionId, CacheLoss>) {
+    fn readmit(&mut self, spu: SpuId, incarnation: Incarnation, losses: &BTreeMap<PartitionId, Loss>) {
         let changed: Vec<_> = self
             .state
             .partitions()
@@ -123,8 +132,15 @@ impl Applying<'_> {
                 // Every acknowledged record of this topic was synced before its acknowledgement, so the lost
                 // page cache cost none.
                 let synced = topic.config.flush() == v1::FlushPolicy::Ack && !topic.was_not_synced;
-                let loss = losses.get(&id).copied().filter(|_| !synced);
-                let next = readmitted(before, spu, incarnation, loss);
+                let loss = losses.get(&id).filter(|loss| loss.is_damaged || !synced);
+                let next = match loss {
+                    Some(loss)
+                        if loss.is_damaged && before.is_complete(spu) && !before.is_whole_without(spu) =>
+                    {
+                        without_a_whole_copy(self.state, before, (spu, incarnation), loss.log)
+                    }
+                    _ => readmitted(before, spu, incarnation, loss.map(|loss| loss.log)),
+                };
                 (id, before, election::settle(self.state, &topic.config, &next))
             })
             .filter(|(_, before, after)| *before != after)
@@ -134,6 +150,24 @@ impl Applying<'_> {
             self.store_partition(id, after, "registered");
         }
     }
+}
+
+/// The last complete replica is damaged, so any other may have more records. If they are all away, the election waits for
+/// their logs. Otherwise the damaged replica leads, and gives way to a follower that has more.
+fn without_a_whole_copy(
+    state: &ClusterState,
+    before: &Partition,
+    (spu, incarnation): (SpuId, Incarnation),
+    log: CacheLoss,
+) -> Partition {
+    if before.intact_beside(spu).any(|other| state.spu_state(other).is_live()) {
+        return readmitted(before, spu, incarnation, None);
+    }
+    let mut next = readmitted(before, spu, incarnation, Some(log));
+    for replica in &mut next.replicas {
+        replica.cache_lost.get_or_insert(CacheLoss::AWAITED);
+    }
+    next
 }
 
 fn readmitted(
@@ -164,14 +198,17 @@ fn declared_volumes(volumes: &[v1::VolumeDeclared]) -> Result<BTreeMap<VolumeId,
     Ok(declared)
 }
 
-fn cache_losses(reports: &[v1::ReplicaReport]) -> Result<BTreeMap<PartitionId, CacheLoss>, Mismatch> {
+fn cache_losses(reports: &[v1::ReplicaReport]) -> Result<BTreeMap<PartitionId, Loss>, Mismatch> {
     reports
         .iter()
         .filter(|report| report.cache_lost)
         .map(|report| {
             let topic_id = TopicId::from_slice(&report.topic_id).map_err(|_| Mismatch::Malformed)?;
-            let loss = CacheLoss { last_epoch: LeaderEpoch(report.last_epoch), log_end: report.log_end };
-            Ok((PartitionId { topic_id, index: report.partition }, loss))
+            let log = CacheLoss { last_epoch: LeaderEpoch(report.last_epoch), log_end: report.log_end };
+            Ok((
+                PartitionId { topic_id, index: report.partition },
+                Loss { log, is_damaged: report.is_damaged },
+            ))
         })
         .collect()
 }

@@ -22,7 +22,7 @@ pub const EVENTS_MAX: usize = 10_000;
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct ClusterState {
     pub(super) cluster_id: Option<ClusterId>,
-    /// Index of the last entry applied.
+    /// Index of the last entry applied, apart from notes of holdings.
     pub(super) version: u64,
     pub(super) next_producer_id: u64,
     pub(super) no_ops: u64,

@@ -364,8 +364,12 @@ async fn bad_input_gets_typed_errors_and_changes_nothing() {
     let restarted = v1::RegisterRequest { start_nonce: vec![2; 16].into(), ..registration(1) };
     let incarnation = control.register(restarted).await.unwrap().into_inner().incarnation;
     assert!(incarnation > node.incarnation);
-    let stale =
-        v1::HandOverRequest { cluster_id: node.cluster_id.clone(), spu_id: 1, incarnation: node.incarnation };
+    let stale = v1::HandOverRequest {
+        cluster_id: node.cluster_id.clone(),
+        spu_id: 1,
+        incarnation: node.incarnation,
+        volumes: Vec::new(),
+    };
     let refused = node.control.hand_over(stale).await.unwrap_err();
     let detail = ErrorDetail::from_status(&refused).unwrap();
     assert_eq!((detail.reason(), detail.current_incarnation), (Reason::StaleIncarnation, incarnation));

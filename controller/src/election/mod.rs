@@ -12,7 +12,8 @@
 //!    writes, one that serves reads leads.
 //! 4. A replica that lost its page cache does not lead while a complete replica that kept its page cache may
 //!    come back. When there is none left and all have reported, the replica with the greatest (leader epoch,
-//!    log end) leads, and the partition records that committed records may be lost.
+//!    log end) leads, and the partition records that committed records may be lost. A replica whose log is
+//!    [awaited](CacheLoss::AWAITED) has not reported.
 //! 5. Under a live leader, members on offline nodes or failed volumes, and members that lost their page
 //!    cache, leave the set. Members on full or stalled volumes leave it only while `min_in_sync`
 //!    members remain. The leader never leaves, so the set is never empty.
@@ -27,7 +28,7 @@ mod slow_return;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, SpuId, VolumeId};
 use plimsoll_proto::v1;
 
-use crate::cluster::{ClusterState, Duty, Partition, Replica, SpuState, VolumeState};
+use crate::cluster::{CacheLoss, ClusterState, Duty, Partition, Replica, SpuState, VolumeState};
 
 pub use damaged::{leave_damaged, leave_short};
 pub use eligible::remember_eligible;
@@ -247,8 +248,8 @@ fn greatest_after_cache_loss(state: &ClusterState, partition: &mut Partition) ->
 /// Makes `winner` the only in-sync replica, even if it lacks committed records. The caller must then change
 /// the leader, which raises the leader epoch to the `lossy_epoch` set here.
 pub(crate) fn lead_alone(partition: &mut Partition, winner: SpuId) {
-    for replica in partition.replicas.iter_mut().filter(|replica| replica.spu == winner) {
-        replica.cache_lost = None;
+    for replica in &mut partition.replicas {
+        replica.cache_lost.take_if(|log| replica.spu == winner || *log == CacheLoss::AWAITED);
     }
     partition.in_sync = [winner].into();
     partition.eligible.clear();

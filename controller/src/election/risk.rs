@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1;
 
-use crate::cluster::{ClusterState, Partition, Replica};
+use crate::cluster::{CacheLoss, ClusterState, Partition, Replica};
 
 /// The replicas of a partition, compared by their reports.
 #[derive(Clone, PartialEq, Debug)]
@@ -59,7 +59,8 @@ pub fn candidates(
                 spu_id: replica.spu.0,
                 in_sync: partition.in_sync.contains(&replica.spu),
                 eligible: partition.eligible.contains(&replica.spu),
-                cache_lost: replica.cache_lost.is_some() || held.cache_lost,
+                cache_lost: replica.cache_lost.is_some_and(|log| log != CacheLoss::AWAITED)
+                    || held.cache_lost,
                 answered: answer.is_some(),
                 last_epoch: held.last_epoch,
                 log_start: held.log_start,

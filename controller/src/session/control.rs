@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::heartbeat::HeartbeatStream;
 use super::shared::Shared;
-use super::{answer, missing, request, returning};
+use super::{answer, holdings, missing, request, returning};
 use crate::cluster::{ClusterState, Effect, Mismatch, Outcome, VolumeState};
 
 /// Service `plimsoll.v1.Control`.
@@ -231,6 +231,15 @@ impl ControlService {
         let view = self.shared.leading()?;
         request::cluster(&view.state, &request.cluster_id)?;
         let (spu, incarnation) = request::sender(&view.state, request.spu_id, request.incarnation)?;
+        request::volumes(&request.volumes)?;
+        // Nodes of earlier versions name no volumes.
+        if !request.volumes.is_empty() {
+            self.shared.facts.refresh(spu, incarnation, request.volumes);
+        }
+        // The controllers may be the next to stop.
+        if let Some(note) = holdings::next_note(&view.state, |spu| self.shared.facts.get(spu), true) {
+            self.shared.propose(Change::NoteHoldings(note)).await?;
+        }
         let change = v1::HandOverLeaders { spu_id: spu.0, incarnation: incarnation.0 };
         match self.shared.change(Change::HandOver(change)).await? {
             (_, Effect::HandedOver { moved, kept }) => Ok(v1::HandOverResponse { moved, kept }),

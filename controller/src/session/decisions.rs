@@ -15,7 +15,7 @@ use super::cluster_time::ClusterTime;
 use super::loans::next_note;
 use super::offsets_topic::OffsetsTopic;
 use super::shared::{EVENTS_WAITING_MAX, Shared};
-use super::{cluster_time, probe, topics};
+use super::{cluster_time, holdings, probe, topics};
 use crate::election::{LeaderMove, leave_damaged, leave_short, next_leader_move};
 use crate::liveness::{Command, Event, Judge};
 use crate::placement;
@@ -63,6 +63,8 @@ async fn lead(shared: &Shared, queue: &mut mpsc::Receiver<(Duration, Event)>) {
         damaged_at: now,
         leader_moving: None,
         noting: None,
+        holdings_at: now,
+        noting_holdings: None,
         offsets: OffsetsTopic::new(now),
         moving,
         logged,
@@ -108,6 +110,8 @@ struct Turn {
     damaged_at: Duration,
     leader_moving: Option<Task>,
     noting: Option<Task>,
+    holdings_at: Duration,
+    noting_holdings: Option<Task>,
     offsets: OffsetsTopic,
     moving: Moving,
     /// Index up to which events were logged.
@@ -127,6 +131,7 @@ impl Turn {
             self.leave_damaged(at, view);
             self.move_one_leader(at, view);
             self.note_one_loan(at, view);
+            self.note_holdings(at, view);
             self.make_offsets_topic(at, view);
             self.moving.tick(&self.shared, at, view);
             self.log(view);
@@ -234,6 +239,19 @@ impl Turn {
         if let Some(note) = next_note(&view.state, |spu| shared.facts.get(spu), since) {
             let task = propose(self.shared.clone(), Change::NoteLoan(note));
             self.noting = Some(self.shared.host.tasks.spawn("note a loan", task));
+        }
+    }
+
+    /// Records how much the volumes hold. On full disks the journal keeps its room for elections, so only losses are noted.
+    fn note_holdings(&mut self, now: Duration, view: &View) {
+        if self.noting_holdings.as_ref().is_some_and(|noting| !noting.is_finished()) {
+            return;
+        }
+        let is_due = now >= self.holdings_at && view.room_to_grow().is_ok();
+        if let Some(note) = holdings::next_note(&view.state, |spu| self.shared.facts.get(spu), is_due) {
+            self.holdings_at = now.saturating_add(holdings::NOTE_EVERY);
+            let task = propose(self.shared.clone(), Change::NoteHoldings(note));
+            self.noting_holdings = Some(self.shared.host.tasks.spawn("note holdings", task));
         }
     }
 

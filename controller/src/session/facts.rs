@@ -69,6 +69,13 @@ impl FactsTable {
         }
     }
 
+    /// Takes the volumes of a run from another message than a heartbeat.
+    pub(super) fn refresh(&self, spu: SpuId, incarnation: Incarnation, volumes: Vec<v1::VolumeFacts>) {
+        if let Some(heard) = self.lock().get_mut(&spu).filter(|heard| heard.incarnation == incarnation) {
+            heard.volumes = volumes;
+        }
+    }
+
     pub(super) fn note_rival(&self, spu: SpuId, address: String, at: Duration) {
         self.rivals.lock().unwrap_or_else(PoisonError::into_inner).insert(spu, Rival { address, at });
     }

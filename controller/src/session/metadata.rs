@@ -16,7 +16,7 @@ use std::time::Duration;
 use futures::Stream;
 use plimsoll_host::Permit;
 use plimsoll_proto::access::{Caller, Scope};
-use plimsoll_proto::ids::{ControllerId, TopicId};
+use plimsoll_proto::ids::{ControllerId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::parts;
 use plimsoll_proto::v1::{self, metadata_server::Metadata};
@@ -235,11 +235,16 @@ fn lost_a_node(from: &ClusterState, to: &ClusterState) -> bool {
 fn delta(from: &ClusterState, to: &ClusterState, scope: &Scope) -> v1::MetadataUpdate {
     let topics = changed(from.topics(), to.topics()).filter(|(_, topic)| scope.sees(&topic.name));
     let removed = seen(from, scope).map(|(id, _)| id).filter(|id| !to.topics().contains_key(id));
+    // Metadata does not show all that the state knows of a node.
+    let is_news = |info: &v1::SpuInfo| {
+        let id = SpuId(info.spu_id);
+        from.spu(id).is_none_or(|before| before.to_info(id) != *info)
+    };
     v1::MetadataUpdate {
         cluster_id: to.cluster_id().map(|id| id.to_bytes()).unwrap_or_default(),
         version: to.version().0,
         previous_version: from.version().0,
-        spus: changed(from.spus(), to.spus()).map(|(id, spu)| spu.to_info(*id)).collect(),
+        spus: changed(from.spus(), to.spus()).map(|(id, spu)| spu.to_info(*id)).filter(is_news).collect(),
         topics: topics.map(|(id, topic)| topic.to_info(*id)).collect(),
         removed_topic_ids: removed.map(|id| id.to_bytes()).collect(),
         ..Default::default()

@@ -21,6 +21,7 @@ mod duty;
 mod elect;
 mod facts;
 mod heartbeat;
+mod holdings;
 mod loans;
 mod maintenance;
 mod members;

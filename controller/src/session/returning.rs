@@ -1,10 +1,10 @@
 //! Checks which of its replicas a registering node still holds completely.
 //!
 //! The committed state says which replicas the node holds and which of them are complete. The registration is
-//! compared with that and with the last heartbeat. If a replica is missing, or a directory is an older copy
+//! compared with that and with the node's last report. If a replica is missing, or a directory is an older copy
 //! of itself, the node has fewer records than it acknowledged. Such a replica is registered as one that lost
 //! its page cache: it neither leads nor is in sync until it has caught up, provided that another replica is
-//! complete.
+//! complete. If none is and the others are all offline, the election waits for their logs.
 //!
 //! A node may be unable to open the log of a replica. Such a replica is registered in the same way, but with
 //! the greatest log end. If all replicas have lost records, it is then elected, and the partition waits for
@@ -17,7 +17,8 @@ use plimsoll_proto::ids::{PartitionId, SpuId, TopicId, VolumeId};
 use plimsoll_proto::v1;
 
 use super::facts::Heard;
-use crate::cluster::{ClusterState, Partition, VolumeState};
+use super::holdings::last_known;
+use crate::cluster::{CacheLoss, ClusterState, Partition, VolumeState};
 
 /// Replicas in a registration that may lack acknowledged records.
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -31,7 +32,7 @@ pub(super) struct Doubts {
     pub(super) synced: bool,
 }
 
-/// Compares a registration with the committed state and the last heartbeat of the node.
+/// Compares a registration with the committed state and the last report of the node.
 pub(super) fn doubts(state: &ClusterState, request: &v1::RegisterRequest, heard: Option<&Heard>) -> Doubts {
     let spu = SpuId(request.spu_id);
     let is_repeated = state
@@ -46,40 +47,21 @@ pub(super) fn doubts(state: &ClusterState, request: &v1::RegisterRequest, heard:
             reported.insert(PartitionId { topic_id, index: report.partition }, report);
         }
     }
-    let declared: BTreeMap<VolumeId, bool> = request
+    let declared: BTreeMap<VolumeId, Age> = request
         .volumes
         .iter()
         .filter_map(|facts| Some((VolumeId::from_slice(&facts.volume_id).ok()?, facts)))
-        .map(|(id, facts)| (id, is_older(state, spu, id, facts, heard, &reported)))
+        .map(|(id, facts)| (id, age(state, spu, id, facts, heard, &reported)))
         .collect();
     let mut doubts = Doubts {
-        old_volumes: declared.iter().filter(|(_, old)| **old).map(|(id, _)| *id).collect(),
+        old_volumes: declared.iter().filter(|(_, age)| **age != Age::Present).map(|(id, _)| *id).collect(),
         ..Doubts::default()
     };
     for (id, topic, partition) in state.partitions() {
         let Some(replica) = partition.replica(spu) else { continue };
-        let Some(old) = declared.get(&replica.volume) else { continue };
-        // If no other replica is complete, the rest of this one is trusted. Marked as damaged, it could make
-        // the other replicas truncate their logs.
-        let others = || partition.replicas.iter().filter(|other| other.spu != spu);
-        let is_safe_elsewhere =
-            others().any(|other| other.cache_lost.is_none() && partition.is_complete(other.spu));
-        let has_more_elsewhere = others().any(|other| other.cache_lost.is_some());
-        let report = match reported.get(&id) {
-            // The partition need not wait for a replica that was not complete before.
-            Some(report) if report.is_unopened() && !partition.is_complete(spu) => continue,
-            Some(report) if report.cache_lost || (is_safe_elsewhere && (*old || report.lost_end)) => {
-                v1::ReplicaReport { cache_lost: true, ..(*report).clone() }
-            }
-            Some(_) => continue,
-            // If the others lost records, too, the one with the most leads. An empty replica must not lead then.
-            None if !partition.is_complete(spu) || !(is_safe_elsewhere || has_more_elsewhere) => continue,
-            None => v1::ReplicaReport {
-                topic_id: id.topic_id.to_bytes(),
-                partition: id.index,
-                cache_lost: true,
-                ..v1::ReplicaReport::default()
-            },
+        let Some(age) = declared.get(&replica.volume) else { continue };
+        let Some(report) = doubted(state, (id, partition), spu, reported.get(&id).copied(), *age) else {
+            continue;
         };
         let lost_itself = reported.get(&id).is_some_and(|report| report.cache_lost);
         let synced = topic.config.flush() == v1::FlushPolicy::Ack && !topic.was_not_synced;
@@ -89,16 +71,61 @@ pub(super) fn doubts(state: &ClusterState, request: &v1::RegisterRequest, heard:
     doubts
 }
 
-/// True if the directory lacks data that it had earlier.
-fn is_older(
+/// Returns the report with which a replica is registered, if it may lack records.
+fn doubted(
+    state: &ClusterState,
+    (id, partition): (PartitionId, &Partition),
+    spu: SpuId,
+    found: Option<&v1::ReplicaReport>,
+    age: Age,
+) -> Option<v1::ReplicaReport> {
+    let empty =
+        v1::ReplicaReport { topic_id: id.topic_id.to_bytes(), partition: id.index, ..Default::default() };
+    let report = found.unwrap_or(&empty);
+    let registered = |is_damaged| Some(v1::ReplicaReport { cache_lost: true, is_damaged, ..report.clone() });
+    if partition.replica(spu)?.cache_lost == Some(CacheLoss::AWAITED) {
+        return registered(true);
+    }
+    // The partition need not wait for a replica that was not complete before.
+    if (found.is_none() || report.is_unopened()) && !partition.is_complete(spu) {
+        return None;
+    }
+    let has_less = found.is_none() || age != Age::Present || report.lost_end;
+    // A lost page cache explains a shorter log, but not a directory from another run.
+    let is_damaged = has_less && !report.is_unopened() && (!report.cache_lost || age == Age::FormerRun);
+    if partition.is_whole_without(spu) {
+        return registered(is_damaged).filter(|_| has_less || report.cache_lost);
+    }
+    let mut intact = partition.intact_beside(spu).peekable();
+    let all_are_away = intact.peek().is_some() && intact.all(|other| !state.spu_state(other).is_live());
+    if is_damaged && partition.is_complete(spu) && all_are_away {
+        return registered(true);
+    }
+    // If the others lost records, too, the one with the most leads. An empty replica must not lead then. Otherwise the
+    // rest of this one is trusted: marked as damaged, it could make the other replicas truncate their logs.
+    let others_lost = partition.replicas.iter().any(|other| other.spu != spu && other.cache_lost.is_some());
+    registered(false).filter(|_| report.cache_lost || (found.is_none() && others_lost))
+}
+
+/// State of a directory, compared with what it had before.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Age {
+    Present,
+    /// Its logs hold fewer records than at the last report.
+    Shorter,
+    /// It does not know the last run of its node.
+    FormerRun,
+}
+
+fn age(
     state: &ClusterState,
     spu: SpuId,
     id: VolumeId,
     facts: &v1::VolumeFacts,
     heard: Option<&Heard>,
     reported: &BTreeMap<PartitionId, &v1::ReplicaReport>,
-) -> bool {
-    let Some(before) = state.spu(spu) else { return false };
+) -> Age {
+    let Some(before) = state.spu(spu) else { return Age::Present };
     let took_part = before
         .volumes
         .get(&id)
@@ -107,7 +134,7 @@ fn is_older(
     let missed_the_last_run = took_part
         && !facts.known_nonces.is_empty()
         && !facts.known_nonces.iter().any(|nonce| nonce[..] == before.start_nonce[..]);
-    let had = heard.and_then(|heard| heard.volumes.iter().find(|had| had.volume_id == facts.volume_id));
+    let had = last_known(before, heard).into_iter().find(|had| had.volume_id == facts.volume_id);
     // A directory has fewer replicas after the deletion of a topic, but also if it was copied before the
     // creation of one. Only in the second case it lacks a replica.
     let lacks_one = || {
@@ -118,7 +145,11 @@ fn is_older(
         let comparable = had.replicas == facts.replicas || (facts.replicas < had.replicas && lacks_one());
         comparable && facts.log_ends_total < had.log_ends_total
     });
-    missed_the_last_run || has_less
+    match (missed_the_last_run, has_less) {
+        (true, _) => Age::FormerRun,
+        (false, true) => Age::Shorter,
+        (false, false) => Age::Present,
+    }
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 use std::time::Duration;
 
 use plimsoll_proto::ids::Incarnation;
+use plimsoll_proto::v1::entry::Change;
 
 use super::*;
-use crate::cluster::testing::{Cluster, P0, TOPIC, volume};
+use crate::cluster::testing::{Cluster, P0, TOPIC, registration, topic, volume};
 use crate::session::cluster_time::ClockHeard;
+use crate::session::holdings::next_note;
 
 const ENDS: u64 = 500;
 
@@ -84,6 +86,15 @@ fn a_directory_that_is_older_than_its_node_is_not_believed() {
 }
 
 #[test]
+fn a_new_leading_controller_knows_what_the_node_had() {
+    let mut cluster = Cluster::with_topic();
+    let note = next_note(&cluster.state, |spu| (spu.0 == 1).then(|| heard(ENDS + 1)), true);
+    cluster.done(Change::NoteHoldings(note.unwrap()));
+    assert_eq!(doubts(&cluster.state, &request(), None).old_volumes, [volume(1)]);
+    assert_eq!(doubts(&cluster.state, &request(), Some(&heard(ENDS))), Doubts::default(), "truncated since");
+}
+
+#[test]
 fn a_repeated_registration_is_not_judged() {
     let request = v1::RegisterRequest { start_nonce: vec![1; 16].into(), replicas: Vec::new(), ..request() };
     assert_eq!(doubted(&request, None), (0, 0));
@@ -149,4 +160,79 @@ fn a_replica_that_is_gone_does_not_lead_where_the_others_lost_only_the_end() {
     assert_eq!(reported, [(0, 0)]);
     cluster.register_as(1, 2, &reported);
     assert_eq!((cluster.leader(), cluster.set()), (3, vec![3]), "3 has the most records");
+}
+
+/// Registers a node with a log that ends at `log_end`, as a session does. Without an end the log is gone.
+fn come_back(cluster: &mut Cluster, spu: u32, log_end: Option<u64>, cache_lost: bool) {
+    let mut request = v1::RegisterRequest { spu_id: spu, ..request() };
+    request.volumes =
+        vec![v1::VolumeFacts { volume_id: volume(spu).to_bytes(), ..facts(log_end.unwrap_or(0)) }];
+    let report = request.replicas.remove(0);
+    request.replicas.extend(log_end.map(|log_end| v1::ReplicaReport { log_end, cache_lost, ..report }));
+    let heard = Heard { incarnation: Incarnation(cluster.incarnation(spu)), ..heard(ENDS) };
+    let replicas = doubts(&cluster.state, &request, Some(&heard)).replicas;
+    cluster.done(Change::RegisterSpu(v1::RegisterSpu { replicas, ..registration(spu, 9) }));
+}
+
+/// Nodes 3, 2 and 1 have stopped in turn.
+fn stopped(min_in_sync: u32, flush: v1::FlushPolicy) -> Cluster {
+    let mut cluster = Cluster::of(3);
+    let Change::CreateTopic(mut created) = topic("t", TOPIC, &[&[1, 2, 3]], min_in_sync) else {
+        unreachable!("it creates a topic");
+    };
+    created.config.get_or_insert_default().flush = flush.into();
+    cluster.done(Change::CreateTopic(created));
+    for spu in [3, 2, 1] {
+        cluster.offline(spu);
+    }
+    cluster
+}
+
+#[test]
+fn a_damaged_copy_that_starts_first_waits_for_the_others() {
+    for flush in [v1::FlushPolicy::Os, v1::FlushPolicy::Ack] {
+        for (log_end, longest) in [(None, 2), (Some(ENDS - 30), 2), (Some(ENDS - 1), 1)] {
+            let mut cluster = stopped(2, flush);
+            come_back(&mut cluster, 1, log_end, false);
+            come_back(&mut cluster, 3, Some(ENDS - 20), false);
+            assert_eq!(cluster.p().leader, None, "2 has every record");
+            come_back(&mut cluster, 2, Some(ENDS), false);
+            assert_eq!((cluster.leader(), cluster.p().lossy_epoch.0), (2, 0));
+
+            // Node 1 has gone on alone, so nobody knows who has most.
+            let mut cluster = stopped(1, flush);
+            come_back(&mut cluster, 1, log_end, false);
+            come_back(&mut cluster, 3, Some(ENDS - 20), false);
+            assert_eq!(cluster.p().leader, None, "{flush:?} {log_end:?}");
+            come_back(&mut cluster, 2, Some(ENDS - 10), false);
+            assert_eq!((cluster.leader(), cluster.set()), (longest, vec![longest]));
+            assert_eq!(cluster.p().lossy_epoch, cluster.p().leader_epoch, "records may be lost");
+        }
+    }
+}
+
+#[test]
+fn the_last_complete_copy_waits_for_nobody_unless_it_is_damaged() {
+    for flush in [v1::FlushPolicy::Os, v1::FlushPolicy::Ack] {
+        for (log_end, cache_lost) in [(ENDS, false), (ENDS - 1, true)] {
+            let mut cluster = stopped(1, flush);
+            come_back(&mut cluster, 1, Some(log_end), cache_lost);
+            assert_eq!(cluster.leader(), 1, "{flush:?} {log_end}");
+        }
+    }
+}
+
+#[test]
+fn an_operator_ends_the_wait_for_other_copies() {
+    let mut cluster = stopped(1, v1::FlushPolicy::Os);
+    come_back(&mut cluster, 1, None, false);
+    cluster.done(Change::ForceLeader(v1::ForceLeader {
+        topic_id: TOPIC.to_bytes(),
+        partition_epoch: cluster.p().partition_epoch.0,
+        leader: 1,
+        leader_incarnation: cluster.incarnation(1),
+        ..Default::default()
+    }));
+    cluster.register_as(1, 10, &[(3, 5)]);
+    assert_eq!(cluster.leader(), 1, "a later power loss does not begin it again");
 }

@@ -65,6 +65,7 @@ pub enum Fatal {
 /// The running link. Dropping it stops everything but the heartbeat lane, which [`ControlLink::stop`] stops.
 pub struct ControlLink {
     controllers: Controllers,
+    node: NodeHandle,
     settings: ControlSettings,
     images: watch::Receiver<Arc<MetadataImage>>,
     registered: watch::Receiver<Option<Incarnation>>,
@@ -119,7 +120,17 @@ impl ControlLink {
             stopping: stopping_seen,
         };
         let lane = tasks.spawn_lane("heartbeat", move || Box::pin(lane.run()));
-        Self { controllers, settings, images, registered, fatal, stopping, lane, _tasks: running }
+        Self {
+            controllers,
+            node: node.clone(),
+            settings,
+            images,
+            registered,
+            fatal,
+            stopping,
+            lane,
+            _tasks: running,
+        }
     }
 
     /// Waits until the node must stop because of its configuration. Cancel safe.
@@ -163,6 +174,8 @@ impl ControlLink {
             cluster_id: self.settings.cluster_id.to_bytes(),
             spu_id: self.settings.spu_id.0,
             incarnation: incarnation.0,
+            // A disk that hangs must leave time for the handover.
+            volumes: self.node.fresh_volume_facts(limit / 10).await,
         };
         let called = self
             .controllers

@@ -18,6 +18,8 @@ pub struct Follower {
     /// Leader epoch of the last election that may have lost committed records; 0 if there was none. A log
     /// whose last record is older may be truncated below its high watermark.
     pub lossy_epoch: LeaderEpoch,
+    /// True while it keeps records that its restarted leader lacks, and asks for a place in the in-sync set.
+    pub has_more: bool,
 }
 
 /// Reason for which a follower stops following its leader.
@@ -33,10 +35,10 @@ pub enum StopReason {
         /// High watermark of this follower.
         high_watermark: Offset,
     },
-    /// This log continues that of a leader which may run on an old copy. The records behind it may be committed.
+    /// This log is ahead of that of a leader which may run on an old copy. The difference may be committed.
     #[error("the leader has restarted, and only has the records up to offset {to}")]
     LeaderMayBeOld {
-        /// End of the log with which the leader began.
+        /// End of the records that both logs have.
         to: Offset,
         /// High watermark of this follower. It may be older than the last start.
         high_watermark: Offset,
@@ -101,7 +103,7 @@ pub struct Asked {
 impl Follower {
     /// Starts to follow.
     pub fn new(leader: SpuId, epoch: LeaderEpoch) -> Self {
-        Self { leader, epoch, stopped: None, lossy_epoch: LeaderEpoch(0) }
+        Self { leader, epoch, stopped: None, lossy_epoch: LeaderEpoch(0), has_more: false }
     }
 
     /// Sets the epoch of the last election that may have lost committed records.
@@ -158,23 +160,42 @@ impl Follower {
         steps
     }
 
-    /// Stops if this log holds the whole log with which an unproven leader `began`, and more. The high watermark can't tell
-    /// whether the rest is committed, because a restart sets it back. Only for a replica that may take over: that loses
-    /// no committed record, whichever of the two copies is old.
-    pub fn doubt_leader(
-        &mut self,
+    /// True if this log holds the whole log with which an unproven leader `began`, and more. The high watermark can't tell
+    /// whether the rest is committed, because a restart sets it back.
+    pub fn extends(
+        &self,
         own: OwnLog,
         began: Asked,
         lookup: impl Fn(LeaderEpoch) -> Option<EpochEnd>,
-    ) -> Option<FollowerStep> {
+    ) -> bool {
         let leader = Position::of(began.log_end, began.last_epoch, (own.log_start, own.log_end), lookup);
-        // Below the high watermark there is no doubt, and the answer itself stops the follower.
-        let has_more = (own.high_watermark..own.log_end).contains(&began.log_end);
-        let follows_already = own.last_epoch >= Some(self.epoch);
-        if self.stopped.is_some() || follows_already || leader != Position::Continues || !has_more {
-            return None;
-        }
-        let reason = StopReason::LeaderMayBeOld { to: began.log_end, high_watermark: own.high_watermark };
+        self.may_doubt(own) && leader == Position::Continues && began.log_end < own.log_end
+    }
+
+    fn may_doubt(&self, own: OwnLog) -> bool {
+        self.stopped.is_none() && own.last_epoch < Some(self.epoch)
+    }
+
+    /// Stops if this log is ahead of the log with which an unproven leader `began`. Only for a replica that may take over.
+    ///
+    /// It is ahead if it [extends](Self::extends) that log. It is also ahead if it has records of a later epoch in the
+    /// place of records that the leader does not know to be `committed`.
+    pub fn doubt_leader(
+        &mut self,
+        own: OwnLog,
+        (began, committed): (Asked, Offset),
+        lookup: impl Fn(LeaderEpoch) -> Option<EpochEnd>,
+    ) -> Option<FollowerStep> {
+        let same_epoch = began.last_epoch.and_then(|epoch| lookup(epoch).filter(|mine| mine.epoch == epoch));
+        let common = same_epoch.map_or(own.high_watermark, |mine| mine.end).min(began.log_end);
+        let is_later = own.last_epoch > began.last_epoch && common >= committed.max(own.high_watermark);
+        let to = match self.extends(own, began, &lookup) {
+            // Below the high watermark there is no doubt, and the answer itself stops the follower.
+            true if began.log_end >= own.high_watermark => began.log_end,
+            false if is_later && self.may_doubt(own) => common,
+            true | false => return None,
+        };
+        let reason = StopReason::LeaderMayBeOld { to, high_watermark: own.high_watermark };
         self.stopped = Some(reason.clone());
         Some(FollowerStep::Stop(reason))
     }
@@ -237,29 +258,36 @@ mod tests {
     }
 
     #[test]
-    fn only_a_log_that_continues_that_of_an_unproven_leader_doubts_it() {
-        // Last epoch and end of the leader's log, own high watermark.
-        for (epoch, end, high_watermark, doubts) in [
-            (4, 15, 0, true),
-            (4, 15, 15, true),
-            (2, 10, 5, true),
-            (0, 0, 0, true),
-            (4, 20, 0, false),
-            (4, 25, 0, false),
-            (2, 12, 0, false),
-            (3, 12, 0, false),
-            (5, 15, 0, false),
-            (4, 15, 16, false),
+    fn only_a_log_that_is_ahead_of_that_of_an_unproven_leader_doubts_it() {
+        // Last epoch, end and high watermark of the leader's log; own high watermark.
+        for (epoch, end, committed, high_watermark, extends, doubts) in [
+            (4, 15, 15, 0, true, true),
+            (4, 15, 0, 15, true, true),
+            (2, 10, 0, 5, true, true),
+            (0, 0, 0, 0, true, true),
+            (4, 20, 0, 0, false, false),
+            (4, 25, 0, 0, false, false),
+            (2, 12, 10, 0, false, true),
+            (2, 12, 11, 0, false, false),
+            (2, 12, 0, 11, false, false),
+            (3, 12, 5, 5, false, true),
+            (3, 12, 6, 5, false, false),
+            (5, 15, 0, 0, false, false),
+            (4, 15, 0, 16, true, false),
         ] {
             let mut follower = Follower::new(SpuId(1), LeaderEpoch(6));
             let began = Asked { log_end: at(end), last_epoch: (epoch > 0).then_some(LeaderEpoch(epoch)) };
-            let step = follower.doubt_leader(own(0, high_watermark, 20), began, lookup);
+            assert_eq!(follower.extends(own(0, high_watermark, 20), began, lookup), extends, "{began:?}");
+            let step = follower.doubt_leader(own(0, high_watermark, 20), (began, at(committed)), lookup);
             assert_eq!((step.is_some(), follower.stopped.is_some()), (doubts, doubts), "{began:?}");
             follower.yield_to_leader();
             assert_eq!(follower.stopped, None);
         }
         let late = Asked { log_end: at(10), last_epoch: Some(LeaderEpoch(2)) };
-        assert_eq!(Follower::new(SpuId(1), LeaderEpoch(4)).doubt_leader(own(0, 0, 20), late, lookup), None);
+        assert_eq!(
+            Follower::new(SpuId(1), LeaderEpoch(4)).doubt_leader(own(0, 0, 20), (late, at(0)), lookup),
+            None
+        );
         let mut follower = Follower::new(SpuId(1), LeaderEpoch(6));
         follower.cut(own(0, 16, 20), at(15));
         follower.yield_to_leader();

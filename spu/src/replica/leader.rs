@@ -1,5 +1,7 @@
 //! The leader of a partition: progress of its followers, the high watermark, the in-sync set.
 
+mod doubt;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -47,6 +49,8 @@ struct Progress {
     registered: Option<Incarnation>,
     /// Until this time the follower may still tell the controllers that it has more records than this leader.
     may_object_until: Duration,
+    /// Incarnation and time of its last report that it has this leader's first log and more.
+    offered: Option<(Incarnation, Duration)>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -88,20 +92,6 @@ impl Leader {
         leader.follow_assignment(now);
         leader.advance();
         leader
-    }
-
-    /// Says whether the log may be an old copy. Until such a leader has committed a record, it changes no in-sync set
-    /// while a follower may object: that would take away the follower's right to replace it.
-    #[must_use]
-    pub fn unproven(self, is_unproven: bool) -> Self {
-        Self { is_unproven, ..self }
-    }
-
-    /// Notes that a follower was told to truncate its log.
-    pub fn on_diverging(&mut self, spu: SpuId, now: Duration) {
-        if let Some(progress) = self.followers.get_mut(&spu) {
-            progress.may_object_until = now + self.lag_max;
-        }
     }
 
     /// The committed metadata of the partition, as this leader knows it.
@@ -192,7 +182,7 @@ impl Leader {
             progress.caught_up_at = progress.caught_up_at.max(last.at);
         }
         progress.level = position.level;
-        progress.may_object_until = Duration::ZERO;
+        (progress.may_object_until, progress.offered) = (Duration::ZERO, None);
         progress.fetched = Some(Fetch {
             incarnation: position.incarnation,
             ends: position.ends,
@@ -301,8 +291,7 @@ impl Leader {
                 progress.caught_up_at = (progress.caught_up_at + gap).min(now);
             }
         }
-        let is_in_doubt = self.is_unproven && self.high_watermark <= self.epoch_start;
-        if is_in_doubt && self.followers.values().any(|progress| now < progress.may_object_until) {
+        if self.is_in_doubt() && self.followers.values().any(|progress| now < progress.may_object_until) {
             return None;
         }
         if let Some(proposed) = &mut self.proposed {
@@ -313,7 +302,7 @@ impl Leader {
         if now < self.propose_not_before {
             return None;
         }
-        let proposal = self.shrink(now).or_else(|| self.expand(now))?;
+        let proposal = self.invite(now).or_else(|| self.shrink(now)).or_else(|| self.expand(now))?;
         assert!(proposal.in_sync.contains(&self.term.me), "a leader never proposes a set without itself");
         self.proposed = Some(Proposed { proposal: proposal.clone(), send_at: None });
         Some(proposal)
@@ -469,6 +458,7 @@ impl Leader {
                 served: 0,
                 registered: peer.incarnation,
                 may_object_until: Duration::ZERO,
+                offered: None,
             });
             // The follower's node has restarted since, perhaps with an old copy of its directory.
             progress.fetched = progress.fetched.filter(|fetch| Some(fetch.incarnation) >= peer.incarnation);

@@ -94,6 +94,39 @@ fn an_unproven_leader_changes_no_set_while_a_follower_may_object() {
 }
 
 #[test]
+fn an_unproven_leader_invites_a_follower_that_has_more_until_it_has_committed() {
+    let whole = ReportedPosition {
+        incarnation: Incarnation(5),
+        ends: ends(12),
+        level: DiskLevel::Normal,
+        incomplete: false,
+    };
+    let invited = |leader: &mut Leader, position| {
+        leader.on_diverging(SpuId(3), s(0));
+        leader.on_offer(SpuId(3), position, s(0));
+        proposed(leader, 0, 9)
+    };
+    let mut alone = leader(&[1], 1).unproven(true);
+    assert_eq!(invited(&mut alone, whole), Some((0, set(&[1, 3]))));
+    assert!(!alone.on_own_log(ends(11)), "nothing commits without the follower");
+
+    let mut committed = leader(&[1], 1).unproven(true);
+    assert!(committed.on_own_log(ends(11)));
+    assert_eq!(invited(&mut committed, whole), None);
+    assert_eq!(invited(&mut leader(&[1], 1), whole), None, "this log is no old copy");
+    let unsynced = LogEnds { log_end: at(12), durable_end: at(9) };
+    for unfit in [
+        ReportedPosition { incomplete: true, ..whole },
+        ReportedPosition { incarnation: Incarnation(4), ..whole },
+        ReportedPosition { ends: unsynced, ..whole },
+    ] {
+        let synced = Term { flush_ack: true, ..term(1, &[1], 2) };
+        let mut leader = Leader::new(synced, ends(10), at(6), s(3), s(0)).unproven(true);
+        assert_eq!(invited(&mut leader, unfit), None, "{unfit:?}");
+    }
+}
+
+#[test]
 fn with_flush_ack_only_synced_records_count() {
     let mut flushed =
         Leader::new(Term { flush_ack: true, ..term(1, &[1, 2], 1) }, ends(10), at(0), s(3), s(0));

@@ -202,8 +202,9 @@ impl Worker {
         let damaged = self.volume.is_offsets_area(partition)
             && self.volume.log(partition).is_some_and(|log| log.damaged);
         let tracked = || Tracked::new(self.shared.meter.topics.of(partition.topic_id));
-        let replica =
-            self.replicas.entry(*partition).or_insert_with(|| Replica::new(settings.clone(), tracked()));
+        let is_unproven = self.copies.doubts.unsure.contains_key(partition);
+        let new = || Replica { is_unproven, ..Replica::new(settings.clone(), tracked()) };
+        let replica = self.replicas.entry(*partition).or_insert_with(new);
         replica.settings = settings;
         if replica.flush_ack() && wanted.always_synced && !damaged {
             // All acknowledged records were synced, so the loss of the page cache did no harm.

@@ -29,7 +29,7 @@ pub(super) struct Replica {
     /// Leader epoch of the metadata that set the role.
     pub(super) epoch: LeaderEpoch,
     pub(super) settings: LogSettings,
-    /// True if the log was found on the disk and has not caught up with a leader since. It may be an old copy.
+    /// True if the log was found on the disk or replaces a lost one, and has not caught up with a leader since.
     pub(super) is_unproven: bool,
     /// A follower has received all records that may be committed, which end here. It is complete when they count.
     pub(super) complete_at: Option<Offset>,

@@ -24,16 +24,27 @@ impl NodeHandle {
     /// Makes every directory note that the node is about to register with this nonce. Returns when all have
     /// done so, or after 2 s.
     pub async fn announce_run(&self, nonce: RunNonce) {
-        let noted = self.doors().values().map(|door| async move {
+        if !self.ask_all(NOTE_MAX, |reply| Work::RunAnnounced { nonce, reply }).await {
+            tracing::debug!("a volume did not store the new registration in time");
+        }
+    }
+
+    /// Like [`Self::volume_facts`], but counts the latest records, too, on every volume that answers within `limit`.
+    pub async fn fresh_volume_facts(&self, limit: Duration) -> Vec<v1::VolumeFacts> {
+        self.ask_all(limit, |reply| Work::Report { reply }).await;
+        self.volume_facts()
+    }
+
+    /// Returns whether all workers have done the work in time.
+    async fn ask_all(&self, limit: Duration, work: impl Fn(oneshot::Sender<()>) -> Work) -> bool {
+        let asked = self.doors().values().map(|door| async {
             let (reply, done) = oneshot::channel();
-            if door.work.send(Work::RunAnnounced { nonce, reply }).await.is_ok() {
+            if door.work.send(work(reply)).await.is_ok() {
                 // An error means that the worker has ended.
                 drop(done.await);
             }
         });
-        if self.clock().timeout(NOTE_MAX, futures::future::join_all(noted)).await.is_err() {
-            tracing::debug!("a volume did not store the new registration in time");
-        }
+        self.clock().timeout(limit, futures::future::join_all(asked)).await.is_ok()
     }
 
     /// Notes that the controllers accepted a registration. From now on, the controllers remember which
@@ -56,7 +67,12 @@ impl Worker {
         }
         self.tell_late();
         // The registration reports the nonces that the directory knows, and the present state of its
-        // replicas. So publish both now.
+        // replicas.
+        self.publish_all();
+    }
+
+    /// Publishes the figures and the reports of the replicas now.
+    pub(super) fn publish_all(&mut self) {
         (self.disk.shown_at, self.disk.reported_at) = (None, None);
         self.publish(self.now());
     }
@@ -82,16 +98,20 @@ impl Worker {
     }
 
     /// Returns whether the controllers would let this follower replace a leader that lacks records, at the latest when its
-    /// volume has room. An offsets area can't wait for that, because groups must commit on full disks, too.
+    /// volume has room.
     pub(super) fn may_take_over(&self, image: &MetadataImage, partition: &PartitionId) -> bool {
         let me = self.shared.spu;
         let is_complete = image.partition(partition).is_some_and(|info| {
             (info.in_sync.contains(&me.0) || info.eligible.contains(&me.0))
                 && !info.incomplete.contains(&me.0)
         });
-        is_complete
-            && (!self.volume.is_offsets_area(partition)
-                || image.volume_state(me, self.place.volume) == v1::VolumeState::Writable)
+        is_complete && self.can_wait_to_lead(image, partition)
+    }
+
+    /// An offsets area can't wait until its volume has room, because groups must commit on full disks, too.
+    pub(super) fn can_wait_to_lead(&self, image: &MetadataImage, partition: &PartitionId) -> bool {
+        !self.volume.is_offsets_area(partition)
+            || image.volume_state(self.shared.spu, self.place.volume) == v1::VolumeState::Writable
     }
 
     /// Returns whether a replica may lead if the metadata names it as leader. A copy that may lack

@@ -2,10 +2,10 @@
 
 use plimsoll_proto::v1::{self, Acks};
 
-use super::FetchFrom;
 use super::testing::{
     LIMIT, PARTITION, TestCluster, batch, config, job, produce_when_led, read, restart, values,
 };
+use super::{ControlRequest, FetchFrom};
 
 /// Node 2 has two records, but does not know that the second one is committed. Node 1 leads again with only the first.
 async fn led_by_an_old_copy(change: fn(&mut v1::PartitionInfo)) -> TestCluster {
@@ -51,20 +51,48 @@ async fn a_complete_follower_keeps_its_records_while_it_may_take_over() {
         cluster.replicate_until(|| !stopped().is_empty()).await;
         assert_eq!((stopped()[0].leader_epoch, stopped()[0].cut_to), (2, 1));
         replicate_to(&cluster, 2).await;
-        cluster.change(|partition| (partition.in_sync, partition.eligible) = (vec![1], Vec::new()));
-        replicate_to(&cluster, 1).await;
+        commit_without_node_2(&mut cluster).await;
+        fetch_until(&cluster, 2, |now| now.last_epoch == 2).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_that_may_not_take_over_does_not_wait_for_it() {
+async fn a_follower_outside_of_the_set_joins_it_and_keeps_its_records() {
     let lose_records = |partition: &mut v1::PartitionInfo| {
         stay_eligible(partition);
         partition.incomplete = vec![2];
     };
     for change in [leave, lose_records] {
-        replicate_to(&led_by_an_old_copy(change).await, 1).await;
+        let mut cluster = led_by_an_old_copy(change).await;
+        let until = cluster.host.clock.now() + LIMIT;
+        let proposal = loop {
+            assert!(cluster.host.clock.now() < until, "the leader proposes nothing");
+            cluster.replicate_by(2).await;
+            if let Ok(ControlRequest::ChangeInSync(proposal)) = cluster.nodes[0].requests.try_recv() {
+                break proposal;
+            }
+        };
+        assert_eq!(proposal.reason, "has more records than the restarted leader: spu 2");
+        cluster
+            .change(|now| (now.in_sync, now.eligible, now.incomplete) = (vec![1, 2], Vec::new(), Vec::new()));
+        let stopped = || cluster.node(2).handle.volume_facts().remove(0).stopped_replicas;
+        cluster.replicate_until(|| !stopped().is_empty()).await;
+        assert_eq!(cluster.node(2).handle.standing(&PARTITION).await.unwrap().log_end, 2);
     }
+}
+
+/// Lets node 1 commit a record alone.
+async fn commit_without_node_2(cluster: &mut TestCluster) {
+    cluster.image.topics.get_mut(&PARTITION.topic_id).unwrap().config = Some(config(2, 1));
+    cluster.change(|partition| (partition.in_sync, partition.eligible) = (vec![1], Vec::new()));
+    write(cluster, 1, 2, "c").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_does_not_wait_for_a_leader_that_has_committed_without_it() {
+    let mut cluster = led_by_an_old_copy(leave).await;
+    commit_without_node_2(&mut cluster).await;
+    fetch_until(&cluster, 2, |now| now.last_epoch == 2).await;
 }
 
 async fn kill(cluster: &mut TestCluster, id: u32) {

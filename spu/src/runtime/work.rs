@@ -103,6 +103,10 @@ pub(super) enum Work {
         nonce: plimsoll_storage::volume::RunNonce,
         reply: oneshot::Sender<()>,
     },
+    /// The node is about to tell the controllers how much its logs hold.
+    Report {
+        reply: oneshot::Sender<()>,
+    },
     /// The registration was accepted. If `is_old` is true, the directory is an older copy of itself.
     RunAccepted {
         nonce: plimsoll_storage::volume::RunNonce,

@@ -183,6 +183,10 @@ impl Worker {
                 self.on_run_announced(nonce);
                 let _ = reply.send(());
             }
+            Work::Report { reply } => {
+                self.publish_all();
+                let _ = reply.send(());
+            }
             Work::RunAccepted { nonce, is_old } => self.on_run_accepted(nonce, is_old),
             Work::ErrandDone(done) => self.errand_done(*done),
             Work::Stop { reply } => return Some(reply),

@@ -231,7 +231,7 @@ async fn only_nodes_and_controllers_that_know_the_tokens_join() {
 }
 
 /// Copies all files below `from`.
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).expect("made");
     for entry in std::fs::read_dir(from).expect("a folder") {
         let (path, name) = entry.map(|entry| (entry.path(), entry.file_name())).expect("an entry");

@@ -6,6 +6,7 @@ mod damaged_disks;
 mod earlier_data;
 mod missing_disks;
 mod moved_hosts;
+mod old_copies;
 mod open_files;
 mod recorded;
 

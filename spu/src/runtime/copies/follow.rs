@@ -68,6 +68,7 @@ impl Worker {
                 level,
                 paused: replica.paused_until > now || awaits_sync || self.volume.is_reworked(partition),
                 incomplete: log.damaged,
+                has_more: follower.has_more,
             })
         };
         self.replicas.iter().filter_map(follows).collect()
@@ -112,10 +113,11 @@ impl Worker {
         let log_start = if decided { leader_start } else { Offset::ZERO };
         let committed_max = high_watermark.max(offset(answer.epoch_start));
         let mut unproven = None;
+        follower.has_more = false;
         let told = match answer.result {
             Some(replica_batches::Result::Batches(batches)) => LeaderAnswer::Batches(batches),
             Some(replica_batches::Result::Diverging(end)) => {
-                unproven = end.unproven.map(|log| place(log.log_end, log.last_epoch));
+                unproven = end.unproven;
                 LeaderAnswer::Diverging(EpochEnd {
                     epoch: LeaderEpoch(end.epoch),
                     end: offset(end.end_offset),
@@ -140,18 +142,52 @@ impl Worker {
             // An offsets area has a fixed size. First trim it as the leader did, so that the new records fit.
             self.follow_ends(partition, high_watermark, log_start);
         }
+        if unproven
+            .is_some_and(|leader| self.keeps_its_records(partition, leader, (high_watermark, log_start)))
+        {
+            return;
+        }
         let Some(own) = self.own_log(partition) else { return };
-        let unproven = unproven.filter(|_| self.may_take_over(&self.shared.image(), partition));
         let Some(replica) = self.replicas.get_mut(partition) else { return };
         let Role::Follows(follower) = &mut replica.role else { return };
-        let lookup = || epoch_lookup(&self.volume, partition);
-        let doubt = unproven.and_then(|began| follower.doubt_leader(own, began, lookup()));
-        let step = doubt.or_else(|| follower.on_answer(own, asked, told, leader_start, lookup()));
+        let step = follower.on_answer(own, asked, told, leader_start, epoch_lookup(&self.volume, partition));
         let has_failed = step.is_some_and(|step| !self.take_step(partition, step));
         if continues && !has_failed && !self.volume.is_reworked(partition) {
             self.follow_ends(partition, high_watermark, log_start);
             self.compare_with_committed(partition, committed_max);
         }
+    }
+
+    /// Returns whether the follower ignores a truncation, because its leader may be an old copy. It then asks to take over,
+    /// or first for a place in the in-sync set.
+    fn keeps_its_records(
+        &mut self,
+        partition: &PartitionId,
+        leader: v1::UnprovenLog,
+        (high_watermark, log_start): (Offset, Offset),
+    ) -> bool {
+        let (image, now) = (self.shared.image(), self.now());
+        let may_take_over = self.may_take_over(&image, partition);
+        let is_whole = self.volume.log(partition).is_some_and(|log| !log.damaged);
+        let may_join = leader.invites && is_whole && self.can_wait_to_lead(&image, partition);
+        let Some((own, replica)) = self.own_log(partition).zip(self.replicas.get_mut(partition)) else {
+            return false;
+        };
+        let Role::Follows(follower) = &mut replica.role else { return false };
+        let (began, lookup) =
+            (place(leader.log_end, leader.last_epoch), epoch_lookup(&self.volume, partition));
+        if may_take_over {
+            let stop = follower.doubt_leader(own, (began, high_watermark), lookup);
+            return stop.map(|stop| self.take_step(partition, stop)).is_some();
+        }
+        follower.has_more = follower.extends(own, began, lookup) && may_join;
+        if !follower.has_more {
+            return false;
+        }
+        replica.fetch_not_before = now + REFUSED_PAUSE;
+        // As the next leader it must not bring back records that were deleted.
+        self.follow_ends(partition, high_watermark, log_start);
+        true
     }
 
     /// Takes the leader's high watermark and log start, once its batches are appended. Before that, syncs

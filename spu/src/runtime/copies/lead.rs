@@ -136,6 +136,13 @@ impl Worker {
         let log_end = offset(position.log_end);
         let last_epoch = (position.last_epoch > 0).then_some(LeaderEpoch(position.last_epoch));
         let ends = (log.log_start, log.log_end);
+        let durable_end = offset(position.durable_end).min(log_end);
+        let report = ReportedPosition {
+            incarnation,
+            ends: LogEnds { log_end, durable_end },
+            level,
+            incomplete: position.incomplete,
+        };
         match Position::of(log_end, last_epoch, ends, epoch_lookup(&self.volume, partition)) {
             Position::Trimmed => {
                 leader.on_level(spu, level);
@@ -144,10 +151,15 @@ impl Worker {
             Position::Diverging(end) => {
                 leader.on_level(spu, level);
                 leader.on_diverging(spu, now);
+                if position.has_more {
+                    leader.on_offer(spu, report, now);
+                }
+                let invites = leader.is_in_doubt();
                 let began = replica.is_unproven.then(|| LogView { log_end: leader.epoch_start(), ..log });
                 let unproven = began.map(|began| v1::UnprovenLog {
                     last_epoch: self.last_record_epoch(partition, &began).map_or(0, |epoch| epoch.0),
                     log_end: began.log_end.get(),
+                    invites,
                 });
                 Ok(Compared::Diverging(v1::Diverging {
                     epoch: end.epoch.0,
@@ -156,13 +168,6 @@ impl Worker {
                 }))
             }
             Position::Continues => {
-                let durable_end = offset(position.durable_end).min(log_end);
-                let report = ReportedPosition {
-                    incarnation,
-                    ends: LogEnds { log_end, durable_end },
-                    level,
-                    incomplete: position.incomplete,
-                };
                 let moved = leader.on_fetch(spu, report, now).map_err(|stale| {
                     ErrorDetail::not_written(Reason::StaleIncarnation, format!("SPU {spu}: {stale}"))
                 })?;

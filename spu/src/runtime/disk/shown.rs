@@ -166,6 +166,7 @@ impl Worker {
                 log_end: log_end.get(),
                 high_watermark: log.high_watermark.min(log_end).get(),
                 cache_lost: self.is_uncertain(partition),
+                is_damaged: false,
                 lost_end: self.copies.doubts.lost_ends.contains(partition),
             })
         };
