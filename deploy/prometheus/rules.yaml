@@ -148,7 +148,7 @@ groups:
         labels: { severity: page, kind: fault, code: PARTITION_NO_LEADER }
         annotations:
           summary: "{{ $value }} partitions have no leader"
-          remedy: "Bring back the nodes that hold its in-sync replicas."
+          remedy: "Bring back the nodes that hold its replicas. If they will not come back, `plimsoll partition elect PARTITION --dry-run` shows what another leader may lose."
           next: "plimsoll topic describe TOPIC"
 
       - alert: PlimsollUnderReplicated

@@ -10,11 +10,14 @@ use std::ops::ControlFlow;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode, SharedDisk, over_bad_blocks};
-use crate::recovery::dir_of;
+use crate::offsets::AREA_NAME;
+use crate::recovery::{CHECKPOINT_NAME, dir_of};
 use crate::segment::{
     Expect, FileKind, IndexFile, IndexKind, Seal, SparseIndex, WalkEnd, path_of, verify_from,
 };
 use crate::volume::DamagedRange;
+
+const PRELOAD_STEP_BYTES: usize = 64 << 10;
 
 /// A segment as the volume knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,6 +190,17 @@ impl SegmentScrub {
             Err(DiskError::NotFound { .. }) => Ok(false),
             Err(error) => Err(error),
         }
+    }
+}
+
+/// Brings the files of [`crate::volume::Volume::scrub_small_files`] into the page cache, so that the volume need not wait
+/// for the device. That call meets any error again.
+pub fn preload_small_files(disk: &dyn Disk, partition: PartitionId) {
+    let mut unused = vec![0; PRELOAD_STEP_BYTES];
+    for name in [CHECKPOINT_NAME, AREA_NAME] {
+        let Ok(file) = disk.open(&format!("{}/{name}", dir_of(partition)), OpenMode::Read) else { continue };
+        let mut steps = (0..file.len().unwrap_or(0)).step_by(PRELOAD_STEP_BYTES);
+        let _ = steps.try_for_each(|at| file.read_at(&mut unused, at).map(drop));
     }
 }
 

@@ -183,9 +183,9 @@ codes! {
         remedy "Wait, or end it with `plimsoll disk drill --end`."
         next "plimsoll disk";
     PartitionNoLeader "PARTITION_NO_LEADER" Critical
-        cause "No in-sync replica of a partition is on a live node."
+        cause "No live node has a replica of a partition that is known to be complete."
         effect "Producers can't write to it, and consumers can't read new records."
-        remedy "Bring back the nodes that hold its in-sync replicas."
+        remedy "Bring back the nodes that hold its replicas. If they will not come back, `plimsoll partition elect PARTITION --dry-run` shows what another leader may lose."
         next "plimsoll topic describe TOPIC";
     PartitionBelowMinInSync "PARTITION_BELOW_MIN_IN_SYNC" Critical
         cause "A partition has fewer in-sync replicas than its topic requires."

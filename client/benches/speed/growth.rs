@@ -28,6 +28,7 @@ type Line = (String, Vec<f64>);
 pub(crate) async fn run() -> Result<()> {
     let mut lines: Vec<Line> = Vec::new();
     let (mut p99_of_one, mut p99_of_thousand, mut p99_of_small) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut batch_kib, mut plain_share) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         let ours = Ours::start(VOLUME_BYTES).await?;
         for (at, (name, rate)) in rates(&ours).await?.into_iter().enumerate() {
@@ -37,6 +38,9 @@ pub(crate) async fn run() -> Result<()> {
             }
         }
         let producer = |topic| ours.client.producer(topic);
+        let batch_bytes = keyed_batch_bytes(&ours, producer("of-1000").build().await?).await?;
+        batch_kib.push(f64::from(batch_bytes) / 1024.0);
+        plain_share.push(plain_mib_s(1000, batch_bytes).await? / plain_mib_s(1, 256 << 10).await?);
         p99_of_one.push(p99_ms(&ours, producer("of-1").build().await?).await?);
         p99_of_thousand.push(p99_ms(&ours, producer("of-1000").build().await?).await?);
         p99_of_small
@@ -47,6 +51,8 @@ pub(crate) async fn run() -> Result<()> {
     let share = |kind: &str| ratios(of(&format!("1000 {kind}")), of(&format!("1 {kind}")));
     figure("thousand_partitions_share", &share("partitions"), Bar::AtLeast(0.7));
     figure("thousand_partitions_with_keys_share", &share("with keys"), Bar::AtLeast(0.7));
+    figure("thousand_partitions_with_keys_batch_kib", &batch_kib, Bar::None);
+    figure("thousand_plain_files_share", &plain_share, Bar::None);
     figure("one_partition_ack_p99_ms", &p99_of_one, Bar::None);
     figure("thousand_partitions_ack_p99_ms", &p99_of_thousand, Bar::AtMost(50.0));
     figure("thousand_partitions_small_buffer_ack_p99_ms", &p99_of_small, Bar::None);
@@ -91,6 +97,19 @@ async fn p99_ms(ours: &Ours, producer: Producer) -> Result<f64> {
     spawned(send_keyed(ours.clock.clone(), producer.clone(), RECORDS / 10)).await?;
     warm_memory();
     Ok(permille(&mut spawned(latencies(ours.clock.clone(), producer)).await?, 990))
+}
+
+/// Average size of a batch under full load.
+async fn keyed_batch_bytes(ours: &Ours, producer: Producer) -> Result<u32> {
+    warm_memory();
+    spawned(send_keyed(ours.clock.clone(), producer.clone(), RECORDS)).await?;
+    let stats = producer.stats();
+    Ok(u32::try_from(stats.acked_bytes / stats.acked_batches)?)
+}
+
+async fn plain_mib_s(files: u32, piece_bytes: u32) -> Result<f64> {
+    warm_memory();
+    super::plain::spread_mib_s(files, piece_bytes, RECORDS / 1024).await
 }
 
 async fn keyed_rate(ours: &Ours, topic: &str) -> Result<f64> {

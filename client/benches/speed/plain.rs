@@ -33,6 +33,19 @@ pub(crate) async fn write_mib_s(threads: u32, mib: u32) -> Result<f64> {
     Ok(mib_s(batches, BATCH_BYTES, times.iter().map(|(time, _)| *time).max().unwrap_or_default()))
 }
 
+/// Rate in MiB per second of one thread that appends pieces of this size to several files in turn, without a sync.
+pub(crate) async fn spread_mib_s(files: u32, piece_bytes: u32, mib: u32) -> Result<f64> {
+    let pieces = mib * (1 << 20) / piece_bytes;
+    let write = move |clock: &Clock, folder: &Path| {
+        let files = (0..files).map(|name| create(&folder.join(name.to_string())));
+        let (files, piece) = (files.collect::<io::Result<Vec<File>>>()?, value(piece_bytes as usize));
+        let began = clock.now();
+        files.iter().cycle().zip(0..pieces).try_for_each(|(mut file, _)| file.write_all(&piece))?;
+        Ok(clock.now().saturating_sub(began))
+    };
+    Ok(mib_s(pieces, piece_bytes, on_thread(write).await?))
+}
+
 /// Appends a batch every 10 ms from now on, and begins a new file now and then. Returns the longest time that this took.
 pub(crate) fn longest_wait_ms(lasts: Duration) -> impl Future<Output = Result<f64>> {
     on_thread(move |clock, folder| {

@@ -56,6 +56,8 @@ impl ProducerBuilder {
     /// Sets how long a batch that is not full waits for more records. By default a record is sent at once if
     /// its partition has no batch in flight. Otherwise it waits until those batches are answered, at most 0.1
     /// ms for each partition of the topic. This limit is between 2 and 100 ms.
+    ///
+    /// On a topic with more than 20 partitions, at most 20,000 batches a second leave before they are full.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.settings.linger = Some(linger);
         self

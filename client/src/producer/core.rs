@@ -10,6 +10,7 @@ use tokio::sync::{Notify, broadcast, watch};
 use super::accumulator::Accumulator;
 use super::connection::Streams;
 use super::event::{ProducerEvent, ProducerStats};
+use super::pace::Pace;
 use super::settings::Settings;
 use crate::client::Client;
 
@@ -30,6 +31,7 @@ pub(crate) struct Core {
     partition_count: AtomicU32,
     /// Number of flushes in progress. While there is one, no batch waits for more records.
     pub(crate) flushing: AtomicUsize,
+    pub(crate) pace: Pace,
     pub(crate) streams: Streams,
     spares: Spares,
     pub(crate) counters: Counters,
@@ -75,6 +77,7 @@ impl Core {
             partitions: RwLock::new(Partitions { queues: Arc::default(), closed: false }),
             partition_count: 0.into(),
             flushing: 0.into(),
+            pace: Pace::default(),
             streams: Streams::default(),
             spares: Spares::default(),
             counters: Counters::default(),

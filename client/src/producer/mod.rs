@@ -9,6 +9,7 @@ mod event;
 mod growing;
 mod held;
 mod meaning;
+mod pace;
 mod partitioner;
 mod settings;
 mod sink;

@@ -11,6 +11,7 @@ use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, ProduceRequest, ProduceResponse, Reason, produce_response};
 use tokio::sync::{mpsc, watch};
 
+use super::accumulator::Accumulator;
 use super::connection::{Connection, Destination, Incoming, Lost};
 use super::core::{Core, PartitionQueue, count};
 use super::event::ProducerEvent;
@@ -41,6 +42,8 @@ pub(crate) struct Worker {
     window: Window,
     held: BTreeMap<BatchNo, Held>,
     popped: u64,
+    /// Time at which the open batch may leave although it is not full, if the producer's pace has named one.
+    leaves_at: Option<Duration>,
     connection: Option<Connection>,
     incoming: mpsc::Receiver<Incoming>,
     incoming_sender: mpsc::Sender<Incoming>,
@@ -95,6 +98,7 @@ impl Worker {
             window,
             held: BTreeMap::new(),
             popped: 0,
+            leaves_at: None,
             connection: None,
             incoming,
             incoming_sender,
@@ -150,13 +154,17 @@ impl Worker {
     fn wake_at(&self) -> Option<Duration> {
         let settings = &self.core.settings;
         let accumulator = self.queue.lock();
-        let lingered = if self.window.wants_batch() { accumulator.ready_at(self.linger()) } else { None };
+        let lingered =
+            if self.window.wants_batch() { accumulator.ready_at(self.linger(&accumulator)) } else { None };
         let expired = accumulator.oldest().map(|since| since.saturating_add(settings.deadline));
         [self.window.wake_at(), lingered, expired].into_iter().flatten().min()
     }
 
-    fn linger(&self) -> Duration {
-        self.core.settings.linger(!self.held.is_empty(), self.core.partition_count())
+    fn linger(&self, accumulator: &Accumulator) -> Duration {
+        match self.leaves_at.zip(accumulator.oldest()) {
+            Some((at, since)) => at.saturating_sub(since),
+            None => self.core.settings.linger(!self.held.is_empty(), self.core.partition_count()),
+        }
     }
 
     /// Moves batches into the window as soon as it wants them. Expired batches move at once, so that they
@@ -173,9 +181,17 @@ impl Worker {
                     return;
                 }
                 let flushing = expired || self.core.flushing.load(Ordering::Relaxed) > 0;
-                accumulator.pop(now, self.linger(), flushing)
+                let is_ready = |linger| accumulator.ready_at(linger).is_some_and(|at| at <= now);
+                let is_partial = accumulator.oldest().is_some() && !is_ready(Duration::MAX);
+                if is_partial && !flushing && settings.linger.is_none() && self.held.is_empty() {
+                    self.leaves_at
+                        .get_or_insert_with(|| self.core.pace.next(now, self.core.partition_count()));
+                }
+                let linger = self.linger(&accumulator);
+                accumulator.pop(now, linger, flushing)
             };
             let Some(sealed) = sealed else { return };
+            self.leaves_at = None;
             let deadline = sealed.since.saturating_add(settings.deadline);
             let records = sealed.builder.len();
             // The window may ask to send the batch at once, so the payload must be there first.

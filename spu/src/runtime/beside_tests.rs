@@ -12,7 +12,7 @@ use tokio::sync::oneshot::Receiver;
 use super::testing::{
     LIMIT, PARTITION, TestCluster, batch, config, job, logs_of, produce_when_led, read, values,
 };
-use super::{FetchFrom, FetchJob, Found, ProduceJob, ProduceResult, VolumeTuning};
+use super::{FetchFrom, FetchJob, Found, ListOffsetsJob, ProduceJob, ProduceResult, VolumeTuning};
 use crate::peer::tests::serve;
 
 /// The first topic has `flush = ack`. This one has `flush = os`.
@@ -201,6 +201,90 @@ async fn a_repair_delays_no_other_log_and_its_readers_wait_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_election_during_a_truncation_delays_no_other_log() {
+    let mut cluster = TestCluster::new(2, 256 << 20, config(2, 2)).await;
+    add_topic(&mut cluster, OTHER);
+    goes_on(&cluster, OTHER).await;
+    goes_on(&cluster, PARTITION).await;
+    produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"never committed"))).await;
+    let held = cluster.node(1).disk.hold_syncs();
+    cluster.lead(2);
+    produce_when_led(cluster.node(2), job(2, Acks::Leader, batch(b"never committed"))).await;
+    for leader in [None, Some(1)] {
+        leader.into_iter().for_each(|id| cluster.lead(id));
+        for _ in 0..10 {
+            goes_on(&cluster, OTHER).await;
+        }
+    }
+    held.set(()).unwrap();
+    let answer = produce_when_led(cluster.node(1), job(3, Acks::Leader, batch(b"new"))).await;
+    assert!(matches!(&answer, ProduceResult::Ack(ack) if ack.base_offset == 2), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_requests_for_a_log_that_is_being_emptied_wait_without_delaying_another() {
+    let mut cluster = TestCluster::new(1, 256 << 20, config(1, 1)).await;
+    add_topic(&mut cluster, OTHER);
+    goes_on(&cluster, PARTITION).await;
+    goes_on(&cluster, OTHER).await;
+    let (clock, node, short) = (&cluster.host.clock, cluster.node(1), Duration::from_millis(1));
+    let held = node.disk.hold_syncs();
+    let mut deleted = pin!(node.handle.delete_records(PARTITION, None, LIMIT));
+    clock.timeout(short, &mut deleted).await.unwrap_err();
+    // This answer comes behind the order.
+    clock.timeout(LIMIT, node.handle.standing(&PARTITION)).await.unwrap().unwrap();
+    let mut waiting = Vec::new();
+    for value in [b"a", b"b", b"c"] {
+        waiting.push(node.handle.produce(job(1, Acks::All, batch(value))).await);
+    }
+    let mut copied = pin!(node.handle.read_copy(PARTITION, Offset::ZERO, 10_000));
+    let mut fetched = pin!(read(node, FetchFrom::Offset(Offset::ZERO), false));
+    clock.timeout(short, &mut copied).await.unwrap_err();
+    clock.timeout(short, &mut fetched).await.unwrap_err();
+    goes_on(&cluster, OTHER).await;
+    held.set(()).unwrap();
+    // On a busy machine the callers may have given up by now.
+    let gave_up = |why: v1::ErrorDetail| why.reason() == v1::Reason::VolumeFailed;
+    assert!(
+        deleted.await.map_or_else(gave_up, |start| start.get() == 2),
+        "only the records from before the order"
+    );
+    assert!(copied.await.map_or_else(gave_up, |copy| copy.log_start == 2));
+    assert!(fetched.await.is_err_and(|why| why.reason() == v1::Reason::OffsetTrimmed || gave_up(why)));
+    for answer in waiting {
+        assert!(matches!(answer.await, Ok(ProduceResult::Ack(_))));
+    }
+    assert_eq!(values(&read(node, FetchFrom::Earliest, false).await.unwrap()), ["a", "b", "c"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_registration_waits_for_its_note_and_appends_do_not() {
+    let cluster = two_topics(1).await;
+    let (clock, node) = (&cluster.host.clock, cluster.node(1));
+    let held = node.disk.hold_syncs();
+    let mut announced = pin!(node.handle.announce_run([2; 16]));
+    clock.timeout(Duration::from_millis(50), &mut announced).await.unwrap_err();
+    node.handle.run_accepted([2; 16], &[]);
+    goes_on(&cluster, OTHER).await;
+    held.set(()).unwrap();
+    announced.await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_search_by_time_delays_no_append() {
+    let cluster = two_topics(1).await;
+    let (clock, node) = (&cluster.host.clock, cluster.node(1));
+    node.disk.set_cold();
+    let held = node.disk.hold_syncs();
+    let job = ListOffsetsJob { partition: OTHER, timestamp_ms: Some(0), any_replica: false };
+    let mut found = pin!(node.handle.list_offsets(job));
+    clock.timeout(Duration::from_millis(1), &mut found).await.unwrap_err();
+    goes_on(&cluster, OTHER).await;
+    held.set(()).unwrap();
+    assert_eq!(node.handle.list_offsets(job).await.unwrap().offset_at_timestamp, Some(0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_end_of_a_scrub_delays_no_append() {
     let cluster = two_topics(1).await;
     let (clock, node) = (&cluster.host.clock, cluster.node(1));
@@ -236,7 +320,9 @@ async fn followers_and_consumers_get_records_that_the_page_cache_lacks() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_read_of_old_records_delays_no_append() {
-    for from in [FetchFrom::Earliest, FetchFrom::Offset(Offset::ZERO)] {
+    for (from, wait_max) in
+        [(FetchFrom::Earliest, 2 * LIMIT), (FetchFrom::Offset(Offset::ZERO), Duration::ZERO)]
+    {
         let cluster = two_topics(1).await;
         let (clock, node) = (&cluster.host.clock, cluster.node(1));
         for _ in 0..6 {
@@ -245,7 +331,7 @@ async fn a_slow_read_of_old_records_delays_no_append() {
         }
         node.disk.set_cold();
         let held = node.disk.hold_syncs();
-        let mut fetched = pin!(node.handle.fetch(one_batch(from)));
+        let mut fetched = pin!(node.handle.fetch(FetchJob { wait_max, ..one_batch(from) }));
         clock.timeout(Duration::from_millis(1), &mut fetched).await.unwrap_err();
         goes_on(&cluster, OTHER).await;
         held.set(()).unwrap();

@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::disk::missing::MissingVolume;
 use super::job::{ControlRequest, FetchJob, Fetched, ListOffsetsJob, ProduceJob, ProduceResult};
 use super::refusal;
-use super::work::{Gate, Identity, QueuedProduce, Routes, Shared, VolumeDoor, Work, millis};
+use super::work::{Deletion, Gate, Identity, QueuedProduce, Routes, Shared, VolumeDoor, Work, millis};
 
 /// If a worker has not finished a turn for this long, its volume is stuck. Callers then wait neither for its
 /// answers nor for a place in its full queue.
@@ -245,11 +245,11 @@ impl NodeHandle {
     ///
     /// # Errors
     /// As [`NodeHandle::fetch`]. OFFSET_NOT_AVAILABLE if records before `to` are not committed yet. TIMED_OUT if
-    /// files of an earlier deletion were still being removed after `timeout`; try again.
+    /// files were still being removed after `timeout`; try again.
     pub async fn delete_records(
         &self,
         partition: PartitionId,
-        to: Option<Offset>,
+        mut to: Option<Offset>,
         timeout: Duration,
     ) -> Result<Offset, ErrorDetail> {
         let deadline = self.clock().now() + timeout;
@@ -257,11 +257,12 @@ impl NodeHandle {
             let door = self.read_door(&partition)?;
             let (reply, answer) = oneshot::channel();
             let work = Work::DeleteRecords { partition, to, reply };
-            if let Some(log_start) = self.ask(door, work, answer, Duration::ZERO).await?? {
-                return Ok(log_start);
+            match self.ask(door, work, answer, Duration::ZERO).await?? {
+                Deletion::Done(log_start) => return Ok(log_start),
+                Deletion::Later(fixed) => to = Some(fixed),
             }
             if self.clock().now() >= deadline {
-                let why = "files of an earlier deletion are still being removed; try again";
+                let why = "files are still being removed; try again";
                 return Err(ErrorDetail::not_written(Reason::TimedOut, why));
             }
             self.clock().sleep(DELETE_AGAIN).await;

@@ -17,6 +17,7 @@ mod late;
 mod log_lines;
 mod memory;
 mod node;
+mod postponed;
 mod process;
 mod reconcile;
 mod records;

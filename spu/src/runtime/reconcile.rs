@@ -267,8 +267,11 @@ impl Worker {
 
     fn lead(&mut self, image: &MetadataImage, wanted: &Desired<'_>, epoch: LeaderEpoch) {
         let partition = wanted.partition;
-        // A truncation for the former leader may still move the end of the log.
-        self.volume.finish_rework(&partition);
+        if self.volume.is_reworked(&partition) {
+            // A truncation for the former leader may still move the end of the log.
+            self.unfinished = true;
+            return;
+        }
         let now = self.now();
         let Some(log) = self.volume.log(&partition) else { return };
         if log.last_epoch.is_some_and(|last| last > epoch) {

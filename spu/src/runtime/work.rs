@@ -39,6 +39,15 @@ pub(super) struct QueuedProduce {
     pub(super) reply: oneshot::Sender<ProduceResult>,
 }
 
+/// State of a client's order to delete records.
+#[derive(Debug)]
+pub(super) enum Deletion {
+    /// The log starts here now.
+    Done(Offset),
+    /// The volume must finish an errand first. Ask again for this offset.
+    Later(Offset),
+}
+
 /// All other requests to a worker.
 #[derive(Debug)]
 pub(super) enum Work {
@@ -51,12 +60,11 @@ pub(super) enum Work {
         job: ListOffsetsJob,
         reply: oneshot::Sender<Result<v1::ListOffsetsResponse, v1::ErrorDetail>>,
     },
-    /// Deletes the records before `to`, or all committed ones. The answer is the new log start, or `None` if the
-    /// volume must first finish an earlier deletion.
+    /// Deletes the records before `to`, or all committed ones.
     DeleteRecords {
         partition: PartitionId,
         to: Option<Offset>,
-        reply: oneshot::Sender<Result<Option<Offset>, v1::ErrorDetail>>,
+        reply: oneshot::Sender<Result<Deletion, v1::ErrorDetail>>,
     },
     /// A follower fetches from replicas that this node leads.
     Replicate(ReplicateWork),
@@ -101,6 +109,10 @@ pub(super) enum Work {
     /// The node is about to ask for a registration.
     RunAnnounced {
         nonce: plimsoll_storage::volume::RunNonce,
+        reply: oneshot::Sender<()>,
+    },
+    /// Replies when the note of a registration is durable.
+    RunNoted {
         reply: oneshot::Sender<()>,
     },
     /// The node is about to tell the controllers how much its logs hold.

@@ -104,7 +104,7 @@ impl Worker {
             let mut stop = self.on_wake(wake);
             for _ in 0..WORKS_A_TURN {
                 let Ok(work) = self.inbox.work.try_recv() else { break };
-                stop = stop.or(self.on_work(work));
+                stop = stop.or(self.take_work(work));
             }
             self.release_held();
             for _ in 0..PRODUCES_A_TURN {
@@ -142,7 +142,7 @@ impl Worker {
     fn on_wake(&mut self, wake: Wake) -> Option<oneshot::Sender<()>> {
         match wake {
             Wake::Produce(queued) => self.on_produce(queued),
-            Wake::Work(work) => return self.on_work(work),
+            Wake::Work(work) => return self.take_work(work),
             Wake::Routes => self.reconcile(),
             Wake::Sample => self.on_sample(),
             Wake::Proposal((partition, epoch, expected, outcome)) => {
@@ -153,7 +153,7 @@ impl Worker {
         None
     }
 
-    fn on_work(&mut self, work: Work) -> Option<oneshot::Sender<()>> {
+    pub(super) fn on_work(&mut self, work: Work) -> Option<oneshot::Sender<()>> {
         match work {
             Work::Fetch { job, deadline, reply } => self.on_fetch(job, deadline, reply),
             Work::ListOffsets { job, reply } => {
@@ -181,6 +181,9 @@ impl Worker {
             Work::Order(order) => self.on_order(order),
             Work::RunAnnounced { nonce, reply } => {
                 self.on_run_announced(nonce);
+                return self.take_work(Work::RunNoted { reply });
+            }
+            Work::RunNoted { reply } => {
                 let _ = reply.send(());
             }
             Work::Report { reply } => {
@@ -230,6 +233,7 @@ impl Worker {
     fn end_turn(&mut self) {
         let now = self.now();
         self.finish_errands();
+        self.resume_postponed();
         self.settle_dirty();
         self.answer_fetchers();
         self.answer_late(now);

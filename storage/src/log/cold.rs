@@ -23,6 +23,8 @@ pub(crate) struct ColdRead {
     bytes: u64,
     /// Position at which the read begins to look for `from`. `None` if the index is not loaded.
     begin: Option<u64>,
+    /// For a search in a sealed segment: its time index tells `from`.
+    timestamp_ms: Option<i64>,
 }
 
 impl ColdRead {
@@ -39,7 +41,11 @@ impl ColdRead {
     }
 
     /// Blocks for as long as the disk takes.
-    pub(crate) fn run(&self, disk: &dyn Disk) {
+    pub(crate) fn run(&mut self, disk: &dyn Disk) {
+        if let Some(timestamp_ms) = self.timestamp_ms {
+            let times = load_index(disk, &self.dir, self.base, FileKind::TimeIndex, IndexKind::Times);
+            self.from = offset_before(&times.unwrap_or_default(), timestamp_ms).unwrap_or(self.base);
+        }
         let index = || load_index(disk, &self.dir, self.base, FileKind::Index, IndexKind::Offsets);
         let begin = self.begin.unwrap_or_else(|| self.begin_by(&index().unwrap_or_default()));
         let Ok(file) = self.open(disk, FileKind::Log) else { return };
@@ -50,7 +56,32 @@ impl ColdRead {
     }
 }
 
+/// Returns the last offset that a time index has before this time.
+pub(super) fn offset_before(times: &SparseIndex, timestamp_ms: i64) -> Option<Offset> {
+    let (_, offset) = times.floor(u64::try_from(timestamp_ms.saturating_sub(1)).ok()?)?;
+    Offset::new(offset).ok()
+}
+
 impl PartitionLog {
+    /// Returns the reads with which a search by time begins. `None` if all records are earlier.
+    pub(crate) fn cold_search(&self, timestamp_ms: i64) -> Option<ColdRead> {
+        let read = |base, size| {
+            let (dir, bytes) = (self.dir.clone(), READ_BYTES_MIN);
+            ColdRead { dir, base, size, from: base, bytes, begin: None, timestamp_ms: None }
+        };
+        if let Some(sealed) = self.sealed.iter().find(|sealed| sealed.max_timestamp_ms >= timestamp_ms) {
+            return Some(ColdRead {
+                timestamp_ms: Some(timestamp_ms),
+                ..read(sealed.base_offset, sealed.size_bytes)
+            });
+        }
+        let active = &self.active;
+        let mut read = read(active.base_offset, active.size);
+        read.from = offset_before(&active.times, timestamp_ms).unwrap_or(read.from);
+        read.begin = Some(read.begin_by(&active.index));
+        (active.max_timestamp_ms >= timestamp_ms).then_some(read)
+    }
+
     /// Returns the work for another thread if the page cache lacks the beginning or the end of this read.
     pub(crate) fn cold_read(&mut self, env: &mut Env<'_>, from: Offset, bytes: u64) -> Option<ColdRead> {
         if from < self.log_start || from >= self.log_end() || self.holes.covering(from).is_some() {
@@ -62,7 +93,8 @@ impl PartitionLog {
             None => (self.active.base_offset, self.active.size, self.active.is_open()),
         };
         let bytes = bytes.max(READ_BYTES_MIN);
-        let read = ColdRead { dir: self.dir.clone(), base, size, from, bytes, begin: None };
+        let read =
+            ColdRead { dir: self.dir.clone(), base, size, from, bytes, begin: None, timestamp_ms: None };
         if !is_open && !read.open(env.disk, FileKind::Index).ok()?.is_cached(0) {
             return Some(read);
         }

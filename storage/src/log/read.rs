@@ -179,12 +179,7 @@ impl PartitionLog {
         target: &Target,
         timestamp_ms: i64,
     ) -> Result<Option<Offset>, ReadError> {
-        let floor = |times: &SparseIndex| {
-            u64::try_from(timestamp_ms.saturating_sub(1))
-                .ok()
-                .and_then(|t| times.floor(t))
-                .map(|(_, offset)| offset)
-        };
+        let floor = |times: &SparseIndex| super::cold::offset_before(times, timestamp_ms);
         let from = match target.is_active {
             true => floor(&self.active.times),
             false => env
@@ -194,7 +189,7 @@ impl PartitionLog {
                 .ok()
                 .and_then(|times| floor(&times)),
         };
-        let from = from.and_then(|o| Offset::new(o).ok()).unwrap_or(target.base_offset);
+        let from = from.unwrap_or(target.base_offset);
         let from = from.clamp(target.base_offset, target.end_offset);
         let start = match self.holes.covering(from) {
             Some(hole) => self.holes.behind(hole.from).ok_or(ReadError::from(hole))?,

@@ -1,6 +1,7 @@
 //! A replica of an offsets log: the ring, the state from its batches, and its ends.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use plimsoll_proto::batch::{self, BatchHeader, Limits};
@@ -96,9 +97,10 @@ impl Batch {
 }
 
 /// See the module.
+#[derive(Clone)]
 pub(crate) struct AreaLog {
     pub(super) id: PartitionId,
-    pub(super) file: Box<dyn DiskFile>,
+    pub(super) file: Arc<dyn DiskFile>,
     pub(super) size: u64,
     pub(super) checkpoint: CheckpointFile,
     pub(super) cuts: Cuts,

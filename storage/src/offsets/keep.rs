@@ -75,7 +75,7 @@ impl AreaLog {
             let _ = disk.remove_file(&path);
             return Err(error);
         }
-        self.file = file;
+        self.file = file.into();
         Ok(true)
     }
 

@@ -80,7 +80,7 @@ pub(crate) fn open_area(
     };
     let mut area = AreaLog {
         id: partition,
-        file,
+        file: file.into(),
         size: wide(ring.len()),
         checkpoint: CheckpointFile::new(checkpoint),
         cuts: Cuts::default(),
@@ -182,7 +182,7 @@ impl AreaLog {
         let chain = crc32c::crc32c(partition.to_string().as_bytes());
         let mut area = Self {
             id: partition,
-            file,
+            file: file.into(),
             size,
             checkpoint: CheckpointFile::new(checkpoint),
             cuts: Cuts::default(),

@@ -189,18 +189,6 @@ impl SlotFile {
         Ok(())
     }
 
-    /// False between a [`SlotFile::put`] and its sync.
-    pub(crate) fn is_synced(&self) -> bool {
-        !self.unsynced
-    }
-
-    /// Notes that `copy`, a clone that another thread had, was synced.
-    pub(crate) fn synced_as(&mut self, copy: &Self) {
-        if copy.sequence == self.sequence {
-            self.unsynced &= copy.unsynced;
-        }
-    }
-
     fn take(&mut self, place: Place) {
         self.sequence += 1;
         self.current = Some(place);
@@ -275,22 +263,6 @@ mod tests {
         let (mut slots, _) = open(&disk);
         assert!(matches!(slots.write(&disk, &[9; 5000]), Err(DiskError::OutOfSpace { .. })));
         assert_eq!(open(&disk).1, Some(vec![4; 4000]), "a larger record needs blocks; the former one stays");
-    }
-
-    #[test]
-    fn the_sync_of_a_clone_counts_only_for_the_content_that_it_knew() {
-        let disk = disk();
-        let mut slots = create(&disk).unwrap();
-        slots.put(&disk, b"first").unwrap();
-        let mut copy = slots.clone();
-        slots.synced_as(&copy);
-        assert!(!slots.is_synced(), "the clone is not synced yet");
-        copy.sync(&disk).unwrap();
-        let mut later = slots.clone();
-        later.put(&disk, b"second").unwrap();
-        later.synced_as(&copy);
-        slots.synced_as(&copy);
-        assert!(slots.is_synced() && !later.is_synced());
     }
 
     #[test]

@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
+use super::area_rework::AreaAway;
 use super::errands::Work;
 use super::{DamagedRange, Deleting, OpenReport, Volume};
 use crate::fs::{Disk, DiskError};
@@ -26,6 +27,8 @@ pub(super) struct AreaEntry {
     checkpoint_at: Duration,
     /// An errand writes its checkpoint.
     is_busy: bool,
+    /// Set during a rework. `area` shows the state from before then.
+    pub(super) away: Option<AreaAway>,
 }
 
 pub(super) type Areas = BTreeMap<PartitionId, AreaEntry>;
@@ -49,7 +52,10 @@ pub(super) fn open_if_area(
         Ok(None) => {}
         Ok(Some(OpenedArea { area, damaged })) => {
             report.damaged.extend(damaged.map(|(from, to)| DamagedRange { partition, from, to }));
-            areas.insert(partition, AreaEntry { area, checkpoint_at: Duration::ZERO, is_busy: false });
+            areas.insert(
+                partition,
+                AreaEntry { area, checkpoint_at: Duration::ZERO, is_busy: false, away: None },
+            );
         }
         Err(error) => report.failed.push((partition, error)),
     }
@@ -82,7 +88,7 @@ impl Volume {
     ) -> Result<Appended, OffsetsError> {
         self.set_time(now, wall_ms);
         self.check_open(0)?;
-        let entry = self.areas.get_mut(partition).ok_or(AppendError::NotFound)?;
+        let entry = self.area_mut(partition).ok_or(AppendError::NotFound)?;
         match entry.area.commit(changes, epoch, wall_ms) {
             Ok(appended) => {
                 self.note_success();
@@ -114,25 +120,26 @@ impl Volume {
 
     /// Notes that a replica that had lost records has caught up.
     pub fn offsets_repaired(&mut self, partition: &PartitionId) {
-        if let Some(entry) = self.areas.get_mut(partition) {
+        if let Some(entry) = self.area_mut(partition) {
             entry.area.repaired();
         }
     }
 
     pub(super) fn insert_area(&mut self, partition: PartitionId, area: AreaLog) {
         self.accounts.used_bytes += area.disk_bytes();
-        self.areas.insert(partition, AreaEntry { area, checkpoint_at: self.time.now, is_busy: false });
+        self.areas
+            .insert(partition, AreaEntry { area, checkpoint_at: self.time.now, is_busy: false, away: None });
     }
 
     pub(super) fn end_area_checkpoint(
         &mut self,
         partition: &PartitionId,
-        errand: &LogErrand,
-        result: &Result<(), DiskError>,
+        errand: LogErrand,
+        result: Result<(), DiskError>,
     ) {
         if let Some(entry) = self.areas.get_mut(partition) {
             entry.is_busy = false;
-            entry.area.end_errand(errand, result);
+            entry.end_errand(errand, result);
         }
     }
 
@@ -142,7 +149,7 @@ impl Volume {
         batches: &Bytes,
     ) -> Result<Appended, AppendError> {
         self.check_open(0)?;
-        let entry = self.areas.get_mut(partition).ok_or(AppendError::NotFound)?;
+        let entry = self.area_mut(partition).ok_or(AppendError::NotFound)?;
         match entry.area.append_as_follower(batches) {
             Ok(appended) => {
                 self.note_success();
@@ -163,11 +170,12 @@ impl Volume {
     }
 
     pub(super) fn sync_area(&mut self, partition: &PartitionId) -> Option<Result<Offset, DiskError>> {
-        let synced = self.areas.get_mut(partition)?.area.sync();
+        let synced = self.area_mut(partition)?.area.sync();
         Some(self.noted(synced))
     }
 
     pub(super) fn cut_area(&mut self, partition: &PartitionId, to: Offset) -> Option<Result<(), DiskError>> {
+        self.finish_area_rework(partition);
         let cut = self.areas.get_mut(partition)?.area.truncate_tail(self.disk.as_ref(), to);
         Some(self.noted(cut))
     }
@@ -177,6 +185,10 @@ impl Volume {
         partition: &PartitionId,
         to: Offset,
     ) -> Option<Result<u64, DiskError>> {
+        if self.areas.get(partition).is_some_and(|entry| entry.away.is_some() && to <= entry.area.log_end()) {
+            return Some(Ok(0));
+        }
+        self.finish_area_rework(partition);
         let entry = self.areas.get_mut(partition)?;
         let is_in_use = self.errands.wanted && self.in_use.by_others(partition, self.time.now);
         if is_in_use && entry.area.may_trim_beside(to) {
@@ -191,7 +203,7 @@ impl Volume {
         Some(self.noted(trimmed).map(|()| 0))
     }
 
-    fn noted<T>(&mut self, result: Result<T, DiskError>) -> Result<T, DiskError> {
+    pub(super) fn noted<T>(&mut self, result: Result<T, DiskError>) -> Result<T, DiskError> {
         if let Err(error) = &result {
             self.note_failure(error, 0);
         }
@@ -200,6 +212,7 @@ impl Volume {
 
     /// Marks an area as deleted. Its files are removed like those of any log.
     pub(super) fn mark_area_deleted(&mut self, partition: &PartitionId) -> Result<(), DiskError> {
+        self.finish_area_rework(partition);
         let Some(entry) = self.areas.get_mut(partition) else { return Ok(()) };
         let marked = entry.area.mark_deleted(self.disk.as_ref());
         self.noted(marked)?;
@@ -216,7 +229,8 @@ impl Volume {
         let interval = self.settings.checkpoint_interval;
         let mut failure = None;
         for (partition, entry) in &mut self.areas {
-            if entry.checkpoint_at <= now && entry.area.is_changed() && !entry.is_busy {
+            if entry.checkpoint_at <= now && entry.area.is_changed() && !entry.is_busy && entry.away.is_none()
+            {
                 entry.checkpoint_at = now + interval;
                 if self.errands.wanted
                     && let Some(errand) = entry.area.begin_checkpoint()

@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use super::Volume;
+use super::note::{Note, Subject};
 use crate::fs::{Disk, DiskError};
 use crate::slots::SlotFile;
 
@@ -20,7 +21,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(super) struct ClockNote {
-    slots: SlotFile,
+    pub(super) note: Note,
     ahead_ms: i64,
     again_at: Duration,
 }
@@ -34,7 +35,19 @@ impl ClockNote {
     pub(super) fn open(disk: &dyn Disk) -> Result<Self, DiskError> {
         let (slots, payload) = SlotFile::open_or_absent(disk, FILE, MAGIC)?;
         let noted = payload.and_then(|payload| payload.try_into().ok());
-        Ok(Self { slots, ahead_ms: noted.map_or(0, i64::from_be_bytes), again_at: Duration::ZERO })
+        Ok(Self {
+            note: Note::new(slots),
+            ahead_ms: noted.map_or(0, i64::from_be_bytes),
+            again_at: Duration::ZERO,
+        })
+    }
+
+    /// Takes the content that is durable now; `None` after a failed write.
+    pub(super) fn written(&mut self, payload: Option<Vec<u8>>, now: Duration) {
+        match payload.and_then(|payload| payload.try_into().ok()) {
+            Some(bytes) => self.ahead_ms = i64::from_be_bytes(bytes),
+            None => self.again_at = now.saturating_add(PAUSE),
+        }
     }
 }
 
@@ -47,19 +60,14 @@ impl Volume {
     /// Notes that the wall clock is ahead of cluster time by `ahead_ms` at `now`. The value is written only
     /// if it has changed by more than drift.
     pub fn note_clock(&mut self, now: Duration, ahead_ms: i64) {
-        let note = &mut self.clock_note;
-        if note.ahead_ms.abs_diff(ahead_ms) < NOTED_FROM_MS || now < note.again_at {
+        let ClockNote { note, ahead_ms: noted_ms, again_at } = &self.clock_note;
+        if noted_ms.abs_diff(ahead_ms) < NOTED_FROM_MS || now < *again_at || note.is_busy {
             return;
         }
-        let disk = self.disk.as_ref();
-        match note.slots.write(disk, &ahead_ms.to_be_bytes()).and_then(|()| disk.sync_dir("")) {
-            Ok(()) => note.ahead_ms = ahead_ms,
-            Err(error) => {
-                note.again_at = now.saturating_add(PAUSE);
-                if matches!(error, DiskError::VolumeFailed { .. }) {
-                    self.note_failure(&error, 0);
-                }
-            }
+        self.time.now = self.time.now.max(now);
+        let written = self.write_note(Subject::Clock, ahead_ms.to_be_bytes().to_vec(), self.takes_records());
+        if let Err(error @ DiskError::VolumeFailed { .. }) = written {
+            self.note_failure(&error, 0);
         }
     }
 }

@@ -10,18 +10,25 @@ use super::errands::{Finished, Work};
 /// Largest number of reads in errands, and of finished ones that are remembered.
 const READS_MAX: usize = 512;
 
+/// The beginning of a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Sought {
+    Offset(Offset),
+    TimestampMs(i64),
+}
+
 #[derive(Debug, Default)]
 pub(super) struct ColdReads {
-    in_flight: BTreeSet<(PartitionId, Offset)>,
+    in_flight: BTreeSet<(PartitionId, Sought)>,
     /// These reads do not wait again, even if the page cache has already dropped their bytes.
-    brought: VecDeque<(PartitionId, Offset)>,
+    brought: VecDeque<(PartitionId, Sought)>,
 }
 
 impl Volume {
     /// Returns true if [`Volume::read`] would wait for the device, and an errand does that instead.
     /// [`Volume::take_finished`] tells when to ask again.
     pub fn read_soon(&mut self, partition: &PartitionId, from: Offset, bytes: usize) -> bool {
-        let at = (*partition, from);
+        let at = (*partition, Sought::Offset(from));
         if self.cold_reads.in_flight.contains(&at) || self.is_reworked(partition) {
             return true;
         }
@@ -36,7 +43,25 @@ impl Volume {
         true
     }
 
-    pub(super) fn end_read(&mut self, at: (PartitionId, Offset)) {
+    /// As [`Volume::read_soon`], for [`Volume::offset_at`]. While logs get records, an errand prepares every search.
+    pub fn search_soon(&mut self, partition: &PartitionId, timestamp_ms: i64) -> bool {
+        let at = (*partition, Sought::TimestampMs(timestamp_ms));
+        if self.cold_reads.in_flight.contains(&at) || self.is_reworked(partition) {
+            return true;
+        }
+        let brought = self.cold_reads.brought.iter().position(|brought| *brought == at);
+        let is_ready = brought.and_then(|index| self.cold_reads.brought.remove(index)).is_some();
+        if is_ready || !self.takes_records() || self.cold_reads.in_flight.len() >= READS_MAX {
+            return false;
+        }
+        let read = self.logs.get(partition).and_then(|entry| entry.log.cold_search(timestamp_ms));
+        let Some(read) = read else { return false };
+        self.cold_reads.in_flight.insert(at);
+        self.errands.waiting.push(Work::Read { at, read });
+        true
+    }
+
+    pub(super) fn end_read(&mut self, at: (PartitionId, Sought)) {
         let ColdReads { in_flight, brought } = &mut self.cold_reads;
         in_flight.remove(&at);
         brought.push_front(at);

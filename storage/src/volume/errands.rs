@@ -6,16 +6,18 @@
 
 use std::sync::{Arc, PoisonError, RwLock};
 
-use plimsoll_proto::ids::{Offset, PartitionId};
+use plimsoll_proto::ids::PartitionId;
 
+use super::area_rework::AreaBench;
+use super::cold::Sought;
 use super::create::NewLog;
 use super::flush::{self, Flush};
+use super::note::NoteWrite;
 use super::rework::SharedBench;
 use super::{Entry, Volume};
 use crate::fs::{Disk, DiskError, OpenMode, SharedDisk};
 use crate::log::{AppendError, ColdRead, FileRange, LogErrand, Removal};
 use crate::segment::AheadSegment;
-use crate::slots::SlotFile;
 
 /// A piece of work for another thread. If an errand is dropped, the volume regards it as in flight forever
 /// and does not start it again.
@@ -38,7 +40,7 @@ pub enum Finished {
     Synced(PartitionId),
     /// After [`Volume::sync_soon`]: call [`Volume::sync`], which succeeds or tells the error.
     NotSynced(PartitionId),
-    /// After [`Volume::read_soon`].
+    /// After [`Volume::read_soon`] or [`Volume::search_soon`].
     Read(PartitionId),
     /// After [`Volume::create_soon`].
     Created,
@@ -54,8 +56,12 @@ pub(super) enum Work {
         partition: PartitionId,
         bench: SharedBench,
     },
+    AreaRework {
+        partition: PartitionId,
+        bench: AreaBench,
+    },
     Read {
-        at: (PartitionId, Offset),
+        at: (PartitionId, Sought),
         read: ColdRead,
     },
     /// The checkpoint of an offsets area. After a trim, commits need it to get room.
@@ -69,8 +75,7 @@ pub(super) enum Work {
         number: u64,
         errand: LogErrand,
     },
-    /// Syncs the file `runs`.
-    Runs(SlotFile),
+    Note(NoteWrite),
     Remove(Removal),
     /// Removes a file that a repair has set aside.
     Unlink(String),
@@ -109,7 +114,7 @@ impl Advice {
 pub enum ErrandKind {
     /// It makes records durable whose acknowledgements wait.
     Flush,
-    /// It creates, cuts or repairs a log.
+    /// It creates, cuts or repairs a log, or writes a note.
     Create,
     /// It brings old records into the page cache.
     Read,
@@ -145,6 +150,10 @@ impl Errand {
                 bench.run(disk.as_ref());
                 Ok(())
             }
+            Work::AreaRework { bench, .. } => {
+                bench.run(disk.as_ref());
+                Ok(())
+            }
             Work::Unlink(path) => {
                 let _ = disk.remove_file(path);
                 Ok(())
@@ -154,7 +163,7 @@ impl Errand {
                 Ok(())
             }
             Work::Log { errand, .. } | Work::Area { errand, .. } => errand.run(disk.as_ref()),
-            Work::Runs(slots) => slots.sync(disk.as_ref()),
+            Work::Note(note) => note.run(disk.as_ref()),
             Work::Remove(removal) => removal.run(disk.as_ref()),
             Work::Ahead { segment, make: true } => segment.make(disk.as_ref()),
             Work::Ahead { segment, make: false } => segment.remove(disk.as_ref()),
@@ -171,10 +180,10 @@ impl Errand {
     /// kind.
     pub fn kind(&self) -> ErrandKind {
         match self.work {
-            Work::Flush(_) | Work::Area { trims: true, .. } => ErrandKind::Flush,
-            Work::Create(_) | Work::Rework { .. } => ErrandKind::Create,
+            Work::Flush(_) | Work::Area { trims: true, .. } | Work::AreaRework { .. } => ErrandKind::Flush,
+            Work::Create(_) | Work::Rework { .. } | Work::Note(_) => ErrandKind::Create,
             Work::Read { .. } => ErrandKind::Read,
-            Work::Log { .. } | Work::Area { trims: false, .. } | Work::Runs(_) => ErrandKind::Sync,
+            Work::Log { .. } | Work::Area { trims: false, .. } => ErrandKind::Sync,
             Work::Remove(_) | Work::Unlink(_) | Work::Ahead { make: false, .. } => ErrandKind::Remove,
             Work::Ahead { make: true, .. } => ErrandKind::Make,
             Work::Advise(_) => ErrandKind::Advise,
@@ -210,6 +219,8 @@ pub(super) struct Errands {
     pub(super) removals: Vec<Removal>,
     /// Bytes that other threads are freeing.
     being_freed: u64,
+    /// Bytes of the logs that reworks are emptying.
+    pub(super) being_emptied: u64,
     begun: u64,
 }
 
@@ -232,7 +243,7 @@ impl Volume {
     pub fn take_errands(&mut self) -> Vec<Errand> {
         self.begin_flushes();
         self.begin_write_back();
-        self.errands.being_freed = self.pending_bytes();
+        self.errands.being_freed = self.removed_bytes();
         let errands = &mut self.errands;
         let removals = errands.removals.drain(..).map(Work::Remove);
         let errand = |work| Errand { disk: Arc::clone(&self.disk), open: Arc::clone(&errands.open), work };
@@ -251,9 +262,10 @@ impl Volume {
             Work::Create(new) => self.end_create(*new),
             Work::Read { at, .. } => self.end_read(at),
             Work::Rework { partition, bench } => self.end_rework(&partition, &bench),
+            Work::AreaRework { partition, bench } => self.end_area_rework(&partition, &bench),
             Work::Unlink(_) => {}
             Work::Area { partition, errand, .. } => {
-                self.end_area_checkpoint(&partition, &errand, &done.result)
+                self.end_area_checkpoint(&partition, errand, done.result.clone())
             }
             Work::Log { partition, number, errand } => {
                 // If a log was deleted and created again, the result belongs to the old log.
@@ -267,7 +279,7 @@ impl Volume {
                     entry.unsynced_since.get_or_insert(self.time.now);
                 }
             }
-            Work::Runs(slots) => self.runs.slots.synced_as(&slots),
+            Work::Note(note) => self.end_note(note, done.result.is_ok()),
             Work::Remove(removal) => self.end_removal(&removal, &done.result),
             Work::Ahead { segment, make: true } => self.made_ahead(segment, done.result.is_ok()),
             Work::Ahead { segment, make: false } => self.removed_ahead(segment),
@@ -341,8 +353,12 @@ impl Volume {
         self.errands.waiting.push(Work::Ahead { segment, make });
     }
 
-    /// Bytes of removed files that are not free yet.
+    /// Bytes of deleted records that are not free yet.
     pub(super) fn pending_bytes(&self) -> u64 {
+        self.removed_bytes() + self.errands.being_emptied
+    }
+
+    fn removed_bytes(&self) -> u64 {
         self.errands.being_freed + self.errands.removals.iter().map(Removal::bytes).sum::<u64>()
     }
 }

@@ -29,6 +29,11 @@ impl InUse {
         }
     }
 
+    /// True if a log has got records lately.
+    pub(super) fn by_any(&self, now: Duration) -> bool {
+        self.0[0].is_some_and(|(_, at)| now.saturating_sub(at) < IN_USE)
+    }
+
     /// True if slow work for `partition` would probably delay appends to another log.
     pub(super) fn by_others(&self, partition: &PartitionId, now: Duration) -> bool {
         self.0.iter().flatten().any(|(log, at)| log != partition && now.saturating_sub(*at) < IN_USE)
@@ -91,7 +96,8 @@ impl Volume {
         let in_turn =
             wanted.iter().filter(is_later).chain(wanted.iter().filter(|partition| !is_later(partition)));
         let is_free = |partition: &&PartitionId| {
-            self.logs.get(partition).is_none_or(|entry| entry.away.is_none() && !entry.log.is_being_synced())
+            !self.is_reworked(partition)
+                && self.logs.get(partition).is_none_or(|entry| !entry.log.is_being_synced())
         };
         let mut flushes = Vec::new();
         for partition in in_turn.filter(is_free).take(LOGS_MAX).copied().collect::<Vec<_>>() {
@@ -116,7 +122,7 @@ impl Volume {
             let has_synced = errand.is_some() || was_durable;
             match (errand, self.logs.get_mut(&partition), self.areas.get_mut(&partition)) {
                 (Some(errand), Some(entry), _) => entry.end_errand(errand, result.clone()),
-                (Some(errand), None, Some(entry)) => entry.area.end_errand(&errand, &result),
+                (Some(errand), None, Some(entry)) => entry.end_errand(errand, result.clone()),
                 (None, ..) | (_, None, None) => {}
             }
             if let Err(error @ DiskError::VolumeFailed { .. }) = &result {

@@ -10,6 +10,7 @@
 //! Start at [`Volume::open`].
 
 mod ahead;
+mod area_rework;
 mod areas;
 mod clock_note;
 mod cold;
@@ -20,6 +21,7 @@ mod flush;
 mod identity;
 mod level;
 mod mend;
+mod note;
 mod open;
 mod page_cache;
 mod rebuild;
@@ -221,7 +223,7 @@ impl Volume {
         limit: Offset,
         max_bytes: usize,
     ) -> Result<Bytes, ReadError> {
-        if let Some(entry) = self.areas.get(partition) {
+        if let Some(entry) = self.area_mut(partition) {
             let result = entry.area.read(from, limit, max_bytes);
             self.note_read(partition, &result);
             return result;
@@ -287,7 +289,7 @@ impl Volume {
         epoch: LeaderEpoch,
         start: Offset,
     ) -> Result<(), AppendError> {
-        if let Some(entry) = self.areas.get_mut(partition) {
+        if let Some(entry) = self.area_mut(partition) {
             return match entry.area.log_end() {
                 log_end if log_end == start => entry.area.note_epoch(epoch),
                 log_end => Err(AppendError::NotContiguous { found: start, log_end }),
@@ -310,6 +312,9 @@ impl Volume {
             }
         } else if let Some(entry) = self.areas.get_mut(partition) {
             entry.area.set_high_watermark(high_watermark);
+            if let Some(away) = &mut entry.away {
+                away.high_watermark = away.high_watermark.max(high_watermark);
+            }
         }
     }
 

@@ -63,18 +63,16 @@ impl Volume {
             self.reclaim_missing_bytes = plan.missing_bytes;
         }
         let trims = trims(&plan);
-        let (mut freed, mut segments) = (0u64, 0usize);
+        let (mut freed, mut segments, mut more) = (0u64, 0usize, trims.len() > TRIMS_A_TURN);
         for (partition, deletions) in trims.iter().take(TRIMS_A_TURN) {
-            if pressed.is_none() && self.is_locked(partition) {
-                // The next tick tries again.
-                self.time.retention_at = self.time.now;
+            if self.is_locked(partition) && (pressed.is_none() || self.reworks_elsewhere(partition)) {
+                more = true;
                 continue;
             }
             freed += self.carry_out(*partition, deletions, pressed);
             segments += deletions.len();
         }
         let left = plan.bytes.saturating_sub(freed);
-        let more = trims.len() > TRIMS_A_TURN;
         if more {
             // The next tick continues. Retention then goes on even if the pressure ends, and the rest of the
             // wanted space is freed.
@@ -98,10 +96,10 @@ impl Volume {
             ReclaimReason::Pressure => pressed.map_or(TrimmedBy::Pressure, |wanted| wanted.by),
             ReclaimReason::LeaderLogStart => TrimmedBy::OtherCopy,
         };
-        if pressed.is_none() && self.empties(&partition, to) && self.reworks_elsewhere(&partition) {
+        if self.empties(&partition, to) && self.reworks_elsewhere(&partition) {
             let events = deletions.iter().map(reclaimed).collect();
             self.begin_rework(&partition, Step::Trim { to, by, events });
-            return 0;
+            return deletions.iter().map(|deletion| deletion.bytes).sum();
         }
         match self.with_log(&partition, |log, env| log.trim_head(env, to, by)) {
             Some(Ok(freed)) => {

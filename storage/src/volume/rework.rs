@@ -30,6 +30,8 @@ pub enum Rework {
     Trim(Offset),
     /// As [`Volume::skip`].
     Skip(Offset),
+    /// As [`Volume::sync`], for an offsets area that takes no records until then.
+    Sync,
 }
 
 pub(super) enum Step {
@@ -110,6 +112,8 @@ pub(super) struct Away {
     ended: Vec<(LogErrand, Result<(), DiskError>)>,
     /// The high watermark, if the owner has set it meanwhile.
     pub(super) high_watermark: Offset,
+    /// Bytes that the rework will free.
+    frees: u64,
 }
 
 impl Entry {
@@ -129,12 +133,15 @@ impl Volume {
         if !self.reworks_elsewhere(partition) {
             return false;
         }
+        if self.is_offsets_area(partition) {
+            return self.begin_area_rework(partition, rework);
+        }
         let step = match rework {
             Rework::Truncate(to) => Step::Truncate(to),
             Rework::Trim(to) if self.empties(partition, to) => {
                 Step::Trim { to, by: TrimmedBy::OtherCopy, events: Vec::new() }
             }
-            Rework::Trim(_) => return false,
+            Rework::Trim(_) | Rework::Sync => return false,
             Rework::Skip(to) => Step::Skip(to),
         };
         self.begin_rework(partition, step);
@@ -143,7 +150,8 @@ impl Volume {
 
     /// As [`Volume::rework_soon`], for [`Volume::mend`].
     pub fn mend_soon(&mut self, partition: &PartitionId, batches: &Bytes) -> bool {
-        let headers = self.reworks_elsewhere(partition).then(|| verified_headers(batches));
+        let is_possible = self.reworks_elsewhere(partition) && !self.is_offsets_area(partition);
+        let headers = is_possible.then(|| verified_headers(batches));
         let Some(Ok(headers)) = headers else { return false };
         let takes = u64::try_from(self.mend_takes(partition, batches, &headers)).unwrap_or(u64::MAX);
         if self.check_room(WriteClass::FollowerCatchUp, takes, Duration::MAX).is_err() {
@@ -158,14 +166,16 @@ impl Volume {
     /// True while an errand has the log. [`Volume::log`] then shows its state from before.
     pub fn is_reworked(&self, partition: &PartitionId) -> bool {
         self.logs.get(partition).is_some_and(|entry| entry.away.is_some())
+            || self.areas.get(partition).is_some_and(|entry| entry.away.is_some())
     }
 
-    /// When room is short, the owner does the work, because only it has the spare files.
+    /// On a full volume the owner does the work, because only it has the spare files. No append waits then.
     pub(super) fn reworks_elsewhere(&self, partition: &PartitionId) -> bool {
         self.errands.wanted
             && self.in_use.by_others(partition, self.time.now)
-            && self.sensor.view().level < DiskLevel::Throttle
-            && self.logs.get(partition).is_some_and(|entry| entry.away.is_none())
+            && self.sensor.view().level < DiskLevel::ReadOnly
+            && self.log(partition).is_some()
+            && !self.is_reworked(partition)
     }
 
     /// True if a trim would leave no record in the log.
@@ -181,10 +191,13 @@ impl Volume {
         self.handles.close_partition(*partition);
         self.open_logs -= usize::from(entry.log.is_open());
         let log = entry.log.clone();
+        let frees = if matches!(step, Step::Trim { .. }) { log.disk_bytes() } else { 0 };
+        self.errands.being_emptied += frees;
         entry.log.close_file();
         let bench = Bench { log, step, now, wall_ms, capacity_bytes, removals: Vec::new(), outcome: None };
         let bench = SharedBench(Arc::new(Mutex::new(Some(bench))));
-        entry.away = Some(Away { bench: bench.clone(), ended: Vec::new(), high_watermark: Offset::ZERO });
+        entry.away =
+            Some(Away { bench: bench.clone(), ended: Vec::new(), high_watermark: Offset::ZERO, frees });
         self.errands.waiting.push(Work::Rework { partition: *partition, bench });
     }
 
@@ -197,6 +210,7 @@ impl Volume {
 
     /// Waits for the rework of a log, if there is one. Does it here if its errand has not begun.
     pub fn finish_rework(&mut self, partition: &PartitionId) {
+        self.finish_area_rework(partition);
         let Some(away) = self.logs.get_mut(partition).and_then(|entry| entry.away.take()) else { return };
         let taken = away.bench.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         let mut bench = taken.expect("only the owner empties the bench");
@@ -204,6 +218,9 @@ impl Volume {
         let Bench { mut log, step, mut removals, .. } = bench;
         away.ended.iter().for_each(|(errand, result)| log.end_errand(errand, result));
         log.set_high_watermark(away.high_watermark);
+        let is_free = away.frees.saturating_sub(removals.iter().map(Removal::bytes).sum());
+        self.errands.being_emptied -= away.frees;
+        self.running_reclaim.bytes_to_come = self.running_reclaim.bytes_to_come.saturating_sub(is_free);
         self.with_log(partition, |former, env| {
             *former = log;
             env.removals.iter_mut().for_each(|waiting| waiting.append(&mut removals));
@@ -224,6 +241,7 @@ impl Volume {
             }
             (Step::Trim { events, .. }, _) => {
                 self.events.extend(events);
+                self.look_again();
                 Ok(())
             }
             (Step::Truncate(_) | Step::Skip(_) | Step::Mend { .. }, _) => Ok(()),

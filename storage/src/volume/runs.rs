@@ -8,7 +8,7 @@
 //! older copy of itself.
 
 use super::Volume;
-use super::errands::Work;
+use super::note::{Note, Subject};
 use crate::fs::{Disk, DiskError};
 use crate::slots::SlotFile;
 
@@ -24,7 +24,7 @@ pub type RunNonce = [u8; NONCE_BYTES];
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Runs {
-    pub(super) slots: SlotFile,
+    pub(super) note: Note,
     nonces: Vec<RunNonce>,
     scrubbed_ms: Option<u64>,
 }
@@ -38,13 +38,7 @@ impl Runs {
     pub(super) fn open(disk: &dyn Disk) -> Result<Self, DiskError> {
         let (slots, payload) = SlotFile::open_or_absent(disk, FILE, MAGIC)?;
         let (nonces, scrubbed_ms) = decode(&payload.unwrap_or_default());
-        Ok(Self { slots, nonces, scrubbed_ms })
-    }
-
-    fn write(&mut self, disk: &dyn Disk, nonces: Vec<RunNonce>) -> Result<(), DiskError> {
-        self.slots.write(disk, &self.encode(&nonces))?;
-        self.nonces = nonces;
-        Ok(())
+        Ok(Self { note: Note::new(slots), nonces, scrubbed_ms })
     }
 
     fn encode(&self, nonces: &[RunNonce]) -> Vec<u8> {
@@ -71,7 +65,18 @@ impl Volume {
         &self.runs.nonces
     }
 
-    /// Notes that the node is about to ask for a registration. Durable when this returns.
+    /// True while an errand still has to make the last note of a registration durable.
+    pub fn is_noting_runs(&self) -> bool {
+        self.runs.note.is_busy
+    }
+
+    fn write_runs(&mut self, nonces: Vec<RunNonce>) -> Result<(), DiskError> {
+        self.write_note(Subject::Runs, self.runs.encode(&nonces), self.takes_records())?;
+        self.runs.nonces = nonces;
+        Ok(())
+    }
+
+    /// Notes that the node is about to ask for a registration. Durable when [`Volume::is_noting_runs`] is false.
     ///
     /// # Errors
     /// The error of the disk. The directory then looks older than it is.
@@ -84,7 +89,7 @@ impl Volume {
             }
             nonces.push(nonce);
         }
-        self.runs.write(self.disk.as_ref(), nonces)
+        self.write_runs(nonces)
     }
 
     /// Notes that the registration was accepted. Earlier ones no longer count.
@@ -92,7 +97,7 @@ impl Volume {
     /// # Errors
     /// The error of the disk. Nothing depends on this note.
     pub fn run_accepted(&mut self, nonce: RunNonce) -> Result<(), DiskError> {
-        self.runs.write(self.disk.as_ref(), vec![nonce])
+        self.write_runs(vec![nonce])
     }
 
     /// End of the last complete scrub, in milliseconds since 1970. `None` if there was none.
@@ -100,22 +105,13 @@ impl Volume {
         self.runs.scrubbed_ms
     }
 
-    /// Notes that a scrub has read everything. If the owner takes errands, one of them syncs the note.
+    /// Notes that a scrub has read everything. If the owner takes errands, one of them writes the note.
     ///
     /// # Errors
     /// The error of the disk. The next scrub then begins earlier after a restart.
     pub fn scrub_ended(&mut self, wall_ms: u64) -> Result<(), DiskError> {
         self.runs.scrubbed_ms = Some(wall_ms);
-        let payload = self.runs.encode(&self.runs.nonces);
-        if !self.errands.wanted {
-            return self.runs.slots.write(self.disk.as_ref(), &payload);
-        }
-        // A second note would wait for the sync of the first one, which is almost as new.
-        if self.runs.slots.is_synced() {
-            self.runs.slots.put(self.disk.as_ref(), &payload)?;
-        }
-        self.errands.waiting.push(Work::Runs(self.runs.slots.clone()));
-        Ok(())
+        self.write_note(Subject::Runs, self.runs.encode(&self.runs.nonces), self.errands.wanted)
     }
 }
 

@@ -112,7 +112,7 @@ impl Volume {
     /// Replaces bad parts in the file of an offsets area with the state in memory. This happens with the next
     /// commit.
     pub fn renew_offsets(&mut self, partition: &PartitionId) {
-        if let Some(entry) = self.areas.get_mut(partition) {
+        if let Some(entry) = self.area_mut(partition) {
             entry.area.renew();
         }
     }

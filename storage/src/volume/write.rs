@@ -7,6 +7,7 @@ use plimsoll_proto::batch::{self, BatchError, BatchHeader, CheckedBatch, Limits}
 use plimsoll_proto::disk::{DiskCause, WriteClass};
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
+use super::rework::Step;
 use super::{Deleting, Entry, Volume};
 use crate::fs::{DiskError, FailureCause};
 use crate::log::{
@@ -68,7 +69,7 @@ impl Volume {
 
     /// True if [`Volume::delete_partition`] would wait for an errand now.
     pub fn is_locked(&self, partition: &PartitionId) -> bool {
-        self.logs.get(partition).is_some_and(Entry::is_locked)
+        self.is_reworked(partition) || self.logs.get(partition).is_some_and(Entry::is_locked)
     }
 
     /// Removes the files of a log that is being deleted.
@@ -343,7 +344,7 @@ impl Volume {
     }
 
     /// As [`Volume::trim_head`], because an operator ordered to delete these records. The log must be the
-    /// leader's, and `to` at most its high watermark.
+    /// leader's, and `to` at most its high watermark. If a rework empties the log, its start moves afterwards.
     ///
     /// # Errors
     /// As [`Volume::trim_head`].
@@ -358,6 +359,10 @@ impl Volume {
         let waits =
             |entry: &Entry| (entry.is_being_trimmed() || entry.is_locked()) && to <= entry.log.log_end();
         if self.logs.get(partition).is_some_and(waits) {
+            return Ok(0);
+        }
+        if by == TrimmedBy::Operator && self.empties(partition, to) && self.reworks_elsewhere(partition) {
+            self.begin_rework(partition, Step::Trim { to, by, events: Vec::new() });
             return Ok(0);
         }
         let missing = DiskError::NotFound { operation: "trim" };

@@ -72,7 +72,7 @@ async fn nothing_is_served_before_the_others_are_back(damage: impl FnOnce(&Path,
     cluster.spu(1).start().expect("starts");
     assert!(client.wait_metadata(PATIENCE, |image| image.spus[&SpuId(1)].incarnation > run).await);
     assert_eq!(partitions(&client.metadata()).map(|p| p.leader), [0; 4], "{}", cluster.logs());
-    health(&cluster, 2, &["PARTITION", "os-1/0"]).await;
+    health(&cluster, 11, &["PARTITION_NO_LEADER", "os-1/0"]).await;
 
     for spu in [3, 2] {
         cluster.spu(spu).start().expect("starts");

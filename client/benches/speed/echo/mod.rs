@@ -3,7 +3,6 @@
 
 mod server;
 
-use std::path::Path;
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
@@ -108,29 +107,46 @@ pub(crate) fn print(echo: &str, rounds: &[Ceiling]) {
     }
 }
 
-/// Starts the server, measures, and ends it.
+/// Measures each figure once.
 pub(crate) async fn round(framed: bool) -> Result<Ceiling> {
+    with_server(framed, measure).await
+}
+
+/// Longest time between two answers under full load, in milliseconds. The server hands each batch to its other thread,
+/// and touches no disk.
+pub(crate) async fn longest_pause_ms(lasts: Duration) -> Result<f64> {
+    with_server(true, move |mut client| async move { client.longest_pause_ms(lasts).await }).await
+}
+
+/// Starts the server, measures, and ends it.
+async fn with_server<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
+    framed: bool,
+    measure: impl FnOnce(Client) -> F,
+) -> Result<T> {
     let host = Host::real();
     let folder = std::env::temp_dir().join(format!("plimsoll-echo-{:016x}", host.random.next_u64()));
     std::fs::create_dir(&folder)?;
-    let result = round_in(&folder, host.clock, framed).await;
+    let result = async {
+        let (address, program) = (free_address()?, std::env::current_exe()?);
+        let mut server =
+            Server::new("echo", &program, [SERVER, &address], folder.join("log")).with([&folder]);
+        server.start()?;
+        let channel = Network::real().channel(&address, &ChannelOptions::default())?;
+        let mut client =
+            Client { spu: SpuClient::new(channel), clock: host.clock, framed_at: framed.then_some(address) };
+        let result = async {
+            client.wait_started().await?;
+            spawned(measure(client)).await
+        };
+        let failed = |error| format!("{error}; the log of the echo ends:\n{}", server.last_lines(5)).into();
+        result.await.map_err(failed)
+    }
+    .await;
     drop(std::fs::remove_dir_all(&folder));
     result
 }
 
-async fn round_in(folder: &Path, clock: Clock, framed: bool) -> Result<Ceiling> {
-    let address = free_address()?;
-    let program = std::env::current_exe()?;
-    let mut server = Server::new("echo", &program, [SERVER, &address], folder.join("log")).with([folder]);
-    server.start()?;
-    let result = spawned(measure(address, clock, framed)).await;
-    result.map_err(|error| format!("{error}; the log of the echo ends:\n{}", server.last_lines(5)).into())
-}
-
-async fn measure(address: String, clock: Clock, framed: bool) -> Result<Ceiling> {
-    let channel = Network::real().channel(&address, &ChannelOptions::default())?;
-    let mut client = Client { spu: SpuClient::new(channel), clock, framed_at: framed.then_some(address) };
-    client.wait_started().await?;
+async fn measure(mut client: Client) -> Result<Ceiling> {
     let mut one = client.one_by_one(Work::None, CALLS, 100).await?;
     let mut lane = client.one_by_one(Work::Lane, CALLS, 100).await?;
     let mut paced = client.paced().await?;
@@ -265,6 +281,24 @@ impl Client {
             answers.try_next().await?.ok_or("the echo has ended")?;
         }
         Ok(self.rate(began, batches, BATCH_BYTES))
+    }
+
+    async fn longest_pause_ms(&mut self, lasts: Duration) -> Result<f64> {
+        let (requests, outgoing) = mpsc::channel(1);
+        let mut answers = self.open_produce(outgoing.into()).await?;
+        let request = request(Work::Lane, usize::try_from(BATCH_BYTES)?);
+        for _ in 1..IN_FLIGHT {
+            requests.send(request.clone()).await?;
+        }
+        let began = self.clock.now();
+        let (mut last, mut longest) = (began, Duration::ZERO);
+        while last < began + lasts {
+            requests.send(request.clone()).await?;
+            answers.try_next().await?.ok_or("the echo has ended")?;
+            let before = std::mem::replace(&mut last, self.clock.now());
+            longest = longest.max(last.saturating_sub(before));
+        }
+        Ok(longest.as_secs_f64() * 1e3)
     }
 
     /// Counts the bytes that the server sends. Returns the rate in MiB per second.

@@ -141,6 +141,9 @@ impl Worker {
         if batches && self.volume.is_offsets_area(partition) {
             // An offsets area has a fixed size. First trim it as the leader did, so that the new records fit.
             self.follow_ends(partition, high_watermark, log_start);
+            if self.volume.is_reworked(partition) {
+                return;
+            }
         }
         if unproven
             .is_some_and(|leader| self.keeps_its_records(partition, leader, (high_watermark, log_start)))
@@ -236,24 +239,27 @@ impl Worker {
     /// while the leader accepts no records, because it lacks in-sync replicas.
     ///
     /// Returns the offset up to which the replica may claim to have the committed records. An offsets area that is behind
-    /// syncs at once, because it must follow each trim to have room.
+    /// takes no records before the sync has ended, because it must follow each trim to have room.
     fn sync_what_was_left(&mut self, partition: &PartitionId, high_watermark: Offset) -> Offset {
         let counts = self.replicas.get(partition).is_some_and(crate::runtime::replica::Replica::flush_ack);
         let left = self.volume.log(partition).filter(|log| log.durable_end < log.log_end);
         let Some(log) = left.filter(|_| counts && !self.disk.failed) else { return high_watermark };
         if log.durable_end < high_watermark && self.volume.is_offsets_area(partition) {
-            self.sync(partition);
-            return high_watermark;
+            if !self.volume.rework_soon(partition, Rework::Sync) {
+                self.sync(partition);
+                return high_watermark;
+            }
+        } else {
+            self.flush(partition);
         }
-        self.flush(partition);
         self.volume.log(partition).map_or(Offset::ZERO, |log| log.durable_end).min(high_watermark)
     }
 
     /// Does a rework, or lets an errand begin it.
-    fn rework(&mut self, partition: &PartitionId, rework: Rework) -> Result<(), DiskError> {
+    pub(super) fn rework(&mut self, partition: &PartitionId, rework: Rework) -> Result<(), DiskError> {
         let log_end = self.volume.log(partition).map(|log| log.log_end);
         if self.volume.rework_soon(partition, rework) {
-            let keeps_end = matches!(rework, Rework::Trim(to) if Some(to) == log_end);
+            let keeps_end = matches!(rework, Rework::Trim(to) if Some(to) <= log_end);
             self.replicas.entry(*partition).and_modify(|replica| replica.is_end_unknown = !keeps_end);
             return Ok(());
         }
@@ -261,6 +267,7 @@ impl Worker {
             Rework::Truncate(to) => self.volume.truncate_tail(partition, to),
             Rework::Trim(to) => self.volume.trim_head(partition, to).map(drop),
             Rework::Skip(to) => self.volume.skip(partition, to),
+            Rework::Sync => self.volume.sync(partition).map(drop),
         }
     }
 

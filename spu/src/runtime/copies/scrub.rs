@@ -10,8 +10,11 @@ use plimsoll_host::Host;
 use plimsoll_proto::ids::{Offset, PartitionId};
 use plimsoll_proto::v1::{self, ErrorDetail, ScrubbedFile, ScrubbedState};
 use plimsoll_storage::fs::SharedDisk;
-use plimsoll_storage::scrub::{NewIndexes, Scrubbed, SegmentScrub, SegmentToScrub, SmallFiles, Suspected};
+use plimsoll_storage::scrub::{
+    NewIndexes, Scrubbed, SegmentScrub, SegmentToScrub, SmallFiles, Suspected, preload_small_files,
+};
 use plimsoll_storage::volume::DamagedRange;
+use plimsoll_storage::volume::Rework;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::runtime::copies::scrubbed::{Finding, Scrubs};
@@ -149,6 +152,7 @@ impl Lane {
             self.segment(segment).await?;
         }
         for partition in partitions {
+            preload_small_files(self.disk.as_ref(), partition);
             self.ask(|reply| Ask::SmallFiles { partition, reply }).await?;
         }
         self.tell(Ask::Ended).await
@@ -342,7 +346,7 @@ impl Worker {
         }
         self.copies.doubts.cache_lost.insert(*partition);
         self.replicas.entry(*partition).and_modify(|replica| replica.complete_at = None);
-        if let Err(error) = self.volume.truncate_tail(partition, bad) {
+        if let Err(error) = self.rework(partition, Rework::Truncate(bad)) {
             self.report_disk_error("the node can't remove damaged offsets", &error);
         }
     }

@@ -112,7 +112,12 @@ impl Worker {
                     self.find_oldest_of(partition);
                 }
                 Finished::Created => self.reconcile(),
-                Finished::Reworked(partition, result) => self.on_reworked(&partition, result),
+                Finished::Reworked(partition, result) => {
+                    self.on_reworked(&partition, result);
+                    if self.unfinished {
+                        self.reconcile();
+                    }
+                }
             }
         }
     }

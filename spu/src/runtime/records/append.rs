@@ -1,7 +1,7 @@
 //! Appends the batches of producers. The worker checks the leadership, the in-sync set and the free space, in
 //! this order. Then it appends and acknowledges.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use plimsoll_proto::ids::PartitionId;
@@ -24,6 +24,8 @@ pub(in crate::runtime) const WAITING_ACKS_MAX: usize = 65_536;
 #[derive(Default)]
 pub(in crate::runtime) struct Held {
     queue: VecDeque<QueuedProduce>,
+    /// Batches of logs that an errand has. They are older than those of their log in `queue`, and delay no other log.
+    for_reworks: BTreeMap<PartitionId, Vec<QueuedProduce>>,
     bytes: usize,
     /// Time of the next try to append the first one.
     look_again_at: Duration,
@@ -32,7 +34,7 @@ pub(in crate::runtime) struct Held {
 impl Held {
     /// Number and bytes of the batches.
     pub(in crate::runtime) fn size(&self) -> (usize, usize) {
-        (self.queue.len(), self.bytes)
+        (self.queue.len() + self.for_reworks.values().map(Vec::len).sum::<usize>(), self.bytes)
     }
 
     /// Time of the next try, if a batch waits.
@@ -41,7 +43,8 @@ impl Held {
     }
 
     pub(in crate::runtime) fn take_all(&mut self) -> VecDeque<QueuedProduce> {
-        std::mem::take(self).queue
+        let Self { queue, for_reworks, .. } = std::mem::take(self);
+        for_reworks.into_values().flatten().chain(queue).collect()
     }
 }
 
@@ -71,6 +74,13 @@ impl Worker {
 
     /// Appends held batches in order, until one has to wait longer.
     pub(in crate::runtime) fn release_held(&mut self) {
+        let Held { queue, for_reworks, .. } = &mut self.pending.held;
+        for_reworks.retain(|partition, batches| {
+            if !self.volume.is_reworked(partition) {
+                batches.drain(..).rev().for_each(|queued| queue.push_front(queued));
+            }
+            !batches.is_empty()
+        });
         while let Some(queued) = self.pending.held.queue.pop_front() {
             let bytes = queued.job.batch.bytes().len();
             if let Some(queued) = self.try_produce(queued) {
@@ -81,8 +91,14 @@ impl Worker {
         }
     }
 
-    /// Appends or refuses the batch. Gives it back if it has to wait.
+    /// Appends or refuses the batch, or holds it for the end of a rework. Gives it back if it has to wait for room.
     fn try_produce(&mut self, mut queued: QueuedProduce) -> Option<QueuedProduce> {
+        let (held, partition) = (&mut self.pending.held, queued.job.partition);
+        if self.volume.is_reworked(&partition) || held.for_reworks.contains_key(&partition) {
+            held.bytes += queued.job.batch.bytes().len();
+            held.for_reworks.entry(partition).or_default().push(queued);
+            return None;
+        }
         let outcome = match queued.refused.take() {
             Some(refused) => Err(NotAppended::Refused(refused)),
             None => self.append(&queued),

@@ -14,12 +14,15 @@ use tokio::sync::oneshot;
 
 use self::append::Held;
 use self::pace::Pace;
+use super::work::Work;
 
 /// Requests for records that a worker has not answered yet, and the logs that they changed.
 #[derive(Default)]
 pub(in crate::runtime) struct Pending {
     pub(in crate::runtime) held: Held,
     pub(in crate::runtime) pace: Pace,
+    /// Requests that wait for an errand.
+    pub(in crate::runtime) postponed: Vec<Work>,
     /// Fetchers that wait for their positions, each with its leader.
     pub(in crate::runtime) fetchers: Vec<(SpuId, oneshot::Sender<Vec<ReplicaPosition>>)>,
     /// Logs with new records, or with records that need a sync, since the end of the last turn.

@@ -14,11 +14,13 @@ use crate::replica::ProduceRefusal;
 use crate::runtime::job::{FetchFrom, FetchJob, Fetched, ListOffsetsJob};
 use crate::runtime::refusal;
 use crate::runtime::replica::{FetchWaiter, Role};
-use crate::runtime::work::Shared;
+use crate::runtime::work::{Deletion, Shared};
 use crate::runtime::worker::Worker;
 
 /// Largest number of waiting consumers in one worker.
 const WAITERS_MAX: usize = 8192;
+/// Pause between two checks of a consumer that waits for the disk beyond its deadline.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
 /// State of a replica, as consumers may see it.
 #[derive(Clone, Copy, Debug)]
@@ -33,10 +35,14 @@ struct Readable {
 
 enum Outcome {
     Answer(Result<Fetched, ErrorDetail>),
-    /// There are no records yet, or an errand brings them from the device.
-    Later {
+    /// There are no records yet.
+    AtEnd {
         from: Offset,
         readable: Readable,
+    },
+    /// An errand brings the records from the device, or has their log. No deadline ends this wait.
+    OnDisk {
+        from: Offset,
     },
 }
 
@@ -48,21 +54,20 @@ impl Worker {
         reply: oneshot::Sender<Result<Fetched, ErrorDetail>>,
     ) {
         let now = self.now();
-        let may_wait = deadline > now && self.pending.waiters < WAITERS_MAX;
-        match self.read(&job, None, may_wait) {
+        match self.read(&job, None) {
             // Sending fails if the consumer has disconnected. The same applies below.
             Outcome::Answer(answer) => {
                 let asked_at = deadline.saturating_sub(job.wait_max);
                 self.pulse.meter().fetched(self.now().saturating_sub(asked_at));
                 drop(reply.send(answer));
             }
-            Outcome::Later { from, readable } if deadline <= now => {
+            Outcome::AtEnd { from, readable } if deadline <= now => {
                 drop(reply.send(at_end(from, readable)));
             }
-            Outcome::Later { .. } if self.pending.waiters >= WAITERS_MAX => {
+            Outcome::AtEnd { .. } | Outcome::OnDisk { .. } if self.pending.waiters >= WAITERS_MAX => {
                 drop(reply.send(Err(refusal::busy("consumers wait on this volume"))));
             }
-            Outcome::Later { from, .. } => {
+            Outcome::AtEnd { from, .. } | Outcome::OnDisk { from } => {
                 if let Some(replica) = self.replicas.get_mut(&job.partition) {
                     self.pending.waiters += 1;
                     self.pending.waited_on.insert(job.partition);
@@ -72,7 +77,7 @@ impl Worker {
         }
     }
 
-    fn read(&mut self, job: &FetchJob, resume: Option<Offset>, may_wait: bool) -> Outcome {
+    fn read(&mut self, job: &FetchJob, resume: Option<Offset>) -> Outcome {
         let readable = match self.readable(&job.partition, job.any_replica, job.leader_epoch) {
             Ok(readable) => readable,
             Err(detail) => return Outcome::Answer(Err(detail)),
@@ -99,15 +104,11 @@ impl Worker {
             );
             return Outcome::Answer(Err(detail));
         }
-        if from >= readable.high_watermark
-            || (may_wait && self.volume.read_soon(&job.partition, from, job.bytes_max))
-        {
-            return Outcome::Later { from, readable };
+        if from >= readable.high_watermark {
+            return Outcome::AtEnd { from, readable };
         }
-        if self.volume.is_reworked(&job.partition) {
-            // The rework may move the ends of the log.
-            self.volume.finish_rework(&job.partition);
-            return self.read(job, resume, may_wait);
+        if self.volume.read_soon(&job.partition, from, job.bytes_max) {
+            return Outcome::OnDisk { from };
         }
         match self.volume.read(&job.partition, from, readable.high_watermark, job.bytes_max) {
             Ok(batches) => {
@@ -195,14 +196,13 @@ impl Worker {
         })
     }
 
-    /// Deletes the records before `to`, or all committed ones, by order of a client. Returns the new log start.
-    /// `None` if the volume must first finish an earlier deletion. Followers learn the new start with each answer
-    /// to their fetches.
+    /// Deletes the records before `to`, or all committed ones, by order of a client. Followers learn the new
+    /// log start with each answer to their fetches.
     pub(in crate::runtime) fn delete_records(
         &mut self,
         partition: &PartitionId,
         to: Option<Offset>,
-    ) -> Result<Option<Offset>, ErrorDetail> {
+    ) -> Result<Deletion, ErrorDetail> {
         let readable = self.readable(partition, false, None)?;
         if self.volume.is_offsets_area(partition) {
             let why = "the system deletes the records of its own topics";
@@ -223,7 +223,7 @@ impl Worker {
             self.check_failed();
         }
         let log_start = self.volume.log(partition).map(|log| log.log_start);
-        Ok(log_start.filter(|log_start| *log_start >= to))
+        Ok(log_start.filter(|log_start| *log_start >= to).map_or(Deletion::Later(to), Deletion::Done))
     }
 
     /// Called when the high watermark has moved or the role has changed. Answers the consumers that no longer
@@ -231,12 +231,12 @@ impl Worker {
     pub(in crate::runtime) fn serve_waiting_fetches(&mut self, partition: &PartitionId) {
         let Some(replica) = self.replicas.get_mut(partition) else { return };
         for waiter in std::mem::take(&mut replica.waiting_fetches) {
-            match self.read(&waiter.job, Some(waiter.from), true) {
+            match self.read(&waiter.job, Some(waiter.from)) {
                 Outcome::Answer(answer) => {
                     self.pending.waiters -= 1;
                     drop(waiter.reply.send(answer));
                 }
-                Outcome::Later { .. } => {
+                Outcome::AtEnd { .. } | Outcome::OnDisk { .. } => {
                     if let Some(replica) = self.replicas.get_mut(partition) {
                         replica.waiting_fetches.push(waiter);
                     }
@@ -263,11 +263,22 @@ impl Worker {
                 std::mem::take(&mut replica.waiting_fetches).into_iter().partition(late);
             replica.waiting_fetches = waiting;
             for waiter in over {
-                self.pending.waiters -= 1;
-                let answer = match self.read(&waiter.job, Some(waiter.from), false) {
+                let answer = match self.read(&waiter.job, Some(waiter.from)) {
                     Outcome::Answer(answer) => answer,
-                    Outcome::Later { from, readable } => at_end(from, readable),
+                    Outcome::AtEnd { from, readable } => at_end(from, readable),
+                    Outcome::OnDisk { .. } if waiter.reply.is_closed() => {
+                        self.pending.waiters -= 1;
+                        continue;
+                    }
+                    Outcome::OnDisk { .. } => {
+                        let waiter = FetchWaiter { deadline: now + LOOK_AGAIN, ..waiter };
+                        self.replicas
+                            .entry(partition)
+                            .and_modify(|replica| replica.waiting_fetches.push(waiter));
+                        continue;
+                    }
                 };
+                self.pending.waiters -= 1;
                 drop(waiter.reply.send(answer));
             }
         }

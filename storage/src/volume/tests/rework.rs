@@ -8,8 +8,9 @@ use super::soon::{AREA, LOG, S, after_power_loss, append, busy, durable, finish,
 use super::world::*;
 use crate::fs::memory::MemoryDisk;
 use crate::fs::{Disk, OpenMode};
-use crate::log::{AppendError, LogSettings};
+use crate::log::{AppendError, LogSettings, OnPressure};
 use crate::offsets::{Change, GroupValue};
+use crate::space::Want;
 use crate::volume::{ErrandKind, Finished, ReplicaGuard, ReplicaGuards, Rework, Volume, VolumeEvent};
 
 fn ends(volume: &Volume) -> (u64, u64) {
@@ -43,6 +44,7 @@ fn an_errand_gets_the_same_result_as_the_owner() {
             Rework::Truncate(to) => alone.truncate_tail(&log, to).unwrap(),
             Rework::Trim(to) => drop(alone.trim_head(&log, to).unwrap()),
             Rework::Skip(to) => alone.skip(&log, to).unwrap(),
+            Rework::Sync => unreachable!("only for areas"),
         }
         append(&mut alone, LOG, 1);
         finish(&mut alone);
@@ -140,6 +142,83 @@ fn retention_lets_an_errand_empty_a_log() {
     assert_eq!(ends(&volume), (0, 100));
     assert_eq!((finish(&mut volume), ends(&volume)), (reworked(), (100, 100)));
     assert!(volume.tick(5 * S + Duration::from_millis(50), WALL_MS + 4050, &guards).iter().any(is_reclaimed));
+}
+
+#[test]
+fn reclaim_counts_on_a_log_that_an_errand_empties() {
+    let ((_disk, mut volume), log) = (filled(), partition(LOG));
+    volume.configure(
+        &log,
+        LogSettings { retention_age_max: Some(S), on_pressure: OnPressure::Trim, ..small_segments() },
+    );
+    volume.set_high_watermark(&log, offset(100));
+    let guard = ReplicaGuard { leads: true, replicated_to: Some(offset(100)), ..Default::default() };
+    let bytes = volume.log(&log).unwrap().bytes;
+    volume.reclaim_now(Want { bytes, inodes: 0 });
+    volume.tick(5 * S, WALL_MS + 4000, &ReplicaGuards::from([(log, guard)]));
+    assert!(volume.is_reworked(&log) && volume.facts().pending_bytes >= bytes);
+    assert_eq!((finish(&mut volume), ends(&volume)), (reworked(), (100, 100)));
+    finish(&mut volume);
+    assert_eq!((volume.facts().pending_bytes, volume.running_reclaim.bytes_to_come), (0, 0));
+}
+
+#[test]
+fn an_errand_gets_the_same_area_as_the_owner() {
+    let area = partition(AREA);
+    let written = || {
+        let (disk, mut volume) = busy([AREA]);
+        append(&mut volume, AREA, 20);
+        (disk, volume)
+    };
+    let state = |volume: &Volume| (volume.log(&area), volume.offsets(&area).cloned());
+    for rework in [Rework::Truncate(offset(10)), Rework::Trim(offset(30)), Rework::Sync] {
+        let (alone_disk, mut alone) = written();
+        match rework {
+            Rework::Truncate(to) => alone.truncate_tail(&area, to).unwrap(),
+            Rework::Trim(to) => drop(alone.trim_head(&area, to).unwrap()),
+            Rework::Sync | Rework::Skip(_) => drop(alone.sync(&area).unwrap()),
+        }
+        alone.set_high_watermark(&area, offset(5));
+        append(&mut alone, AREA, 1);
+        let (expected, durable) = (state(&alone), state(&after_power_loss(&alone_disk, alone)));
+        // The owner needs the area before the errand begins, before its result comes, or afterwards.
+        for steps in 0..3 {
+            let (disk, mut volume) = written();
+            let before = state(&volume);
+            assert!(volume.rework_soon(&area, rework));
+            let done = if steps > 0 { run(&mut volume) } else { Vec::new() };
+            assert_eq!((state(&volume), volume.is_reworked(&area)), (before, true));
+            volume.set_high_watermark(&area, offset(5));
+            if steps < 2 {
+                append(&mut volume, AREA, 1);
+            }
+            assert_eq!(tell(&mut volume, done), [Finished::Reworked(area, Ok(()))]);
+            if steps == 2 {
+                append(&mut volume, AREA, 1);
+            }
+            assert_eq!(
+                (finish(&mut volume), state(&volume)),
+                (Vec::new(), expected.clone()),
+                "{rework:?} {steps}"
+            );
+            assert_eq!(state(&after_power_loss(&disk, volume)), durable, "{rework:?} {steps}");
+        }
+    }
+}
+
+#[test]
+fn errands_write_notes_one_after_the_other() {
+    let (disk, mut volume) = busy([]);
+    volume.run_announced([1; 16]).unwrap();
+    volume.run_announced([2; 16]).unwrap();
+    volume.note_clock(S, 90_000);
+    assert_eq!((volume.is_noting_runs(), volume.clock_ahead_ms()), (true, 0));
+    finish(&mut volume);
+    assert_eq!((volume.is_noting_runs(), volume.clock_ahead_ms()), (true, 90_000));
+    finish(&mut volume);
+    assert!(!volume.is_noting_runs());
+    let volume = after_power_loss(&disk, volume);
+    assert_eq!((volume.known_runs(), volume.clock_ahead_ms()), (&[[1; 16], [2; 16]][..], 90_000));
 }
 
 #[test]

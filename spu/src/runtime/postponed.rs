@@ -1,0 +1,44 @@
+//! Requests that would wait for the disk. An errand does that instead, and the worker takes other work meanwhile.
+
+use tokio::sync::oneshot;
+
+use super::copies::scrub::Ask;
+use super::work::Work;
+use super::worker::Worker;
+
+/// Largest number of postponed requests. Further ones wait for the disk on the lane.
+const POSTPONED_MAX: usize = 1024;
+
+impl Worker {
+    /// Does the work, now or when its errand has ended. Returns the reply of an order to stop.
+    pub(super) fn take_work(&mut self, work: Work) -> Option<oneshot::Sender<()>> {
+        if self.pending.postponed.len() < POSTPONED_MAX && self.must_wait(&work) {
+            self.pending.postponed.push(work);
+            return None;
+        }
+        self.on_work(work)
+    }
+
+    /// Looks at the postponed requests again.
+    pub(super) fn resume_postponed(&mut self) {
+        for work in std::mem::take(&mut self.pending.postponed) {
+            self.take_work(work);
+        }
+    }
+
+    /// Begins the errand that a request needs, if there is none yet.
+    fn must_wait(&mut self, work: &Work) -> bool {
+        match work {
+            Work::ListOffsets { job, .. } => {
+                job.timestamp_ms.is_some_and(|time| self.volume.search_soon(&job.partition, time))
+            }
+            Work::ReadCopy { partition, from, bytes_max, .. } => {
+                self.volume.read_soon(partition, *from, *bytes_max)
+            }
+            Work::Found { lacking, .. } => self.volume.is_reworked(&lacking.partition),
+            Work::RunNoted { .. } => self.volume.is_noting_runs(),
+            Work::Scrub(Ask::Bad { partition, .. }) => self.volume.is_reworked(partition),
+            _ => false,
+        }
+    }
+}
