@@ -236,6 +236,10 @@ fn greatest_after_cache_loss(state: &ClusterState, partition: &mut Partition) ->
         return None;
     }
     let greatest = partition.replicas.iter().filter_map(|replica| replica.cache_lost).max()?;
+    // The node of an awaited log may be back without its disk.
+    if greatest == CacheLoss::AWAITED {
+        return None;
+    }
     let winner = partition
         .replicas
         .iter()

@@ -237,7 +237,8 @@ impl ControlService {
             self.shared.facts.refresh(spu, incarnation, request.volumes);
         }
         // The controllers may be the next to stop.
-        if let Some(note) = holdings::next_note(&view.state, |spu| self.shared.facts.get(spu), true) {
+        let heard = |other| self.shared.facts.get(other).filter(|_| other == spu);
+        if let Some(note) = holdings::next_note(&view.state, heard, true) {
             self.shared.propose(Change::NoteHoldings(note)).await?;
         }
         let change = v1::HandOverLeaders { spu_id: spu.0, incarnation: incarnation.0 };

@@ -167,6 +167,7 @@ fn come_back(cluster: &mut Cluster, spu: u32, log_end: Option<u64>, cache_lost: 
     let mut request = v1::RegisterRequest { spu_id: spu, ..request() };
     request.volumes =
         vec![v1::VolumeFacts { volume_id: volume(spu).to_bytes(), ..facts(log_end.unwrap_or(0)) }];
+    request.volumes[0].known_nonces.push(vec![8; 16].into());
     let report = request.replicas.remove(0);
     request.replicas.extend(log_end.map(|log_end| v1::ReplicaReport { log_end, cache_lost, ..report }));
     let heard = Heard { incarnation: Incarnation(cluster.incarnation(spu)), ..heard(ENDS) };
@@ -203,7 +204,8 @@ fn a_damaged_copy_that_starts_first_waits_for_the_others() {
             let mut cluster = stopped(1, flush);
             come_back(&mut cluster, 1, log_end, false);
             come_back(&mut cluster, 3, Some(ENDS - 20), false);
-            assert_eq!(cluster.p().leader, None, "{flush:?} {log_end:?}");
+            cluster.register_as(2, 8, &[]);
+            assert_eq!(cluster.p().leader, None, "2 has not reported its log: {flush:?} {log_end:?}");
             come_back(&mut cluster, 2, Some(ENDS - 10), false);
             assert_eq!((cluster.leader(), cluster.set()), (longest, vec![longest]));
             assert_eq!(cluster.p().lossy_epoch, cluster.p().leader_epoch, "records may be lost");
