@@ -10,6 +10,8 @@ impl v1::VolumeFacts {
     pub const STOPPED_REPLICAS_MAX: usize = 64;
     /// Largest number of damaged replicas that the facts of one volume name.
     pub const DAMAGED_REPLICAS_MAX: usize = 64;
+    /// Largest number of ranges of set-aside records that the facts of one volume name.
+    pub const SET_ASIDE_MAX: usize = 64;
     /// Largest number of nonces from earlier registrations that a directory remembers.
     pub const KNOWN_NONCES_MAX: usize = 8;
 }

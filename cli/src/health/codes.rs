@@ -207,6 +207,11 @@ codes! {
         effect "Consumers are notified, and continue after the lost offsets. The rest of the partition is served as usual."
         remedy "If an old disk or a node that held a replica still exists, bring it back: the records are then fetched automatically. Otherwise write them again from their source. The finding ends when retention has deleted the records around them; until then acknowledge it with `plimsoll health mute RECORDS_LOST --for 30d`."
         next "plimsoll topic describe TOPIC";
+    RecordsSetAside "RECORDS_SET_ASIDE" Degraded
+        cause "A replica had records that its leader lacks. They may have been acknowledged, because they are older than a restart of a leader or an unclean election. The replica has moved them from its log into a directory of their own."
+        effect "Consumers do not get these records. The partition is served as usual."
+        remedy "On that node, read them with `plimsoll log dump DIRECTORY --records`, and produce those again that the topic lacks. Then delete the directory, which ends the finding. If no node has lost data or got an old copy of it, and no election was unclean, they were never acknowledged with acks=all."
+        next "plimsoll log dump DIRECTORY --records";
     ReplicaDamaged "REPLICA_DAMAGED" Degraded
         cause "A replica lacks records, because its disk lost a file or changed bytes, and the other replicas can't supply them at the moment."
         effect "The partition has one complete copy less. If no other replica can lead, consumers wait for these records."

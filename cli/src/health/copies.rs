@@ -1,4 +1,4 @@
-//! Replicas that stopped or lack records, as their nodes report them. Pure, as [`super::evaluate`].
+//! Replicas that stopped, lack records or have set records aside, as their nodes report them. Pure, as [`super::evaluate`].
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,7 @@ use plimsoll_proto::v1::{DamagedReplica, MendingStop, SpuState};
 
 use super::codes::Code;
 use super::evaluate::{Found, Member, Picture};
+use crate::typed::quoted;
 
 /// A follower that has more than its restarted leader normally leads within this time. That is no fault.
 const TAKEOVER_MS: u64 = 5_000;
@@ -49,6 +50,28 @@ pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, foun
     if facts.replicas_stopped > named {
         let member = more(spu, facts, facts.replicas_stopped - named, "stopped");
         found.add(Code::ReplicaStopped, member, vec![("SPU", spu.to_string())]);
+    }
+}
+
+/// Adds records that replicas have moved out of their logs. They stay until an operator removes them, even if their topic
+/// is deleted.
+pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Found) {
+    let mut unnamed = facts.records_set_aside;
+    for kept in &facts.set_aside {
+        let partition = partition(picture, &kept.topic_id, kept.partition);
+        let name = format!("{} on spu {spu}", partition.as_deref().unwrap_or("a deleted topic"));
+        let directory = format!("{}/{}", facts.path, kept.directory);
+        let detail = format!("offsets {} to {} are in {directory}", kept.from, kept.to);
+        unnamed = unnamed.saturating_sub(kept.to.saturating_sub(kept.from));
+        found.add(
+            Code::RecordsSetAside,
+            Member { name, detail, since_ms: None },
+            vec![("DIRECTORY", quoted(&directory))],
+        );
+    }
+    if unnamed > 0 {
+        let member = more(spu, facts, u32::try_from(unnamed).unwrap_or(u32::MAX), "set aside");
+        found.add(Code::RecordsSetAside, member, Vec::new());
     }
 }
 

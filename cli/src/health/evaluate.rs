@@ -115,6 +115,7 @@ pub(crate) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
             if let Some(facts) = facts.filter(|_| info.state() != SpuState::Offline) {
                 copies::stopped(picture, info.spu_id, facts, &mut found);
                 copies::damaged(picture, info.spu_id, facts, &mut found);
+                copies::set_aside(picture, info.spu_id, facts, &mut found);
             }
         }
     }

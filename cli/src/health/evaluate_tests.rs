@@ -149,7 +149,7 @@ fn damage(world: &mut World, node: usize, replica: DamagedReplica) {
 
 #[test]
 fn every_code_comes_from_the_least_that_makes_it_and_alone() {
-    let cases: [(Code, Change); 35] = [
+    let cases: [(Code, Change); 36] = [
         (Code::Plaintext, |w| w.encrypted = false),
         (Code::ControllerNoQuorum, |w| {
             w.status.leader = 0;
@@ -208,6 +208,14 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::RecordsLost, |w| damage(w, 0, DamagedReplica { lost: true, ..lacking(40, 80) })),
         (Code::ReplicaDamaged, |w| {
             damage(w, 0, DamagedReplica { stop: MendingStop::NoAnswer.into(), ..lacking(40, 80) });
+        }),
+        (Code::RecordsSetAside, |w| {
+            let directory = "set-aside/x".to_owned();
+            w.facts().set_aside.push(plimsoll_proto::v1::SetAsideRecords {
+                to: 1,
+                directory,
+                ..Default::default()
+            });
         }),
         (Code::ReplicaRepair, |w| damage(w, 0, lacking(40, 80))),
         (Code::ClusterHeadroom, |w| w.facts().used_bytes = 51 * GIB),

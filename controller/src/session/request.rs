@@ -119,6 +119,11 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
         {
             return Err(answer::invalid("the list of damaged replicas or nonces of a volume is too long"));
         }
+        if volume.set_aside.len() > v1::VolumeFacts::SET_ASIDE_MAX
+            || volume.set_aside.iter().any(|kept| kept.directory.len() > 256 || kept.topic_id.len() > 16)
+        {
+            return Err(answer::invalid("the list of set-aside records of a volume is too long"));
+        }
         for stopped in &volume.stopped_replicas {
             topic_id(&stopped.topic_id)?;
         }

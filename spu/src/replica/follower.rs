@@ -20,6 +20,8 @@ pub struct Follower {
     pub lossy_epoch: LeaderEpoch,
     /// True while it keeps records that its restarted leader lacks, and asks for a place in the in-sync set.
     pub has_more: bool,
+    /// The records from here on wait to be set aside. Until then the follower acts as if its log ended here.
+    pub surplus_from: Option<Offset>,
 }
 
 /// Reason for which a follower stops following its leader.
@@ -65,6 +67,8 @@ pub enum FollowerStep {
     Append(Bytes),
     /// Truncate the log to this offset.
     TruncateTail(Offset),
+    /// Copy the records from this offset on to a safe place, and then truncate the log. Do nothing if there is no room.
+    SetAside(Offset),
     /// Delete the log, and start an empty one at this offset.
     Restart(Offset),
     /// Skip the offsets up to here.
@@ -103,7 +107,14 @@ pub struct Asked {
 impl Follower {
     /// Starts to follow.
     pub fn new(leader: SpuId, epoch: LeaderEpoch) -> Self {
-        Self { leader, epoch, stopped: None, lossy_epoch: LeaderEpoch(0), has_more: false }
+        Self {
+            leader,
+            epoch,
+            stopped: None,
+            lossy_epoch: LeaderEpoch(0),
+            has_more: false,
+            surplus_from: None,
+        }
     }
 
     /// Sets the epoch of the last election that may have lost committed records.
@@ -205,10 +216,48 @@ impl Follower {
         self.stopped.take_if(|why| matches!(why, StopReason::LeaderMayBeOld { .. }));
     }
 
+    /// Replaces a step that would delete records which may have been acknowledged, or write behind them. `own` is the whole
+    /// log, with such records.
+    ///
+    /// The leader has all records that were committed since the epoch `complete_since`. A record of that epoch or a later one
+    /// that it lacks was therefore never committed. Of older records no node can tell that.
+    ///
+    /// Records that an election has given up get one attempt. The follower does not wait for room for them.
+    pub fn protect(
+        &mut self,
+        step: FollowerStep,
+        own: OwnLog,
+        complete_since: LeaderEpoch,
+        lookup: impl Fn(LeaderEpoch) -> Option<EpochEnd>,
+    ) -> FollowerStep {
+        // The lookup knows no epoch beyond the last one of the log.
+        let before =
+            complete_since.max(self.lossy_epoch).0.checked_sub(1).map(LeaderEpoch).min(own.last_epoch);
+        let older = before.and_then(lookup);
+        let waiting = self.surplus_from.filter(|from| *from < own.log_end);
+        let surplus = match step {
+            FollowerStep::TruncateTail(to)
+                if waiting.is_some() || older.is_some_and(|older| to < older.end) =>
+            {
+                Some(to.max(own.log_start)).filter(|from| *from < own.log_end)
+            }
+            // Retention or an operator has deleted all these offsets.
+            FollowerStep::Restart(at) if at >= own.log_end => None,
+            FollowerStep::Stop(_) => return step,
+            _ => waiting,
+        };
+        let is_given_up = waiting.is_some() && self.may_lose(own);
+        self.surplus_from = surplus.filter(|_| !is_given_up);
+        surplus.map_or(step, if is_given_up { FollowerStep::TruncateTail } else { FollowerStep::SetAside })
+    }
+
+    /// True if an election has given up committed records, and the last record here is older than that election.
+    fn may_lose(&self, own: OwnLog) -> bool {
+        own.last_epoch.is_some_and(|last| last < self.lossy_epoch)
+    }
+
     fn cut(&mut self, own: OwnLog, to: Offset) -> FollowerStep {
-        // An election may have lost committed records, and the last record here is older than that election.
-        let may_lose = own.last_epoch.is_some_and(|last| last < self.lossy_epoch);
-        if to < own.high_watermark && !may_lose {
+        if to < own.high_watermark && !self.may_lose(own) {
             let reason = StopReason::CutBelowHighWatermark { to, high_watermark: own.high_watermark };
             self.stopped = Some(reason.clone());
             return FollowerStep::Stop(reason);
@@ -292,6 +341,48 @@ mod tests {
         follower.cut(own(0, 16, 20), at(15));
         follower.yield_to_leader();
         assert!(follower.stopped.is_some(), "committed records stay");
+    }
+
+    #[test]
+    fn only_records_from_before_a_restarted_leader_or_a_lossy_election_are_set_aside() {
+        for (to, complete_since, lossy_epoch, is_kept) in [
+            (5, 0, 0, false),
+            (5, 2, 0, false),
+            (5, 3, 0, true),
+            (10, 4, 0, false),
+            (9, 4, 0, true),
+            (15, 5, 0, true),
+            (15, 0, 4, false),
+            (15, 0, 5, true),
+            (20, 6, 0, false),
+        ] {
+            let mut follower = Follower::new(SpuId(1), LeaderEpoch(6)).after_loss(LeaderEpoch(lossy_epoch));
+            let cut = FollowerStep::TruncateTail(at(to));
+            let step = follower.protect(cut.clone(), own(0, 0, 20), LeaderEpoch(complete_since), lookup);
+            let expected = if is_kept { FollowerStep::SetAside(at(to)) } else { cut.clone() };
+            assert_eq!(step, expected, "{to} {complete_since} {lossy_epoch}");
+            let again = follower.protect(cut.clone(), own(0, 0, 20), LeaderEpoch(complete_since), lookup);
+            assert_eq!(again, if lossy_epoch > 4 { cut } else { expected }, "after an attempt without room");
+        }
+    }
+
+    #[test]
+    fn nothing_is_written_behind_records_that_wait_to_be_set_aside() {
+        let append = FollowerStep::Append(Bytes::from_static(b"x"));
+        for (step, log_end, surplus_from) in [
+            (append.clone(), 20, Some(15)),
+            (append, 15, None),
+            (FollowerStep::Skip(at(30)), 20, Some(15)),
+            (FollowerStep::TruncateTail(at(12)), 20, Some(12)),
+            (FollowerStep::Restart(at(19)), 20, Some(15)),
+            (FollowerStep::Restart(at(20)), 20, None),
+        ] {
+            let mut follower =
+                Follower { surplus_from: Some(at(15)), ..Follower::new(SpuId(1), LeaderEpoch(6)) };
+            let taken = follower.protect(step.clone(), own(0, 0, log_end), LeaderEpoch(0), lookup);
+            let from = surplus_from.map(at);
+            assert_eq!((taken, follower.surplus_from), (from.map_or(step, FollowerStep::SetAside), from));
+        }
     }
 
     #[test]

@@ -295,6 +295,9 @@ impl Worker {
             Leader::new(term, ends, log.high_watermark, REPLICA_LAG_MAX, now).unproven(replica.is_unproven);
         replica.epoch = epoch;
         replica.role = Role::Leads(Box::new(leader));
+        if replica.is_unproven {
+            replica.complete_since = epoch;
+        }
         self.copies.doubts.cache_lost.remove(&partition);
         self.copies.doubts.unsure.remove(&partition);
         tracing::debug!(%partition, %epoch, log_end = %log.log_end, "the replica leads now");

@@ -31,6 +31,9 @@ pub(super) struct Replica {
     pub(super) settings: LogSettings,
     /// True if the log was found on the disk or replaces a lost one, and has not caught up with a leader since.
     pub(super) is_unproven: bool,
+    /// First epoch of which the history that this replica follows has all committed records. It rises whenever an unproven
+    /// replica leads, and followers take it from their leaders.
+    pub(super) complete_since: LeaderEpoch,
     /// A follower has received all records that may be committed, which end here. It is complete when they count.
     pub(super) complete_at: Option<Offset>,
     /// True while an errand changes the end of the log.
@@ -78,6 +81,7 @@ impl Replica {
             epoch: LeaderEpoch(0),
             settings,
             is_unproven: false,
+            complete_since: LeaderEpoch(0),
             complete_at: None,
             is_end_unknown: false,
             waiting_acks: WaitingAcks::default(),

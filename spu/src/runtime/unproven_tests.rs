@@ -93,6 +93,47 @@ async fn a_follower_does_not_wait_for_a_leader_that_has_committed_without_it() {
     let mut cluster = led_by_an_old_copy(leave).await;
     commit_without_node_2(&mut cluster).await;
     fetch_until(&cluster, 2, |now| now.last_epoch == 2).await;
+    cluster.replicate_until(|| set_aside(&cluster, 2) == [(1, 2)]).await;
+}
+
+/// Ranges of offsets that a node has set aside.
+fn set_aside(cluster: &TestCluster, id: usize) -> Vec<(u64, u64)> {
+    let facts = cluster.node(id).handle.volume_facts().remove(0);
+    facts.set_aside.iter().map(|kept| (kept.from, kept.to)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_are_set_aside_for_a_leader_that_has_only_caught_up_with_an_old_copy() {
+    let mut cluster = TestCluster::new(3, 64 << 20, config(3, 1)).await;
+    write(&cluster, 1, 1, "a").await;
+    let old = cluster.node(1).disk.copy();
+    write(&cluster, 1, 1, "b").await;
+    fetch_until(&cluster, 2, |now| now.log_end == 2).await;
+    restart(&mut cluster, 1, |disk| disk.put_back(&old)).await;
+    cluster.change(|now| (now.leader_incarnation, now.leader_epoch, now.in_sync) = (11, 2, vec![1]));
+    write(&cluster, 1, 2, "another history").await;
+    fetch_until(&cluster, 3, |now| now.high_watermark == 2).await;
+    cluster.lead(3);
+    fetch_until(&cluster, 2, |now| now.last_epoch == 2).await;
+    cluster.replicate_until(|| set_aside(&cluster, 2) == [(1, 2)]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_full_follower_keeps_its_records_and_still_follows_the_high_watermark() {
+    let mut cluster = led_by_an_old_copy(leave).await;
+    cluster.node(2).disk.take_all_bytes();
+    let level = |cluster: &TestCluster| cluster.node(2).handle.volume_facts().remove(0).level();
+    commit_without_node_2(&mut cluster).await;
+    write(&cluster, 1, 2, "d").await;
+    fetch_until(&cluster, 2, |now| now.high_watermark > 0).await;
+    cluster.replicate_until(|| level(&cluster) == v1::DiskLevel::ReadOnly).await;
+    cluster.replicate_by(2).await;
+    let kept = cluster.node(2).handle.standing(&PARTITION).await.unwrap();
+    assert_eq!((kept.high_watermark, kept.log_end, kept.last_epoch), (1, 2, 1));
+    cluster.node(2).disk.release();
+    fetch_until(&cluster, 2, |now| now.high_watermark == 3).await;
+    assert_eq!(values(&read(cluster.node(2), FetchFrom::Earliest, true).await.unwrap()), ["a", "c", "d"]);
+    cluster.replicate_until(|| set_aside(&cluster, 2) == [(1, 2)]).await;
 }
 
 async fn kill(cluster: &mut TestCluster, id: u32) {
@@ -189,4 +230,6 @@ async fn a_log_that_needs_two_truncations_takes_no_high_watermark_after_the_firs
     fetch_until(&cluster, 2, |now| now.high_watermark == 3).await;
     fetch_until(&cluster, 1, |now| now.high_watermark == 3).await;
     assert_eq!(values(&read(cluster.node(1), FetchFrom::Earliest, true).await.unwrap()), ["a", "b", "c"]);
+    let kept = plimsoll_storage::fs::Disk::list(&cluster.node(1).disk, "set-aside");
+    assert!(kept.is_err(), "no node has restarted, so the records were never committed");
 }

@@ -20,6 +20,7 @@ pub mod classify;
 mod conformance;
 #[cfg(any(test, feature = "memory-disk"))]
 pub mod faulty;
+mod late_renames;
 #[cfg(any(test, feature = "memory-disk"))]
 pub mod memory;
 mod mount;
@@ -31,6 +32,7 @@ use std::fmt;
 use std::sync::Arc;
 
 pub use bad_blocks::over_bad_blocks;
+pub(crate) use late_renames::with_late_renames;
 pub use mount::MountIdentity;
 use plimsoll_proto::disk::DiskCause;
 
@@ -38,7 +40,7 @@ use plimsoll_proto::disk::DiskCause;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DiskError {
     /// No space: ENOSPC, EDQUOT or EFBIG before any acknowledgement. Recoverable: the caller cuts back a
-    /// partial write, refuses the request, and reclaims space. Never returned by a sync.
+    /// partial write, refuses the request, and reclaims space. A sync returns it only for a rename that was put off.
     #[error("out of space ({cause}) in {operation}")]
     OutOfSpace {
         /// The resource that ran out.
@@ -183,10 +185,25 @@ pub trait Disk: Send + Sync {
     /// # Errors
     /// `NotFound`, `OutOfSpace`, `VolumeFailed`.
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError>;
+    /// As [`Disk::rename`] for a file, but the disk may put the work off until [`Disk::finish_renames`] or the next sync of
+    /// the new directory. This process uses the new name at once. If it dies before, the file still has the old one.
+    ///
+    /// # Errors
+    /// As [`Disk::rename`].
+    fn rename_later(&self, from: &str, to: &str) -> Result<(), DiskError> {
+        self.rename(from, to)
+    }
+    /// Does the renames that were put off.
+    ///
+    /// # Errors
+    /// As [`Disk::rename`]. The renames that are not done stay put off.
+    fn finish_renames(&self) -> Result<(), DiskError> {
+        Ok(())
+    }
     /// Makes creations, renames and removals in `dir` durable.
     ///
     /// # Errors
-    /// `VolumeFailed{SyncFailed}`; final.
+    /// `VolumeFailed{SyncFailed}`; final. The error of a rename that was put off; nothing was synced then.
     fn sync_dir(&self, dir: &str) -> Result<(), DiskError>;
     /// Returns the free space that the filesystem reports. This is only a hint: a write may still fail for
     /// lack of space.

@@ -185,10 +185,13 @@ impl PartitionLog {
     fn next_segment(&self, env: &mut Env<'_>) -> Result<ActiveSegment, DiskError> {
         let bytes = self.settings.effective_segment_bytes(env.capacity_bytes);
         if let Some(ahead) = env.ahead.as_deref_mut()
-            && let Some(at) = ahead.iter().position(|segment| segment.bytes == bytes)
-            && let Ok(next) = ahead.remove(at).take(env.disk, &self.dir, self.log_end(), env.wall_ms)
+            && let Some(at) = ahead.ready.iter().position(|segment| segment.bytes == bytes)
         {
-            return Ok(next);
+            let segment = ahead.ready.remove(at);
+            if let Ok(next) = segment.take(env.disk, &self.dir, self.log_end(), env.wall_ms) {
+                ahead.taken.push(segment);
+                return Ok(next);
+            }
         }
         let made = ActiveSegment::create(env.disk, &self.dir, self.log_end(), env.wall_ms);
         let Err(DiskError::OutOfSpace { .. }) = made else { return made };

@@ -18,6 +18,7 @@ mod producers;
 mod read;
 mod recheck;
 mod removal;
+mod set_aside;
 mod settings;
 mod times;
 mod trimmed_by;
@@ -43,6 +44,7 @@ pub(crate) use holes::{Hole, Holes};
 pub(crate) use producers::Producers;
 pub(crate) use recheck::Rechecked;
 pub(crate) use removal::Removal;
+pub use set_aside::SetAside;
 pub use settings::{FlushPolicy, LogSettings, OnPressure};
 pub(crate) use times::UNKNOWN as TIME_UNKNOWN;
 pub use trimmed_by::TrimmedBy;
@@ -51,7 +53,7 @@ pub(crate) use write_back::FileRange;
 use write_back::Unwritten;
 
 use crate::fs::{Disk, DiskFile, FailureCause};
-use crate::segment::{ActiveSegment, AheadSegment, ReadHandles, SealedSegment};
+use crate::segment::{ActiveSegment, AheadSegments, ReadHandles, SealedSegment};
 use crate::slots::SlotFile;
 use crate::space::SpareFiles;
 
@@ -70,7 +72,7 @@ pub(crate) struct Env<'a> {
     /// Bytes that may be preallocated beyond the need.
     pub(crate) extra_max: u64,
     /// Segments that were created in advance.
-    pub(crate) ahead: Option<&'a mut Vec<AheadSegment>>,
+    pub(crate) ahead: Option<&'a mut AheadSegments>,
     /// Collects files for another thread to remove. If `None`, the log removes files itself, at once.
     pub(crate) removals: Option<&'a mut Vec<Removal>>,
 }
@@ -308,6 +310,11 @@ impl PartitionLog {
     pub(crate) fn rolls_quickly(&self, now: Duration) -> Option<(Duration, u32)> {
         let (at, lasted) = self.rolled;
         (lasted < OFTEN && now.saturating_sub(at) < OFTEN).then_some((lasted, self.filled_quickly))
+    }
+
+    /// True if less than an eighth of the active segment is free.
+    pub(crate) fn is_about_to_roll(&self, capacity_bytes: u64) -> bool {
+        self.active.size > self.settings.effective_segment_bytes(capacity_bytes) / 8 * 7
     }
 
     /// True if the log's file for appending is open.

@@ -1,16 +1,17 @@
 //! Segment files that are created before a log needs them.
 //!
 //! While the disk writes, the filesystem may take long to find room for a segment. A log that fills segments
-//! quickly takes an existing one by renaming its files.
+//! quickly takes an existing one. A rename may take long, too. So the log only writes the new name into the segment's
+//! owner file and appends at once. An errand renames the files, or the next start if the process is killed before.
 
 use std::sync::Arc;
 
 use plimsoll_proto::ids::Offset;
 
-use super::{ActiveSegment, FileKind, IndexFile, IndexKind, SealedSegment, path_of};
+use super::{ActiveSegment, BLOCK_BYTES, FileKind, IndexFile, IndexKind, SealedSegment, parse_name, path_of};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 
-/// Directory of these files. The next run does not use them.
+/// Directory of these files.
 pub(crate) const AHEAD_DIR: &str = "ahead";
 /// Most segments that are kept ready.
 pub(crate) const AHEAD_MAX: u32 = 16;
@@ -18,8 +19,20 @@ pub(crate) const AHEAD_MAX: u32 = 16;
 const INDEX_BYTES: u64 = 24 * 1024;
 const INDEXES: [(FileKind, IndexKind); 2] =
     [(FileKind::Index, IndexKind::Offsets), (FileKind::TimeIndex, IndexKind::Times)];
+/// The log comes last: as long as that file does not exist, the segment does not exist.
+const RENAMED: [FileKind; 3] = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
+const OWNER_SUFFIX: &str = ".owner";
+const OWNER_BYTES_MAX: usize = 256;
 
-/// A segment that belongs to no log yet. Its file names contain a number instead of an offset.
+/// The segments of one volume that were created in advance.
+#[derive(Debug, Default)]
+pub(crate) struct AheadSegments {
+    pub(crate) ready: Vec<AheadSegment>,
+    /// Logs have taken these, and nobody has begun to rename their files.
+    pub(crate) taken: Vec<AheadSegment>,
+}
+
+/// A segment that was created for no particular log. Its file names contain a number instead of an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AheadSegment {
     pub(crate) number: Offset,
@@ -54,15 +67,28 @@ impl AheadSegment {
             IndexFile::new(file, index, self.number).format()?;
         }
         make(FileKind::Log)?.allocate(0, self.bytes)?;
+        disk.open(&self.owner_path(), OpenMode::CreateNew)?.allocate(0, BLOCK_BYTES)?;
         // The names must be durable before a log can take the files for good.
         [&dir, AHEAD_DIR, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))
     }
 
     pub(crate) fn remove(&self, disk: &dyn Disk) -> Result<(), DiskError> {
+        self.remove_owner(disk)?;
         SealedSegment::remove(disk, &self.dir(), self.number)
     }
 
-    /// Gives the files to a log that continues at `base`.
+    fn owner_path(&self) -> String {
+        format!("{}/{}{OWNER_SUFFIX}", self.dir(), self.number)
+    }
+
+    fn remove_owner(&self, disk: &dyn Disk) -> Result<(), DiskError> {
+        match disk.remove_file(&self.owner_path()) {
+            Err(DiskError::NotFound { .. }) => Ok(()),
+            other => other,
+        }
+    }
+
+    /// Gives the files to a log that continues at `base`. Changes no directory: call [`Self::finish`] later.
     pub(crate) fn take(
         &self,
         disk: &dyn Disk,
@@ -81,32 +107,109 @@ impl AheadSegment {
     }
 
     fn take_files(&self, disk: &dyn Disk, dir: &str, base: Offset) -> Result<Arc<dyn DiskFile>, DiskError> {
+        let open = |kind| disk.open(&path_of(&self.dir(), self.number, kind), OpenMode::Write);
         for (kind, index) in INDEXES {
-            let (from, to) = (path_of(&self.dir(), self.number, kind), path_of(dir, base, kind));
-            disk.rename(&from, &to)?;
-            IndexFile::new(disk.open(&to, OpenMode::Write)?, index, base).write_header()?;
+            IndexFile::new(open(kind)?, index, base).write_header()?;
         }
-        let to = path_of(dir, base, FileKind::Log);
-        disk.rename(&path_of(&self.dir(), self.number, FileKind::Log), &to)?;
-        disk.open(&to, OpenMode::Write).map(Arc::from)
+        let log = open(FileKind::Log)?;
+        let owner = path_of(dir, base, FileKind::Log).into_bytes();
+        let crc = crc32c::crc32c(&owner).to_be_bytes();
+        disk.open(&self.owner_path(), OpenMode::Write)?.write_at(&[&crc[..], &owner].concat(), 0)?;
+        for kind in RENAMED {
+            disk.rename_later(&path_of(&self.dir(), self.number, kind), &path_of(dir, base, kind))?;
+        }
+        Ok(Arc::from(log))
+    }
+
+    /// Moves the files into the directory of the log that has taken them. May take long.
+    pub(crate) fn finish(&self, disk: &dyn Disk) -> Result<(), DiskError> {
+        disk.finish_renames()?;
+        self.remove_owner(disk)
+    }
+
+    /// Directory and base offset under which a log has taken the files.
+    fn owner(&self, disk: &dyn Disk) -> Result<Option<(String, Offset)>, DiskError> {
+        let mut bytes = [0; OWNER_BYTES_MAX];
+        let read = disk.open(&self.owner_path(), OpenMode::Read)?.read_at(&mut bytes, 0)?;
+        let parse = |(crc, path): (&[u8; 4], &[u8])| {
+            let path =
+                std::str::from_utf8(path).ok().filter(|_| crc32c::crc32c(path).to_be_bytes() == *crc)?;
+            let (dir, name) = path.rsplit_once('/')?;
+            Some((dir.to_owned(), parse_name(name)?.0))
+        };
+        Ok(bytes[..read].split_first_chunk().and_then(parse))
+    }
+
+    /// Asks again for the renames that a killed run had put off. Returns false if no log had taken the files.
+    fn resume(&self, disk: &dyn Disk) -> Result<bool, DiskError> {
+        let Some((dir, base)) = self.owner(disk)? else { return Ok(false) };
+        let length = |path: &str| match disk.open(path, OpenMode::Read) {
+            Err(DiskError::NotFound { .. }) => Ok(None),
+            file => file?.len().map(Some),
+        };
+        for kind in RENAMED {
+            let (from, to) = (path_of(&self.dir(), self.number, kind), path_of(&dir, base, kind));
+            // A copy that was made of a running node may have both files.
+            if length(&from)? > length(&to)? {
+                disk.rename_later(&from, &to)?;
+            }
+        }
+        Ok(true)
     }
 }
 
-/// Removes the files that an earlier run left.
-pub(crate) fn clear(disk: &dyn Disk) -> Result<(), DiskError> {
-    let dirs = match clear_files(disk, AHEAD_DIR) {
-        Err(DiskError::NotFound { .. }) => return Ok(()),
-        dirs => dirs?,
+/// Removes the files that an earlier run left. If that run `was_killed` and the page cache has survived, logs first get
+/// the segments that they had taken. Returns those whose renames have failed for now; their logs can use them anyway.
+///
+/// After a power loss or a normal stop, every record that counts is in the directory of its log, because a sync renames
+/// first. The files here may then be old ones whose removal was never synced.
+pub(crate) fn recover(disk: &dyn Disk, was_killed: bool) -> Result<Vec<AheadSegment>, DiskError> {
+    let files = files_in(disk, AHEAD_DIR)?;
+    let mut taken = Vec::new();
+    for path in files.iter().filter(|_| was_killed) {
+        let number = path.strip_suffix(OWNER_SUFFIX).and_then(|rest| rest.rsplit_once('/')?.1.parse().ok());
+        let segment = number.and_then(|number| Offset::new(number).ok());
+        let segment = segment.map(|number| AheadSegment { number, bytes: 0 });
+        if let Some(segment) = segment.filter(|segment| segment.owner_path() == *path)
+            && segment.resume(disk)?
+        {
+            taken.push(segment);
+        }
+    }
+    if disk.finish_renames().is_ok() {
+        taken.clear();
+    }
+    let is_of = |segment: &AheadSegment, path: &String| {
+        let is_file = |kind| path_of(&segment.dir(), segment.number, kind) == *path;
+        segment.owner_path() == *path || RENAMED.into_iter().any(is_file)
     };
-    dirs.iter().try_for_each(|dir| clear_files(disk, dir).map(drop))
+    for path in files.iter().filter(|path| !taken.iter().any(|segment| is_of(segment, path))) {
+        match disk.remove_file(path) {
+            Ok(()) | Err(DiskError::NotFound { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    if taken.is_empty() {
+        // A volume that is opened again by its process forgets the renames of the removed files.
+        disk.finish_renames()?;
+    }
+    Ok(taken)
 }
 
-/// Removes the files of a directory, and returns the paths of its directories.
-fn clear_files(disk: &dyn Disk, dir: &str) -> Result<Vec<String>, DiskError> {
-    let mut dirs = Vec::new();
-    for entry in disk.list(dir)? {
+/// Paths of the files in the directory and in those below it.
+fn files_in(disk: &dyn Disk, dir: &str) -> Result<Vec<String>, DiskError> {
+    let entries = match disk.list(dir) {
+        Err(DiskError::NotFound { .. }) => Vec::new(),
+        entries => entries?,
+    };
+    let mut files = Vec::new();
+    for entry in entries {
         let path = format!("{dir}/{}", entry.name);
-        if entry.is_dir { dirs.push(path) } else { disk.remove_file(&path)? }
+        if !entry.is_dir {
+            files.push(path);
+        } else if dir == AHEAD_DIR {
+            files.extend(files_in(disk, &path)?);
+        }
     }
-    Ok(dirs)
+    Ok(files)
 }

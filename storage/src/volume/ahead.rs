@@ -1,11 +1,11 @@
-//! Segments that are created in advance, for logs that fill segments quickly.
+//! Segments that are created in advance, for logs that fill segments quickly or will soon need one on a busy disk.
 
 use std::time::Duration;
 
 use plimsoll_proto::ids::Offset;
 
-use super::Volume;
-use crate::segment::{AHEAD_MAX, AheadSegment};
+use super::{Entry, Volume};
+use crate::segment::{AHEAD_MAX, AheadSegment, AheadSegments};
 
 /// The ready segments last for this long. While a filesystem frees large files, it may need two seconds to find
 /// room for a segment.
@@ -14,15 +14,23 @@ const LASTS: Duration = Duration::from_secs(3);
 /// Segments created in advance on one volume.
 #[derive(Default)]
 pub(super) struct Ahead {
-    pub(super) ready: Vec<AheadSegment>,
+    pub(super) segments: AheadSegments,
+    /// Segments of logs whose renames have failed. The next tick tries again.
+    pub(super) unnamed: Vec<AheadSegment>,
     /// A segment is being created.
     making: bool,
     made: u64,
 }
 
 impl Ahead {
+    /// Goes on with the segments that the last run has left `unnamed`.
+    pub(super) fn after(unnamed: Vec<AheadSegment>) -> Self {
+        let made = unnamed.iter().map(|segment| segment.number.get()).max().unwrap_or(0);
+        Self { unnamed, made, ..Self::default() }
+    }
+
     pub(super) fn bytes(&self) -> u64 {
-        self.ready.iter().map(|segment| segment.bytes).sum()
+        self.segments.ready.iter().map(|segment| segment.bytes).sum()
     }
 }
 
@@ -36,18 +44,31 @@ fn wanted(every: Duration, filled: u32) -> usize {
 }
 
 impl Volume {
-    /// Creates segments in advance while a log fills them quickly and there is room. Otherwise frees the
-    /// ready ones.
-    pub(super) fn keep_ahead(&mut self) {
+    /// Returns the number of segments to keep ready, and their size.
+    fn wanted_ahead(&self) -> Option<(usize, u64)> {
         let capacity_bytes = self.sensor.marks().shape().capacity_bytes;
         let now = self.time.now;
         let fast = self.logs.values().filter_map(|entry| Some((entry.log.rolls_quickly(now)?, entry)));
-        let next = fast.min_by_key(|((every, _), _)| *every).map(|((every, filled), entry)| {
-            (wanted(every, filled), entry.log.settings().effective_segment_bytes(capacity_bytes))
-        });
-        match next {
+        let bytes = |entry: &Entry| entry.log.settings().effective_segment_bytes(capacity_bytes);
+        if let Some(((every, filled), entry)) = fast.min_by_key(|((every, _), _)| *every) {
+            return Some((wanted(every, filled), bytes(entry)));
+        }
+        if !self.writes_back() {
+            return None;
+        }
+        let is_next = |entry: &&Entry| {
+            now.saturating_sub(entry.appended_at) < LASTS && entry.log.is_about_to_roll(capacity_bytes)
+        };
+        let next: Vec<u64> = self.logs.values().filter(is_next).map(bytes).take(AHEAD_MAX as usize).collect();
+        next.first().map(|bytes| (next.len(), *bytes))
+    }
+
+    /// Creates segments in advance while logs need them and there is room. Otherwise frees the ready ones.
+    pub(super) fn keep_ahead(&mut self) {
+        self.ahead.segments.taken.append(&mut self.ahead.unnamed);
+        match self.wanted_ahead() {
             Some((wanted, bytes)) if self.extra_max() >= 2 * bytes => {
-                if !self.ahead.making && self.ahead.ready.len() < wanted {
+                if !self.ahead.making && self.ahead.segments.ready.len() < wanted {
                     self.ahead.making = true;
                     self.ahead.made += 1;
                     let number = Offset::new(self.ahead.made).unwrap_or(Offset::ZERO);
@@ -61,7 +82,7 @@ impl Volume {
     }
 
     pub(super) fn give_back_ahead(&mut self) {
-        for segment in std::mem::take(&mut self.ahead.ready) {
+        for segment in std::mem::take(&mut self.ahead.segments.ready) {
             self.begin_ahead(segment, false);
         }
     }
@@ -75,7 +96,7 @@ impl Volume {
     pub(super) fn made_ahead(&mut self, segment: AheadSegment, is_there: bool) {
         self.ahead.making = false;
         if is_there {
-            self.ahead.ready.push(segment);
+            self.ahead.segments.ready.push(segment);
         } else {
             self.account_ahead(0, segment.bytes);
         }

@@ -23,7 +23,7 @@ impl Bench {
             Rework::Truncate(to) => self.area.truncate_tail(disk, to),
             Rework::Trim(to) => self.area.trim_head(disk, to),
             Rework::Sync => self.area.sync().map(drop),
-            Rework::Skip(_) => unreachable!("an area has no holes"),
+            Rework::Skip(_) | Rework::SetAside(_) => unreachable!("only for logs with segments"),
         }
     }
 }
@@ -72,7 +72,7 @@ impl Volume {
         match rework {
             // Most trims let the area take records meanwhile.
             Rework::Trim(to) if entry.area.may_trim_beside(to) => return false,
-            Rework::Skip(_) => return false,
+            Rework::Skip(_) | Rework::SetAside(_) => return false,
             Rework::Truncate(_) | Rework::Trim(_) | Rework::Sync => {}
         }
         let bench = Bench { area: entry.area.clone(), rework, outcome: None };

@@ -16,7 +16,7 @@ use super::note::NoteWrite;
 use super::rework::SharedBench;
 use super::{Entry, Volume};
 use crate::fs::{Disk, DiskError, OpenMode, SharedDisk};
-use crate::log::{AppendError, ColdRead, FileRange, LogErrand, Removal};
+use crate::log::{AppendError, ColdRead, FileRange, LogErrand, Removal, SetAside};
 use crate::segment::AheadSegment;
 
 /// A piece of work for another thread. If an errand is dropped, the volume regards it as in flight forever
@@ -84,6 +84,10 @@ pub(super) enum Work {
         segment: AheadSegment,
         make: bool,
     },
+    /// Renames the files of a segment that a log has taken.
+    Name(AheadSegment),
+    /// Keeps only those records of the list that an operator has removed.
+    FindRemoved(Vec<SetAside>),
     Advise(Advice),
 }
 
@@ -122,7 +126,7 @@ pub enum ErrandKind {
     Sync,
     /// It removes files.
     Remove,
-    /// It creates files that an append will need soon.
+    /// It creates files that an append will need soon, or gives them their names.
     Make,
     /// It tells the page cache what to write and what to forget.
     Advise,
@@ -167,6 +171,11 @@ impl Errand {
             Work::Remove(removal) => removal.run(disk.as_ref()),
             Work::Ahead { segment, make: true } => segment.make(disk.as_ref()),
             Work::Ahead { segment, make: false } => segment.remove(disk.as_ref()),
+            Work::Name(segment) => segment.finish(disk.as_ref()),
+            Work::FindRemoved(kept) => {
+                kept.retain(|records| records.is_removed(disk.as_ref()));
+                Ok(())
+            }
             Work::Advise(advice) => {
                 advice.give(disk.as_ref());
                 Ok(())
@@ -182,10 +191,10 @@ impl Errand {
         match self.work {
             Work::Flush(_) | Work::Area { trims: true, .. } | Work::AreaRework { .. } => ErrandKind::Flush,
             Work::Create(_) | Work::Rework { .. } | Work::Note(_) => ErrandKind::Create,
-            Work::Read { .. } => ErrandKind::Read,
+            Work::Read { .. } | Work::FindRemoved(_) => ErrandKind::Read,
             Work::Log { .. } | Work::Area { trims: false, .. } => ErrandKind::Sync,
             Work::Remove(_) | Work::Unlink(_) | Work::Ahead { make: false, .. } => ErrandKind::Remove,
-            Work::Ahead { make: true, .. } => ErrandKind::Make,
+            Work::Ahead { make: true, .. } | Work::Name(_) => ErrandKind::Make,
             Work::Advise(_) => ErrandKind::Advise,
         }
     }
@@ -245,6 +254,7 @@ impl Volume {
         self.begin_write_back();
         self.errands.being_freed = self.removed_bytes();
         let errands = &mut self.errands;
+        errands.waiting.extend(self.ahead.segments.taken.drain(..).map(Work::Name));
         let removals = errands.removals.drain(..).map(Work::Remove);
         let errand = |work| Errand { disk: Arc::clone(&self.disk), open: Arc::clone(&errands.open), work };
         errands.waiting.drain(..).chain(removals).map(errand).collect()
@@ -283,6 +293,8 @@ impl Volume {
             Work::Remove(removal) => self.end_removal(&removal, &done.result),
             Work::Ahead { segment, make: true } => self.made_ahead(segment, done.result.is_ok()),
             Work::Ahead { segment, make: false } => self.removed_ahead(segment),
+            Work::Name(segment) => self.ahead.unnamed.extend(done.result.is_err().then_some(segment)),
+            Work::FindRemoved(removed) => self.kept.forget(&removed, self.time.now),
             Work::Advise(advice) => self.advised(&advice),
         }
         match done.result {

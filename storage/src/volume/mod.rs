@@ -31,6 +31,7 @@ mod rework;
 mod runs;
 mod sampler;
 mod scrub;
+mod set_aside;
 mod settings;
 mod unread;
 mod upkeep;
@@ -107,6 +108,7 @@ pub struct Volume {
     errands: errands::Errands,
     ahead: ahead::Ahead,
     aside: Aside,
+    kept: set_aside::KeptRecords,
     page_cache: page_cache::PageCache,
     in_use: flush::InUse,
     flushes: flush::Flushes,
@@ -365,7 +367,7 @@ impl Volume {
             wall_ms: self.time.ms(),
             capacity_bytes,
             extra_max,
-            ahead: Some(&mut self.ahead.ready),
+            ahead: Some(&mut self.ahead.segments),
             removals: self.errands.wanted.then_some(&mut self.errands.removals),
         };
         let result = work(&mut entry.log, &mut env);

@@ -14,14 +14,15 @@ use super::errands::Errands;
 use super::identity::{IdentityFile, RunState, begun_volume};
 use super::page_cache::PageCache;
 use super::runs::Runs;
+use super::set_aside::KeptRecords;
 use super::unread::Unread;
 use super::{
     Accounts, DamagedRange, OpenError, OpenReport, TailCut, Time, Volume, VolumeIdentity, VolumeSettings,
 };
-use crate::fs::{Disk, DiskError, LockGuard, SharedDisk, over_bad_blocks};
+use crate::fs::{Disk, DiskError, LockGuard, SharedDisk, over_bad_blocks, with_late_renames};
 use crate::log::{Aside, Env, PartitionLog, ReadBuffers, TIME_UNKNOWN};
 use crate::recovery::{PARTITIONS_DIR, open_log};
-use crate::segment::{ReadHandles, clear_ahead};
+use crate::segment::{ReadHandles, recover_ahead};
 use crate::space::ledger::default_reserve_bytes;
 use crate::space::{OwnUse, PhysicalReserve, RunningReclaim, Sensor, SensorSettings, SpaceLedger};
 
@@ -43,7 +44,7 @@ impl Volume {
         now: Duration,
         wall_ms: impl Into<Option<u64>>,
     ) -> Result<(Self, OpenReport), OpenError> {
-        let disk = over_bad_blocks(disk);
+        let disk = with_late_renames(over_bad_blocks(disk));
         let directory = disk.label();
         let failed = |error| OpenError::Disk { directory: directory.clone(), error };
         let lock = disk.lock(LOCK_FILE).map_err(|error| match error {
@@ -69,7 +70,9 @@ impl Volume {
         let (identity, before) = own_identity(&disk, &settings, &mut report)?;
         let clock_note = ClockNote::open(disk.as_ref()).map_err(failed)?;
         let runs = Runs::open(disk.as_ref()).map_err(failed)?;
-        clear_ahead(disk.as_ref()).map_err(failed)?;
+        let was_killed = !report.clean && !report.page_cache_lost;
+        let ahead = Ahead::after(recover_ahead(disk.as_ref(), was_killed).map_err(failed)?);
+        let kept = KeptRecords::open(disk.as_ref()).map_err(failed)?;
         let aside = Aside::open(disk.as_ref()).map_err(failed)?;
         let sample = disk.space().map_err(failed)?;
         let capacity_bytes =
@@ -152,7 +155,8 @@ impl Volume {
             uses: 0,
             events: Vec::new(),
             errands: Errands::default(),
-            ahead: Ahead::default(),
+            ahead,
+            kept,
             aside,
             page_cache: PageCache::after(counted.1),
             in_use: Default::default(),

@@ -12,12 +12,13 @@ use plimsoll_proto::disk::{DiskLevel, WriteClass};
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::errands::{Finished, Work};
+use super::set_aside::copy_and_truncate;
 use super::write::verified_headers;
 use super::{Entry, Volume, VolumeEvent};
 use crate::fs::{Disk, DiskError};
 use crate::log::{
     AppendError, AppendFailure, Appended, Aside, Env, LogErrand, PartitionLog, ReadBuffers, Removal,
-    TrimmedBy,
+    SetAside, TrimmedBy,
 };
 use crate::segment::ReadHandles;
 
@@ -26,6 +27,8 @@ use crate::segment::ReadHandles;
 pub enum Rework {
     /// As [`Volume::truncate_tail`].
     Truncate(Offset),
+    /// As [`Volume::set_aside`].
+    SetAside(Offset),
     /// As [`Volume::trim_head`]. It takes long only if no record stays.
     Trim(Offset),
     /// As [`Volume::skip`].
@@ -36,6 +39,11 @@ pub enum Rework {
 
 pub(super) enum Step {
     Truncate(Offset),
+    SetAside {
+        to: Offset,
+        room_bytes: u64,
+        kept: Option<SetAside>,
+    },
     /// `events` tell of the trim, if it succeeds.
     Trim {
         to: Offset,
@@ -83,6 +91,9 @@ impl Bench {
         };
         match &mut self.step {
             Step::Truncate(to) => Outcome::Changed(self.log.truncate_tail(env, *to)),
+            Step::SetAside { to, room_bytes, kept } => {
+                Outcome::Changed(copy_and_truncate(&mut self.log, env, (*to, *room_bytes), kept))
+            }
             Step::Trim { to, by, .. } => Outcome::Changed(self.log.trim_head(env, *to, *by).map(drop)),
             Step::Skip(to) => Outcome::Changed(self.log.skip(env, *to)),
             Step::Mend { batches, headers, aside, .. } => {
@@ -138,6 +149,10 @@ impl Volume {
         }
         let step = match rework {
             Rework::Truncate(to) => Step::Truncate(to),
+            Rework::SetAside(to) => match self.room_to_set_aside() {
+                0 => return false,
+                room_bytes => Step::SetAside { to, room_bytes, kept: None },
+            },
             Rework::Trim(to) if self.empties(partition, to) => {
                 Step::Trim { to, by: TrimmedBy::OtherCopy, events: Vec::new() }
             }
@@ -230,6 +245,9 @@ impl Volume {
     }
 
     fn reworked(&mut self, partition: &PartitionId, step: Step, outcome: Outcome) -> Result<(), AppendError> {
+        if let Step::SetAside { kept, .. } = step {
+            self.kept.add(kept);
+        }
         match (step, outcome) {
             (Step::Mend { takes, aside, .. }, Outcome::Mended(mended)) => {
                 self.aside.merge(aside);
@@ -244,7 +262,7 @@ impl Volume {
                 self.look_again();
                 Ok(())
             }
-            (Step::Truncate(_) | Step::Skip(_) | Step::Mend { .. }, _) => Ok(()),
+            (Step::Truncate(_) | Step::SetAside { .. } | Step::Skip(_) | Step::Mend { .. }, _) => Ok(()),
         }
     }
 }

@@ -42,6 +42,7 @@ impl Volume {
         self.sync_segments();
         if self.errands.wanted {
             self.keep_ahead();
+            self.look_for_removed();
         }
         self.write_checkpoints();
         self.checkpoint_areas();

@@ -9,15 +9,15 @@ use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{AppendError, LogView};
 use plimsoll_storage::volume::{Backlog, Rework};
 
-use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, OwnLog, StopReason};
+use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, StopReason};
 use crate::runtime::replica::{Role, epoch_lookup};
 use crate::runtime::work::{offset, partition_of};
 use crate::runtime::worker::Worker;
 
 /// Pause of one partition after its leader has refused it.
-const REFUSED_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 /// Pause of one partition if its volume had no room.
-const FULL_PAUSE: Duration = Duration::from_millis(500);
+pub(super) const FULL_PAUSE: Duration = Duration::from_millis(500);
 /// Pause after an error that will probably last.
 const BROKEN_PAUSE: Duration = Duration::from_secs(5);
 
@@ -57,7 +57,7 @@ impl Worker {
             }
             // More records would keep the durable end behind the leader's high watermark.
             let awaits_sync = replica.complete_at.is_some();
-            let log = self.volume.log(partition)?;
+            let log = self.followed_log(partition)?;
             Some(v1::ReplicaPosition {
                 topic_id: partition.topic_id.to_bytes(),
                 partition: partition.index,
@@ -106,6 +106,7 @@ impl Worker {
         {
             return;
         }
+        replica.complete_since = replica.complete_since.max(LeaderEpoch(answer.complete_since));
         let (leader_start, high_watermark) = (offset(answer.log_start), offset(answer.high_watermark));
         // Only a decision to delete records moves a log start. A leader of an older version may report the
         // start of the first file that it found, even if earlier files were lost.
@@ -154,6 +155,7 @@ impl Worker {
         let Some(replica) = self.replicas.get_mut(partition) else { return };
         let Role::Follows(follower) = &mut replica.role else { return };
         let step = follower.on_answer(own, asked, told, leader_start, epoch_lookup(&self.volume, partition));
+        let step = step.map(|step| self.protect(partition, step));
         let has_failed = step.is_some_and(|step| !self.take_step(partition, step));
         if continues && !has_failed && !self.volume.is_reworked(partition) {
             self.follow_ends(partition, high_watermark, log_start);
@@ -209,7 +211,7 @@ impl Worker {
 
     /// Notes that the records up to `committed_max` may be committed, and no later ones.
     fn compare_with_committed(&mut self, partition: &PartitionId, committed_max: Offset) {
-        let has_all = self.volume.log(partition).is_some_and(|log| log.log_end >= committed_max);
+        let has_all = self.followed_log(partition).is_some_and(|log| log.log_end >= committed_max);
         if let Some(replica) = self.replicas.get_mut(partition).filter(|_| has_all) {
             replica.complete_at.get_or_insert(committed_max);
             self.end_doubts(partition);
@@ -265,6 +267,7 @@ impl Worker {
         }
         match rework {
             Rework::Truncate(to) => self.volume.truncate_tail(partition, to),
+            Rework::SetAside(to) => self.volume.set_aside(partition, to),
             Rework::Trim(to) => self.volume.trim_head(partition, to).map(drop),
             Rework::Skip(to) => self.volume.skip(partition, to),
             Rework::Sync => self.volume.sync(partition).map(drop),
@@ -291,6 +294,7 @@ impl Worker {
         if self.volume.damaged(partition).next().is_some() {
             self.note_damage(*partition, false);
         }
+        self.check_surplus(partition);
         self.flushed(partition);
         self.find_oldest_of(*partition);
         // The fetch in flight asks for no records of this log.
@@ -317,6 +321,7 @@ impl Worker {
                 self.disk.reported_at = None;
                 self.rework(partition, Rework::Truncate(to))
             }
+            FollowerStep::SetAside(to) => self.set_aside(partition, to),
             FollowerStep::Restart(at) => {
                 tracing::debug!(%partition, log_start = %at, "the replica restarts its log");
                 self.tell(
@@ -455,15 +460,5 @@ impl Worker {
     pub(in crate::runtime) fn is_uncertain(&self, partition: &PartitionId) -> bool {
         let sync_failed = || self.volume.log(partition).is_some_and(|log| log.sync_failed);
         self.disk.failed || self.copies.doubts.cache_lost.contains(partition) || sync_failed()
-    }
-
-    fn own_log(&self, partition: &PartitionId) -> Option<OwnLog> {
-        let log = self.volume.log(partition)?;
-        Some(OwnLog {
-            log_start: log.log_start,
-            high_watermark: log.high_watermark,
-            log_end: log.log_end,
-            last_epoch: self.last_record_epoch(partition, &log),
-        })
     }
 }

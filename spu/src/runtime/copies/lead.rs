@@ -132,6 +132,7 @@ impl Worker {
         answer.high_watermark = leader.high_watermark().get();
         answer.log_start = log.log_start.get();
         answer.epoch_start = leader.epoch_start().get();
+        answer.complete_since = replica.complete_since.0;
         let level = position.level().known().unwrap_or(DiskLevel::Normal);
         let log_end = offset(position.log_end);
         let last_epoch = (position.last_epoch > 0).then_some(LeaderEpoch(position.last_epoch));

@@ -6,6 +6,7 @@ pub(in crate::runtime) mod lead;
 pub(in crate::runtime) mod mending;
 pub(in crate::runtime) mod scrub;
 pub(in crate::runtime) mod scrubbed;
+mod surplus;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

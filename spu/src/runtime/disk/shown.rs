@@ -57,6 +57,7 @@ impl Worker {
         shown.replica_stops_total = self.copies.replica_stops;
         shown.filesystem = self.volume.filesystem();
         (shown.stopped_replicas, shown.replicas_stopped) = self.stopped_replicas(now);
+        (shown.set_aside, shown.records_set_aside) = self.records_set_aside();
         self.note_damage_on_the_way();
         (shown.damaged_replicas, shown.replicas_damaged) = self.damaged_replicas(now);
         (shown.mended_bytes_total, shown.lost_records_total) =

@@ -103,6 +103,11 @@ const ROWS: &[Row] = &[
         Some(volume.replicas_stopped.into())
     }),
     of("plimsoll_replicas_damaged", "Replicas that lack records.", |volume| Some(damaged(volume).into())),
+    of(
+        "plimsoll_records_set_aside",
+        "Records that may have been acknowledged, and that replicas have moved out of their logs.",
+        |volume| Some(volume.records_set_aside.into()),
+    ),
     total("plimsoll_mended_bytes", "Bytes that damaged replicas copied from other replicas.", |volume| {
         Some(volume.mended_bytes_total.into())
     }),

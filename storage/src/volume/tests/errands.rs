@@ -111,12 +111,13 @@ fn a_log_that_fills_segments_quickly_finds_the_next_ones_made() {
     let ahead = || files_ahead(&disk).iter().sum::<usize>();
     let before = volume.log(&partition(0)).unwrap().segments;
     let made = (before - 1).min(16);
-    assert_eq!(ahead(), made * 3, "three files for each segment");
-    assert!(files_ahead(&disk).iter().all(|files| *files == 3), "a directory for each");
+    assert_eq!(ahead(), made * 4, "four files for each segment");
+    assert!(files_ahead(&disk).iter().all(|files| *files == 4), "a directory for each");
     while volume.log(&partition(0)).unwrap().segments < before + 2 {
         append(&mut volume, 1, 2 * S);
     }
-    assert_eq!(ahead(), (made - 2) * 3);
+    volume.take_errands().into_iter().for_each(|errand| volume.errand_done(errand.run().unwrap()));
+    assert_eq!(ahead(), (made - 2) * 4);
     let free = disk.available_bytes() + volume.facts().preallocated_bytes;
     volume.sync(&partition(0)).unwrap();
     let synced = volume.log(&partition(0)).unwrap().log_end;
@@ -145,7 +146,7 @@ fn the_next_run_removes_segments_that_were_made_in_advance() {
     let (disk, mut volume) = helped(small_segments());
     append(&mut volume, 200, S);
     while run_all(&mut volume, 2 * S) {}
-    assert!(files_ahead(&disk).contains(&3));
+    assert!(files_ahead(&disk).contains(&4));
     drop(volume);
     drop(open(shared(&disk), S));
     assert!(files_ahead(&disk).iter().all(|files| *files == 0));

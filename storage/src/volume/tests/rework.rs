@@ -35,6 +35,7 @@ fn an_errand_gets_the_same_result_as_the_owner() {
     let log = partition(LOG);
     for rework in [
         Rework::Truncate(offset(10)),
+        Rework::SetAside(offset(10)),
         Rework::Trim(offset(100)),
         Rework::Trim(offset(150)),
         Rework::Skip(offset(150)),
@@ -42,6 +43,7 @@ fn an_errand_gets_the_same_result_as_the_owner() {
         let (_disk, mut alone) = filled();
         match rework {
             Rework::Truncate(to) => alone.truncate_tail(&log, to).unwrap(),
+            Rework::SetAside(to) => alone.set_aside(&log, to).unwrap(),
             Rework::Trim(to) => drop(alone.trim_head(&log, to).unwrap()),
             Rework::Skip(to) => alone.skip(&log, to).unwrap(),
             Rework::Sync => unreachable!("only for areas"),
@@ -64,6 +66,7 @@ fn an_errand_gets_the_same_result_as_the_owner() {
             assert_eq!(finish(&mut volume), []);
             assert_eq!(volume.log(&log), alone.log(&log), "{rework:?} {steps}");
             assert_eq!(volume.accounts.used_bytes, alone.accounts.used_bytes, "{rework:?} {steps}");
+            assert!(volume.records_set_aside().eq(alone.records_set_aside()), "{rework:?} {steps}");
             assert_eq!(volume.open_logs, alone.open_logs, "{rework:?} {steps}");
         }
     }
@@ -176,7 +179,7 @@ fn an_errand_gets_the_same_area_as_the_owner() {
         match rework {
             Rework::Truncate(to) => alone.truncate_tail(&area, to).unwrap(),
             Rework::Trim(to) => drop(alone.trim_head(&area, to).unwrap()),
-            Rework::Sync | Rework::Skip(_) => drop(alone.sync(&area).unwrap()),
+            Rework::Sync | Rework::Skip(_) | Rework::SetAside(_) => drop(alone.sync(&area).unwrap()),
         }
         alone.set_high_watermark(&area, offset(5));
         append(&mut alone, AREA, 1);

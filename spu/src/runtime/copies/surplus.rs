@@ -1,0 +1,93 @@
+//! Records of a follower that its leader lacks, although they may have been acknowledged.
+//!
+//! The follower sets them aside before it truncates its log. While it has no room for that, it keeps them in its log, but
+//! tells its leader only of the records before them. So the leader can still commit and trim up to there, which makes room.
+
+use plimsoll_proto::ids::{Offset, PartitionId};
+use plimsoll_proto::v1;
+use plimsoll_storage::fs::DiskError;
+use plimsoll_storage::log::{LogView, SetAside};
+use plimsoll_storage::volume::Rework;
+
+use super::follow::{FULL_PAUSE, REFUSED_PAUSE};
+use crate::replica::{FollowerStep, OwnLog};
+use crate::runtime::replica::{Role, epoch_lookup};
+use crate::runtime::worker::Worker;
+
+impl Worker {
+    /// The log without the records that wait to be set aside.
+    pub(super) fn followed_log(&self, partition: &PartitionId) -> Option<LogView> {
+        let log = self.volume.log(partition)?;
+        let Role::Follows(follower) = &self.replicas.get(partition)?.role else { return Some(log) };
+        let Some(end) = follower.surplus_from else { return Some(log) };
+        Some(LogView {
+            log_end: log.log_end.min(end),
+            durable_end: log.durable_end.min(end),
+            high_watermark: log.high_watermark.min(end),
+            ..log
+        })
+    }
+
+    /// As [`Self::followed_log`], for the rules of a follower.
+    pub(super) fn own_log(&self, partition: &PartitionId) -> Option<OwnLog> {
+        self.followed_log(partition).map(|log| self.as_own(partition, &log))
+    }
+
+    fn as_own(&self, partition: &PartitionId, log: &LogView) -> OwnLog {
+        OwnLog {
+            log_start: log.log_start,
+            high_watermark: log.high_watermark,
+            log_end: log.log_end,
+            last_epoch: self.last_record_epoch(partition, log),
+        }
+    }
+
+    /// See [`Follower::protect`](crate::replica::Follower::protect). Offsets of groups are not set aside: later commits
+    /// replace them, and a group that lacks one only reads records again.
+    pub(super) fn protect(&mut self, partition: &PartitionId, step: FollowerStep) -> FollowerStep {
+        let log = self.volume.log(partition).filter(|_| !self.volume.is_offsets_area(partition));
+        let whole = log.map(|log| self.as_own(partition, &log));
+        let Some((whole, replica)) = whole.zip(self.replicas.get_mut(partition)) else { return step };
+        let Role::Follows(follower) = &mut replica.role else { return step };
+        follower.protect(step, whole, replica.complete_since, epoch_lookup(&self.volume, partition))
+    }
+
+    pub(super) fn set_aside(&mut self, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
+        self.disk.reported_at = None;
+        let done = self.rework(partition, Rework::SetAside(to));
+        self.check_surplus(partition);
+        done
+    }
+
+    /// Looks at the result of an attempt to set records aside, if there was one.
+    pub(super) fn check_surplus(&mut self, partition: &PartitionId) {
+        let (now, log) =
+            (self.now(), self.volume.log(partition).filter(|_| !self.volume.is_reworked(partition)));
+        let Some((log, replica)) = log.zip(self.replicas.get_mut(partition)) else { return };
+        let Role::Follows(follower) = &mut replica.role else { return };
+        let what = if follower.surplus_from.take_if(|from| log.log_end <= *from).is_some() {
+            "the replica has set aside records that its leader lacks"
+        } else if follower.surplus_from.is_some() {
+            replica.paused_until = now + FULL_PAUSE;
+            replica.fetch_not_before = replica.fetch_not_before.max(now + REFUSED_PAUSE);
+            "the replica waits for room to set aside records that its leader lacks"
+        } else {
+            return;
+        };
+        self.report(partition.to_string(), what, "they may have been acknowledged");
+    }
+
+    /// The first ranges of records that are set aside, and the number of all such records.
+    pub(in crate::runtime) fn records_set_aside(&self) -> (Vec<v1::SetAsideRecords>, u64) {
+        let named = self.volume.records_set_aside().take(v1::VolumeFacts::SET_ASIDE_MAX);
+        let named = named.map(|kept| v1::SetAsideRecords {
+            topic_id: kept.partition.topic_id.to_bytes(),
+            partition: kept.partition.index,
+            from: kept.from.get(),
+            to: kept.to.get(),
+            directory: kept.dir(),
+        });
+        let count = |kept: &SetAside| kept.to.get().saturating_sub(kept.from.get());
+        (named.collect(), self.volume.records_set_aside().map(count).fold(0, u64::saturating_add))
+    }
+}
