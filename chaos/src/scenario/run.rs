@@ -165,12 +165,16 @@ impl Run {
         self.readers.first().map_or(0, Reader::read)
     }
 
-    /// First refusal at or after `from`.
+    /// First refusal at or after `from`. NOT_LEADER does not count, because leaders also move while all is well.
     pub(super) fn first_refusal(&self, from: Duration) -> Option<Refused> {
         let of = |load: &Load| {
             load.with_log(|log| {
                 let start = log.refused.partition_point(|refused| refused.at < from);
-                log.refused.get(start).copied()
+                log.refused
+                    .get(start..)?
+                    .iter()
+                    .find(|refused| refused.reason != v1::Reason::NotLeader)
+                    .copied()
             })
         };
         self.loads.iter().filter_map(of).min_by_key(|refused| refused.at)
