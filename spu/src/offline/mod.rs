@@ -63,6 +63,7 @@ impl OfflineLogs {
         };
         let disk = RealDisk::open_existing(directory).map_err(failed)?;
         let disk = over_bad_blocks(Arc::new(disk));
+        let disk = plimsoll_storage::inspect::with_newest_segments(disk).map_err(failed)?;
         let logs = plimsoll_storage::inspect::find_logs(disk.as_ref()).map_err(failed)?;
         if logs.is_empty() {
             return Err(OfflineError::NoLog { directory: directory.to_path_buf() });

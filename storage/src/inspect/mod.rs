@@ -15,11 +15,11 @@ use plimsoll_proto::ids::{Offset, PartitionId};
 pub use verify::{Finding, FindingKind, Verified};
 pub use walk::{BadBytes, Seen, SeenBatch, SeenSegment};
 
-use crate::fs::{Disk, DiskError};
+use crate::fs::{Disk, DiskError, SharedDisk, with_late_renames};
 use crate::log::{CHECKPOINT_MAGIC, Checkpoint};
 use crate::offsets::is_area;
 use crate::recovery::{CHECKPOINT_NAME, PARTITIONS_DIR};
-use crate::segment::{FileKind, parse_name};
+use crate::segment::{FileKind, parse_name, resume_ahead};
 use crate::slots::SlotFile;
 
 /// Most producers that are read from a checkpoint. The others are ignored.
@@ -36,6 +36,16 @@ pub struct LogFiles {
     pub base_offsets: Vec<Offset>,
     /// True for the offsets of consumer groups: a ring instead of segments.
     pub is_area: bool,
+}
+
+/// Shows the segments that logs have taken, but whose files are not renamed yet, under their new names. Renames nothing.
+///
+/// # Errors
+/// The error of the disk.
+pub fn with_newest_segments(disk: SharedDisk) -> Result<SharedDisk, DiskError> {
+    let disk = with_late_renames(disk);
+    resume_ahead(disk.as_ref())?;
+    Ok(disk)
 }
 
 /// Finds the logs of a data directory, of its directory of partitions, or of a single partition's directory.

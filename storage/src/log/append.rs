@@ -220,6 +220,9 @@ impl PartitionLog {
                 if env.has_help() {
                     self.keep_tail();
                 }
+                if let Some(ahead) = env.ahead.as_deref_mut().filter(|ahead| !ahead.taken.is_empty()) {
+                    ahead.replaced.extend(self.active.file(env.disk, &self.dir).ok());
+                }
                 self.sealed.push_back(sealed);
                 self.sum_up();
                 self.rolled = (env.now, env.now.saturating_sub(self.rolled.0));

@@ -25,11 +25,13 @@ const OWNER_SUFFIX: &str = ".owner";
 const OWNER_BYTES_MAX: usize = 256;
 
 /// The segments of one volume that were created in advance.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct AheadSegments {
     pub(crate) ready: Vec<AheadSegment>,
     /// Logs have taken these, and nobody has begun to rename their files.
     pub(crate) taken: Vec<AheadSegment>,
+    /// Files of the segments that these have replaced. Closing one may wait while its records are written to the device.
+    pub(crate) replaced: Vec<Arc<dyn DiskFile>>,
 }
 
 /// A segment that was created for no particular log. Its file names contain a number instead of an offset.
@@ -61,10 +63,9 @@ impl AheadSegment {
         disk.create_dir(AHEAD_DIR)?;
         disk.create_dir(&dir)?;
         let make = |kind| disk.open(&path_of(&dir, self.number, kind), OpenMode::CreateNew);
-        for (kind, index) in INDEXES {
-            let file = make(kind)?;
-            file.allocate(0, INDEX_BYTES)?;
-            IndexFile::new(file, index, self.number).format()?;
+        // The files stay empty. To change a part of a written block, the filesystem may have to read it first.
+        for (kind, _) in INDEXES {
+            make(kind)?.allocate(0, INDEX_BYTES)?;
         }
         make(FileKind::Log)?.allocate(0, self.bytes)?;
         disk.open(&self.owner_path(), OpenMode::CreateNew)?.allocate(0, BLOCK_BYTES)?;
@@ -130,7 +131,10 @@ impl AheadSegment {
     /// Directory and base offset under which a log has taken the files.
     fn owner(&self, disk: &dyn Disk) -> Result<Option<(String, Offset)>, DiskError> {
         let mut bytes = [0; OWNER_BYTES_MAX];
-        let read = disk.open(&self.owner_path(), OpenMode::Read)?.read_at(&mut bytes, 0)?;
+        let read = match disk.open(&self.owner_path(), OpenMode::Read) {
+            Err(DiskError::NotFound { .. }) => 0,
+            file => file?.read_at(&mut bytes, 0)?,
+        };
         let parse = |(crc, path): (&[u8; 4], &[u8])| {
             let path =
                 std::str::from_utf8(path).ok().filter(|_| crc32c::crc32c(path).to_be_bytes() == *crc)?;
@@ -158,6 +162,22 @@ impl AheadSegment {
     }
 }
 
+/// Calls [`Disk::rename_later`] for the files of all segments that logs have taken, and returns these segments.
+pub(crate) fn resume_all(disk: &dyn Disk) -> Result<Vec<AheadSegment>, DiskError> {
+    let mut taken = Vec::new();
+    for path in files_in(disk, AHEAD_DIR)? {
+        let number = path.strip_suffix(OWNER_SUFFIX).and_then(|rest| rest.rsplit_once('/')?.1.parse().ok());
+        let segment = number.and_then(|number| Offset::new(number).ok());
+        let segment = segment.map(|number| AheadSegment { number, bytes: 0 });
+        if let Some(segment) = segment.filter(|segment| segment.owner_path() == path)
+            && segment.resume(disk)?
+        {
+            taken.push(segment);
+        }
+    }
+    Ok(taken)
+}
+
 /// Removes the files that an earlier run left. If that run `was_killed` and the page cache has survived, logs first get
 /// the segments that they had taken. Returns those whose renames have failed for now; their logs can use them anyway.
 ///
@@ -165,17 +185,7 @@ impl AheadSegment {
 /// first. The files here may then be old ones whose removal was never synced.
 pub(crate) fn recover(disk: &dyn Disk, was_killed: bool) -> Result<Vec<AheadSegment>, DiskError> {
     let files = files_in(disk, AHEAD_DIR)?;
-    let mut taken = Vec::new();
-    for path in files.iter().filter(|_| was_killed) {
-        let number = path.strip_suffix(OWNER_SUFFIX).and_then(|rest| rest.rsplit_once('/')?.1.parse().ok());
-        let segment = number.and_then(|number| Offset::new(number).ok());
-        let segment = segment.map(|number| AheadSegment { number, bytes: 0 });
-        if let Some(segment) = segment.filter(|segment| segment.owner_path() == *path)
-            && segment.resume(disk)?
-        {
-            taken.push(segment);
-        }
-    }
+    let mut taken = if was_killed { resume_all(disk)? } else { Vec::new() };
     if disk.finish_renames().is_ok() {
         taken.clear();
     }

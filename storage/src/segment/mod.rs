@@ -20,7 +20,9 @@ mod sealed;
 mod walk;
 
 pub(crate) use active::{ActiveSegment, INDEX_ENTRIES, Room};
-pub(crate) use ahead::{AHEAD_MAX, AheadSegment, AheadSegments, recover as recover_ahead};
+pub(crate) use ahead::{
+    AHEAD_MAX, AheadSegment, AheadSegments, recover as recover_ahead, resume_all as resume_ahead,
+};
 pub(crate) use handles::{ReadHandles, SegmentReader};
 pub(crate) use index::{
     IndexContents, IndexFile, IndexKind, Seal, SparseIndex, if_readable, load_index, open_index,

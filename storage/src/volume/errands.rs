@@ -15,7 +15,7 @@ use super::flush::{self, Flush};
 use super::note::NoteWrite;
 use super::rework::SharedBench;
 use super::{Entry, Volume};
-use crate::fs::{Disk, DiskError, OpenMode, SharedDisk};
+use crate::fs::{Disk, DiskError, DiskFile, OpenMode, SharedDisk};
 use crate::log::{AppendError, ColdRead, FileRange, LogErrand, Removal, SetAside};
 use crate::segment::AheadSegment;
 
@@ -86,6 +86,8 @@ pub(super) enum Work {
     },
     /// Renames the files of a segment that a log has taken.
     Name(AheadSegment),
+    /// Closes the file of a sealed segment.
+    Close(Option<Arc<dyn DiskFile>>),
     /// Keeps only those records of the list that an operator has removed.
     FindRemoved(Vec<SetAside>),
     Advise(Advice),
@@ -124,7 +126,7 @@ pub enum ErrandKind {
     Read,
     /// It makes records and checkpoints durable.
     Sync,
-    /// It removes files.
+    /// It closes or removes files.
     Remove,
     /// It creates files that an append will need soon, or gives them their names.
     Make,
@@ -172,6 +174,10 @@ impl Errand {
             Work::Ahead { segment, make: true } => segment.make(disk.as_ref()),
             Work::Ahead { segment, make: false } => segment.remove(disk.as_ref()),
             Work::Name(segment) => segment.finish(disk.as_ref()),
+            Work::Close(file) => {
+                *file = None;
+                Ok(())
+            }
             Work::FindRemoved(kept) => {
                 kept.retain(|records| records.is_removed(disk.as_ref()));
                 Ok(())
@@ -193,7 +199,9 @@ impl Errand {
             Work::Create(_) | Work::Rework { .. } | Work::Note(_) => ErrandKind::Create,
             Work::Read { .. } | Work::FindRemoved(_) => ErrandKind::Read,
             Work::Log { .. } | Work::Area { trims: false, .. } => ErrandKind::Sync,
-            Work::Remove(_) | Work::Unlink(_) | Work::Ahead { make: false, .. } => ErrandKind::Remove,
+            Work::Remove(_) | Work::Unlink(_) | Work::Close(_) | Work::Ahead { make: false, .. } => {
+                ErrandKind::Remove
+            }
             Work::Ahead { make: true, .. } | Work::Name(_) => ErrandKind::Make,
             Work::Advise(_) => ErrandKind::Advise,
         }
@@ -255,6 +263,7 @@ impl Volume {
         self.errands.being_freed = self.removed_bytes();
         let errands = &mut self.errands;
         errands.waiting.extend(self.ahead.segments.taken.drain(..).map(Work::Name));
+        errands.waiting.extend(self.ahead.segments.replaced.drain(..).map(Some).map(Work::Close));
         let removals = errands.removals.drain(..).map(Work::Remove);
         let errand = |work| Errand { disk: Arc::clone(&self.disk), open: Arc::clone(&errands.open), work };
         errands.waiting.drain(..).chain(removals).map(errand).collect()
@@ -273,7 +282,7 @@ impl Volume {
             Work::Read { at, .. } => self.end_read(at),
             Work::Rework { partition, bench } => self.end_rework(&partition, &bench),
             Work::AreaRework { partition, bench } => self.end_area_rework(&partition, &bench),
-            Work::Unlink(_) => {}
+            Work::Unlink(_) | Work::Close(_) => {}
             Work::Area { partition, errand, .. } => {
                 self.end_area_checkpoint(&partition, errand, done.result.clone())
             }

@@ -118,16 +118,9 @@ impl Truth {
         let node = Node::Spu(u8::try_from(spu.0).unwrap_or(0));
         let end = self.disks.get(&node).and_then(|disk| {
             let dir = format!("partitions/{}-{}", partition.topic_id, partition.index);
-            // Names have 20 digits, so the last segment has the greatest name.
-            let segments = disk
-                .list(&dir)
-                .ok()?
-                .into_iter()
-                .filter_map(|entry| entry.name.strip_suffix(".log").map(str::to_owned));
-            let last = segments.max()?;
-            let path = format!("{dir}/{last}.log");
+            let (base, path) = segments(disk, &dir)?.into_iter().max()?;
             let from = self.walked.get(&(node, path.clone())).copied();
-            let (end, walked) = walk(disk, &path, last.parse().ok()?, from)?;
+            let (end, walked) = walk(disk, &path, base, from)?;
             if let Some(walked) = walked {
                 self.walked.insert((node, path), walked);
             }
@@ -135,6 +128,24 @@ impl Truth {
         });
         Offset::new(end.unwrap_or(0)).unwrap_or_default()
     }
+}
+
+/// Returns the base offsets and the paths of the segments of a log, also of those that are still in the folder `ahead`.
+fn segments(disk: &MemoryDisk, dir: &str) -> Option<Vec<(u64, String)>> {
+    let paths =
+        |dir: &str| Some(disk.list(dir).ok()?.iter().map(|entry| format!("{dir}/{}", entry.name)).collect());
+    let base = |path: &str| path.strip_prefix(dir)?.strip_prefix('/')?.strip_suffix(".log")?.parse().ok();
+    let taken = |owner: String| {
+        let (folder, number) = owner.strip_suffix(".owner")?.rsplit_once('/')?;
+        let path = format!("{folder}/{number:0>20}.log");
+        let mut bytes = [0; 256];
+        let read = disk.open(&owner, OpenMode::Read).ok()?.read_at(&mut bytes, 0).ok()?;
+        let base = base(std::str::from_utf8(bytes.get(4..read)?).ok()?)?;
+        disk.open(&path, OpenMode::Read).is_ok().then_some((base, path))
+    };
+    let (named, folders): (Vec<String>, Vec<String>) = (paths(dir)?, paths("ahead").unwrap_or_default());
+    let ahead = folders.iter().filter_map(|folder| paths(folder)).flatten().filter_map(taken);
+    Some(named.into_iter().filter_map(|path| Some((base(&path)?, path))).chain(ahead).collect())
 }
 
 /// Returns the end offset of the whole batches in a segment, and the position of the last one. Stops at a

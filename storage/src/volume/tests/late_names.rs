@@ -8,6 +8,7 @@ use crate::fs::classify::Operation;
 use crate::fs::faulty::{Fault, FaultKind, Faults, FaultyDisk, Then};
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::fs::{Disk, DiskError, SharedDisk};
+use crate::inspect;
 use crate::log::LogSettings;
 use crate::volume::{ReplicaGuards, Volume};
 
@@ -62,16 +63,16 @@ impl Rolled {
 }
 
 #[test]
-fn a_roll_changes_no_directory() {
+fn a_roll_changes_no_directory_and_closes_no_segment() {
     let (rolled, mut volume) = rolled();
     rolled.has_all(&mut volume, "at once");
     let changes = |(call, _): &&(Operation, String)| {
         matches!(call, Operation::Rename | Operation::Create | Operation::RemoveFile | Operation::SyncDir)
     };
     assert_eq!(rolled.faults.trace().iter().find(changes), None);
-    let before = rolled.files_ahead();
+    let (files, handles) = (rolled.files_ahead(), rolled.memory.open_handles());
     finish(&mut volume);
-    assert_eq!(rolled.files_ahead(), before - 8);
+    assert_eq!((rolled.files_ahead(), rolled.memory.open_handles()), (files - 8, handles - 2));
     rolled.has_all(&mut volume, "with the names");
 }
 
@@ -99,6 +100,16 @@ fn a_kill_at_any_call_of_the_errand_or_of_the_next_start_loses_nothing() {
             }
         }
     }
+}
+
+#[test]
+fn the_offline_tools_see_all_records_after_a_kill_and_change_nothing() {
+    let (rolled, volume) = rolled();
+    drop(volume);
+    let before = rolled.files_ahead();
+    let disk = inspect::with_newest_segments(shared(&rolled.memory)).unwrap();
+    let found = inspect::find_logs(disk.as_ref()).unwrap()[0].verify(disk.as_ref()).unwrap();
+    assert_eq!((found.records, found.is_damaged(), rolled.files_ahead()), (rolled.end, false, before));
 }
 
 #[test]
