@@ -283,6 +283,12 @@ async fn a_controller_that_lost_the_lead_sends_nothing() {
         all_active(&manager, 1).await?;
         let led = leader(&client).await?;
         cluster.controller(led).pause();
+        // The others name the former leader until their election begins.
+        let another = || async {
+            ensure!(leader(&client).await? != led, "controller {led} still counts as the leader");
+            Ok(())
+        };
+        eventually(PATIENCE, "another leading controller", another).await?;
         nodes.follow(&host, &client).await?;
         nodes.set_full(0..1, false).await?;
         all_active(&manager, 0).await?;
