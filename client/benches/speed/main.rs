@@ -5,6 +5,7 @@
 
 mod connection;
 mod costs;
+mod device;
 mod echo;
 mod figures;
 mod growth;

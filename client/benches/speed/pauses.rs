@@ -61,6 +61,7 @@ pub(crate) async fn run() -> Result<()> {
     let value = value(RECORD_BYTES);
     let began = clock.now();
     let plain = super::plain::longest_wait_ms(LOAD);
+    let device = super::device::longest_stall_ms(LOAD);
     let (mut sent, mut deleted) = (0u64, 0);
     while clock.now().saturating_sub(began) < LOAD {
         let delivery = producer.send(Record::new(value.clone())).await?;
@@ -89,6 +90,9 @@ pub(crate) async fn run() -> Result<()> {
     let longest: Vec<f64> = gaps.iter().rev().take(1).copied().collect();
     figure("longest_pause_ms", &longest, Bar::AtMost(20.0));
     figure("plain_file_longest_pause_ms", &[plain.await?], Bar::None);
+    if let Some(stall) = device.await? {
+        figure("device_longest_stall_ms", &[stall], Bar::None);
+    }
     let beyond = gaps.iter().filter(|gap| **gap > 20.0).count();
     figure("pauses_beyond_20_ms", &[f64::from(u32::try_from(beyond)?)], Bar::None);
     let rate = f64::from(u32::try_from(sent)?) * RECORD_BYTES as f64 / elapsed / f64::from(1 << 20);

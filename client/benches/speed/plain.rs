@@ -66,7 +66,7 @@ pub(crate) fn longest_wait_ms(lasts: Duration) -> impl Future<Output = Result<f6
 }
 
 /// Starts `work` at once, with a new clock and a folder that is removed afterwards.
-fn on_thread<T: Send + 'static>(
+pub(crate) fn on_thread<T: Send + 'static>(
     work: impl FnOnce(&Clock, &Path) -> io::Result<T> + Send + 'static,
 ) -> impl Future<Output = Result<T>> {
     let (Host { clock, tasks, random, .. }, (tell, told)) = (Host::real(), oneshot::channel());
