@@ -13,6 +13,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use plimsoll_proto::disk::{DiskCause, DiskLevel};
+use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::fs::{Disk, DiskError, FailureCause, OpenMode};
 use plimsoll_storage::log::{AppendError, LogSettings};
 use plimsoll_storage::space::Observation;
@@ -207,6 +208,24 @@ fn a_thin_volume_that_lies() {
     life.produce(0, 60_000).unwrap();
     life.volume.sync(&partition(0)).unwrap();
     done("thin", 1);
+}
+
+/// The kernel tells a write error only to handles that were open before somebody took note of it. A volume may open a
+/// segment again just for its sync.
+#[test]
+fn early_write_back_leaves_its_errors_to_the_next_sync() {
+    const BYTES: u64 = 32 << 20;
+    let made = Rig::thin(96, 24, &[&EXT4[..], &["512"]].concat(), "loop");
+    let Some(rig) = rig("write-back", made) else { return };
+    let disk = RealDisk::open(&rig.path()).unwrap();
+    let written = disk.open("segment", OpenMode::CreateNew).unwrap();
+    written.write_at(&vec![b'v'; usize::try_from(BYTES).unwrap()], 0).unwrap();
+    let advised = disk.open("segment", OpenMode::Read).unwrap();
+    advised.start_write(0, BYTES);
+    advised.wait_for_write(0, BYTES);
+    let synced = disk.open("segment", OpenMode::Read).unwrap().sync_data();
+    assert!(matches!(synced, Err(DiskError::VolumeFailed { .. })), "{synced:?}");
+    done("write-back", 1);
 }
 
 /// Reads continue. An append waits and then succeeds normally. A sensor without an answer never assumes that

@@ -146,6 +146,10 @@ impl DiskFile for PatchyFile {
         self.file.start_write(offset, len);
     }
 
+    fn wait_for_write(&self, offset: u64, len: u64) {
+        self.file.wait_for_write(offset, len);
+    }
+
     fn forget(&self, offset: u64, len: u64) {
         self.file.forget(offset, len);
     }

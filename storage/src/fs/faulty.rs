@@ -333,6 +333,10 @@ impl DiskFile for FaultyFile {
         self.inner.start_write(offset, len);
     }
 
+    fn wait_for_write(&self, offset: u64, len: u64) {
+        self.inner.wait_for_write(offset, len);
+    }
+
     fn forget(&self, offset: u64, len: u64) {
         self.inner.forget(offset, len);
     }

@@ -305,6 +305,11 @@ pub trait DiskFile: Send + Sync {
     fn start_write(&self, offset: u64, len: u64) {
         let _ = (offset, len);
     }
+    /// Waits until the device has finished what [`DiskFile::start_write`] has begun, if the filesystem tells. That makes
+    /// nothing durable, and leaves all errors to the next sync.
+    fn wait_for_write(&self, offset: u64, len: u64) {
+        let _ = (offset, len);
+    }
     /// False if a read of this byte would wait for the device. Only a hint; true if the filesystem does not tell.
     fn is_cached(&self, offset: u64) -> bool {
         let _ = offset;

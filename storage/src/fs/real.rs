@@ -431,6 +431,10 @@ impl DiskFile for RealFile {
         page_cache::start_write(&self.fd, offset, len);
     }
 
+    fn wait_for_write(&self, offset: u64, len: u64) {
+        page_cache::wait_for_write(&self.fd, offset, len);
+    }
+
     fn forget(&self, offset: u64, len: u64) {
         page_cache::forget(&self.fd, offset, len);
     }

@@ -95,22 +95,28 @@ pub(super) enum Work {
 
 /// Advice to the page cache.
 pub(super) enum Advice {
-    /// Writes new records to the device. `total` is the volume's count of written bytes at that time.
-    Write { ranges: Vec<FileRange>, total: u64 },
+    /// Writes new records to the device, once it has written the range `after`. The later steps of the same round have
+    /// `rest` bytes.
+    Write { after: Option<FileRange>, ranges: Vec<FileRange>, rest: u64 },
     /// Forgets old records.
     Forget { ranges: Vec<FileRange> },
 }
 
 impl Advice {
     fn give(&self, disk: &dyn Disk) {
-        let (Self::Write { ranges, .. } | Self::Forget { ranges }) = self;
-        for FileRange { path, from, to } in ranges {
-            // The file may be gone by now.
-            let Ok(file) = disk.open(path, OpenMode::Read) else { continue };
-            match self {
-                Self::Write { .. } => file.start_write(*from, to.saturating_sub(*from)),
-                Self::Forget { .. } => file.forget(*from, to.saturating_sub(*from)),
+        let each = |ranges: &[FileRange], call: fn(&dyn DiskFile, u64, u64)| {
+            for FileRange { path, from, to } in ranges {
+                // The file may be gone by now.
+                let Ok(file) = disk.open(path, OpenMode::Read) else { continue };
+                call(file.as_ref(), *from, to.saturating_sub(*from));
             }
+        };
+        match self {
+            Self::Write { after, ranges, .. } => {
+                each(after.as_slice(), |file, from, len| file.wait_for_write(from, len));
+                each(ranges, |file, from, len| file.start_write(from, len));
+            }
+            Self::Forget { ranges } => each(ranges, |file, from, len| file.forget(from, len)),
         }
     }
 }

@@ -237,8 +237,9 @@ impl Volume {
         }
     }
 
-    /// Syncs and checkpoints everything, and marks the run as ended in order. Needs no space. The mark is
-    /// left out if the page cache was lost and some logs could not be checked for that.
+    /// Syncs and checkpoints everything, and marks the run as ended in order. Needs space only if a new
+    /// segment still waits for its name. The mark is left out if the page cache was lost and some logs could not
+    /// be checked for that.
     ///
     /// # Errors
     /// The first failure. The run is not marked then, and the next open recovers as after a crash.

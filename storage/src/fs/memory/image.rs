@@ -31,6 +31,8 @@ pub(super) struct Image {
     pub(super) statvfs: StatvfsFault,
     /// Bytes that files were asked to start writing, and to forget.
     pub(super) advised_bytes: (u64, u64),
+    /// End of the last range of a file for whose write somebody has waited.
+    pub(super) awaited_end: u64,
     /// Files say that the page cache has none of their bytes.
     pub(super) is_cold: bool,
     /// Syncs of files wait until this is set.
@@ -58,6 +60,7 @@ impl Image {
             vanished: false,
             statvfs: StatvfsFault::Honest,
             advised_bytes: (0, 0),
+            awaited_end: 0,
             is_cold: false,
             syncs_held: None,
         }

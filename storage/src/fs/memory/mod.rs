@@ -234,6 +234,11 @@ impl MemoryDisk {
         self.image().advised_bytes
     }
 
+    /// End of the last range of a file for whose write somebody has waited.
+    pub fn awaited_end(&self) -> u64 {
+        self.image().awaited_end
+    }
+
     /// Number of open handles. 0 after everything was dropped.
     pub fn open_handles(&self) -> u64 {
         self.image().open_handles()
@@ -422,6 +427,12 @@ impl DiskFile for MemoryFile {
         self.wait_for_device();
         if let Ok(mut image) = self.live("write") {
             image.start_write(self.inode, offset, len);
+        }
+    }
+
+    fn wait_for_write(&self, offset: u64, len: u64) {
+        if let Ok(mut image) = self.live("write") {
+            image.awaited_end = offset.saturating_add(len);
         }
     }
 

@@ -128,6 +128,50 @@ fn producers_slow_down_and_then_wait_before_64_mib_wait_for_the_device() {
     }
     advise(&mut volume);
     seen.push(volume.backlog());
-    seen.dedup();
-    assert_eq!(seen, [Backlog::Small, Backlog::Large, Backlog::Full, Backlog::Small]);
+    seen.dedup_by_key(|backlog| std::mem::discriminant(backlog));
+    let expected = matches!(seen[..], [Backlog::Small, Backlog::Large { .. }, Backlog::Full, Backlog::Small]);
+    assert!(expected, "{seen:?}");
+}
+
+#[test]
+fn each_step_of_a_long_round_makes_room_for_as_much_as_the_device_has_taken() {
+    for logs in [1, 100] {
+        let (disk, mut volume) = helped(logs);
+        for index in (0..logs).cycle() {
+            if volume.backlog() == Backlog::Full {
+                break;
+            }
+            append(&mut volume, index, 256);
+        }
+        let (mut errands, written) = (volume.take_errands(), volume.accounts.written_total);
+        errands.retain(|errand| errand.kind() == ErrandKind::Advise);
+        assert!(errands.len() >= 14, "{logs} logs: {} steps", errands.len());
+        for errand in errands {
+            let given_before = disk.advised_bytes().0;
+            volume.errand_done(errand.run().unwrap());
+            let given = disk.advised_bytes().0;
+            assert!(given - given_before <= 4 * MIB, "{logs} logs: from {given_before} to {given}");
+            // No round takes the last block of a log.
+            let unwritten = volume.unwritten_bytes();
+            assert!(unwritten.abs_diff(written - given) <= u64::from(logs) * 4096, "{unwritten} {given}");
+            assert_ne!(volume.backlog(), Backlog::Full);
+        }
+        assert_eq!(volume.backlog(), Backlog::Small);
+    }
+}
+
+#[test]
+fn the_device_has_enough_to_do_but_no_long_queue() {
+    let (disk, mut volume) = helped(0);
+    volume.create_partition(partition(0), LogSettings::default(), S).unwrap();
+    let mut most = 0;
+    // Short rounds, then a long one.
+    for mib in [9, 9, 9, 50] {
+        (0..2 * mib).for_each(|_| append(&mut volume, 0, 512));
+        for errand in volume.take_errands() {
+            volume.errand_done(errand.run().unwrap());
+            most = most.max(disk.advised_bytes().0 - disk.awaited_end());
+        }
+    }
+    assert!((8 * MIB..=16 * MIB).contains(&most), "{most}");
 }
