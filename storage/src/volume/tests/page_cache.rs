@@ -162,7 +162,10 @@ fn each_step_of_a_long_round_makes_room_for_as_much_as_the_device_has_taken() {
 
 #[test]
 fn the_device_has_enough_to_do_but_no_long_queue() {
-    let (disk, mut volume) = helped(0);
+    // On a disk of this size, one segment holds all records.
+    let disk = MemoryDisk::new(MemoryDiskSettings::plain(4096 * MIB));
+    let (mut volume, _) = open(shared(&disk), S);
+    volume.want_errands();
     volume.create_partition(partition(0), LogSettings::default(), S).unwrap();
     let mut most = 0;
     // Short rounds, then a long one.
