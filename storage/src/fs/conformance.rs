@@ -344,3 +344,15 @@ fn real_ext4_conforms_also_when_full_and_never_counts_what_root_keeps() {
     full_disk_conforms(&disk, &fill, &|| foreign.remove_file("filler").unwrap());
     out_of_inodes_conforms(&disk);
 }
+
+#[test]
+fn a_child_process_keeps_no_lock() {
+    let dir = TempDir::new("children");
+    let disk = RealDisk::open(&dir.0).unwrap();
+    std::thread::scope(|scope| {
+        let starts = scope.spawn(|| (0..100).for_each(|_| drop(Command::new("true").status().unwrap())));
+        while !starts.is_finished() {
+            drop(disk.lock("lock").unwrap());
+        }
+    });
+}

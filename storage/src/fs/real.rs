@@ -282,7 +282,7 @@ impl Disk for RealDisk {
         let found = sys::fstat(&file).map_err(|errno| self.error(Operation::Stat, errno))?;
         *held(&self.held) =
             Some(HeldFile { path: path.to_owned(), device: found.st_dev, inode: found.st_ino });
-        Ok(Box::new(RealLock { _file: file, held: Arc::clone(&self.held) }))
+        Ok(Box::new(RealLock { file, held: Arc::clone(&self.held) }))
     }
 
     fn label(&self) -> String {
@@ -300,10 +300,10 @@ impl RealDisk {
     }
 }
 
-/// The lock lives as long as the open file.
+/// The lock ends with this guard, or with the process.
 #[derive(Debug)]
 struct RealLock {
-    _file: File,
+    file: File,
     held: Arc<Mutex<Option<HeldFile>>>,
 }
 
@@ -311,6 +311,8 @@ impl LockGuard for RealLock {}
 
 impl Drop for RealLock {
     fn drop(&mut self) {
+        // Closing is not enough: a child process that is just starting still has a copy of the descriptor.
+        let _ = fs2::FileExt::unlock(&self.file);
         *held(&self.held) = None;
     }
 }
