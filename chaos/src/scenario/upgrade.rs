@@ -35,6 +35,8 @@ async fn upgrade(run: &mut Run) -> anyhow::Result<()> {
     for spu in 1..=3 {
         restart_spu(run, spu, false).await?;
     }
+    // Builds differ in their number of threads, and each thread has descriptors.
+    run.note_open_files();
     for id in 1..=CONTROLLERS {
         restart_controller(run, id).await?;
     }

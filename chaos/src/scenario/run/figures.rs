@@ -68,6 +68,14 @@ impl Run {
         }
     }
 
+    /// Growth in open files counts from here.
+    pub(in crate::scenario) fn note_open_files(&mut self) {
+        for spu in self.cluster.spu_ids() {
+            let open = self.open_of(spu);
+            self.open_before.insert(spu, open);
+        }
+    }
+
     fn take_open_files(&mut self) {
         let (mut deleted, mut deleted_bytes, mut more, mut sockets) = (0u64, 0u64, 0u64, 0u64);
         for (spu, before) in self.open_before.clone() {

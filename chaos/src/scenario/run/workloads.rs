@@ -151,10 +151,7 @@ impl Run {
             bail!("no records flow: {} acknowledged, {} read", self.acked(), self.read());
         }
         self.applied_before = self.applied().await?;
-        for spu in self.cluster.spu_ids() {
-            let open = self.open_of(spu);
-            self.open_before.insert(spu, open);
-        }
+        self.note_open_files();
         self.say(&format!("flowing: {} acknowledged", self.acked()));
         Ok(())
     }
