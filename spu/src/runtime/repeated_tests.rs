@@ -209,14 +209,34 @@ async fn without_a_lease_it_is_not_acknowledged_however_well_it_is_kept() {
     );
 }
 
+/// One node whose device has failed in the sync of a producer's batch.
+async fn failed_after_an_append() -> TestCluster {
+    for _ in 0..10 {
+        let flush = v1::TopicConfig { flush: v1::FlushPolicy::Ack.into(), ..config(1, 1) };
+        let cluster = TestCluster::new(1, 64 << 20, flush).await;
+        drop(produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await);
+        let disk = &cluster.node(1).disk;
+        let stored = || {
+            let mut bytes = [0; 4096];
+            disk.open(&logs_of(disk, PARTITION)[0], OpenMode::Read).unwrap().read_at(&mut bytes, 0).unwrap();
+            bytes
+        };
+        let before = stored();
+        disk.set_sync_fails(true);
+        let lost = produce(cluster.node(1), job(1, Acks::All, sequenced(0, b"b"))).await;
+        if stored() != before {
+            refused(lost, Reason::VolumeFailed, Outcome::Unknown);
+            return cluster;
+        }
+        // Rarely, a sync of upkeep finds the failure before the batch comes.
+        refused(lost, Reason::VolumeFailed, Outcome::NotWritten);
+    }
+    panic!("the batch was never appended");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_a_failed_device_it_is_unknown() {
-    let flush = v1::TopicConfig { flush: v1::FlushPolicy::Ack.into(), ..config(1, 1) };
-    let cluster = TestCluster::new(1, 64 << 20, flush).await;
-    drop(produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await);
-    cluster.node(1).disk.set_sync_fails(true);
-    let lost = produce(cluster.node(1), job(1, Acks::All, sequenced(0, b"b"))).await;
-    refused(lost, Reason::VolumeFailed, Outcome::Unknown);
+    let cluster = failed_after_an_append().await;
     cluster.node(1).disk.set_sync_fails(false);
     for acks in [Acks::All, Acks::Leader] {
         let again = produce(cluster.node(1), job(1, acks, sequenced(0, b"b"))).await;

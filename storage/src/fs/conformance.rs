@@ -350,7 +350,8 @@ fn a_child_process_keeps_no_lock() {
     let dir = TempDir::new("children");
     let disk = RealDisk::open(&dir.0).unwrap();
     std::thread::scope(|scope| {
-        let starts = scope.spawn(|| (0..100).for_each(|_| drop(Command::new("true").status().unwrap())));
+        let starts =
+            scope.spawn(|| (0..100).for_each(|_| assert!(Command::new("true").status().unwrap().success())));
         while !starts.is_finished() {
             drop(disk.lock("lock").unwrap());
         }
