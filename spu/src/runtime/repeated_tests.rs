@@ -209,12 +209,16 @@ async fn without_a_lease_it_is_not_acknowledged_however_well_it_is_kept() {
     );
 }
 
-/// One node whose device has failed in the sync of a producer's batch.
-async fn failed_after_an_append() -> TestCluster {
+/// One node whose device has failed in the sync of this batch. The answer to the batch was UNKNOWN.
+pub(super) async fn failed_after(appended: Bytes) -> TestCluster {
     for _ in 0..10 {
         let flush = v1::TopicConfig { flush: v1::FlushPolicy::Ack.into(), ..config(1, 1) };
         let cluster = TestCluster::new(1, 64 << 20, flush).await;
-        drop(produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await);
+        let first = produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await;
+        assert!(
+            matches!(&first, ProduceResult::Ack(ack) if ack.meaning() == v1::AckMeaning::Synced),
+            "{first:?}"
+        );
         let disk = &cluster.node(1).disk;
         let stored = || {
             let mut bytes = [0; 4096];
@@ -223,7 +227,7 @@ async fn failed_after_an_append() -> TestCluster {
         };
         let before = stored();
         disk.set_sync_fails(true);
-        let lost = produce(cluster.node(1), job(1, Acks::All, sequenced(0, b"b"))).await;
+        let lost = produce(cluster.node(1), job(1, Acks::All, appended.clone())).await;
         if stored() != before {
             refused(lost, Reason::VolumeFailed, Outcome::Unknown);
             return cluster;
@@ -236,7 +240,7 @@ async fn failed_after_an_append() -> TestCluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn on_a_failed_device_it_is_unknown() {
-    let cluster = failed_after_an_append().await;
+    let cluster = failed_after(sequenced(0, b"b")).await;
     cluster.node(1).disk.set_sync_fails(false);
     for acks in [Acks::All, Acks::Leader] {
         let again = produce(cluster.node(1), job(1, acks, sequenced(0, b"b"))).await;

@@ -204,13 +204,7 @@ async fn a_full_disk_refuses_reads_on_and_comes_back_by_itself() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_failed_sync_is_unknown_and_final() {
-    let flush = v1::TopicConfig { flush: v1::FlushPolicy::Ack.into(), ..config(1, 1) };
-    let mut cluster = TestCluster::new(1, 64 << 20, flush).await;
-    let first = produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await;
-    assert_eq!(ack(&first).meaning(), v1::AckMeaning::Synced);
-    cluster.node(1).disk.set_sync_fails(true);
-    let lost = refusal(produce(cluster.node(1), job(1, Acks::All, batch(b"b"))).await);
-    assert_eq!((lost.reason(), lost.outcome()), (Reason::VolumeFailed, Outcome::Unknown));
+    let mut cluster = super::repeated_tests::failed_after(batch(b"b")).await;
     cluster.node(1).disk.set_sync_fails(false);
     let refused = refusal(produce(cluster.node(1), job(1, Acks::All, batch(b"c"))).await);
     assert_eq!((refused.reason(), refused.outcome()), (Reason::VolumeFailed, Outcome::NotWritten));
