@@ -216,6 +216,9 @@ fn seeds_that_failed_once() {
         34_000_301,
         // A member lost a partition and got it back without knowing. Its old position undid the commit of another member.
         35_100_287,
+        // The longest copy took over from a restarted leader, but left the lead to a replica that had only caught up with
+        // that leader. It then had to set acknowledged records aside.
+        622_387_716_053,
     ] {
         whole(seed);
     }

@@ -29,8 +29,11 @@ pub(super) struct Replica {
     /// Leader epoch of the metadata that set the role.
     pub(super) epoch: LeaderEpoch,
     pub(super) settings: LogSettings,
-    /// True if the log was found on the disk or replaces a lost one, and has not caught up with a leader since.
+    /// True if the log was found on the disk or replaces a lost one, and has not caught up with a leader since. A leader
+    /// in doubt proves nothing, and passes its doubt on to the followers that were behind.
     pub(super) is_unproven: bool,
+    /// True if the last answer came from a leader that is [in doubt](Leader::is_in_doubt).
+    pub(super) follows_doubt: bool,
     /// First epoch of which the history that this replica follows has all committed records. It rises whenever an unproven
     /// replica leads, and followers take it from their leaders.
     pub(super) complete_since: LeaderEpoch,
@@ -81,6 +84,7 @@ impl Replica {
             epoch: LeaderEpoch(0),
             settings,
             is_unproven: false,
+            follows_doubt: false,
             complete_since: LeaderEpoch(0),
             complete_at: None,
             is_end_unknown: false,

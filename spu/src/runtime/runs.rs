@@ -100,12 +100,16 @@ impl Worker {
     /// Returns whether the controllers would let this follower replace a leader that lacks records, at the latest when its
     /// volume has room.
     pub(super) fn may_take_over(&self, image: &MetadataImage, partition: &PartitionId) -> bool {
+        self.counts_as_complete(image, partition) && self.can_wait_to_lead(image, partition)
+    }
+
+    /// Returns whether the controllers believe that this replica has all committed records.
+    pub(super) fn counts_as_complete(&self, image: &MetadataImage, partition: &PartitionId) -> bool {
         let me = self.shared.spu;
-        let is_complete = image.partition(partition).is_some_and(|info| {
+        image.partition(partition).is_some_and(|info| {
             (info.in_sync.contains(&me.0) || info.eligible.contains(&me.0))
                 && !info.incomplete.contains(&me.0)
-        });
-        is_complete && self.can_wait_to_lead(image, partition)
+        })
     }
 
     /// An offsets area can't wait until its volume has room, because groups must commit on full disks, too.

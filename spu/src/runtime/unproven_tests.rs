@@ -81,6 +81,42 @@ async fn a_follower_outside_of_the_set_joins_it_and_keeps_its_records() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_that_has_more_than_its_leader_no_longer_calls_itself_damaged() {
+    let cluster = led_by_an_old_copy(|_| {}).await;
+    let facts = || cluster.node(2).handle.volume_facts().remove(0);
+    cluster.node(2).handle.run_accepted([2; 16], &[cluster.node(2).volume]);
+    let before = cluster.node(2).handle.fresh_volume_facts(LIMIT).await.remove(0);
+    assert_eq!(before.damaged_replicas.len(), 1, "the controllers took the directory for an old one");
+    cluster.replicate_until(|| !facts().stopped_replicas.is_empty()).await;
+    assert_eq!(facts().damaged_replicas, [], "the controllers would move its lead to a shorter log");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_of_an_old_copy_makes_way_for_a_longer_log_too() {
+    for has_restarted in [true, false] {
+        let mut cluster = TestCluster::new(3, 64 << 20, config(3, 2)).await;
+        write(&cluster, 1, 1, "a").await;
+        let old = cluster.node(1).disk.copy();
+        write(&cluster, 1, 1, "b").await;
+        replicate_to(&cluster, 2).await;
+        restart(&mut cluster, 1, |disk| disk.put_back(&old)).await;
+        if has_restarted {
+            kill(&mut cluster, 3).await;
+        }
+        let in_sync = if has_restarted { vec![1, 2, 3] } else { vec![1, 2] };
+        cluster.change(|now| (now.leader_incarnation, now.leader_epoch, now.in_sync) = (11, 2, in_sync));
+        fetch_until(&cluster, 3, |now| now.log_end == 1).await;
+        cluster.change(|now| {
+            (now.leader, now.leader_epoch, now.in_sync) = (3, 3, vec![2, 3]);
+            now.leader_incarnation = 30 + u64::from(has_restarted);
+        });
+        let stopped = || cluster.node(2).handle.volume_facts().remove(0).stopped_replicas;
+        cluster.replicate_until(|| stopped().iter().any(|stop| stop.leader_epoch == 3)).await;
+        assert_eq!(cluster.node(2).handle.standing(&PARTITION).await.unwrap().log_end, 2);
+    }
+}
+
 /// Lets node 1 commit a record alone.
 async fn commit_without_node_2(cluster: &mut TestCluster) {
     cluster.image.topics.get_mut(&PARTITION.topic_id).unwrap().config = Some(config(2, 1));

@@ -113,6 +113,8 @@ impl Worker {
         let decided = answer.log_start_decided || self.volume.is_offsets_area(partition);
         let log_start = if decided { leader_start } else { Offset::ZERO };
         let committed_max = high_watermark.max(offset(answer.epoch_start));
+        replica.follows_doubt =
+            answer.complete_since == answer.leader_epoch && answer.high_watermark <= answer.epoch_start;
         let mut unproven = None;
         follower.has_more = false;
         let told = match answer.result {
@@ -211,10 +213,19 @@ impl Worker {
 
     /// Notes that the records up to `committed_max` may be committed, and no later ones.
     fn compare_with_committed(&mut self, partition: &PartitionId, committed_max: Offset) {
+        self.share_doubt(partition);
         let has_all = self.followed_log(partition).is_some_and(|log| log.log_end >= committed_max);
         if let Some(replica) = self.replicas.get_mut(partition).filter(|_| has_all) {
             replica.complete_at.get_or_insert(committed_max);
             self.end_doubts(partition);
+        }
+    }
+
+    /// A follower that was behind has no more than its leader, even if it has never restarted.
+    fn share_doubt(&mut self, partition: &PartitionId) {
+        let is_new = self.replicas.get(partition).is_some_and(|own| own.follows_doubt && !own.is_unproven);
+        if is_new && !self.counts_as_complete(&self.shared.image(), partition) {
+            self.replicas.entry(*partition).and_modify(|replica| replica.is_unproven = true);
         }
     }
 
@@ -227,7 +238,7 @@ impl Worker {
         if replica.complete_at.take_if(|end| *end <= counted).is_none() {
             return;
         }
-        replica.is_unproven = false;
+        replica.is_unproven &= replica.follows_doubt;
         self.copies.doubts.unsure.remove(partition);
         self.forget_late_member(partition);
         self.copies.doubts.lost_ends.remove(partition);
@@ -346,6 +357,8 @@ impl Worker {
                 if let Some(replica) = self.replicas.get_mut(partition) {
                     replica.stopped_at = now;
                 }
+                // Once it has taken over, it must not leave the lead to a copy of the shorter log.
+                self.copies.doubts.unsure.remove(partition);
                 if matches!(reason, StopReason::LeaderMayBeOld { .. }) {
                     self.tell(
                         partition,
