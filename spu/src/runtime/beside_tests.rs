@@ -108,6 +108,35 @@ async fn a_sync_that_fails_or_outlasts_its_leader_acknowledges_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_whose_last_block_was_dropped_delays_no_other_and_keeps_its_order() {
+    for slow_node in [1, 2] {
+        let mut cluster = TestCluster::new(2, 256 << 20, config(2, 2)).await;
+        add_topic(&mut cluster, OTHER);
+        goes_on(&cluster, PARTITION).await;
+        let (clock, disk) = (&cluster.host.clock, &cluster.node(slow_node).disk);
+        disk.drop_pages();
+        clock.sleep(Duration::from_secs(1)).await;
+        cluster.node(1).handle.heartbeat_answered(clock.now());
+        goes_on(&cluster, OTHER).await;
+        let held = disk.hold_syncs();
+        let mut waiting = Vec::new();
+        for value in [b"a", b"b", b"c"] {
+            waiting.push(cluster.node(1).handle.produce(job(1, Acks::All, batch(value))).await);
+        }
+        for _ in 0..5 {
+            goes_on(&cluster, OTHER).await;
+        }
+        assert!(waiting[0].try_recv().is_err(), "node {slow_node} has not read the block yet");
+        held.set(()).unwrap();
+        for waiting in waiting {
+            assert!(matches!(answer(&cluster, waiting).await, ProduceResult::Ack(_)));
+        }
+        let all = read(cluster.node(1), FetchFrom::Earliest, false).await.unwrap();
+        assert_eq!(values(&all), ["x", "x", "a", "b", "c"]);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_topic_delays_no_other() {
     let mut cluster = two_topics(1).await;
     let held = cluster.node(1).disk.hold_syncs();

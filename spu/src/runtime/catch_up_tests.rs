@@ -24,7 +24,9 @@ fn live() -> PartitionId {
 
 /// Two nodes. Node 2 follows in both partitions, but is in sync only in the second.
 async fn two_partitions() -> TestCluster {
-    let mut cluster = TestCluster::new(2, 256 << 20, config(2, 1)).await;
+    // One segment holds all records. A follower pauses a partition while it creates the next one.
+    let mut cluster =
+        TestCluster::new(2, 256 << 20, v1::TopicConfig { segment_bytes: 8 << 20, ..config(2, 1) }).await;
     let topic = cluster.image.topics.get_mut(&PARTITION.topic_id).expect("the topic is there");
     let second = v1::PartitionInfo { index: 1, ..topic.partitions[0].clone() };
     topic.partitions.push(second);

@@ -6,8 +6,9 @@ use plimsoll_proto::batch::{self, BatchHeader, CheckedBatch, HEADER_BYTES};
 use plimsoll_proto::ids::LeaderEpoch;
 
 use super::producers::{KeptBatch, SequenceCheck};
+use super::times::since;
 use super::{AppendError, Appended, Env, OFTEN, PartitionLog};
-use crate::fs::{DiskError, DiskFile};
+use crate::fs::{Disk, DiskError, DiskFile};
 use crate::segment::{ActiveSegment, Room, SealedSegment, bytes_of};
 
 /// If there is no space for a new segment, the active one stays in use. The log tries again after this time.
@@ -161,18 +162,30 @@ impl PartitionLog {
         Ok(Appended { base_offset, end_offset: log_end, log_end, duplicate: false })
     }
 
-    fn roll_if_due(&mut self, env: &mut Env<'_>, bytes: u64, segment_bytes: u64) -> Result<(), DiskError> {
-        if self.must_roll {
-            return self.roll(env);
-        }
+    /// True if an append of `bytes` begins a new segment.
+    pub(crate) fn is_roll_due(&self, bytes: u64, segment_bytes: u64, now: Duration, wall_ms: u64) -> bool {
         let full = self.active.size + bytes > segment_bytes;
         let age_max = u64::try_from(self.settings.segment_age_max.as_millis()).unwrap_or(u64::MAX);
-        let old = self.active.first_append_ms.is_some_and(|at| env.since(at) > age_max);
-        if self.active.size == 0 || !(full || old) || env.now < self.roll_again_at {
+        let old = self.active.first_append_ms.is_some_and(|at| since(at, wall_ms) > age_max);
+        self.must_roll || (self.active.size > 0 && (full || old) && now >= self.roll_again_at)
+    }
+
+    /// True if the next append would wait for a read, because the page cache lacks a block.
+    pub(crate) fn is_cold(&self, disk: &dyn Disk, rolls: bool) -> bool {
+        self.active.any_block(disk, &self.dir, rolls, |file, at| !file.is_cached(at))
+    }
+
+    /// Reads the blocks that the next append needs.
+    pub(crate) fn warm(&self, disk: &dyn Disk, rolls: bool) {
+        self.active.any_block(disk, &self.dir, rolls, |file, at| file.read_at(&mut [0], at).is_err());
+    }
+
+    fn roll_if_due(&mut self, env: &mut Env<'_>, bytes: u64, segment_bytes: u64) -> Result<(), DiskError> {
+        if !self.is_roll_due(bytes, segment_bytes, env.now, env.wall_ms) {
             return Ok(());
         }
         match self.roll(env) {
-            Err(DiskError::OutOfSpace { .. }) => {
+            Err(DiskError::OutOfSpace { .. }) if !self.must_roll => {
                 self.roll_again_at = env.now + ROLL_PAUSE;
                 Ok(())
             }

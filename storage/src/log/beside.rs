@@ -10,7 +10,7 @@ use plimsoll_proto::ids::Offset;
 
 use super::{Checkpoint, Env, PartitionLog};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
-use crate::segment::{FileKind, SealedSegment, path_of};
+use crate::segment::{FileKind, IndexUpdate, SealedSegment, path_of};
 use crate::slots::SlotFile;
 
 /// A sync or a checkpoint that another thread carries out.
@@ -26,8 +26,14 @@ pub(crate) enum LogErrand {
         cuts: u64,
         all_cuts: Cuts,
     },
-    /// Writes a checkpoint. If there is no room for all of it, writes only its essential part.
-    Checkpoint { file: CheckpointFile, number: u64, whole: Vec<u8>, short: Vec<u8> },
+    /// Writes new index entries, and then a checkpoint. If there is no room for all of it, writes only its essential part.
+    Checkpoint {
+        file: CheckpointFile,
+        number: u64,
+        whole: Vec<u8>,
+        short: Vec<u8>,
+        index: Option<Box<IndexUpdate>>,
+    },
 }
 
 /// A segment file to sync. `sealed_size` is set if nothing is appended to the file any more; blocks beyond
@@ -102,9 +108,11 @@ impl LogErrand {
                 *witnesses = Arc::default();
                 Ok(())
             }
-            Self::Checkpoint { file, number, whole, short } => {
-                file.write_if_latest(disk, *number, whole, short)
-            }
+            Self::Checkpoint { file, number, whole, short, index } => file.if_latest(*number, |slots| {
+                // A cut begins with a checkpoint of its own. So these entries are still right.
+                index.iter_mut().try_for_each(|index| index.write(disk))?;
+                write_either(whole, || short.clone(), |payload| slots.write(disk, payload))
+            }),
         }
     }
 }
@@ -191,24 +199,28 @@ impl CheckpointFile {
     }
 
     /// Returns the errand that writes a new checkpoint.
-    pub(crate) fn begin(&self, whole: Vec<u8>, short: Vec<u8>) -> LogErrand {
+    pub(crate) fn begin(&self, whole: Vec<u8>, short: Vec<u8>, index: Option<IndexUpdate>) -> LogErrand {
         let mut numbered = self.lock();
         numbered.latest += 1;
-        LogErrand::Checkpoint { file: self.clone(), number: numbered.latest, whole, short }
+        LogErrand::Checkpoint {
+            file: self.clone(),
+            number: numbered.latest,
+            whole,
+            short,
+            index: index.map(Box::new),
+        }
     }
 
-    fn write_if_latest(
+    fn if_latest(
         &self,
-        disk: &dyn Disk,
         number: u64,
-        whole: &[u8],
-        short: &[u8],
+        write: impl FnOnce(&mut SlotFile) -> Result<(), DiskError>,
     ) -> Result<(), DiskError> {
         let mut numbered = self.lock();
         if numbered.latest != number || numbered.gone {
             return Ok(());
         }
-        write_either(whole, || short.to_vec(), |payload| numbered.slots.write(disk, payload))
+        write(&mut numbered.slots)
     }
 }
 
@@ -297,20 +309,23 @@ impl PartitionLog {
     }
 
     /// Begins a checkpoint. `None` if only the owner may write it.
-    pub(crate) fn begin_checkpoint(&mut self, env: &Env<'_>) -> Result<Option<LogErrand>, DiskError> {
+    pub(crate) fn begin_checkpoint(&mut self) -> Option<LogErrand> {
         if self.needs_its_owner() {
-            return Ok(None);
+            return None;
         }
-        self.active.persist_index(env.disk, &self.dir)?;
+        let index = self.active.begin_index_update(&self.dir);
         let checkpoint = self.to_checkpoint(false);
         self.changed = false;
-        Ok(Some(self.checkpoint.begin(checkpoint.encode(), checkpoint.encode_short())))
+        Some(self.checkpoint.begin(checkpoint.encode(), checkpoint.encode_short(), Some(index)))
     }
 
     /// Applies the result of an errand to the log.
     pub(crate) fn end_errand(&mut self, errand: &LogErrand, result: &Result<(), DiskError>) {
         match result {
             Ok(()) => {
+                if matches!(errand, LogErrand::Checkpoint { index: Some(index), .. } if index.is_written) {
+                    self.active.end_index_update();
+                }
                 let to = errand.covers(&self.cuts).filter(|_| self.sync_failed.is_none());
                 if let Some(to) = to.filter(|to| *to > self.durable_end) {
                     self.durable_end = to;

@@ -4,16 +4,14 @@
 //! records carry [`UNKNOWN`], on disk too. They count as appended when the time becomes known. So they are
 //! kept slightly longer, never shorter.
 
-use super::{Env, PartitionLog};
+use super::PartitionLog;
 
 /// Stands for an unknown time.
 pub(crate) const UNKNOWN: u64 = u64::MAX;
 
-impl Env<'_> {
-    /// Milliseconds since `at_ms`. Returns 0 while the time is not known.
-    pub(super) fn since(&self, at_ms: u64) -> u64 {
-        if self.wall_ms == UNKNOWN { 0 } else { self.wall_ms.saturating_sub(at_ms) }
-    }
+/// Milliseconds from `at_ms` to `now_ms`. Returns 0 while the time is not known.
+pub(super) fn since(at_ms: u64, now_ms: u64) -> u64 {
+    if now_ms == UNKNOWN { 0 } else { now_ms.saturating_sub(at_ms) }
 }
 
 impl PartitionLog {

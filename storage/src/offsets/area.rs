@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use plimsoll_proto::batch::{self, BatchHeader, Limits};
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
+use super::blocks::LastBlock;
 use super::record::{self, Change, Entry, SNAPSHOT_SHARE};
 use super::ring::{self, Span};
 use super::table::OffsetsTable;
@@ -110,6 +111,7 @@ pub(crate) struct AreaLog {
     pub(super) batches: VecDeque<Batch>,
     /// Position of the next frame, and the chain before it.
     pub(super) tail: (u64, u32),
+    pub(super) last_block: Option<LastBlock>,
     pub(super) used_bytes: u64,
     pub(super) epochs: Epochs,
     pub(super) table: OffsetsTable,
@@ -191,7 +193,7 @@ impl AreaLog {
         self.size / SNAPSHOT_SHARE
     }
 
-    fn span(&self) -> Span {
+    pub(super) fn span(&self) -> Span {
         let head = self.batches.front().map_or(self.tail.0, |batch| batch.position);
         let empty = self.batches.is_empty() && self.kept_head.is_none_or(|kept| kept == self.tail.0);
         Span { head: self.kept_head.unwrap_or(head), tail: self.tail.0, empty }
@@ -330,16 +332,17 @@ impl AreaLog {
         let mut written = Ok(());
         if slot.wraps && self.tail.0 > 0 {
             let (bytes, chain) = ring::wrap(before);
-            written = self.file.write_at(&bytes, self.tail.0);
+            written = self.write_blocks(&bytes, self.tail.0, (0, chain));
             before = chain;
         }
         let (bytes, chain) = ring::frame(before, batch);
-        let written = written.and_then(|()| self.file.write_at(&bytes, slot.position));
+        let tail = (ring::behind(slot.position, need, self.size), chain);
+        let written = written.and_then(|()| self.write_blocks(&bytes, slot.position, tail));
         if let Err(error) = written {
             let uncut = self.stop_at_tail().is_err();
             return Err(AreaFailure::Disk { error, needed_bytes: need, uncut });
         }
-        self.tail = (ring::behind(slot.position, need, self.size), chain);
+        self.tail = tail;
         Ok((slot.position, before))
     }
 

@@ -30,7 +30,7 @@ impl AreaLog {
     fn checkpoint_errand(&mut self) -> LogErrand {
         self.changed = false;
         let payload = self.to_checkpoint(false).encode();
-        self.checkpoint.begin(payload.clone(), payload)
+        self.checkpoint.begin(payload.clone(), payload, None)
     }
 
     /// True if an errand can finish a trim: a durable snapshot begins at `to`, and the ring has room meanwhile.

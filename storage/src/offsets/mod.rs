@@ -20,6 +20,7 @@
 
 mod area;
 mod beside;
+mod blocks;
 mod checkpoint;
 mod keep;
 mod look;

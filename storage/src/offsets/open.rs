@@ -99,6 +99,7 @@ pub(crate) fn open_area(
         changed: is_lost,
         kept_head: None,
         is_head_in_errand: false,
+        last_block: None,
     };
     area.scan(&ring);
     let end = area.log_end();
@@ -201,6 +202,7 @@ impl AreaLog {
             changed: true,
             kept_head: None,
             is_head_in_errand: false,
+            last_block: None,
         };
         area.write_checkpoint(disk)?;
         disk.sync_dir(PARTITIONS_DIR)?;

@@ -200,6 +200,10 @@ impl ActiveSegment {
         self.file.is_some()
     }
 
+    pub(super) fn open_file(&self) -> Option<&dyn DiskFile> {
+        self.file.as_deref()
+    }
+
     /// Closes the file. Its bytes must be synced already, or need no sync. Index entries that the index files
     /// hold are dropped, because many closed logs must not take much memory.
     pub(crate) fn close(&mut self) {
@@ -207,7 +211,7 @@ impl ActiveSegment {
         self.forget_indexes();
     }
 
-    fn forget_indexes(&mut self) {
+    pub(super) fn forget_indexes(&mut self) {
         if self.file.is_none() && self.index.is_persisted() && self.times.is_persisted() {
             self.index = SparseIndex::default();
             self.times = SparseIndex::default();

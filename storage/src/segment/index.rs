@@ -71,6 +71,14 @@ pub(crate) struct SparseIndex {
     entries: Vec<(u64, u64)>,
     /// Number of entries that the file holds.
     persisted: usize,
+    /// Number of entries that the file will hold when an errand has written them. A cut ends this.
+    being_persisted: Option<usize>,
+}
+
+/// Entries that an index file does not hold yet.
+pub(crate) struct NewEntries {
+    at: u64,
+    bytes: Vec<u8>,
 }
 
 impl SparseIndex {
@@ -107,6 +115,23 @@ impl SparseIndex {
         let keep = self.entries.partition_point(|&(_, v)| v < value);
         self.entries.truncate(keep);
         self.persisted = self.persisted.min(keep);
+        self.being_persisted = None;
+    }
+
+    fn new_entries(&self) -> Option<NewEntries> {
+        let bytes: Vec<u8> = self.entries[self.persisted..].iter().copied().flat_map(encode_entry).collect();
+        (!bytes.is_empty()).then(|| NewEntries { at: ENTRIES_AT + entry_bytes(self.persisted), bytes })
+    }
+
+    /// Returns the entries for an errand to write.
+    pub(crate) fn begin_persist(&mut self) -> Option<NewEntries> {
+        self.being_persisted = Some(self.entries.len());
+        self.new_entries()
+    }
+
+    /// Notes that the errand has written them.
+    pub(crate) fn end_persist(&mut self) {
+        self.persisted = self.persisted.max(self.being_persisted.take().unwrap_or(0));
     }
 
     fn crc(&self) -> u32 {
@@ -176,21 +201,20 @@ impl IndexFile {
         rest.clone().count() > 0 && rest.into_iter().all(|(found, _)| *found == 0)
     }
 
-    /// Writes the entries that the file does not hold yet. Allocates their blocks first.
+    /// Writes the entries that the file does not hold yet.
     pub(crate) fn persist(&self, index: &mut SparseIndex) -> Result<(), DiskError> {
-        let new = &index.entries[index.persisted..];
-        if new.is_empty() {
-            return Ok(());
-        }
-        let bytes: Vec<u8> = new.iter().flat_map(|entry| encode_entry(*entry)).collect();
-        let at = ENTRIES_AT + entry_bytes(index.persisted);
-        let end = at + u64::try_from(bytes.len()).expect("entries are few");
-        if end > BLOCK_BYTES {
-            self.file.allocate(at, end - at)?;
-        }
-        self.file.write_at(&bytes, at)?;
+        index.new_entries().iter().try_for_each(|new| self.write_entries(new))?;
         index.persisted = index.entries.len();
         Ok(())
+    }
+
+    /// Allocates the blocks of the entries, and writes them.
+    pub(crate) fn write_entries(&self, NewEntries { at, bytes }: &NewEntries) -> Result<(), DiskError> {
+        let length = u64::try_from(bytes.len()).expect("entries are few");
+        if at + length > BLOCK_BYTES {
+            self.file.allocate(*at, length)?;
+        }
+        self.file.write_at(bytes, *at)
     }
 
     /// Marks the segment as sealed. Overwrites bytes of the first block only.

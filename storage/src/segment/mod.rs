@@ -13,6 +13,7 @@
 
 mod active;
 mod ahead;
+mod beside;
 mod handles;
 mod index;
 mod name;
@@ -23,6 +24,7 @@ pub(crate) use active::{ActiveSegment, INDEX_ENTRIES, Room};
 pub(crate) use ahead::{
     AHEAD_MAX, AheadSegment, AheadSegments, recover as recover_ahead, resume_all as resume_ahead,
 };
+pub(crate) use beside::IndexUpdate;
 pub(crate) use handles::{ReadHandles, SegmentReader};
 pub(crate) use index::{
     IndexContents, IndexFile, IndexKind, Seal, SparseIndex, if_readable, load_index, open_index,

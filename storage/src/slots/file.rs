@@ -209,7 +209,9 @@ impl SlotFile {
             Some((current, slot)) if current == level => 1 - slot,
             _ => 0,
         };
-        let out = Kind::of_volume(&self.magic).encode(self.sequence + 1, payload);
+        let mut out = Kind::of_volume(&self.magic).encode(self.sequence + 1, payload);
+        // To change a part of a block, the filesystem may have to read it first.
+        out.resize(out.len().next_multiple_of(LEVELS[0].slot_bytes), 0);
         let file = match disk.open(&self.path, OpenMode::Write) {
             Err(DiskError::NotFound { .. }) => {
                 Self::create(disk, self.path.clone(), self.magic)?;

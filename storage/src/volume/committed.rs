@@ -24,6 +24,7 @@ const FILE: &str = "committed";
 const ENTRY_BYTES: usize = 64;
 /// The file grows by this many entries, which fill one block.
 const ENTRIES_A_STEP: u64 = 64;
+const STEP_BYTES: usize = 4096;
 const ENTRIES_MAX: u64 = 1 << 18;
 /// Pause after a failed write.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -41,6 +42,8 @@ pub(super) struct Committed {
     file: Option<Box<dyn DiskFile>>,
     /// The number of each log's entry, and its content.
     entries: BTreeMap<PartitionId, (u64, Option<Mark>)>,
+    /// The content of the file. Writing whole blocks from here spares the filesystem a read.
+    bytes: Vec<u8>,
     unused: Vec<u64>,
     count: u64,
     again_at: Duration,
@@ -66,7 +69,7 @@ impl Committed {
                 committed.entries.insert(partition, (number, Some(mark)));
             }
         }
-        committed
+        Self { bytes, ..committed }
     }
 
     fn file(&mut self, disk: &dyn Disk) -> Result<&dyn DiskFile, DiskError> {
@@ -82,6 +85,7 @@ impl Committed {
         self.file(disk)?.allocate(position(from), position(ENTRIES_A_STEP))?;
         self.unused.extend((from..to).rev());
         self.count = to;
+        self.bytes.resize(self.bytes.len() + STEP_BYTES, 0);
         Ok(())
     }
 
@@ -89,7 +93,10 @@ impl Committed {
         let known = self.entries.get(&partition).map(|(number, _)| *number);
         let Some(number) = known.or_else(|| self.unused.pop()) else { return Ok(()) };
         self.entries.insert(partition, (number, None));
-        self.file(disk)?.write_over(&encode(partition, mark), position(number))?;
+        let at = usize::try_from(position(number)).expect("bounded");
+        self.bytes[at..][..ENTRY_BYTES].copy_from_slice(&encode(partition, mark));
+        let block: [u8; STEP_BYTES] = self.bytes.as_chunks().0[at / STEP_BYTES];
+        self.file(disk)?.write_over(&block, position(number - number % ENTRIES_A_STEP))?;
         self.entries.insert(partition, (number, Some(mark)));
         Ok(())
     }

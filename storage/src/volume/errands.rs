@@ -47,6 +47,8 @@ pub enum Finished {
     /// After [`Volume::rework_soon`] or [`Volume::mend_soon`], or after retention has emptied a log. An error of the disk is `Temporary`, except
     /// for a repair.
     Reworked(PartitionId, Result<(), AppendError>),
+    /// After [`Volume::prepare_soon`], or after upkeep has put an idle log to rest. Its records are as before.
+    Prepared(PartitionId),
 }
 
 pub(super) enum Work {
@@ -55,6 +57,7 @@ pub(super) enum Work {
     Rework {
         partition: PartitionId,
         bench: SharedBench,
+        kind: ErrandKind,
     },
     AreaRework {
         partition: PartitionId,
@@ -128,6 +131,8 @@ pub enum ErrandKind {
     Flush,
     /// It creates, cuts or repairs a log, or writes a note.
     Create,
+    /// It makes a log ready for an append that waits, or puts an idle log to rest.
+    Prepare,
     /// It brings old records into the page cache.
     Read,
     /// It makes records and checkpoints durable.
@@ -202,7 +207,8 @@ impl Errand {
     pub fn kind(&self) -> ErrandKind {
         match self.work {
             Work::Flush(_) | Work::Area { trims: true, .. } | Work::AreaRework { .. } => ErrandKind::Flush,
-            Work::Create(_) | Work::Rework { .. } | Work::Note(_) => ErrandKind::Create,
+            Work::Create(_) | Work::Note(_) => ErrandKind::Create,
+            Work::Rework { kind, .. } => kind,
             Work::Read { .. } | Work::FindRemoved(_) => ErrandKind::Read,
             Work::Log { .. } | Work::Area { trims: false, .. } => ErrandKind::Sync,
             Work::Remove(_) | Work::Unlink(_) | Work::Close(_) | Work::Ahead { make: false, .. } => {
@@ -244,6 +250,8 @@ pub(super) struct Errands {
     being_freed: u64,
     /// Bytes of the logs that reworks are emptying.
     pub(super) being_emptied: u64,
+    /// Logs that errands are putting to rest.
+    pub(super) resting: usize,
     begun: u64,
 }
 
@@ -286,7 +294,7 @@ impl Volume {
             Work::Flush(flushes) => self.end_flushes(flushes),
             Work::Create(new) => self.end_create(*new),
             Work::Read { at, .. } => self.end_read(at),
-            Work::Rework { partition, bench } => self.end_rework(&partition, &bench),
+            Work::Rework { partition, bench, .. } => self.end_rework(&partition, &bench),
             Work::AreaRework { partition, bench } => self.end_area_rework(&partition, &bench),
             Work::Unlink(_) | Work::Close(_) => {}
             Work::Area { partition, errand, .. } => {
@@ -356,10 +364,10 @@ impl Volume {
     /// Lets another thread write a log's checkpoint. Returns false if the volume must do it itself.
     pub(super) fn checkpoint_elsewhere(&mut self, partition: &PartitionId) -> bool {
         self.errands.wanted
-            && match self.with_log(partition, |log, env| log.begin_checkpoint(env)) {
-                Some(Ok(Some(errand))) => self.begin(partition, errand),
-                Some(Ok(None) | Err(_)) | None => false,
-            }
+            && self
+                .with_log(partition, |log, _| log.begin_checkpoint())
+                .flatten()
+                .is_some_and(|errand| self.begin(partition, errand))
     }
 
     fn begin(&mut self, partition: &PartitionId, errand: LogErrand) -> bool {

@@ -24,6 +24,7 @@ mod mend;
 mod note;
 mod open;
 mod page_cache;
+mod prepare;
 mod rebuild;
 mod reclaim;
 mod report;
@@ -144,6 +145,8 @@ struct Entry {
     errand: Option<u64>,
     /// Number of segment removals that are in flight.
     removing: usize,
+    /// The work that an errand has done for the next append.
+    prepared: Option<prepare::Preparation>,
     /// Set while an errand has the log. `log` is then a copy of its former state, and must not be changed.
     away: Option<rework::Away>,
 }

@@ -1,4 +1,4 @@
-//! Cuts and repairs. They sync and remove files, so an errand does them while other logs get records.
+//! Cuts, repairs and other changes of a log that wait for the device. For example, they sync and remove files. So an errand does them while other logs get records.
 //!
 //! The errand gets the log itself, and does the same steps that the owner would do. Meanwhile a copy of the log's former
 //! state answers questions about it. Any call that needs the log itself first waits for the rework, or does it.
@@ -11,7 +11,8 @@ use plimsoll_proto::batch::BatchHeader;
 use plimsoll_proto::disk::{DiskLevel, WriteClass};
 use plimsoll_proto::ids::{Offset, PartitionId};
 
-use super::errands::{Finished, Work};
+use super::errands::{ErrandKind, Finished, Work};
+use super::prepare::Preparation;
 use super::set_aside::copy_and_truncate;
 use super::write::verified_headers;
 use super::{Entry, Volume, VolumeEvent};
@@ -57,6 +58,15 @@ pub(super) enum Step {
         takes: u64,
         aside: Aside,
     },
+    Prepare(Preparation),
+    /// Frees what an idle log does not need.
+    Rest,
+}
+
+impl Step {
+    fn keeps_records(&self) -> bool {
+        matches!(self, Self::Prepare(_) | Self::Rest)
+    }
 }
 
 enum Outcome {
@@ -99,6 +109,15 @@ impl Bench {
             Step::Mend { batches, headers, aside, .. } => {
                 Outcome::Mended(self.log.mend(env, aside, batches, headers))
             }
+            Step::Prepare(needed) => {
+                needed.run(&mut self.log, env);
+                Outcome::Changed(Ok(()))
+            }
+            Step::Rest => Outcome::Changed(match self.log.rest(env) {
+                // Upkeep waits for space.
+                Err(DiskError::OutOfSpace { .. }) => Ok(()),
+                rested => rested,
+            }),
         }
     }
 }
@@ -202,8 +221,14 @@ impl Volume {
         let (now, wall_ms) = (self.time.now, self.time.ms());
         let capacity_bytes = self.sensor.marks().shape().capacity_bytes;
         let Some(entry) = self.logs.get_mut(partition) else { return };
-        // The last handle of a removed file frees its blocks, so the owner keeps none.
-        self.handles.close_partition(*partition);
+        let kind = if step.keeps_records() {
+            ErrandKind::Prepare
+        } else {
+            // The last handle of a removed file frees its blocks, so the owner keeps none.
+            self.handles.close_partition(*partition);
+            ErrandKind::Create
+        };
+        self.errands.resting += usize::from(matches!(step, Step::Rest));
         self.open_logs -= usize::from(entry.log.is_open());
         let log = entry.log.clone();
         let frees = if matches!(step, Step::Trim { .. }) { log.disk_bytes() } else { 0 };
@@ -213,7 +238,7 @@ impl Volume {
         let bench = SharedBench(Arc::new(Mutex::new(Some(bench))));
         entry.away =
             Some(Away { bench: bench.clone(), ended: Vec::new(), high_watermark: Offset::ZERO, frees });
-        self.errands.waiting.push(Work::Rework { partition: *partition, bench });
+        self.errands.waiting.push(Work::Rework { partition: *partition, bench, kind });
     }
 
     pub(super) fn end_rework(&mut self, partition: &PartitionId, bench: &SharedBench) {
@@ -240,8 +265,15 @@ impl Volume {
             *former = log;
             env.removals.iter_mut().for_each(|waiting| waiting.append(&mut removals));
         });
+        self.errands.resting -= usize::from(matches!(step, Step::Rest));
+        let keeps_records = step.keeps_records();
         let result = self.reworked(partition, step, outcome);
-        self.errands.finished.push(Finished::Reworked(*partition, result));
+        let finished = if keeps_records {
+            Finished::Prepared(*partition)
+        } else {
+            Finished::Reworked(*partition, result)
+        };
+        self.errands.finished.push(finished);
     }
 
     fn reworked(&mut self, partition: &PartitionId, step: Step, outcome: Outcome) -> Result<(), AppendError> {
@@ -262,7 +294,15 @@ impl Volume {
                 self.look_again();
                 Ok(())
             }
-            (Step::Truncate(_) | Step::SetAside { .. } | Step::Skip(_) | Step::Mend { .. }, _) => Ok(()),
+            (
+                Step::Truncate(_)
+                | Step::SetAside { .. }
+                | Step::Skip(_)
+                | Step::Mend { .. }
+                | Step::Prepare(_)
+                | Step::Rest,
+                _,
+            ) => Ok(()),
         }
     }
 }

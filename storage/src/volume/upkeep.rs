@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::PartitionId;
 
+use super::rework::Step;
 use super::{Deleting, Entry, ReplicaGuards, Volume, VolumeEvent};
 use crate::fs::DiskError;
 use crate::log::{Env, FlushPolicy, PartitionLog};
@@ -133,7 +134,7 @@ impl Volume {
 
     fn settle_idle(&mut self) {
         // Freeing blocks waits for the writes of other logs.
-        if self.writes_back() && self.extra_max() >= AMPLE_BYTES {
+        if (self.writes_back() && self.extra_max() >= AMPLE_BYTES) || self.errands.resting > 0 {
             return;
         }
         let now = self.time.now;
@@ -142,7 +143,9 @@ impl Volume {
                 && (entry.log.preallocated() > 0 || entry.log.is_open())
         };
         for partition in self.select(CHECKPOINTS_A_TURN, idle) {
-            if !self.work(&partition, PartitionLog::rest) {
+            if self.reworks_elsewhere(&partition) {
+                self.begin_rework(&partition, Step::Rest);
+            } else if !self.work(&partition, PartitionLog::rest) {
                 return;
             }
         }

@@ -30,6 +30,7 @@ impl Volume {
             since_checkpoint_bytes: 0,
             errand: None,
             removing: 0,
+            prepared: None,
             away: None,
         };
         self.open_logs += usize::from(entry.log.is_open());
@@ -210,7 +211,7 @@ impl Volume {
                 let now = self.time.now;
                 self.in_use.note(*partition, now);
                 if let Some(entry) = self.logs.get_mut(partition) {
-                    entry.appended_at = now;
+                    (entry.appended_at, entry.prepared) = (now, None);
                     entry.since_checkpoint_bytes += bytes;
                     entry.unsynced_since.get_or_insert(now);
                 }

@@ -285,7 +285,7 @@ impl Worker {
         }
     }
 
-    /// Goes on with a log that an errand has changed.
+    /// Takes the result of an errand that has changed a log.
     pub(in crate::runtime) fn on_reworked(
         &mut self,
         partition: &PartitionId,
@@ -306,10 +306,6 @@ impl Worker {
             self.note_damage(*partition, false);
         }
         self.check_surplus(partition);
-        self.flushed(partition);
-        self.find_oldest_of(*partition);
-        // The fetch in flight asks for no records of this log.
-        self.shared.following.send_modify(|generation| *generation += 1);
     }
 
     /// Carries out a step. Returns whether it succeeded.
@@ -318,6 +314,10 @@ impl Worker {
         let done = match step {
             FollowerStep::Append(batches) => {
                 let bytes = u64::try_from(batches.len()).unwrap_or(u64::MAX);
+                if self.volume.prepare_soon(partition, bytes, now, wall_ms) {
+                    // The follower fetches these batches again.
+                    return false;
+                }
                 return match self.volume.append_as_follower(partition, batches, now, wall_ms) {
                     Ok(_) => self.appended_as_follower(partition, bytes),
                     Err(error) => {

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_host::{Clock, Host};
+use plimsoll_proto::ids::PartitionId;
 use plimsoll_storage::volume::{Errand, ErrandDone, ErrandKind, Finished};
 use tokio::sync::mpsc;
 
-use crate::runtime::replica::Replica;
+use crate::runtime::replica::{Replica, Role};
 use crate::runtime::work::{Pulse, Work};
 use crate::runtime::worker::Worker;
 
@@ -17,12 +18,13 @@ const QUEUE: usize = 1024;
 /// If no errand ends for this long, the disk is stuck, even if its page cache still accepts writes.
 const STUCK_AFTER: Duration = Duration::from_secs(20);
 /// Each kind of errand, and the name of its thread.
-const LANES: [(ErrandKind, &str); 7] = [
+const LANES: [(ErrandKind, &str); 8] = [
     (ErrandKind::Flush, "flushes"),
     (ErrandKind::Sync, "syncs"),
     (ErrandKind::Remove, "removes"),
     (ErrandKind::Make, "makes"),
     (ErrandKind::Create, "creates"),
+    (ErrandKind::Prepare, "prepares"),
     (ErrandKind::Read, "reads"),
     (ErrandKind::Advise, "page cache"),
 ];
@@ -114,11 +116,23 @@ impl Worker {
                 Finished::Created => self.reconcile(),
                 Finished::Reworked(partition, result) => {
                     self.on_reworked(&partition, result);
-                    if self.unfinished {
-                        self.reconcile();
-                    }
+                    self.go_on_with(partition);
                 }
+                Finished::Prepared(partition) => self.go_on_with(partition),
             }
+        }
+    }
+
+    /// Goes on with a log that an errand has given back.
+    fn go_on_with(&mut self, partition: PartitionId) {
+        self.flushed(&partition);
+        self.find_oldest_of(partition);
+        if self.replicas.get(&partition).is_some_and(|replica| !matches!(replica.role, Role::Leads(_))) {
+            // The fetch in flight asks for no records of this log.
+            self.shared.following.send_modify(|generation| *generation += 1);
+        }
+        if self.unfinished {
+            self.reconcile();
         }
     }
 

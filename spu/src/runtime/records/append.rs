@@ -37,6 +37,11 @@ impl Held {
         (self.queue.len() + self.for_reworks.values().map(Vec::len).sum::<usize>(), self.bytes)
     }
 
+    fn until_reworked(&mut self, queued: QueuedProduce) {
+        self.bytes += queued.job.batch.bytes().len();
+        self.for_reworks.entry(queued.job.partition).or_default().push(queued);
+    }
+
     /// Time of the next try, if a batch waits.
     pub(in crate::runtime) fn due(&self) -> Option<Duration> {
         (!self.queue.is_empty()).then_some(self.look_again_at)
@@ -52,6 +57,8 @@ impl Held {
 enum NotAppended {
     /// Space is being freed, or the volume slows producers down. Holds the pause before the next try.
     Later(Duration),
+    /// An errand prepares the log.
+    Prepared,
     Refused(Box<ErrorDetail>),
 }
 
@@ -95,26 +102,32 @@ impl Worker {
     fn try_produce(&mut self, mut queued: QueuedProduce) -> Option<QueuedProduce> {
         let (held, partition) = (&mut self.pending.held, queued.job.partition);
         if self.volume.is_reworked(&partition) || held.for_reworks.contains_key(&partition) {
-            held.bytes += queued.job.batch.bytes().len();
-            held.for_reworks.entry(partition).or_default().push(queued);
+            held.until_reworked(queued);
             return None;
         }
         let outcome = match queued.refused.take() {
             Some(refused) => Err(NotAppended::Refused(refused)),
             None => self.append(&queued),
         };
-        if let Err(NotAppended::Later(retry_after)) = outcome {
-            self.pending.held.look_again_at = self.now() + retry_after;
-            return Some(queued);
-        }
+        let outcome = match outcome {
+            Ok(appended) => Ok(appended),
+            Err(NotAppended::Refused(detail)) => Err(detail),
+            Err(NotAppended::Later(retry_after)) => {
+                self.pending.held.look_again_at = self.now() + retry_after;
+                return Some(queued);
+            }
+            Err(NotAppended::Prepared) => {
+                self.pending.held.until_reworked(queued);
+                return None;
+            }
+        };
         if let Some(admitted) = queued.admitted.take() {
             // Sending fails if the session has ended.
             let _ = admitted.send(());
         }
         match outcome {
             Ok(appended) => self.await_ack(queued, appended),
-            Err(NotAppended::Refused(detail)) => self.refuse(queued, *detail),
-            Err(NotAppended::Later(_)) => {}
+            Err(detail) => self.refuse(queued, *detail),
         }
         None
     }
@@ -171,6 +184,9 @@ impl Worker {
             return Err(refusal::busy("batches wait for the in-sync replicas").into());
         }
         let (waited, wall_ms) = (now.saturating_sub(queued.asked_at), self.cluster_ms());
+        if self.volume.prepare_soon(&job.partition, job.batch.size(), now, wall_ms) {
+            return Err(NotAppended::Prepared);
+        }
         let appended = self.volume.append_checked(&job.partition, &job.batch, epoch, waited, now, wall_ms);
         appended.map_err(|error| match error {
             AppendError::Later { retry_after } => NotAppended::Later(retry_after),

@@ -35,6 +35,7 @@ pub(super) struct Image {
     pub(super) awaited_end: u64,
     /// Files say that the page cache has none of their bytes.
     pub(super) is_cold: bool,
+    pub(super) dropped: super::pages::Dropped,
     /// Syncs of files wait until this is set.
     pub(super) syncs_held: Option<Arc<OnceLock<()>>>,
 }
@@ -62,6 +63,7 @@ impl Image {
             advised_bytes: (0, 0),
             awaited_end: 0,
             is_cold: false,
+            dropped: super::pages::Dropped::default(),
             syncs_held: None,
         }
     }

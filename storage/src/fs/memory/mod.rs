@@ -11,6 +11,7 @@ mod copies;
 mod image;
 mod inode;
 mod names;
+mod pages;
 mod power;
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -387,6 +388,7 @@ impl Drop for MemoryFile {
 
 impl DiskFile for MemoryFile {
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize, DiskError> {
+        self.bring(offset, buf.len(), false);
         if !self.is_cached(offset) {
             self.wait_for_device();
         }
@@ -399,6 +401,7 @@ impl DiskFile for MemoryFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<(), DiskError> {
+        self.bring(offset, bytes.len(), true);
         self.changing("write")?.write(self.inode, bytes, offset)
     }
 
@@ -408,6 +411,8 @@ impl DiskFile for MemoryFile {
     }
 
     fn set_len(&self, len: u64) -> Result<(), DiskError> {
+        // The rest of the last block becomes zeros.
+        self.bring(len, 0, true);
         self.changing("set_len")?.set_len(self.inode, len)
     }
 
@@ -419,8 +424,9 @@ impl DiskFile for MemoryFile {
         self.changing("allocate")?.clear(self.inode, offset, len)
     }
 
-    fn is_cached(&self, _offset: u64) -> bool {
-        !self.live("read").is_ok_and(|image| image.is_cold)
+    fn is_cached(&self, offset: u64) -> bool {
+        let block = (self.inode, offset / super::bad_blocks::BLOCK_BYTES);
+        !self.live("read").is_ok_and(|image| image.is_cold || image.dropped.blocks.contains(&block))
     }
 
     fn start_write(&self, offset: u64, len: u64) {

@@ -15,6 +15,7 @@ mod mend;
 mod model;
 mod page_cache;
 mod passing;
+mod prepare;
 mod rebuild;
 mod recovery;
 mod rework;
