@@ -1,6 +1,6 @@
 //! Moves of single leaderships: back to the preferred replica, and away from volumes that fill.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
@@ -27,16 +27,27 @@ pub struct LeaderMove {
 /// Returns the next leadership to move. Filling volumes are relieved before leaderships return to preferred
 /// replicas.
 ///
-/// The new leader must be online, eligible and on a volume at level Normal or Reclaim. Otherwise the volume
+/// The new leader must be online, eligible, not `damaged`, and on a volume at level Normal or Reclaim. Otherwise it
 /// might soon have to give the leadership away again.
-pub fn next_leader_move(state: &ClusterState, levels: &VolumeLevels) -> Option<LeaderMove> {
+pub fn next_leader_move(
+    state: &ClusterState,
+    levels: &VolumeLevels,
+    damaged: &BTreeMap<PartitionId, BTreeSet<SpuId>>,
+) -> Option<LeaderMove> {
     let mut preferred = None;
     for (id, topic, partition) in state.partitions() {
         let Some(leader) = partition.leader_spu().and_then(|spu| partition.replica(spu)) else { continue };
+        let fits = |replica: &&Replica| {
+            replica.spu != leader.spu
+                && is_target(state, levels, partition, replica)
+                && !damaged.get(&id).is_some_and(|spus| spus.contains(&replica.spu))
+        };
         // Replicas in the reserve keep their leadership: the fill level of the volume does not affect them.
         let in_reserve = topic.config.offsets_area_bytes > 0;
         if level(levels, leader) == Some(DiskLevel::Throttle) && !in_reserve {
-            if let Some(to) = relief(state, levels, partition, leader) {
+            let emptiest =
+                partition.replicas.iter().filter(fits).min_by_key(|replica| level(levels, replica));
+            if let Some(to) = emptiest.map(|replica| replica.spu) {
                 return Some(LeaderMove {
                     partition: id,
                     to,
@@ -45,33 +56,15 @@ pub fn next_leader_move(state: &ClusterState, levels: &VolumeLevels) -> Option<L
                 });
             }
         } else if preferred.is_none() {
-            preferred = partition
-                .replicas
-                .first()
-                .filter(|first| first.spu != leader.spu && is_target(state, levels, partition, first))
-                .map(|first| LeaderMove {
-                    partition: id,
-                    to: first.spu,
-                    reason: "preferred replica is back",
-                    former_leaves: false,
-                });
+            preferred = partition.replicas.first().filter(fits).map(|first| LeaderMove {
+                partition: id,
+                to: first.spu,
+                reason: "preferred replica is back",
+                former_leaves: false,
+            });
         }
     }
     preferred
-}
-
-fn relief(
-    state: &ClusterState,
-    levels: &VolumeLevels,
-    partition: &Partition,
-    leader: &Replica,
-) -> Option<SpuId> {
-    partition
-        .replicas
-        .iter()
-        .filter(|replica| replica.spu != leader.spu && is_target(state, levels, partition, replica))
-        .min_by_key(|replica| level(levels, replica))
-        .map(|replica| replica.spu)
 }
 
 fn is_target(state: &ClusterState, levels: &VolumeLevels, partition: &Partition, replica: &Replica) -> bool {

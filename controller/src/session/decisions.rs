@@ -221,9 +221,13 @@ impl Turn {
             return;
         }
         self.moves_at = now.saturating_add(self.shared.settings.leader_move_interval);
-        let levels = self.shared.facts.levels(now.saturating_sub(self.shared.settings.facts_fresh));
-        if let Some(change) = next_leader_move(&view.state, &levels).and_then(|next| move_leader(view, next))
-        {
+        let since = now.saturating_sub(self.shared.settings.facts_fresh);
+        let next = next_leader_move(
+            &view.state,
+            &self.shared.facts.levels(since),
+            &self.shared.facts.damaged(since),
+        );
+        if let Some(change) = next.and_then(|next| move_leader(view, next)) {
             let shared = self.shared.clone();
             self.leader_moving = Some(self.shared.host.tasks.spawn("move leader", propose(shared, change)));
         }

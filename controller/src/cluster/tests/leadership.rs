@@ -149,7 +149,8 @@ fn leaders_return_one_at_a_time_when_their_first_replica_is_well() {
     let mut cluster = Cluster::with_topic();
     let mut levels: crate::election::VolumeLevels =
         (1..=3).map(|spu| ((SpuId(spu), crate::cluster::testing::volume(spu)), DiskLevel::Normal)).collect();
-    let next = |cluster: &Cluster, levels: &_| next_leader_move(&cluster.state, levels).map(|m| m.to.0);
+    let next =
+        |cluster: &Cluster, levels: &_| next_leader_move(&cluster.state, levels, &[].into()).map(|m| m.to.0);
     assert_eq!(next(&cluster, &levels), None, "1 leads already");
     cluster.fill(1);
     assert_eq!(next(&cluster, &levels), None, "1 is full");
@@ -157,6 +158,8 @@ fn leaders_return_one_at_a_time_when_their_first_replica_is_well() {
     assert_eq!(next(&cluster, &levels), None, "1 is not in sync");
     cluster.done(Change::SetInSync(cluster.in_sync(&[1, 2, 3])));
     assert_eq!(next(&cluster, &levels), Some(1));
+    let damaged = cluster.state.partitions().map(|(id, ..)| (id, [SpuId(1)].into())).collect();
+    assert_eq!(next_leader_move(&cluster.state, &levels, &damaged), None, "1 would lose the lead again");
 
     let one = (SpuId(1), crate::cluster::testing::volume(1));
     for (level, expected) in [
