@@ -288,7 +288,10 @@ impl PartitionLog {
         }
         let file = self.active.file(env.disk, &self.dir)?;
         let begin = Expect { position: 0, offset: self.active.base_offset, epoch: LeaderEpoch(0) };
-        let end = walk_over(&self.holes, &*file, begin, self.active.size, |found| {
+        // The walk must end at a hole that the cut removes, and not skip it.
+        let mut holes = self.holes.clone();
+        holes.truncate_tail(to);
+        let end = walk_over(&holes, &*file, begin, self.active.size, |found| {
             if found.header.end_offset() > to { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })?;
         let (WalkEnd::Good(at) | WalkEnd::Bad(at)) = end;

@@ -422,6 +422,7 @@ fn damaged_life(steps: &[(u8, u16)]) {
             3 => {
                 // A follower cuts its log back to the leader's end and fetches from there.
                 volume.truncate_tail(&partition(0), place).unwrap();
+                assert!(volume.log(&partition(0)).unwrap().log_end <= place);
                 catch_up(&mut volume, &mut whole);
             }
             4 => {

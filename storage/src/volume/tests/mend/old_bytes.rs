@@ -160,3 +160,22 @@ fn a_repair_that_breaks_off_at_any_call_leaves_the_old_file() {
         assert!(all_bytes(&mut volume) == all_bytes(&mut whole), "call {call}");
     }
 }
+
+#[test]
+fn a_cut_at_a_bad_header_removes_it() {
+    // The first cut leaves the bad batch at the end of the log.
+    for cuts in [&[RECORDS - 3][..], &[RECORDS - 2, RECORDS - 3]] {
+        let (disk, _) = copy();
+        let (mut volume, _) = open(shared(&disk), NOW);
+        let rest = fetch(&mut volume, offset(RECORDS - 3), 1 << 20);
+        let file = disk.open(files(&disk, ".log").last().unwrap(), OpenMode::Write).unwrap();
+        file.write_at(&[0xff; 30], file.len().unwrap() - u64::try_from(rest.len()).unwrap()).unwrap();
+        volume.read(&partition(0), offset(RECORDS - 3), offset(RECORDS), 1).unwrap_err();
+        for to in cuts.iter().copied().map(offset) {
+            volume.truncate_tail(&partition(0), to).unwrap();
+            assert_eq!(volume.log(&partition(0)).unwrap().log_end, to, "{cuts:?}");
+        }
+        volume.append_as_follower(&partition(0), rest.clone(), NOW, WALL_MS).unwrap();
+        assert_eq!((damaged(&volume), fetch(&mut volume, offset(RECORDS - 3), 1 << 20)), (vec![], rest));
+    }
+}
