@@ -22,6 +22,7 @@ mod area;
 mod beside;
 mod blocks;
 mod checkpoint;
+mod cold;
 mod keep;
 mod look;
 mod open;
@@ -34,6 +35,7 @@ mod tests;
 
 pub use area::OffsetsError;
 pub(crate) use area::{AreaFailure, AreaLog};
+pub(crate) use cold::ColdCommits;
 pub(crate) use look::{AreaCheckpoint, AreaFiles};
 pub(crate) use open::{AREA_NAME, OpenedArea, is_area, open_area};
 pub use record::{Change, GroupValue, OffsetValue, SNAPSHOT_SHARE};

@@ -35,11 +35,16 @@ impl Volume {
         if !self.errands.wanted || self.cold_reads.in_flight.len() >= READS_MAX {
             return false;
         }
-        let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
-        let read = self.with_log(partition, |log, env| log.cold_read(env, from, bytes)).flatten();
+        let read = if let Some(entry) = self.areas.get(partition) {
+            entry.area.cold_read(from, bytes).map(|read| Work::ReadCommits { at, read })
+        } else {
+            let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+            let read = self.with_log(partition, |log, env| log.cold_read(env, from, bytes)).flatten();
+            read.map(|read| Work::Read { at, read })
+        };
         let Some(read) = read.filter(|_| !self.cold_reads.brought.contains(&at)) else { return false };
         self.cold_reads.in_flight.insert(at);
-        self.errands.waiting.push(Work::Read { at, read });
+        self.errands.waiting.push(read);
         true
     }
 

@@ -17,6 +17,7 @@ use super::rework::SharedBench;
 use super::{Entry, Volume};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode, SharedDisk};
 use crate::log::{AppendError, ColdRead, FileRange, LogErrand, Removal, SetAside};
+use crate::offsets::ColdCommits;
 use crate::segment::AheadSegment;
 
 /// A piece of work for another thread. If an errand is dropped, the volume regards it as in flight forever
@@ -66,6 +67,10 @@ pub(super) enum Work {
     Read {
         at: (PartitionId, Sought),
         read: ColdRead,
+    },
+    ReadCommits {
+        at: (PartitionId, Sought),
+        read: ColdCommits,
     },
     /// The checkpoint of an offsets area. After a trim, commits need it to get room.
     Area {
@@ -179,6 +184,10 @@ impl Errand {
                 read.run(disk.as_ref());
                 Ok(())
             }
+            Work::ReadCommits { read, .. } => {
+                read.run();
+                Ok(())
+            }
             Work::Log { errand, .. } | Work::Area { errand, .. } => errand.run(disk.as_ref()),
             Work::Note(note) => note.run(disk.as_ref()),
             Work::Remove(removal) => removal.run(disk.as_ref()),
@@ -209,7 +218,7 @@ impl Errand {
             Work::Flush(_) | Work::Area { trims: true, .. } | Work::AreaRework { .. } => ErrandKind::Flush,
             Work::Create(_) | Work::Note(_) => ErrandKind::Create,
             Work::Rework { kind, .. } => kind,
-            Work::Read { .. } | Work::FindRemoved(_) => ErrandKind::Read,
+            Work::Read { .. } | Work::ReadCommits { .. } | Work::FindRemoved(_) => ErrandKind::Read,
             Work::Log { .. } | Work::Area { trims: false, .. } => ErrandKind::Sync,
             Work::Remove(_) | Work::Unlink(_) | Work::Close(_) | Work::Ahead { make: false, .. } => {
                 ErrandKind::Remove
@@ -293,7 +302,7 @@ impl Volume {
         match done.work {
             Work::Flush(flushes) => self.end_flushes(flushes),
             Work::Create(new) => self.end_create(*new),
-            Work::Read { at, .. } => self.end_read(at),
+            Work::Read { at, .. } | Work::ReadCommits { at, .. } => self.end_read(at),
             Work::Rework { partition, bench, .. } => self.end_rework(&partition, &bench),
             Work::AreaRework { partition, bench } => self.end_area_rework(&partition, &bench),
             Work::Unlink(_) | Work::Close(_) => {}

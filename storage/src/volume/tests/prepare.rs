@@ -84,6 +84,19 @@ fn commits_of_offsets_read_nothing_while_they_go_round_the_ring() {
 }
 
 #[test]
+fn an_errand_reads_old_commits_for_a_follower() {
+    let ((disk, mut volume), area) = (busy([AREA]), partition(AREA));
+    let end = offset(append(&mut volume, AREA, 100));
+    assert!(!volume.read_soon(&area, offset(0), 1 << 20));
+    assert!(cold(&disk, &mut volume, |volume| volume.read_soon(&area, offset(0), 1 << 20)));
+    assert_eq!(finish(&mut volume), [Finished::Read(area)]);
+    assert!(!volume.read_soon(&area, offset(0), 1 << 20));
+    let commits =
+        without_reads(&disk, &mut volume, |volume| volume.read(&area, offset(0), end, 1 << 20).unwrap());
+    assert_eq!(plimsoll_proto::batch::iter_batches(&commits).count(), 100);
+}
+
+#[test]
 fn an_errand_creates_the_segment_that_is_not_ready() {
     let ((disk, mut volume), log) = (busy([LOG]), partition(LOG));
     let files = || disk.list(&format!("partitions/{log}")).unwrap().len();
