@@ -124,7 +124,7 @@ async fn a_log_whose_last_block_was_dropped_delays_no_other_and_keeps_its_order(
             waiting.push(cluster.node(1).handle.produce(job(1, Acks::All, batch(value))).await);
         }
         for _ in 0..5 {
-            goes_on(&cluster, OTHER).await;
+            clock.timeout(LIMIT, goes_on(&cluster, OTHER)).await.expect("the other log goes on");
         }
         assert!(waiting[0].try_recv().is_err(), "node {slow_node} has not read the block yet");
         held.set(()).unwrap();
