@@ -11,7 +11,7 @@ use super::Volume;
 use super::rework::Step;
 use crate::log::{Env, PartitionLog};
 
-/// The page cache keeps the last block of a log for at least this long after an append.
+/// For this long after an append, the page cache very likely has the last block, so the next append skips the check.
 const WARM_FOR: Duration = Duration::from_secs(1);
 
 /// Slow work before an append. Each includes the ones before it.

@@ -1,4 +1,4 @@
-//! Cuts, repairs and other changes of a log that wait for the device. For example, they sync and remove files. So an errand does them while other logs get records.
+//! Cuts, repairs and other changes of a log that wait for the device. An errand does them while other logs get records.
 //!
 //! The errand gets the log itself, and does the same steps that the owner would do. Meanwhile a copy of the log's former
 //! state answers questions about it. Any call that needs the log itself first waits for the rework, or does it.
