@@ -1,7 +1,7 @@
 //! Large buffers that are used again while records flow.
 //!
-//! The allocator returns large blocks to the system, which hands them out again page by page. A producer under full
-//! load would pay that for most of its batches.
+//! The allocator returns large blocks to the system, which hands them out again page by page. Under full load, a
+//! producer and a node would pay that for most batches.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -17,23 +17,32 @@ const ROUNDED: usize = 16 << 10;
 /// The unused buffers, oldest first.
 type Shelf = Mutex<Vec<Vec<u8>>>;
 
-/// Buffers for [`super::BatchBuilder::reusing`]. Clones share them.
-/// Unused buffers are freed with the last one in use, so an idle owner keeps none.
+/// Buffers for [`super::BatchBuilder::reusing`], and for batches that arrive. Clones share them.
+/// By default, unused buffers are freed with the last one in use, so an idle owner keeps none.
 #[derive(Clone, Debug, Default)]
-pub struct Spares(Arc<Mutex<Weak<Shelf>>>);
+pub struct Spares {
+    shelf: Arc<Mutex<Weak<Shelf>>>,
+    _lasting: Option<Arc<Shelf>>,
+}
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Spares {
+    /// Keeps up to 2.5 MiB of unused buffers, also while none is in use.
+    pub fn lasting() -> Self {
+        let shelf = Arc::default();
+        Self { shelf: Arc::new(Mutex::new(Arc::downgrade(&shelf))), _lasting: Some(shelf) }
+    }
+
     /// Returns an empty buffer with room for `bytes`, and for at most 16 KiB more.
-    pub(super) fn take(&self, bytes: usize) -> Vec<u8> {
+    pub fn take(&self, bytes: usize) -> Vec<u8> {
         if bytes < KEPT_BYTES_MIN {
             return Vec::with_capacity(bytes);
         }
         let room = bytes.next_multiple_of(ROUNDED);
-        let shelf = lock(&self.0).upgrade();
+        let shelf = lock(&self.shelf).upgrade();
         let unused = shelf.and_then(|shelf| {
             let mut shelf = lock(&shelf);
             // The processor's cache most likely has the latest one.
@@ -44,12 +53,12 @@ impl Spares {
     }
 
     /// Shares a filled buffer. [`Spares::take`] gets it back when the last part of the result is dropped.
-    pub(super) fn share(&self, filled: Vec<u8>) -> Bytes {
+    pub fn share(&self, filled: Vec<u8>) -> Bytes {
         let room = filled.capacity();
         if !(KEPT_BYTES_MIN..=SHELF_BYTES_MAX).contains(&room) || !room.is_multiple_of(ROUNDED) {
             return filled.into();
         }
-        let mut known = lock(&self.0);
+        let mut known = lock(&self.shelf);
         let shelf = known.upgrade().unwrap_or_default();
         *known = Arc::downgrade(&shelf);
         Bytes::from_owner(InUse { filled, shelf })
@@ -90,7 +99,7 @@ mod tests {
     }
 
     fn unused_bytes(spares: &Spares) -> usize {
-        lock(&spares.0).upgrade().map_or(0, |shelf| lock(&shelf).iter().map(Vec::capacity).sum())
+        lock(&spares.shelf).upgrade().map_or(0, |shelf| lock(&shelf).iter().map(Vec::capacity).sum())
     }
 
     #[test]
@@ -104,6 +113,13 @@ mod tests {
         let third = filled(&spares, 260_020, 3);
         assert_eq!((unused_bytes(&spares), third.as_ptr()), (0, place));
         assert!(second.iter().all(|byte| *byte == 2));
+    }
+
+    #[test]
+    fn lasting_spares_keep_buffers_while_none_is_in_use() {
+        let spares = Spares::lasting();
+        drop([512 << 10; 20].map(|bytes| filled(&spares, bytes, 1)));
+        assert_eq!(unused_bytes(&spares), SHELF_BYTES_MAX);
     }
 
     #[test]

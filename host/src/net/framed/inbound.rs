@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf as _, Bytes, BytesMut};
+use bytes::buf::Limit;
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures::Stream;
+use plimsoll_proto::batch::Spares;
 use tokio::io::{AsyncReadExt as _, ReadHalf};
 use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep};
@@ -40,6 +42,10 @@ impl Silence {
 pub(super) struct Frames {
     io: ReadHalf<Io>,
     buffer: BytesMut,
+    /// A large frame that is arriving. `buffer` is empty meanwhile.
+    large: Option<Limit<Vec<u8>>>,
+    /// Only a server has them. A consumer would keep unused buffers for each of its partitions.
+    pub(super) spares: Option<Spares>,
     bytes_max: usize,
     second: Pin<Box<Sleep>>,
     pub(super) silence: Silence,
@@ -50,7 +56,8 @@ impl Frames {
     /// The connection counts as lost after `silent_max` seconds without a byte.
     pub(super) fn new(io: ReadHalf<Io>, silent_max: u32) -> Self {
         let (second, silence) = (Box::pin(sleep(SECOND)), Silence::default());
-        Self { io, buffer: BytesMut::new(), bytes_max: OPENING_BYTES_MAX, second, silence, silent_max }
+        let (buffer, bytes_max) = (BytesMut::new(), OPENING_BYTES_MAX);
+        Self { io, buffer, large: None, spares: None, bytes_max, second, silence, silent_max }
     }
 
     pub(super) async fn next(&mut self) -> Result<(Kind, Bytes), Status> {
@@ -65,11 +72,14 @@ impl Frames {
 
     fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Result<(Kind, Bytes), Status>> {
         loop {
-            match frame::head(&self.buffer, self.bytes_max)? {
-                Some((kind, size)) if size <= self.buffer.len() => {
-                    self.buffer.advance(HEAD_BYTES);
-                    return Poll::Ready(Ok((kind, self.buffer.split_to(size - HEAD_BYTES).freeze())));
+            let arrived = self.large.as_ref().map_or(&self.buffer[..], |large| large.get_ref());
+            match frame::head(arrived, self.bytes_max)? {
+                Some((kind, size)) if size <= arrived.len() => {
+                    let mut frame = self.take(size);
+                    frame.advance(HEAD_BYTES);
+                    return Poll::Ready(Ok((kind, frame)));
                 }
+                Some(_) if self.large.is_some() => {}
                 Some((_, size)) => self.make_room(size),
                 None => self.make_room(HEAD_BYTES),
             }
@@ -77,17 +87,38 @@ impl Frames {
         }
     }
 
+    fn take(&mut self, size: usize) -> Bytes {
+        let Some(large) = self.large.take() else { return self.buffer.split_to(size).freeze() };
+        let mut large = large.into_inner();
+        self.buffer.extend(large.drain(size..));
+        match &self.spares {
+            Some(spares) => spares.share(large),
+            None => large.into(),
+        }
+    }
+
     /// The buffer of a large frame ends behind the next head. So only that head is copied to the next buffer.
     fn make_room(&mut self, size: usize) {
-        if self.buffer.capacity() < size {
-            let mut larger = BytesMut::with_capacity(BUFFER_BYTES.max(size + HEAD_BYTES));
+        if size > BUFFER_BYTES {
+            let room = size + HEAD_BYTES;
+            let spare = self.spares.as_ref().map(|spares| spares.take(room));
+            let mut large = spare.unwrap_or_else(|| Vec::with_capacity(room)).limit(room);
+            large.put_slice(&self.buffer);
+            self.buffer.clear();
+            self.large = Some(large);
+        } else if self.buffer.capacity() < size {
+            let mut larger = BytesMut::with_capacity(BUFFER_BYTES);
             larger.extend_from_slice(&self.buffer);
             self.buffer = larger;
         }
     }
 
     fn poll_more(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Status>> {
-        let why = match pin!(self.io.read_buf(&mut self.buffer)).poll(cx) {
+        let read = match &mut self.large {
+            Some(large) => pin!(self.io.read_buf(large)).poll(cx),
+            None => pin!(self.io.read_buf(&mut self.buffer)).poll(cx),
+        };
+        let why = match read {
             Poll::Ready(Ok(1..)) => {
                 self.silence.set(0);
                 return Poll::Ready(Ok(()));

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::Stream;
 use http::header::AUTHORIZATION;
+use plimsoll_proto::batch::Spares;
 use tokio::io::WriteHalf;
 use tokio::time::timeout;
 use tonic::Status;
@@ -32,6 +33,7 @@ pub struct FramedCalls<S> {
     tasks: Tasks,
     gate: Gate,
     serve: S,
+    spares: Spares,
     running: Vec<Task>,
 }
 
@@ -42,7 +44,7 @@ where
 {
     /// `serve` gets each call that `gate` lets in.
     pub fn new(tasks: Tasks, gate: Gate, serve: S) -> Self {
-        Self { tasks, gate, serve, running: Vec::new() }
+        Self { tasks, gate, serve, spares: Spares::lasting(), running: Vec::new() }
     }
 
     /// Takes a new connection of a listener if it is a framed one. Gives all others back.
@@ -55,10 +57,11 @@ where
             return None;
         }
         io.ahead.clear();
-        let (gate, serve) = (self.gate.clone(), self.serve.clone());
+        let (gate, serve, spares) = (self.gate.clone(), self.serve.clone(), self.spares.clone());
         self.running.retain(|task| !task.is_finished());
         self.running.push(self.tasks.spawn("framed call", async move {
-            if let Ok(Some(call)) = timeout(OPENING_MAX, Call::admit(io, &gate)).await {
+            if let Ok(Some(mut call)) = timeout(OPENING_MAX, Call::admit(io, &gate)).await {
+                call.frames.spares = Some(spares);
                 serve(call).await;
             }
         }));
