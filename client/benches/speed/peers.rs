@@ -7,13 +7,14 @@ use super::figures::{Bar, figure, ratios};
 use super::nats::Nats;
 use super::ours::Result;
 use super::peer::measured;
-use super::processes::fresh_memory_s_per_gib;
+use super::processes::{Ticks, fresh_memory_s_per_gib};
 use super::rabbit::Rabbit;
 use super::redis::Redis;
 use super::round::{ROUNDS, ROWS, Round, of_ours, of_peer};
 use super::{recovery, replicated, synced};
 
 pub(crate) async fn run() -> Result<()> {
+    let began = Ticks::now()?;
     let (mut ceilings, mut ours, mut fresh) = (Vec::new(), Vec::new(), Vec::new());
     let (mut redis, mut nats, mut rabbit) = (Vec::new(), Vec::new(), Vec::new());
     let (mut grpc_ceilings, mut grpc) = (Vec::new(), Vec::new());
@@ -34,6 +35,7 @@ pub(crate) async fn run() -> Result<()> {
             rabbit.extend(measured("rabbitmq", Rabbit, of_peer));
         }
     }
+    figure("stolen_share", &[began.stolen_share()?], Bar::None);
     figure("fresh_memory_s_per_gib", &fresh, Bar::None);
     echo::print("grpc_echo", &grpc_ceilings);
     echo::print("echo", &ceilings);
@@ -57,7 +59,6 @@ fn beside_echo(ours: &[Round], ceilings: &[Ceiling]) {
         ours.iter().zip(ceilings).map(|(ours, echo)| row(ours) / ceiling(echo)).collect()
     };
     figure("one_in_flight_to_echo", &ratio(|r| r.one_p50_us, |e| e.one_p50_us), Bar::None);
-    figure("one_in_flight_to_echo_lane", &ratio(|r| r.one_p50_us, |e| e.lane_p50_us), Bar::None);
     figure("end_to_end_to_echo", &ratio(|r| r.end_to_end_p50_us, |e| e.end_to_end_p50_us), Bar::None);
     figure("produce_to_echo", &ratio(|r| r.produce_mib_s, |e| e.produce_mib_s), Bar::None);
     figure("produce_to_echo_file", &ratio(|r| r.produce_mib_s, |e| e.file_mib_s), Bar::None);

@@ -78,15 +78,34 @@ fn touched(bytes: usize) -> Vec<u8> {
 
 /// Runs `load`, and also returns the share of the time in which the processors of the machine worked, from 0 to 1.
 pub(crate) async fn with_busy_share<T>(load: impl Future<Output = Result<T>>) -> Result<(T, f64)> {
-    let (idle, all) = machine_ticks()?;
+    let began = Ticks::now()?;
     let result = load.await?;
-    let (idle_after, all_after) = machine_ticks()?;
-    Ok((result, 1.0 - (idle_after - idle) / (all_after - all)))
+    Ok((result, began.busy_share()?))
 }
 
-/// Idle time and all time: fields 4 and 5, and 1 to 8, of the first line of `/proc/stat`.
-fn machine_ticks() -> Result<(f64, f64)> {
-    let stat = std::fs::read_to_string("/proc/stat")?;
-    let ticks: Vec<f64> = stat.split_whitespace().skip(1).take(8).flat_map(str::parse).collect();
-    Ok((ticks.iter().skip(3).take(2).sum(), ticks.iter().sum()))
+/// Times of all processors since the machine started: fields 1 to 8 of the first line of `/proc/stat`.
+pub(crate) struct Ticks {
+    idle: f64,
+    stolen: f64,
+    all: f64,
+}
+
+impl Ticks {
+    pub(crate) fn now() -> Result<Self> {
+        let stat = std::fs::read_to_string("/proc/stat")?;
+        let ticks: Vec<f64> = stat.split_whitespace().skip(1).take(8).flat_map(str::parse).collect();
+        let [_, _, _, idle, waiting, _, _, stolen] = ticks[..] else { return Err("too few times".into()) };
+        Ok(Self { idle: idle + waiting, stolen, all: ticks.iter().sum() })
+    }
+
+    fn busy_share(&self) -> Result<f64> {
+        let now = Self::now()?;
+        Ok(1.0 - (now.idle - self.idle) / (now.all - self.all))
+    }
+
+    /// The share of the busy time since then in which the host of this virtual machine ran something else.
+    pub(crate) fn stolen_share(&self) -> Result<f64> {
+        let now = Self::now()?;
+        Ok((now.stolen - self.stolen) / (now.all - now.idle - self.all + self.idle))
+    }
 }

@@ -18,7 +18,7 @@ use tonic::transport::Channel;
 use crate::figures::{Bar, figure, median, permille};
 use crate::ours::{Result, spawned, value};
 use crate::paced::{PACED_RECORDS, Pace, age_us};
-use crate::processes::warm_memory;
+use crate::processes::{processor_time, warm_memory};
 
 pub(crate) use self::server::serve;
 
@@ -47,9 +47,9 @@ enum Work {
     None,
     /// Hands the message to another thread and back.
     Lane,
-    /// The other thread appends the batch to a file.
+    /// Appends the batch to a file. The other thread does so for large batches.
     Write,
-    /// It also syncs the file.
+    /// Also syncs the file.
     Sync,
     /// The other thread reads the file. It computes the CRC of the bytes, and so does the client.
     Read,
@@ -72,7 +72,7 @@ impl Work {
 pub(crate) struct Ceiling {
     pub(crate) one_p50_us: f64,
     one_p99_us: f64,
-    pub(crate) lane_p50_us: f64,
+    lane_p50_us: f64,
     lane_p99_us: f64,
     pub(crate) end_to_end_p50_us: f64,
     end_to_end_p99_us: f64,
@@ -80,13 +80,15 @@ pub(crate) struct Ceiling {
     pub(crate) file_mib_s: f64,
     pub(crate) read_mib_s: f64,
     pub(crate) read_file_mib_s: f64,
+    file_s_per_gib: f64,
+    read_file_s_per_gib: f64,
     pub(crate) synced_one_p50_us: f64,
     pub(crate) synced_mib_s: f64,
 }
 
 type Row = (&'static str, fn(&Ceiling) -> f64);
 
-const ROWS: [Row; 12] = [
+const ROWS: [Row; 14] = [
     ("one_in_flight_p50_us", |echo| echo.one_p50_us),
     ("one_in_flight_p99_us", |echo| echo.one_p99_us),
     ("lane_one_in_flight_p50_us", |echo| echo.lane_p50_us),
@@ -97,6 +99,8 @@ const ROWS: [Row; 12] = [
     ("file_mib_s", |echo| echo.file_mib_s),
     ("read_mib_s", |echo| echo.read_mib_s),
     ("read_file_mib_s", |echo| echo.read_file_mib_s),
+    ("file_cpu_s_per_gib", |echo| echo.file_s_per_gib),
+    ("read_file_cpu_s_per_gib", |echo| echo.read_file_s_per_gib),
     ("synced_one_in_flight_p50_us", |echo| echo.synced_one_p50_us),
     ("synced_mib_s", |echo| echo.synced_mib_s),
 ];
@@ -132,8 +136,8 @@ async fn with_server<T: Send + 'static, F: Future<Output = Result<T>> + Send + '
             Server::new("echo", &program, [SERVER, &address], folder.join("log")).with([&folder]);
         server.start()?;
         let channel = Network::real().channel(&address, &ChannelOptions::default())?;
-        let mut client =
-            Client { spu: SpuClient::new(channel), clock: host.clock, framed_at: framed.then_some(address) };
+        let (spu, framed_at) = (SpuClient::new(channel), framed.then_some(address));
+        let mut client = Client { spu, clock: host.clock, framed_at, server_pid: server.pid() };
         let result = async {
             client.wait_started().await?;
             spawned(measure(client)).await
@@ -151,6 +155,17 @@ async fn measure(mut client: Client) -> Result<Ceiling> {
     let mut lane = client.one_by_one(Work::Lane, CALLS, 100).await?;
     let mut paced = client.paced().await?;
     let synced = client.one_by_one(Work::Sync, SYNCED_CALLS, 1024).await?;
+    let produce_mib_s = client.produce(Work::None, BATCHES).await?;
+    let read_mib_s = client.read(Work::None, CHUNKS).await?;
+    let synced_mib_s = client.produce(Work::Sync, SYNCED_BATCHES).await?;
+
+    warm_memory();
+    let busy = processor_time(client.server_pid)?;
+    let file_mib_s = client.produce(Work::Write, WRITTEN_BATCHES).await?;
+    let busy_written = processor_time(client.server_pid)?;
+    let read_file_mib_s = client.read(Work::Read, WRITTEN_BATCHES * BATCH_BYTES / CHUNK_BYTES).await?;
+    let busy_read = processor_time(client.server_pid)?;
+    let gib = f64::from(WRITTEN_BATCHES * BATCH_BYTES) / f64::from(1 << 30);
     Ok(Ceiling {
         one_p50_us: median(&one),
         one_p99_us: permille(&mut one, 990),
@@ -158,15 +173,14 @@ async fn measure(mut client: Client) -> Result<Ceiling> {
         lane_p99_us: permille(&mut lane, 990),
         end_to_end_p50_us: median(&paced),
         end_to_end_p99_us: permille(&mut paced, 990),
-        produce_mib_s: client.produce(Work::None, BATCHES).await?,
-        read_mib_s: client.read(Work::None, CHUNKS).await?,
+        produce_mib_s,
+        read_mib_s,
         synced_one_p50_us: median(&synced),
-        synced_mib_s: client.produce(Work::Sync, SYNCED_BATCHES).await?,
-        file_mib_s: {
-            warm_memory();
-            client.produce(Work::Write, WRITTEN_BATCHES).await?
-        },
-        read_file_mib_s: client.read(Work::Read, WRITTEN_BATCHES * BATCH_BYTES / CHUNK_BYTES).await?,
+        synced_mib_s,
+        file_mib_s,
+        read_file_mib_s,
+        file_s_per_gib: (busy_written - busy) / gib,
+        read_file_s_per_gib: (busy_read - busy_written) / gib,
     })
 }
 
@@ -175,6 +189,7 @@ struct Client {
     clock: Clock,
     /// The address, if streams use framed connections.
     framed_at: Option<String>,
+    server_pid: Option<u32>,
 }
 
 async fn open_framed(address: &str, path: &str) -> Result<Opened> {

@@ -24,6 +24,9 @@ use crate::plain::create;
 /// Largest number of messages on their way to the other thread.
 const QUEUE: usize = 64;
 
+/// A storage node writes smaller batches on the thread that has read them, if only one is in flight.
+const SMALL_BYTES_MAX: usize = 16 << 10;
+
 /// A message for the other thread.
 struct Job {
     /// Selects the [`Work`].
@@ -37,15 +40,14 @@ struct Echo {
     lane: mpsc::Sender<Job>,
     /// The message that is sent to consumers again and again.
     chunk: v1::FetchResponse,
-    /// The file that the other thread writes.
     file: Arc<File>,
 }
 
 /// Serves at `address` until the process is killed. `folder` is for the file.
 pub(crate) async fn serve(address: &str, folder: &Path) -> Result<()> {
     let host = Host::real();
-    let written = create(&folder.join("echo"))?;
-    let file = Arc::new(written.try_clone()?);
+    let file = Arc::new(create(&folder.join("echo"))?);
+    let written = Arc::clone(&file);
     let (lane, jobs) = mpsc::channel(QUEUE);
     drop(host.tasks.spawn_lane("echo", move || Box::pin(work(written, jobs))));
     let chunk = chunk_of(value(usize::try_from(CHUNK_BYTES)?));
@@ -61,13 +63,9 @@ pub(crate) async fn serve(address: &str, folder: &Path) -> Result<()> {
 }
 
 /// The other thread, in place of the one that writes the logs of a volume.
-async fn work(mut file: File, mut jobs: mpsc::Receiver<Job>) {
+async fn work(file: Arc<File>, mut jobs: mpsc::Receiver<Job>) {
     while let Some(Job { partition, batch, done }) = jobs.recv().await {
-        let mut stored = if partition == Work::Lane.partition() { Ok(()) } else { file.write_all(&batch) };
-        if partition == Work::Sync.partition() {
-            stored = stored.and_then(|()| file.sync_data());
-        }
-        if let Err(error) = stored {
+        if let Err(error) = store(&file, partition, &batch) {
             // Without an answer, the measurement fails.
             eprintln!("the file of the echo: {error}");
             return;
@@ -75,6 +73,13 @@ async fn work(mut file: File, mut jobs: mpsc::Receiver<Job>) {
         // An error means that the client is gone.
         let _gone = done.send(());
     }
+}
+
+fn store(mut file: &File, partition: u32, batch: &[u8]) -> std::io::Result<()> {
+    if partition == Work::Write.partition() || partition == Work::Sync.partition() {
+        file.write_all(batch)?;
+    }
+    if partition == Work::Sync.partition() { file.sync_data() } else { Ok(()) }
 }
 
 fn chunk_of(batches: Bytes) -> v1::FetchResponse {
@@ -104,14 +109,16 @@ fn read_chunks(file: Arc<File>, count: u64) -> Messages<v1::FetchResponse> {
 /// The id of a request, and the end of its work.
 type Begun = (u64, Option<oneshot::Receiver<()>>);
 
-async fn begin(lane: &mpsc::Sender<Job>, request: tonic::Result<v1::ProduceRequest>) -> tonic::Result<Begun> {
+async fn begin(echo: &Echo, request: tonic::Result<v1::ProduceRequest>) -> tonic::Result<Begun> {
     let v1::ProduceRequest { request_id, partition, batch, .. } = request?;
-    if partition == Work::None.partition() {
+    let is_small = batch.len() <= SMALL_BYTES_MAX && partition != Work::Lane.partition();
+    if is_small || partition == Work::None.partition() {
+        store(&echo.file, partition, &batch)?;
         return Ok((request_id, None));
     }
     let (done, finished) = oneshot::channel();
     // If the thread has ended, `finished` tells it.
-    drop(lane.send(Job { partition, batch, done }).await);
+    drop(echo.lane.send(Job { partition, batch, done }).await);
     Ok((request_id, Some(finished)))
 }
 
@@ -138,7 +145,7 @@ impl Echo {
         let (read, mut waiting) = mpsc::channel(QUEUE);
         let reading = async move {
             while let Some(request) = requests.next().await {
-                drop(read.send(begin(&self.lane, request).await).await);
+                drop(read.send(begin(&self, request).await).await);
             }
         };
         Host::real().tasks.spawn("reader", reading).detach();
