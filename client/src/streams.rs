@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures::{Stream, StreamExt as _};
-use plimsoll_host::Host;
 use plimsoll_host::net::framed::{Messages, Opened};
+use plimsoll_host::{Host, Shortcut};
 use plimsoll_proto::methods;
 use plimsoll_proto::v1::spu_client::SpuClient;
 use plimsoll_proto::v1::{FetchRequest, FetchResponse, ProduceRequest, ProduceResponse};
@@ -27,15 +27,18 @@ pub(crate) struct SpuStream {
 }
 
 impl SpuStream {
-    /// Takes no request before it is connected.
+    /// Takes no request before it is connected. On a framed connection, the shortcut leads to the task that takes them.
     pub(crate) async fn produce(
         &mut self,
         host: &Host,
         requests: impl Stream<Item = ProduceRequest> + Send + 'static,
-    ) -> Result<Messages<ProduceResponse>, Status> {
+    ) -> Result<(Messages<ProduceResponse>, Shortcut), Status> {
         Ok(match self.open_framed(host, methods::PRODUCE).await? {
-            Some(call) => call.start(&host.tasks, requests, MESSAGE_BYTES_MAX).boxed(),
-            None => self.spu.produce(requests).await?.into_inner().boxed(),
+            Some(call) => {
+                let (answers, shortcut) = call.start_with_shortcut(&host.tasks, requests, MESSAGE_BYTES_MAX);
+                (answers.boxed(), shortcut)
+            }
+            None => (self.spu.produce(requests).await?.into_inner().boxed(), Shortcut::default()),
         })
     }
 

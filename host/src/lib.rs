@@ -32,7 +32,7 @@ pub use net::{
 };
 pub use open_files::OpenFiles;
 pub use random::Random;
-pub use tasks::{Lane, Task, Tasks};
+pub use tasks::{Guest, Lane, Seats, Shortcut, Task, Tasks};
 pub use tls::{HandshakeError, Tls, TlsError, TlsFiles, WebAuthorities};
 
 /// Time, tasks, randomness, network and memory figures of one process, passed in at its start. Cheap to clone.

@@ -1,9 +1,15 @@
 //! The only module that spawns tasks and threads.
 
+mod shortcut;
+pub(crate) mod visit;
+
 use std::future::Future;
 use std::pin::Pin;
 
 use tokio::sync::watch;
+
+pub use shortcut::Shortcut;
+pub use visit::{Guest, Seats};
 
 const LOWEST_PRIORITY: i32 = 19;
 
@@ -117,6 +123,14 @@ impl Tasks {
     /// As [`Tasks::spawn_lane`].
     pub fn spawn_idle_lane(&self, name: &str, make: impl FnOnce() -> LocalFuture + Send + 'static) -> Lane {
         self.spawn_lane_at(name, LOWEST_PRIORITY, make)
+    }
+
+    /// Creates the seats of the lane that calls it. A lane without a thread of its own has none.
+    pub fn seats(&self) -> Seats {
+        Seats::here(match self.mode {
+            Mode::Threads => visit::SEATS,
+            Mode::OneThread => 0,
+        })
     }
 
     fn spawn_lane_at(

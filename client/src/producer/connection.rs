@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures::StreamExt;
-use plimsoll_host::{Host, Task};
+use plimsoll_host::{Host, Shortcut, Task};
 use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::v1::{ProduceRequest, ProduceResponse};
 use tokio::sync::mpsc;
@@ -65,6 +65,7 @@ struct Traffic {
     /// The last number that a seat or a request got.
     numbered: u64,
     transport: Option<Waker>,
+    to_transport: Shortcut,
     ended: bool,
 }
 
@@ -120,10 +121,13 @@ impl Connection {
     pub(crate) fn send(&self, request: ProduceRequest) {
         let mut traffic = lock(&self.stream.traffic);
         traffic.queued.push_back((self.seat, request));
-        let transport = traffic.transport.take();
+        let Some(transport) = traffic.transport.take() else { return };
+        // A request on an idle stream leaves at once. Others wait for the transport, so that they share a write.
+        let shortcut =
+            if traffic.in_flight.is_empty() { traffic.to_transport.clone() } else { Shortcut::default() };
         // The transport needs the lock first.
         drop(traffic);
-        transport.into_iter().for_each(Waker::wake);
+        shortcut.run_or_wake(transport);
     }
 }
 
@@ -203,7 +207,8 @@ async fn carry(
 ) -> Result<(), tonic::Status> {
     let queue = Arc::clone(traffic);
     let requests = futures::stream::poll_fn(move |context| lock(&queue).poll_request(context));
-    let mut answers = node.produce(host, requests).await?;
+    let (mut answers, shortcut) = node.produce(host, requests).await?;
+    lock(traffic).to_transport = shortcut;
     while let Some(mut answer) = answers.next().await.transpose()? {
         let worker = lock(traffic).address(&mut answer);
         if let Some(worker) = worker {

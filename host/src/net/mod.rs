@@ -17,6 +17,7 @@ mod offered;
 mod peer;
 mod post;
 mod real;
+mod socket;
 mod stall;
 mod transport;
 

@@ -8,6 +8,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::net::{TcpListener, TcpStream};
 
+use super::socket::Socket;
 use super::{Accept, Io, NetFuture, Provider, happy_eyeballs};
 
 /// Largest number of hosts whose address family is remembered. Beyond it, all are forgotten.
@@ -87,7 +88,7 @@ impl Accept for RealListener {
     fn poll_accept(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Io>> {
         let (stream, peer) = ready!(self.listener.poll_accept(cx))?;
         stream.set_nodelay(true)?;
-        Poll::Ready(Ok(Io::new(stream, Some(peer))))
+        Poll::Ready(Ok(Io::new(Socket::new(stream), Some(peer))))
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

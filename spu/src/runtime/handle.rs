@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use plimsoll_host::memory::MemoryLevel;
-use plimsoll_host::{Clock, Host};
+use plimsoll_host::{Clock, Host, Seats};
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{ClusterId, Incarnation, Offset, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
@@ -381,9 +381,16 @@ impl NodeHandle {
 
     /// Level of the volume that holds this node's replica of a partition, for answers on streams.
     pub fn level_of(&self, partition: &PartitionId) -> Option<DiskLevel> {
-        let routes = self.inner.shared.routes.borrow();
-        let door = self.inner.doors.get(routes.by_partition.get(partition)?)?;
-        Some(door.view.borrow().level)
+        Some(self.volume_of(partition)?.view.borrow().level)
+    }
+
+    /// Seats on the lane of that volume.
+    pub(crate) fn seats_of(&self, partition: &PartitionId) -> Option<&Seats> {
+        Some(&self.volume_of(partition)?.seats)
+    }
+
+    fn volume_of(&self, partition: &PartitionId) -> Option<&VolumeDoor> {
+        self.inner.doors.get(self.inner.shared.routes.borrow().by_partition.get(partition)?)
     }
 
     /// Id and incarnation of this node. The incarnation is 0 before the node is registered.

@@ -336,6 +336,7 @@ impl Plan {
         let scrubbing = scrub::start(&self.host, self.disk.clone(), &work, self.scrub);
         volume.want_errands();
         let errands = Errands::start(&self.host, &work, &pulse);
+        let seats = self.host.tasks.seats();
         let door = VolumeDoor {
             id: place.volume,
             place: place.clone(),
@@ -343,6 +344,7 @@ impl Plan {
             work,
             view: view_seen,
             pulse: pulse.clone(),
+            seats: seats.clone(),
         };
         // Replicas with `flush = ack` have lost nothing. The metadata will tell which ones these are, and
         // `Worker::reconcile` then removes them.
@@ -399,6 +401,7 @@ impl Plan {
             control: self.control,
             view,
             pulse,
+            seats,
             surveyor: Surveyor::default(),
             unfinished: false,
             retried_at: now,

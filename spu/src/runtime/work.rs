@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use plimsoll_host::OpenFiles;
 use plimsoll_host::memory::Assessment;
+use plimsoll_host::{OpenFiles, Seats};
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{ClusterId, Incarnation, Offset, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
@@ -222,6 +222,7 @@ pub(super) struct VolumeDoor {
     pub(super) work: mpsc::Sender<Work>,
     pub(super) view: watch::Receiver<Arc<VolumeView>>,
     pub(super) pulse: Pulse,
+    pub(super) seats: Seats,
 }
 
 /// Figures that stay current even while the worker is stuck.

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::StreamExt as _;
-use plimsoll_host::Host;
 use plimsoll_host::log_budget::LogBudget;
+use plimsoll_host::{Host, Seats};
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, PartitionId};
 use plimsoll_proto::v1;
@@ -57,6 +57,7 @@ pub(super) struct Worker {
     pub(super) control: mpsc::Sender<ControlRequest>,
     pub(super) view: watch::Sender<Arc<VolumeView>>,
     pub(super) pulse: Pulse,
+    pub(super) seats: Seats,
     pub(super) disk: DiskWatch,
     pub(super) surveyor: Surveyor,
     /// True if a replica could not be created or deleted, or waits before it leads. The worker then applies
@@ -120,6 +121,10 @@ impl Worker {
                 // Sending fails if the caller no longer waits. The volume is closed anyway.
                 let _ = done.send(());
                 return;
+            }
+            // Without more work the worker waits, and the guests run anyway.
+            if !(self.inbox.produce.is_empty() && self.inbox.work.is_empty()) {
+                self.seats.give_way().await;
             }
         }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use plimsoll_host::net::framed::{Call, FramedCalls};
-use plimsoll_host::{Gate, Listener, ServerOptions, Tasks};
+use plimsoll_host::{Gate, Guest, Host, Listener, ServerOptions};
 use plimsoll_proto::methods;
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -28,10 +28,13 @@ pub(super) struct Port {
 
 impl Port {
     /// Serves until `stopping` is true and all calls have ended.
-    pub(super) async fn serve(self, tasks: Tasks, listener: Listener, mut stopping: watch::Receiver<bool>) {
+    pub(super) async fn serve(self, host: Host, listener: Listener, mut stopping: watch::Receiver<bool>) {
         let Self { gate, routes, clients, peers } = self;
         let stopped = async move { drop(stopping.wait_for(|stopping| *stopping).await) };
-        let mut framed = FramedCalls::new(tasks, gate.clone(), move |call| answer(call, clients, peers));
+        let mut framed = FramedCalls::new(host.tasks, gate.clone(), move |call| {
+            let guest = Guest::new(host.clock);
+            guest.clone().run(answer(call, guest, clients, peers))
+        });
         let others =
             listener.into_incoming().filter_map(|io| ready(io.map(|io| framed.take(io)).transpose()));
         let served = plimsoll_host::server(&ServerOptions::default())
@@ -46,14 +49,19 @@ impl Port {
     }
 }
 
-async fn answer(call: Call, clients: SpuService, peers: Arc<PeerService>) {
+async fn answer(call: Call, guest: Guest, clients: SpuService, peers: Arc<PeerService>) {
     let most = MESSAGE_BYTES_MAX;
     match call.path() {
         methods::PRODUCE => {
-            call.answer(most, |permit, asks| clients.open_produce(permit, asks.boxed())).await
+            call.answer(most, |permit, asks| clients.open_produce(guest, permit, asks.boxed())).await
         }
-        methods::FETCH => call.answer(most, |permit, asks| clients.open_fetch(permit, asks.boxed())).await,
+        methods::FETCH => {
+            call.answer(most, |permit, asks| clients.open_fetch(guest, permit, asks.boxed())).await
+        }
         methods::REPLICATE => call.answer(most, move |_, asks| peers.open_replicate(asks.boxed())).await,
         _ => {}
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -127,7 +127,7 @@ impl Spu {
         };
         let routes = with_reflection(routes).map_err(unreadable)?;
         let port = Port { gate: node.gate(), routes, clients: service, peers };
-        let server = host.tasks.spawn("server", port.serve(host.tasks.clone(), listener, stop_seen));
+        let server = host.tasks.spawn("server", port.serve(host.clone(), listener, stop_seen));
         let link = ControlLink::start(
             controllers.clone(),
             &node,

@@ -65,6 +65,11 @@ impl Budget {
         Some(Share { _bytes, _request })
     }
 
+    /// True if no request is in flight.
+    pub(super) fn is_unused(&self) -> bool {
+        u32::try_from(self.requests.available_permits()) == Ok(self.limits.requests_max)
+    }
+
     fn permits(&self, bytes: usize) -> u32 {
         u32::try_from(bytes).unwrap_or(u32::MAX).min(self.limits.bytes_max)
     }

@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::stream::{self, Stream, TryStreamExt as _};
-use plimsoll_host::Host;
 use plimsoll_host::net::framed::Messages;
+use plimsoll_host::{Guest, Host};
 use plimsoll_proto::v1::fetch_request::Request;
 use plimsoll_proto::v1::fetch_response::Result as Answer;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -16,6 +16,7 @@ use tonic::Status;
 
 use super::credit::Credit;
 use super::request::{self, Opening};
+use super::visit;
 use crate::runtime::{AllowedTopics, FetchFrom, FetchJob, Fetched, NodeHandle};
 
 /// Timeout for the message with which a client opens its stream.
@@ -25,6 +26,7 @@ const OPEN_WAIT_MAX: Duration = Duration::from_secs(10);
 /// that does not read costs nothing.
 pub(super) fn open(
     host: Host,
+    guest: Guest,
     node: NodeHandle,
     allowed: AllowedTopics,
     bytes_max: usize,
@@ -33,7 +35,7 @@ pub(super) fn open(
     inbound: Messages<v1::FetchRequest>,
 ) -> impl Stream<Item = Result<v1::FetchResponse, Status>> {
     let input = Input::Open;
-    let session = Session { host, node, allowed, bytes_max, heartbeat, stopping, inbound, input };
+    let session = Session { host, guest, node, allowed, bytes_max, heartbeat, stopping, inbound, input };
     stream::unfold(State::Opening(Box::new(session)), |state| async move {
         match state {
             State::Opening(session) => session.first().await,
@@ -68,6 +70,7 @@ enum Input {
 
 struct Session {
     host: Host,
+    guest: Guest,
     node: NodeHandle,
     allowed: AllowedTopics,
     bytes_max: usize,
@@ -113,6 +116,13 @@ impl Session {
                 return None;
             }
             let event = self.event(&mut position).await;
+            match &event {
+                Event::Fetched(Ok(fetched)) if visit::is_small(&fetched.batches) => {
+                    visit::step(&self.guest, &self.node, &position.opening.partition);
+                }
+                Event::Fetched(_) => self.guest.go_home().await,
+                Event::Message(_) | Event::Stopping => {}
+            }
             // Permissions may have changed since the last message. Nothing is sent without one.
             if let Err(detail) = self.allowed.check(position.opening.partition.topic_id) {
                 return self.refuse(detail, None);

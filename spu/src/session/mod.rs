@@ -13,6 +13,7 @@ mod produce;
 mod request;
 mod service;
 mod slowed;
+mod visit;
 mod volumes;
 
 pub use budget::{Budget, BudgetLimits};

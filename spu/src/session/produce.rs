@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use futures::StreamExt as _;
 use futures::stream::{FuturesUnordered, Stream};
 use plimsoll_host::net::framed::Messages;
-use plimsoll_host::{Host, Task};
+use plimsoll_host::{Guest, Host, Task};
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1::produce_response::Result as Answer;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -22,8 +22,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
 
 use super::budget::{Budget, BudgetLimits, Share};
-use super::request;
 use super::slowed::{Slowed, named};
+use super::{request, visit};
 use crate::runtime::{AllowedTopics, NodeHandle, ProduceResult};
 
 /// Pause after which a producer may retry a batch for which the node had no memory.
@@ -32,6 +32,7 @@ const MEMORY_RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Opens a produce stream.
 pub(super) fn open(
     host: &Host,
+    guest: Guest,
     node: NodeHandle,
     allowed: AllowedTopics,
     node_budget: Budget,
@@ -43,8 +44,9 @@ pub(super) fn open(
     let (out, read) = mpsc::channel(waiting_max);
     let stream_budget = Budget::new(stream_limits);
     let slowed = Slowed::new(usize::try_from(stream_limits.bytes_max).unwrap_or(usize::MAX));
-    let reader = Reader { node: node.clone(), allowed, node_budget, stream_budget, slowed, out };
-    let task = host.tasks.spawn("produce reader", reader.run(inbound, stopping));
+    let reader =
+        Reader { guest: guest.clone(), node: node.clone(), allowed, node_budget, stream_budget, slowed, out };
+    let task = host.tasks.spawn("produce reader", guest.run(reader.run(inbound, stopping)));
     Answers { node, read, waiting: FuturesUnordered::new(), end: None, closed: false, _reader: task }
 }
 
@@ -55,6 +57,7 @@ enum Read {
 }
 
 struct Reader {
+    guest: Guest,
     node: NodeHandle,
     allowed: AllowedTopics,
     node_budget: Budget,
@@ -96,6 +99,10 @@ impl Reader {
 
     /// Checks one request and queues it. Returns once the request has its place in the order.
     async fn take(&mut self, request: v1::ProduceRequest) -> Waiting {
+        let is_light = self.stream_budget.is_unused() && visit::is_quick_to_check(&request.batch);
+        if !is_light {
+            self.guest.go_home().await;
+        }
         let bytes = request.batch.len().saturating_mul(self.node.memory_weight());
         let stream_share = self.stream_budget.take(bytes).await;
         let mut waiting = Waiting {
@@ -126,6 +133,9 @@ impl Reader {
         match allowed.and_then(|()| request::produce(request, rules)) {
             Ok(job) => {
                 waiting.partition = Some(job.partition);
+                if is_light {
+                    visit::step(&self.guest, &self.node, &job.partition);
+                }
                 let (answer, delay) = self.node.begin_produce(job).await;
                 waiting.answer = Due::Later(answer);
                 if let Some(delay) = delay {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_host::net::framed::Messages;
-use plimsoll_host::{Host, Permit};
+use plimsoll_host::{Guest, Host, Permit};
 use plimsoll_proto::v1::{self, Operation};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
@@ -60,11 +60,13 @@ impl SpuService {
     /// Serves a produce stream, whichever kind of connection carries it.
     pub(crate) fn open_produce(
         &self,
+        guest: Guest,
         permit: Permit,
         requests: Messages<v1::ProduceRequest>,
     ) -> produce::Answers {
         produce::open(
             &self.host,
+            guest,
             self.node.clone(),
             AllowedTopics::new(self.node.clone(), permit, Operation::Produce),
             self.budget.clone(),
@@ -77,11 +79,13 @@ impl SpuService {
     /// Serves a fetch stream, whichever kind of connection carries it.
     pub(crate) fn open_fetch(
         &self,
+        guest: Guest,
         permit: Permit,
         requests: Messages<v1::FetchRequest>,
     ) -> Messages<v1::FetchResponse> {
         Box::pin(fetch::open(
             self.host.clone(),
+            guest,
             self.node.clone(),
             AllowedTopics::new(self.node.clone(), permit, Operation::Consume),
             self.settings.fetch_bytes_max,
@@ -100,7 +104,8 @@ impl v1::spu_server::Spu for SpuService {
         &self,
         request: Request<Streaming<v1::ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
-        Ok(Response::new(self.open_produce(Permit::of(&request)?, Box::pin(request.into_inner()))))
+        let permit = Permit::of(&request)?;
+        Ok(Response::new(self.open_produce(Guest::default(), permit, Box::pin(request.into_inner()))))
     }
 
     type FetchStream = Messages<v1::FetchResponse>;
@@ -109,7 +114,8 @@ impl v1::spu_server::Spu for SpuService {
         &self,
         request: Request<Streaming<v1::FetchRequest>>,
     ) -> Result<Response<Self::FetchStream>, Status> {
-        Ok(Response::new(self.open_fetch(Permit::of(&request)?, Box::pin(request.into_inner()))))
+        let permit = Permit::of(&request)?;
+        Ok(Response::new(self.open_fetch(Guest::default(), permit, Box::pin(request.into_inner()))))
     }
 
     async fn list_offsets(

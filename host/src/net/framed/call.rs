@@ -11,9 +11,9 @@ use super::frame::{self, End, GREETING, Kind, Opening};
 use super::inbound::{Frames, Inbound};
 use super::outbound::{send_all, write};
 use super::pieces::Pieces;
-use crate::Tasks;
 use crate::net::transport::split_authority;
 use crate::net::{Io, Network};
+use crate::{Shortcut, Tasks};
 
 /// Time for connecting and for the answer to the opening. After that the caller tries gRPC.
 const OPEN_MAX: Duration = Duration::from_secs(1);
@@ -68,17 +68,27 @@ impl Opened {
         requests: impl Stream<Item = R> + Send + 'static,
         bytes_max: usize,
     ) -> Inbound<A> {
+        self.start_with_shortcut(tasks, requests, bytes_max).0
+    }
+
+    /// As [`Opened::start`]. The shortcut leads to the task that polls `requests`.
+    pub fn start_with_shortcut<R: prost::Message, A>(
+        self,
+        tasks: &Tasks,
+        requests: impl Stream<Item = R> + Send + 'static,
+        bytes_max: usize,
+    ) -> (Inbound<A>, Shortcut) {
         let Self { frames, mut out } = self;
         let (answers, ended) = Inbound::new(frames, bytes_max);
-        let sending = async move {
+        let (shortcut, sending) = Shortcut::to(async move {
             tokio::select! {
                 biased;
                 _ = ended => {}
                 // After an error, the answers that have arrived can still be read. Then they tell the error, too.
                 _ = send_all(&mut out, Pieces::default(), requests.map(Ok), || true) => {}
             }
-        };
+        });
         tasks.spawn("framed requests", sending).detach();
-        answers
+        (answers, shortcut)
     }
 }
