@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use super::figures::{Bar, figure, median, permille, ratios};
 use super::ours::{Ours, Result, spawned, value};
 use super::processes::warm_memory;
-use super::round::{ROUNDS, mib_s};
+use super::round::{FEW_ROUNDS, mib_s};
 
 const RECORDS: u32 = 400_000;
 const RECORD_BYTES: usize = 1024;
@@ -29,7 +29,7 @@ pub(crate) async fn run() -> Result<()> {
     let mut lines: Vec<Line> = Vec::new();
     let (mut p99_of_one, mut p99_of_thousand, mut p99_of_small) = (Vec::new(), Vec::new(), Vec::new());
     let (mut batch_kib, mut plain_share) = (Vec::new(), Vec::new());
-    for _ in 0..ROUNDS {
+    for _ in 0..FEW_ROUNDS {
         let ours = Ours::start(VOLUME_BYTES).await?;
         for (at, (name, rate)) in rates(&ours).await?.into_iter().enumerate() {
             match lines.get_mut(at) {

@@ -1,6 +1,6 @@
 //! A stream of NATS JetStream.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::path::Path;
 
 use plimsoll_host::Host;
@@ -9,6 +9,7 @@ use plimsoll_host::process::{Server, free_port};
 use super::connection::Connection;
 use super::ours::Result;
 use super::peer::{Protocol, ReadFrom};
+use super::plain::create;
 
 /// The subscriptions of a connection. The server names them in each message: `MSG subject subscription [reply] length`.
 const ACKS: &str = "1";
@@ -30,13 +31,16 @@ impl Protocol for Nats {
         let routes = (0..self.replicas).map(|_| free_port()).collect::<io::Result<Vec<_>>>()?;
         let routes: Vec<String> = routes.iter().map(|port| format!("nats://127.0.0.1:{port}")).collect();
         let all = routes.join(",");
+        // By default, the server disconnects a reader that lags by 64 MiB.
+        let settings = folder.join("nats.conf");
+        create(&settings)?.write_all(b"max_pending: 1GB\n")?;
         let mut servers = Vec::new();
         for (number, route) in (1..).zip(&routes) {
             let name = format!("nats-{number}");
             let port = if number == self.replicas { port } else { free_port()? };
             let (data, log) = (folder.join(&name), folder.join(format!("{name}.log")));
             let server = Server::new(&name, Path::new("nats-server"), ["-js", "-sd"], log).with([data]);
-            let server = server.with(["-a", "127.0.0.1", "-p", &port.to_string()]);
+            let server = server.with(["-a", "127.0.0.1", "-p", &port.to_string(), "-c"]).with([&settings]);
             servers.push(if self.replicas == 1 {
                 server
             } else {

@@ -243,6 +243,10 @@ fn send_paced(protocol: &impl Protocol, writer: &mut Connection, clock: &Clock) 
             answered += protocol.answers(writer)?;
         }
     }
+    // Closing a connection with unread answers resets it. A server that lags would lose the last records.
+    while answered < PACED_RECORDS {
+        answered += protocol.answers(writer)?;
+    }
     Ok(())
 }
 

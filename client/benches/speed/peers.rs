@@ -10,7 +10,7 @@ use super::peer::measured;
 use super::processes::{Ticks, fresh_memory_s_per_gib};
 use super::rabbit::Rabbit;
 use super::redis::Redis;
-use super::round::{ROUNDS, ROWS, Round, of_ours, of_peer};
+use super::round::{FEW_ROUNDS, ROUNDS, ROWS, Round, of_ours, of_peer};
 use super::{recovery, replicated, synced};
 
 pub(crate) async fn run() -> Result<()> {
@@ -20,8 +20,10 @@ pub(crate) async fn run() -> Result<()> {
     let (mut grpc_ceilings, mut grpc) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         fresh.push(fresh_memory_s_per_gib(&Host::real().clock));
-        grpc_ceilings.push(echo::round(false).await?);
-        grpc.push(of_ours(false).await?);
+        if round < FEW_ROUNDS {
+            grpc_ceilings.push(echo::round(false).await?);
+            grpc.push(of_ours(false).await?);
+        }
         ceilings.push(echo::round(true).await?);
         ours.push(of_ours(true).await?);
         // A server that could not be measured once is not tried again.
@@ -31,7 +33,7 @@ pub(crate) async fn run() -> Result<()> {
         if nats.len() == round {
             nats.extend(measured("nats", Nats::ALONE, of_peer));
         }
-        if rabbit.len() == round {
+        if round < FEW_ROUNDS && rabbit.len() == round {
             rabbit.extend(measured("rabbitmq", Rabbit, of_peer));
         }
     }
@@ -48,7 +50,7 @@ pub(crate) async fn run() -> Result<()> {
         }
     }
     beside_echo(&ours, &ceilings);
-    beside_peers(&ours, [&redis, &nats, &rabbit]);
+    beside_peers(&ours, &ceilings, [&redis, &nats, &rabbit]);
     synced::run(&ceilings).await?;
     replicated::run().await?;
     recovery::run().await
@@ -58,7 +60,7 @@ fn beside_echo(ours: &[Round], ceilings: &[Ceiling]) {
     let ratio = |row: fn(&Round) -> f64, ceiling: fn(&Ceiling) -> f64| -> Vec<f64> {
         ours.iter().zip(ceilings).map(|(ours, echo)| row(ours) / ceiling(echo)).collect()
     };
-    figure("one_in_flight_to_echo", &ratio(|r| r.one_p50_us, |e| e.one_p50_us), Bar::None);
+    figure("one_in_flight_to_echo", &ratio(|r| r.one_p50_us, |e| e.file_one_p50_us), Bar::None);
     figure("end_to_end_to_echo", &ratio(|r| r.end_to_end_p50_us, |e| e.end_to_end_p50_us), Bar::None);
     figure("produce_to_echo", &ratio(|r| r.produce_mib_s, |e| e.produce_mib_s), Bar::None);
     figure("produce_to_echo_file", &ratio(|r| r.produce_mib_s, |e| e.file_mib_s), Bar::None);
@@ -66,22 +68,26 @@ fn beside_echo(ours: &[Round], ceilings: &[Ceiling]) {
     figure("read_to_echo_file", &ratio(|r| r.read_mib_s, |e| e.read_file_mib_s), Bar::None);
 }
 
-fn beside_peers(ours: &[Round], peers: [&[Round]; 3]) {
+/// Each ratio also stands for the echo. If that misses the bar too, the path or the machine is the limit.
+fn beside_peers(ours: &[Round], echoes: &[Ceiling], peers: [&[Round]; 3]) {
     let values = |row: fn(&Round) -> f64, of: &[Round]| of.iter().map(row).collect::<Vec<_>>();
-    let ratio = |row: fn(&Round) -> f64, of: &[Round]| ratios(&values(row, ours), &values(row, of));
-    let [redis, nats, _] = peers;
-    figure("produce_to_redis", &ratio(|r| r.produce_mib_s, redis), Bar::AtLeast(4.5));
-    figure("small_records_to_redis", &ratio(|r| r.small_k_s, redis), Bar::AtLeast(5.0));
-    figure("one_in_flight_to_redis", &ratio(|r| r.one_p50_us, redis), Bar::AtMost(1.3));
-    figure("read_to_redis", &ratio(|r| r.read_mib_s, redis), Bar::AtLeast(4.0));
-    figure("one_in_flight_p99_to_nats", &ratio(|r| r.one_p99_us, nats), Bar::AtMost(1.0));
-    // The fastest of the others in each round.
-    let best = |row: fn(&Round) -> f64| -> Vec<f64> {
-        let count = peers.iter().map(|rounds| rounds.len()).max().unwrap_or(0);
-        let others = |at: usize| peers.iter().filter_map(move |rounds| rounds.get(at));
-        (0..count).map(|at| others(at).map(row).fold(f64::INFINITY, f64::min)).collect()
+    // `of` has the other servers. In each round the smallest of their values counts.
+    let compare = |name: &str, of: &[&[Round]], row: fn(&Round) -> f64, echo: fn(&Ceiling) -> f64, bar| {
+        let count = of.iter().map(|rounds| rounds.len()).max().unwrap_or(0);
+        let round = |at: usize| of.iter().filter_map(move |rounds| rounds.get(at));
+        let others: Vec<_> = (0..count).map(|at| round(at).map(row).fold(f64::INFINITY, f64::min)).collect();
+        figure(name, &ratios(&values(row, ours), &others), bar);
+        let echoes: Vec<_> = echoes.iter().map(echo).collect();
+        figure(&format!("echo_{name}"), &ratios(&echoes, &others), Bar::None);
     };
-    let to_best = |row: fn(&Round) -> f64| ratios(&values(row, ours), &best(row));
-    figure("end_to_end_p50_to_best", &to_best(|r| r.end_to_end_p50_us), Bar::AtMost(1.0));
-    figure("end_to_end_p99_to_best", &to_best(|r| r.end_to_end_p99_us), Bar::AtMost(1.0));
+    let [redis, nats, _] = peers;
+    let small = ratios(&values(|r| r.small_k_s, ours), &values(|r| r.small_k_s, redis));
+    figure("small_records_to_redis", &small, Bar::AtLeast(5.0));
+    let as_fast = Bar::AtMost(1.0);
+    compare("produce_to_redis", &[redis], |r| r.produce_mib_s, |e| e.file_mib_s, Bar::AtLeast(4.5));
+    compare("read_to_redis", &[redis], |r| r.read_mib_s, |e| e.read_file_mib_s, Bar::AtLeast(4.0));
+    compare("one_in_flight_to_redis", &[redis], |r| r.one_p50_us, |e| e.file_one_p50_us, Bar::AtMost(1.3));
+    compare("one_in_flight_p99_to_nats", &[nats], |r| r.one_p99_us, |e| e.file_one_p99_us, as_fast);
+    compare("end_to_end_p50_to_best", &peers, |r| r.end_to_end_p50_us, |e| e.end_to_end_p50_us, as_fast);
+    compare("end_to_end_p99_to_best", &peers, |r| r.end_to_end_p99_us, |e| e.end_to_end_p99_us, as_fast);
 }

@@ -8,7 +8,7 @@ use super::ours::{Ours, Result};
 use super::peer::{Peer, Protocol, measured};
 use super::processes::{warm_memory, with_busy_share};
 use super::redis::Redis;
-use super::round::{ROUNDS, VOLUME_BYTES, mib_s};
+use super::round::{FEW_ROUNDS, ROUNDS, VOLUME_BYTES, mib_s};
 
 const NODES: u32 = 3;
 const RECORDS: u32 = 200_000;
@@ -27,7 +27,7 @@ pub(crate) async fn run() -> Result<()> {
         }
         warm_memory();
         files.push(super::plain::write_mib_s(NODES, RECORDS >> 10).await?);
-        if nats.len() == round {
+        if round < FEW_ROUNDS && nats.len() == round {
             nats.extend(measured("nats with replicas", Nats { replicas: NODES }, of_peer));
         }
     }
@@ -37,6 +37,7 @@ pub(crate) async fn run() -> Result<()> {
     figure("redis_replicated_mib_s", &redis, Bar::None);
     figure("nats_replicated_mib_s", &nats, Bar::None);
     figure("replicated_to_redis", &ratios(&ours, &redis), Bar::AtLeast(6.0));
+    figure("three_plain_files_to_redis", &ratios(&files, &redis), Bar::None);
     Ok(())
 }
 

@@ -10,8 +10,10 @@ use super::processes::{
     RESIDENT, RESIDENT_OWN, RESIDENT_PEAK, libraries_mib, memory_mib, processor_time, warm_memory,
 };
 
-/// Number of rounds in which the servers take turns.
-pub(crate) const ROUNDS: usize = 3;
+/// Number of rounds in which the servers take turns. The speed of a shared machine changes from second to second.
+pub(crate) const ROUNDS: usize = 7;
+/// For loads that take long, or that decide no ratio.
+pub(crate) const FEW_ROUNDS: usize = 3;
 const RECORDS: u32 = 400_000;
 const SMALL_RECORDS: u32 = 1_000_000;
 const CALLS: u32 = 4000;

@@ -43,6 +43,7 @@ pub(crate) async fn run(ceilings: &[Ceiling]) -> Result<()> {
     let echo_one: Vec<f64> = ceilings.iter().map(|echo| echo.synced_one_p50_us).collect();
     let echo_many: Vec<f64> = ceilings.iter().map(|echo| echo.synced_mib_s).collect();
     figure("synced_one_in_flight_to_echo", &ratios(&one, &echo_one), Bar::None);
+    figure("echo_synced_one_in_flight_to_redis", &ratios(&echo_one, &redis_one), Bar::None);
     figure("synced_to_echo", &ratios(&many, &echo_many), Bar::None);
     Ok(())
 }

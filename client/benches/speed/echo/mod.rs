@@ -70,12 +70,12 @@ impl Work {
 /// The results of one round.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ceiling {
-    pub(crate) one_p50_us: f64,
-    one_p99_us: f64,
+    one_p50_us: f64,
     lane_p50_us: f64,
-    lane_p99_us: f64,
+    pub(crate) file_one_p50_us: f64,
+    pub(crate) file_one_p99_us: f64,
     pub(crate) end_to_end_p50_us: f64,
-    end_to_end_p99_us: f64,
+    pub(crate) end_to_end_p99_us: f64,
     pub(crate) produce_mib_s: f64,
     pub(crate) file_mib_s: f64,
     pub(crate) read_mib_s: f64,
@@ -90,9 +90,9 @@ type Row = (&'static str, fn(&Ceiling) -> f64);
 
 const ROWS: [Row; 14] = [
     ("one_in_flight_p50_us", |echo| echo.one_p50_us),
-    ("one_in_flight_p99_us", |echo| echo.one_p99_us),
     ("lane_one_in_flight_p50_us", |echo| echo.lane_p50_us),
-    ("lane_one_in_flight_p99_us", |echo| echo.lane_p99_us),
+    ("file_one_in_flight_p50_us", |echo| echo.file_one_p50_us),
+    ("file_one_in_flight_p99_us", |echo| echo.file_one_p99_us),
     ("end_to_end_p50_us", |echo| echo.end_to_end_p50_us),
     ("end_to_end_p99_us", |echo| echo.end_to_end_p99_us),
     ("produce_mib_s", |echo| echo.produce_mib_s),
@@ -151,8 +151,9 @@ async fn with_server<T: Send + 'static, F: Future<Output = Result<T>> + Send + '
 }
 
 async fn measure(mut client: Client) -> Result<Ceiling> {
-    let mut one = client.one_by_one(Work::None, CALLS, 100).await?;
-    let mut lane = client.one_by_one(Work::Lane, CALLS, 100).await?;
+    let one = client.one_by_one(Work::None, CALLS, 100).await?;
+    let lane = client.one_by_one(Work::Lane, CALLS, 100).await?;
+    let mut written = client.one_by_one(Work::Write, CALLS, 100).await?;
     let mut paced = client.paced().await?;
     let synced = client.one_by_one(Work::Sync, SYNCED_CALLS, 1024).await?;
     let produce_mib_s = client.produce(Work::None, BATCHES).await?;
@@ -168,9 +169,9 @@ async fn measure(mut client: Client) -> Result<Ceiling> {
     let gib = f64::from(WRITTEN_BATCHES * BATCH_BYTES) / f64::from(1 << 30);
     Ok(Ceiling {
         one_p50_us: median(&one),
-        one_p99_us: permille(&mut one, 990),
         lane_p50_us: median(&lane),
-        lane_p99_us: permille(&mut lane, 990),
+        file_one_p50_us: median(&written),
+        file_one_p99_us: permille(&mut written, 990),
         end_to_end_p50_us: median(&paced),
         end_to_end_p99_us: permille(&mut paced, 990),
         produce_mib_s,
