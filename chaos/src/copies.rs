@@ -31,6 +31,23 @@ pub async fn offsets(
     Ok(answer.with_context(|| format!("spu {spu} did not tell its offsets within 2 s"))??)
 }
 
+/// As [`offsets`], but asks again for a while. A new leader refuses until it has confirmed its high watermark.
+async fn offsets_soon(
+    client: &Client,
+    spu: u32,
+    topic: &str,
+    partition: u32,
+) -> anyhow::Result<ListOffsetsResponse> {
+    let clock = Clock::real();
+    let deadline = clock.now() + CATCH_UP;
+    loop {
+        match offsets(client, spu, topic, partition).await {
+            Err(_) if clock.now() < deadline => clock.sleep(Duration::from_millis(200)).await,
+            answer => return answer,
+        }
+    }
+}
+
 /// Records the content of every replica of a topic, once all replicas have the acknowledged records. Leaves
 /// out the nodes in `excused`.
 ///
@@ -47,7 +64,7 @@ pub async fn hold(
     let info = image.topic_by_name(topic).context("the topic is gone")?.clone();
     let topic_id = client.topic_id(topic).context("the topic is gone")?;
     for partition in &info.partitions {
-        let wanted = offsets(client, partition.leader, topic, partition.index).await?.high_watermark;
+        let wanted = offsets_soon(client, partition.leader, topic, partition.index).await?.high_watermark;
         for replica in partition.replicas.iter().filter(|found| !excused(found.spu_id)) {
             let deadline = host.clock.now() + CATCH_UP;
             let ends = loop {
@@ -93,7 +110,7 @@ pub async fn starts(client: &Client, topic: &str) -> anyhow::Result<Vec<Held>> {
     let mut found = Vec::new();
     for partition in &info.partitions {
         for replica in &partition.replicas {
-            let ends = offsets(client, replica.spu_id, topic, partition.index).await?;
+            let ends = offsets_soon(client, replica.spu_id, topic, partition.index).await?;
             let log_start = Offset::new(ends.log_start).context("an offset")?;
             found.push(Held {
                 spu: SpuId(replica.spu_id),
