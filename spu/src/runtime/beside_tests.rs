@@ -16,10 +16,10 @@ use super::{FetchFrom, FetchJob, Found, ListOffsetsJob, ProduceJob, ProduceResul
 use crate::peer::tests::serve;
 
 /// The first topic has `flush = ack`. This one has `flush = os`.
-const OTHER: PartitionId = PartitionId { topic_id: TopicId([0xb1; 16]), index: 0 };
-const NEW: PartitionId = PartitionId { topic_id: TopicId([0xb2; 16]), index: 0 };
+pub(super) const OTHER: PartitionId = PartitionId { topic_id: TopicId([0xb1; 16]), index: 0 };
+pub(super) const NEW: PartitionId = PartitionId { topic_id: TopicId([0xb2; 16]), index: 0 };
 
-fn add_topic(cluster: &mut TestCluster, partition: PartitionId) {
+pub(super) fn add_topic(cluster: &mut TestCluster, partition: PartitionId) {
     let mut topic = cluster.image.topics[&PARTITION.topic_id].clone();
     (topic.topic_id, topic.name) = (partition.topic_id.to_bytes(), partition.to_string());
     topic.config.as_mut().unwrap().set_flush(v1::FlushPolicy::Os);
@@ -27,7 +27,7 @@ fn add_topic(cluster: &mut TestCluster, partition: PartitionId) {
     cluster.publish();
 }
 
-async fn two_topics(nodes: u32) -> TestCluster {
+pub(super) async fn two_topics(nodes: u32) -> TestCluster {
     let synced = v1::TopicConfig { flush: v1::FlushPolicy::Ack.into(), ..config(nodes, nodes) };
     let mut cluster = TestCluster::new(nodes, 256 << 20, synced).await;
     add_topic(&mut cluster, OTHER);
@@ -47,7 +47,7 @@ async fn answer(cluster: &TestCluster, mut waiting: Receiver<ProduceResult>) -> 
 }
 
 /// A record reaches all replicas of this partition.
-async fn goes_on(cluster: &TestCluster, partition: PartitionId) {
+pub(super) async fn goes_on(cluster: &TestCluster, partition: PartitionId) {
     let to = |acks| ProduceJob { partition, ..job(1, acks, batch(b"x")) };
     cluster.host.clock.timeout(LIMIT, produce_when_led(cluster.node(1), to(Acks::Leader))).await.unwrap();
     let answer = answer(cluster, cluster.node(1).handle.produce(to(Acks::All)).await).await;

@@ -46,6 +46,8 @@ mod memory_tests;
 #[cfg(test)]
 mod mending_tests;
 #[cfg(test)]
+mod overload_tests;
+#[cfg(test)]
 mod repeated_tests;
 #[cfg(test)]
 mod stop_tests;

@@ -3,20 +3,29 @@
 use tokio::sync::oneshot;
 
 use super::copies::scrub::Ask;
+use super::refusal;
 use super::work::Work;
 use super::worker::Worker;
 
-/// Largest number of postponed requests. Further ones wait for the disk on the lane.
+/// Largest number of postponed requests. The worker refuses further ones of clients and other nodes.
 const POSTPONED_MAX: usize = 1024;
 
 impl Worker {
     /// Does the work, now or when its errand has ended. Returns the reply of an order to stop.
     pub(super) fn take_work(&mut self, work: Work) -> Option<oneshot::Sender<()>> {
-        if self.pending.postponed.len() < POSTPONED_MAX && self.must_wait(&work) {
-            self.pending.postponed.push(work);
-            return None;
+        if !self.must_wait(&work) {
+            return self.on_work(work);
         }
-        self.on_work(work)
+        let is_full = self.pending.postponed.len() >= POSTPONED_MAX;
+        let busy = || refusal::busy("requests wait for the disk of this volume");
+        // Sending fails if the caller no longer waits.
+        match work {
+            Work::ListOffsets { reply, .. } if is_full => drop(reply.send(Err(busy()))),
+            Work::ReadCopy { reply, .. } if is_full => drop(reply.send(Err(busy()))),
+            // The node itself has only one request of each other kind at a time.
+            work => self.pending.postponed.push(work),
+        }
+        None
     }
 
     /// Looks at the postponed requests again.

@@ -33,12 +33,13 @@ impl AreaLog {
         self.checkpoint.begin(payload.clone(), payload, None)
     }
 
-    /// True if an errand can finish a trim: a durable snapshot begins at `to`, and the ring has room meanwhile.
-    pub(crate) fn may_trim_beside(&self, to: Offset) -> bool {
+    /// True if an errand can finish a trim: a durable snapshot begins at `to`. A follower also needs room in the ring
+    /// meanwhile; a replica that `leads` refuses commits instead.
+    pub(crate) fn may_trim_beside(&self, to: Offset, leads: bool) -> bool {
         let begins = |batch: &Batch| batch.snapshot && batch.base == to && batch.end <= self.durable_end;
         let has_room = self.used_bytes <= self.size / 4 * 3;
         let is_plain = self.sync_failed.is_none() && self.kept_head.is_none();
-        to > self.log_start && is_plain && has_room && self.batches.iter().rev().any(begins)
+        to > self.log_start && is_plain && (leads || has_room) && self.batches.iter().rev().any(begins)
     }
 
     /// Moves the log start, and begins the checkpoint that frees the space in front of it. No other errand may write a

@@ -24,6 +24,8 @@ const RETIRED: [&str; 3] =
 #[derive(Debug)]
 pub struct PhysicalReserve {
     spares: Option<SpareFiles>,
+    /// Another thread replenishes a copy.
+    is_lent: bool,
 }
 
 impl PhysicalReserve {
@@ -40,7 +42,7 @@ impl PhysicalReserve {
                 Err(error) => tracing::debug!(path, %error, "the node can't delete an obsolete file"),
             }
         }
-        let mut reserve = Self { spares: None };
+        let mut reserve = Self { spares: None, is_lent: false };
         reserve.replenish(disk)?;
         Ok(reserve)
     }
@@ -55,6 +57,13 @@ impl PhysicalReserve {
             Ok(()) | Err(DiskError::OutOfSpace { .. }) => Ok(self.is_complete()),
             Err(error) => Err(error),
         }
+    }
+
+    /// Returns a copy for [`PhysicalReserve::replenish`] on another thread, unless there is one. This reserve gives no
+    /// files until the copy replaces it.
+    pub fn lend(&mut self) -> Option<Self> {
+        let was_lent = std::mem::replace(&mut self.is_lent, true);
+        (!was_lent).then(|| Self { spares: self.spares.clone(), is_lent: false })
     }
 
     fn complete(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {
@@ -74,9 +83,9 @@ impl PhysicalReserve {
         self.bytes() >= u64::from(SPARE_SETS) * SET_BYTES
     }
 
-    /// The spare files. `None` while the directory of the reserve can't be created.
+    /// The spare files. `None` while the directory of the reserve can't be created, or while the reserve is lent.
     pub fn spares(&mut self) -> Option<&mut SpareFiles> {
-        self.spares.as_mut()
+        self.spares.as_mut().filter(|_| !self.is_lent)
     }
 
     /// Bytes of disk that the reserve occupies now.

@@ -48,7 +48,7 @@ impl SpareKind {
 pub const SET_BYTES: u64 = SpareKind::Segment.allocated_bytes() + 2 * SpareKind::Index.allocated_bytes();
 
 /// A small pool of spare files in one directory.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SpareFiles {
     dir: String,
     sets: u32,

@@ -71,7 +71,7 @@ impl Volume {
         let Some(entry) = self.areas.get_mut(partition) else { return false };
         match rework {
             // Most trims let the area take records meanwhile.
-            Rework::Trim(to) if entry.area.may_trim_beside(to) => return false,
+            Rework::Trim(to) if entry.area.may_trim_beside(to, false) => return false,
             Rework::Skip(_) | Rework::SetAside(_) => return false,
             Rework::Truncate(_) | Rework::Trim(_) | Rework::Sync => {}
         }

@@ -115,7 +115,7 @@ impl Volume {
     /// The error of the disk.
     pub fn settle_offsets(&mut self, partition: &PartitionId) -> Result<bool, DiskError> {
         let to = self.areas.get(partition).and_then(|entry| entry.area.superseded_to());
-        to.and_then(|to| self.trim_area(partition, to)).transpose().map(|trimmed| trimmed.is_some())
+        to.and_then(|to| self.trim_area(partition, to, true)).transpose().map(|trimmed| trimmed.is_some())
     }
 
     /// Notes that a replica that had lost records has caught up.
@@ -184,6 +184,7 @@ impl Volume {
         &mut self,
         partition: &PartitionId,
         to: Offset,
+        leads: bool,
     ) -> Option<Result<u64, DiskError>> {
         if self.areas.get(partition).is_some_and(|entry| entry.away.is_some() && to <= entry.area.log_end()) {
             return Some(Ok(0));
@@ -191,7 +192,7 @@ impl Volume {
         self.finish_area_rework(partition);
         let entry = self.areas.get_mut(partition)?;
         let is_in_use = self.errands.wanted && self.in_use.by_others(partition, self.time.now);
-        if is_in_use && entry.area.may_trim_beside(to) {
+        if is_in_use && entry.area.may_trim_beside(to, leads) {
             // A later call begins the trim if an errand still writes a checkpoint.
             if !std::mem::replace(&mut entry.is_busy, true) {
                 let errand = entry.area.begin_trim(to);

@@ -22,6 +22,8 @@ pub(super) struct ColdReads {
     in_flight: BTreeSet<(PartitionId, Sought)>,
     /// These reads do not wait again, even if the page cache has already dropped their bytes.
     brought: VecDeque<(PartitionId, Sought)>,
+    /// Logs with a read that found all places taken.
+    turned_away: BTreeSet<PartitionId>,
 }
 
 impl Volume {
@@ -32,7 +34,7 @@ impl Volume {
         if self.cold_reads.in_flight.contains(&at) || self.is_reworked(partition) {
             return true;
         }
-        if !self.errands.wanted || self.cold_reads.in_flight.len() >= READS_MAX {
+        if !self.errands.wanted {
             return false;
         }
         let read = if let Some(entry) = self.areas.get(partition) {
@@ -43,8 +45,7 @@ impl Volume {
             read.map(|read| Work::Read { at, read })
         };
         let Some(read) = read.filter(|_| !self.cold_reads.brought.contains(&at)) else { return false };
-        self.cold_reads.in_flight.insert(at);
-        self.errands.waiting.push(read);
+        self.begin_read(at, read);
         true
     }
 
@@ -56,21 +57,33 @@ impl Volume {
         }
         let brought = self.cold_reads.brought.iter().position(|brought| *brought == at);
         let is_ready = brought.and_then(|index| self.cold_reads.brought.remove(index)).is_some();
-        if is_ready || !self.takes_records() || self.cold_reads.in_flight.len() >= READS_MAX {
+        if is_ready || !self.takes_records() {
             return false;
         }
         let read = self.logs.get(partition).and_then(|entry| entry.log.cold_search(timestamp_ms));
         let Some(read) = read else { return false };
-        self.cold_reads.in_flight.insert(at);
-        self.errands.waiting.push(Work::Read { at, read });
+        self.begin_read(at, Work::Read { at, read });
         true
     }
 
+    fn begin_read(&mut self, at: (PartitionId, Sought), read: Work) {
+        if self.cold_reads.in_flight.len() < READS_MAX {
+            self.cold_reads.in_flight.insert(at);
+            self.errands.waiting.push(read);
+        } else {
+            self.cold_reads.turned_away.insert(at.0);
+        }
+    }
+
     pub(super) fn end_read(&mut self, at: (PartitionId, Sought)) {
-        let ColdReads { in_flight, brought } = &mut self.cold_reads;
+        let ColdReads { in_flight, brought, turned_away } = &mut self.cold_reads;
         in_flight.remove(&at);
         brought.push_front(at);
         brought.truncate(READS_MAX);
         self.errands.finished.push(Finished::Read(at.0));
+        // Waiting for many free places keeps the readers from asking again after each read.
+        if in_flight.len() <= READS_MAX / 2 {
+            self.errands.finished.extend(std::mem::take(turned_away).into_iter().map(Finished::Read));
+        }
     }
 }

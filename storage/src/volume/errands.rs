@@ -19,6 +19,7 @@ use crate::fs::{Disk, DiskError, DiskFile, OpenMode, SharedDisk};
 use crate::log::{AppendError, ColdRead, FileRange, LogErrand, Removal, SetAside};
 use crate::offsets::ColdCommits;
 use crate::segment::AheadSegment;
+use crate::space::PhysicalReserve;
 
 /// A piece of work for another thread. If an errand is dropped, the volume regards it as in flight forever
 /// and does not start it again.
@@ -84,6 +85,8 @@ pub(super) enum Work {
         errand: LogErrand,
     },
     Note(NoteWrite),
+    /// Creates the spare files that are missing.
+    Refill(PhysicalReserve),
     Remove(Removal),
     /// Removes a file that a repair has set aside.
     Unlink(String),
@@ -190,6 +193,7 @@ impl Errand {
             }
             Work::Log { errand, .. } | Work::Area { errand, .. } => errand.run(disk.as_ref()),
             Work::Note(note) => note.run(disk.as_ref()),
+            Work::Refill(reserve) => reserve.replenish(disk.as_ref()).map(drop),
             Work::Remove(removal) => removal.run(disk.as_ref()),
             Work::Ahead { segment, make: true } => segment.make(disk.as_ref()),
             Work::Ahead { segment, make: false } => segment.remove(disk.as_ref()),
@@ -223,7 +227,7 @@ impl Errand {
             Work::Remove(_) | Work::Unlink(_) | Work::Close(_) | Work::Ahead { make: false, .. } => {
                 ErrandKind::Remove
             }
-            Work::Ahead { make: true, .. } | Work::Name(_) => ErrandKind::Make,
+            Work::Ahead { make: true, .. } | Work::Name(_) | Work::Refill(_) => ErrandKind::Make,
             Work::Advise(_) => ErrandKind::Advise,
         }
     }
@@ -281,6 +285,7 @@ impl Volume {
 
     /// Returns the waiting errands, in the order in which they should run.
     pub fn take_errands(&mut self) -> Vec<Errand> {
+        self.give_back_more();
         self.begin_flushes();
         self.begin_write_back();
         self.errands.being_freed = self.removed_bytes();
@@ -322,6 +327,7 @@ impl Volume {
                 }
             }
             Work::Note(note) => self.end_note(note, done.result.is_ok()),
+            Work::Refill(reserve) => self.reserve = reserve,
             Work::Remove(removal) => self.end_removal(&removal, &done.result),
             Work::Ahead { segment, make: true } => self.made_ahead(segment, done.result.is_ok()),
             Work::Ahead { segment, make: false } => self.removed_ahead(segment),

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_proto::disk::WriteClass;
+use plimsoll_proto::disk::{DiskLevel, WriteClass};
 
 use super::reclaim::Wanted;
 use super::sampler::{Measured, SpaceSampler};
@@ -180,6 +180,9 @@ impl Volume {
                         self.run_noted = false;
                         self.note_device_failed();
                     }
+                    if (change.from, change.to) == (DiskLevel::Throttle, DiskLevel::ReadOnly) {
+                        self.begin_to_give_back();
+                    }
                 }
                 Command::Reclaim { bytes, inodes } => {
                     let (want, by) = (Want { bytes, inodes }, TrimmedBy::Pressure);
@@ -191,7 +194,7 @@ impl Volume {
                     self.reclaim_missing_bytes = 0;
                     self.running_reclaim = RunningReclaim::default();
                 }
-                Command::GiveBackPreallocation => self.give_back_all(),
+                Command::GiveBackPreallocation => self.begin_to_give_back(),
                 Command::RunCanary(trial) => {
                     let outcome = canary::run(self.disk.as_ref(), trial);
                     let replies = self.sensor.canary_done(trial.attempt, &outcome, self.time.now);
@@ -210,21 +213,6 @@ impl Volume {
         let event = VolumeEvent::CanaryFailed { error };
         if self.events.last() != Some(&event) {
             self.events.push(event);
-        }
-    }
-
-    fn give_back_all(&mut self) {
-        self.give_back_ahead();
-        for partition in self.partitions() {
-            let holds = self.logs.get(&partition).is_some_and(|entry| entry.log.preallocated() > 0);
-            if !holds {
-                continue;
-            }
-            if let Some(Err(error)) = self.with_log(&partition, |log, env| log.give_back(env)) {
-                // Only a failure of the device changes anything here, and that needs nothing further of the volume.
-                self.sensor.operation_failed(&error, crate::space::Repeat::Create, self.time.now);
-                return;
-            }
         }
     }
 }

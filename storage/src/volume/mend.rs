@@ -87,7 +87,7 @@ impl Volume {
         let lacks =
             |partition: &PartitionId| self.is_unread(partition) || self.damaged(partition).next().is_some();
         let stays = |partition: &PartitionId| self.keeps_aside() && lacks(partition);
-        if self.errands.wanted && self.keeps_aside() {
+        if self.errands.wanted && self.sensor.view().level < DiskLevel::ReadOnly {
             let paths = aside.give_away(stays);
             self.errands.waiting.extend(paths.into_iter().map(Work::Unlink));
         } else {

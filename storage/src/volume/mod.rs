@@ -18,6 +18,7 @@ mod committed;
 mod create;
 mod errands;
 mod flush;
+mod give_back;
 mod identity;
 mod level;
 mod mend;
@@ -100,6 +101,8 @@ pub struct Volume {
     running_reclaim: RunningReclaim,
     reclaim_wanted: Option<reclaim::Wanted>,
     reclaim_missing_bytes: u64,
+    /// Logs that still have to free their unused blocks.
+    giving_back: Vec<PartitionId>,
     unclassified: bool,
     time: Time,
     clock_note: clock_note::ClockNote,

@@ -150,6 +150,7 @@ impl Volume {
             running_reclaim: RunningReclaim::default(),
             reclaim_wanted: None,
             reclaim_missing_bytes: 0,
+            giving_back: Vec::new(),
             unclassified: false,
             time: Time { now, steady: None, retention_at: now },
             uses: 0,

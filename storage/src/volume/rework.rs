@@ -203,13 +203,16 @@ impl Volume {
             || self.areas.get(partition).is_some_and(|entry| entry.away.is_some())
     }
 
-    /// On a full volume the owner does the work, because only it has the spare files. No append waits then.
     pub(super) fn reworks_elsewhere(&self, partition: &PartitionId) -> bool {
+        self.spares_others(partition) && self.log(partition).is_some() && !self.is_reworked(partition)
+    }
+
+    /// True if errands do the slow work of this log, because it would delay appends to others. On a full volume the owner
+    /// does it, because only it has the spare files. No append waits then.
+    pub(super) fn spares_others(&self, partition: &PartitionId) -> bool {
         self.errands.wanted
             && self.in_use.by_others(partition, self.time.now)
             && self.sensor.view().level < DiskLevel::ReadOnly
-            && self.log(partition).is_some()
-            && !self.is_reworked(partition)
     }
 
     /// True if a trim would leave no record in the log.

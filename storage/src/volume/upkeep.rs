@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::PartitionId;
 
+use super::errands::Work;
 use super::rework::Step;
 use super::{Deleting, Entry, ReplicaGuards, Volume, VolumeEvent};
 use crate::fs::DiskError;
@@ -48,13 +49,18 @@ impl Volume {
         self.write_checkpoints();
         self.checkpoint_areas();
         self.settle_idle();
-        if self.sensor.view().level == DiskLevel::Normal
-            && !self.reserve.is_complete()
-            && let Err(error) = self.reserve.replenish(self.disk.as_ref())
-        {
-            self.note_failure(&error, 0);
+        if self.sensor.view().level == DiskLevel::Normal && !self.reserve.is_complete() {
+            self.refill_reserve();
         }
         self.take_events()
+    }
+
+    fn refill_reserve(&mut self) {
+        if self.errands.wanted {
+            self.errands.waiting.extend(self.reserve.lend().map(Work::Refill));
+        } else if let Err(error) = self.reserve.replenish(self.disk.as_ref()) {
+            self.note_failure(&error, 0);
+        }
     }
 
     /// True if a tick at `now` deletes records. Only then does the tick need its guards.

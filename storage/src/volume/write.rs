@@ -354,7 +354,7 @@ impl Volume {
     }
 
     fn trim_because(&mut self, partition: &PartitionId, to: Offset, by: TrimmedBy) -> Result<u64, DiskError> {
-        if let Some(trimmed) = self.trim_area(partition, to) {
+        if let Some(trimmed) = self.trim_area(partition, to, false) {
             return trimmed;
         }
         let waits =

@@ -1,6 +1,6 @@
 //! Runs the slow disk work of a volume on other threads, so that no append waits for it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use plimsoll_host::{Clock, Host};
@@ -12,9 +12,8 @@ use crate::runtime::replica::{Replica, Role};
 use crate::runtime::work::{Pulse, Work};
 use crate::runtime::worker::Worker;
 
-/// Largest number of queued errands of one kind. If the queue is full, the worker runs the errand itself. A
-/// log has only one errand at a time.
-const QUEUE: usize = 1024;
+/// Largest number of errands in the queue of a thread.
+const QUEUE: usize = 64;
 /// If no errand ends for this long, the disk is stuck, even if its page cache still accepts writes.
 const STUCK_AFTER: Duration = Duration::from_secs(20);
 /// Each kind of errand, and the name of its thread.
@@ -29,10 +28,18 @@ const LANES: [(ErrandKind, &str); 8] = [
     (ErrandKind::Advise, "page cache"),
 ];
 
+/// The way to the thread for one kind of errand.
+#[derive(Debug)]
+struct Lane {
+    queue: mpsc::Sender<Errand>,
+    /// Errands that the queue has no room for. The number of logs and segments limits them.
+    later: VecDeque<Errand>,
+}
+
 /// The worker's side of its errands.
 #[derive(Debug)]
 pub(in crate::runtime) struct Errands {
-    lanes: BTreeMap<ErrandKind, mpsc::Sender<Errand>>,
+    lanes: BTreeMap<ErrandKind, Lane>,
     under_way: usize,
     /// Time at which the last errand ended, or at which the first one began.
     moved_at: Duration,
@@ -47,7 +54,7 @@ impl Errands {
             let worker = worker.downgrade();
             let (clock, pulse) = (host.clock.clone(), pulse.clone());
             host.tasks.spawn_lane(name, move || Box::pin(run(errands, worker, clock, pulse)));
-            queue
+            Lane { queue, later: VecDeque::new() }
         };
         let lanes = LANES.map(|(kind, name)| (kind, lane(name))).into();
         Self { lanes, under_way: 0, moved_at: Duration::ZERO }
@@ -85,20 +92,20 @@ impl Worker {
     /// Gives the waiting errands of the volume to the threads.
     pub(in crate::runtime) fn run_errands(&mut self) {
         for errand in self.volume.take_errands() {
-            let refused = match self.disk.errands.lanes.get(&errand.kind()) {
-                Some(lane) => lane.try_send(errand).err().map(mpsc::error::TrySendError::into_inner),
-                None => Some(errand),
-            };
-            if let Some(errand) = refused {
-                if let Some(done) = errand.run() {
-                    self.volume.errand_done(done);
+            let (now, errands) = (self.now(), &mut self.disk.errands);
+            errands.lanes.get_mut(&errand.kind()).expect("each kind has a lane").later.push_back(errand);
+            if errands.under_way == 0 {
+                errands.moved_at = now;
+            }
+            errands.under_way += 1;
+        }
+        for Lane { queue, later } in self.disk.errands.lanes.values_mut() {
+            while let Some(errand) = later.pop_front() {
+                if let Err(refused) = queue.try_send(errand) {
+                    later.push_front(refused.into_inner());
+                    break;
                 }
-                continue;
             }
-            if self.disk.errands.under_way == 0 {
-                self.disk.errands.moved_at = self.now();
-            }
-            self.disk.errands.under_way += 1;
         }
     }
 

@@ -21,6 +21,7 @@ mod recovery;
 mod rework;
 mod scrub;
 mod set_aside;
+mod short_of_room;
 mod soon;
 mod taken;
 mod trimmed_by;

@@ -7,7 +7,7 @@ use plimsoll_proto::ids::LeaderEpoch;
 use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::log::{AppendError, LogSettings};
-use crate::offsets::{Change, GroupValue};
+use crate::offsets::{Change, GroupValue, OffsetsError};
 use crate::volume::{ErrandDone, ErrandKind, Finished, ReplicaGuards, Volume};
 
 pub(super) const S: Duration = Duration::from_secs(1);
@@ -215,4 +215,47 @@ fn only_a_read_of_cold_records_waits_for_an_errand_and_only_once() {
         assert_eq!(tell(&mut volume, vec![errand.run().unwrap()]), [Finished::Read(log)]);
         assert!(!volume.read_soon(&log, from, 1));
     }
+}
+
+#[test]
+fn a_read_that_finds_all_places_taken_waits_for_one() {
+    let ((disk, mut volume), other) = (busy([LOG]), partition(BUSY));
+    append(&mut volume, LOG, 700);
+    append(&mut volume, BUSY, 200);
+    finish(&mut volume);
+    disk.set_cold();
+    assert!((0..512).all(|from| volume.read_soon(&partition(LOG), offset(from), 1)));
+    assert!(volume.read_soon(&other, offset(0), 1) && volume.search_soon(&other, 0));
+    let done = run(&mut volume);
+    assert_eq!(done.len(), 512);
+    assert!(tell(&mut volume, done).contains(&Finished::Read(other)));
+    assert!(volume.read_soon(&other, offset(0), 1));
+    assert_eq!(finish(&mut volume), [Finished::Read(other)]);
+}
+
+#[test]
+fn a_new_leader_leaves_the_trim_of_a_full_area_to_an_errand() {
+    let (area, (_, mut former), (disk, mut volume)) = (partition(AREA), busy([AREA]), busy([AREA]));
+    // The follower copies all commits, but none of the trims.
+    loop {
+        let (from, end) = (append(&mut former, AREA, 0), offset(append(&mut former, AREA, 1)));
+        let batches = former.read(&area, offset(from), end, usize::MAX).unwrap();
+        if volume.append_as_follower(&area, batches, S, WALL_MS).is_err() {
+            break;
+        }
+        former.sync(&area).unwrap();
+        former.set_high_watermark(&area, end);
+        former.settle_offsets(&area).unwrap();
+        finish(&mut former);
+    }
+    let end = volume.sync(&area).unwrap();
+    volume.set_high_watermark(&area, end);
+    disk.set_sync_fails(true);
+    assert_eq!(volume.settle_offsets(&area), Ok(true));
+    disk.set_sync_fails(false);
+    let change = [Change::Group { group: "g".repeat(200), value: None }];
+    let refused = volume.commit_offsets(&area, &change, LeaderEpoch(2), S, WALL_MS);
+    assert_eq!(refused, Err(OffsetsError::Busy), "the old start is still the durable one");
+    finish(&mut volume);
+    volume.commit_offsets(&area, &change, LeaderEpoch(2), S, WALL_MS).unwrap();
 }

@@ -1,0 +1,43 @@
+//! Frees the unused blocks of all logs when room gets short. While appends go on, errands do it for a few logs at a time.
+
+use plimsoll_proto::disk::DiskLevel;
+
+use super::Volume;
+use super::rework::Step;
+use crate::space::Repeat;
+
+/// Number of logs that errands have at a time. Their appends wait meanwhile.
+const LOGS_MAX: usize = 4;
+
+impl Volume {
+    pub(super) fn begin_to_give_back(&mut self) {
+        self.give_back_ahead();
+        self.giving_back = self.logs.keys().copied().collect();
+        self.give_back_more();
+    }
+
+    /// Goes on with the logs that are left. A volume that refuses appends does them all now.
+    pub(super) fn give_back_more(&mut self) {
+        if self.giving_back.is_empty() {
+            return;
+        }
+        match self.sensor.view().level {
+            DiskLevel::Throttle | DiskLevel::ReadOnly => {}
+            DiskLevel::Normal | DiskLevel::Reclaim | DiskLevel::Failed => return self.giving_back.clear(),
+        }
+        let mut left = std::mem::take(&mut self.giving_back);
+        left.retain(|partition| self.logs.get(partition).is_some_and(|entry| entry.log.preallocated() > 0));
+        for partition in left {
+            let is_elsewhere = self.spares_others(&partition);
+            if is_elsewhere && (self.errands.resting >= LOGS_MAX || self.is_reworked(&partition)) {
+                self.giving_back.push(partition);
+            } else if is_elsewhere {
+                self.begin_rework(&partition, Step::Rest);
+            } else if let Some(Err(error)) = self.with_log(&partition, |log, env| log.give_back(env)) {
+                // Only a failure of the device changes anything here, and that needs nothing further of the volume.
+                self.sensor.operation_failed(&error, Repeat::Create, self.time.now);
+                return self.giving_back.clear();
+            }
+        }
+    }
+}
