@@ -35,7 +35,7 @@ impl SpuStream {
     ) -> Result<(Messages<ProduceResponse>, Shortcut), Status> {
         Ok(match self.open_framed(host, methods::PRODUCE).await? {
             Some(call) => {
-                let (answers, shortcut) = call.start_with_shortcut(&host.tasks, requests, MESSAGE_BYTES_MAX);
+                let (answers, shortcut) = call.start(&host.tasks, requests, MESSAGE_BYTES_MAX);
                 (answers.boxed(), shortcut)
             }
             None => (self.spu.produce(requests).await?.into_inner().boxed(), Shortcut::default()),
@@ -48,7 +48,7 @@ impl SpuStream {
         requests: impl Stream<Item = FetchRequest> + Send + 'static,
     ) -> Result<Messages<FetchResponse>, Status> {
         Ok(match self.open_framed(host, methods::FETCH).await? {
-            Some(call) => call.start(&host.tasks, requests, MESSAGE_BYTES_MAX).boxed(),
+            Some(call) => call.start(&host.tasks, requests, MESSAGE_BYTES_MAX).0.boxed(),
             None => self.spu.fetch(requests).await?.into_inner().boxed(),
         })
     }

@@ -119,6 +119,12 @@ const KEYS: &[Key] = &[
         "Bytes that may wait in the page cache for the disks of a node",
     ),
     key(
+        "no_busy_poll",
+        Kind::Switch,
+        "",
+        "Lets the thread of a volume sleep between small batches that come quickly; saves processor time, adds latency",
+    ),
+    key(
         "offsets_retention",
         Kind::Span,
         "1s; at most 3650d",

@@ -33,6 +33,7 @@ pub(crate) struct Round {
     pub(crate) end_to_end_p99_us: f64,
     produce_s_per_gib: f64,
     read_s_per_gib: f64,
+    paced_s: f64,
     idle_mib: f64,
     idle_own_mib: f64,
     idle_libraries_mib: f64,
@@ -42,7 +43,7 @@ pub(crate) struct Round {
 /// The name of a figure, its value, and our limit for it.
 type Row = (&'static str, fn(&Round) -> f64, Bar);
 
-pub(crate) const ROWS: [Row; 13] = [
+pub(crate) const ROWS: [Row; 14] = [
     ("produce_mib_s", |round| round.produce_mib_s, Bar::None),
     ("small_records_k_s", |round| round.small_k_s, Bar::None),
     ("one_in_flight_p50_us", |round| round.one_p50_us, Bar::None),
@@ -52,6 +53,7 @@ pub(crate) const ROWS: [Row; 13] = [
     ("end_to_end_p99_us", |round| round.end_to_end_p99_us, Bar::None),
     ("produce_cpu_s_per_gib", |round| round.produce_s_per_gib, Bar::AtMost(1.2)),
     ("read_cpu_s_per_gib", |round| round.read_s_per_gib, Bar::AtMost(0.6)),
+    ("end_to_end_cpu_s", |round| round.paced_s, Bar::None),
     ("idle_mib", |round| round.idle_mib, Bar::AtMost(25.0)),
     ("idle_own_mib", |round| round.idle_own_mib, Bar::None),
     ("idle_libraries_mib", |round| round.idle_libraries_mib, Bar::None),
@@ -82,7 +84,9 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
     let idle_libraries_mib = libraries_mib(pid)?;
     ours.produce(&producer, WARM_UP, 1024).await?;
     let mut calls = ours.one_by_one(&producer, CALLS, 100).await?;
+    let busy = processor_time(pid)?;
     let mut paced = through_ours(&ours, &producer, WARM_UP + CALLS).await?;
+    let paced_s = processor_time(pid)? - busy;
 
     warm_memory();
     let busy = processor_time(pid)?;
@@ -108,6 +112,7 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
         end_to_end_p99_us: permille(&mut paced, 990),
         produce_s_per_gib: (busy_produced - busy) / gib(RECORDS),
         read_s_per_gib: (busy_read - busy_produced) / gib(all - CALLS),
+        paced_s,
         idle_mib,
         idle_own_mib,
         idle_libraries_mib,
@@ -122,7 +127,9 @@ pub(crate) fn of_peer<P: Protocol + Send + 'static>(peer: &mut Peer<P>) -> Resul
     let idle_libraries_mib = libraries_mib(peer.pid())?;
     peer.produce(WARM_UP, 1024)?;
     let mut calls = peer.one_by_one(CALLS, 100)?;
+    let busy = processor_time(peer.pid())?;
     let mut paced = peer.end_to_end()?;
+    let paced_s = processor_time(peer.pid())? - busy;
 
     warm_memory();
     let busy = processor_time(peer.pid())?;
@@ -145,6 +152,7 @@ pub(crate) fn of_peer<P: Protocol + Send + 'static>(peer: &mut Peer<P>) -> Resul
         end_to_end_p99_us: permille(&mut paced, 990),
         produce_s_per_gib: (busy_produced - busy) / gib(records),
         read_s_per_gib: (busy_read - busy_produced) / gib(all - CALLS),
+        paced_s,
         idle_mib,
         idle_own_mib,
         idle_libraries_mib,

@@ -127,7 +127,7 @@ impl Connection {
             if traffic.in_flight.is_empty() { traffic.to_transport.clone() } else { Shortcut::default() };
         // The transport needs the lock first.
         drop(traffic);
-        shortcut.run_or_wake(transport);
+        shortcut.run(|| transport.wake());
     }
 }
 

@@ -1,8 +1,9 @@
 //! State that the clones of a producer and its workers share.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
+use plimsoll_host::Shortcut;
 use plimsoll_proto::batch::Spares;
 use plimsoll_proto::ids::TopicId;
 use tokio::sync::{Notify, broadcast, watch};
@@ -53,6 +54,7 @@ struct Partitions {
 pub(crate) struct PartitionQueue {
     accumulator: Mutex<Accumulator>,
     pub(crate) wake: Notify,
+    pub(crate) to_worker: OnceLock<Shortcut>,
     /// Number of the first batch that is neither acknowledged nor failed.
     pub(crate) done_below: watch::Sender<u64>,
     /// True if the partition accepts batches, as far as the worker knows.
@@ -127,6 +129,7 @@ impl PartitionQueue {
         Self {
             accumulator: Mutex::new(accumulator),
             wake: Notify::new(),
+            to_worker: OnceLock::new(),
             done_below: watch::Sender::new(0),
             takes: AtomicBool::new(true),
         }

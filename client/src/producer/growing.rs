@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, PoisonError};
 
+use plimsoll_host::Shortcut;
 use plimsoll_proto::ids::{ProducerEpoch, ProducerId};
 use tracing::Instrument as _;
 
@@ -18,8 +19,10 @@ pub(super) fn grow_to(core: &Arc<Core>, workers: &Workers, identity: Identity, p
     let mut workers = workers.lock().unwrap_or_else(PoisonError::into_inner);
     for (index, queue) in core.grow_to(partitions) {
         let span = tracing::debug_span!("produce", topic = %core.topic, partition = index);
-        let worker = Worker::new(Arc::clone(core), queue, index, identity);
-        workers.push(core.client.shared.host.tasks.spawn("producer", worker.run().instrument(span)));
+        let worker = Worker::new(Arc::clone(core), Arc::clone(&queue), index, identity);
+        let (shortcut, working) = Shortcut::to(worker.run().instrument(span));
+        queue.to_worker.get_or_init(|| shortcut);
+        workers.push(core.client.shared.host.tasks.spawn("producer", working));
     }
 }
 

@@ -25,7 +25,7 @@ use plimsoll_proto::batch::{HEADER_BYTES, NewRecord};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast};
 
 use self::accumulator::NotTaken;
-use self::core::{Core, Queues, count};
+use self::core::{Core, PartitionQueue, Queues, count};
 use self::partitioner::Partitioner;
 use self::settings::Hook;
 use crate::error::{ProduceError, ProduceErrorKind};
@@ -86,6 +86,8 @@ struct Inner {
 /// [`Producer::room`].
 const PARTITIONS_A_STEP: u32 = 8;
 const STEP_MAX: u32 = 128;
+/// Sending a record of this size takes about as long as waking another thread.
+const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// One task for each partition.
 type Workers = Arc<Mutex<Vec<Task>>>;
@@ -142,7 +144,7 @@ impl Producer {
                     self.partitioner().batch_closed(partition);
                 }
                 if pushed.wake {
-                    queue.wake.notify_one();
+                    self.wake(queue, bytes);
                 }
                 Ok(pushed.delivery)
             }
@@ -166,6 +168,17 @@ impl Producer {
             return Some(permit);
         }
         Arc::clone(buffer).acquire_many_owned(bytes).await.ok()
+    }
+
+    /// Tells the worker of a partition that a record of `bytes` waits. If that is the producer's only one, and small, the
+    /// caller may send it itself.
+    fn wake(&self, queue: &PartitionQueue, bytes: usize) {
+        let Inner { core, buffer, .. } = &*self.inner;
+        let is_alone = buffer.available_permits() + bytes >= core.settings.buffer_bytes;
+        match queue.to_worker.get().filter(|_| is_alone && bytes <= SMALL_BYTES_MAX) {
+            Some(shortcut) => shortcut.run_from_outside(|| queue.wake.notify_one()),
+            None => queue.wake.notify_one(),
+        }
     }
 
     fn choose(&self, record: &Record, queues: &Queues) -> Result<u32, ProduceErrorKind> {

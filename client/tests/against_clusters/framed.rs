@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 
 use plimsoll_client::{Client, Record};
+use plimsoll_host::Host;
+use tokio::sync::oneshot;
 
 use super::{TOPIC, cluster, next};
 
@@ -48,4 +51,32 @@ async fn a_producer_needs_one_connection_and_a_consumer_uses_grpc_beyond_the_fra
         }
         assert_eq!(connections_to(&address) - before, connections, "{framed}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn the_main_thread_sends_a_single_record_without_help_from_the_runtime() {
+    let Some((cluster, _)) = cluster(1, 1).await else { return };
+    let (Host { tasks, .. }, controllers) = (Host::real(), cluster.controller_addresses());
+    let producer = cluster.client().producer(TOPIC).build().await.expect("a producer");
+    producer.send(Record::new("first")).await.expect("accepted").await.expect("acknowledged");
+
+    let (arrived, (tell, is_blocked)) = (Arc::new(OnceLock::new()), oneshot::channel());
+    let until = Arc::clone(&arrived);
+    let _blocking = tasks.spawn("blocks the only worker", async move {
+        tell.send(()).expect("the test waits");
+        until.wait();
+    });
+    is_blocked.await.expect("it runs");
+    let delivery = producer.send(Record::new("second")).await.expect("accepted");
+    let (tell, told) = oneshot::channel();
+    let reading = async move {
+        let client = Client::builder().controllers(controllers).build().await.expect("a client");
+        let mut consumer = client.consumer(TOPIC).build().await.expect("a consumer");
+        drop(tell.send([next(&mut consumer).await, next(&mut consumer).await]));
+    };
+    tasks.spawn_lane("consumer", move || Box::pin(reading));
+    let read = told.await;
+    arrived.get_or_init(|| ());
+    assert_eq!(read.expect("the record has left"), ["first", "second"]);
+    delivery.await.expect("acknowledged");
 }

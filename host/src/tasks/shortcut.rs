@@ -1,12 +1,16 @@
 //! Runs a waiting task on the thread of its caller, instead of waking it.
 //!
-//! When four tasks wake each other in a row, tokio also wakes a second thread. That takes longer than a small write.
+//! A wake may have to start another thread: if it comes from outside the runtime, or if four tasks wake each other in a
+//! row. That takes longer than a small write.
 
 use std::future::{Future, poll_fn};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Wake};
 
 use futures::future::BoxFuture;
+use futures::task::AtomicWaker;
+use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// A way to one task. It does not keep the task alive. The default leads nowhere.
 #[derive(Clone, Debug, Default)]
@@ -15,84 +19,176 @@ pub struct Shortcut(Weak<Mutex<Shared>>);
 struct Shared {
     /// `None` after its end.
     future: Option<BoxFuture<'static, ()>>,
-    /// The waker of the task. `None` before its first poll.
-    waker: Option<Waker>,
+    /// The runtime of the task. `None` before its first poll.
+    home: Option<Handle>,
+    relay: Arc<Relay>,
+}
+
+/// The waker of the future. It wakes the task, unless a caller is about to poll the future.
+#[derive(Default)]
+struct Relay {
+    task: AtomicWaker,
+    is_muted: AtomicBool,
+}
+
+impl Wake for Relay {
+    fn wake(self: Arc<Self>) {
+        // It writes the flag, so that the poll after the pause sees the cause of this wake.
+        if !self.is_muted.fetch_or(false, Ordering::AcqRel) {
+            self.task.wake();
+        }
+    }
 }
 
 impl Shared {
     fn poll(&mut self) -> Poll<()> {
-        let (Some(future), Some(waker)) = (&mut self.future, &self.waker) else { return Poll::Ready(()) };
-        std::task::ready!(future.as_mut().poll(&mut Context::from_waker(waker)));
-        self.future = None;
-        Poll::Ready(())
+        // It stays out of its place if it ends or panics.
+        let Some(mut future) = self.future.take() else { return Poll::Ready(()) };
+        let polled = future.as_mut().poll(&mut Context::from_waker(&Arc::clone(&self.relay).into()));
+        self.future = polled.is_pending().then_some(future);
+        polled
     }
 }
 
 impl Shortcut {
     /// Returns the shortcut to `future`, and the future for its task.
     pub fn to(future: impl Future<Output = ()> + Send + 'static) -> (Self, impl Future<Output = ()> + Send) {
-        let shared = Arc::new(Mutex::new(Shared { future: Some(Box::pin(future)), waker: None }));
+        let shared = Shared { future: Some(Box::pin(future)), home: None, relay: Arc::default() };
+        let shared = Arc::new(Mutex::new(shared));
         let shortcut = Self(Arc::downgrade(&shared));
         let task = poll_fn(move |cx| {
             let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
-            shared.waker = Some(cx.waker().clone());
+            shared.home.get_or_insert_with(Handle::current);
+            shared.relay.task.register(cx.waker());
             shared.poll()
         });
         (shortcut, task)
     }
 
-    /// Polls the future now, in place of `waker.wake()`. If its task is running or has not begun, wakes it as usual.
-    /// Call it in the runtime of that task, and hold no lock that the future takes.
-    pub fn run_or_wake(&self, waker: Waker) {
+    /// Calls `wake`, which wakes the future, and polls the future here. If its task is running or has not begun, the
+    /// task wakes up as usual. Hold no lock that the future takes.
+    pub fn run(&self, wake: impl FnOnce()) {
+        self.run_if(|_| true, wake);
+    }
+
+    /// As [`Shortcut::run`], but only if the wake would start another thread: the caller is no task, and the runtime has
+    /// threads of its own.
+    pub fn run_from_outside(&self, wake: impl FnOnce()) {
+        if tokio::task::try_id().is_some() {
+            return wake();
+        }
+        self.run_if(|home| home.runtime_flavor() == RuntimeFlavor::MultiThread, wake);
+    }
+
+    fn run_if(&self, pays: impl FnOnce(&Handle) -> bool, wake: impl FnOnce()) {
         let shared = self.0.upgrade();
         let free = shared.as_ref().and_then(|shared| shared.try_lock().ok());
+        let home = free.as_ref().and_then(|shared| shared.home.clone()).filter(pays);
+        let Some((mut shared, home)) = free.zip(home) else { return wake() };
+        shared.relay.is_muted.store(true, Ordering::Release);
+        wake();
+        shared.relay.is_muted.swap(false, Ordering::AcqRel);
+        // New timers and tasks belong to the runtime of the task.
+        let _home = home.enter();
         // A task whose future has ended must wake up, too, in order to end.
-        if free.is_none_or(|mut shared| shared.poll().is_ready()) {
-            waker.wake();
+        if shared.poll().is_ready() {
+            shared.relay.task.wake();
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicU32, Ordering};
+    use std::sync::atomic::AtomicU32;
 
-    use futures::task::ArcWake;
+    use tokio::sync::Notify;
 
     use super::*;
+    use crate::Tasks;
 
     #[derive(Default)]
     struct Count(AtomicU32);
 
-    impl ArcWake for Count {
-        fn wake_by_ref(count: &Arc<Self>) {
-            count.0.fetch_add(1, Ordering::Relaxed);
+    impl Wake for Count {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    #[test]
-    fn the_caller_polls_a_waiting_task_and_wakes_any_other() {
-        let (polls, wakes) = (Arc::<Count>::default(), Arc::<Count>::default());
-        let (counted, waker) = (Arc::clone(&polls), futures::task::waker(Arc::clone(&wakes)));
-        let (shortcut, task) = Shortcut::to(poll_fn(move |_| {
-            if counted.0.fetch_add(1, Ordering::Relaxed) < 2 { Poll::Pending } else { Poll::Ready(()) }
-        }));
-        let mut task = Box::pin(task);
-        let taken = || {
-            shortcut.run_or_wake(waker.clone());
-            [&polls, &wakes].map(|count| count.0.load(Ordering::Relaxed))
-        };
-        assert_eq!(taken(), [0, 1], "the task has not begun");
-        assert!(task.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
-        assert_eq!(taken(), [2, 1], "it waits");
-        let shared = shortcut.0.upgrade().unwrap();
+    /// A task that nobody polls by itself. Its future ends after three notices.
+    struct Waiting {
+        shortcut: Shortcut,
+        task: BoxFuture<'static, ()>,
+        notify: Arc<Notify>,
+        noticed: Arc<Count>,
+        wakes: Arc<Count>,
+    }
+
+    impl Waiting {
+        fn new() -> Self {
+            let (notify, noticed) = (Arc::new(Notify::new()), Arc::<Count>::default());
+            let (notices, count) = (Arc::clone(&notify), Arc::clone(&noticed));
+            let (shortcut, task) = Shortcut::to(async move {
+                for _ in 0..3 {
+                    notices.notified().await;
+                    count.wake_by_ref();
+                }
+            });
+            Self { shortcut, task: Box::pin(task), notify, noticed, wakes: Arc::default() }
+        }
+
+        fn poll(&mut self) -> Poll<()> {
+            self.task.as_mut().poll(&mut Context::from_waker(&Arc::clone(&self.wakes).into()))
+        }
+
+        /// Notices that the future has seen, and wakes of its task.
+        fn counts(&self) -> [u32; 2] {
+            [&self.noticed, &self.wakes].map(|count| count.0.load(Ordering::Relaxed))
+        }
+
+        fn run(&self) -> [u32; 2] {
+            self.shortcut.run(|| self.notify.notify_one());
+            self.counts()
+        }
+    }
+
+    #[tokio::test]
+    async fn the_caller_polls_a_waiting_task_and_wakes_any_other() {
+        let mut waiting = Waiting::new();
+        waiting.shortcut.run(|| ());
+        assert!(waiting.poll().is_pending());
+        assert_eq!(waiting.run(), [1, 0], "it waits");
+        let shared = waiting.shortcut.0.upgrade().unwrap();
         let running = shared.lock().unwrap();
-        assert_eq!(taken(), [2, 2], "it runs");
+        assert_eq!(waiting.run(), [1, 1], "it runs");
         drop(running);
         drop(shared);
-        assert_eq!(taken(), [3, 3], "its future ends");
-        assert!(task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready());
-        drop(task);
-        assert_eq!(taken(), [3, 4], "it is gone");
+        assert!(waiting.poll().is_pending());
+        assert_eq!(waiting.run(), [3, 2], "its future ends");
+        assert!(waiting.poll().is_ready());
+        let (shortcut, mut is_woken) = (waiting.shortcut.clone(), false);
+        drop(waiting);
+        shortcut.run(|| is_woken = true);
+        assert!(is_woken, "it is gone");
+    }
+
+    fn from_outside() -> [u32; 2] {
+        let mut waiting = Waiting::new();
+        assert!(waiting.poll().is_pending());
+        waiting.shortcut.run_from_outside(|| waiting.notify.notify_one());
+        waiting.counts()
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn the_main_thread_polls_the_task_and_another_task_wakes_it() {
+        assert_eq!(from_outside(), [1, 0]);
+        let (tell, told) = tokio::sync::oneshot::channel();
+        let _task = Tasks::threads().spawn("t", async { tell.send(from_outside()).unwrap() });
+        assert_eq!(told.await.unwrap(), [0, 1]);
+    }
+
+    #[tokio::test]
+    async fn the_only_thread_of_a_runtime_wakes_the_task() {
+        assert_eq!(from_outside(), [0, 1]);
     }
 }

@@ -164,7 +164,7 @@ impl Fetcher {
     ) -> Result<Messages<v1::ReplicateResponse>, Ended> {
         let (network, address) = (&self.host.network, &self.following.address);
         if let Some(call) = network.open_framed(address, methods::REPLICATE, &[]).await? {
-            return Ok(Box::pin(call.start(&self.host.tasks, requests, MESSAGE_BYTES_MAX)));
+            return Ok(Box::pin(call.start(&self.host.tasks, requests, MESSAGE_BYTES_MAX).0));
         }
         let channel = network.channel(address, &ChannelOptions::default())?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);

@@ -7,6 +7,7 @@
 //! Start at [`Node::open`] and [`NodeHandle`].
 
 mod access;
+mod busy_poll;
 mod cluster_time;
 mod copies;
 mod disk;

@@ -18,6 +18,7 @@ use plimsoll_storage::space::MarkSettings;
 use plimsoll_storage::volume::{OpenError, Volume, VolumeSettings};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::busy_poll::BusyPoll;
 use super::cluster_time::ClusterTime;
 use super::copies::scrub::{self, ScrubSettings};
 use super::copies::{Copies, Doubts, Repairs};
@@ -79,6 +80,8 @@ pub struct VolumeTuning {
     pub open_logs_max: usize,
     /// Time and speed of scrubs.
     pub scrub: ScrubSettings,
+    /// A lane may stay awake between small batches that come quickly. Default true.
+    pub busy_poll: bool,
 }
 
 impl VolumeTuning {
@@ -99,6 +102,7 @@ impl Default for VolumeTuning {
             dirty_bytes_max: 64 << 20,
             open_logs_max: 256,
             scrub: ScrubSettings::default(),
+            busy_poll: true,
         }
     }
 }
@@ -213,6 +217,7 @@ impl Node {
                 .one_of(settings.disks.len()),
                 disk: disk.clone(),
                 scrub: settings.tuning.scrub,
+                busy_poll: settings.tuning.busy_poll,
                 control: control.clone(),
                 log_budget: log_budget.clone(),
             };
@@ -264,6 +269,7 @@ struct Plan {
     settings: VolumeSettings,
     disk: SharedDisk,
     scrub: ScrubSettings,
+    busy_poll: bool,
     control: mpsc::Sender<ControlRequest>,
     log_budget: LogBudget,
 }
@@ -402,6 +408,7 @@ impl Plan {
             view,
             pulse,
             seats,
+            busy_poll: self.busy_poll.then(BusyPoll::default),
             surveyor: Surveyor::default(),
             unfinished: false,
             retried_at: now,

@@ -16,6 +16,7 @@ use plimsoll_proto::v1;
 use plimsoll_storage::volume::Volume;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::busy_poll::BusyPoll;
 use super::cluster_time::ClusterTime;
 use super::copies::Copies;
 use super::disk::DiskWatch;
@@ -58,6 +59,8 @@ pub(super) struct Worker {
     pub(super) view: watch::Sender<Arc<VolumeView>>,
     pub(super) pulse: Pulse,
     pub(super) seats: Seats,
+    /// `None` if the settings forbid it.
+    pub(super) busy_poll: Option<BusyPoll>,
     pub(super) disk: DiskWatch,
     pub(super) surveyor: Surveyor,
     /// True if a replica could not be created or deleted, or waits before it leads. The worker then applies
@@ -132,7 +135,13 @@ impl Worker {
     async fn wait(&mut self) -> Wake {
         let now = self.now();
         let (deadline, takes_produce) = (self.next_deadline(now), self.takes_produce(now));
-        tokio::select! {
+        let sleeping = async {
+            if let Some(poll) = self.busy_poll.as_mut().filter(|_| self.seats.taken() > 0) {
+                poll.stay_awake(&self.host.clock).await;
+            }
+            self.host.clock.sleep_until(deadline).await;
+        };
+        let wake = tokio::select! {
             work = self.inbox.work.recv() => work.map_or(Wake::Abandoned, Wake::Work),
             Some(queued) = self.inbox.produce.recv(), if takes_produce => Wake::Produce(queued),
             Ok(()) = self.inbox.routes.changed() => Wake::Routes,
@@ -140,8 +149,12 @@ impl Worker {
             Some(answer) = self.copies.proposals.next(), if !self.copies.proposals.is_empty() => {
                 Wake::Proposal(answer)
             }
-            () = self.host.clock.sleep_until(deadline) => Wake::Time,
+            () = sleeping => Wake::Time,
+        };
+        if let Some(poll) = &mut self.busy_poll {
+            poll.waited(self.host.clock.now().saturating_sub(now), matches!(wake, Wake::Produce(_)));
         }
+        wake
     }
 
     fn on_wake(&mut self, wake: Wake) -> Option<oneshot::Sender<()>> {

@@ -80,6 +80,8 @@ pub struct SpuSettings {
     pub scrub_rate: ByteSize,
     /// Bytes that may wait in the page cache for the disks of a node. Default "64MiB"; minimum "16MiB".
     pub dirty_bytes_max: ByteSize,
+    /// Lets the thread of a volume sleep between small batches, even if they come quickly. Default no.
+    pub no_busy_poll: bool,
     /// Time for which the offsets of a group without members and commits are kept. Default "7d"; minimum
     /// "1s", maximum "3650d".
     pub offsets_retention: Span,
@@ -147,6 +149,7 @@ impl Default for SpuSettings {
             scrub_interval: Span(ScrubSettings::default().interval),
             dirty_bytes_max: ByteSize(VolumeTuning::default().dirty_bytes_max),
             scrub_rate: ByteSize(ScrubSettings::default().bytes_a_second),
+            no_busy_poll: false,
             offsets_retention: Span(Duration::from_secs(7 * 24 * 3600)),
             heartbeat_interval: Span(Duration::from_millis(500)),
             heartbeat_answer_wait_max: Span(Duration::from_secs(2)),
@@ -334,6 +337,7 @@ impl SpuSettings {
             reserve_bytes: self.reserve.map(|reserve| reserve.0),
             retention_interval: self.retention_check_interval.0,
             dirty_bytes_max: self.dirty_bytes_max.0,
+            busy_poll: !self.no_busy_poll,
             scrub: ScrubSettings { interval: self.scrub_interval.0, bytes_a_second: self.scrub_rate.0 },
             ..VolumeTuning::default()
         }

@@ -205,11 +205,8 @@ impl Client {
         let Some(address) = &self.framed_at else {
             return Ok(Box::pin(self.spu.produce(requests).await?.into_inner()));
         };
-        Ok(Box::pin(open_framed(address, methods::PRODUCE).await?.start(
-            &Host::real().tasks,
-            requests,
-            MESSAGE_BYTES_MAX,
-        )))
+        let call = open_framed(address, methods::PRODUCE).await?;
+        Ok(Box::pin(call.start(&Host::real().tasks, requests, MESSAGE_BYTES_MAX).0))
     }
 
     async fn open_fetch(
@@ -219,11 +216,8 @@ impl Client {
         let Some(address) = &self.framed_at else {
             return Ok(Box::pin(self.spu.fetch(requests).await?.into_inner()));
         };
-        Ok(Box::pin(open_framed(address, methods::FETCH).await?.start(
-            &Host::real().tasks,
-            requests,
-            MESSAGE_BYTES_MAX,
-        )))
+        let call = open_framed(address, methods::FETCH).await?;
+        Ok(Box::pin(call.start(&Host::real().tasks, requests, MESSAGE_BYTES_MAX).0))
     }
 
     async fn wait_started(&mut self) -> Result<()> {

@@ -61,18 +61,8 @@ impl Network {
 
 impl Opened {
     /// Sends `requests`, and returns the answers, each of at most `bytes_max`. The connection closes when the answers
-    /// end or are dropped.
+    /// end or are dropped. The shortcut leads to the task that polls `requests`.
     pub fn start<R: prost::Message, A>(
-        self,
-        tasks: &Tasks,
-        requests: impl Stream<Item = R> + Send + 'static,
-        bytes_max: usize,
-    ) -> Inbound<A> {
-        self.start_with_shortcut(tasks, requests, bytes_max).0
-    }
-
-    /// As [`Opened::start`]. The shortcut leads to the task that polls `requests`.
-    pub fn start_with_shortcut<R: prost::Message, A>(
         self,
         tasks: &Tasks,
         requests: impl Stream<Item = R> + Send + 'static,

@@ -80,7 +80,7 @@ async fn messages_arrive_in_order_and_one_that_is_too_large_ends_the_call() {
     for last in [None, Some(message(BYTES_MAX))] {
         let call = host.network.open_framed(&address, methods::PRODUCE, &[]).await.unwrap().unwrap();
         let requests = stream::iter(good.clone()).chain(stream::iter(last.clone()));
-        let mut answers: Inbound<ProduceRequest> = call.start(&host.tasks, requests, BYTES_MAX);
+        let mut answers: Inbound<ProduceRequest> = call.start(&host.tasks, requests, BYTES_MAX).0;
         for sent in &good {
             assert!(answers.next().await.unwrap().unwrap() == *sent);
         }

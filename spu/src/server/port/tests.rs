@@ -56,7 +56,7 @@ impl Served {
         let call = network.open_framed(&self.address, method, &[]).await.unwrap().unwrap();
         let (requests, mut queued) = mpsc::channel(1);
         let queued = futures::stream::poll_fn(move |cx| queued.poll_recv(cx));
-        Stream { requests, answers: call.start(tasks, queued, MESSAGE_BYTES_MAX) }
+        Stream { requests, answers: call.start(tasks, queued, MESSAGE_BYTES_MAX).0 }
     }
 
     /// A consumer that has read the first record.
