@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll, Wake};
 
+use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use futures::task::AtomicWaker;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -90,8 +91,10 @@ impl Shortcut {
         shared.relay.is_muted.swap(false, Ordering::AcqRel);
         // New timers and tasks belong to the runtime of the task.
         let _home = home.enter();
+        // If the caller's budget ran out, the future would go on only after the caller has yielded. It may never do so.
+        let ended = tokio::task::unconstrained(poll_fn(|_| shared.poll())).now_or_never();
         // A task whose future has ended must wake up, too, in order to end.
-        if shared.poll().is_ready() {
+        if ended.is_some() {
             shared.relay.task.wake();
         }
     }
@@ -102,6 +105,7 @@ mod tests {
     use std::sync::atomic::AtomicU32;
 
     use tokio::sync::Notify;
+    use tokio::task::consume_budget;
 
     use super::*;
     use crate::Tasks;
@@ -131,6 +135,7 @@ mod tests {
             let (shortcut, task) = Shortcut::to(async move {
                 for _ in 0..3 {
                     notices.notified().await;
+                    consume_budget().await;
                     count.wake_by_ref();
                 }
             });
@@ -170,6 +175,14 @@ mod tests {
         drop(waiting);
         shortcut.run(|| is_woken = true);
         assert!(is_woken, "it is gone");
+    }
+
+    #[tokio::test]
+    async fn a_caller_that_has_not_yielded_for_long_still_runs_the_future() {
+        let mut waiting = Waiting::new();
+        assert!(waiting.poll().is_pending());
+        while consume_budget().now_or_never().is_some() {}
+        assert_eq!(waiting.run(), [1, 0]);
     }
 
     fn from_outside() -> [u32; 2] {

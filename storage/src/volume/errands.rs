@@ -49,7 +49,7 @@ pub enum Finished {
     /// After [`Volume::rework_soon`] or [`Volume::mend_soon`], or after retention has emptied a log. An error of the disk is `Temporary`, except
     /// for a repair.
     Reworked(PartitionId, Result<(), AppendError>),
-    /// After [`Volume::prepare_soon`], or after upkeep has put an idle log to rest. Its records are as before.
+    /// After [`Volume::prepare_soon`], or after upkeep has freed the unused blocks of a log. Its records are as before.
     Prepared(PartitionId),
 }
 
@@ -139,7 +139,7 @@ pub enum ErrandKind {
     Flush,
     /// It creates, cuts or repairs a log, or writes a note.
     Create,
-    /// It makes a log ready for an append that waits, or puts an idle log to rest.
+    /// It makes a log ready for an append that waits, or frees its unused blocks.
     Prepare,
     /// It brings old records into the page cache.
     Read,
@@ -263,7 +263,7 @@ pub(super) struct Errands {
     being_freed: u64,
     /// Bytes of the logs that reworks are emptying.
     pub(super) being_emptied: u64,
-    /// Logs that errands are putting to rest.
+    /// Logs whose unused blocks errands are freeing.
     pub(super) resting: usize,
     begun: u64,
 }
@@ -424,9 +424,9 @@ impl Entry {
         self.errand.is_some()
     }
 
-    /// True while another thread has the log, or still removes the segments of the last trim. A new trim would have to
-    /// wait for it.
+    /// True while another thread changes the records of the log, or still removes the segments of the last trim. Nobody
+    /// knows yet what a new trim would free.
     pub(super) fn is_being_trimmed(&self) -> bool {
-        self.away.is_some() || self.removing > 0
+        self.away.as_ref().is_some_and(|away| !away.keeps_records) || self.removing > 0
     }
 }

@@ -32,7 +32,7 @@ impl Volume {
             if is_elsewhere && (self.errands.resting >= LOGS_MAX || self.is_reworked(&partition)) {
                 self.giving_back.push(partition);
             } else if is_elsewhere {
-                self.begin_rework(&partition, Step::Rest);
+                self.begin_rework(&partition, Step::GiveBack);
             } else if let Some(Err(error)) = self.with_log(&partition, |log, env| log.give_back(env)) {
                 // Only a failure of the device changes anything here, and that needs nothing further of the volume.
                 self.sensor.operation_failed(&error, Repeat::Create, self.time.now);

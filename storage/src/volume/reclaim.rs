@@ -65,7 +65,7 @@ impl Volume {
         let trims = trims(&plan);
         let (mut freed, mut segments, mut more) = (0u64, 0usize, trims.len() > TRIMS_A_TURN);
         for (partition, deletions) in trims.iter().take(TRIMS_A_TURN) {
-            if self.is_locked(partition) && (pressed.is_none() || self.reworks_elsewhere(partition)) {
+            if self.is_locked(partition) && (pressed.is_none() || self.spares_others(partition)) {
                 more = true;
                 continue;
             }

@@ -61,17 +61,28 @@ pub(super) enum Step {
     Prepare(Preparation),
     /// Frees what an idle log does not need.
     Rest,
+    /// Frees only the unused blocks of a log.
+    GiveBack,
 }
 
 impl Step {
     fn keeps_records(&self) -> bool {
-        matches!(self, Self::Prepare(_) | Self::Rest)
+        matches!(self, Self::Prepare(_)) || self.frees_blocks()
+    }
+
+    fn frees_blocks(&self) -> bool {
+        matches!(self, Self::Rest | Self::GiveBack)
     }
 }
 
 enum Outcome {
     Changed(Result<(), DiskError>),
     Mended(Result<Appended, AppendFailure>),
+}
+
+/// Upkeep waits for space.
+fn of_upkeep(result: Result<(), DiskError>) -> Outcome {
+    Outcome::Changed(if matches!(result, Err(DiskError::OutOfSpace { .. })) { Ok(()) } else { result })
 }
 
 /// A log together with all that its rework needs, on any thread.
@@ -113,11 +124,8 @@ impl Bench {
                 needed.run(&mut self.log, env);
                 Outcome::Changed(Ok(()))
             }
-            Step::Rest => Outcome::Changed(match self.log.rest(env) {
-                // Upkeep waits for space.
-                Err(DiskError::OutOfSpace { .. }) => Ok(()),
-                rested => rested,
-            }),
+            Step::Rest => of_upkeep(self.log.rest(env)),
+            Step::GiveBack => of_upkeep(self.log.give_back(env)),
         }
     }
 }
@@ -144,6 +152,7 @@ pub(super) struct Away {
     pub(super) high_watermark: Offset,
     /// Bytes that the rework will free.
     frees: u64,
+    pub(super) keeps_records: bool,
 }
 
 impl Entry {
@@ -224,14 +233,15 @@ impl Volume {
         let (now, wall_ms) = (self.time.now, self.time.ms());
         let capacity_bytes = self.sensor.marks().shape().capacity_bytes;
         let Some(entry) = self.logs.get_mut(partition) else { return };
-        let kind = if step.keeps_records() {
+        let keeps_records = step.keeps_records();
+        let kind = if keeps_records {
             ErrandKind::Prepare
         } else {
             // The last handle of a removed file frees its blocks, so the owner keeps none.
             self.handles.close_partition(*partition);
             ErrandKind::Create
         };
-        self.errands.resting += usize::from(matches!(step, Step::Rest));
+        self.errands.resting += usize::from(step.frees_blocks());
         self.open_logs -= usize::from(entry.log.is_open());
         let log = entry.log.clone();
         let frees = if matches!(step, Step::Trim { .. }) { log.disk_bytes() } else { 0 };
@@ -239,8 +249,8 @@ impl Volume {
         entry.log.close_file();
         let bench = Bench { log, step, now, wall_ms, capacity_bytes, removals: Vec::new(), outcome: None };
         let bench = SharedBench(Arc::new(Mutex::new(Some(bench))));
-        entry.away =
-            Some(Away { bench: bench.clone(), ended: Vec::new(), high_watermark: Offset::ZERO, frees });
+        let (ended, high_watermark) = (Vec::new(), Offset::ZERO);
+        entry.away = Some(Away { bench: bench.clone(), ended, high_watermark, frees, keeps_records });
         self.errands.waiting.push(Work::Rework { partition: *partition, bench, kind });
     }
 
@@ -268,7 +278,7 @@ impl Volume {
             *former = log;
             env.removals.iter_mut().for_each(|waiting| waiting.append(&mut removals));
         });
-        self.errands.resting -= usize::from(matches!(step, Step::Rest));
+        self.errands.resting -= usize::from(step.frees_blocks());
         let keeps_records = step.keeps_records();
         let result = self.reworked(partition, step, outcome);
         let finished = if keeps_records {
@@ -303,7 +313,8 @@ impl Volume {
                 | Step::Skip(_)
                 | Step::Mend { .. }
                 | Step::Prepare(_)
-                | Step::Rest,
+                | Step::Rest
+                | Step::GiveBack,
                 _,
             ) => Ok(()),
         }

@@ -12,8 +12,8 @@ use crate::fs::faulty::{Faults, FaultyDisk};
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::fs::{Disk, OpenMode};
 use crate::log::LogSettings;
-use crate::space::Observation;
 use crate::space::spare::SpareKind;
+use crate::space::{Observation, Want};
 use crate::volume::{ReplicaGuards, Volume};
 
 const CAPACITY: u64 = 1 << 30;
@@ -44,7 +44,7 @@ fn fill(memory: &MemoryDisk, volume: &mut Volume, percent: u64) -> DiskLevel {
     let free = memory.available_bytes() + volume.facts().preallocated_bytes;
     memory.take_bytes(free - CAPACITY * percent / 100);
     for _ in 0..3 {
-        volume.observe(Observation::Sample(memory.space().unwrap()), S);
+        volume.observe(Observation::Sample(memory.space().unwrap()), 5 * S);
     }
     volume.level().level
 }
@@ -63,7 +63,7 @@ fn quickly<T>(faults: &Faults, work: impl FnOnce() -> T) -> T {
 }
 
 fn tick(faults: &Faults, volume: &mut Volume) {
-    quickly(faults, || volume.tick(S, WALL_MS, &ReplicaGuards::new()));
+    quickly(faults, || volume.tick(5 * S, WALL_MS + 4000, &ReplicaGuards::new()));
 }
 
 #[test]
@@ -73,14 +73,14 @@ fn errands_free_unused_blocks_of_few_logs_at_a_time() {
     tick(&faults, &mut volume);
     for away in [4, 4, 2, 0] {
         let errands = quickly(&faults, || volume.take_errands());
-        assert_eq!(LOGS.into_iter().filter(|index| volume.is_reworked(&partition(*index))).count(), away);
+        assert_eq!(LOGS.filter(|index| volume.is_reworked(&partition(*index))).count(), away);
         let done = errands.into_iter().map(|errand| errand.run().unwrap()).collect();
         quickly(&faults, || tell(&mut volume, done));
     }
     assert_eq!(volume.facts().preallocated_bytes, 0);
     assert!(memory.available_bytes().abs_diff(CAPACITY * 8 / 100) < 64 << 10);
     assert!(memory.open(&aside(), OpenMode::Read).is_err());
-    assert!(LOGS.into_iter().all(|index| read_all(&mut volume, &partition(index), None).len() == 20));
+    assert!(LOGS.clone().all(|index| read_all(&mut volume, &partition(index), None).len() == 20));
 }
 
 #[test]
@@ -106,4 +106,25 @@ fn one_errand_refills_the_reserve() {
     tick(&faults, &mut volume);
     finish(&mut volume);
     assert_eq!(memory.list("reserve").unwrap().len(), 12);
+}
+
+/// Otherwise pressure would trim records of other logs that retention keeps.
+#[test]
+fn reclaim_counts_on_the_expired_records_of_logs_that_errands_have() {
+    let (memory, faults, mut volume) = busy();
+    for index in LOGS {
+        volume.configure(
+            &partition(index),
+            LogSettings { retention_age_max: Some(S), ..LogSettings::default() },
+        );
+        volume.set_high_watermark(&partition(index), offset(20));
+    }
+    assert_eq!(fill(&memory, &mut volume, 8), DiskLevel::Throttle);
+    assert!(volume.is_reworked(&partition(LOGS.start)));
+    assert_eq!(volume.reclaim_plan(Want::default(), &ReplicaGuards::new()).deletions().count(), LOGS.len());
+    for _ in 0..3 {
+        tick(&faults, &mut volume);
+        finish(&mut volume);
+    }
+    assert!(LOGS.clone().all(|index| read_all(&mut volume, &partition(index), None).is_empty()));
 }
