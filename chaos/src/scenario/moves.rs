@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use plimsoll_client::VolumeState;
-use plimsoll_proto::v1::DiskLevel;
+use plimsoll_proto::v1::{DiskLevel, VolumeFacts};
 
 use super::Scenario;
 use super::bars::Bar;
@@ -51,11 +51,11 @@ async fn moved_to(run: &Run, wanted: &[u32], from: Duration) -> Option<u64> {
     run.until(Duration::from_secs(40), same).await.map(|at| millis(at.saturating_sub(from)))
 }
 
-/// Waits for at most 15 s until the node's volume has a wanted level. Returns false if it has not.
-async fn gets_to(run: &Run, spu: u32, wanted: impl Fn(DiskLevel) -> bool) -> anyhow::Result<bool> {
+/// Waits for at most 15 s until the controllers know the wanted facts of the node's volume. Returns false if they don't.
+async fn gets_to(run: &Run, spu: u32, wanted: impl Fn(&VolumeFacts) -> bool) -> anyhow::Result<bool> {
     let deadline = run.now() + Duration::from_secs(15);
     while run.now() < deadline {
-        if run.facts(spu).await?.iter().all(|facts| wanted(facts.level())) {
+        if run.facts(spu).await?.iter().all(&wanted) {
             return Ok(true);
         }
         run.pause(0.1).await;
@@ -78,12 +78,15 @@ async fn near_the_mark(run: &mut Run) -> anyhow::Result<()> {
     let (to, partition) = (format!("{},{},{target}", after[0], after[1]), format!("{TOPIC}/0"));
     let reassign = ["partition", "reassign", &partition, "--to", &to];
 
-    // At level Reclaim or worse, a volume takes no new replica.
+    // Below the mark of Reclaim, a volume takes no new replica. A sample from the middle of the fill may have that level, too.
     let from = run.now();
     let disk = run.cluster.disk(target).clone();
     let mut filler = Filler::create(&disk)?;
     filler.take(disk.space()?.free_bytes.saturating_sub(disk.bytes() / 100 * 12))?;
-    let short = gets_to(run, target, |level| level >= DiskLevel::Reclaim).await?;
+    let short = gets_to(run, target, |facts| {
+        facts.level() >= DiskLevel::Reclaim && facts.free_bytes < disk.bytes() / 100 * 15
+    })
+    .await?;
     run.expect(short, || format!("with 12 % left spu {target} has room, as it says"));
     let told = run.cluster.command_line(&reassign).await;
     let told = told.map_or_else(|error| format!("{error:#}"), |_| "taken".to_owned());
@@ -92,7 +95,7 @@ async fn near_the_mark(run: &mut Run) -> anyhow::Result<()> {
     // Leave more free space than all marks, also those for disks that fill quickly, but less than the replica
     // needs.
     filler.give_back(disk.bytes() / 100 * 22)?;
-    let room = gets_to(run, target, |level| level == DiskLevel::Normal).await?;
+    let room = gets_to(run, target, |facts| facts.level() == DiskLevel::Normal).await?;
     run.expect(room, || format!("with 34 % left spu {target} is short of room, as it says"));
     run.cluster.command_line(&reassign).await?;
     stuck(run, target, &before).await;
@@ -100,7 +103,7 @@ async fn near_the_mark(run: &mut Run) -> anyhow::Result<()> {
     let cancelled = run.now();
     let back = moved_to(run, &before, cancelled).await;
     run.figure("called_off_ms", back, Some(5_000));
-    let room = gets_to(run, target, |level| level == DiskLevel::Normal).await?;
+    let room = gets_to(run, target, |facts| facts.level() == DiskLevel::Normal).await?;
     run.expect(room, || format!("spu {target} keeps what was called off"));
 
     run.cluster.command_line(&reassign).await?;
