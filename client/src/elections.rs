@@ -16,7 +16,7 @@ impl Admin {
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC`, `UNKNOWN_PARTITION`, `INVALID_ARGUMENT`: correct the request. `NO_LEADER`: no replica
-    /// answers. `EXPECTATION_FAILED`: the partition changed in the meantime; call again.
+    /// answers. `EXPECTATION_FAILED`: the partition kept changing; call again.
     pub async fn elect_leader(
         &self,
         topic: impl Into<String>,

@@ -6,6 +6,7 @@ use plimsoll_host::ChannelOptions;
 use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change, peer_client::PeerClient};
 
+use super::replan::{self, Failed};
 use super::shared::Shared;
 use super::{answer, topics};
 use crate::cluster::Partition;
@@ -18,6 +19,13 @@ pub(super) async fn elect(
     shared: &Shared,
     request: v1::ElectLeaderRequest,
 ) -> Result<v1::ElectLeaderResponse, ErrorDetail> {
+    replan::while_outdated(|| attempt(shared, &request)).await
+}
+
+async fn attempt(
+    shared: &Shared,
+    request: &v1::ElectLeaderRequest,
+) -> Result<v1::ElectLeaderResponse, Failed> {
     let name = topics::name(&request.topic)?;
     let view = shared.leading()?;
     let (topic_id, _) = view.state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
@@ -66,7 +74,7 @@ pub(super) async fn elect(
         leader_incarnation: view.state.incarnation(SpuId(chosen.spu_id)).map_or(0, |run| run.0),
         reason,
     };
-    let (version, _) = shared.change(Change::ForceLeader(change)).await?;
+    let version = replan::change(shared, Change::ForceLeader(change)).await?;
     let state = shared.raft.view().state.clone();
     response.elected = true;
     response.version = version;

@@ -33,6 +33,7 @@ mod offsets_topic;
 mod probe;
 mod producer_ids;
 mod removal;
+mod replan;
 mod request;
 mod requested_moves;
 mod returning;

@@ -3,6 +3,7 @@
 use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 
+use super::replan::{self, Failed};
 use super::shared::Shared;
 use super::{answer, topics};
 use crate::cluster::{ClusterState, MoveCause, Outcome, REPLICAS_MAX};
@@ -13,13 +14,17 @@ pub(super) async fn reassign(
     shared: &Shared,
     request: v1::ReassignRequest,
 ) -> Result<v1::ReassignResponse, ErrorDetail> {
+    replan::while_outdated(|| attempt(shared, &request)).await
+}
+
+async fn attempt(shared: &Shared, request: &v1::ReassignRequest) -> Result<v1::ReassignResponse, Failed> {
     let name = topics::name(&request.topic)?;
     let view = shared.leading()?;
     let (topic_id, topic) = view.state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
     let id = PartitionId { topic_id, index: request.partition };
     if view.state.partition(id).is_none() {
         let text = format!("partition {name}/{} does not exist", request.partition);
-        return Err(ErrorDetail::not_written(Reason::UnknownPartition, text));
+        return Err(ErrorDetail::not_written(Reason::UnknownPartition, text).into());
     }
     if request.cancel {
         let version = cancel(shared, &view.state, id).await?;
@@ -40,7 +45,7 @@ pub(super) async fn reassign(
     }
     let change = start(&view.state, &planned)
         .ok_or_else(|| answer::invalid("the partition was deleted in the meantime"))?;
-    let (version, _) = shared.change(change).await?;
+    let version = replan::change(shared, change).await?;
     Ok(v1::ReassignResponse { r#move: Some(shown), version })
 }
 
@@ -56,11 +61,11 @@ fn wanted(to: &[u32], min_in_sync: u32) -> Result<Vec<SpuId>, ErrorDetail> {
     Ok(to)
 }
 
-async fn cancel(shared: &Shared, state: &ClusterState, id: PartitionId) -> Result<u64, ErrorDetail> {
+async fn cancel(shared: &Shared, state: &ClusterState, id: PartitionId) -> Result<u64, Failed> {
     let partition = state.partition(id).filter(|partition| partition.reassignment.is_some());
     let Some(partition) = partition else {
         let text = "the partition is not being moved";
-        return Err(ErrorDetail::not_written(Reason::ExpectationFailed, text));
+        return Err(ErrorDetail::not_written(Reason::ExpectationFailed, text).into());
     };
     if partition.reassignment.as_ref().is_some_and(|moving| moving.cause == MoveCause::Relief) {
         shared.hold_relief();
@@ -71,7 +76,16 @@ async fn cancel(shared: &Shared, state: &ClusterState, id: PartitionId) -> Resul
         partition_epoch: partition.partition_epoch.0,
         reason: "an operator cancelled it".to_owned(),
     };
-    Ok(shared.change(Change::CancelReassignment(change)).await?.0)
+    replan::change(shared, Change::CancelReassignment(change)).await
+}
+
+/// Cancels a move that relieves a volume. Returns the new version and the way back; `None` if the move has ended.
+async fn cancel_relief(shared: &Shared, id: PartitionId) -> Result<Option<(u64, v1::PartitionMove)>, Failed> {
+    let state = shared.raft.view().state.clone();
+    let moving = state.partition(id).and_then(|partition| partition.reassignment.clone());
+    let Some(moving) = moving.filter(|moving| moving.cause == MoveCause::Relief) else { return Ok(None) };
+    let back = Move { partition: id, from: moving.to, to: moving.from, cause: moving.cause };
+    Ok(Some((cancel(shared, &state, id).await?, to_wire(&state, &back))))
 }
 
 /// Moves replicas off volumes that are short of room. The request may also ask for the plan only, or cancel
@@ -92,11 +106,10 @@ pub(super) async fn relieve(
             .map(|(id, _, _)| id)
             .collect();
         for id in relieving {
-            let state = shared.raft.view().state.clone();
-            let Some(moving) = state.partition(id).and_then(|p| p.reassignment.clone()) else { continue };
-            let back = Move { partition: id, from: moving.to, to: moving.from, cause: moving.cause };
-            version = cancel(shared, &state, id).await?;
-            moves.push(to_wire(&state, &back));
+            if let Some((cancelled, back)) = replan::while_outdated(|| cancel_relief(shared, id)).await? {
+                version = cancelled;
+                moves.push(back);
+            }
         }
         return Ok(v1::RelieveResponse { moves, version });
     }

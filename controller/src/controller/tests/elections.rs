@@ -1,6 +1,7 @@
 //! An election by command asks the replicas, reports the risk, and does only what the request allows.
 
 use plimsoll_proto::ids::SpuId;
+use tokio::sync::{mpsc, oneshot};
 
 use super::fake_node::FakeNode;
 use super::*;
@@ -20,13 +21,18 @@ struct World {
 
 impl World {
     async fn new() -> Self {
+        Self::with(mpsc::channel(1).0).await
+    }
+
+    /// Both nodes report each question to `asked`, see [`FakeNode::asked`].
+    async fn with(asked: mpsc::Sender<(u32, oneshot::Sender<()>)>) -> Self {
         let host = Host::real();
         let controllers = controllers(&host, 1).await;
         leader(&host, &controllers).await;
         let (mut nodes, mut standings, mut servers) = (Vec::new(), Vec::new(), Vec::new());
         for id in 1..=2 {
             let (standing, told) = watch::channel(None);
-            let (address, server) = FakeNode { id, standing: told }.serve(&host).await;
+            let (address, server) = FakeNode { id, standing: told, asked: asked.clone() }.serve(&host).await;
             servers.push(server);
             standings.push(standing);
             let registration = v1::RegisterRequest { address, ..registration(id) };
@@ -169,4 +175,38 @@ async fn a_clean_election_is_held_without_further_words_but_not_by_a_dry_run() {
     assert_eq!(world.leader(), other);
     assert!(world.unclean_elections().await.is_empty());
     world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_election_is_judged_again_if_the_in_sync_set_changes_while_the_replicas_are_asked() {
+    // The chosen replica joins the in-sync set, or it leaves it.
+    for joins in [true, false] {
+        let (asked, mut questions) = mpsc::channel(2);
+        let mut world = World::with(asked).await;
+        let (leader, other) = (world.leader(), world.other());
+        if !joins {
+            world.change_set(&[leader, other]).await;
+        }
+        world.stands(other, 8, 5);
+        let request = v1::ElectLeaderRequest {
+            topic: "t".to_owned(),
+            spu_id: other,
+            unclean: joins,
+            ..Default::default()
+        };
+        let mut admin = world.admin.clone();
+        let (answer, ()) = futures::future::join(admin.elect_leader(request), async {
+            let mut held = vec![questions.recv().await.unwrap(), questions.recv().await.unwrap()];
+            held.retain(|(spu, _)| *spu == leader);
+            drop(questions);
+            world.change_set(&[leader, other][..=usize::from(joins)]).await;
+            drop(held);
+        })
+        .await;
+        let answer = answer.unwrap().into_inner();
+        assert_eq!((answer.elected, answer.unclean), (joins, !joins));
+        assert_eq!(world.leader(), if joins { other } else { leader });
+        assert!(world.unclean_elections().await.is_empty());
+        world.stop().await;
+    }
 }

@@ -2,6 +2,7 @@
 
 use plimsoll_host::ServerOptions;
 use plimsoll_proto::v1::peer_server::{Peer, PeerServer};
+use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::*;
@@ -10,12 +11,15 @@ pub(super) struct FakeNode {
     pub(super) id: u32,
     /// Report about its replica; `None` while the node does not answer.
     pub(super) standing: watch::Receiver<Option<v1::StandingResponse>>,
+    /// While this channel is open, the node sends its id and a handle for each question. It answers when the
+    /// handle is dropped.
+    pub(super) asked: mpsc::Sender<(u32, oneshot::Sender<()>)>,
 }
 
 impl FakeNode {
     /// A node without a replica.
     pub(super) fn of(id: u32) -> Self {
-        Self { id, standing: watch::channel(None).1 }
+        Self { id, standing: watch::channel(None).1, asked: mpsc::channel(1).0 }
     }
 
     /// Serves on a free port. Returns the address, and a task that ends the node when it is dropped.
@@ -55,6 +59,9 @@ impl Peer for FakeNode {
         &self,
         _: Request<v1::StandingRequest>,
     ) -> Result<Response<v1::StandingResponse>, Status> {
+        let (handle, dropped) = oneshot::channel();
+        drop(self.asked.send((self.id, handle)).await);
+        dropped.await.unwrap_err();
         self.standing.borrow().map(Response::new).ok_or_else(|| Status::unavailable("stopped"))
     }
 }
