@@ -33,10 +33,10 @@ fn main() -> Result<()> {
     let wanted: Vec<String> =
         std::env::args().skip(1).filter(|argument| !argument.starts_with("--")).collect();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    if let [first, address, folder] = wanted.as_slice()
+    if let [first, address, folder, followers @ ..] = wanted.as_slice()
         && first == echo::SERVER
     {
-        return runtime.block_on(echo::serve(address, Path::new(folder)));
+        return runtime.block_on(echo::serve(address, Path::new(folder), followers));
     }
     for name in wanted {
         match name.as_str() {

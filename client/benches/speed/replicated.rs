@@ -16,11 +16,12 @@ const WARM_UP: u32 = 1024;
 
 pub(crate) async fn run() -> Result<()> {
     let (mut ours, mut redis, mut nats) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut files, mut busy) = (Vec::new(), Vec::new());
+    let (mut files, mut busy, mut echo) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let (rate, share) = of_ours().await?;
         ours.push(rate);
         busy.push(share);
+        echo.push(super::echo::replicated_mib_s(NODES, RECORDS >> 10).await?);
         if redis.len() == round {
             let replicated = Redis { sync: "no", replicas: NODES - 1 };
             redis.extend(measured("redis with replicas", replicated, of_peer));
@@ -33,10 +34,13 @@ pub(crate) async fn run() -> Result<()> {
     }
     figure("ours_replicated_mib_s", &ours, Bar::None);
     figure("ours_replicated_busy_share", &busy, Bar::None);
+    figure("echo_replicated_mib_s", &echo, Bar::None);
     figure("three_plain_files_mib_s", &files, Bar::None);
     figure("redis_replicated_mib_s", &redis, Bar::None);
     figure("nats_replicated_mib_s", &nats, Bar::None);
     figure("replicated_to_redis", &ratios(&ours, &redis), Bar::AtLeast(6.0));
+    figure("echo_replicated_to_redis", &ratios(&echo, &redis), Bar::None);
+    figure("replicated_to_echo", &ratios(&ours, &echo), Bar::None);
     figure("three_plain_files_to_redis", &ratios(&files, &redis), Bar::None);
     Ok(())
 }

@@ -1,8 +1,10 @@
 //! An echo with the messages of a storage node, over gRPC or a framed connection: the ceiling of what our clients and
 //! servers can reach on that path. The server is a process of its own, as a storage node is.
 
+mod copies;
 mod server;
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
@@ -53,6 +55,8 @@ enum Work {
     Sync,
     /// The other thread reads the file. It computes the CRC of the bytes, and so does the client.
     Read,
+    /// Like `Write`, and a third thread writes the file to the disk after each 8 MiB, as a storage node does.
+    WriteBack,
 }
 
 impl Work {
@@ -63,6 +67,7 @@ impl Work {
             Self::Write => 2,
             Self::Sync => 3,
             Self::Read => 4,
+            Self::WriteBack => 5,
         }
     }
 }
@@ -122,32 +127,69 @@ pub(crate) async fn longest_pause_ms(lasts: Duration) -> Result<f64> {
     with_server(true, move |mut client| async move { client.longest_pause_ms(lasts).await }).await
 }
 
+/// Rate in MiB per second of an echo with followers. Each of the processes appends every batch to its file.
+pub(crate) async fn replicated_mib_s(nodes: u32, mib: u32) -> Result<f64> {
+    let mut followers = Vec::new();
+    for _ in 1..nodes {
+        followers.push(Process::start(&[]).await?);
+    }
+    let leader = Process::start(&followers).await?;
+    warm_memory();
+    let batches = mib * (1 << 20) / BATCH_BYTES;
+    leader
+        .measure(true, move |mut client| async move { client.produce(Work::WriteBack, batches).await })
+        .await
+}
+
 /// Starts the server, measures, and ends it.
 async fn with_server<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
     framed: bool,
     measure: impl FnOnce(Client) -> F,
 ) -> Result<T> {
-    let host = Host::real();
-    let folder = std::env::temp_dir().join(format!("plimsoll-echo-{:016x}", host.random.next_u64()));
-    std::fs::create_dir(&folder)?;
-    let result = async {
+    Process::start(&[]).await?.measure(framed, measure).await
+}
+
+/// A server. It ends when it is dropped, and its folder is removed.
+struct Process {
+    server: Server,
+    address: String,
+    folder: PathBuf,
+}
+
+impl Process {
+    async fn start(followers: &[Self]) -> Result<Self> {
+        let folder =
+            std::env::temp_dir().join(format!("plimsoll-echo-{:016x}", Host::real().random.next_u64()));
         let (address, program) = (free_address()?, std::env::current_exe()?);
-        let mut server =
-            Server::new("echo", &program, [SERVER, &address], folder.join("log")).with([&folder]);
-        server.start()?;
-        let channel = Network::real().channel(&address, &ChannelOptions::default())?;
-        let (spu, framed_at) = (SpuClient::new(channel), framed.then_some(address));
-        let mut client = Client { spu, clock: host.clock, framed_at, server_pid: server.pid() };
-        let result = async {
-            client.wait_started().await?;
-            spawned(measure(client)).await
-        };
-        let failed = |error| format!("{error}; the log of the echo ends:\n{}", server.last_lines(5)).into();
-        result.await.map_err(failed)
+        let server = Server::new("echo", &program, [SERVER, &address], folder.join("log"))
+            .with([&folder])
+            .with(followers.iter().map(|follower| &follower.address));
+        std::fs::create_dir(&folder)?;
+        let mut process = Self { server, address, folder };
+        process.server.start()?;
+        process.measure(false, |mut client| async move { client.wait_started().await }).await?;
+        Ok(process)
     }
-    .await;
-    drop(std::fs::remove_dir_all(&folder));
-    result
+
+    async fn measure<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
+        &self,
+        framed: bool,
+        measure: impl FnOnce(Client) -> F,
+    ) -> Result<T> {
+        let channel = Network::real().channel(&self.address, &ChannelOptions::default())?;
+        let (spu, framed_at) = (SpuClient::new(channel), framed.then(|| self.address.clone()));
+        let client = Client { spu, clock: Host::real().clock, framed_at, server_pid: self.server.pid() };
+        let failed =
+            |error| format!("{error}; the log of the echo ends:\n{}", self.server.last_lines(5)).into();
+        spawned(measure(client)).await.map_err(failed)
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.server.kill();
+        drop(std::fs::remove_dir_all(&self.folder));
+    }
 }
 
 async fn measure(mut client: Client) -> Result<Ceiling> {

@@ -17,6 +17,7 @@ use plimsoll_proto::{methods, v1};
 use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::copies::{Followers, write_back};
 use super::{CHUNK_BYTES, MESSAGE_BYTES_MAX, Work, crc};
 use crate::ours::{Result, value};
 use crate::plain::create;
@@ -26,6 +27,8 @@ const QUEUE: usize = 64;
 
 /// A storage node writes smaller batches on the thread that has read them, if only one is in flight.
 const SMALL_BYTES_MAX: usize = 16 << 10;
+
+const WRITE_BACK_BYTES: usize = 8 << 20;
 
 /// A message for the other thread.
 struct Job {
@@ -41,10 +44,12 @@ struct Echo {
     /// The message that is sent to consumers again and again.
     chunk: v1::FetchResponse,
     file: Arc<File>,
+    followers: Arc<[String]>,
 }
 
-/// Serves at `address` until the process is killed. `folder` is for the file.
-pub(crate) async fn serve(address: &str, folder: &Path) -> Result<()> {
+/// Serves at `address` until the process is killed. `folder` is for the file. Framed streams of batches also go to
+/// the `followers`.
+pub(crate) async fn serve(address: &str, folder: &Path, followers: &[String]) -> Result<()> {
     let host = Host::real();
     let file = Arc::new(create(&folder.join("echo"))?);
     let written = Arc::clone(&file);
@@ -52,7 +57,8 @@ pub(crate) async fn serve(address: &str, folder: &Path) -> Result<()> {
     drop(host.tasks.spawn_lane("echo", move || Box::pin(work(written, jobs))));
     let chunk = chunk_of(value(usize::try_from(CHUNK_BYTES)?));
     let listener = host.network.bind(address).await?;
-    let (echo, gate) = (Echo { lane, chunk, file }, Gate::new(&host, Arc::new(Arc::default)));
+    let echo = Echo { lane, chunk, file, followers: followers.into() };
+    let gate = Gate::new(&host, Arc::new(Arc::default));
     let service = SpuServer::new(echo.clone());
     let mut framed = FramedCalls::new(host.tasks, gate, move |call| echo.serve(call));
     plimsoll_host::server(&ServerOptions::default())
@@ -64,11 +70,18 @@ pub(crate) async fn serve(address: &str, folder: &Path) -> Result<()> {
 
 /// The other thread, in place of the one that writes the logs of a volume.
 async fn work(file: Arc<File>, mut jobs: mpsc::Receiver<Job>) {
+    let (write_back, mut unwritten) = (write_back(Arc::clone(&file)), 0);
     while let Some(Job { partition, batch, done }) = jobs.recv().await {
         if let Err(error) = store(&file, partition, &batch) {
             // Without an answer, the measurement fails.
             eprintln!("the file of the echo: {error}");
             return;
+        }
+        if partition == Work::WriteBack.partition() {
+            unwritten += batch.len();
+            if unwritten >= WRITE_BACK_BYTES && write_back.try_send(()).is_ok() {
+                unwritten = 0;
+            }
         }
         // An error means that the client is gone.
         let _gone = done.send(());
@@ -76,7 +89,7 @@ async fn work(file: Arc<File>, mut jobs: mpsc::Receiver<Job>) {
 }
 
 fn store(mut file: &File, partition: u32, batch: &[u8]) -> std::io::Result<()> {
-    if partition == Work::Write.partition() || partition == Work::Sync.partition() {
+    if [Work::Write, Work::WriteBack, Work::Sync].map(Work::partition).contains(&partition) {
         file.write_all(batch)?;
     }
     if partition == Work::Sync.partition() { file.sync_data() } else { Ok(()) }
@@ -134,7 +147,12 @@ async fn answer((request_id, finished): Begun) -> tonic::Result<v1::ProduceRespo
 impl Echo {
     async fn serve(self, call: Call) {
         if call.path() == methods::PRODUCE {
-            call.answer(MESSAGE_BYTES_MAX, |_, requests| self.answers(requests.boxed())).await;
+            let followers = match Followers::open(&self.followers).await {
+                Ok(followers) => followers,
+                Err(error) => return eprintln!("a follower of the echo: {error}"),
+            };
+            let own = |requests| self.answers(requests);
+            call.answer(MESSAGE_BYTES_MAX, |_, requests| followers.copy(requests.boxed(), own)).await;
         } else {
             call.answer(MESSAGE_BYTES_MAX, |_, requests| self.chunks(requests.boxed())).await;
         }
