@@ -7,6 +7,7 @@ mod connection;
 mod costs;
 mod device;
 mod echo;
+mod end_to_end;
 mod figures;
 mod growth;
 mod kafka;
@@ -23,7 +24,9 @@ mod recovery;
 mod redis;
 mod replicated;
 mod round;
+mod stalls;
 mod synced;
+mod turns;
 
 use std::path::Path;
 

@@ -4,13 +4,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_client::{Producer, Record};
+use plimsoll_client::{Offset, Producer, Record, StartAt};
 use plimsoll_host::{Clock, Host};
 
 use super::ours::{Ours, Result, spawned, value};
+use super::turns::{TURNS, WARM_UP};
 
-/// Number of records: 4 s.
-pub(crate) const PACED_RECORDS: u32 = 20_000;
+/// Number of records in a turn. A round has 4 s.
+pub(crate) const PACED_RECORDS: u32 = WARM_UP + 20_000 / TURNS;
 const INTERVAL: Duration = Duration::from_micros(200);
 const RECORD_BYTES: usize = 1024;
 /// A record that needs longer counts as lost.
@@ -52,14 +53,12 @@ pub(crate) fn age_us(clock: &Clock, stamp: [u8; 8]) -> f64 {
     clock.now().saturating_sub(sent).as_secs_f64() * 1e6
 }
 
-/// Returns the latency of each record through our SDK, in microseconds. The topic contains `before` records.
-pub(crate) async fn through_ours(ours: &Ours, producer: &Producer, before: u32) -> Result<Vec<f64>> {
-    let mut consumer = ours.client.consumer(producer.topic()).build().await?;
+/// Returns the latency of each record through our SDK, in microseconds. The topic has the records of the earlier turns.
+pub(crate) async fn through_ours(ours: &Ours, producer: &Producer, turn: u32) -> Result<Vec<f64>> {
+    let first = StartAt::Offset(Offset::new(u64::from(turn * PACED_RECORDS))?);
+    let mut consumer = ours.client.consumer(producer.topic()).start(first).build().await?;
     let (clock, producer) = (ours.clock.clone(), producer.clone());
     let receiving = async move {
-        for _ in 0..before {
-            consumer.next().await.ok_or("the consumer has ended")??;
-        }
         let pace = Pace::new(&clock);
         // The thread ends after the last record.
         drop(Host::real().tasks.spawn_lane("producer", move || Box::pin(send_all(producer, pace))));

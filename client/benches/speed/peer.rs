@@ -83,11 +83,15 @@ pub(crate) fn measured<P: Protocol, T>(
     protocol: P,
     measure: impl FnOnce(&mut Peer<P>) -> Result<T>,
 ) -> Option<T> {
-    let result = match Peer::start(protocol) {
-        Ok(Some(mut peer)) => measure(&mut peer),
-        Ok(None) => Err("its server is not installed".into()),
-        Err(error) => Err(error),
-    };
+    or_skipped(name, measure(&mut started(name, protocol)?))
+}
+
+/// Starts a server, or prints the reason why it is skipped.
+pub(crate) fn started<P: Protocol>(name: &str, protocol: P) -> Option<Peer<P>> {
+    or_skipped(name, Peer::start(protocol).and_then(|peer| Ok(peer.ok_or("its server is not installed")?)))
+}
+
+pub(crate) fn or_skipped<T>(name: &str, result: Result<T>) -> Option<T> {
     // `scripts/bench` shows one line.
     let print = |error: &BoxError| println!("SKIPPED {name}: {}", error.to_string().replace('\n', " | "));
     result.inspect_err(print).ok()

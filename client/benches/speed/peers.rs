@@ -11,7 +11,7 @@ use super::processes::{Ticks, fresh_memory_s_per_gib};
 use super::rabbit::Rabbit;
 use super::redis::Redis;
 use super::round::{FEW_ROUNDS, ROUNDS, ROWS, Round, of_ours, of_peer};
-use super::{recovery, replicated, synced};
+use super::{end_to_end, recovery, replicated, synced};
 
 pub(crate) async fn run() -> Result<()> {
     let began = Ticks::now()?;
@@ -50,7 +50,8 @@ pub(crate) async fn run() -> Result<()> {
         }
     }
     beside_echo(&ours, &ceilings);
-    beside_peers(&ours, &ceilings, [&redis, &nats, &rabbit]);
+    beside_peers(&ours, &ceilings, &redis, &nats);
+    end_to_end::run().await?;
     synced::run(&ceilings).await?;
     replicated::run().await?;
     recovery::run().await
@@ -61,7 +62,6 @@ fn beside_echo(ours: &[Round], ceilings: &[Ceiling]) {
         ours.iter().zip(ceilings).map(|(ours, echo)| row(ours) / ceiling(echo)).collect()
     };
     figure("one_in_flight_to_echo", &ratio(|r| r.one_p50_us, |e| e.file_one_p50_us), Bar::None);
-    figure("end_to_end_to_echo", &ratio(|r| r.end_to_end_p50_us, |e| e.end_to_end_p50_us), Bar::None);
     figure("produce_to_echo", &ratio(|r| r.produce_mib_s, |e| e.produce_mib_s), Bar::None);
     figure("produce_to_echo_file", &ratio(|r| r.produce_mib_s, |e| e.file_mib_s), Bar::None);
     figure("read_to_echo", &ratio(|r| r.read_mib_s, |e| e.read_mib_s), Bar::None);
@@ -69,25 +69,18 @@ fn beside_echo(ours: &[Round], ceilings: &[Ceiling]) {
 }
 
 /// Each ratio also stands for the echo. If that misses the bar too, the path or the machine is the limit.
-fn beside_peers(ours: &[Round], echoes: &[Ceiling], peers: [&[Round]; 3]) {
+fn beside_peers(ours: &[Round], echoes: &[Ceiling], redis: &[Round], nats: &[Round]) {
     let values = |row: fn(&Round) -> f64, of: &[Round]| of.iter().map(row).collect::<Vec<_>>();
-    // `of` has the other servers. In each round the smallest of their values counts.
-    let compare = |name: &str, of: &[&[Round]], row: fn(&Round) -> f64, echo: fn(&Ceiling) -> f64, bar| {
-        let count = of.iter().map(|rounds| rounds.len()).max().unwrap_or(0);
-        let round = |at: usize| of.iter().filter_map(move |rounds| rounds.get(at));
-        let others: Vec<_> = (0..count).map(|at| round(at).map(row).fold(f64::INFINITY, f64::min)).collect();
+    let compare = |name: &str, other: &[Round], row: fn(&Round) -> f64, echo: fn(&Ceiling) -> f64, bar| {
+        let others = values(row, other);
         figure(name, &ratios(&values(row, ours), &others), bar);
         let echoes: Vec<_> = echoes.iter().map(echo).collect();
         figure(&format!("echo_{name}"), &ratios(&echoes, &others), Bar::None);
     };
-    let [redis, nats, _] = peers;
     let small = ratios(&values(|r| r.small_k_s, ours), &values(|r| r.small_k_s, redis));
     figure("small_records_to_redis", &small, Bar::AtLeast(5.0));
-    let as_fast = Bar::AtMost(1.0);
-    compare("produce_to_redis", &[redis], |r| r.produce_mib_s, |e| e.file_mib_s, Bar::AtLeast(4.5));
-    compare("read_to_redis", &[redis], |r| r.read_mib_s, |e| e.read_file_mib_s, Bar::AtLeast(4.0));
-    compare("one_in_flight_to_redis", &[redis], |r| r.one_p50_us, |e| e.file_one_p50_us, Bar::AtMost(1.3));
-    compare("one_in_flight_p99_to_nats", &[nats], |r| r.one_p99_us, |e| e.file_one_p99_us, as_fast);
-    compare("end_to_end_p50_to_best", &peers, |r| r.end_to_end_p50_us, |e| e.end_to_end_p50_us, as_fast);
-    compare("end_to_end_p99_to_best", &peers, |r| r.end_to_end_p99_us, |e| e.end_to_end_p99_us, as_fast);
+    compare("produce_to_redis", redis, |r| r.produce_mib_s, |e| e.file_mib_s, Bar::AtLeast(4.5));
+    compare("read_to_redis", redis, |r| r.read_mib_s, |e| e.read_file_mib_s, Bar::AtLeast(4.0));
+    compare("one_in_flight_to_redis", redis, |r| r.one_p50_us, |e| e.file_one_p50_us, Bar::AtMost(1.3));
+    compare("one_in_flight_p99_to_nats", nats, |r| r.one_p99_us, |e| e.file_one_p99_us, Bar::AtMost(1.0));
 }

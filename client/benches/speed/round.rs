@@ -4,7 +4,6 @@ use plimsoll_client::TopicConfig;
 
 use super::figures::{Bar, median, permille};
 use super::ours::{Ours, Result};
-use super::paced::{PACED_RECORDS, through_ours};
 use super::peer::{Peer, Protocol};
 use super::processes::{
     RESIDENT, RESIDENT_OWN, RESIDENT_PEAK, libraries_mib, memory_mib, processor_time, warm_memory,
@@ -29,11 +28,8 @@ pub(crate) struct Round {
     pub(crate) one_p50_us: f64,
     pub(crate) one_p99_us: f64,
     pub(crate) read_mib_s: f64,
-    pub(crate) end_to_end_p50_us: f64,
-    pub(crate) end_to_end_p99_us: f64,
     produce_s_per_gib: f64,
     read_s_per_gib: f64,
-    paced_s: f64,
     idle_mib: f64,
     idle_own_mib: f64,
     idle_libraries_mib: f64,
@@ -43,17 +39,14 @@ pub(crate) struct Round {
 /// The name of a figure, its value, and our limit for it.
 type Row = (&'static str, fn(&Round) -> f64, Bar);
 
-pub(crate) const ROWS: [Row; 14] = [
+pub(crate) const ROWS: [Row; 11] = [
     ("produce_mib_s", |round| round.produce_mib_s, Bar::None),
     ("small_records_k_s", |round| round.small_k_s, Bar::None),
     ("one_in_flight_p50_us", |round| round.one_p50_us, Bar::None),
     ("one_in_flight_p99_us", |round| round.one_p99_us, Bar::None),
     ("read_mib_s", |round| round.read_mib_s, Bar::None),
-    ("end_to_end_p50_us", |round| round.end_to_end_p50_us, Bar::None),
-    ("end_to_end_p99_us", |round| round.end_to_end_p99_us, Bar::None),
     ("produce_cpu_s_per_gib", |round| round.produce_s_per_gib, Bar::AtMost(1.2)),
     ("read_cpu_s_per_gib", |round| round.read_s_per_gib, Bar::AtMost(0.6)),
-    ("end_to_end_cpu_s", |round| round.paced_s, Bar::None),
     ("idle_mib", |round| round.idle_mib, Bar::AtMost(25.0)),
     ("idle_own_mib", |round| round.idle_own_mib, Bar::None),
     ("idle_libraries_mib", |round| round.idle_libraries_mib, Bar::None),
@@ -84,9 +77,6 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
     let idle_libraries_mib = libraries_mib(pid)?;
     ours.produce(&producer, WARM_UP, 1024).await?;
     let mut calls = ours.one_by_one(&producer, CALLS, 100).await?;
-    let busy = processor_time(pid)?;
-    let mut paced = through_ours(&ours, &producer, WARM_UP + CALLS).await?;
-    let paced_s = processor_time(pid)? - busy;
 
     warm_memory();
     let busy = processor_time(pid)?;
@@ -94,7 +84,7 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
     let busy_produced = processor_time(pid)?;
     let serving_mib = memory_mib(pid, RESIDENT_PEAK)?;
     producer.close().await;
-    let all = WARM_UP + CALLS + PACED_RECORDS + RECORDS;
+    let all = WARM_UP + CALLS + RECORDS;
     let read = ours.read("load", all).await?;
     let busy_read = processor_time(pid)?;
 
@@ -108,11 +98,8 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
         one_p50_us: median(&calls),
         one_p99_us: permille(&mut calls, 990),
         read_mib_s: mib_s(all - CALLS, RECORD_BYTES, read),
-        end_to_end_p50_us: median(&paced),
-        end_to_end_p99_us: permille(&mut paced, 990),
         produce_s_per_gib: (busy_produced - busy) / gib(RECORDS),
         read_s_per_gib: (busy_read - busy_produced) / gib(all - CALLS),
-        paced_s,
         idle_mib,
         idle_own_mib,
         idle_libraries_mib,
@@ -121,22 +108,19 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
 }
 
 /// Measures another server in the same way.
-pub(crate) fn of_peer<P: Protocol + Send + 'static>(peer: &mut Peer<P>) -> Result<Round> {
+pub(crate) fn of_peer<P: Protocol>(peer: &mut Peer<P>) -> Result<Round> {
     let (records, small_records) = (RECORDS / P::SHARE, SMALL_RECORDS / P::SHARE);
     let (idle_mib, idle_own_mib) = (memory_mib(peer.pid(), RESIDENT)?, memory_mib(peer.pid(), RESIDENT_OWN)?);
     let idle_libraries_mib = libraries_mib(peer.pid())?;
     peer.produce(WARM_UP, 1024)?;
     let mut calls = peer.one_by_one(CALLS, 100)?;
-    let busy = processor_time(peer.pid())?;
-    let mut paced = peer.end_to_end()?;
-    let paced_s = processor_time(peer.pid())? - busy;
 
     warm_memory();
     let busy = processor_time(peer.pid())?;
     let produced = peer.produce(records, 1024)?;
     let busy_produced = processor_time(peer.pid())?;
     let serving_mib = memory_mib(peer.pid(), RESIDENT_PEAK)?;
-    let all = WARM_UP + CALLS + PACED_RECORDS + records;
+    let all = WARM_UP + CALLS + records;
     let read = peer.read(all)?;
     let busy_read = processor_time(peer.pid())?;
 
@@ -148,11 +132,8 @@ pub(crate) fn of_peer<P: Protocol + Send + 'static>(peer: &mut Peer<P>) -> Resul
         one_p50_us: median(&calls),
         one_p99_us: permille(&mut calls, 990),
         read_mib_s: mib_s(all - CALLS, RECORD_BYTES, read),
-        end_to_end_p50_us: median(&paced),
-        end_to_end_p99_us: permille(&mut paced, 990),
         produce_s_per_gib: (busy_produced - busy) / gib(records),
         read_s_per_gib: (busy_read - busy_produced) / gib(all - CALLS),
-        paced_s,
         idle_mib,
         idle_own_mib,
         idle_libraries_mib,

@@ -28,7 +28,6 @@ pub(crate) use self::server::serve;
 pub(crate) const SERVER: &str = "echo-server";
 
 const CALLS: u32 = 4000;
-const SYNCED_CALLS: u32 = 1000;
 /// Size of a batch of the SDK with default settings, and the number of batches that it has in flight.
 const BATCH_BYTES: u32 = 256 << 10;
 const IN_FLIGHT: u32 = 5;
@@ -57,6 +56,8 @@ enum Work {
     Read,
     /// Like `Write`, and a third thread writes the file to the disk after each 8 MiB, as a storage node does.
     WriteBack,
+    /// Like `Sync`, always on the other thread.
+    LaneSync,
 }
 
 impl Work {
@@ -68,6 +69,7 @@ impl Work {
             Self::Sync => 3,
             Self::Read => 4,
             Self::WriteBack => 5,
+            Self::LaneSync => 6,
         }
     }
 }
@@ -79,34 +81,28 @@ pub(crate) struct Ceiling {
     lane_p50_us: f64,
     pub(crate) file_one_p50_us: f64,
     pub(crate) file_one_p99_us: f64,
-    pub(crate) end_to_end_p50_us: f64,
-    pub(crate) end_to_end_p99_us: f64,
     pub(crate) produce_mib_s: f64,
     pub(crate) file_mib_s: f64,
     pub(crate) read_mib_s: f64,
     pub(crate) read_file_mib_s: f64,
     file_s_per_gib: f64,
     read_file_s_per_gib: f64,
-    pub(crate) synced_one_p50_us: f64,
     pub(crate) synced_mib_s: f64,
 }
 
 type Row = (&'static str, fn(&Ceiling) -> f64);
 
-const ROWS: [Row; 14] = [
+const ROWS: [Row; 11] = [
     ("one_in_flight_p50_us", |echo| echo.one_p50_us),
     ("lane_one_in_flight_p50_us", |echo| echo.lane_p50_us),
     ("file_one_in_flight_p50_us", |echo| echo.file_one_p50_us),
     ("file_one_in_flight_p99_us", |echo| echo.file_one_p99_us),
-    ("end_to_end_p50_us", |echo| echo.end_to_end_p50_us),
-    ("end_to_end_p99_us", |echo| echo.end_to_end_p99_us),
     ("produce_mib_s", |echo| echo.produce_mib_s),
     ("file_mib_s", |echo| echo.file_mib_s),
     ("read_mib_s", |echo| echo.read_mib_s),
     ("read_file_mib_s", |echo| echo.read_file_mib_s),
     ("file_cpu_s_per_gib", |echo| echo.file_s_per_gib),
     ("read_file_cpu_s_per_gib", |echo| echo.read_file_s_per_gib),
-    ("synced_one_in_flight_p50_us", |echo| echo.synced_one_p50_us),
     ("synced_mib_s", |echo| echo.synced_mib_s),
 ];
 
@@ -150,14 +146,14 @@ async fn with_server<T: Send + 'static, F: Future<Output = Result<T>> + Send + '
 }
 
 /// A server. It ends when it is dropped, and its folder is removed.
-struct Process {
+pub(crate) struct Process {
     server: Server,
     address: String,
     folder: PathBuf,
 }
 
 impl Process {
-    async fn start(followers: &[Self]) -> Result<Self> {
+    pub(crate) async fn start(followers: &[Self]) -> Result<Self> {
         let folder =
             std::env::temp_dir().join(format!("plimsoll-echo-{:016x}", Host::real().random.next_u64()));
         let (address, program) = (free_address()?, std::env::current_exe()?);
@@ -169,6 +165,23 @@ impl Process {
         process.server.start()?;
         process.measure(false, |mut client| async move { client.wait_started().await }).await?;
         Ok(process)
+    }
+
+    pub(crate) fn pid(&self) -> Option<u32> {
+        self.server.pid()
+    }
+
+    /// As [`Client::paced`].
+    pub(crate) async fn paced(&self) -> Result<Vec<f64>> {
+        self.measure(true, |mut client| async move { client.paced().await }).await
+    }
+
+    /// Sends one record of 1 KiB after the other. The server syncs each, `beside` the connection or on its thread. Returns
+    /// the latency of each in microseconds.
+    pub(crate) async fn synced(&self, records: u32, beside: bool) -> Result<Vec<f64>> {
+        let work = if beside { Work::LaneSync } else { Work::Sync };
+        self.measure(true, move |mut client| async move { client.one_by_one(work, records, 1024).await })
+            .await
     }
 
     async fn measure<T: Send + 'static, F: Future<Output = Result<T>> + Send + 'static>(
@@ -196,8 +209,6 @@ async fn measure(mut client: Client) -> Result<Ceiling> {
     let one = client.one_by_one(Work::None, CALLS, 100).await?;
     let lane = client.one_by_one(Work::Lane, CALLS, 100).await?;
     let mut written = client.one_by_one(Work::Write, CALLS, 100).await?;
-    let mut paced = client.paced().await?;
-    let synced = client.one_by_one(Work::Sync, SYNCED_CALLS, 1024).await?;
     let produce_mib_s = client.produce(Work::None, BATCHES).await?;
     let read_mib_s = client.read(Work::None, CHUNKS).await?;
     let synced_mib_s = client.produce(Work::Sync, SYNCED_BATCHES).await?;
@@ -214,11 +225,8 @@ async fn measure(mut client: Client) -> Result<Ceiling> {
         lane_p50_us: median(&lane),
         file_one_p50_us: median(&written),
         file_one_p99_us: permille(&mut written, 990),
-        end_to_end_p50_us: median(&paced),
-        end_to_end_p99_us: permille(&mut paced, 990),
         produce_mib_s,
         read_mib_s,
-        synced_one_p50_us: median(&synced),
         synced_mib_s,
         file_mib_s,
         read_file_mib_s,

@@ -89,10 +89,11 @@ async fn work(file: Arc<File>, mut jobs: mpsc::Receiver<Job>) {
 }
 
 fn store(mut file: &File, partition: u32, batch: &[u8]) -> std::io::Result<()> {
-    if [Work::Write, Work::WriteBack, Work::Sync].map(Work::partition).contains(&partition) {
+    let syncs = [Work::Sync, Work::LaneSync].map(Work::partition).contains(&partition);
+    if syncs || [Work::Write, Work::WriteBack].map(Work::partition).contains(&partition) {
         file.write_all(batch)?;
     }
-    if partition == Work::Sync.partition() { file.sync_data() } else { Ok(()) }
+    if syncs { file.sync_data() } else { Ok(()) }
 }
 
 fn chunk_of(batches: Bytes) -> v1::FetchResponse {
@@ -124,7 +125,8 @@ type Begun = (u64, Option<oneshot::Receiver<()>>);
 
 async fn begin(echo: &Echo, request: tonic::Result<v1::ProduceRequest>) -> tonic::Result<Begun> {
     let v1::ProduceRequest { request_id, partition, batch, .. } = request?;
-    let is_small = batch.len() <= SMALL_BYTES_MAX && partition != Work::Lane.partition();
+    let is_for_lane = [Work::Lane, Work::LaneSync].map(Work::partition).contains(&partition);
+    let is_small = batch.len() <= SMALL_BYTES_MAX && !is_for_lane;
     if is_small || partition == Work::None.partition() {
         store(&echo.file, partition, &batch)?;
         return Ok((request_id, None));
