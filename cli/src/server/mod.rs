@@ -1,5 +1,6 @@
 //! Runs servers: settings from file, environment and flags, then signals and an orderly stop.
 
+mod code;
 mod controller;
 mod http;
 mod keys;
@@ -56,7 +57,7 @@ enum LogFormat {
 }
 
 impl LogArgs {
-    /// Starts logging, and raises the limits of the process.
+    /// Starts logging, raises the limits of the process, and locks its code in memory.
     fn init(&self) -> Outcome {
         let format = match self.log_format {
             LogFormat::Text => logging::Format::Text,
@@ -64,6 +65,7 @@ impl LogArgs {
         };
         logging::init(&self.filter, format)?;
         limits::raise_open_files();
+        code::lock();
         Ok(())
     }
 }

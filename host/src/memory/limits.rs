@@ -120,8 +120,9 @@ fn group(texts: &GroupTexts, most: u64) -> Option<Limit> {
         texts.stat.lines().find_map(|line| number(line.strip_prefix(&name)?)).unwrap_or(0)
     };
     let cache = stat("inactive_file").saturating_add(stat("active_file"));
-    // Mapped pages are mostly the program itself.
-    let mapped = stat(if is_first { "mapped_file" } else { "file_mapped" });
+    // Mapped pages are mostly the program itself. Locked ones are not counted in `cache`.
+    let mapped =
+        stat(if is_first { "mapped_file" } else { "file_mapped" }).saturating_sub(stat("unevictable"));
     let spare = cache.saturating_sub(mapped).saturating_add(stat("slab_reclaimable"));
     let available = bytes.saturating_sub(usage.saturating_sub(spare));
     let of = LimitOf::Group(texts.name.as_str().into());
@@ -166,6 +167,7 @@ mod tests {
         for (limit, high, usage, stat, expected) in [
             ("1000\n", "max\n", "1000\n", v2, Some((1000, 570))),
             ("1000\n", "", "1000\n", v1, Some((1000, 550))),
+            ("1000\n", "", "1000\n", "active_file 100\nfile_mapped 50\nunevictable 40\n", Some((1000, 90))),
             ("1000\n", "800\n", "700\n", "", Some((800, 100))),
             ("max\n", "800\n", "900\n", "", Some((800, 0))),
             ("1000\n", "", "10\n", "inactive_file 99999\n", Some((1000, 1000))),

@@ -4,6 +4,7 @@
 mod controllers;
 mod damaged_disks;
 mod earlier_data;
+mod locked_code;
 mod missing_disks;
 mod moved_hosts;
 mod old_copies;
