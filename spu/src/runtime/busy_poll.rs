@@ -1,13 +1,14 @@
 //! Keeps a lane awake between small batches that come quickly (`docs/rfcs/0022-visits.md`).
 //!
-//! A processor that has slept is slow to start. Each batch earns the lane some time awake, and each wait uses time up.
-//! So a light load never keeps the lane awake.
+//! A processor that has slept is slow to start. Each batch or sync earns the lane some time awake, and each wait uses
+//! time up. So a light load never keeps the lane awake.
 
 use std::time::Duration;
 
 use plimsoll_host::Clock;
+use tokio::sync::mpsc;
 
-/// Time that one batch earns.
+/// Time that one batch or sync earns.
 const EARNED: Duration = Duration::from_micros(250);
 /// Longest time awake in one wait.
 const AWAKE_MAX: Duration = Duration::from_micros(500);
@@ -45,9 +46,21 @@ impl BusyPoll {
         }
     }
 
+    /// Returns the next message of a queue, and stays awake for it if they come quickly.
+    pub(super) async fn receive<T>(&mut self, clock: &Clock, queue: &mut mpsc::Receiver<T>) -> Option<T> {
+        let began = clock.now();
+        let message = tokio::select! {
+            biased;
+            message = queue.recv() => message,
+            () = self.stay_awake(clock) => queue.recv().await,
+        };
+        self.waited(clock.now().saturating_sub(began), true);
+        message
+    }
+
     /// Notes a wait of the lane, awake or not.
-    pub(super) fn waited(&mut self, time: Duration, for_batch: bool) {
-        let earned = if for_batch { EARNED } else { Duration::ZERO };
+    pub(super) fn waited(&mut self, time: Duration, earns: bool) {
+        let earned = if earns { EARNED } else { Duration::ZERO };
         self.saved = (self.saved + earned).saturating_sub(time).min(SAVED.1);
     }
 
@@ -112,6 +125,20 @@ mod tests {
             poll.offered(lost_us * US, Duration::ZERO);
             let again = (0..).find(|ms| !poll.time(Duration::from_millis(*ms)).is_zero());
             assert_eq!(again, Some(pause_ms));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn messages_that_come_quickly_earn_time_and_none_is_lost() {
+        let (clock, mut poll) = (Clock::simulated(0), BusyPoll::default());
+        let (sender, mut queue) = mpsc::channel(1);
+        for number in 0..8 {
+            assert_eq!(poll.time(clock.now()).is_zero(), number < 4);
+            let sending = async {
+                tokio::task::yield_now().await;
+                sender.send(number).await.unwrap();
+            };
+            assert_eq!(tokio::join!(poll.receive(&clock, &mut queue), sending).0, Some(number));
         }
     }
 

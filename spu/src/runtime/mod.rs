@@ -29,6 +29,8 @@ mod work;
 mod worker;
 
 #[cfg(test)]
+mod alone_tests;
+#[cfg(test)]
 mod beside_tests;
 #[cfg(test)]
 mod catch_up_tests;

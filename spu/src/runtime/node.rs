@@ -341,8 +341,8 @@ impl Plan {
 
         let scrubbing = scrub::start(&self.host, self.disk.clone(), &work, self.scrub);
         volume.want_errands();
-        let errands = Errands::start(&self.host, &work, &pulse);
         let seats = self.host.tasks.seats();
+        let errands = Errands::start(&self.host, &work, &pulse, self.busy_poll.then_some(&seats));
         let door = VolumeDoor {
             id: place.volume,
             place: place.clone(),

@@ -21,6 +21,7 @@ impl Worker {
         // Sending fails if the caller no longer waits.
         match work {
             Work::ListOffsets { reply, .. } if is_full => drop(reply.send(Err(busy()))),
+            Work::Fetch { reply, .. } if is_full => drop(reply.send(Err(busy()))),
             Work::ReadCopy { reply, .. } if is_full => drop(reply.send(Err(busy()))),
             // The node itself has only one request of each other kind at a time.
             work => self.pending.postponed.push(work),
@@ -38,8 +39,10 @@ impl Worker {
     /// Begins the errand that a request needs, if there is none yet.
     fn must_wait(&mut self, work: &Work) -> bool {
         match work {
+            Work::Fetch { job, .. } => self.pending.creating.contains(&job.partition),
             Work::ListOffsets { job, .. } => {
-                job.timestamp_ms.is_some_and(|time| self.volume.search_soon(&job.partition, time))
+                self.pending.creating.contains(&job.partition)
+                    || job.timestamp_ms.is_some_and(|time| self.volume.search_soon(&job.partition, time))
             }
             Work::ReadCopy { partition, from, bytes_max, .. } => {
                 self.volume.read_soon(partition, *from, *bytes_max)

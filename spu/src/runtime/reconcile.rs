@@ -36,6 +36,7 @@ impl Worker {
     /// Applies the latest metadata.
     pub(super) fn reconcile(&mut self) {
         let image = self.inbox.routes.borrow_and_update().image.clone();
+        self.pending.creating.clear();
         let spent = self.disk.rebuilding.awaits_registration(self.shared.incarnation());
         if image.version.0 == 0 || spent {
             return;
@@ -173,6 +174,7 @@ impl Worker {
                 self.copies.doubts.unsure.entry(*partition).or_insert(None);
             }
             if self.volume.create_soon(*partition, &settings) {
+                self.pending.creating.extend(self.volume.is_being_created(partition).then_some(*partition));
                 return false;
             }
             match self.volume.create_partition(*partition, settings.clone(), now) {

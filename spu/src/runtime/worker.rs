@@ -152,7 +152,10 @@ impl Worker {
             () = sleeping => Wake::Time,
         };
         if let Some(poll) = &mut self.busy_poll {
-            poll.waited(self.host.clock.now().saturating_sub(now), matches!(wake, Wake::Produce(_)));
+            let is_flush = |work: &Work| matches!(work, Work::ErrandDone(done) if done.is_flush());
+            let earns =
+                matches!(&wake, Wake::Produce(_)) || matches!(&wake, Wake::Work(work) if is_flush(work));
+            poll.waited(self.host.clock.now().saturating_sub(now), earns);
         }
         wake
     }

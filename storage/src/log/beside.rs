@@ -166,6 +166,13 @@ impl CheckpointFile {
         write_either(&checkpoint.encode(), || checkpoint.encode_short(), |p| numbered.slots.put(disk, p))
     }
 
+    /// As [`CheckpointFile::put`], for the checkpoint of an offsets area.
+    pub(crate) fn put_bytes(&self, disk: &dyn Disk, payload: &[u8]) -> Result<(), DiskError> {
+        let mut numbered = self.lock();
+        numbered.latest += 1;
+        numbered.slots.put(disk, payload)
+    }
+
     /// Makes the checkpoint durable, then does `work`. Does nothing if the log is gone.
     pub(super) fn unless_gone(
         &self,

@@ -61,7 +61,7 @@ impl PartitionLog {
         }
         // This is queued even if no file is removed, so that the log start becomes durable soon.
         if let Some(removals) = env.removals.as_deref_mut().filter(|_| moves || !bases.is_empty()) {
-            removals.push(self.removal(What::Segments(bases), freed));
+            removals.push(self.removal(bases, freed));
         }
         self.holes.trim_files(self.sealed.front().map_or(self.active.base_offset, |first| first.base_offset));
         if self.log_start == self.log_end() && self.active.size > 0 {
@@ -89,9 +89,9 @@ impl PartitionLog {
         Ok(())
     }
 
-    fn removal(&self, what: What, bytes: u64) -> Removal {
+    fn removal(&self, bases: Vec<Offset>, bytes: u64) -> Removal {
         let (partition, checkpoint, dir) = (self.id, self.checkpoint.clone(), self.dir.clone());
-        Removal { partition, checkpoint, dir, what, bytes }
+        Removal { partition, checkpoint, dir, what: What::Segments(bases), bytes }
     }
 
     /// Restarts the log, empty, at an offset beyond its end.
@@ -342,7 +342,7 @@ impl PartitionLog {
     pub(crate) fn mark_deleted(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
         if let Some(removals) = env.removals.as_deref_mut() {
             tolerate_full(self.checkpoint.put(env.disk, &self.to_checkpoint(true)))?;
-            removals.push(self.removal(What::Log, self.disk_bytes()));
+            removals.push(Removal::of_log(self.id, self.checkpoint.clone(), self.disk_bytes()));
         } else {
             tolerate_full(self.write_checkpoint(env, true))?;
         }

@@ -6,7 +6,7 @@
 use super::beside::CheckpointFile;
 use super::cut::{remove_but_keep_open, remove_segment_but_keep_open};
 use crate::fs::{Disk, DiskError, DiskFile};
-use crate::recovery::PARTITIONS_DIR;
+use crate::recovery::{PARTITIONS_DIR, dir_of};
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 /// A large file is shortened by this much at a time. The filesystem blocks all other writes while it frees
@@ -31,6 +31,11 @@ pub(super) enum What {
 }
 
 impl Removal {
+    /// Removes all files of a log.
+    pub(crate) fn of_log(partition: PartitionId, checkpoint: CheckpointFile, bytes: u64) -> Self {
+        Self { partition, checkpoint, dir: dir_of(partition), what: What::Log, bytes }
+    }
+
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }

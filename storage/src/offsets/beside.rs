@@ -5,7 +5,7 @@ use plimsoll_proto::ids::Offset;
 use super::area::{AreaLog, Batch};
 use super::open::AREA_NAME;
 use crate::fs::{Disk, DiskError, OpenMode};
-use crate::log::LogErrand;
+use crate::log::{CheckpointFile, LogErrand, Removal};
 use crate::recovery::dir_of;
 
 impl AreaLog {
@@ -48,6 +48,17 @@ impl AreaLog {
         self.drop_head(to);
         self.is_head_in_errand = true;
         self.checkpoint_errand()
+    }
+
+    /// As [`AreaLog::mark_deleted`]. The removal makes the mark durable.
+    pub(crate) fn begin_removal(&self, disk: &dyn Disk) -> Result<Removal, DiskError> {
+        self.checkpoint.put_bytes(disk, &self.to_checkpoint(true).encode())?;
+        Ok(Removal::of_log(self.id, self.checkpoint.clone(), self.disk_bytes()))
+    }
+
+    /// Another thread may be using this file.
+    pub(crate) fn checkpoint_file(&self) -> &CheckpointFile {
+        &self.checkpoint
     }
 
     pub(crate) fn end_errand(&mut self, errand: &LogErrand, result: &Result<(), DiskError>) {

@@ -191,8 +191,7 @@ impl Volume {
         }
         self.finish_area_rework(partition);
         let entry = self.areas.get_mut(partition)?;
-        let is_in_use = self.errands.wanted && self.in_use.by_others(partition, self.time.now);
-        if is_in_use && entry.area.may_trim_beside(to, leads) {
+        if self.errands.wanted && ((leads && entry.is_busy) || entry.area.may_trim_beside(to, leads)) {
             // A later call begins the trim if an errand still writes a checkpoint.
             if !std::mem::replace(&mut entry.is_busy, true) {
                 let errand = entry.area.begin_trim(to);
@@ -211,17 +210,21 @@ impl Volume {
         result
     }
 
-    /// Marks an area as deleted. Its files are removed like those of any log.
-    pub(super) fn mark_area_deleted(&mut self, partition: &PartitionId) -> Result<(), DiskError> {
+    /// Marks an area as deleted. Its files are removed like those of any log. Returns their size, if there is such an area.
+    pub(super) fn mark_area_deleted(&mut self, partition: &PartitionId) -> Result<Option<u64>, DiskError> {
         self.finish_area_rework(partition);
-        let Some(entry) = self.areas.get_mut(partition) else { return Ok(()) };
-        let marked = entry.area.mark_deleted(self.disk.as_ref());
+        let Some(entry) = self.areas.get_mut(partition) else { return Ok(None) };
+        let (bytes, wanted) = (entry.area.disk_bytes(), self.errands.wanted);
+        let removed_by = wanted.then(|| entry.area.checkpoint_file().clone());
+        let marked = if wanted {
+            entry.area.begin_removal(self.disk.as_ref()).map(|removal| self.errands.removals.push(removal))
+        } else {
+            entry.area.mark_deleted(self.disk.as_ref())
+        };
         self.noted(marked)?;
-        if let Some(entry) = self.areas.remove(partition) {
-            let bytes = entry.area.disk_bytes();
-            self.deleting.insert(*partition, Deleting { bytes, removed_by: None });
-        }
-        Ok(())
+        self.areas.remove(partition);
+        self.deleting.insert(*partition, Deleting { bytes, removed_by });
+        Ok(Some(bytes))
     }
 
     /// Writes the checkpoints that are due.

@@ -65,7 +65,7 @@ impl Volume {
             return;
         }
         self.time.now = self.time.now.max(now);
-        let written = self.write_note(Subject::Clock, ahead_ms.to_be_bytes().to_vec(), self.takes_records());
+        let written = self.write_note(Subject::Clock, ahead_ms.to_be_bytes().to_vec());
         if let Err(error @ DiskError::VolumeFailed { .. }) = written {
             self.note_failure(&error, 0);
         }

@@ -49,7 +49,7 @@ impl Volume {
         true
     }
 
-    /// As [`Volume::read_soon`], for [`Volume::offset_at`]. While logs get records, an errand prepares every search.
+    /// As [`Volume::read_soon`], for [`Volume::offset_at`]. An errand prepares every search.
     pub fn search_soon(&mut self, partition: &PartitionId, timestamp_ms: i64) -> bool {
         let at = (*partition, Sought::TimestampMs(timestamp_ms));
         if self.cold_reads.in_flight.contains(&at) || self.is_reworked(partition) {
@@ -57,7 +57,7 @@ impl Volume {
         }
         let brought = self.cold_reads.brought.iter().position(|brought| *brought == at);
         let is_ready = brought.and_then(|index| self.cold_reads.brought.remove(index)).is_some();
-        if is_ready || !self.takes_records() {
+        if is_ready || !self.errands.wanted {
             return false;
         }
         let read = self.logs.get(partition).and_then(|entry| entry.log.cold_search(timestamp_ms));

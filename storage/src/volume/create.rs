@@ -1,4 +1,4 @@
-//! Creates logs. A new log needs several syncs, so an errand creates it while other logs get records.
+//! Creates logs. A new log needs several syncs, so an errand creates it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,6 +25,8 @@ pub(super) struct Creating {
     in_flight: BTreeSet<PartitionId>,
     /// The last attempt failed. The owner makes the next one itself, and gets its error.
     failed: bool,
+    /// Logs that wait until an errand has removed the files of a former log with their name.
+    behind_removal: BTreeSet<PartitionId>,
 }
 
 /// All that is needed to create the files of a log, on any thread.
@@ -110,11 +112,14 @@ impl Volume {
     /// Lets an errand create a log, now or at a later call. [`Volume::take_finished`] tells when to look again. Returns
     /// false if the caller must use [`Volume::create_partition`] instead.
     pub fn create_soon(&mut self, partition: PartitionId, settings: &LogSettings) -> bool {
+        if self.deleting.get(&partition).is_some_and(|deleting| deleting.removed_by.is_some()) {
+            self.creating.behind_removal.insert(partition);
+            return true;
+        }
         let has_files = self.log(&partition).is_some()
             || self.deleting.contains_key(&partition)
             || self.unread_partitions().contains(&partition);
         let elsewhere = self.errands.wanted
-            && self.in_use.by_others(&partition, self.time.now)
             && !(has_files || self.creating.failed)
             && self.check_open(NEW_LOG_BYTES).is_ok();
         if elsewhere
@@ -127,10 +132,22 @@ impl Volume {
         elsewhere
     }
 
+    /// True while an errand creates this log.
+    pub fn is_being_created(&self, partition: &PartitionId) -> bool {
+        self.creating.in_flight.contains(partition)
+    }
+
     pub(super) fn end_create(&mut self, new: NewLog) {
         self.creating.in_flight.remove(&new.partition);
         self.adopt(new);
         if self.creating.in_flight.is_empty() {
+            self.errands.finished.push(Finished::Created);
+        }
+    }
+
+    /// Must be called when an errand has removed a whole log, or has failed to.
+    pub(super) fn make_way(&mut self, partition: &PartitionId) {
+        if self.creating.behind_removal.remove(partition) {
             self.errands.finished.push(Finished::Created);
         }
     }

@@ -233,6 +233,13 @@ impl Errand {
     }
 }
 
+impl ErrandDone {
+    /// True if the errand has synced records whose acknowledgements wait.
+    pub fn is_flush(&self) -> bool {
+        matches!(self.work, Work::Flush(_))
+    }
+}
+
 impl std::fmt::Debug for Errand {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Errand")
@@ -361,6 +368,9 @@ impl Volume {
             // After an error the next tick continues the deletion.
             self.deleting.remove(&partition);
             self.accounts.used_bytes = self.accounts.used_bytes.saturating_sub(bytes);
+        }
+        if removal.is_of_all() {
+            self.make_way(&partition);
         }
         self.look_again();
     }

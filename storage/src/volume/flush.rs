@@ -1,7 +1,6 @@
 //! Syncs for which acknowledgements wait.
 //!
-//! The owner syncs a log itself while no other log gets records, because that is fastest. Otherwise one errand syncs
-//! all logs that wait, and the next errand those that got records in the meantime.
+//! One errand syncs all logs that wait, and the next errand those that got records in the meantime.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,30 +14,6 @@ use crate::log::LogErrand;
 
 /// Largest number of logs in one errand. Each takes two file handles.
 const LOGS_MAX: usize = 32;
-/// A log counts as in use for this long after an append.
-const IN_USE: Duration = Duration::from_secs(10);
-
-/// The last two logs that got records, each with the time; the later one first.
-#[derive(Debug, Default)]
-pub(super) struct InUse([Option<(PartitionId, Duration)>; 2]);
-
-impl InUse {
-    pub(super) fn note(&mut self, partition: PartitionId, now: Duration) {
-        if let Some(other) = self.0[0].replace((partition, now)).filter(|(last, _)| *last != partition) {
-            self.0[1] = Some(other);
-        }
-    }
-
-    /// True if a log has got records lately.
-    pub(super) fn by_any(&self, now: Duration) -> bool {
-        self.0[0].is_some_and(|(_, at)| now.saturating_sub(at) < IN_USE)
-    }
-
-    /// True if slow work for `partition` would probably delay appends to another log.
-    pub(super) fn by_others(&self, partition: &PartitionId, now: Duration) -> bool {
-        self.0.iter().flatten().any(|(log, at)| log != partition && now.saturating_sub(*at) < IN_USE)
-    }
-}
 
 #[derive(Debug, Default)]
 pub(super) struct Flushes {
@@ -61,7 +36,9 @@ pub(super) struct Flush {
 
 /// Gives all records to the device first. A filesystem with a journal then commits them together, with the first sync.
 pub(super) fn run(flushes: &mut [Flush], disk: &dyn Disk) {
-    flushes.iter().filter_map(|flush| flush.errand.as_ref()).for_each(LogErrand::start_write);
+    if flushes.len() > 1 {
+        flushes.iter().filter_map(|flush| flush.errand.as_ref()).for_each(LogErrand::start_write);
+    }
     for Flush { errand, result, .. } in flushes {
         if let Some(errand) = errand {
             *result = errand.run(disk);
@@ -73,9 +50,7 @@ impl Volume {
     /// Lets an errand make all records of a log durable. [`Volume::take_finished`] tells when more of them are. Returns
     /// false if the caller must use [`Volume::sync`] instead.
     pub fn sync_soon(&mut self, partition: &PartitionId) -> bool {
-        let elsewhere = self.errands.wanted
-            && self.in_use.by_others(partition, self.time.now)
-            && self.log(partition).is_some_and(|log| !log.sync_failed);
+        let elsewhere = self.errands.wanted && self.log(partition).is_some_and(|log| !log.sync_failed);
         if elsewhere {
             self.flushes.wanted.insert(*partition);
         }

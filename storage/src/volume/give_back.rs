@@ -28,7 +28,7 @@ impl Volume {
         let mut left = std::mem::take(&mut self.giving_back);
         left.retain(|partition| self.logs.get(partition).is_some_and(|entry| entry.log.preallocated() > 0));
         for partition in left {
-            let is_elsewhere = self.spares_others(&partition);
+            let is_elsewhere = self.hands_out_reworks();
             if is_elsewhere && (self.errands.resting >= LOGS_MAX || self.is_reworked(&partition)) {
                 self.giving_back.push(partition);
             } else if is_elsewhere {

@@ -114,7 +114,6 @@ pub struct Volume {
     aside: Aside,
     kept: set_aside::KeptRecords,
     page_cache: page_cache::PageCache,
-    in_use: flush::InUse,
     flushes: flush::Flushes,
     creating: create::Creating,
     cold_reads: cold::ColdReads,
@@ -211,7 +210,6 @@ impl Volume {
 
     /// Gives a log its settings. In each run, retention ignores a log until this was called.
     pub fn configure(&mut self, partition: &PartitionId, settings: LogSettings) {
-        self.finish_rework(partition);
         if let Some(entry) = self.logs.get_mut(partition) {
             entry.log.configure(settings);
             entry.configured = true;

@@ -51,18 +51,8 @@ impl Volume {
         }
     }
 
-    /// True if slow work of the owner would probably delay appends.
-    pub(super) fn takes_records(&self) -> bool {
-        self.errands.wanted && self.in_use.by_any(self.time.now)
-    }
-
-    /// Replaces the content of a note, now or `by_errand`.
-    pub(super) fn write_note(
-        &mut self,
-        subject: Subject,
-        payload: Vec<u8>,
-        by_errand: bool,
-    ) -> Result<(), DiskError> {
+    /// Replaces the content of a note, now or by an errand.
+    pub(super) fn write_note(&mut self, subject: Subject, payload: Vec<u8>) -> Result<(), DiskError> {
         let note = self.note(subject);
         if note.is_busy {
             note.next = Some(payload);
@@ -70,7 +60,7 @@ impl Volume {
         }
         note.is_busy = true;
         let mut write = NoteWrite { subject, slots: note.slots.clone(), payload };
-        if by_errand {
+        if self.errands.wanted {
             self.errands.waiting.push(Work::Note(write));
             return Ok(());
         }

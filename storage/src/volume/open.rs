@@ -160,7 +160,6 @@ impl Volume {
             kept,
             aside,
             page_cache: PageCache::after(counted.1),
-            in_use: Default::default(),
             flushes: Default::default(),
             creating: Default::default(),
             cold_reads: Default::default(),

@@ -50,7 +50,7 @@ impl Volume {
 
     fn preparation(&self, partition: &PartitionId, bytes: u64) -> Option<Preparation> {
         let now = self.time.now;
-        let entry = self.in_use.by_others(partition, now).then(|| self.logs.get(partition))??;
+        let entry = self.logs.get(partition)?;
         let segment_bytes =
             entry.log.settings().effective_segment_bytes(self.sensor.marks().shape().capacity_bytes);
         let rolls = entry.log.is_roll_due(bytes, segment_bytes, now, self.time.ms());

@@ -40,8 +40,7 @@ impl Volume {
     pub fn synchronise(&mut self, now: Duration, wall_ms: u64) {
         self.time.now = now;
         self.time.steady = Some(Steady::new(now, wall_ms));
-        self.partitions().iter().for_each(|partition| self.finish_rework(partition));
-        self.logs.values_mut().for_each(|entry| entry.log.bound_times(wall_ms));
+        self.logs.values_mut().for_each(|entry| entry.bound_times(wall_ms));
     }
 
     /// Estimates the space that retention alone will free. Producers then wait for it instead of being
@@ -65,7 +64,7 @@ impl Volume {
         let trims = trims(&plan);
         let (mut freed, mut segments, mut more) = (0u64, 0usize, trims.len() > TRIMS_A_TURN);
         for (partition, deletions) in trims.iter().take(TRIMS_A_TURN) {
-            if self.is_locked(partition) && (pressed.is_none() || self.spares_others(partition)) {
+            if self.is_locked(partition) && (pressed.is_none() || self.hands_out_reworks()) {
                 more = true;
                 continue;
             }

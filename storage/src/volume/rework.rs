@@ -1,4 +1,4 @@
-//! Cuts, repairs and other changes of a log that wait for the device. An errand does them while other logs get records.
+//! Cuts, repairs and other changes of a log that wait for the device. An errand does them.
 //!
 //! The errand gets the log itself, and does the same steps that the owner would do. Meanwhile a copy of the log's former
 //! state answers questions about it. Any call that needs the log itself first waits for the rework, or does it.
@@ -150,6 +150,8 @@ pub(super) struct Away {
     ended: Vec<(LogErrand, Result<(), DiskError>)>,
     /// The high watermark, if the owner has set it meanwhile.
     pub(super) high_watermark: Offset,
+    /// The earliest cluster time that was set meanwhile.
+    time_set_ms: Option<u64>,
     /// Bytes that the rework will free.
     frees: u64,
     pub(super) keeps_records: bool,
@@ -161,6 +163,14 @@ impl Entry {
         match &mut self.away {
             Some(away) => away.ended.push((errand, result)),
             None => self.log.end_errand(&errand, &result),
+        }
+    }
+
+    /// As [`PartitionLog::bound_times`], and again when the log is back.
+    pub(super) fn bound_times(&mut self, now_ms: u64) {
+        self.log.bound_times(now_ms);
+        if let Some(away) = &mut self.away {
+            away.time_set_ms = Some(away.time_set_ms.map_or(now_ms, |before| before.min(now_ms)));
         }
     }
 }
@@ -213,15 +223,12 @@ impl Volume {
     }
 
     pub(super) fn reworks_elsewhere(&self, partition: &PartitionId) -> bool {
-        self.spares_others(partition) && self.log(partition).is_some() && !self.is_reworked(partition)
+        self.hands_out_reworks() && self.log(partition).is_some() && !self.is_reworked(partition)
     }
 
-    /// True if errands do the slow work of this log, because it would delay appends to others. On a full volume the owner
-    /// does it, because only it has the spare files. No append waits then.
-    pub(super) fn spares_others(&self, partition: &PartitionId) -> bool {
-        self.errands.wanted
-            && self.in_use.by_others(partition, self.time.now)
-            && self.sensor.view().level < DiskLevel::ReadOnly
+    /// On a full volume the owner does the reworks, because only it has the spare files. No append waits then.
+    pub(super) fn hands_out_reworks(&self) -> bool {
+        self.errands.wanted && self.sensor.view().level < DiskLevel::ReadOnly
     }
 
     /// True if a trim would leave no record in the log.
@@ -249,8 +256,9 @@ impl Volume {
         entry.log.close_file();
         let bench = Bench { log, step, now, wall_ms, capacity_bytes, removals: Vec::new(), outcome: None };
         let bench = SharedBench(Arc::new(Mutex::new(Some(bench))));
-        let (ended, high_watermark) = (Vec::new(), Offset::ZERO);
-        entry.away = Some(Away { bench: bench.clone(), ended, high_watermark, frees, keeps_records });
+        let (ended, high_watermark, time_set_ms) = (Vec::new(), Offset::ZERO, None);
+        entry.away =
+            Some(Away { bench: bench.clone(), ended, high_watermark, time_set_ms, frees, keeps_records });
         self.errands.waiting.push(Work::Rework { partition: *partition, bench, kind });
     }
 
@@ -271,10 +279,12 @@ impl Volume {
         let Bench { mut log, step, mut removals, .. } = bench;
         away.ended.iter().for_each(|(errand, result)| log.end_errand(errand, result));
         log.set_high_watermark(away.high_watermark);
+        away.time_set_ms.into_iter().for_each(|ms| log.bound_times(ms));
         let is_free = away.frees.saturating_sub(removals.iter().map(Removal::bytes).sum());
         self.errands.being_emptied -= away.frees;
         self.running_reclaim.bytes_to_come = self.running_reclaim.bytes_to_come.saturating_sub(is_free);
         self.with_log(partition, |former, env| {
+            log.configure(former.settings().clone());
             *former = log;
             env.removals.iter_mut().for_each(|waiting| waiting.append(&mut removals));
         });

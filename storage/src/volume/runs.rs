@@ -71,7 +71,7 @@ impl Volume {
     }
 
     fn write_runs(&mut self, nonces: Vec<RunNonce>) -> Result<(), DiskError> {
-        self.write_note(Subject::Runs, self.runs.encode(&nonces), self.takes_records())?;
+        self.write_note(Subject::Runs, self.runs.encode(&nonces))?;
         self.runs.nonces = nonces;
         Ok(())
     }
@@ -111,7 +111,7 @@ impl Volume {
     /// The error of the disk. The next scrub then begins earlier after a restart.
     pub fn scrub_ended(&mut self, wall_ms: u64) -> Result<(), DiskError> {
         self.runs.scrubbed_ms = Some(wall_ms);
-        self.write_note(Subject::Runs, self.runs.encode(&self.runs.nonces), self.errands.wanted)
+        self.write_note(Subject::Runs, self.runs.encode(&self.runs.nonces))
     }
 }
 

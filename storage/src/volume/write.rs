@@ -48,7 +48,9 @@ impl Volume {
     /// # Errors
     /// The error of the disk. The next tick or the next open completes a deletion that has started.
     pub fn delete_partition(&mut self, partition: &PartitionId) -> Result<u64, DiskError> {
-        self.mark_area_deleted(partition)?;
+        if let Some(bytes) = self.mark_area_deleted(partition)?.filter(|_| self.errands.wanted) {
+            return Ok(bytes);
+        }
         if self.logs.contains_key(partition) {
             if let Some(Err(error)) = self.with_log(partition, PartitionLog::mark_deleted) {
                 self.note_failure(&error, 0);
@@ -70,7 +72,9 @@ impl Volume {
 
     /// True if [`Volume::delete_partition`] would wait for an errand now.
     pub fn is_locked(&self, partition: &PartitionId) -> bool {
-        self.is_reworked(partition) || self.logs.get(partition).is_some_and(Entry::is_locked)
+        self.is_reworked(partition)
+            || self.logs.get(partition).is_some_and(Entry::is_locked)
+            || self.areas.get(partition).is_some_and(|entry| entry.area.checkpoint_file().is_locked())
     }
 
     /// Removes the files of a log that is being deleted.
@@ -209,7 +213,6 @@ impl Volume {
                 self.meter.set(self.ledger.committed_total(), self.accounts.preallocated_bytes);
                 self.note_success();
                 let now = self.time.now;
-                self.in_use.note(*partition, now);
                 if let Some(entry) = self.logs.get_mut(partition) {
                     (entry.appended_at, entry.prepared) = (now, None);
                     entry.since_checkpoint_bytes += bytes;

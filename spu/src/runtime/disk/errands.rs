@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use plimsoll_host::{Clock, Host};
+use plimsoll_host::{Clock, Host, Seats};
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_storage::volume::{Errand, ErrandDone, ErrandKind, Finished};
 use tokio::sync::mpsc;
 
+use crate::runtime::busy_poll::BusyPoll;
 use crate::runtime::replica::{Replica, Role};
 use crate::runtime::work::{Pulse, Work};
 use crate::runtime::worker::Worker;
@@ -46,17 +47,24 @@ pub(in crate::runtime) struct Errands {
 }
 
 impl Errands {
-    /// Starts one thread for each kind of errand. The threads end with the worker.
-    pub(in crate::runtime) fn start(host: &Host, worker: &mpsc::Sender<Work>, pulse: &Pulse) -> Self {
-        let lane = |name| {
+    /// Starts one thread for each kind of errand. The threads end with the worker. The one for flushes may stay awake
+    /// while the worker has `guests`.
+    pub(in crate::runtime) fn start(
+        host: &Host,
+        worker: &mpsc::Sender<Work>,
+        pulse: &Pulse,
+        guests: Option<&Seats>,
+    ) -> Self {
+        let lane = |kind, name| {
             let (queue, errands) = mpsc::channel(QUEUE);
             // The worker ends when its queue has no sender left. This weak sender does not keep it alive.
             let worker = worker.downgrade();
             let (clock, pulse) = (host.clock.clone(), pulse.clone());
-            host.tasks.spawn_lane(name, move || Box::pin(run(errands, worker, clock, pulse)));
+            let guests = guests.filter(|_| kind == ErrandKind::Flush).cloned();
+            host.tasks.spawn_lane(name, move || Box::pin(run(errands, worker, clock, pulse, guests)));
             Lane { queue, later: VecDeque::new() }
         };
-        let lanes = LANES.map(|(kind, name)| (kind, lane(name))).into();
+        let lanes = LANES.map(|(kind, name)| (kind, lane(kind, name))).into();
         Self { lanes, under_way: 0, moved_at: Duration::ZERO }
     }
 
@@ -74,8 +82,13 @@ async fn run(
     worker: mpsc::WeakSender<Work>,
     clock: Clock,
     pulse: Pulse,
+    guests: Option<Seats>,
 ) {
-    while let Some(errand) = errands.recv().await {
+    let mut poll = BusyPoll::default();
+    loop {
+        let has_guests = guests.as_ref().is_some_and(|seats| seats.taken() > 0);
+        let errand = if has_guests { poll.receive(&clock, &mut errands).await } else { errands.recv().await };
+        let Some(errand) = errand else { return };
         let (kind, began) = (errand.kind(), clock.now());
         let Some(done) = errand.run() else { return };
         if matches!(kind, ErrandKind::Sync | ErrandKind::Flush) {
@@ -120,7 +133,10 @@ impl Worker {
                     self.serve_waiting_fetches(&partition);
                     self.find_oldest_of(partition);
                 }
-                Finished::Created => self.reconcile(),
+                Finished::Created => {
+                    self.reconcile();
+                    self.release_held();
+                }
                 Finished::Reworked(partition, result) => {
                     self.on_reworked(&partition, result);
                     self.go_on_with(partition);

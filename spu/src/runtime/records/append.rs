@@ -8,7 +8,7 @@ use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{self, Acks, ErrorDetail, Reason, produce_response};
 use plimsoll_storage::log::{AppendError, Appended};
 use plimsoll_storage::space::Refusal;
-use plimsoll_storage::volume::DamagedRange;
+use plimsoll_storage::volume::{Backlog, DamagedRange};
 
 use crate::runtime::figures::Stopwatch;
 use crate::runtime::job::ProduceJob;
@@ -19,12 +19,14 @@ use crate::runtime::worker::Worker;
 
 /// Largest number of appends in one partition that wait for followers.
 pub(in crate::runtime) const WAITING_ACKS_MAX: usize = 65_536;
+/// Longest pause of held batches while too many bytes wait for the disk. Each step of write-back ends it sooner.
+const BACKLOG_PAUSE: Duration = Duration::from_millis(50);
 
 /// Batches that wait until there is room for them, in the order of their appends.
 #[derive(Default)]
 pub(in crate::runtime) struct Held {
     queue: VecDeque<QueuedProduce>,
-    /// Batches of logs that an errand has. They are older than those of their log in `queue`, and delay no other log.
+    /// Batches of logs that an errand has or creates. They are older than those of their log in `queue`, and delay no other log.
     for_reworks: BTreeMap<PartitionId, Vec<QueuedProduce>>,
     bytes: usize,
     /// Time of the next try to append the first one.
@@ -83,12 +85,16 @@ impl Worker {
     pub(in crate::runtime) fn release_held(&mut self) {
         let Held { queue, for_reworks, .. } = &mut self.pending.held;
         for_reworks.retain(|partition, batches| {
-            if !self.volume.is_reworked(partition) {
+            if !(self.volume.is_reworked(partition) || self.pending.creating.contains(partition)) {
                 batches.drain(..).rev().for_each(|queued| queue.push_front(queued));
             }
             !batches.is_empty()
         });
         while let Some(queued) = self.pending.held.queue.pop_front() {
+            if self.volume.backlog() == Backlog::Full {
+                self.pending.held.look_again_at = self.now() + BACKLOG_PAUSE;
+                return self.pending.held.queue.push_front(queued);
+            }
             let bytes = queued.job.batch.bytes().len();
             if let Some(queued) = self.try_produce(queued) {
                 self.pending.held.queue.push_front(queued);
@@ -101,7 +107,8 @@ impl Worker {
     /// Appends or refuses the batch, or holds it for the end of a rework. Gives it back if it has to wait for room.
     fn try_produce(&mut self, mut queued: QueuedProduce) -> Option<QueuedProduce> {
         let (held, partition) = (&mut self.pending.held, queued.job.partition);
-        if self.volume.is_reworked(&partition) || held.for_reworks.contains_key(&partition) {
+        let is_away = self.volume.is_reworked(&partition) || self.pending.creating.contains(&partition);
+        if is_away || held.for_reworks.contains_key(&partition) {
             held.until_reworked(queued);
             return None;
         }

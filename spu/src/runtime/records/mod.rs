@@ -23,6 +23,8 @@ pub(in crate::runtime) struct Pending {
     pub(in crate::runtime) pace: Pace,
     /// Requests that wait for an errand.
     pub(in crate::runtime) postponed: Vec<Work>,
+    /// Logs that errands create. Requests of clients for them wait.
+    pub(in crate::runtime) creating: BTreeSet<PartitionId>,
     /// Fetchers that wait for their positions, each with its leader.
     pub(in crate::runtime) fetchers: Vec<(SpuId, oneshot::Sender<Vec<ReplicaPosition>>)>,
     /// Logs with new records, or with records that need a sync, since the end of the last turn.

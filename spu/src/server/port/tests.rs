@@ -160,9 +160,9 @@ async fn a_volume_that_hangs_does_not_silence_the_connections_on_its_lane() {
         consumer.records().await.unwrap();
     };
     served.until_guests(2, passes).await;
-    let held = served.cluster.node(1).disk.hold_syncs();
+    let held = served.cluster.node(1).disk.hold_writes();
     producer.send(batch(b"hangs")).await;
-    let refusal = consumer.records().await.expect_err("the record is not synced");
+    let refusal = consumer.records().await.expect_err("the record is not written");
     assert_eq!(refusal.reason(), v1::Reason::VolumeFailed, "{refusal:?}");
     // The session of the producer still reads and answers.
     producer.send(Bytes::from_static(b"no batch")).await;

@@ -38,6 +38,7 @@ pub(super) struct Image {
     pub(super) dropped: super::pages::Dropped,
     /// Syncs of files wait until this is set.
     pub(super) syncs_held: Option<Arc<OnceLock<()>>>,
+    pub(super) writes_held: Option<Arc<OnceLock<()>>>,
 }
 
 impl Image {
@@ -65,6 +66,7 @@ impl Image {
             is_cold: false,
             dropped: super::pages::Dropped::default(),
             syncs_held: None,
+            writes_held: None,
         }
     }
 

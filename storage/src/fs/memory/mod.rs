@@ -225,6 +225,11 @@ impl MemoryDisk {
         Arc::clone(self.image().syncs_held.insert(Arc::default()))
     }
 
+    /// As [`Self::hold_syncs`], for writes. A filesystem that is frozen does that.
+    pub fn hold_writes(&self) -> Arc<OnceLock<()>> {
+        Arc::clone(self.image().writes_held.insert(Arc::default()))
+    }
+
     /// From now on files say that the page cache has none of their bytes.
     pub fn set_cold(&self) {
         self.image().is_cold = true;
@@ -401,6 +406,8 @@ impl DiskFile for MemoryFile {
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> Result<(), DiskError> {
+        let held = self.disk.image().writes_held.clone();
+        held.iter().for_each(|held| *held.wait());
         self.bring(offset, bytes.len(), true);
         self.changing("write")?.write(self.inode, bytes, offset)
     }

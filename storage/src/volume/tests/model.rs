@@ -159,7 +159,6 @@ fn step(mut volume: Volume, disk: &MemoryDisk, model: &mut Model, op: &Op) -> Vo
             model.synced = end;
         }
         Op::SyncSoon => {
-            volume.in_use.note(partition(1), Duration::from_millis(model.now));
             volume.sync_soon(&partition(0));
         }
         Op::TrimTo(share) => {

@@ -1,4 +1,4 @@
-//! While another log gets records, the owner reads nothing from the device and creates no segment.
+//! With errands, the owner reads nothing from the device and creates no segment.
 
 use std::time::Duration;
 
@@ -129,10 +129,10 @@ fn an_append_waits_only_once_for_a_segment_that_the_errand_could_not_create() {
 }
 
 #[test]
-fn a_log_that_is_alone_needs_no_errand() {
+fn a_log_that_is_alone_gets_an_errand_too() {
     let (disk, mut volume) = busy([]);
     disk.drop_pages();
-    assert!(!volume.prepare_soon(&partition(BUSY), 1 << 30, 5 * S, WALL_MS));
+    assert!(volume.prepare_soon(&partition(BUSY), 1 << 30, 5 * S, WALL_MS));
 }
 
 #[test]

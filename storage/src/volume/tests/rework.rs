@@ -1,4 +1,4 @@
-//! Cuts, repairs and trims that errands do while another log gets records.
+//! Cuts, repairs and trims that errands do.
 
 use std::time::Duration;
 
@@ -254,4 +254,17 @@ fn an_area_overwrites_nothing_before_an_errand_has_saved_its_new_start() {
         let volume = after_power_loss(&disk, volume);
         assert_eq!(volume.offsets(&area).unwrap().group("g").unwrap().group.unwrap().changed_ms, committed);
     }
+}
+
+#[test]
+fn new_settings_and_a_new_cluster_time_wait_for_no_rework_and_count_afterwards() {
+    let ((_disk, mut volume), log) = (filled(), partition(LOG));
+    assert!(volume.rework_soon(&log, Rework::Truncate(offset(90))));
+    let settings = LogSettings { retention_age_max: Some(S), ..small_segments() };
+    volume.configure(&log, settings.clone());
+    volume.synchronise(S, WALL_MS - 5000);
+    assert!(volume.is_reworked(&log));
+    assert_eq!(finish(&mut volume), reworked());
+    let log = &volume.logs[&log].log;
+    assert_eq!((log.settings(), log.active().last_append_ms), (&settings, WALL_MS - 5000));
 }

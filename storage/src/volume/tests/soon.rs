@@ -1,4 +1,4 @@
-//! Syncs, new logs and reads that errands do while another log gets records.
+//! Syncs, new logs and reads that errands do.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::log::{AppendError, LogSettings};
 use crate::offsets::{Change, GroupValue, OffsetsError};
-use crate::volume::{ErrandDone, ErrandKind, Finished, ReplicaGuards, Volume};
+use crate::volume::{ErrandDone, ErrandKind, Finished, ReplicaGuards, Rework, Volume};
 
 pub(super) const S: Duration = Duration::from_secs(1);
 pub(super) const LOG: u32 = 0;
@@ -74,7 +74,6 @@ pub(super) fn after_power_loss(disk: &MemoryDisk, volume: Volume) -> Volume {
 #[test]
 fn one_errand_syncs_many_logs_and_what_it_covers_survives_a_power_loss() {
     let (disk, mut volume) = busy([LOG, AREA]);
-    assert!(!volume.sync_soon(&partition(BUSY)), "no other log would wait");
     let mut ends = [0, 0];
     // The last round begins new segments.
     for batches in [1, 1, 100] {
@@ -188,6 +187,41 @@ fn an_errand_creates_a_log_once_and_durably() {
         assert_eq!(volume.is_offsets_area(&new), index == AREA);
         assert!(!volume.create_soon(new, &settings_of(index)), "it would replace the files");
         assert!(after_power_loss(&disk, volume).log(&new).is_some());
+    }
+}
+
+#[test]
+fn errands_also_work_for_the_first_log_of_a_volume() {
+    let (mut volume, _) = open(shared(&MemoryDisk::new(MemoryDiskSettings::plain(64 << 20))), S);
+    volume.want_errands();
+    assert!(volume.create_soon(partition(LOG), &settings_of(LOG)));
+    assert_eq!(finish(&mut volume), [Finished::Created]);
+    append(&mut volume, LOG, 2);
+    assert!(volume.sync_soon(&partition(LOG)));
+    assert_eq!((finish(&mut volume), durable(&volume, LOG)), (vec![Finished::Synced(partition(LOG))], 2));
+    assert!(volume.rework_soon(&partition(LOG), Rework::Truncate(offset(1))));
+}
+
+#[test]
+fn an_errand_removes_a_deleted_log_before_another_creates_it_again() {
+    for (index, comes_back) in [(LOG, false), (LOG, true), (AREA, false), (AREA, true)] {
+        let ((disk, mut volume), log) = (busy([index]), partition(index));
+        append(&mut volume, index, 3);
+        volume.sync(&log).unwrap();
+        // Any sync of the owner would fail.
+        disk.set_sync_fails(true);
+        assert!(volume.delete_partition(&log).unwrap() > 0);
+        assert!(!comes_back || volume.create_soon(log, &settings_of(index)));
+        disk.set_sync_fails(false);
+        let finished = finish(&mut volume);
+        assert_eq!((volume.log(&log), volume.facts().pending_bytes), (None, 0));
+        if comes_back {
+            assert_eq!(finished, [Finished::Created]);
+            assert!(volume.create_soon(log, &settings_of(index)));
+            assert_eq!(finish(&mut volume), [Finished::Created]);
+        }
+        let end = after_power_loss(&disk, volume).log(&log).map(|log| log.log_end);
+        assert_eq!(end, comes_back.then(|| offset(0)));
     }
 }
 
