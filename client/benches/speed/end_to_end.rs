@@ -6,12 +6,12 @@ use super::echo::Process;
 use super::figures::{Bar, figure, median, permille, ratios};
 use super::nats::Nats;
 use super::ours::{Ours, Result};
-use super::paced::{PACED_RECORDS, through_ours};
+use super::paced::through_ours;
 use super::peer::{Peer, started};
 use super::rabbit::Rabbit;
 use super::redis::Redis;
 use super::round::{FEW_ROUNDS, ROUNDS, VOLUME_BYTES};
-use super::turns::{Entrant, Times, WARM_UP, in_turns, of_rounds};
+use super::turns::{Entrant, Times, in_turns, of_rounds};
 
 const SERVERS: [&str; 5] = ["ours", "grpc", "echo", "redis", "nats"];
 
@@ -19,11 +19,6 @@ type Row = (&'static str, fn(Times) -> f64);
 
 const P50: Row = ("p50", |times| median(&times.latencies_us));
 const P99: Row = ("p99", |mut times| permille(&mut times.latencies_us, 990));
-/// The median of the turns. One long stall of the machine decides the p99 of a round, but not this.
-const TURN_P99: Row = ("turn_p99", |mut times| {
-    let turns = times.latencies_us.chunks_mut((PACED_RECORDS - WARM_UP) as usize);
-    median(&turns.map(|turn| permille(turn, 990)).collect::<Vec<_>>())
-});
 
 pub(crate) async fn run() -> Result<()> {
     let (mut rounds, mut rabbit) = (Vec::new(), Vec::new());
@@ -42,7 +37,7 @@ pub(crate) async fn run() -> Result<()> {
     for (server, values) in of_servers(|times| times.processor_s) {
         figure(&format!("{server}_end_to_end_cpu_s"), &values, Bar::None);
     }
-    for (row, value) in [P50, P99, TURN_P99] {
+    for (row, value) in [P50, P99] {
         let servers = of_servers(value);
         for (server, values) in &servers {
             figure(&format!("{server}_end_to_end_{row}_us"), values, Bar::None);

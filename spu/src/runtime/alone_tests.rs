@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use plimsoll_proto::v1::{self, Acks};
 
-use super::beside_tests::{NEW, OTHER, add_topic, goes_on};
+use super::beside_tests::{NEW, OTHER, add_topic, goes_on, one_batch};
 use super::testing::{LIMIT, PARTITION, TestCluster, batch, config, job, read, values};
-use super::{FetchFrom, ListOffsetsJob, ProduceJob, ProduceResult};
+use super::{FetchFrom, FetchJob, ListOffsetsJob, ProduceJob, ProduceResult};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_sync_of_the_only_log_delays_no_read_and_no_further_append() {
@@ -49,8 +49,13 @@ async fn a_new_topic_on_an_idle_volume_does_not_delay_the_first_record_of_anothe
     let mut listed =
         pin!(handle.list_offsets(ListOffsetsJob { partition: NEW, timestamp_ms: None, any_replica: false }));
     clock.timeout(Duration::from_millis(1), &mut listed).await.unwrap_err();
+    // `wait_max` limits the wait for new records, not the wait for the disk.
+    let fetch = FetchJob { partition: NEW, wait_max: Duration::ZERO, ..one_batch(FetchFrom::Earliest) };
+    let mut fetched = pin!(handle.fetch(fetch));
+    clock.timeout(Duration::from_millis(1), &mut fetched).await.unwrap_err();
     goes_on(&cluster, OTHER).await;
     held.set(()).unwrap();
     assert!(matches!(first.await, Ok(ProduceResult::Ack(_))));
     assert_eq!(listed.await.unwrap().log_start, 0);
+    assert_eq!(fetched.await.unwrap().log_start.get(), 0);
 }

@@ -54,7 +54,7 @@ pub(super) async fn goes_on(cluster: &TestCluster, partition: PartitionId) {
     assert!(matches!(answer, ProduceResult::Ack(_)), "{answer:?}");
 }
 
-fn one_batch(from: FetchFrom) -> FetchJob {
+pub(super) fn one_batch(from: FetchFrom) -> FetchJob {
     FetchJob {
         partition: OTHER,
         from,

@@ -220,8 +220,7 @@ impl Worker {
 
     fn takes_produce(&self, now: Duration) -> bool {
         let (count, bytes) = self.pending.held.size();
-        let is_due = self.pending.pace.next_at(self.volume.backlog()).is_some_and(|at| at <= now);
-        count < HELD_MAX && bytes < HELD_BYTES_MAX && is_due
+        count < HELD_MAX && bytes < HELD_BYTES_MAX && self.may_append(now)
     }
 
     pub(super) fn now(&self) -> Duration {
@@ -233,7 +232,7 @@ impl Worker {
         if self.levels_matter() {
             next = now + TICK;
         }
-        let paced = self.pending.pace.next_at(self.volume.backlog()).filter(|at| *at > now);
+        let paced = self.next_append_at().filter(|at| *at > now);
         for due in [self.pending.held.due(), paced].into_iter().flatten() {
             next = next.min(due);
         }

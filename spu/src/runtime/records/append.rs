@@ -8,7 +8,7 @@ use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{self, Acks, ErrorDetail, Reason, produce_response};
 use plimsoll_storage::log::{AppendError, Appended};
 use plimsoll_storage::space::Refusal;
-use plimsoll_storage::volume::{Backlog, DamagedRange};
+use plimsoll_storage::volume::DamagedRange;
 
 use crate::runtime::figures::Stopwatch;
 use crate::runtime::job::ProduceJob;
@@ -27,7 +27,7 @@ const BACKLOG_PAUSE: Duration = Duration::from_millis(50);
 pub(in crate::runtime) struct Held {
     queue: VecDeque<QueuedProduce>,
     /// Batches of logs that an errand has or creates. They are older than those of their log in `queue`, and delay no other log.
-    for_reworks: BTreeMap<PartitionId, Vec<QueuedProduce>>,
+    for_errands: BTreeMap<PartitionId, Vec<QueuedProduce>>,
     bytes: usize,
     /// Time of the next try to append the first one.
     look_again_at: Duration,
@@ -36,12 +36,12 @@ pub(in crate::runtime) struct Held {
 impl Held {
     /// Number and bytes of the batches.
     pub(in crate::runtime) fn size(&self) -> (usize, usize) {
-        (self.queue.len() + self.for_reworks.values().map(Vec::len).sum::<usize>(), self.bytes)
+        (self.queue.len() + self.for_errands.values().map(Vec::len).sum::<usize>(), self.bytes)
     }
 
-    fn until_reworked(&mut self, queued: QueuedProduce) {
+    fn until_errand_ends(&mut self, queued: QueuedProduce) {
         self.bytes += queued.job.batch.bytes().len();
-        self.for_reworks.entry(queued.job.partition).or_default().push(queued);
+        self.for_errands.entry(queued.job.partition).or_default().push(queued);
     }
 
     /// Time of the next try, if a batch waits.
@@ -50,8 +50,8 @@ impl Held {
     }
 
     pub(in crate::runtime) fn take_all(&mut self) -> VecDeque<QueuedProduce> {
-        let Self { queue, for_reworks, .. } = std::mem::take(self);
-        for_reworks.into_values().flatten().chain(queue).collect()
+        let Self { queue, for_errands, .. } = std::mem::take(self);
+        for_errands.into_values().flatten().chain(queue).collect()
     }
 }
 
@@ -72,7 +72,6 @@ impl From<ErrorDetail> for NotAppended {
 
 impl Worker {
     pub(in crate::runtime) fn on_produce(&mut self, queued: QueuedProduce) {
-        self.pending.pace.took(queued.job.batch.size(), self.volume.backlog(), self.now());
         // Held batches go first: batches are appended in the order of the queue.
         let waits = if self.pending.held.queue.is_empty() { self.try_produce(queued) } else { Some(queued) };
         if let Some(queued) = waits {
@@ -83,16 +82,17 @@ impl Worker {
 
     /// Appends held batches in order, until one has to wait longer.
     pub(in crate::runtime) fn release_held(&mut self) {
-        let Held { queue, for_reworks, .. } = &mut self.pending.held;
-        for_reworks.retain(|partition, batches| {
-            if !(self.volume.is_reworked(partition) || self.pending.creating.contains(partition)) {
-                batches.drain(..).rev().for_each(|queued| queue.push_front(queued));
+        for (partition, batches) in std::mem::take(&mut self.pending.held.for_errands) {
+            if self.is_with_errand(&partition) {
+                self.pending.held.for_errands.insert(partition, batches);
+            } else {
+                batches.into_iter().rev().for_each(|queued| self.pending.held.queue.push_front(queued));
             }
-            !batches.is_empty()
-        });
+        }
         while let Some(queued) = self.pending.held.queue.pop_front() {
-            if self.volume.backlog() == Backlog::Full {
-                self.pending.held.look_again_at = self.now() + BACKLOG_PAUSE;
+            let now = self.now();
+            if !self.may_append(now) {
+                self.pending.held.look_again_at = self.next_append_at().unwrap_or(now + BACKLOG_PAUSE);
                 return self.pending.held.queue.push_front(queued);
             }
             let bytes = queued.job.batch.bytes().len();
@@ -104,12 +104,26 @@ impl Worker {
         }
     }
 
-    /// Appends or refuses the batch, or holds it for the end of a rework. Gives it back if it has to wait for room.
+    /// Time from which the pace allows the next append. `None` until the disk has taken more.
+    pub(in crate::runtime) fn next_append_at(&self) -> Option<Duration> {
+        self.pending.pace.next_at(self.volume.backlog())
+    }
+
+    /// The pace is the same for held batches and for new ones.
+    pub(in crate::runtime) fn may_append(&self, now: Duration) -> bool {
+        self.next_append_at().is_some_and(|at| at <= now)
+    }
+
+    /// True while an errand has this log or creates it.
+    fn is_with_errand(&self, partition: &PartitionId) -> bool {
+        self.volume.is_reworked(partition) || self.pending.creating.contains(partition)
+    }
+
+    /// Appends or refuses the batch, or holds it for the end of an errand. Gives it back if it has to wait for room.
     fn try_produce(&mut self, mut queued: QueuedProduce) -> Option<QueuedProduce> {
-        let (held, partition) = (&mut self.pending.held, queued.job.partition);
-        let is_away = self.volume.is_reworked(&partition) || self.pending.creating.contains(&partition);
-        if is_away || held.for_reworks.contains_key(&partition) {
-            held.until_reworked(queued);
+        let partition = queued.job.partition;
+        if self.is_with_errand(&partition) || self.pending.held.for_errands.contains_key(&partition) {
+            self.pending.held.until_errand_ends(queued);
             return None;
         }
         let outcome = match queued.refused.take() {
@@ -124,7 +138,7 @@ impl Worker {
                 return Some(queued);
             }
             Err(NotAppended::Prepared) => {
-                self.pending.held.until_reworked(queued);
+                self.pending.held.until_errand_ends(queued);
                 return None;
             }
         };
@@ -214,6 +228,7 @@ impl Worker {
         if !appended.duplicate {
             let records = appended.end_offset.get().saturating_sub(appended.base_offset.get());
             replica.tracked.took(job.batch.size(), records);
+            self.pending.pace.took(job.batch.size(), self.volume.backlog(), now);
         }
         let token = AckToken {
             base: appended.base_offset,

@@ -20,7 +20,7 @@ use super::work::Work;
 #[derive(Default)]
 pub(in crate::runtime) struct Pending {
     pub(in crate::runtime) held: Held,
-    pub(in crate::runtime) pace: Pace,
+    pace: Pace,
     /// Requests that wait for an errand.
     pub(in crate::runtime) postponed: Vec<Work>,
     /// Logs that errands create. Requests of clients for them wait.
