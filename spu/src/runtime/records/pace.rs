@@ -30,8 +30,9 @@ impl Pace {
         (backlog != Backlog::Full).then(|| self.all_paid_at(backlog).saturating_sub(AHEAD_MAX))
     }
 
+    /// Notes an appended batch. If it has raised the price, the batches before it do not cost more.
     pub(in crate::runtime) fn took(&mut self, bytes: u64, backlog: Backlog, now: Duration) {
-        *self = Self { paid_at: self.all_paid_at(backlog).max(now), owed_bytes: bytes };
+        *self = Self { paid_at: self.all_paid_at(backlog).clamp(now, now + AHEAD_MAX), owed_bytes: bytes };
     }
 
     fn all_paid_at(&self, backlog: Backlog) -> Duration {
@@ -83,6 +84,15 @@ mod tests {
         pace.took(MIB, Backlog::Large { room_bytes: MIB }, Duration::from_secs(1));
         assert_eq!(pace.next_at(Backlog::Small), Some(Duration::ZERO));
         assert_eq!(pace.next_at(Backlog::Full), None);
+    }
+
+    #[test]
+    fn the_batch_that_makes_the_backlog_large_pays_only_for_itself() {
+        let (mut pace, now, large) =
+            (Pace::default(), Duration::from_secs(1), Backlog::Large { room_bytes: ROOM });
+        pace.took(256 << 10, Backlog::Small, now);
+        pace.took(256 << 10, large, now);
+        assert_eq!(pace.next_at(large).unwrap().saturating_sub(now).as_millis(), 12);
     }
 
     #[test]
