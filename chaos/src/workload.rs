@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use plimsoll_client::{Acks, Client, Delivery, Outcome, Producer, ProducerEvent, Record, StartAt, TopicId};
+use plimsoll_client::{
+    Acks, Client, Delivery, Outcome, ProduceError, Producer, ProducerEvent, Record, StartAt, TopicId,
+};
 use plimsoll_history::{Answer, Event, History, Payload, Promise};
 use plimsoll_host::{Host, Task};
 use plimsoll_proto::ids::PartitionId;
@@ -298,7 +300,9 @@ impl State {
                     }
                 }
                 Err(error) => {
-                    self.failed(&error.to_string());
+                    if !self.allows(&error) {
+                        self.failed(&error.to_string());
+                    }
                     match error.outcome() {
                         Outcome::NotWritten => Answer::Refused,
                         Outcome::Unknown => Answer::Unknown,
@@ -308,6 +312,14 @@ impl State {
             self.evidence.record(Event::Answered { partition, payload, answer });
         }
         self.finished.store(true, Ordering::Release);
+    }
+
+    /// With `acks = leader` a new leader may lack acknowledged records. The SDK then gives up the batches behind them
+    /// whose outcome is unknown.
+    fn allows(&self, error: &ProduceError) -> bool {
+        self.acks == Acks::Leader
+            && error.outcome() == Outcome::Unknown
+            && error.reason() == Some(Reason::OutOfOrderSequence)
     }
 
     fn failed(&self, why: &str) {
