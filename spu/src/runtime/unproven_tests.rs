@@ -3,9 +3,9 @@
 use plimsoll_proto::v1::{self, Acks};
 
 use super::testing::{
-    LIMIT, PARTITION, TestCluster, batch, config, job, produce_when_led, read, restart, values,
+    LIMIT, PARTITION, TestCluster, batch, config, job, produce, produce_when_led, read, restart, values,
 };
-use super::{ControlRequest, FetchFrom};
+use super::{ControlRequest, FetchFrom, ProduceResult};
 
 /// Node 2 has two records, but does not know that the second one is committed. Node 1 leads again with only the first.
 async fn led_by_an_old_copy(change: fn(&mut v1::PartitionInfo)) -> TestCluster {
@@ -253,6 +253,13 @@ async fn an_old_copy_is_not_proven_by_the_low_high_watermark_of_a_new_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_needs_two_truncations_takes_no_high_watermark_after_the_first() {
+    // An errand truncates the log, except on a full volume.
+    for is_full in [false, true] {
+        truncates_twice(is_full).await;
+    }
+}
+
+async fn truncates_twice(is_full: bool) {
     let mut cluster = TestCluster::new(2, 64 << 20, config(2, 1)).await;
     write(&cluster, 1, 1, "a").await;
     fetch_until(&cluster, 2, |now| now.log_end == 1).await;
@@ -261,9 +268,16 @@ async fn a_log_that_needs_two_truncations_takes_no_high_watermark_after_the_firs
             cluster.lead(leader);
         }
         write(&cluster, usize::try_from(leader).unwrap(), epoch, value).await;
+        if is_full && epoch == 3 {
+            cluster.node(1).disk.take_all_bytes();
+            let lost = || produce(cluster.node(1), job(epoch, Acks::Leader, batch(&[b'x'; 4000])));
+            while matches!(lost().await, ProduceResult::Ack(_)) {}
+        }
     }
     cluster.change(|partition| partition.in_sync = vec![2]);
     fetch_until(&cluster, 2, |now| now.high_watermark == 3).await;
+    fetch_until(&cluster, 1, |now| now.log_end <= 2).await;
+    cluster.node(1).disk.release();
     fetch_until(&cluster, 1, |now| now.high_watermark == 3).await;
     assert_eq!(values(&read(cluster.node(1), FetchFrom::Earliest, true).await.unwrap()), ["a", "b", "c"]);
     let kept = plimsoll_storage::fs::Disk::list(&cluster.node(1).disk, "set-aside");
