@@ -9,9 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
-use plimsoll_client::{
-    Acks, Client, Delivery, Outcome, ProduceError, Producer, ProducerEvent, Record, StartAt, TopicId,
-};
+use plimsoll_client::{Acks, Client, Delivery, Outcome, Producer, ProducerEvent, Record, StartAt, TopicId};
 use plimsoll_history::{Answer, Event, History, Payload, Promise};
 use plimsoll_host::{Host, Task};
 use plimsoll_proto::ids::PartitionId;
@@ -300,7 +298,7 @@ impl State {
                     }
                 }
                 Err(error) => {
-                    if !self.allows(&error) {
+                    if !promise_allows(self.acks, error.outcome(), error.reason()) {
                         self.failed(&error.to_string());
                     }
                     match error.outcome() {
@@ -312,14 +310,6 @@ impl State {
             self.evidence.record(Event::Answered { partition, payload, answer });
         }
         self.finished.store(true, Ordering::Release);
-    }
-
-    /// With `acks = leader` a new leader may lack acknowledged records. The SDK then gives up the batches behind them
-    /// whose outcome is unknown.
-    fn allows(&self, error: &ProduceError) -> bool {
-        self.acks == Acks::Leader
-            && error.outcome() == Outcome::Unknown
-            && error.reason() == Some(Reason::OutOfOrderSequence)
     }
 
     fn failed(&self, why: &str) {
@@ -365,6 +355,12 @@ impl State {
             }
         }
     }
+}
+
+/// With `acks = leader` a new leader may lack acknowledged records. The SDK then gives up the batches behind them
+/// whose outcome is unknown. Every other error of a delivery fails the scenario.
+fn promise_allows(acks: Acks, outcome: Outcome, reason: Option<Reason>) -> bool {
+    acks == Acks::Leader && outcome == Outcome::Unknown && reason == Some(Reason::OutOfOrderSequence)
 }
 
 /// Makes a record that differs from every other record.
@@ -453,5 +449,24 @@ impl Reader {
     /// The reason why the consumer ended too early, if it did.
     pub fn failed(&self) -> Option<String> {
         self.failed.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_batch_behind_records_that_one_leader_acknowledged_may_fail() {
+        let gap = Some(Reason::OutOfOrderSequence);
+        assert!(promise_allows(Acks::Leader, Outcome::Unknown, gap));
+        for (acks, outcome, reason) in [
+            (Acks::All, Outcome::Unknown, gap),
+            (Acks::Leader, Outcome::NotWritten, gap),
+            (Acks::Leader, Outcome::Unknown, Some(Reason::TimedOut)),
+            (Acks::Leader, Outcome::Unknown, None),
+        ] {
+            assert!(!promise_allows(acks, outcome, reason), "{acks:?} {outcome:?} {reason:?}");
+        }
     }
 }
