@@ -411,3 +411,37 @@ async fn leaders_and_followers_take_no_more_than_the_page_cache_may_hold() {
         goes_on(&cluster, PARTITION).await;
     }
 }
+
+/// The test demands a least time, which a busy machine can't make it miss.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn batches_that_waited_for_a_new_log_keep_the_pace_of_a_slow_disk() {
+    let tuning = VolumeTuning { dirty_bytes_max: 16 << 20, ..VolumeTuning::default() };
+    let mut cluster = TestCluster::on(Host::real(), 1, 1 << 30, config(1, 1), tuning).await;
+    goes_on(&cluster, PARTITION).await;
+    let (clock, handle) = (cluster.host.clock.clone(), cluster.node(1).handle.clone());
+    let half_mib = job(1, Acks::Leader, batch(&vec![b'v'; 512 << 10]));
+    // Write-back stands still, with more than half of the limit before it.
+    let write_back = cluster.node(1).disk.hold_write_back();
+    for _ in 0..17 {
+        produce_when_led(cluster.node(1), half_mib.clone()).await;
+    }
+    let creation = cluster.node(1).disk.hold_syncs();
+    add_topic(&mut cluster, NEW);
+    let mut waiting = Vec::new();
+    for _ in 0..8 {
+        waiting.push(handle.produce(ProduceJob { partition: NEW, ..half_mib.clone() }).await);
+    }
+    // The lane takes batches in order, so it holds all eight when it answers this one.
+    produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"x"))).await;
+    handle.heartbeat_answered(clock.now());
+    let released_at = clock.now();
+    creation.set(()).unwrap();
+    for answer in waiting {
+        let answer = clock.timeout(LIMIT, answer).await.unwrap().unwrap();
+        assert!(matches!(answer, ProduceResult::Ack(_)), "{answer:?}");
+    }
+    // Seven of them cost at least 25 ms each before the last one may go.
+    let took = clock.now().saturating_sub(released_at);
+    write_back.set(()).unwrap();
+    assert!(took >= Duration::from_millis(170), "{took:?}");
+}

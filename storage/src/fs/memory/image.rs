@@ -39,6 +39,7 @@ pub(super) struct Image {
     /// Syncs of files wait until this is set.
     pub(super) syncs_held: Option<Arc<OnceLock<()>>>,
     pub(super) writes_held: Option<Arc<OnceLock<()>>>,
+    pub(super) write_back_held: Option<Arc<OnceLock<()>>>,
 }
 
 impl Image {
@@ -67,6 +68,7 @@ impl Image {
             dropped: super::pages::Dropped::default(),
             syncs_held: None,
             writes_held: None,
+            write_back_held: None,
         }
     }
 

@@ -230,6 +230,11 @@ impl MemoryDisk {
         Arc::clone(self.image().writes_held.insert(Arc::default()))
     }
 
+    /// As [`Self::hold_syncs`], for write-back alone.
+    pub fn hold_write_back(&self) -> Arc<OnceLock<()>> {
+        Arc::clone(self.image().write_back_held.insert(Arc::default()))
+    }
+
     /// From now on files say that the page cache has none of their bytes.
     pub fn set_cold(&self) {
         self.image().is_cold = true;
@@ -437,6 +442,8 @@ impl DiskFile for MemoryFile {
     }
 
     fn start_write(&self, offset: u64, len: u64) {
+        let held = self.disk.image().write_back_held.clone();
+        held.iter().for_each(|held| *held.wait());
         self.wait_for_device();
         if let Ok(mut image) = self.live("write") {
             image.start_write(self.inode, offset, len);
