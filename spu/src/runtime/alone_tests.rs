@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use plimsoll_proto::v1::{self, Acks};
 
-use super::beside_tests::{NEW, OTHER, add_topic, goes_on, one_batch};
+use super::beside_tests::{NEW, OTHER, add_topic, begin_topic, goes_on, one_batch};
 use super::testing::{LIMIT, PARTITION, TestCluster, batch, config, job, read, values};
 use super::{FetchFrom, FetchJob, ListOffsetsJob, ProduceJob, ProduceResult};
 
@@ -39,11 +39,7 @@ async fn a_new_topic_on_an_idle_volume_does_not_delay_the_first_record_of_anothe
     let created = async { while !handle.standing(&OTHER).await.unwrap().held {} };
     clock.timeout(LIMIT, created).await.unwrap();
     let held = cluster.node(1).disk.hold_syncs();
-    add_topic(&mut cluster, NEW);
-    for _ in 0..20 {
-        let standing = clock.timeout(LIMIT, handle.standing(&NEW)).await.expect("the lane answers");
-        assert!(!standing.unwrap().held, "its files are not durable yet");
-    }
+    begin_topic(&mut cluster, NEW).await;
     // Requests for the new log are not refused. They wait.
     let first = handle.produce(ProduceJob { partition: NEW, ..job(1, Acks::All, batch(b"first")) }).await;
     let mut listed =

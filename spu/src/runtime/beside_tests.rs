@@ -3,11 +3,13 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use plimsoll_host::Host;
 use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_proto::v1::{self, AckMeaning, Acks, Outcome};
 use plimsoll_storage::fs::{Disk, OpenMode};
 use tokio::sync::oneshot::Receiver;
+use tokio::task::unconstrained;
 
 use super::testing::{
     LIMIT, PARTITION, TestCluster, batch, config, job, logs_of, produce_when_led, read, values,
@@ -25,6 +27,27 @@ pub(super) fn add_topic(cluster: &mut TestCluster, partition: PartitionId) {
     topic.config.as_mut().unwrap().set_flush(v1::FlushPolicy::Os);
     cluster.image.topics.insert(partition.topic_id, topic);
     cluster.publish();
+}
+
+/// Adds a topic while node 1 can't sync, and returns when requests wait for its log. Before that, a request may
+/// overtake the metadata and get `NO_LEADER`.
+pub(super) async fn begin_topic(cluster: &mut TestCluster, partition: PartitionId) {
+    add_topic(cluster, partition);
+    let (clock, handle) = (&cluster.host.clock, &cluster.node(1).handle);
+    let until = clock.now() + LIMIT;
+    loop {
+        let job = ListOffsetsJob { partition, timestamp_ms: None, any_replica: false };
+        // Tokio's budget must not hide an answer.
+        let mut listed = pin!(unconstrained(handle.list_offsets(job)));
+        if (&mut listed).now_or_never().is_none() {
+            // The lane takes this request after the other one.
+            assert!(!handle.standing(&partition).await.unwrap().held, "its files are not durable yet");
+            if listed.now_or_never().is_none() {
+                return;
+            }
+        }
+        assert!(clock.now() < until, "requests for the new log do not wait");
+    }
 }
 
 pub(super) async fn two_topics(nodes: u32) -> TestCluster {
@@ -140,7 +163,7 @@ async fn a_log_whose_last_block_was_dropped_delays_no_other_and_keeps_its_order(
 async fn a_new_topic_delays_no_other() {
     let mut cluster = two_topics(1).await;
     let held = cluster.node(1).disk.hold_syncs();
-    add_topic(&mut cluster, NEW);
+    begin_topic(&mut cluster, NEW).await;
     for _ in 0..20 {
         goes_on(&cluster, OTHER).await;
     }
@@ -426,7 +449,7 @@ async fn batches_that_waited_for_a_new_log_keep_the_pace_of_a_slow_disk() {
         produce_when_led(cluster.node(1), half_mib.clone()).await;
     }
     let creation = cluster.node(1).disk.hold_syncs();
-    add_topic(&mut cluster, NEW);
+    begin_topic(&mut cluster, NEW).await;
     let mut waiting = Vec::new();
     for _ in 0..8 {
         waiting.push(handle.produce(ProduceJob { partition: NEW, ..half_mib.clone() }).await);

@@ -103,6 +103,9 @@ impl TestCluster {
             // Do the same as a registration. From now on a cluster relies on the directory.
             node.handle.announce_run(RUN).await;
             node.handle.run_accepted(RUN, &[]);
+            // Metadata can overtake that message, but this request can't. So the volume notes the registration
+            // before it creates a log, and no test that holds syncs catches the note.
+            node.handle.fresh_volume_facts(LIMIT).await;
             node.handle.set_incarnation(CLUSTER, Incarnation(id * 10));
             node.handle.heartbeat_answered(cluster.host.clock.now());
         }
