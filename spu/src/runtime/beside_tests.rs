@@ -29,8 +29,7 @@ pub(super) fn add_topic(cluster: &mut TestCluster, partition: PartitionId) {
     cluster.publish();
 }
 
-/// Adds a topic while node 1 can't sync, and returns when requests wait for its log. Before that, a request may
-/// overtake the metadata and get `NO_LEADER`.
+/// Adds a topic while node 1 can't sync, and returns when requests wait for its log.
 pub(super) async fn begin_topic(cluster: &mut TestCluster, partition: PartitionId) {
     add_topic(cluster, partition);
     let (clock, handle) = (&cluster.host.clock, &cluster.node(1).handle);

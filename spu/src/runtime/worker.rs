@@ -105,9 +105,11 @@ impl Worker {
             if matches!(wake, Wake::Abandoned) {
                 return;
             }
+            self.follow_routes();
             let mut stop = self.on_wake(wake);
             for _ in 0..WORKS_A_TURN {
                 let Ok(work) = self.inbox.work.try_recv() else { break };
+                self.follow_routes();
                 stop = stop.or(self.take_work(work));
             }
             self.release_held();
@@ -116,6 +118,7 @@ impl Worker {
                     break;
                 }
                 let Ok(queued) = self.inbox.produce.try_recv() else { break };
+                self.follow_routes();
                 self.on_produce(queued);
             }
             self.end_turn();
@@ -129,6 +132,13 @@ impl Worker {
             if !(self.inbox.produce.is_empty() && self.inbox.work.is_empty()) {
                 self.seats.give_way().await;
             }
+        }
+    }
+
+    /// Applies new metadata before a request, because the sender of the request may know it already.
+    fn follow_routes(&mut self) {
+        if self.inbox.routes.has_changed().unwrap_or(false) {
+            self.reconcile();
         }
     }
 
