@@ -7,6 +7,7 @@ mod gap;
 mod owed;
 mod partitions;
 mod reader;
+mod retry;
 mod settings;
 mod source;
 #[cfg(test)]

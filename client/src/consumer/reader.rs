@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
-use plimsoll_host::retry::Backoff;
 use plimsoll_proto::ids::Offset;
 use plimsoll_proto::v1::{
     self, ErrorDetail, FetchBatches, FetchOpen, FetchRequest, Reason, fetch_request, fetch_response,
@@ -17,6 +16,7 @@ use super::beyond::BeyondEnd;
 use super::chunk::{Chunk, Decoder, Item, News};
 use super::gap::Gap;
 use super::owed::Owed;
+use super::retry::Retry;
 use super::settings::{ConsumerEvent, OnTrimmed, StartAt};
 use super::source::{Place, Source};
 use crate::error::{ConsumeError, LastCause};
@@ -27,8 +27,6 @@ use crate::refusal::Refusal;
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// Number of damaged batches in a row after which the consumer ends.
 const DAMAGED_MAX: u32 = 5;
-const BACKOFF_FIRST: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Number of credit messages that may wait for the stream.
 const CREDITS_MAX: usize = 256;
 
@@ -50,7 +48,7 @@ pub(crate) struct Reader {
     items: mpsc::Sender<Item>,
     position: Position,
     newer: Option<NewerLeader>,
-    backoff: Backoff,
+    retry: Retry,
     beyond: BeyondEnd,
     damaged: u32,
 }
@@ -98,7 +96,7 @@ impl Reader {
             StartAt::Offset(offset) => Position::At(offset),
             start => Position::Start(start),
         };
-        let backoff = Backoff::new(BACKOFF_FIRST, BACKOFF_MAX, &source.client.shared.host.random);
+        let retry = Retry::new(&source.client.shared.host, source.client.watch_metadata());
         let Outlet { items, waiting, decoding, credit_bytes } = outlet;
         Self {
             source,
@@ -110,7 +108,7 @@ impl Reader {
             items,
             position,
             newer: None,
-            backoff,
+            retry,
             beyond: BeyondEnd::default(),
             damaged: 0,
         }
@@ -131,7 +129,10 @@ impl Reader {
                 break News::Failed(ConsumeError::UnknownTopic(self.source.topic.clone()));
             }
             let stop = match self.place() {
-                Some(place) => self.read_from(&place).await,
+                Some(place) => {
+                    self.retry.tries(place.leader_epoch);
+                    self.read_from(&place).await
+                }
                 None => {
                     self.source.tell(ConsumerEvent::NoLeader { partition: self.source.partition.index });
                     Stop::Again { why: "no leader".to_owned(), pause: true }
@@ -147,7 +148,7 @@ impl Reader {
                     }
                     tracing::debug!(partition = %self.source.partition, %why, "reconnecting");
                     if pause {
-                        self.pause().await;
+                        self.retry.pause().await;
                     }
                 }
             }
@@ -165,15 +166,6 @@ impl Reader {
         let now = newer.next || known.is_none();
         newer.next = !now;
         if now { Some(newer.place.clone()) } else { known }
-    }
-
-    /// Waits for the backoff, or until the metadata changes.
-    async fn pause(&mut self) {
-        let pause = self.backoff.next_pause();
-        let mut images = self.source.client.watch_metadata();
-        images.mark_unchanged();
-        // In both cases the caller tries again.
-        drop(self.source.client.shared.host.clock.timeout(pause, images.changed()).await);
     }
 
     fn finished(&self) -> bool {
@@ -357,7 +349,7 @@ impl Reader {
                 }
             };
             self.damaged = 0;
-            self.backoff.reset();
+            self.retry.succeeded();
             let next = decoded.next;
             if !decoded.records.is_empty() {
                 let wanted = decoded.bytes.min(self.source.settings.waiting_bytes());

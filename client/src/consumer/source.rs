@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use plimsoll_host::retry::Backoff;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
 use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::v1::{self, ErrorDetail, ListOffsetsRequest, Reason};
 use tokio::sync::broadcast;
 
+use super::retry::Retry;
 use super::settings::{ConsumerEvent, Settings, Which};
 use crate::client::Client;
 use crate::connections::ANSWER_MAX;
@@ -20,8 +20,6 @@ use crate::refusal::Refusal;
 const END_MAX: Duration = Duration::from_secs(30);
 /// The same if a copy is read and the end comes from the leader.
 const LEADER_END_MAX: Duration = Duration::from_secs(3);
-const BACKOFF_FIRST: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The partition that a reader reads, with its settings.
 #[derive(Clone, Debug)]
@@ -164,13 +162,13 @@ impl Source {
     ) -> Result<Offset, ConsumeError> {
         let host = &self.client.shared.host;
         let deadline = host.clock.now().saturating_add(limit);
-        let mut backoff = Backoff::new(BACKOFF_FIRST, BACKOFF_MAX, &host.random);
+        let mut retry = Retry::new(host, self.client.watch_metadata());
         let mut hint = None;
         loop {
             if self.gone() {
                 return Err(ConsumeError::UnknownTopic(self.topic.clone()));
             }
-            let last = match hint.take().or_else(|| place(self)) {
+            let last = match hint.take().or_else(|| place(self)).inspect(|at| retry.tries(at.leader_epoch)) {
                 None => LastCause::NoLeader,
                 Some(place) => match self.offsets(&place, any_replica, None).await {
                     Ok(answer) => match Offset::new(answer.high_watermark) {
@@ -189,7 +187,7 @@ impl Source {
                 let last = Some(last);
                 return Err(ConsumeError::TimedOut { partition: self.partition.index, waited: limit, last });
             }
-            host.clock.sleep(backoff.next_pause()).await;
+            retry.pause().await;
         }
     }
 }
