@@ -125,6 +125,23 @@ impl Tasks {
         self.spawn_lane_at(name, LOWEST_PRIORITY, make)
     }
 
+    /// As [`Tasks::spawn_lane`], for a lane with [`Seats`]. Its future waits in one queue with the guests. Otherwise the
+    /// runtime would look at its sockets and timers between each guest and the future.
+    ///
+    /// # Panics
+    /// As [`Tasks::spawn_lane`].
+    pub fn spawn_lane_for_guests(
+        &self,
+        name: &str,
+        future: impl Future<Output = ()> + Send + 'static,
+    ) -> Lane {
+        let tasks = self.clone();
+        self.spawn_lane(name, move || match tasks.mode {
+            Mode::Threads => Box::pin(async move { tasks.spawn("lane", future).finished().await }),
+            Mode::OneThread => Box::pin(future),
+        })
+    }
+
     /// Creates the seats of the lane that calls it. A lane without a thread of its own has none.
     pub fn seats(&self) -> Seats {
         Seats::here(match self.mode {
@@ -187,6 +204,23 @@ mod tests {
         assert_ne!(receive.await.expect("the lane answers"), here);
         lane.finished().await;
         assert!(lane.is_finished());
+    }
+
+    #[tokio::test]
+    async fn a_lane_and_its_guests_run_in_the_order_of_their_wakes() {
+        let (tell, mut told) = tokio::sync::mpsc::channel(2);
+        let mut lane = Tasks::threads().spawn_lane_for_guests("t", async move {
+            let (wake, woken) = tokio::sync::oneshot::channel();
+            let later = tell.clone();
+            let _guest = Tasks::threads().spawn("guest", async move {
+                wake.send(()).unwrap();
+                Tasks::threads().spawn("later", async move { later.try_send("guest").unwrap() }).detach();
+            });
+            woken.await.unwrap();
+            tell.try_send("lane").unwrap();
+        });
+        assert_eq!(told.recv().await, Some("lane"));
+        lane.finished().await;
     }
 
     #[tokio::test]

@@ -11,12 +11,13 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::stream::{FuturesUnordered, StreamExt as _};
 use plimsoll_host::Host;
 use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_host::memory::{Assessment, Judge, MemoryLevel, limits};
 
 use super::NodeHandle;
-use super::work::Shared;
+use super::work::{Shared, VolumeDoor};
 use super::worker::Worker;
 
 /// Pause between two looks at the memory.
@@ -69,6 +70,20 @@ impl NodeHandle {
     /// halves all budgets without a change of their size.
     pub fn memory_weight(&self) -> usize {
         if self.shared().memory.borrow().level > MemoryLevel::Ok { 2 } else { 1 }
+    }
+
+    /// Returns when a disk is slower than its producers. A read from such a disk may take long. Cancel safe.
+    pub async fn disk_behind(&self) {
+        let behind =
+            async |door: &VolumeDoor| door.view.clone().wait_for(|view| view.is_behind).await.is_ok();
+        let mut volumes: FuturesUnordered<_> = self.doors().values().map(behind).collect();
+        while let Some(is_behind) = volumes.next().await {
+            if is_behind {
+                return;
+            }
+        }
+        // All workers have ended.
+        std::future::pending().await
     }
 }
 

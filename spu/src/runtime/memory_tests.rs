@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use plimsoll_host::figures::{Format, Page};
 use plimsoll_host::memory::{GroupTexts, SimulatedMemory, Texts};
 use plimsoll_host::{Host, Memory};
 use plimsoll_proto::v1::{Acks, MemoryLevel, Outcome, ProcessFacts, Reason};
 
-use super::testing::{LIMIT, TestCluster, batch, config, job};
+use super::testing::{LIMIT, TestCluster, batch, config, job, produce_when_led};
 use super::{ProduceResult, VolumeTuning};
 
 /// A machine with a group whose limit is 1000 MiB.
@@ -24,6 +25,21 @@ fn texts(used_mib: u64) -> Texts {
 async fn produce(cluster: &TestCluster, epoch: u32) -> ProduceResult {
     let job = job(epoch, Acks::All, batch(b"value"));
     cluster.node(1).handle.produce(job).await.await.expect("every produce is answered")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_tells_when_its_disk_is_behind() {
+    let tuning = VolumeTuning { dirty_bytes_max: 16 << 20, ..VolumeTuning::default() };
+    let cluster = TestCluster::on(Host::real(), 1, 1 << 30, config(1, 1), tuning).await;
+    let (node, half_mib) = (cluster.node(1), job(1, Acks::Leader, batch(&vec![b'v'; 512 << 10])));
+    produce_when_led(node, half_mib.clone()).await;
+    let write_back = node.disk.hold_write_back();
+    for _ in 0..15 {
+        assert!(node.handle.disk_behind().now_or_never().is_none());
+        produce_when_led(node, half_mib.clone()).await;
+    }
+    cluster.host.clock.timeout(LIMIT, node.handle.disk_behind()).await.unwrap();
+    write_back.set(()).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

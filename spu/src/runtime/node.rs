@@ -221,7 +221,7 @@ impl Node {
                 control: control.clone(),
                 log_budget: log_budget.clone(),
             };
-            host.tasks.spawn_lane(&format!("volume-{number}"), move || Box::pin(plan.run(tell)));
+            host.tasks.spawn_lane_for_guests(&format!("volume-{number}"), plan.run(tell));
             opening.push(told);
         }
 
@@ -326,6 +326,7 @@ impl Plan {
             survey: Arc::default(),
             reserve_bytes: facts.reserve_bytes,
             unwritten_bytes: 0,
+            is_behind: false,
             samples_rejected: 0,
             sampled_at: now,
         };

@@ -263,6 +263,8 @@ pub(super) struct VolumeView {
     pub(super) reserve_bytes: u64,
     /// Bytes of records that the disk was not asked to write yet.
     pub(super) unwritten_bytes: u64,
+    /// True while so many records wait for the disk that producers slow down.
+    pub(super) is_behind: bool,
     pub(super) samples_rejected: u64,
     /// Time of the last answer to the question for the free space.
     pub(super) sampled_at: Duration,

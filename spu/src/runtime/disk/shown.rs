@@ -6,6 +6,7 @@ use std::time::Duration;
 use plimsoll_proto::disk::{DiskLevel, WriteClass};
 use plimsoll_proto::v1::{self, ErrorDetail};
 use plimsoll_storage::space::{Refusal, Verdict};
+use plimsoll_storage::volume::Backlog;
 
 use crate::replica::StopReason;
 use crate::runtime::refusal;
@@ -93,6 +94,7 @@ impl Worker {
             survey,
             reserve_bytes,
             unwritten_bytes: self.volume.unwritten_bytes(),
+            is_behind: self.volume.backlog() != Backlog::Small,
             samples_rejected,
             sampled_at,
         };
