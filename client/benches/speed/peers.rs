@@ -10,7 +10,7 @@ use super::peer::measured;
 use super::processes::{Ticks, fresh_memory_s_per_gib};
 use super::rabbit::Rabbit;
 use super::redis::Redis;
-use super::round::{FEW_ROUNDS, ROUNDS, ROWS, Round, of_ours, of_peer};
+use super::round::{FEW_ROUNDS, ROUNDS, ROWS, Round, of_ours, of_peer, without_and_only_the_disk};
 use super::{end_to_end, recovery, replicated, synced};
 
 pub(crate) async fn run() -> Result<()> {
@@ -18,6 +18,7 @@ pub(crate) async fn run() -> Result<()> {
     let (mut ceilings, mut ours, mut fresh) = (Vec::new(), Vec::new(), Vec::new());
     let (mut redis, mut nats, mut rabbit) = (Vec::new(), Vec::new(), Vec::new());
     let (mut grpc_ceilings, mut grpc) = (Vec::new(), Vec::new());
+    let mut disk = Vec::new();
     for round in 0..ROUNDS {
         fresh.push(fresh_memory_s_per_gib(&Host::real().clock));
         if round < FEW_ROUNDS {
@@ -30,6 +31,7 @@ pub(crate) async fn run() -> Result<()> {
         if redis.len() == round {
             redis.extend(measured("redis", Redis::ALONE, of_peer));
         }
+        disk.push(without_and_only_the_disk().await?);
         if nats.len() == round {
             nats.extend(measured("nats", Nats::ALONE, of_peer));
         }
@@ -51,6 +53,12 @@ pub(crate) async fn run() -> Result<()> {
     }
     beside_echo(&ours, &ceilings);
     beside_peers(&ours, &ceilings, &redis, &nats);
+    let (uncapped, plain): (Vec<_>, Vec<_>) = disk.into_iter().unzip();
+    let redis_rates: Vec<_> = redis.iter().map(|round| round.produce_mib_s).collect();
+    for (name, rates) in [("uncapped_produce", uncapped), ("plain_file", plain)] {
+        figure(&format!("{name}_mib_s"), &rates, Bar::None);
+        figure(&format!("{name}_to_redis"), &ratios(&rates, &redis_rates), Bar::None);
+    }
     end_to_end::run().await?;
     synced::run(&ceilings).await?;
     replicated::run().await?;

@@ -1,6 +1,7 @@
 //! One server in one round: all figures that do not need a server of their own.
 
 use plimsoll_client::TopicConfig;
+use plimsoll_client::testkit::TestCluster;
 
 use super::figures::{Bar, median, permille};
 use super::ours::{Ours, Result};
@@ -105,6 +106,22 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
         idle_libraries_mib,
         serving_mib,
     })
+}
+
+/// Returns two rates in MiB per second that show the part of the disk in `produce_mib_s`: that of a node whose records may
+/// all wait in the page cache, as those of Redis do, and that of a plain file until the disk has all its bytes.
+pub(crate) async fn without_and_only_the_disk() -> Result<(f64, f64)> {
+    let settings = TestCluster::builder().byte_limit(VOLUME_BYTES).spu_flag("--dirty-bytes-max=8GiB");
+    let ours = Ours::start_with(settings).await?;
+    ours.topic("load", TopicConfig { partitions: 1, ..Default::default() }).await?;
+    let producer = ours.client.producer("load").build().await?;
+    ours.produce(&producer, WARM_UP, 1024).await?;
+    warm_memory();
+    let produced = ours.produce(&producer, RECORDS, 1024).await?;
+    producer.close().await;
+    drop(ours);
+    warm_memory();
+    Ok((mib_s(RECORDS, RECORD_BYTES, produced), super::plain::write_mib_s(1, RECORDS >> 10).await?))
 }
 
 /// Measures another server in the same way.
