@@ -219,6 +219,9 @@ fn seeds_that_failed_once() {
         // The longest copy took over from a restarted leader, but left the lead to a replica that had only caught up with
         // that leader. It then had to set acknowledged records aside.
         622_387_716_053,
+        // The first segment lost two files, and a power loss emptied the third. That looked like a trim on a full disk, so
+        // the copy came in sync without these records.
+        749_328_528_281,
     ] {
         whole(seed);
     }

@@ -173,9 +173,15 @@ impl Opening {
         if let Some(&first) = kept.first().filter(|first| **first > self.log_start)
             && SealedSegment::traces(env.disk, &self.dir)?.iter().any(|base| *base < first)
         {
-            // A decision removed the files before this one, and the disk was too full to record the new log
-            // start.
-            self.log_start = first;
+            if self.page_cache_lost && env.disk.reserves() {
+                // The loss may have emptied this index, and a checkpoint hardly ever lacks room here. A later start must
+                // not take the file for a trace either.
+                SealedSegment::remove_traces(env.disk, &self.dir, first)?;
+            } else {
+                // A decision removed the files before this one, and the disk was too full to record the new log
+                // start.
+                self.log_start = first;
+            }
         }
         if let Some(&first) = kept.first().filter(|first| **first > self.log_start) {
             // Each move of the log start is recorded before a file is removed. So this file was not trimmed:

@@ -2,6 +2,7 @@
 //! the end.
 
 mod old_bytes;
+mod traces;
 
 use std::time::Duration;
 
