@@ -1,4 +1,4 @@
-//! A controller whose disk is full or has failed. Clients that ask it must get their answers from the other
+//! A controller whose disk is slow, is full or has failed. Clients that ask it must get their answers from the other
 //! controllers, and nodes that follow its metadata must change to another controller.
 
 use std::collections::BTreeMap;
@@ -24,6 +24,14 @@ const LIMIT: Duration = Duration::from_secs(30);
 
 /// Starts three controllers in this process. Returns each with a handle that makes its disk fail.
 async fn three(host: &Host) -> Vec<(Controller, Faults)> {
+    three_on(host, &disks()).await
+}
+
+fn disks() -> [MemoryDisk; 3] {
+    [(); 3].map(|()| MemoryDisk::new(MemoryDiskSettings::plain(256 << 20)))
+}
+
+async fn three_on(host: &Host, disks: &[MemoryDisk; 3]) -> Vec<(Controller, Faults)> {
     let mut bound = Vec::new();
     for _ in 0..3 {
         bound.push(host.network.bind("127.0.0.1:0").await.expect("a free port"));
@@ -31,9 +39,8 @@ async fn three(host: &Host) -> Vec<(Controller, Faults)> {
     let address = |listener: &Listener| listener.local_addr().expect("bound").to_string();
     let peers: BTreeMap<_, _> = (1..).map(ControllerId).zip(bound.iter().map(address)).collect();
     let mut started = Vec::new();
-    for (id, listener) in (1..).map(ControllerId).zip(bound) {
-        let disk = Arc::new(MemoryDisk::new(MemoryDiskSettings::plain(256 << 20)));
-        let (disk, faults) = FaultyDisk::new(disk);
+    for ((id, listener), disk) in (1..).map(ControllerId).zip(bound).zip(disks) {
+        let (disk, faults) = FaultyDisk::new(Arc::new(disk.clone()));
         let disk: SharedDisk = Arc::new(disk);
         let journal = JournalSettings { file_bytes: 1 << 20, ..JournalSettings::default() };
         let (identity, journal) =
@@ -120,6 +127,52 @@ async fn reads_go_on_when_the_journal_of_the_leader_takes_nothing() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn reads_go_on_when_a_sync_of_the_leader_failed() {
     reads_go_on_when_the_leader_has(FaultKind::SyncIo).await;
+}
+
+/// A leader tells its followers of a commit before it syncs its next entry, so they can apply the commit first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slow_leader_knows_all_that_a_client_has_seen_at_a_follower() {
+    let (host, disks) = (Host::real(), disks());
+    let controllers = three_on(&host, &disks).await;
+    let addresses = controllers.iter().map(|(controller, _)| controller.address().to_string());
+    let client = Client::builder().controllers(addresses).build().await.expect("three controllers");
+    client.admin().cluster_status().await.expect("one leads");
+    let led =
+        controllers.iter().position(|(controller, _)| controller.raft().view().is_leader).expect("it leads");
+    let (leader, follower) = (&controllers[led].0, &controllers[(led + 1) % 3].0);
+    let mut asked = admin(&host, leader);
+    let (mut proposals, mut behind) = (Vec::new(), 0);
+    let mut propose = || {
+        let change = v1::entry::Change::AllocateProducerIds(v1::AllocateProducerIds { count: 1 });
+        let (raft, entry) = (leader.raft().clone(), v1::Entry { change: Some(change), ..Default::default() });
+        proposals.push(host.tasks.spawn("a write", async move { drop(raft.propose(entry, LIMIT).await) }));
+    };
+    let moment = || host.clock.sleep(Duration::from_millis(20));
+    for _ in 0..100 {
+        // The answers to one entry and the proposal of the next wait together for the first sync. The second sync hangs.
+        let first = disks[led].hold_syncs();
+        propose();
+        moment().await;
+        propose();
+        moment().await;
+        let second = disks[led].hold_syncs();
+        first.set(()).expect("once");
+        moment().await;
+        let seen = follower.raft().view().applied_index;
+        behind += u32::from(leader.raft().view().applied_index < seen);
+        let (status, ()) = tokio::join!(asked.cluster_status(v1::ClusterStatusRequest::default()), async {
+            moment().await;
+            second.set(()).expect("once");
+        });
+        assert!(status.expect("it leads").get_ref().applied_index >= seen);
+        if behind == 3 {
+            break;
+        }
+    }
+    assert_eq!(behind, 3, "the leader was behind its follower");
+    for (controller, _) in controllers {
+        controller.stop(Duration::from_secs(1)).await;
+    }
 }
 
 /// Starts a storage node that knows only this controller at first.

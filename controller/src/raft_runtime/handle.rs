@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use plimsoll_host::Host;
@@ -219,6 +220,8 @@ pub struct RaftHandle {
     pub(super) host: Host,
     pub(super) commands: mpsc::Sender<Command>,
     pub(super) view: watch::Receiver<Arc<View>>,
+    /// The highest commit index that this controller may have told another one.
+    pub(super) told_commit: Arc<AtomicU64>,
     pub(super) entry_bytes_max: u64,
 }
 
@@ -231,6 +234,12 @@ impl std::fmt::Debug for RaftHandle {
 }
 
 impl RaftHandle {
+    /// Index of the last entry that another controller may have applied because this one told it to. The view can be
+    /// behind that: a leader sends its messages before it syncs its own journal, and applies entries after it.
+    pub fn told_commit(&self) -> u64 {
+        self.told_commit.load(Ordering::Acquire)
+    }
+
     /// Proposes an entry. Resolves when a majority has committed it and *this controller* has applied it. An
     /// empty `proposal_id` is filled in. A given one must have 16 bytes and must not have been used before.
     ///

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use plimsoll_host::Host;
@@ -78,6 +79,8 @@ pub(super) struct Node {
     pub(super) settle_at: Duration,
     pub(super) used_after_compaction: u64,
     pub(super) view: watch::Sender<Arc<View>>,
+    /// See [`super::RaftHandle::told_commit`].
+    pub(super) told_commit: Arc<AtomicU64>,
     /// Measures the free space of the disk; `None` if there is no disk.
     pub(super) room_sense: Option<RoomSense>,
     pub(super) room: DiskRoom,
@@ -357,6 +360,7 @@ impl Node {
     }
 
     fn send(&mut self, messages: Vec<Message>) {
+        self.told_commit.store(self.raw.raft.raft_log.committed, Ordering::Release);
         for message in messages {
             let to = ControllerId(message.to);
             let snapshot = message.get_msg_type() == MessageType::MsgSnapshot;

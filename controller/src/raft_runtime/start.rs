@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use plimsoll_host::Host;
@@ -124,6 +125,7 @@ pub async fn start(
         host: host.clone(),
         commands,
         view: view.clone(),
+        told_commit: Arc::default(),
         entry_bytes_max: settings.entry_bytes_max,
     };
     let memory = Memory::new(identity.heard(), identity.standings());
@@ -149,6 +151,7 @@ pub async fn start(
         room_sense,
         memory,
         view: view_sender,
+        told_commit: Arc::clone(&handle.told_commit),
     };
     let events = Events { commands: command_queue, messages: message_queue, peers: peer_queue };
     host.tasks.spawn_lane("raft", move || {
@@ -176,12 +179,23 @@ struct NodeInputs {
     room_sense: Option<RoomSense>,
     memory: Memory,
     view: watch::Sender<Arc<View>>,
+    told_commit: Arc<AtomicU64>,
 }
 
 /// Reads the stored data and creates the node. Blocks, so it runs on the lane.
 fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
-    let NodeInputs { host, settings, identity, mut journal, mut store, linker, room_sense, memory, view } =
-        parts;
+    let NodeInputs {
+        host,
+        settings,
+        identity,
+        mut journal,
+        mut store,
+        linker,
+        room_sense,
+        memory,
+        view,
+        told_commit,
+    } = parts;
     let mut recovered = journal.load()?;
     check_standing(&recovered, identity.standing(), &journal.label())?;
     let loaded = load_state(&recovered, store.as_mut(), &journal.label())?;
@@ -215,6 +229,7 @@ fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
         settle_at: Duration::ZERO,
         used_after_compaction: 0,
         view,
+        told_commit,
         host,
         settings,
         room_sense,

@@ -37,7 +37,7 @@ pub(super) async fn change(
         return Err(answer::invalid(NEEDS_TLS));
     }
     for _ in 0..ATTEMPTS {
-        let view = shared.leading()?;
+        let view = shared.current().await?;
         let before = view.state.access();
         let after = changed(before, &asked)?;
         if after == **before {

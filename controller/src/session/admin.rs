@@ -111,7 +111,7 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::ClusterStatusRequest>,
     ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
-        let answer = match self.shared.leading() {
+        let answer = match self.shared.current().await {
             Ok(view) => status::status(&self.shared, &view),
             Err(_) if request.get_ref().stale => status::stale(&self.shared, &self.shared.raft.view()),
             Err(detail) => return Err(detail.into()),

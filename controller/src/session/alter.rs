@@ -19,7 +19,7 @@ pub(super) async fn alter(
     topics::not_reserved(&name)?;
     shared.room_to_grow()?;
     for _ in 0..ATTEMPTS {
-        let view = shared.leading()?;
+        let view = shared.current().await?;
         let (id, topic) = view.state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
         let config = altered(&topic.config, &request).map_err(|error| answer::invalid(error.to_string()))?;
         if config == topic.config {
@@ -53,7 +53,7 @@ pub(super) async fn add_partitions(
     topics::not_reserved(&name)?;
     shared.room_to_grow()?;
     for _ in 0..ATTEMPTS {
-        let view = shared.leading()?;
+        let view = shared.current().await?;
         let (id, topic) = view.state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
         let there = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
         if request.total == there {

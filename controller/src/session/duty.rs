@@ -18,7 +18,7 @@ pub(super) async fn set(
         .ok_or_else(|| answer::invalid("this controller does not know the duty"))?;
     let spu_id = SpuId(request.spu_id);
     for _ in 0..ATTEMPTS {
-        let view = shared.leading()?;
+        let view = shared.current().await?;
         let Some(spu) = view.state.spu(spu_id) else {
             return Err(answer::invalid(format!("storage node {spu_id} does not exist")));
         };

@@ -27,7 +27,7 @@ async fn attempt(
     request: &v1::ElectLeaderRequest,
 ) -> Result<v1::ElectLeaderResponse, Failed> {
     let name = topics::name(&request.topic)?;
-    let view = shared.leading()?;
+    let view = shared.current().await?;
     let (topic_id, _) = view.state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
     let id = PartitionId { topic_id, index: request.partition };
     let unknown = || {

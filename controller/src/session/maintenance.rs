@@ -21,7 +21,7 @@ pub(super) async fn change(
         return Ok(listed(state, cluster_time::date_ms(shared), 0));
     };
     for _ in 0..ATTEMPTS {
-        let view = shared.leading()?;
+        let view = shared.current().await?;
         let now_ms = cluster_time::date_ms(shared);
         let windows = changed(&view.state, now_ms, &asked)?;
         let since_index = view.state.maintenance().since_index;

@@ -22,7 +22,7 @@ pub(super) async fn change(
     asked: v1::ChangeControllerRequest,
 ) -> Result<v1::ChangeControllerResponse, ErrorDetail> {
     use change_controller_request::Change as Asked;
-    let view = shared.leading()?;
+    let view = shared.current().await?;
     match asked.change {
         None => Err(answer::invalid("the request names no change")),
         Some(Asked::Add(controller)) => add(shared, &view, controller).await,

@@ -13,7 +13,7 @@ pub(super) async fn remove(
     request: v1::RemoveSpuRequest,
 ) -> Result<v1::RemoveSpuResponse, ErrorDetail> {
     let spu_id = SpuId(request.spu_id);
-    let view = shared.leading()?;
+    let view = shared.current().await?;
     let Some(spu) = view.state.spu(spu_id) else {
         return Err(answer::invalid(format!("storage node {spu_id} does not exist")));
     };

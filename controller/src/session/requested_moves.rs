@@ -19,7 +19,7 @@ pub(super) async fn reassign(
 
 async fn attempt(shared: &Shared, request: &v1::ReassignRequest) -> Result<v1::ReassignResponse, Failed> {
     let name = topics::name(&request.topic)?;
-    let view = shared.leading()?;
+    let view = shared.current().await?;
     let (topic_id, topic) = view.state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
     let id = PartitionId { topic_id, index: request.partition };
     if view.state.partition(id).is_none() {
@@ -94,7 +94,7 @@ pub(super) async fn relieve(
     shared: &Shared,
     request: v1::RelieveRequest,
 ) -> Result<v1::RelieveResponse, ErrorDetail> {
-    let view = shared.leading()?;
+    let view = shared.current().await?;
     let mut version = view.state.version().0;
     let mut moves = Vec::new();
     if request.cancel {

@@ -215,6 +215,13 @@ impl Shared {
         })
     }
 
+    /// Like [`Self::leading`], but first waits for the entries that the caller may have seen at another controller.
+    pub(super) async fn current(&self) -> Result<Arc<View>, ErrorDetail> {
+        self.leading()?;
+        self.applied(self.raft.told_commit()).await;
+        self.leading()
+    }
+
     /// Returns the view after a majority has confirmed that it is current. Works on every controller while
     /// the cluster has a leader.
     pub(super) async fn read(&self) -> Result<Arc<View>, ErrorDetail> {

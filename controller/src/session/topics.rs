@@ -39,7 +39,7 @@ pub(super) async fn create(
     let topic_id = TopicId(shared.host.random.id16());
     let deadline = shared.host.clock.now().saturating_add(shared.settings.placement_wait);
     loop {
-        let view = shared.leading()?;
+        let view = shared.current().await?;
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));
         }
@@ -217,7 +217,7 @@ pub(super) async fn delete(
 ) -> Result<v1::DeleteTopicResponse, ErrorDetail> {
     let name = name(&request.name)?;
     not_reserved(&name)?;
-    let view = shared.leading()?;
+    let view = shared.current().await?;
     let (id, _) = view.state.topic_by_name(name.as_str()).ok_or_else(|| unknown(&name))?;
     let change = Change::DeleteTopic(v1::DeleteTopicEntry { topic_id: id.to_bytes() });
     match shared.change(change).await {
