@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   topic id 16, index 4, flags 1 (1 = being deleted, 2 = producers follow, 4 = and the log knows more,
-//!                                  bits 3 to 5 = what moved the log start)
+//!                                  bits 3 to 5 = what moved the log start, 64 = traces are marked)
 //!   log start 8, high watermark 8, durable end 8, written end 8
 //!   active base 8, first append 8, last append 8
 //!   count 4, { leader epoch 4, start 8 }*
@@ -30,6 +30,8 @@ const READ_LOG: u8 = 4;
 /// Older builds ignore these bits.
 const TRIMMED_BY_SHIFT: u32 = 3;
 const TRIMMED_BY_BITS: u8 = 0b111;
+/// Older builds ignore this bit, too.
+const MARKS_TRACES: u8 = 64;
 /// Number of epochs in a checkpoint that must fit without new disk space.
 const EPOCHS_SHORT: usize = 128;
 
@@ -65,6 +67,8 @@ pub(crate) struct Checkpoint {
     /// True if `producers` is incomplete and the log must be read to complete it. Either there was no room
     /// for all producers, or a cut removed the batches by which some were known.
     pub(crate) read_log: bool,
+    /// False if an earlier build wrote the checkpoint. Its [traces](crate::segment::trace) are empty files.
+    pub(crate) marks_traces: bool,
 }
 
 impl Checkpoint {
@@ -95,7 +99,8 @@ impl Checkpoint {
         let deleted = if self.deleted { DELETED } else { 0 };
         let read_log = if read_log { READ_LOG } else { 0 };
         let trimmed_by = self.trimmed_by.map_or(0, TrimmedBy::code) << TRIMMED_BY_SHIFT;
-        out.put_u8(deleted | HAS_PRODUCERS | read_log | trimmed_by);
+        let marks_traces = if self.marks_traces { MARKS_TRACES } else { 0 };
+        out.put_u8(deleted | HAS_PRODUCERS | read_log | trimmed_by | marks_traces);
         for offset in [self.log_start, self.high_watermark, self.durable_end, self.written_end] {
             out.put_u64(offset.get());
         }
@@ -149,6 +154,7 @@ impl Checkpoint {
             epochs: Epochs::from_starts(starts)?,
             producers,
             read_log: !has_producers || flags & READ_LOG != 0,
+            marks_traces: flags & MARKS_TRACES != 0,
         })
     }
 }
@@ -229,6 +235,7 @@ mod tests {
             epochs,
             producers,
             read_log: false,
+            marks_traces: true,
         };
         let bytes = checkpoint.encode();
         assert_eq!(Checkpoint::decode(&bytes, 10), Some(checkpoint));
@@ -264,6 +271,7 @@ mod tests {
             epochs: Epochs::default(),
             producers: Producers::new(10),
             read_log: true,
+            marks_traces: false,
         };
         const FLAGS: usize = 20;
         let earlier = checkpoint.encode();

@@ -10,6 +10,7 @@ use super::{CheckpointFile, Env, Holes, PartitionLog, Producers, TrimmedBy};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::segment::{
     ActiveSegment, Expect, FileKind, IndexKind, SealedSegment, WalkEnd, load_index, open_index, path_of,
+    trace,
 };
 
 impl PartitionLog {
@@ -49,7 +50,7 @@ impl PartitionLog {
                 bases.push(first.base_offset);
             } else {
                 if self.start_unnoted {
-                    SealedSegment::leave_trace(env.disk, &self.dir, first.base_offset)?;
+                    trace::leave(env.disk, &self.dir, first.base_offset)?;
                 }
                 SealedSegment::remove_but(env.disk, &self.dir, first.base_offset, self.start_unnoted)?;
             }
@@ -74,8 +75,7 @@ impl PartitionLog {
     /// removes the files, that thread syncs the record first.
     ///
     /// On some filesystems even overwriting needs free space. If there is none, each removed segment leaves
-    /// an empty index file. This trace shows that a decision removed the segment. The next checkpoint removes
-    /// the traces.
+    /// a [`trace`]. The next checkpoint removes the traces.
     fn note_log_start(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
         let noted = if env.has_help() && !self.start_unnoted {
             self.checkpoint.put(env.disk, &self.to_checkpoint(false))

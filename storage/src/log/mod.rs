@@ -161,6 +161,8 @@ pub(crate) struct RecoveredLog {
     pub(crate) producers_max: usize,
     pub(crate) checkpoint: SlotFile,
     pub(crate) must_roll: bool,
+    /// The directory has traces, which the next checkpoint must remove.
+    pub(crate) has_traces: bool,
 }
 
 impl PartitionLog {
@@ -193,7 +195,7 @@ impl PartitionLog {
             must_roll: parts.must_roll,
             hints: read::Hints::default(),
             holes: parts.holes,
-            start_unnoted: false,
+            start_unnoted: parts.has_traces,
             growing: None,
             unwritten: Unwritten::default(),
         };

@@ -5,7 +5,7 @@ use plimsoll_proto::ids::Offset;
 use super::checkpoint::ActiveTimes;
 use super::{Checkpoint, Env, PartitionLog};
 use crate::fs::{Disk, DiskError, DiskFile, FailureCause, OpenMode};
-use crate::segment::{FileKind, SealedSegment, path_of};
+use crate::segment::{FileKind, path_of, trace};
 
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -164,7 +164,7 @@ impl PartitionLog {
         result?;
         self.changed = false;
         if std::mem::take(&mut self.start_unnoted) {
-            SealedSegment::remove_traces(env.disk, &self.dir, self.log_start)?;
+            trace::remove(env.disk, &self.dir, self.log_start)?;
         }
         Ok(())
     }
@@ -187,6 +187,7 @@ impl PartitionLog {
             epochs: self.epochs.clone(),
             producers: self.producers.clone(),
             read_log: false,
+            marks_traces: true,
         }
     }
 

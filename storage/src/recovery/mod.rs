@@ -72,6 +72,7 @@ pub(crate) fn create_log(
         producers_max,
         checkpoint,
         must_roll: false,
+        has_traces: false,
     });
     log.checkpoint(env)?;
     log.sync(env)?;

@@ -12,6 +12,7 @@ use crate::log::{
     CHECKPOINT_MAGIC, Checkpoint, Env, Epochs, Hole, Holes, LogSettings, Offsets, PartitionLog, Producers,
     RecoveredLog, load_indexes, remove_partition_files,
 };
+use crate::segment::trace::{self, Trace};
 use crate::segment::{
     ActiveSegment, BLOCK_BYTES, Expect, FileKind, IndexFile, IndexKind, Seal, SealedSegment, WalkEnd,
     if_readable, load_index, parse_name, path_of, walk_headers, whole_blocks,
@@ -65,7 +66,7 @@ pub(crate) fn open_log(
     if bases.is_empty() {
         opening.lack_everything(env.wall_ms);
     } else {
-        opening.read_segments(env, &bases)?;
+        opening.read_segments(env, &entries, &bases)?;
     }
     let mut opened = opening.finish(env, partition, file)?;
     opened.unknown_entries = u64::try_from(unknown_entries).unwrap_or(u64::MAX);
@@ -120,6 +121,7 @@ struct Opening {
     /// Producers that the checkpoint knew only by batches beyond `known_end`.
     lost: Vec<ProducerId>,
     must_roll: bool,
+    has_traces: bool,
     cut_bytes: u64,
     lost_end: bool,
     holes: Holes,
@@ -162,26 +164,22 @@ impl Opening {
             rebuild,
             lost,
             must_roll: false,
+            has_traces: false,
             cut_bytes: 0,
             lost_end: false,
             holes: Holes::default(),
         }
     }
 
-    fn read_segments(&mut self, env: &mut Env<'_>, bases: &[Offset]) -> Result<(), DiskError> {
+    fn read_segments(
+        &mut self,
+        env: &mut Env<'_>,
+        entries: &[DirEntry],
+        bases: &[Offset],
+    ) -> Result<(), DiskError> {
         let kept = self.without_empty_leftovers(env, bases)?;
-        if let Some(&first) = kept.first().filter(|first| **first > self.log_start)
-            && SealedSegment::traces(env.disk, &self.dir)?.iter().any(|base| *base < first)
-        {
-            if self.page_cache_lost && env.disk.reserves() {
-                // The loss may have emptied this index, and a checkpoint hardly ever lacks room here. A later start must
-                // not take the file for a trace either.
-                SealedSegment::remove_traces(env.disk, &self.dir, first)?;
-            } else {
-                // A decision removed the files before this one, and the disk was too full to record the new log
-                // start.
-                self.log_start = first;
-            }
+        if let Some(&first) = kept.first() {
+            self.follow_traces(env, entries, first)?;
         }
         if let Some(&first) = kept.first().filter(|first| **first > self.log_start) {
             // Each move of the log start is recorded before a file is removed. So this file was not trimmed:
@@ -200,6 +198,20 @@ impl Opening {
                 }
                 return self.take_active(env, base, cut_at);
             }
+        }
+        Ok(())
+    }
+
+    /// Moves the log start to the `first` segment if a decision removed the files before it, and the disk was too full to
+    /// record that.
+    fn follow_traces(&mut self, env: &Env<'_>, entries: &[DirEntry], first: Offset) -> Result<(), DiskError> {
+        let traces = trace::find(env.disk, &self.dir, entries, first)?;
+        // Only where overwriting needs space did an earlier build lack room for a checkpoint.
+        let empty_counts =
+            !env.disk.reserves() && self.known.as_ref().is_some_and(|known| !known.marks_traces);
+        if traces.iter().any(|(_, trace)| *trace == Trace::Marked || empty_counts) {
+            self.log_start = self.log_start.max(first);
+            self.has_traces = true;
         }
         Ok(())
     }
@@ -443,6 +455,7 @@ impl Opening {
             producers_max: self.producers_max,
             checkpoint,
             must_roll,
+            has_traces: self.has_traces,
         });
         if self.rebuild {
             log.rebuild_producers(env, &self.lost)?;

@@ -110,7 +110,7 @@ impl ActiveSegment {
         self.absent
     }
 
-    /// Creates the three files, the time index never as the first one: see [`SealedSegment::traces`]. After an
+    /// Creates the three files, the time index never as the first one: see [`super::trace::find`]. After an
     /// error none of them is left.
     pub(crate) fn create(
         disk: &dyn Disk,

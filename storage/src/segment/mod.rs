@@ -18,6 +18,7 @@ mod handles;
 mod index;
 mod name;
 mod sealed;
+pub(crate) mod trace;
 mod walk;
 
 pub(crate) use active::{ActiveSegment, INDEX_ENTRIES, Room};
