@@ -15,7 +15,7 @@ pub(crate) const PACED_RECORDS: u32 = WARM_UP + 20_000 / TURNS;
 const INTERVAL: Duration = Duration::from_micros(200);
 const RECORD_BYTES: usize = 1024;
 /// A record that needs longer counts as lost.
-const LIMIT: Duration = Duration::from_secs(60);
+pub(crate) const LIMIT: Duration = Duration::from_secs(60);
 
 /// Blocks the thread.
 #[expect(clippy::disallowed_methods, reason = "a thread of a benchmark that does nothing else")]

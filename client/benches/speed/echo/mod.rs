@@ -7,7 +7,7 @@ mod server;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use futures::TryStreamExt as _;
+use futures::{StreamExt as _, TryStreamExt as _};
 use plimsoll_host::net::framed::{Messages, Opened};
 use plimsoll_host::process::{Server, free_address};
 use plimsoll_host::{ChannelOptions, Clock, Host, Network};
@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 
 use crate::figures::{Bar, figure, median, permille};
 use crate::ours::{Result, spawned, value};
-use crate::paced::{PACED_RECORDS, Pace, age_us};
+use crate::paced::{LIMIT, PACED_RECORDS, Pace, age_us};
 use crate::processes::{processor_time, warm_memory};
 
 pub(crate) use self::server::serve;
@@ -58,6 +58,8 @@ enum Work {
     WriteBack,
     /// Like `Sync`, always on the other thread.
     LaneSync,
+    /// Appends the batch to a file, and sends it to the consumers that wait on other connections.
+    Tail,
 }
 
 impl Work {
@@ -70,6 +72,7 @@ impl Work {
             Self::Read => 4,
             Self::WriteBack => 5,
             Self::LaneSync => 6,
+            Self::Tail => 7,
         }
     }
 }
@@ -173,7 +176,11 @@ impl Process {
 
     /// As [`Client::paced`].
     pub(crate) async fn paced(&self) -> Result<Vec<f64>> {
-        self.measure(true, |mut client| async move { client.paced().await }).await
+        self.measure(
+            true,
+            |mut client| async move { client.clock.clone().timeout(LIMIT, client.paced()).await? },
+        )
+        .await
     }
 
     /// Sends one record of 1 KiB after the other. The server syncs each, `beside` the connection or on its thread. Returns
@@ -297,32 +304,47 @@ impl Client {
     }
 
     /// Sends records at the pace of the other end-to-end figures, from a thread of their own. The server appends each to its
-    /// file. Returns the time until each answer, in microseconds.
+    /// file and acknowledges it. Returns the time until each reaches a consumer, in microseconds.
     async fn paced(&mut self) -> Result<Vec<f64>> {
+        let (_open, mut chunks) = self.consume(Work::Tail, 0).await?;
+        chunks.try_next().await?.ok_or("the echo has ended")?;
         let (requests, outgoing) = mpsc::channel(usize::try_from(PACED_RECORDS)?);
-        let mut answers = self.open_produce(outgoing.into()).await?;
+        let answers = self.open_produce(outgoing.into()).await?;
+        let _acknowledged = Host::real().tasks.spawn("answers", answers.for_each(|_| std::future::ready(())));
         let mut pace = Pace::new(&self.clock);
         let sending = async move {
             for number in 0..PACED_RECORDS {
-                let batch = bytes::Bytes::copy_from_slice(pace.value(number));
-                // The answer returns the time at which the record was sent.
-                let request_id = batch.first_chunk().map_or(0, |stamp| u64::from_be_bytes(*stamp));
-                let partition = Work::Write.partition();
-                // If the stream has ended, the measurement fails for lack of answers.
-                drop(
-                    requests
-                        .send(v1::ProduceRequest { request_id, partition, batch, ..Default::default() })
-                        .await,
-                );
+                let (partition, batch) =
+                    (Work::Tail.partition(), bytes::Bytes::copy_from_slice(pace.value(number)));
+                // If the stream has ended, the measurement fails for lack of records.
+                drop(requests.send(v1::ProduceRequest { partition, batch, ..Default::default() }).await);
             }
         };
         drop(Host::real().tasks.spawn_lane("producer", move || Box::pin(sending)));
         let mut times = Vec::new();
         for _ in 0..PACED_RECORDS {
-            let answer = answers.try_next().await?.ok_or("the echo has ended")?;
-            times.push(age_us(&self.clock, answer.request_id.to_be_bytes()));
+            let chunk = chunks.try_next().await?.and_then(|chunk| chunk.result);
+            let Some(v1::fetch_response::Result::Batches(batches)) = chunk else {
+                return Err("the echo has ended".into());
+            };
+            times.push(age_us(
+                &self.clock,
+                *batches.batches.first_chunk().ok_or("a record without its time")?,
+            ));
         }
         Ok(times)
+    }
+
+    /// Opens the stream of a consumer. It stays open as long as the sender lives.
+    async fn consume(
+        &mut self,
+        work: Work,
+        credit_bytes: u64,
+    ) -> Result<(mpsc::Sender<v1::FetchRequest>, Messages<v1::FetchResponse>)> {
+        let open = v1::FetchOpen { partition: work.partition(), credit_bytes, ..Default::default() };
+        let (requests, outgoing) = mpsc::channel(1);
+        requests.send(v1::FetchRequest { request: Some(v1::fetch_request::Request::Open(open)) }).await?;
+        Ok((requests, self.open_fetch(outgoing.into()).await?))
     }
 
     /// Sends batches and awaits all answers. Returns the rate in MiB per second.
@@ -364,11 +386,8 @@ impl Client {
     /// Counts the bytes that the server sends. Returns the rate in MiB per second.
     async fn read(&mut self, work: Work, count: u32) -> Result<f64> {
         let credit_bytes = u64::from(count) * u64::from(CHUNK_BYTES);
-        let open = v1::FetchOpen { partition: work.partition(), credit_bytes, ..Default::default() };
-        let (requests, outgoing) = mpsc::channel(1);
-        requests.send(v1::FetchRequest { request: Some(v1::fetch_request::Request::Open(open)) }).await?;
         let began = self.clock.now();
-        let mut chunks = self.open_fetch(outgoing.into()).await?;
+        let (requests, mut chunks) = self.consume(work, credit_bytes).await?;
         let mut bytes = 0;
         while let Some(chunk) = chunks.try_next().await? {
             if let Some(v1::fetch_response::Result::Batches(batches)) = chunk.result {

@@ -14,7 +14,7 @@ use plimsoll_host::net::framed::{Call, FramedCalls, Messages};
 use plimsoll_host::{Gate, Host, ServerOptions};
 use plimsoll_proto::v1::spu_server::{Spu, SpuServer};
 use plimsoll_proto::{methods, v1};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{broadcast, mpsc, oneshot};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::copies::{Followers, write_back};
@@ -27,6 +27,9 @@ const QUEUE: usize = 64;
 
 /// A storage node writes smaller batches on the thread that has read them, if only one is in flight.
 const SMALL_BYTES_MAX: usize = 16 << 10;
+
+/// More than the records of a turn, so that no consumer misses one.
+const TAIL_BATCHES: usize = 4096;
 
 const WRITE_BACK_BYTES: usize = 8 << 20;
 
@@ -45,6 +48,8 @@ struct Echo {
     chunk: v1::FetchResponse,
     file: Arc<File>,
     followers: Arc<[String]>,
+    /// Batches for the consumers that wait.
+    tail: broadcast::Sender<Bytes>,
 }
 
 /// Serves at `address` until the process is killed. `folder` is for the file. Framed streams of batches also go to
@@ -57,7 +62,8 @@ pub(crate) async fn serve(address: &str, folder: &Path, followers: &[String]) ->
     drop(host.tasks.spawn_lane("echo", move || Box::pin(work(written, jobs))));
     let chunk = chunk_of(value(usize::try_from(CHUNK_BYTES)?));
     let listener = host.network.bind(address).await?;
-    let echo = Echo { lane, chunk, file, followers: followers.into() };
+    let echo =
+        Echo { lane, chunk, file, followers: followers.into(), tail: broadcast::Sender::new(TAIL_BATCHES) };
     let gate = Gate::new(&host, Arc::new(Arc::default));
     let service = SpuServer::new(echo.clone());
     let mut framed = FramedCalls::new(host.tasks, gate, move |call| echo.serve(call));
@@ -90,7 +96,7 @@ async fn work(file: Arc<File>, mut jobs: mpsc::Receiver<Job>) {
 
 fn store(mut file: &File, partition: u32, batch: &[u8]) -> std::io::Result<()> {
     let syncs = [Work::Sync, Work::LaneSync].map(Work::partition).contains(&partition);
-    if syncs || [Work::Write, Work::WriteBack].map(Work::partition).contains(&partition) {
+    if syncs || [Work::Write, Work::WriteBack, Work::Tail].map(Work::partition).contains(&partition) {
         file.write_all(batch)?;
     }
     if syncs { file.sync_data() } else { Ok(()) }
@@ -120,6 +126,13 @@ fn read_chunks(file: Arc<File>, count: u64) -> Messages<v1::FetchResponse> {
     futures::stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed()
 }
 
+/// Sends an empty chunk, which tells that the consumer waits, and then each new batch.
+fn follow(batches: broadcast::Receiver<Bytes>) -> Messages<v1::FetchResponse> {
+    let new =
+        futures::stream::unfold(batches, async |mut batches| Some((batches.recv().await.ok()?, batches)));
+    futures::stream::iter([Bytes::new()]).chain(new).map(chunk_of).map(Ok).boxed()
+}
+
 /// The id of a request, and the end of its work.
 type Begun = (u64, Option<oneshot::Receiver<()>>);
 
@@ -129,6 +142,10 @@ async fn begin(echo: &Echo, request: tonic::Result<v1::ProduceRequest>) -> tonic
     let is_small = batch.len() <= SMALL_BYTES_MAX && !is_for_lane;
     if is_small || partition == Work::None.partition() {
         store(&echo.file, partition, &batch)?;
+        if partition == Work::Tail.partition() {
+            // An error means that the consumer is gone.
+            drop(echo.tail.send(batch));
+        }
         return Ok((request_id, None));
     }
     let (done, finished) = oneshot::channel();
@@ -179,6 +196,9 @@ impl Echo {
                 Ok(Some(v1::fetch_request::Request::Open(open))) => open,
                 _ => v1::FetchOpen::default(),
             };
+            if open.partition == Work::Tail.partition() {
+                return follow(self.tail.subscribe());
+            }
             let count = open.credit_bytes / u64::from(CHUNK_BYTES);
             if open.partition == Work::Read.partition() {
                 return read_chunks(Arc::clone(&self.file), count);
