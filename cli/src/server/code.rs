@@ -29,11 +29,13 @@ pub(super) fn lock() {
 }
 
 /// Loads the rest of the code when a disk of the node falls behind. Otherwise the first use of a page, for example by
-/// the first deletion of a topic, would stop a volume for as long as the disk takes. A node without load saves the memory.
+/// the first deletion of a topic, would stop a volume for as long as the disk takes. A node without load saves the memory,
+/// and so does a node that is short of it.
 pub(super) fn load_after(host: &Host, node: &NodeHandle) -> Task {
     let (tasks, node) = (host.tasks.clone(), node.clone());
     host.tasks.spawn("code", async move {
         node.disk_behind().await;
+        node.memory_ok().await;
         tasks.spawn_lane("code", || Box::pin(async { load() }));
     })
 }

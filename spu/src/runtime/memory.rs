@@ -72,6 +72,12 @@ impl NodeHandle {
         if self.shared().memory.borrow().level > MemoryLevel::Ok { 2 } else { 1 }
     }
 
+    /// Returns when memory is not short. Cancel safe.
+    pub async fn memory_ok(&self) {
+        // The sender lives as long as this handle.
+        drop(self.shared().memory.subscribe().wait_for(|found| found.level == MemoryLevel::Ok).await);
+    }
+
     /// Returns when a disk is slower than its producers. A read from such a disk may take long. Cancel safe.
     pub async fn disk_behind(&self) {
         let behind =

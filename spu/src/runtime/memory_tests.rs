@@ -68,9 +68,11 @@ async fn only_new_records_are_refused_and_only_while_memory_is_out() {
     let led = async { while !matches!(produce(&cluster, 1).await, ProduceResult::Ack(_)) {} };
     cluster.host.clock.timeout(LIMIT, led).await.expect("it leads");
     assert_eq!(handle.memory_weight(), 1);
+    assert!(handle.memory_ok().now_or_never().is_some());
     level_is(900, "1").await;
     assert!(matches!(produce(&cluster, 1).await, ProduceResult::Ack(_)));
     assert_eq!(handle.memory_weight(), 2);
+    assert!(handle.memory_ok().now_or_never().is_none());
 
     level_is(990, "2").await;
     // Its heartbeats name the limit that binds.

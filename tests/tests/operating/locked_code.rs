@@ -1,6 +1,10 @@
 //! A server keeps the code that it has run in memory.
 
-use super::started;
+use plimsoll_client::testkit::TestCluster;
+use plimsoll_client::{Record, TopicConfig};
+use plimsoll_host::Clock;
+
+use super::{limit, started};
 
 #[tokio::test]
 async fn a_storage_node_locks_the_code_that_it_has_run_and_reads_no_other() {
@@ -15,4 +19,36 @@ async fn a_storage_node_locks_the_code_that_it_has_run_and_reads_no_other() {
     let flags = code.lines().find_map(|line| line.strip_prefix("VmFlags:")).expect("its flags");
     // Locked, and only from the first use on.
     assert!(["lo", "lf"].iter().all(|flag| flags.split(' ').any(|set| set == *flag)), "{flags}");
+}
+
+/// True if nearly all code of the program is in the memory of this process.
+fn has_all_code(pid: u32) -> bool {
+    let maps = std::fs::read_to_string(format!("/proc/{pid}/smaps")).expect("Linux");
+    let (_, code) = maps.split_once(" r-xp ").expect("a program");
+    let [size, resident] = ["Size:", "Rss:"].map(|field| {
+        let kib = code.lines().find_map(|line| line.strip_prefix(field)).expect(field);
+        kib.trim_end_matches("kB").trim().parse::<u64>().expect("a number")
+    });
+    resident * 100 >= size * 99
+}
+
+#[tokio::test]
+async fn a_storage_node_loads_the_rest_of_its_code_when_its_disk_falls_behind() {
+    if !rustix::process::geteuid().is_root() {
+        return eprintln!("skipped: most users may lock only 8 MiB");
+    }
+    let settings = TestCluster::builder().byte_limit(2 << 30).spu_flag("--dirty-bytes-max=16MiB");
+    let mut cluster = settings.start().await.expect("a cluster starts");
+    let (pid, client) = (cluster.spu(1).pid().expect("it runs"), cluster.client());
+    let config = TopicConfig { partitions: 1, batch_bytes_max: 10 << 20, ..TopicConfig::default() };
+    client.admin().create_topic("large", config).await.expect("created");
+    let producer = client.producer("large").build().await.expect("a producer");
+    assert!(!has_all_code(pid), "without load it saves the memory");
+    // One such record is more than half of what may wait for the disk.
+    let (record, clock, limit) = (bytes::Bytes::from(vec![b'v'; 9 << 20]), Clock::real(), limit());
+    while !has_all_code(pid) {
+        assert!(clock.now() < limit, "it never loads its code");
+        producer.send(Record::new(record.clone())).await.expect("taken").await.expect("written");
+        clock.sleep(std::time::Duration::from_millis(300)).await;
+    }
 }
