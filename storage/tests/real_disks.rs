@@ -13,6 +13,7 @@ use std::sync::mpsc::sync_channel;
 use std::time::Duration;
 
 use plimsoll_proto::disk::{DiskCause, DiskLevel};
+use plimsoll_proto::ids::Offset;
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::fs::{Disk, DiskError, FailureCause, OpenMode};
 use plimsoll_storage::log::{AppendError, LogSettings};
@@ -49,12 +50,12 @@ fn full_and_back(mut life: Life, cause: DiskCause, release: impl FnOnce(&Life)) 
     let mut life = life.again(false, || {});
     life.check("started without room");
     let half = life.end(0).get() / 2;
-    let half = plimsoll_proto::ids::Offset::new(half).unwrap();
+    let half = Offset::new(half).unwrap();
     life.volume.set_high_watermark(&partition(0), half);
     life.volume.trim_head(&partition(0), half).unwrap();
     life.check("trimmed without room");
     assert!(life.volume.delete_partition(&partition(1)).unwrap() > 0);
-    life.forget(1, plimsoll_proto::ids::Offset::ZERO);
+    life.forget(1, Offset::ZERO);
     release(&life);
     assert!(life.recover().is_some(), "{:?}", life.volume.level());
     life.produce(0, 60_000).unwrap();
@@ -166,6 +167,32 @@ fn reach_a_quota(batch_bytes: usize) {
     let mut life = life.again(true, || {});
     life.check("with a greater quota");
     done("btrfs-quota", 1);
+}
+
+/// A full btrfs can't overwrite a checkpoint, so only a trace tells the next process about a trim.
+#[test]
+fn btrfs_without_room_for_a_checkpoint() {
+    // The log has one segment, or several.
+    for records in [1, 50] {
+        let Some(rig) = rig("btrfs-trace", Rig::image(256, &["mkfs.btrfs", "-q"], "loop")) else { return };
+        let mut life = Life::begin(&rig.path());
+        // Each slot of the checkpoint takes its first write in place.
+        for _ in 0..3 {
+            (0..records).for_each(|_| assert!(life.produce(0, 60_000).is_ok()));
+            life = life.again(true, || {});
+        }
+        life.take_every_block();
+        let start = if records == 1 { life.end(0) } else { Offset::new(records).unwrap() };
+        life.volume.trim_head(&partition(0), start).unwrap();
+        let first = |extension| format!("volume/partitions/{}/{:020}.{extension}", partition(0), 0);
+        let exists = |extension| life.outside.open(&first(extension), OpenMode::Read).is_ok();
+        assert_eq!((exists("log"), exists("timeindex")), (false, true), "the trim left a trace");
+        let mut life = life.again(false, || {});
+        let found = life.volume.log(&partition(0)).unwrap().log_start;
+        assert!(Offset::ZERO < found && found <= start, "{found} after a trim to {start}");
+        life.check("after a trim without a checkpoint");
+        done("btrfs-trace", 1);
+    }
 }
 
 /// A device that promised more space than it has. The sync reports this, and only once. Data that an earlier
@@ -363,7 +390,7 @@ fn power_losses(name: &str, made: Result<Rig, String>) {
                 3 if random.below(4) == 0 => {
                     let start = life.volume.log(&partition(index)).unwrap().log_start.get();
                     let to = start + random.below(durable[at].get().max(start) - start + 1);
-                    let to = plimsoll_proto::ids::Offset::new(to).unwrap();
+                    let to = Offset::new(to).unwrap();
                     life.volume.trim_head(&partition(index), to).unwrap();
                 }
                 _ => {

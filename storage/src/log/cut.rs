@@ -50,7 +50,7 @@ impl PartitionLog {
                 bases.push(first.base_offset);
             } else {
                 if self.start_unnoted {
-                    trace::leave(env.disk, &self.dir, first.base_offset)?;
+                    trace::leave(env.disk, &self.dir, first.base_offset, first.end_offset)?;
                 }
                 SealedSegment::remove_but(env.disk, &self.dir, first.base_offset, self.start_unnoted)?;
             }
@@ -73,15 +73,18 @@ impl PartitionLog {
 
     /// Records the new log start and the decision behind it before any file is removed. If another thread
     /// removes the files, that thread syncs the record first.
-    ///
-    /// On some filesystems even overwriting needs free space. If there is none, each removed segment leaves
-    /// a [`trace`]. The next checkpoint removes the traces.
     fn note_log_start(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
         let noted = if env.has_help() && !self.start_unnoted {
             self.checkpoint.put(env.disk, &self.to_checkpoint(false))
         } else {
             self.write_checkpoint(env, false)
         };
+        self.or_leave_traces(noted)
+    }
+
+    /// On some filesystems even overwriting needs free space. If the checkpoint with a new log start had none, each removed
+    /// segment leaves a [`trace`]. The next checkpoint removes the traces.
+    fn or_leave_traces(&mut self, noted: Result<(), DiskError>) -> Result<(), DiskError> {
         match noted {
             Err(DiskError::OutOfSpace { .. }) => self.start_unnoted = true,
             other => other?,
@@ -110,7 +113,8 @@ impl PartitionLog {
         let freed = self.active.disk_bytes();
         // After a crash, recovery would report a durable end below the log start as a loss.
         self.durable_end = to;
-        tolerate_full(self.write_checkpoint(env, false))?;
+        let noted = self.write_checkpoint(env, false);
+        self.or_leave_traces(noted)?;
         self.rebase_active(env, base, to)?;
         Ok(freed)
     }
@@ -121,8 +125,8 @@ impl PartitionLog {
         (self.log_start, self.high_watermark, self.durable_end) = (to, to, to);
         self.epochs.trim_head(to);
         self.changed = true;
-        let result =
-            tolerate_full(self.write_checkpoint(env, false)).and_then(|()| self.rebase_active(env, base, to));
+        let noted = self.write_checkpoint(env, false);
+        let result = self.or_leave_traces(noted).and_then(|()| self.rebase_active(env, base, to));
         if result.is_err() {
             // The file still has its old name. Its name gives the base offset, so it must not take records of
             // another offset.
@@ -131,8 +135,8 @@ impl PartitionLog {
         result
     }
 
-    /// Renames the active segment to a new base offset and empties it. If the rename fails, nothing has
-    /// changed.
+    /// Renames the active segment to a new base offset and empties it. If the rename fails, the segment
+    /// keeps its records.
     pub(super) fn rebase_active(
         &mut self,
         env: &mut Env<'_>,
@@ -140,6 +144,10 @@ impl PartitionLog {
         to: Offset,
     ) -> Result<(), DiskError> {
         self.cuts.note();
+        let leaves_trace = self.start_unnoted && base < to && to <= self.log_start;
+        if leaves_trace {
+            trace::leave(env.disk, &self.dir, base, to)?;
+        }
         if self.active.is_absent() {
             self.active = ActiveSegment::absent(to, env.wall_ms);
             return Ok(());
@@ -166,14 +174,23 @@ impl PartitionLog {
             if base != to {
                 // Indexes are only hints: without one, a read walks through the segment. Only a failed device
                 // is an error.
-                let renamed = env.disk.rename(&path_of(&self.dir, base, kind), &path_of(&self.dir, to, kind));
-                if let Err(error @ DiskError::VolumeFailed { .. }) = renamed {
+                let path = path_of(&self.dir, to, kind);
+                let named = if leaves_trace && kind == FileKind::TimeIndex {
+                    env.disk.open(&path, OpenMode::CreateNew).map(drop)
+                } else {
+                    env.disk.rename(&path_of(&self.dir, base, kind), &path)
+                };
+                if let Err(error @ DiskError::VolumeFailed { .. }) = named {
                     return Err(error);
                 }
             }
             if let Some(file) = open_index(env.disk, &self.dir, to, kind, index)? {
                 tolerate_full(file.empty())?;
             }
+        }
+        if leaves_trace {
+            // An empty log on a full disk follows each trim of its leader. It must not gain a file each time.
+            tolerate_full(trace::keep_last(env.disk, &self.dir, to))?;
         }
         Ok(())
     }

@@ -12,7 +12,7 @@ use crate::log::{
     CHECKPOINT_MAGIC, Checkpoint, Env, Epochs, Hole, Holes, LogSettings, Offsets, PartitionLog, Producers,
     RecoveredLog, load_indexes, remove_partition_files,
 };
-use crate::segment::trace::{self, Trace};
+use crate::segment::trace;
 use crate::segment::{
     ActiveSegment, BLOCK_BYTES, Expect, FileKind, IndexFile, IndexKind, Seal, SealedSegment, WalkEnd,
     if_readable, load_index, parse_name, path_of, walk_headers, whole_blocks,
@@ -202,15 +202,15 @@ impl Opening {
         Ok(())
     }
 
-    /// Moves the log start to the `first` segment if a decision removed the files before it, and the disk was too full to
-    /// record that.
+    /// Moves the log start past the files that a decision removed while the disk was too full to record that, at most to
+    /// the `first` segment.
     fn follow_traces(&mut self, env: &Env<'_>, entries: &[DirEntry], first: Offset) -> Result<(), DiskError> {
         let traces = trace::find(env.disk, &self.dir, entries, first)?;
         // Only where overwriting needs space did an earlier build lack room for a checkpoint.
         let empty_counts =
             !env.disk.reserves() && self.known.as_ref().is_some_and(|known| !known.marks_traces);
-        if traces.iter().any(|(_, trace)| *trace == Trace::Marked || empty_counts) {
-            self.log_start = self.log_start.max(first);
+        if let Some(end) = trace::end(&traces, first, empty_counts) {
+            self.log_start = self.log_start.max(end);
             self.has_traces = true;
         }
         Ok(())

@@ -133,6 +133,18 @@ impl Life {
         file.allocate(0, available.saturating_sub(bytes)).unwrap();
     }
 
+    /// Another writer takes all blocks, also those that the filesystem frees only when it syncs.
+    pub(crate) fn take_every_block(&self) {
+        let file = self.outside.open("foreign", OpenMode::CreateNew).unwrap();
+        let mut end = 0;
+        for bytes in [1 << 20, 4096, 4096] {
+            super::run("sync", &["--file-system", &self.outside.label()]).unwrap();
+            while file.allocate(end, bytes).is_ok() {
+                end += bytes;
+            }
+        }
+    }
+
     /// The other writer frees its space. XFS frees the blocks of a removed file some time later, on its own
     /// thread. So this waits until the blocks are available.
     pub(crate) fn give_back(&self) {

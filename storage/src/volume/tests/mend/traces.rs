@@ -3,6 +3,7 @@
 use super::*;
 use crate::fs::memory::PowerLoss;
 use crate::log::{CHECKPOINT_MAGIC, Checkpoint};
+use crate::segment::parse_name;
 use crate::slots::SlotFile;
 
 /// The first segment loses its files, but for the time index.
@@ -25,20 +26,40 @@ fn with_empty_index(copy_on_write: bool) -> (MemoryDisk, Promises) {
     (disk, promises)
 }
 
-/// A copy that was killed after it trimmed its first segment without room for a checkpoint. Returns its log start.
-fn trimmed_while_full() -> (MemoryDisk, Offset) {
+/// A copy on a filesystem that copies on write, and the first offsets of its segments.
+fn copy_and_bases() -> (MemoryDisk, Vec<Offset>) {
     let (disk, _) = copy();
     disk.resize(|settings| settings.copy_on_write = true);
-    let (mut volume, _) = open(shared(&disk), NOW);
-    let second =
-        files(&disk, ".log")[1].rsplit('/').next().unwrap().trim_end_matches(".log").parse().unwrap();
+    let base = |path: &String| parse_name(path.rsplit('/').next().unwrap()).unwrap().0;
+    let bases = files(&disk, ".log").iter().map(base).collect();
+    (disk, bases)
+}
+
+/// Trims to each offset without room for a checkpoint. Then the process is killed, and there is room again.
+fn trim_while_full(disk: &MemoryDisk, starts: &[Offset]) {
+    let (mut volume, _) = open(shared(disk), NOW);
     disk.set_greedy(true);
-    volume.trim_head(&partition(0), offset(second)).unwrap();
+    for start in starts {
+        volume.trim_head(&partition(0), *start).unwrap();
+    }
     drop(volume);
     disk.set_greedy(false);
     disk.release();
+}
+
+/// A copy that was killed after it trimmed its first segment without room for a checkpoint. Returns its log start.
+fn trimmed_while_full() -> (MemoryDisk, Offset) {
+    let (disk, bases) = copy_and_bases();
+    trim_while_full(&disk, &[bases[1]]);
     assert_eq!(files(&disk, ".timeindex").len(), files(&disk, ".log").len() + 1, "it left a trace");
-    (disk, offset(second))
+    (disk, bases[1])
+}
+
+/// The same, by a build whose traces do not say where they end.
+fn trimmed_by_earlier_build() -> (MemoryDisk, Offset) {
+    let (disk, second) = trimmed_while_full();
+    disk.open(&files(&disk, ".timeindex")[0], OpenMode::Write).unwrap().set_len(65_537).unwrap();
+    (disk, second)
 }
 
 /// Makes the checkpoint one of an earlier build.
@@ -73,16 +94,60 @@ fn an_index_that_a_power_loss_may_have_emptied_moves_no_log_start() {
 
 #[test]
 fn a_trace_counts_after_a_kill() {
-    let (disk, second) = trimmed_while_full();
-    assert_eq!(start_and_hole(&disk), (second, None));
+    for (disk, second) in [trimmed_while_full(), trimmed_by_earlier_build()] {
+        assert_eq!(start_and_hole(&disk), (second, None));
+    }
 }
 
 #[test]
 fn a_trace_does_not_stay_to_hide_a_later_loss() {
+    for (disk, second) in [trimmed_while_full(), trimmed_by_earlier_build()] {
+        open(shared(&disk), NOW).0.close(WALL_MS).unwrap();
+        lose_first(&disk);
+        assert_eq!(start_and_hole(&disk), (second, Some(second)));
+    }
+}
+
+#[test]
+fn a_segment_that_is_lost_behind_a_trace_is_fetched_again() {
     let (disk, second) = trimmed_while_full();
-    open(shared(&disk), NOW).0.close(WALL_MS).unwrap();
     lose_first(&disk);
     assert_eq!(start_and_hole(&disk), (second, Some(second)));
+    let (mut volume, _) = open(shared(&disk), NOW);
+    let (mut whole, _) = open(shared(&copy().0), NOW);
+    mend(&mut volume, &mut whole, 5000);
+    whole.trim_head(&partition(0), second).unwrap();
+    assert!(all_bytes(&mut volume) == all_bytes(&mut whole));
+}
+
+#[test]
+fn a_trace_also_covers_a_segment_without_a_time_index() {
+    let (disk, bases) = copy_and_bases();
+    disk.remove_file(&files(&disk, ".timeindex")[1]).unwrap();
+    trim_while_full(&disk, &[bases[2]]);
+    assert_eq!(start_and_hole(&disk), (bases[2], None));
+}
+
+#[test]
+fn a_log_that_was_emptied_on_a_full_disk_lacks_nothing() {
+    let starts = [RECORDS, RECORDS + 10, RECORDS + 20].map(offset);
+    for (has_one_segment, trims) in [(false, 1), (false, 3), (true, 1), (true, 3)] {
+        let (disk, bases) = copy_and_bases();
+        if has_one_segment {
+            let (mut volume, _) = open(shared(&disk), NOW);
+            volume.trim_head(&partition(0), *bases.last().unwrap()).unwrap();
+            volume.close(WALL_MS).unwrap();
+        }
+        trim_while_full(&disk, &starts[..trims]);
+        assert!(files(&disk, ".timeindex").len() <= 2, "traces do not pile up");
+        assert_eq!(start_and_hole(&disk), (starts[trims - 1], None), "{has_one_segment} {trims}");
+        let (mut volume, _) = open(shared(&disk), NOW);
+        let mut promises = Promises::default();
+        promises.produce(&mut volume, &partition(0), 1000, NOW).unwrap();
+        volume.close(WALL_MS).unwrap();
+        assert_eq!(start_and_hole(&disk), (starts[trims - 1], None));
+        promises.check(&mut open(shared(&disk), NOW).0, "with room again");
+    }
 }
 
 #[test]
