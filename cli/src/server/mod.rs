@@ -57,7 +57,7 @@ enum LogFormat {
 }
 
 impl LogArgs {
-    /// Starts logging, raises the limits of the process, and locks its code in memory.
+    /// Starts logging, raises the limits of the process, and keeps only the code that it needs in memory.
     fn init(&self) -> Outcome {
         let format = match self.log_format {
             LogFormat::Text => logging::Format::Text,
@@ -65,6 +65,7 @@ impl LogArgs {
         };
         logging::init(&self.filter, format)?;
         limits::raise_open_files();
+        code::release_unused_libraries();
         code::lock();
         Ok(())
     }
