@@ -7,10 +7,11 @@ mod connection;
 mod costs;
 mod device;
 mod echo;
-mod end_to_end;
 mod figures;
 mod growth;
 mod kafka;
+mod latencies;
+mod minimal;
 mod nats;
 mod ours;
 mod paced;
@@ -44,6 +45,7 @@ fn main() -> Result<()> {
     for name in wanted {
         match name.as_str() {
             "peers" => runtime.block_on(peers::run())?,
+            "latencies" => runtime.block_on(latencies::run())?,
             "pauses" => runtime.block_on(pauses::run())?,
             "scrub" => runtime.block_on(costs::scrub())?,
             "write-back" => runtime.block_on(costs::write_back())?,

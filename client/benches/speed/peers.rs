@@ -11,7 +11,7 @@ use super::processes::{Ticks, fresh_memory_s_per_gib};
 use super::rabbit::Rabbit;
 use super::redis::Redis;
 use super::round::{FEW_ROUNDS, ROUNDS, ROWS, Round, of_ours, of_peer, without_and_only_the_disk};
-use super::{end_to_end, recovery, replicated, synced};
+use super::{latencies, recovery, replicated, synced};
 
 pub(crate) async fn run() -> Result<()> {
     let began = Ticks::now()?;
@@ -52,14 +52,14 @@ pub(crate) async fn run() -> Result<()> {
         }
     }
     beside_echo(&ours, &ceilings);
-    beside_peers(&ours, &ceilings, &redis, &nats);
+    beside_redis(&ours, &ceilings, &redis);
     let (uncapped, plain): (Vec<_>, Vec<_>) = disk.into_iter().unzip();
     let redis_rates: Vec<_> = redis.iter().map(|round| round.produce_mib_s).collect();
     for (name, rates) in [("uncapped_produce", uncapped), ("plain_file", plain)] {
         figure(&format!("{name}_mib_s"), &rates, Bar::None);
         figure(&format!("{name}_to_redis"), &ratios(&rates, &redis_rates), Bar::None);
     }
-    end_to_end::run().await?;
+    latencies::run().await?;
     synced::run(&ceilings).await?;
     replicated::run().await?;
     recovery::run().await
@@ -69,7 +69,6 @@ fn beside_echo(ours: &[Round], ceilings: &[Ceiling]) {
     let ratio = |row: fn(&Round) -> f64, ceiling: fn(&Ceiling) -> f64| -> Vec<f64> {
         ours.iter().zip(ceilings).map(|(ours, echo)| row(ours) / ceiling(echo)).collect()
     };
-    figure("one_in_flight_to_echo", &ratio(|r| r.one_p50_us, |e| e.file_one_p50_us), Bar::None);
     figure("produce_to_echo", &ratio(|r| r.produce_mib_s, |e| e.produce_mib_s), Bar::None);
     figure("produce_to_echo_file", &ratio(|r| r.produce_mib_s, |e| e.file_mib_s), Bar::None);
     figure("read_to_echo", &ratio(|r| r.read_mib_s, |e| e.read_mib_s), Bar::None);
@@ -77,18 +76,16 @@ fn beside_echo(ours: &[Round], ceilings: &[Ceiling]) {
 }
 
 /// Each ratio also stands for the echo. If that misses the bar too, the path or the machine is the limit.
-fn beside_peers(ours: &[Round], echoes: &[Ceiling], redis: &[Round], nats: &[Round]) {
+fn beside_redis(ours: &[Round], echoes: &[Ceiling], redis: &[Round]) {
     let values = |row: fn(&Round) -> f64, of: &[Round]| of.iter().map(row).collect::<Vec<_>>();
-    let compare = |name: &str, other: &[Round], row: fn(&Round) -> f64, echo: fn(&Ceiling) -> f64, bar| {
-        let others = values(row, other);
+    let compare = |name: &str, row: fn(&Round) -> f64, echo: fn(&Ceiling) -> f64, bar| {
+        let others = values(row, redis);
         figure(name, &ratios(&values(row, ours), &others), bar);
         let echoes: Vec<_> = echoes.iter().map(echo).collect();
         figure(&format!("echo_{name}"), &ratios(&echoes, &others), Bar::None);
     };
     let small = ratios(&values(|r| r.small_k_s, ours), &values(|r| r.small_k_s, redis));
     figure("small_records_to_redis", &small, Bar::AtLeast(5.0));
-    compare("produce_to_redis", redis, |r| r.produce_mib_s, |e| e.file_mib_s, Bar::AtLeast(4.5));
-    compare("read_to_redis", redis, |r| r.read_mib_s, |e| e.read_file_mib_s, Bar::AtLeast(4.0));
-    compare("one_in_flight_to_redis", redis, |r| r.one_p50_us, |e| e.file_one_p50_us, Bar::AtMost(1.3));
-    compare("one_in_flight_p99_to_nats", nats, |r| r.one_p99_us, |e| e.file_one_p99_us, Bar::AtMost(1.0));
+    compare("produce_to_redis", |r| r.produce_mib_s, |e| e.file_mib_s, Bar::AtLeast(4.5));
+    compare("read_to_redis", |r| r.read_mib_s, |e| e.read_file_mib_s, Bar::AtLeast(4.0));
 }

@@ -3,7 +3,7 @@
 use plimsoll_client::TopicConfig;
 use plimsoll_client::testkit::TestCluster;
 
-use super::figures::{Bar, median, permille};
+use super::figures::Bar;
 use super::ours::{Ours, Result};
 use super::peer::{Peer, Protocol};
 use super::processes::{
@@ -16,7 +16,6 @@ pub(crate) const ROUNDS: usize = 7;
 pub(crate) const FEW_ROUNDS: usize = 3;
 const RECORDS: u32 = 400_000;
 const SMALL_RECORDS: u32 = 1_000_000;
-const CALLS: u32 = 4000;
 const WARM_UP: u32 = 1024;
 const RECORD_BYTES: u32 = 1024;
 pub(crate) const VOLUME_BYTES: u64 = 40 << 30;
@@ -26,8 +25,6 @@ pub(crate) const VOLUME_BYTES: u64 = 40 << 30;
 pub(crate) struct Round {
     pub(crate) produce_mib_s: f64,
     pub(crate) small_k_s: f64,
-    pub(crate) one_p50_us: f64,
-    pub(crate) one_p99_us: f64,
     pub(crate) read_mib_s: f64,
     produce_s_per_gib: f64,
     read_s_per_gib: f64,
@@ -40,11 +37,9 @@ pub(crate) struct Round {
 /// The name of a figure, its value, and our limit for it.
 type Row = (&'static str, fn(&Round) -> f64, Bar);
 
-pub(crate) const ROWS: [Row; 11] = [
+pub(crate) const ROWS: [Row; 9] = [
     ("produce_mib_s", |round| round.produce_mib_s, Bar::None),
     ("small_records_k_s", |round| round.small_k_s, Bar::None),
-    ("one_in_flight_p50_us", |round| round.one_p50_us, Bar::None),
-    ("one_in_flight_p99_us", |round| round.one_p99_us, Bar::None),
     ("read_mib_s", |round| round.read_mib_s, Bar::None),
     ("produce_cpu_s_per_gib", |round| round.produce_s_per_gib, Bar::AtMost(1.2)),
     ("read_cpu_s_per_gib", |round| round.read_s_per_gib, Bar::AtMost(0.6)),
@@ -77,7 +72,6 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
     let (idle_mib, idle_own_mib) = (memory_mib(pid, RESIDENT)?, memory_mib(pid, RESIDENT_OWN)?);
     let idle_libraries_mib = libraries_mib(pid)?;
     ours.produce(&producer, WARM_UP, 1024).await?;
-    let mut calls = ours.one_by_one(&producer, CALLS, 100).await?;
 
     warm_memory();
     let busy = processor_time(pid)?;
@@ -85,7 +79,7 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
     let busy_produced = processor_time(pid)?;
     let serving_mib = memory_mib(pid, RESIDENT_PEAK)?;
     producer.close().await;
-    let all = WARM_UP + CALLS + RECORDS;
+    let all = WARM_UP + RECORDS;
     let read = ours.read("load", all).await?;
     let busy_read = processor_time(pid)?;
 
@@ -96,11 +90,9 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
     Ok(Round {
         produce_mib_s: mib_s(RECORDS, RECORD_BYTES, produced),
         small_k_s: thousands_s(SMALL_RECORDS, small),
-        one_p50_us: median(&calls),
-        one_p99_us: permille(&mut calls, 990),
-        read_mib_s: mib_s(all - CALLS, RECORD_BYTES, read),
+        read_mib_s: mib_s(all, RECORD_BYTES, read),
         produce_s_per_gib: (busy_produced - busy) / gib(RECORDS),
-        read_s_per_gib: (busy_read - busy_produced) / gib(all - CALLS),
+        read_s_per_gib: (busy_read - busy_produced) / gib(all),
         idle_mib,
         idle_own_mib,
         idle_libraries_mib,
@@ -130,14 +122,13 @@ pub(crate) fn of_peer<P: Protocol>(peer: &mut Peer<P>) -> Result<Round> {
     let (idle_mib, idle_own_mib) = (memory_mib(peer.pid(), RESIDENT)?, memory_mib(peer.pid(), RESIDENT_OWN)?);
     let idle_libraries_mib = libraries_mib(peer.pid())?;
     peer.produce(WARM_UP, 1024)?;
-    let mut calls = peer.one_by_one(CALLS, 100)?;
 
     warm_memory();
     let busy = processor_time(peer.pid())?;
     let produced = peer.produce(records, 1024)?;
     let busy_produced = processor_time(peer.pid())?;
     let serving_mib = memory_mib(peer.pid(), RESIDENT_PEAK)?;
-    let all = WARM_UP + CALLS + records;
+    let all = WARM_UP + records;
     let read = peer.read(all)?;
     let busy_read = processor_time(peer.pid())?;
 
@@ -146,11 +137,9 @@ pub(crate) fn of_peer<P: Protocol>(peer: &mut Peer<P>) -> Result<Round> {
     Ok(Round {
         produce_mib_s: mib_s(records, RECORD_BYTES, produced),
         small_k_s: thousands_s(small_records, small),
-        one_p50_us: median(&calls),
-        one_p99_us: permille(&mut calls, 990),
-        read_mib_s: mib_s(all - CALLS, RECORD_BYTES, read),
+        read_mib_s: mib_s(all, RECORD_BYTES, read),
         produce_s_per_gib: (busy_produced - busy) / gib(records),
-        read_s_per_gib: (busy_read - busy_produced) / gib(all - CALLS),
+        read_s_per_gib: (busy_read - busy_produced) / gib(all),
         idle_mib,
         idle_own_mib,
         idle_libraries_mib,

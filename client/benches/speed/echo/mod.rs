@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
-use crate::figures::{Bar, figure, median, permille};
+use crate::figures::{Bar, figure, median};
 use crate::ours::{Result, spawned, value};
 use crate::paced::{LIMIT, PACED_RECORDS, Pace, age_us};
 use crate::processes::{processor_time, warm_memory};
@@ -82,8 +82,6 @@ impl Work {
 pub(crate) struct Ceiling {
     one_p50_us: f64,
     lane_p50_us: f64,
-    pub(crate) file_one_p50_us: f64,
-    pub(crate) file_one_p99_us: f64,
     pub(crate) produce_mib_s: f64,
     pub(crate) file_mib_s: f64,
     pub(crate) read_mib_s: f64,
@@ -95,11 +93,9 @@ pub(crate) struct Ceiling {
 
 type Row = (&'static str, fn(&Ceiling) -> f64);
 
-const ROWS: [Row; 11] = [
-    ("one_in_flight_p50_us", |echo| echo.one_p50_us),
+const ROWS: [Row; 9] = [
+    ("bare_one_in_flight_p50_us", |echo| echo.one_p50_us),
     ("lane_one_in_flight_p50_us", |echo| echo.lane_p50_us),
-    ("file_one_in_flight_p50_us", |echo| echo.file_one_p50_us),
-    ("file_one_in_flight_p99_us", |echo| echo.file_one_p99_us),
     ("produce_mib_s", |echo| echo.produce_mib_s),
     ("file_mib_s", |echo| echo.file_mib_s),
     ("read_mib_s", |echo| echo.read_mib_s),
@@ -183,6 +179,15 @@ impl Process {
         .await
     }
 
+    /// Sends one record after the other. The server appends each to its file. Returns the latency of each in microseconds.
+    pub(crate) async fn written(&self, records: u32, bytes: usize) -> Result<Vec<f64>> {
+        self.measure(
+            true,
+            move |mut client| async move { client.one_by_one(Work::Write, records, bytes).await },
+        )
+        .await
+    }
+
     /// Sends one record of 1 KiB after the other. The server syncs each, `beside` the connection or on its thread. Returns
     /// the latency of each in microseconds.
     pub(crate) async fn synced(&self, records: u32, beside: bool) -> Result<Vec<f64>> {
@@ -215,7 +220,6 @@ impl Drop for Process {
 async fn measure(mut client: Client) -> Result<Ceiling> {
     let one = client.one_by_one(Work::None, CALLS, 100).await?;
     let lane = client.one_by_one(Work::Lane, CALLS, 100).await?;
-    let mut written = client.one_by_one(Work::Write, CALLS, 100).await?;
     let produce_mib_s = client.produce(Work::None, BATCHES).await?;
     let read_mib_s = client.read(Work::None, CHUNKS).await?;
     let synced_mib_s = client.produce(Work::Sync, SYNCED_BATCHES).await?;
@@ -230,8 +234,6 @@ async fn measure(mut client: Client) -> Result<Ceiling> {
     Ok(Ceiling {
         one_p50_us: median(&one),
         lane_p50_us: median(&lane),
-        file_one_p50_us: median(&written),
-        file_one_p99_us: permille(&mut written, 990),
         produce_mib_s,
         read_mib_s,
         synced_mib_s,
