@@ -2,17 +2,19 @@
 
 use std::path::Path;
 
-use plimsoll_client::{Producer, Record, TopicConfig};
+use anyhow::ensure;
+use plimsoll_client::{Client, Producer, Record, TopicConfig};
 use plimsoll_host::process::Server;
+use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{FlushPolicy, SpuState};
-use plimsoll_tests::{LocalCluster, run_to_end};
+use plimsoll_tests::{LocalCluster, eventually, run_to_end};
 
 use super::controllers::copy;
 use super::damaged_disks::health;
 use super::recorded::Recorded;
-use super::{PATIENCE, started};
+use super::{PATIENCE, limit, started};
 
 const TOPICS: [(&str, FlushPolicy, u32); 4] = [
     ("os-1", FlushPolicy::Os, 1),
@@ -24,6 +26,21 @@ const TOPICS: [(&str, FlushPolicy, u32); 4] = [
 async fn stop(server: &mut Server) {
     server.terminate();
     assert!(server.ended_within(PATIENCE).await.expect("a status").is_some_and(|status| status.success()));
+}
+
+/// Waits until each node has a replica of each partition. The controllers add the topic of consumer groups some time after the
+/// first topic, and they would notice that a copy of a directory lacks it.
+async fn all_replicas_exist(client: &Client) {
+    assert!(client.wait_metadata(PATIENCE, |image| image.topic_by_name(OFFSETS_TOPIC).is_some()).await);
+    let partitions: usize = client.metadata().topics.values().map(|topic| topic.partitions.len()).sum();
+    let exist = eventually(limit(), "all replicas exist", || async {
+        for spu in client.admin().cluster_status().await?.spus {
+            let replicas: u32 = spu.volumes.iter().map(|volume| volume.replicas).sum();
+            ensure!(usize::try_from(replicas)? == partitions, "a node has {replicas} of {partitions}");
+        }
+        Ok(())
+    });
+    exist.await.expect("the nodes create them");
 }
 
 /// `damage` gets the directory of node 1, and a copy of it that has the first 100 records.
@@ -43,6 +60,7 @@ async fn nothing_is_served_before_the_others_are_back(damage: impl FnOnce(&Path,
         topic.produce(0, 100).await;
         topics.push(topic);
     }
+    all_replicas_exist(&client).await;
     let (folder, backup) = (cluster.data(1).to_owned(), cluster.data(1).with_extension("backup"));
     cluster.spu(1).pause();
     copy(&folder, &backup);
@@ -124,6 +142,7 @@ async fn records_that_an_old_copy_has_overwritten_are_set_aside_and_told() {
         |image: &MetadataImage| image.topic_by_name("orders").expect("there").partitions[0].clone();
     let producer = client.producer("orders").build().await.expect("a producer");
     assert_eq!(offset_of(&producer, "first").await, 0);
+    all_replicas_exist(&client).await;
     assert!(client.wait_metadata(PATIENCE, |image| partition(image).in_sync.len() == 3).await);
     let leader = partition(&client.metadata()).leader;
     let followers: Vec<u32> = (1..=3).filter(|spu| *spu != leader).collect();
@@ -155,7 +174,8 @@ async fn records_that_an_old_copy_has_overwritten_are_set_aside_and_told() {
 
     cluster.controller(1).start().expect("starts");
     cluster.spu(leader).start().expect("starts");
-    assert!(client.wait_metadata(PATIENCE, |image| partition(image).in_sync == [leader]).await);
+    let is_alone = client.wait_metadata(PATIENCE, |image| partition(image).in_sync == [leader]).await;
+    assert!(is_alone, "{}", cluster.logs());
     let producer = client.producer("orders").build().await.expect("a producer");
     assert_eq!(offset_of(&producer, "another history").await, 1);
     followers.iter().for_each(|spu| cluster.spu(*spu).start().expect("starts"));
