@@ -145,7 +145,7 @@ f000-ffff r-xp 00000000 00:00 0
 ";
         assert_eq!(tables_and_code(maps, "librocksdb.so"), [0x1000..0x2000, 0x2000..0x3000]);
         for library in ["libdata-first.so", "libno-code.so", "libabsent.so"] {
-            assert_eq!(tables_and_code(maps, library), [], "{library}");
+            assert!(tables_and_code(maps, library).is_empty(), "{library}");
         }
     }
 
