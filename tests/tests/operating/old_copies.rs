@@ -32,11 +32,15 @@ async fn stop(server: &mut Server) {
 /// first topic, and they would notice that a copy of a directory lacks it.
 async fn all_replicas_exist(client: &Client) {
     assert!(client.wait_metadata(PATIENCE, |image| image.topic_by_name(OFFSETS_TOPIC).is_some()).await);
-    let partitions: usize = client.metadata().topics.values().map(|topic| topic.partitions.len()).sum();
+    let image = client.metadata();
     let exist = eventually(limit(), "all replicas exist", || async {
-        for spu in client.admin().cluster_status().await?.spus {
-            let replicas: u32 = spu.volumes.iter().map(|volume| volume.replicas).sum();
-            ensure!(usize::try_from(replicas)? == partitions, "a node has {replicas} of {partitions}");
+        for topic in image.topics.values() {
+            for (index, _) in (0..).zip(&topic.partitions) {
+                // A dry run asks the nodes. The status of the cluster counts replicas that are only assigned, too.
+                let asked = client.admin().elect_leader(&topic.name, index, None, false, true).await?;
+                let held = asked.candidates.iter().filter(|replica| replica.answered).count();
+                ensure!(held == 3, "{held} nodes have {}/{index}", topic.name);
+            }
         }
         Ok(())
     });
