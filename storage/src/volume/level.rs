@@ -21,16 +21,17 @@ impl Volume {
     /// Takes the result of sampling the disk's space. The owner takes samples on a lane of its own; `now` is
     /// the time of the answer. If a canary is due, it runs in this call and blocks for one small sync.
     pub fn observe(&mut self, observation: Observation, now: Duration) -> Vec<VolumeEvent> {
-        let committed = self.ledger.committed_total();
-        let own = self.own_use();
-        self.take_over(observation, own, committed, now)
+        self.time.now = now;
+        self.observe_own(observation);
+        self.take_events()
     }
 
     /// Like [`Volume::observe`], for a sample that another thread took while this volume went on writing. A
-    /// sample older than the volume's own last sample is dropped.
+    /// late sample is dropped: one that was requested before the volume took a sample itself, entered or left
+    /// ReadOnly, or was rebuilt.
     pub fn observe_measured(&mut self, measured: Measured, now: Duration) -> Vec<VolumeEvent> {
         let observation = match measured.result {
-            Ok(_) if measured.committed_before < self.committed_at_sample => return self.take_events(),
+            Ok(_) if self.meter.is_late(&measured) => return self.take_events(),
             Ok(sample) => Observation::Sample(sample),
             Err(error) => Observation::Failed(error),
         };
@@ -39,7 +40,9 @@ impl Volume {
         // block then counts both as available in the sample and as unused preallocation.
         let preallocated_unused = own.preallocated_unused.min(measured.preallocated_before);
         let own = OwnUse { preallocated_unused, written_total: measured.committed_before, ..own };
-        self.take_over(observation, own, measured.committed_before, now)
+        self.time.now = now;
+        self.take_over(observation, own, measured.committed_before);
+        self.take_events()
     }
 
     /// Returns a sampler for [`Volume::observe_measured`]. It may be used on any thread.
@@ -47,22 +50,28 @@ impl Volume {
         SpaceSampler::new(SharedDisk::clone(&self.disk), Arc::clone(&self.meter))
     }
 
-    fn take_over(
-        &mut self,
-        observation: Observation,
-        own: OwnUse,
-        committed_before: u64,
-        now: Duration,
-    ) -> Vec<VolumeEvent> {
-        self.time.now = now;
+    /// Samples the space now, so that freed space is seen before the next regular sample.
+    pub(super) fn look_again(&mut self) {
+        if let Ok(sample) = self.disk.space() {
+            self.observe_own(Observation::Sample(sample));
+        }
+    }
+
+    fn observe_own(&mut self, observation: Observation) {
+        if matches!(observation, Observation::Sample(_)) {
+            self.meter.outdate_samples();
+        }
+        self.take_over(observation, self.own_use(), self.ledger.committed_total());
+    }
+
+    fn take_over(&mut self, observation: Observation, own: OwnUse, committed_before: u64) {
         let sampled = matches!(observation, Observation::Sample(_));
-        let commands = self.sensor.observe(observation, own, now);
+        let commands = self.sensor.observe(observation, own, self.time.now);
         if sampled {
             self.committed_at_sample = committed_before;
             self.refresh_ledger();
         }
         self.obey(commands);
-        self.take_events()
     }
 
     /// Time until the next sample: the worse the level, the shorter.
@@ -175,6 +184,9 @@ impl Volume {
         while let Some(command) = queue.pop_front() {
             match command {
                 Command::Changed(change) => {
+                    if [change.from, change.to].contains(&DiskLevel::ReadOnly) {
+                        self.meter.outdate_samples();
+                    }
                     if let Some(LevelCause::Failure(cause)) = change.cause {
                         self.events.push(VolumeEvent::Failed { cause });
                         self.run_noted = false;

@@ -73,6 +73,7 @@ impl Volume {
             Self::open_locked(disk, lock, self.settings.clone(), counted, now, wall_ms.into())?;
         fresh.meter = Arc::clone(&self.meter);
         fresh.meter.set(counted.0, fresh.accounts.preallocated_bytes);
+        fresh.meter.outdate_samples();
         let mut events = std::mem::take(&mut self.events);
         events.append(&mut fresh.events);
         fresh.events = events;

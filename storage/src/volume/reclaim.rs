@@ -9,7 +9,7 @@ use super::rework::Step;
 use super::{Entry, ReplicaGuards, Volume, VolumeEvent};
 use crate::log::{OnPressure, TrimmedBy};
 use crate::space::reclaim::{Deletion, Pressure, ReclaimReason};
-use crate::space::{Observation, ReclaimPlan, ReplicaFacts, RunningReclaim, SegmentFacts, Want, reclaim};
+use crate::space::{ReclaimPlan, ReplicaFacts, RunningReclaim, SegmentFacts, Want, reclaim};
 
 /// Number of logs trimmed in one turn. The others wait for the next tick, so that the owner can do other
 /// work.
@@ -110,17 +110,6 @@ impl Volume {
                 0
             }
             None => 0,
-        }
-    }
-
-    /// Samples the space now, so that freed space is seen before the next regular sample.
-    pub(super) fn look_again(&mut self) {
-        if let Ok(sample) = self.disk.space() {
-            let own = self.own_use();
-            let commands = self.sensor.observe(Observation::Sample(sample), own, self.time.now);
-            self.committed_at_sample = self.ledger.committed_total();
-            self.refresh_ledger();
-            self.obey(commands);
         }
     }
 

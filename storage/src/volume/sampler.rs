@@ -2,7 +2,7 @@
 //!
 //! While `statvfs` runs and its answer waits in a queue, the volume goes on writing. So an answer is combined
 //! with the volume's accounts from *before* the request. Bytes written since then are deducted from the free
-//! space.
+//! space. The answer does not count at all if the volume has learnt something newer in the meantime.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,12 +14,23 @@ use crate::fs::{DiskError, SharedDisk, SpaceSample};
 pub(super) struct Meter {
     committed_total: AtomicU64,
     preallocated: AtomicU64,
+    /// Rises whenever the volume learns about its free space in another way than from a sampler.
+    epoch: AtomicU64,
 }
 
 impl Meter {
     pub(super) fn set(&self, committed_total: u64, preallocated: u64) {
         self.committed_total.store(committed_total, Ordering::Release);
         self.preallocated.store(preallocated, Ordering::Release);
+    }
+
+    /// Makes all samples late that were requested before now.
+    pub(super) fn outdate_samples(&self) {
+        self.epoch.fetch_add(1, Ordering::AcqRel);
+    }
+
+    pub(super) fn is_late(&self, measured: &Measured) -> bool {
+        measured.epoch != self.epoch.load(Ordering::Acquire)
     }
 }
 
@@ -37,6 +48,7 @@ pub struct Measured {
     pub result: Result<SpaceSample, DiskError>,
     pub(super) committed_before: u64,
     pub(super) preallocated_before: u64,
+    epoch: u64,
 }
 
 impl SpaceSampler {
@@ -46,9 +58,10 @@ impl SpaceSampler {
 
     /// Asks the disk. May block forever if the mount hangs.
     pub fn sample(&self) -> Measured {
+        let epoch = self.meter.epoch.load(Ordering::Acquire);
         let committed_before = self.meter.committed_total.load(Ordering::Acquire);
         let preallocated_before = self.meter.preallocated.load(Ordering::Acquire);
-        Measured { result: self.disk.space(), committed_before, preallocated_before }
+        Measured { result: self.disk.space(), committed_before, preallocated_before, epoch }
     }
 }
 

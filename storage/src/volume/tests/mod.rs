@@ -10,6 +10,7 @@ mod errands;
 mod full_disk;
 mod gone;
 mod late_names;
+mod late_samples;
 mod level;
 mod mend;
 mod model;
