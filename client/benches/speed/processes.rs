@@ -103,6 +103,12 @@ impl Ticks {
         Ok(1.0 - (now.idle - self.idle) / (now.all - self.all))
     }
 
+    /// True if the host of this virtual machine has run something else since then. The kernel counts that in ticks of
+    /// 10 ms, so it may miss a shorter time.
+    pub(crate) fn has_stolen_since(&self) -> Result<bool> {
+        Ok(Self::now()?.stolen > self.stolen)
+    }
+
     /// The share of the busy time since then in which the host of this virtual machine ran something else.
     pub(crate) fn stolen_share(&self) -> Result<f64> {
         let now = Self::now()?;

@@ -6,7 +6,7 @@ use futures::future::{LocalBoxFuture, ready};
 
 use super::ours::Result;
 use super::peer::{Peer, Protocol, or_skipped};
-use super::processes::processor_time;
+use super::processes::{Ticks, processor_time};
 
 /// Number of turns of each server in a round.
 pub(crate) const TURNS: u32 = 8;
@@ -27,6 +27,8 @@ pub(crate) struct Entrant<'a> {
 pub(crate) struct Times {
     /// Empty if the server was skipped.
     pub(crate) latencies_us: Vec<f64>,
+    /// Only those of calm turns, in which the host of this virtual machine did not stop a processor.
+    pub(crate) calm_us: Vec<f64>,
     pub(crate) processor_s: f64,
 }
 
@@ -57,13 +59,17 @@ pub(crate) async fn in_turns<const N: usize>(mut entrants: [Entrant<'_>; N]) -> 
     for number in 0..TURNS {
         for (entrant, times) in entrants.iter_mut().zip(&mut all) {
             let Some(turn) = &entrant.turn else { continue };
-            let busy = processor_time(entrant.pid)?;
+            let (busy, ticks) = (processor_time(entrant.pid)?, Ticks::now()?);
             let latencies = turn(number).await?;
             if latencies.is_empty() {
                 (entrant.turn, *times) = (None, Times::default());
                 continue;
             }
-            times.latencies_us.extend(latencies.into_iter().skip(WARM_UP as usize));
+            let counted = latencies.iter().skip(WARM_UP as usize);
+            if !ticks.has_stolen_since()? {
+                times.calm_us.extend(counted.clone());
+            }
+            times.latencies_us.extend(counted);
             times.processor_s += processor_time(entrant.pid)? - busy;
         }
     }
