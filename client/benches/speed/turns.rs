@@ -27,8 +27,8 @@ pub(crate) struct Entrant<'a> {
 pub(crate) struct Times {
     /// Empty if the server was skipped.
     pub(crate) latencies_us: Vec<f64>,
-    /// Only those of calm turns, in which the host of this virtual machine did not stop a processor.
-    pub(crate) calm_us: Vec<f64>,
+    /// Only those of the turns in which the host of this virtual machine did not stop a processor.
+    pub(crate) without_stalls_us: Vec<f64>,
     pub(crate) processor_s: f64,
 }
 
@@ -67,7 +67,7 @@ pub(crate) async fn in_turns<const N: usize>(mut entrants: [Entrant<'_>; N]) -> 
             }
             let counted = latencies.iter().skip(WARM_UP as usize);
             if !ticks.has_stolen_since()? {
-                times.calm_us.extend(counted.clone());
+                times.without_stalls_us.extend(counted.clone());
             }
             times.latencies_us.extend(counted);
             times.processor_s += processor_time(entrant.pid)? - busy;
