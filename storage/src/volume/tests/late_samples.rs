@@ -50,7 +50,7 @@ fn delete(volume: &mut Volume) {
 #[test]
 fn a_sample_from_before_a_deletion_does_not_undo_the_recovery() {
     let (disk, mut volume) = half_full();
-    // This uses up one of the two recoveries without a hold.
+    // The first fill uses up one of the two recoveries without a hold.
     disk.take_all_bytes();
     assert_eq!(sample(&mut volume), DiskLevel::ReadOnly);
     disk.release();
@@ -87,7 +87,7 @@ fn a_sample_from_before_a_refused_write_does_not_begin_a_recovery() {
     let late = volume.sampler().sample();
     disk.take_all_bytes();
     assert!(matches!(produce(&mut volume, 0), Err(AppendError::OutOfSpace(_))));
-    // That is enough for a canary, but below the mark.
+    // Half a MiB is enough for a canary, but below the mark.
     disk.release_bytes(MIB / 2);
     volume.observe_measured(late, NOW);
     assert_eq!(volume.level().level, DiskLevel::ReadOnly);
