@@ -68,17 +68,25 @@ def run_clients(binary: Path, folder: Path, names: list[str], cases: list[Case])
     return outcomes
 
 
-def is_here(name: str, builds: Path) -> bool:
-    """Makes a client ready, or says why it can't run on this machine."""
+def report_missing(name: str, why: Missing) -> Counter[str]:
+    """Counts a client or suite that can't be installed. In CI that is a failure."""
+    if os.environ.get("CI") == "true":
+        print(f"failed   {name} can't be installed: {why}", flush=True)
+        return Counter(failed=1)
+    print(f"SKIPPED {name}: {why}", flush=True)
+    return Counter(skipped=1)
+
+
+def install(name: str, builds: Path) -> Counter[str]:
+    """Makes a client ready. Returns no outcome if that worked."""
     try:
         if name == "confluent-kafka-rust":
             os.environ["KAFKA_CLIENT_RUST"] = str(rust_client(builds))
         elif name == "kcat" and not shutil.which("kcat"):
             raise Missing("the package kcat is not installed")
     except Missing as why:
-        print(f"SKIPPED {name}: {why}", flush=True)
-        return False
-    return True
+        return report_missing(name, why)
+    return Counter()
 
 
 def run_suites(binary: Path, builds: Path, folder: Path, names: list[str]) -> Counter[str]:
@@ -87,8 +95,7 @@ def run_suites(binary: Path, builds: Path, folder: Path, names: list[str]) -> Co
         try:
             outcomes += run_suite(name, binary, builds, folder / name)
         except Missing as why:
-            print(f"SKIPPED {name}: {why}", flush=True)
-            outcomes["skipped"] += 1
+            outcomes += report_missing(name, why)
     return outcomes
 
 
@@ -113,9 +120,9 @@ def main() -> int:
         case for case in (QUICK if given.quick else CASES) if not given.case or case.__name__ in given.case
     ]
     folder = Path(tempfile.mkdtemp(prefix="plimsoll-kafka-"))
-    wanted = [name for name in given.names if name in CLIENTS]
-    clients = [name for name in wanted if is_here(name, given.builds)]
-    outcomes = Counter(skipped=len(wanted) - len(clients))
+    missing = {name: install(name, given.builds) for name in given.names if name in CLIENTS}
+    clients = [name for name, outcome in missing.items() if not outcome]
+    outcomes: Counter[str] = sum(missing.values(), Counter())
     outcomes += run_clients(given.binary, folder, clients, cases)
     outcomes += run_secured(given.binary, folder / "secured", clients, given.case)
     suites = [name for name in given.names if name in SUITES]
