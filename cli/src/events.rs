@@ -34,6 +34,7 @@ const KINDS: [&str; 18] = [
     "spu_duty",
     "spu_registered",
     "spu_removed",
+    "feature_level_raised",
     "spu_state",
     "topic_altered",
     "topic_created",

@@ -201,7 +201,10 @@ impl From<ControllerError> for Failure {
             ControllerError::DataDir(DataDirError::NotBootstrapped { .. })
             | ControllerError::DataDir(DataDirError::ControllerCount { .. })
             | ControllerError::Start(
-                StartError::Settings(_) | StartError::OtherVoters { .. } | StartError::Removed { .. },
+                StartError::Settings(_)
+                | StartError::OtherVoters { .. }
+                | StartError::Removed { .. }
+                | StartError::Outdated,
             ) => Code::Configuration,
             ControllerError::DataDir(_) | ControllerError::Start(_) | ControllerError::Listener(_) => {
                 Code::Failed

@@ -47,6 +47,7 @@ mod connections;
 mod consumer;
 mod elections;
 mod error;
+mod feature_level;
 mod group;
 mod health;
 mod login;

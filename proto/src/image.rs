@@ -10,6 +10,7 @@ use std::sync::Arc;
 pub use topics::Topics;
 
 use crate::access::Access;
+use crate::feature::FeatureLevel;
 use crate::ids::{ClusterId, ControllerId, MetadataVersion, PartitionId, SpuId, TopicId, VolumeId};
 use crate::v1;
 
@@ -39,6 +40,8 @@ pub struct MetadataImage {
     /// Users and permissions. Only servers get them. An update without them leaves them as they are, so that no
     /// controller of an earlier version opens the doors. Not part of the digest.
     pub access: Arc<Access>,
+    /// Feature level of the cluster. Not part of the digest.
+    pub feature_level: FeatureLevel,
 }
 
 /// An update can't be applied to this image. Subscribe again and start with a full update.
@@ -87,6 +90,7 @@ impl MetadataImage {
             controller_leader: None,
             controllers: BTreeMap::new(),
             access: Arc::new(Access::pending()),
+            feature_level: FeatureLevel::FIRST,
         }
     }
 
@@ -145,11 +149,14 @@ impl MetadataImage {
         if let Some(access) = access {
             self.access = Arc::new(access);
         }
+        let level = FeatureLevel::from_wire(update.feature_level);
+        let raised = level > self.feature_level;
+        self.feature_level = self.feature_level.max(level);
         if update.digest != 0 && update.digest != self.digest() {
             return Err(ImageGap::Digest { version: update.version });
         }
-        let changed =
-            !nothing || controllers_changed || access_changed || (update.full && before != self.version);
+        let cluster_changed = controllers_changed || access_changed || raised;
+        let changed = !nothing || cluster_changed || (update.full && before != self.version);
         Ok(if changed { Changed::Yes } else { Changed::No })
     }
 
@@ -324,6 +331,16 @@ mod tests {
         let broken = v1::MetadataUpdate { access: broken, ..update(9, Some(8)) };
         assert!(matches!(image.apply(broken), Err(ImageGap::Malformed(_))));
         assert_eq!(image.version, MetadataVersion(8));
+    }
+
+    #[test]
+    fn a_higher_feature_level_is_a_change_and_stays() {
+        let mut image = MetadataImage::empty();
+        image.apply(update(5, None)).expect("full");
+        let raised = v1::MetadataUpdate { feature_level: 2, ..update(6, Some(5)) };
+        assert_eq!(image.apply(raised), Ok(Changed::Yes));
+        assert_eq!(image.apply(update(7, Some(6))), Ok(Changed::No));
+        assert_eq!(image.feature_level.to_wire(), 2);
     }
 
     #[test]

@@ -8,6 +8,7 @@
 pub mod access;
 pub mod batch;
 pub mod disk;
+pub mod feature;
 pub mod group;
 pub mod ids;
 pub mod image;

@@ -229,6 +229,14 @@ pub fn meaning(reason: Reason) -> Meaning {
             "continues at the new leader",
             "bring the node back with `plimsoll spu online`",
         ),
+        Reason::FeatureDisabled => (
+            Code::FailedPrecondition,
+            No,
+            Correction,
+            1,
+            "ends with the error",
+            "upgrade every server, then run `plimsoll cluster finalize`",
+        ),
         Reason::OffsetsFull => (
             Code::ResourceExhausted,
             No,

@@ -1,5 +1,6 @@
 //! `plimsoll cluster`.
 
+mod finalize;
 mod local;
 mod metrics;
 mod start;
@@ -12,6 +13,7 @@ use plimsoll_host::Host;
 
 use crate::exit::Outcome;
 
+pub(crate) use finalize::Levels;
 pub(crate) use status::{Status, ask_each_controller, status_of};
 
 #[derive(Debug, Subcommand)]
@@ -28,6 +30,8 @@ pub(crate) enum ClusterCommand {
     Status(status::StatusArgs),
     /// Shows during a rolling upgrade whether you may restart the next server
     Upgrade(upgrade::UpgradeArgs),
+    /// Ends an upgrade: raises the feature level, which enables new features and ends the way back
+    Finalize(finalize::FinalizeArgs),
 }
 
 pub(crate) async fn run(command: ClusterCommand, host: &Host) -> Outcome {
@@ -38,5 +42,6 @@ pub(crate) async fn run(command: ClusterCommand, host: &Host) -> Outcome {
         ClusterCommand::Metrics(args) => metrics::run(args, host).await,
         ClusterCommand::Status(args) => status::run(args, host).await,
         ClusterCommand::Upgrade(args) => upgrade::run(args, host).await,
+        ClusterCommand::Finalize(args) => finalize::run(args, host).await,
     }
 }

@@ -9,7 +9,7 @@ use plimsoll_host::config::Span;
 use plimsoll_proto::v1::SpuState;
 use serde::Serialize;
 
-use super::{ask_each_controller, status_of};
+use super::{Levels, ask_each_controller, status_of};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
 use crate::output::{ShowArgs, print};
@@ -37,20 +37,21 @@ struct Check {
     may_restart: bool,
     /// Each names a condition that must end before the next restart.
     reasons: Vec<String>,
+    #[serde(flatten)]
+    levels: Levels,
 }
 
 pub(crate) async fn run(args: UpgradeArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
     let wait = args.wait.map_or(Duration::ZERO, |wait| wait.0);
     let until = host.clock.now().saturating_add(wait);
-    let reasons = loop {
-        let reasons = look(&client).await?;
-        if reasons.is_empty() || host.clock.now() >= until {
-            break reasons;
+    let check = loop {
+        let check = look(&client).await?;
+        if check.may_restart || host.clock.now() >= until {
+            break check;
         }
         host.clock.sleep(LOOK_AGAIN).await;
     };
-    let check = Check { may_restart: reasons.is_empty(), reasons };
     print(args.show, &check, text)?;
     match (check.may_restart, wait.is_zero()) {
         (true, _) => Ok(()),
@@ -59,10 +60,11 @@ pub(crate) async fn run(args: UpgradeArgs, host: &Host) -> Outcome {
     }
 }
 
-async fn look(client: &Client) -> Result<Vec<String>, Failure> {
+async fn look(client: &Client) -> Result<Check, Failure> {
     let mut status = status_of(client).await?;
     ask_each_controller(client, &mut status).await;
-    Ok(reasons(&status))
+    let reasons = reasons(&status);
+    Ok(Check { may_restart: reasons.is_empty(), reasons, levels: Levels::of(&status) })
 }
 
 /// The reasons not to stop one more server now.
@@ -93,12 +95,18 @@ fn reasons(status: &ClusterStatusResponse) -> Vec<String> {
 }
 
 fn text(check: &Check) -> String {
+    let level = check
+        .levels
+        .advice()
+        .map(|advice| format!("{}: {advice}\n", check.levels.found()))
+        .unwrap_or_default();
     if check.may_restart {
-        return "yes: every server answers and every replica is in sync; restart one server, then run this command again\n"
-            .to_owned();
+        return format!(
+            "yes: every server answers and every replica is in sync; restart one server, then run this command again\n{level}"
+        );
     }
     let reasons: String = check.reasons.iter().map(|reason| format!("  {reason}\n")).collect();
-    format!("no, not yet:\n{reasons}")
+    format!("no, not yet:\n{reasons}{level}")
 }
 
 #[cfg(test)]

@@ -66,6 +66,11 @@ impl Remote {
         let status = &looked.status;
         let id = words::hex(&status.cluster_id);
         self.checks.push(Check::pass("cluster", format!("{id}, entry {} applied", status.applied_index)));
+        let levels = crate::cluster::Levels::of(status);
+        self.checks.push(match levels.advice() {
+            None => Check::pass("feature level", levels.found()),
+            Some(advice) => Check::warn("feature level", levels.found(), advice),
+        });
         for spu in &status.spus {
             let info = spu.info.clone().unwrap_or_default();
             if info.state() == SpuState::Online {

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use clap::Args;
 use plimsoll_controller::notify::NotifySettings;
+use plimsoll_controller::raft_runtime::StartError;
 use plimsoll_controller::raft_runtime::journal::JournalSettings;
-use plimsoll_controller::{Controller, ControllerSettings};
+use plimsoll_controller::{Controller, ControllerError, ControllerSettings};
 use plimsoll_host::config::{Address, ByteSize, Secret, Span};
 use plimsoll_host::{BindError, Host, TlsFiles, WebAuthorities};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ControllerId, SpuId};
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +47,7 @@ pub(crate) struct ControllerFile {
     pub(super) controllers: Vec<String>,
     pub(super) bootstrap: bool,
     pub(super) join: bool,
+    pub(super) feature_level: u32,
     pub(super) join_token: Option<Secret>,
     pub(super) spus: BTreeSet<u32>,
     pub(super) peer_token: Option<Secret>,
@@ -108,6 +111,7 @@ const KEYS: &[Key] = &[
         "",
         "Lets a controller with an empty data directory join a cluster by `controller add`; ignored later",
     ),
+    key("feature_level", Kind::Number, "1", "Feature level of a new cluster; ignored later"),
     key("join_token", Kind::Text, "", "Shared secret that storage nodes need to register")
         .absent("none: every node may register"),
     key(
@@ -236,6 +240,7 @@ impl Default for ControllerFile {
             controllers: Vec::new(),
             bootstrap: false,
             join: false,
+            feature_level: raft.feature_level.to_wire(),
             join_token: None,
             spus: BTreeSet::new(),
             peer_token: None,
@@ -338,6 +343,7 @@ impl ControllerFile {
         let mut settings = ControllerSettings::new(id, peers);
         settings.bootstrap = self.bootstrap;
         settings.join = self.join;
+        settings.raft.feature_level = FeatureLevel::from_wire(self.feature_level);
         settings.store_program = Some(store_program());
         let journal = JournalSettings::FILE_BYTES_MIN..=JournalSettings::FILE_BYTES_MAX;
         if !journal.contains(&self.journal_bytes.0) || self.disk_full_bytes.0 < 1 << 20 {
@@ -451,10 +457,13 @@ pub(crate) async fn run(args: ControllerRunArgs, host: &Host) -> Outcome {
     endpoint.controller(None);
     let controller = start(plan, host).await?;
     endpoint.controller(Some(&controller));
-    signals.stop_asked().await;
+    let ended = tokio::select! {
+        () = signals.stop_asked() => Ok(()),
+        () = controller.raft().outdated() => Err(ControllerError::from(StartError::Outdated).into()),
+    };
     controller.stop(HAND_OVER_MAX).await;
     tracing::info!("stopped");
-    Ok(())
+    ended
 }
 
 /// Starts a controller and logs one line about it.

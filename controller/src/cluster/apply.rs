@@ -9,20 +9,11 @@ use plimsoll_proto::v1::{self, entry::Change};
 
 use super::controllers::Controllers;
 use super::expectation::Mismatch;
+use super::feature_level::{RULES_VERSION, level_of};
 use super::node::{Spu, SpuState, VolumeState};
 use super::partition::{Partition, Topic};
 use super::state::{ClusterState, EVENTS_MAX};
 use crate::election;
-
-/// Version of the rules in this build. Every entry names the version that it was made for.
-///
-/// | version | new in it |
-/// |---|---|
-/// | 1 | |
-/// | 2 | a replica that leaves an in-sync set below its minimum stays eligible to lead (`docs/rfcs/0004-eligible-leaders.md`); forced elections; altered topics, added partitions, duties, moves, controllers, loans; removed nodes; a leader that lacks committed records makes way for an eligible replica; the state lists deleted topics; events are counted |
-///
-/// No released build wrote entries of version 1. They are applied by the current rules.
-pub const RULES_VERSION: u32 = 2;
 
 /// Most producer ids that one entry allocates.
 const PRODUCER_IDS_MAX: u32 = 1_000_000;
@@ -127,7 +118,6 @@ impl ClusterState {
         if !matches!(entry.change, Some(Change::NoteHoldings(_))) {
             self.version = self.version.max(index);
         }
-        self.rules = self.rules.max(entry.rules.min(RULES_VERSION));
         self.remember(&events, &mut touched);
         Applied { outcome, events, touched }
     }
@@ -162,7 +152,7 @@ impl Applying<'_> {
         expect((1..=RULES_VERSION).contains(&entry.rules), Mismatch::UnknownRules)?;
         let change = entry.change.as_ref().ok_or(Mismatch::Malformed)?;
         if let Change::Bootstrap(bootstrap) = change {
-            return self.bootstrap(bootstrap);
+            return self.bootstrap(bootstrap, entry.rules);
         }
         expect(self.state.cluster_id.is_some(), Mismatch::NotBootstrapped)?;
         match change {
@@ -190,14 +180,16 @@ impl Applying<'_> {
             Change::SetMaintenance(change) => self.set_maintenance(change),
             Change::NoteNotified(change) => self.note_notified(change),
             Change::SetAccess(change) => self.set_access(change),
+            Change::RaiseFeatureLevel(change) => self.raise_feature_level(change),
         }
     }
 
-    fn bootstrap(&mut self, change: &v1::BootstrapCluster) -> Result<Effect, Mismatch> {
+    fn bootstrap(&mut self, change: &v1::BootstrapCluster, rules: u32) -> Result<Effect, Mismatch> {
         let id = ClusterId::from_slice(&change.cluster_id).map_err(|_| Mismatch::Malformed)?;
         expect(self.state.cluster_id.is_none(), Mismatch::AlreadyBootstrapped)?;
         self.state.controllers = Controllers::from_wire(&change.controllers).ok_or(Mismatch::Malformed)?;
         self.state.cluster_id = Some(id);
+        self.state.feature_level = level_of(rules);
         Ok(Effect::Done)
     }
 

@@ -23,8 +23,9 @@ use plimsoll_proto::ids::{
 use plimsoll_proto::v1;
 use prost::Message;
 
-use super::apply::{RULES_VERSION, Touched};
+use super::apply::Touched;
 use super::controllers::Controllers;
+use super::feature_level::{RULES_VERSION, level_of, rules_of};
 use super::maintenance::Maintenance;
 use super::node::{Duty, Spu, SpuState, Volume, VolumeState};
 use super::partition::{CacheLoss, MoveCause, Partition, Reassignment, Replica, Topic};
@@ -40,6 +41,15 @@ const SNAPSHOT_MAGIC: &[u8; 4] = b"PLSN";
 pub struct CorruptState {
     /// Description of the damage.
     pub what: &'static str,
+}
+
+const NEWER: &str = "a newer version wrote it; upgrade this controller";
+
+impl CorruptState {
+    /// True if the state is whole, but of a feature level that this build does not support.
+    pub fn is_newer(&self) -> bool {
+        self.what == NEWER
+    }
 }
 
 const fn corrupt(what: &'static str) -> CorruptState {
@@ -171,6 +181,9 @@ impl ClusterState {
     {
         let mut state = Self::empty();
         let (mut events, mut deleted) = (BTreeMap::new(), BTreeMap::new());
+        // The counters name the feature level. A higher level explains the records that this build can't read.
+        let mut records: Vec<_> = records.into_iter().collect();
+        records.sort_by_key(|(key, _)| key.as_ref() != counters_key());
         for (key, value) in records {
             let (kind, rest) = key.as_ref().split_first().ok_or(corrupt("empty key"))?;
             match kind {
@@ -245,7 +258,7 @@ impl ClusterState {
             version: self.version,
             next_producer_id: self.next_producer_id,
             no_ops: self.no_ops,
-            rules: self.rules,
+            rules: rules_of(self.feature_level),
             controllers: self.controllers.to_wire(),
             controllers_since: self.controllers.since_index,
             former_controllers: self.controllers.former.iter().map(|id| id.0).collect(),
@@ -261,13 +274,13 @@ impl ClusterState {
         }
         if record.rules > RULES_VERSION {
             // Newer rules may keep data in these records that this build does not know and would drop.
-            return Err(corrupt("a newer version wrote it; upgrade this controller"));
+            return Err(corrupt(NEWER));
         }
         self.controllers =
             Controllers::from_wire(&record.controllers).ok_or(corrupt("invalid list of controllers"))?;
         self.controllers.since_index = record.controllers_since;
         self.controllers.former = record.former_controllers.into_iter().map(ControllerId).collect();
-        self.rules = record.rules;
+        self.feature_level = level_of(record.rules);
         self.version = record.version;
         self.next_producer_id = record.next_producer_id;
         self.no_ops = record.no_ops;

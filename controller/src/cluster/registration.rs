@@ -34,6 +34,8 @@ impl Applying<'_> {
     pub(super) fn register(&mut self, change: &v1::RegisterSpu) -> Result<Effect, Mismatch> {
         expect(change.spu_id != 0 && !change.address.is_empty(), Mismatch::Malformed)?;
         expect(!change.start_nonce.is_empty() && change.start_nonce.len() <= 64, Mismatch::Malformed)?;
+        let supports = change.feature_level_max >= self.state.feature_level.to_wire();
+        expect(supports || change.feature_level_max == 0, Mismatch::UnknownRules)?;
         let spu_id = SpuId(change.spu_id);
         let declared = declared_volumes(&change.volumes)?;
         let losses = cache_losses(&change.replicas)?;

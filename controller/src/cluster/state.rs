@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use plimsoll_proto::access::Access;
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, Incarnation, MetadataVersion, PartitionId, SpuId, TopicId, VolumeId};
 use plimsoll_proto::v1;
 
@@ -26,8 +27,7 @@ pub struct ClusterState {
     pub(super) version: u64,
     pub(super) next_producer_id: u64,
     pub(super) no_ops: u64,
-    /// Highest rules version of the entries applied so far.
-    pub(super) rules: u32,
+    pub(super) feature_level: FeatureLevel,
     pub(super) controllers: Controllers,
     pub(super) spus: BTreeMap<SpuId, Arc<Spu>>,
     pub(super) topics: BTreeMap<TopicId, Arc<Topic>>,

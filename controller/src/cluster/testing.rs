@@ -181,6 +181,7 @@ pub(crate) fn registration(spu: u32, nonce: u8) -> v1::RegisterSpu {
         kafka_address: String::new(),
         volumes: vec![v1::VolumeDeclared { volume_id: volume(spu).to_bytes(), path: format!("/d{spu}") }],
         replicas: vec![],
+        feature_level_max: plimsoll_proto::feature::FeatureLevel::NEWEST.to_wire(),
     }
 }
 

@@ -137,7 +137,7 @@ fn registration(id: u32) -> v1::RegisterRequest {
         address: format!("127.0.0.1:{id}"),
         volumes: vec![facts(id, v1::DiskLevel::Normal)],
         protocol_min: 1,
-        protocol_max: 1,
+        protocol_max: plimsoll_proto::feature::FeatureLevel::NEWEST.to_wire(),
         ..Default::default()
     }
 }

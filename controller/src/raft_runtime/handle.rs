@@ -217,6 +217,7 @@ pub(super) enum Command {
 /// answer, not the proposal.
 #[derive(Clone)]
 pub struct RaftHandle {
+    pub(super) outdated: watch::Receiver<bool>,
     pub(super) host: Host,
     pub(super) commands: mpsc::Sender<Command>,
     pub(super) view: watch::Receiver<Arc<View>>,
@@ -234,6 +235,14 @@ impl std::fmt::Debug for RaftHandle {
 }
 
 impl RaftHandle {
+    /// Resolves when this controller learns that the cluster is at a feature level that this build does not support. It has
+    /// applied nothing of that level, and takes no further part. Cancel safe.
+    pub async fn outdated(&self) {
+        if self.outdated.clone().wait_for(|outdated| *outdated).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     /// Index of the last entry that another controller may have applied because this one told it to. The view can be
     /// behind that: a leader sends its messages before it syncs its own journal, and applies entries after it.
     pub fn told_commit(&self) -> u64 {

@@ -30,7 +30,7 @@ use super::recall::{Memory, Standing};
 use super::service::Incoming;
 use super::settings::RaftSettings;
 use super::wire::{self, LocalLog, Refused};
-use crate::cluster::{ClusterState, Outcome, RULES_VERSION};
+use crate::cluster::{ClusterState, Outcome, RULES_VERSION, level_of};
 
 /// Longest time that writes without their own sync may stay unsynced.
 const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -87,6 +87,8 @@ pub(super) struct Node {
     pub(super) linker: Linker,
     /// Terms and positions of the other controllers, as seen in their messages.
     pub(super) memory: Memory,
+    /// See [`super::RaftHandle::outdated`].
+    pub(super) outdated: watch::Sender<bool>,
 }
 
 impl Node {
@@ -246,7 +248,10 @@ impl Node {
             let position = (metadata.index, metadata.term);
             match ClusterState::decode_snapshot(&ready.snapshot().data) {
                 Ok(state) => self.restore(state, position),
-                Err(error) => return self.fail(format!("the stored snapshot is unreadable: {error}")),
+                Err(error) => {
+                    self.outdated.send_replace(error.is_newer());
+                    return self.fail(format!("the stored snapshot is unreadable: {error}"));
+                }
             }
         }
         let dependent = ready.take_persisted_messages();
@@ -346,9 +351,11 @@ impl Node {
             }
         };
         if change.rules > RULES_VERSION {
+            self.outdated.send_replace(true);
             return Err(format!(
-                "entry {index} needs rules version {}, but this controller only knows version {RULES_VERSION}; upgrade it and keep its data directory",
-                change.rules
+                "entry {index} needs feature level {}, but this controller supports only level {}; upgrade it and keep its data directory",
+                level_of(change.rules),
+                level_of(RULES_VERSION)
             ));
         }
         let applied = self.state.apply(index, &change);

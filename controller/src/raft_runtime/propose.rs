@@ -10,7 +10,7 @@ use prost::Message as _;
 use super::handle::{Command, Kind, ProposeError};
 use super::journal::JournalError;
 use super::node::{Health, Node};
-use crate::cluster::{Controllers, RULES_VERSION};
+use crate::cluster::{Controllers, rules_of};
 
 /// Entries that enlarge the cluster state must leave one part in this many of the journal free for other
 /// entries.
@@ -155,7 +155,7 @@ impl Node {
         self.bootstrap_proposed_in = term;
         let cluster_id = self.identity.cluster_id().unwrap_or_else(|| ClusterId(self.host.random.id16()));
         let entry = v1::Entry {
-            rules: RULES_VERSION,
+            rules: rules_of(self.settings.feature_level),
             proposal_id: self.host.random.id16().to_vec().into(),
             time_ms: self.host.clock.wall_ms(),
             change: Some(Change::Bootstrap(v1::BootstrapCluster {

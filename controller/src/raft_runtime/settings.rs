@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_host::config::Secret;
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::ControllerId;
 
 /// Settings of the Raft runtime. [`RaftSettings::new`] fills in the defaults.
@@ -47,6 +48,8 @@ pub struct RaftSettings {
     pub peer_token: Option<Secret>,
     /// Longest time between two writes of the applied state to the metadata store. Default 2 s.
     pub metadata_interval: Duration,
+    /// Feature level of a new cluster. Default: the newest.
+    pub feature_level: FeatureLevel,
 }
 
 impl RaftSettings {
@@ -69,6 +72,7 @@ impl RaftSettings {
             disk_full_bytes: 16 * 1024 * 1024,
             peer_token: None,
             metadata_interval: Duration::from_secs(2),
+            feature_level: FeatureLevel::NEWEST,
         }
     }
 
@@ -103,6 +107,9 @@ impl RaftSettings {
         }
         if !(1..=90).contains(&self.compact_fill_percent) || self.compact_entries == 0 {
             return Err("compact_fill_percent must be 1 to 90 and compact_entries at least 1".to_owned());
+        }
+        if !self.feature_level.is_supported() {
+            return Err(format!("feature_level must be from 1 to {}", FeatureLevel::NEWEST));
         }
         if self.peer_token.as_ref().is_some_and(|token| token.0.is_empty()) {
             return Err("peer_token must not be empty; to use no token, leave it out".to_owned());

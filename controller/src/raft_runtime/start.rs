@@ -1,11 +1,13 @@
 //! Starts the Raft lane from the settings and the stored data.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use plimsoll_host::Host;
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::ClusterId;
 use plimsoll_storage::fs::SharedDisk;
 use raft::{Config, RawNode, ReadOnlyOption};
@@ -57,6 +59,12 @@ pub enum StartError {
         /// Id of this controller.
         id: u64,
     },
+    /// The cluster is at a feature level above that of this build. Exit code 7.
+    #[error(
+        "the cluster is at a feature level above {}, which is the highest that this controller supports; install a newer version and keep the data directory",
+        FeatureLevel::NEWEST
+    )]
+    Outdated,
     /// The snapshot in the journal can't be read.
     #[error(
         "the snapshot in journal {journal} is unreadable: {why}; restore the data directory, or start a new controller with another --id"
@@ -121,7 +129,9 @@ pub async fn start(
     let (inbox, message_queue) = mpsc::channel(service::INBOX);
     let (peer_events, peer_queue) = mpsc::channel(service::INBOX);
     let (view_sender, view) = watch::channel(Arc::new(blank_view(identity.cluster_id())));
+    let (outdated, outdated_seen) = watch::channel(false);
     let handle = RaftHandle {
+        outdated: outdated_seen,
         host: host.clone(),
         commands,
         view: view.clone(),
@@ -151,6 +161,7 @@ pub async fn start(
         room_sense,
         memory,
         view: view_sender,
+        outdated,
         told_commit: Arc::clone(&handle.told_commit),
     };
     let events = Events { commands: command_queue, messages: message_queue, peers: peer_queue };
@@ -179,6 +190,7 @@ struct NodeInputs {
     room_sense: Option<RoomSense>,
     memory: Memory,
     view: watch::Sender<Arc<View>>,
+    outdated: watch::Sender<bool>,
     told_commit: Arc<AtomicU64>,
 }
 
@@ -194,6 +206,7 @@ fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
         room_sense,
         memory,
         view,
+        outdated,
         told_commit,
     } = parts;
     let mut recovered = journal.load()?;
@@ -229,6 +242,7 @@ fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
         settle_at: Duration::ZERO,
         used_after_compaction: 0,
         view,
+        outdated,
         told_commit,
         host,
         settings,
@@ -315,7 +329,7 @@ fn load_state(
                 let (journal, applied) = (journal.to_owned(), stored.applied_index);
                 return Err(StartError::JournalBehind { journal, last, applied });
             }
-            if let Some(loaded) = take_stored(recovered, stored) {
+            if let Some(loaded) = take_stored(recovered, stored)? {
                 return Ok(loaded);
             }
         }
@@ -337,29 +351,32 @@ fn load_state(
     if metadata.index == 0 {
         return Ok(Loaded { state: ClusterState::empty(), applied, stored: false });
     }
-    let state = ClusterState::decode_snapshot(&recovered.snapshot.data)
-        .map_err(|error| StartError::Snapshot { journal: journal.to_owned(), why: error.to_string() })?;
+    let state =
+        ClusterState::decode_snapshot(&recovered.snapshot.data).map_err(|error| match error.is_newer() {
+            true => StartError::Outdated,
+            false => StartError::Snapshot { journal: journal.to_owned(), why: error.to_string() },
+        })?;
     Ok(Loaded { state, applied, stored: false })
 }
 
 /// Returns `None` if the store is unreadable, older than the snapshot, or has another history than the
 /// journal.
-fn take_stored(recovered: &Recovered, stored: Stored) -> Option<Loaded> {
+fn take_stored(recovered: &Recovered, stored: Stored) -> Result<Option<Loaded>, StartError> {
+    let state = match ClusterState::from_records(stored.records) {
+        Ok(state) => state,
+        Err(error) if error.is_newer() => return Err(StartError::Outdated),
+        Err(_) => return Ok(None),
+    };
     let applied = (stored.applied_index, stored.applied_term);
     let metadata = recovered.snapshot.get_metadata();
-    if applied.0 < metadata.index {
-        return None;
-    }
-    let term = if applied.0 == metadata.index {
-        metadata.term
-    } else {
-        recovered.entries.iter().find(|entry| entry.index == applied.0)?.term
+    let term = match applied.0.cmp(&metadata.index) {
+        Ordering::Less => None,
+        Ordering::Equal => Some(metadata.term),
+        Ordering::Greater => {
+            recovered.entries.iter().find(|entry| entry.index == applied.0).map(|entry| entry.term)
+        }
     };
-    if term != applied.1 {
-        return None;
-    }
-    let state = ClusterState::from_records(stored.records).ok()?;
-    Some(Loaded { state, applied, stored: true })
+    Ok((term == Some(applied.1)).then_some(Loaded { state, applied, stored: true }))
 }
 
 fn blank_view(cluster_id: Option<ClusterId>) -> View {

@@ -8,8 +8,8 @@ use tonic::{Request, Response, Status};
 
 use super::shared::Shared;
 use super::{
-    access, alter, duty, elect, maintenance, members, metrics, notify, removal, requested_moves, status,
-    topics,
+    access, alter, duty, elect, feature_level, maintenance, members, metrics, notify, removal,
+    requested_moves, status, topics,
 };
 
 /// Most events in one response.
@@ -197,6 +197,13 @@ impl Admin for AdminService {
         request: Request<v1::RemoveSpuRequest>,
     ) -> Result<Response<v1::RemoveSpuResponse>, Status> {
         Ok(Response::new(removal::remove(&self.shared, request.into_inner()).await?))
+    }
+
+    async fn raise_feature_level(
+        &self,
+        request: Request<v1::RaiseFeatureLevelRequest>,
+    ) -> Result<Response<v1::RaiseFeatureLevelResponse>, Status> {
+        Ok(Response::new(feature_level::raise(&self.shared, request.into_inner()).await?))
     }
 
     async fn list_alerts(

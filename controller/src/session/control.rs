@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::heartbeat::HeartbeatStream;
 use super::shared::Shared;
-use super::{answer, holdings, missing, request, returning};
+use super::{answer, feature_level, holdings, missing, request, returning};
 use crate::cluster::{ClusterState, Effect, Mismatch, Outcome, VolumeState};
 
 /// Service `plimsoll.v1.Control`.
@@ -32,6 +32,7 @@ impl ControlService {
         let view = self.shared.leading()?;
         request::cluster(&view.state, &request.cluster_id)?;
         request::registration(&request)?;
+        feature_level::admit_node(view.state.feature_level(), &request)?;
         self.refuse_unknown(&request)?;
         let missing = missing::taken_out(&mut request);
         self.refuse_rival(&view.state, &request)?;
@@ -58,6 +59,7 @@ impl ControlService {
             kafka_address: request.kafka_address,
             volumes: missing::declared(&view.state, spu, request.volumes, &missing),
             replicas: doubts.replicas,
+            feature_level_max: request.protocol_max,
         });
         match self.shared.change(change).await? {
             (_, Effect::Registered { incarnation, .. }) => {
@@ -65,7 +67,7 @@ impl ControlService {
                 Ok(v1::RegisterResponse {
                     cluster_id: view.state.cluster_id().map(|id| id.to_bytes()).unwrap_or_default(),
                     incarnation: incarnation.0,
-                    protocol: request::PROTOCOL,
+                    protocol: view.state.feature_level().to_wire(),
                     old_volumes: doubts.old_volumes.iter().map(|id| id.to_bytes()).collect(),
                 })
             }

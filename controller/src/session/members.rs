@@ -8,7 +8,7 @@ use plimsoll_proto::ids::ControllerId;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, change_controller_request, entry::Change};
 
 use super::shared::Shared;
-use super::{answer, request};
+use super::{answer, feature_level, request};
 use crate::cluster::CONTROLLERS_MAX;
 use crate::raft_runtime::{PeerStatus, View};
 
@@ -63,6 +63,7 @@ async fn add(
         );
         return Err(ErrorDetail::not_written(Reason::ExpectationFailed, text));
     }
+    feature_level::admit_controller(shared, view.state.feature_level(), &controller.address).await?;
     members.insert(id, controller.address);
     let added = set(shared, view, members).await?;
     // The controller is a member now, even if it has not caught up. The wait is for the caller's next

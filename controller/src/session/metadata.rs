@@ -167,7 +167,8 @@ impl Watcher {
                 let delta = delta(&sent.state, &view.state, &scope);
                 let nothing =
                     delta.spus.is_empty() && delta.topics.is_empty() && delta.removed_topic_ids.is_empty();
-                let same = nothing && sent.controllers == controllers && !new_access;
+                let same_level = sent.state.feature_level() == view.state.feature_level();
+                let same = nothing && same_level && sent.controllers == controllers && !new_access;
                 if same && now < self.bookmark_at {
                     return None;
                 }
@@ -188,6 +189,7 @@ impl Watcher {
             update.controller_leader_address.clone_from(address);
         }
         update.controllers.clone_from(&controllers.all);
+        update.feature_level = view.state.feature_level().to_wire();
         self.bookmark_at = now.saturating_add(self.shared.settings.bookmark_interval);
         self.sent = Some(Sent { state: Arc::clone(&view.state), controllers, scope });
         Some(update)

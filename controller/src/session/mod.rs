@@ -20,6 +20,7 @@ mod decisions;
 mod duty;
 mod elect;
 mod facts;
+mod feature_level;
 mod heartbeat;
 mod holdings;
 mod loans;

@@ -9,9 +9,6 @@ use tonic::{Status, Streaming};
 use super::answer;
 use crate::cluster::ClusterState;
 
-/// The only protocol version that this build supports.
-pub(super) const PROTOCOL: u32 = 1;
-
 const TEXT_BYTES_MAX: usize = 256;
 const PATH_BYTES_MAX: usize = 4096;
 const VOLUMES_MAX: usize = 64;
@@ -74,14 +71,7 @@ pub(super) fn registration(request: &v1::RegisterRequest) -> Result<(), ErrorDet
     for replica in &request.replicas {
         topic_id(&replica.topic_id)?;
     }
-    if (request.protocol_min..=request.protocol_max).contains(&PROTOCOL) {
-        return Ok(());
-    }
-    let text = format!(
-        "the storage node supports the protocol versions {} to {}, but this controller only version {PROTOCOL}",
-        request.protocol_min, request.protocol_max
-    );
-    Err(ErrorDetail::not_written(Reason::UnsupportedProtocol, text))
+    Ok(())
 }
 
 /// Joins the parts of a registration. `check` sees the first part before more parts are read.
@@ -215,7 +205,6 @@ mod tests {
             ("address", v1::RegisterRequest { address: "x".to_owned(), ..good.clone() }),
             ("no volume", v1::RegisterRequest { volumes: vec![], ..good.clone() }),
             ("volume id", v1::RegisterRequest { volumes: vec![v1::VolumeFacts::default()], ..good.clone() }),
-            ("protocol", v1::RegisterRequest { protocol_min: 2, ..good.clone() }),
             ("replica", v1::RegisterRequest { replicas: vec![v1::ReplicaReport::default()], ..good.clone() }),
         ];
         for (what, request) in bad {

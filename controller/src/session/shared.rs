@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use plimsoll_host::Host;
 use plimsoll_host::config::Secret;
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ControllerId, SpuId};
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 use tokio::sync::{mpsc, watch};
@@ -15,7 +16,7 @@ use super::cluster_time::{self, ClusterTime};
 use super::facts::FactsTable;
 use super::notify::SharedBoard;
 use super::producer_ids::ProducerIds;
-use crate::cluster::{Effect, Outcome, RULES_VERSION};
+use crate::cluster::{Effect, Outcome, rules_of};
 use crate::liveness::{Event, LivenessSettings};
 use crate::notify::NotifySettings;
 use crate::raft_runtime::{ProposeError, Proposed, RaftHandle, Vantage, View};
@@ -251,9 +252,13 @@ impl Shared {
 
     /// Proposes a change and waits until this controller has applied it.
     pub(super) async fn propose(&self, change: Change) -> Result<Proposed, ErrorDetail> {
-        self.leading()?;
+        let view = self.leading()?;
+        let level = match &change {
+            Change::RaiseFeatureLevel(raise) => FeatureLevel::from_wire(raise.level),
+            _ => view.state.feature_level(),
+        };
         let entry = v1::Entry {
-            rules: RULES_VERSION,
+            rules: rules_of(level),
             time_ms: cluster_time::date_ms(self),
             change: Some(change),
             ..Default::default()

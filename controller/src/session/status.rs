@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::VolumeId;
 use plimsoll_proto::v1;
 
@@ -29,6 +30,8 @@ pub(super) fn status(shared: &Shared, view: &View) -> v1::ClusterStatusResponse 
         no_quorum: false,
         answered_by: shared.id.0,
         clock_ahead_ms: cluster_time::ahead_ms(shared, shared.host.clock.wall_ms()),
+        feature_level: state.feature_level().to_wire(),
+        feature_level_max: FeatureLevel::NEWEST.to_wire(),
     }
 }
 
@@ -61,7 +64,8 @@ fn controller(shared: &Shared, view: &View, peer: &crate::raft_runtime::PeerStat
 fn own_files(shared: &Shared) -> Option<v1::ProcessFacts> {
     let files = shared.host.memory.open_files()?;
     let open_files_max = files.most.unwrap_or(0);
-    Some(v1::ProcessFacts { open_files: files.open, open_files_max, ..Default::default() })
+    let feature_level_max = FeatureLevel::NEWEST.to_wire();
+    Some(v1::ProcessFacts { open_files: files.open, open_files_max, feature_level_max, ..Default::default() })
 }
 
 fn spus(shared: &Shared, view: &View) -> Vec<v1::SpuStatus> {

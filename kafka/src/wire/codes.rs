@@ -65,6 +65,7 @@ fn codes(reason: Reason) -> Row {
         Reason::ExpectationFailed => row(Code::NotLeaderOrFollower, Code::CoordinatorNotAvailable, Code::RequestTimedOut),
         Reason::WrongJoinToken => row(Code::ClusterAuthorizationFailed, Code::GroupAuthorizationFailed, Code::ClusterAuthorizationFailed),
         Reason::OutOfService => row(Code::NotLeaderOrFollower, Code::NotCoordinator, Code::NotController),
+        Reason::FeatureDisabled => row(Code::UnsupportedVersion, Code::UnsupportedVersion, Code::PolicyViolation),
         Reason::OffsetsFull => row(Code::KafkaStorageError, Code::InvalidCommitOffsetSize, Code::KafkaStorageError),
         Reason::UnknownMember => row(Code::UnknownMemberId, Code::UnknownMemberId, Code::UnknownMemberId),
         Reason::NotPartitionOwner => row(Code::IllegalGeneration, Code::IllegalGeneration, Code::IllegalGeneration),

@@ -50,6 +50,7 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Admin/ElectLeader", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/ChangeController", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/RemoveSpu", Needs::Cluster(Admin)),
+    ("plimsoll.v1.Admin/RaiseFeatureLevel", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/ListAlerts", Needs::Cluster(Describe)),
     ("plimsoll.v1.Admin/TestAlert", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/ChangeMaintenance", Needs::Cluster(Admin)),

@@ -32,6 +32,3 @@ pub use discover::{Discovered, discover};
 pub use endpoints::controller_authority;
 pub use heartbeat::HeartbeatTimings;
 pub use link::{ControlLink, ControlSettings, Fatal};
-
-/// The protocol that this node speaks with controllers.
-const PROTOCOL: u32 = 1;

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use futures::stream;
 use plimsoll_host::retry::Backoff;
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, Incarnation, VolumeId};
 use plimsoll_proto::parts::cut_registration;
 use plimsoll_proto::v1::{self, Reason};
 use tokio::sync::{mpsc, watch};
 
-use super::PROTOCOL;
 use super::controllers::{CallError, Controllers};
 use super::link::{ControlSettings, Fatal};
 use crate::runtime::NodeHandle;
@@ -109,8 +109,8 @@ async fn register(
         kafka_address: settings.kafka_address.clone(),
         volumes: node.volume_facts(),
         replicas: node.replica_reports(),
-        protocol_min: PROTOCOL,
-        protocol_max: PROTOCOL,
+        protocol_min: FeatureLevel::FIRST.to_wire(),
+        protocol_max: FeatureLevel::NEWEST.to_wire(),
         join_token: settings.join_token.as_ref().map_or_else(String::new, |token| token.0.clone()),
         former_incarnation: former.0,
     };

@@ -124,7 +124,10 @@ pub enum NodeError {
 /// the start.
 fn forbids_start(error: &OpenError) -> bool {
     match error {
-        OpenError::Locked { .. } | OpenError::ForeignIdentity { .. } | OpenError::Marks { .. } => true,
+        OpenError::Locked { .. }
+        | OpenError::ForeignIdentity { .. }
+        | OpenError::Marks { .. }
+        | OpenError::NewerLevel { .. } => true,
         OpenError::Disk { error, .. } => matches!(error, DiskError::Locked),
         OpenError::BadIdentity { .. } => false,
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use plimsoll_host::Host;
 use plimsoll_host::memory::MemoryLevel;
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1;
 
 use super::NodeHandle;
@@ -46,6 +47,7 @@ impl NodeHandle {
         };
         let limit = memory.tightest.as_ref();
         v1::ProcessFacts {
+            feature_level_max: FeatureLevel::NEWEST.to_wire(),
             memory: level.into(),
             memory_limit: limit.map(|limit| limit.of.name().to_owned()).unwrap_or_default(),
             memory_limit_bytes: limit.map_or(0, |limit| limit.bytes),

@@ -43,6 +43,7 @@ impl Worker {
         }
         let desired = desired(&image, self.shared.spu, self.place.volume);
         self.unfinished = false;
+        self.follow_feature_level(&image);
         self.delete_unwanted(&image, &desired);
         let may_exist =
             |partition: &PartitionId| desired.contains_key(partition) || self.volume.log(partition).is_some();
@@ -58,6 +59,20 @@ impl Worker {
         }
         self.register_late(&image);
         self.shared.following.send_modify(|generation| *generation += 1);
+    }
+
+    /// Notes the feature level of the cluster in the directory, which may then use the formats of that level.
+    fn follow_feature_level(&mut self, image: &MetadataImage) {
+        if self.volume.feature_level() >= image.feature_level {
+            return;
+        }
+        if self.is_registered_for(image)
+            && let Err(error) = self.volume.raise_feature_level(image.feature_level)
+        {
+            self.report_disk_error("the node can't note the feature level in its data directory", &error);
+            self.check_failed();
+        }
+        self.unfinished |= self.volume.feature_level() < image.feature_level;
     }
 
     /// Returns whether the metadata is at least as new as the registration of this run.

@@ -95,7 +95,7 @@ impl From<OpenError> for StartError {
             OpenError::BadIdentity { ref directory, .. } => {
                 Self::Directory { directory: directory.clone(), why: error.to_string() }
             }
-            marks @ OpenError::Marks { .. } => Self::Configuration(marks.to_string()),
+            OpenError::Marks { .. } | OpenError::NewerLevel { .. } => Self::Configuration(error.to_string()),
             OpenError::Disk { directory, error } => Self::disk(&directory, error),
         }
     }

@@ -53,7 +53,11 @@ pub(super) async fn look(host: &Host, spu_id: SpuId, disks: &[SharedDisk]) -> Re
         ));
     }
     for (at, read) in answers {
-        let Ok((found, begun)) = read else { continue };
+        let (found, begun) = match read {
+            Ok(read) => read,
+            Err(newer @ OpenError::NewerLevel { .. }) => return Err(newer.into()),
+            Err(_) => continue,
+        };
         all.unreadable.remove(&at);
         let Some(VolumeIdentity { cluster_id, spu_id: found_spu, volume_id }) = found else {
             all.empty.insert(at, begun);

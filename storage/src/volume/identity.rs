@@ -4,11 +4,15 @@
 //! run 1 (0 = still running or crashed, 1 = clean, 2 = the device failed; 16 more while a loss of the page
 //! cache is not reported yet, 32 more while no cluster has accepted the directory), id of the mounted
 //! filesystem 8 (see [`MountIdentity`]), boot id as text. All integers are big-endian.
+//!
+//! From feature level 2 on, the byte 255 and the level (4) follow. That byte is no text, so builds that know no levels refuse
+//! the directory before they change it.
 
 use bytes::{Buf, BufMut};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, SpuId, VolumeId};
 
-use super::OpenError;
+use super::{OpenError, Volume};
 use crate::fs::{Disk, DiskError, MountIdentity, OpenMode};
 use crate::recovery::PARTITIONS_DIR;
 use crate::slots::SlotFile;
@@ -23,6 +27,8 @@ const LOSS_UNTOLD: u8 = 16;
 /// Flag in the byte for the end of the last run. Older versions read such a directory as if its run had
 /// crashed. That is harmless, because it is empty.
 const UNTAKEN: u8 = 32;
+/// Ends the boot id if a feature level follows.
+const LEVEL_FOLLOWS: u8 = 255;
 
 /// Identity of a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +45,7 @@ pub struct VolumeIdentity {
 /// no cluster can rely on it yet.
 ///
 /// # Errors
-/// [`OpenError::BadIdentity`] for a directory with partitions but no readable identity; `Disk`.
+/// [`OpenError::BadIdentity`] for a directory with partitions but no readable identity; `NewerLevel`; `Disk`.
 pub fn read_identity(disk: &dyn Disk) -> Result<Option<VolumeIdentity>, OpenError> {
     Ok(IdentityFile::open(disk)?.1.map(|state| state.identity))
 }
@@ -71,6 +77,8 @@ pub(super) struct RunState {
     pub(super) taken: bool,
     /// Boot and mounted filesystem of the last run.
     pub(super) mount: MountIdentity,
+    /// The files of the directory may use the formats of this level.
+    pub(super) feature_level: FeatureLevel,
 }
 
 impl RunState {
@@ -85,6 +93,10 @@ impl RunState {
         out.put_u64(self.mount.mount_id);
         let boot = self.mount.boot_id.as_bytes();
         out.put_slice(&boot[..boot.len().min(BOOT_ID_BYTES_MAX)]);
+        if self.feature_level > FeatureLevel::FIRST {
+            out.put_u8(LEVEL_FOLLOWS);
+            out.put_u32(self.feature_level.to_wire());
+        }
         out
     }
 
@@ -99,7 +111,9 @@ impl RunState {
         let (loss_untold, taken) = (end & LOSS_UNTOLD != 0, end & UNTAKEN == 0);
         let end = end & !(LOSS_UNTOLD | UNTAKEN);
         let mount_id = from.try_get_u64().ok()?;
-        let boot_id = std::str::from_utf8(from).ok()?.to_owned();
+        let mut parts = from.splitn(2, |byte| *byte == LEVEL_FOLLOWS);
+        let boot_id = std::str::from_utf8(parts.next()?).ok()?.to_owned();
+        let level = parts.next().map_or(Some(0), |mut level| level.try_get_u32().ok())?;
         Some(Self {
             identity: VolumeIdentity { cluster_id: ClusterId(cluster), spu_id, volume_id: VolumeId(volume) },
             clean: end == CLEAN,
@@ -107,6 +121,7 @@ impl RunState {
             loss_untold,
             taken,
             mount: MountIdentity { boot_id, mount_id },
+            feature_level: FeatureLevel::from_wire(level),
         })
     }
 }
@@ -141,6 +156,9 @@ impl IdentityFile {
             };
         };
         match RunState::decode(&payload) {
+            Some(RunState { feature_level: level, .. }) if !level.is_supported() => {
+                Err(OpenError::NewerLevel { directory: disk.label(), level })
+            }
             Some(state) if !state.taken && is_empty()? => Ok((Self { slots, is_made: true }, None)),
             Some(state) => Ok((Self { slots, is_made: true }, Some(state))),
             None => Err(bad("in the format of another version")),
@@ -159,5 +177,72 @@ impl IdentityFile {
         self.slots.write(disk, &state.encode())?;
         self.is_made = true;
         Ok(())
+    }
+}
+
+impl Volume {
+    /// The level whose formats the files of this directory may use.
+    pub fn feature_level(&self) -> FeatureLevel {
+        self.run.feature_level
+    }
+
+    /// Notes that the cluster is at this level. From then on no build of a lower level opens the directory. Durable when
+    /// [`Volume::feature_level`] returns the level; needs no space. Ignores lower and unsupported levels.
+    ///
+    /// # Errors
+    /// The error of the disk. The volume stays at its level, and the caller tries again later.
+    pub fn raise_feature_level(&mut self, level: FeatureLevel) -> Result<(), DiskError> {
+        // Until the run is noted, the file must keep its account of the former run.
+        if level <= self.run.feature_level || !level.is_supported() || !self.run_noted || self.run.failed {
+            return Ok(());
+        }
+        let raised = RunState { feature_level: level, ..self.run.clone() };
+        let written = self.identity.write(self.disk.as_ref(), &raised);
+        match &written {
+            Ok(()) => self.run = raised,
+            Err(error) => self.note_failure(error, 0),
+        }
+        written
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
+    use crate::volume::tests::opened;
+
+    fn payload(disk: &MemoryDisk) -> Vec<u8> {
+        SlotFile::open_or_absent(disk, FILE, MAGIC).expect("readable").1.expect("written").to_vec()
+    }
+
+    /// Builds that know no levels read everything from this position on as the text of the boot id.
+    const BOOT_ID_AT: usize = 45;
+
+    #[test]
+    fn a_raised_level_survives_a_restart_and_keeps_builds_without_levels_out() {
+        let disk = MemoryDisk::new(MemoryDiskSettings::plain(1 << 20));
+        let (mut volume, _) = opened(&disk);
+        volume.run.taken = true;
+        assert!(std::str::from_utf8(&payload(&disk)[BOOT_ID_AT..]).is_ok());
+        volume.raise_feature_level(FeatureLevel::NEWEST).expect("written");
+        volume.raise_feature_level(FeatureLevel::FIRST).expect("ignored");
+        drop(volume);
+        assert_eq!(opened(&disk).0.feature_level(), FeatureLevel::NEWEST);
+        assert!(std::str::from_utf8(&payload(&disk)[BOOT_ID_AT..]).is_err());
+    }
+
+    #[test]
+    fn a_directory_of_a_higher_level_is_refused() {
+        let disk = MemoryDisk::new(MemoryDiskSettings::plain(1 << 20));
+        let (mut volume, _) = opened(&disk);
+        let feature_level = FeatureLevel::from_wire(FeatureLevel::NEWEST.to_wire() + 1);
+        volume.identity.write(&disk, &RunState { feature_level, ..volume.run.clone() }).expect("written");
+        drop(volume);
+        let refused = read_identity(&disk).expect_err("too new");
+        assert!(
+            matches!(refused, OpenError::NewerLevel { level, .. } if level == feature_level),
+            "{refused}"
+        );
     }
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::PartitionId;
 
 use super::ahead::Ahead;
@@ -238,7 +239,9 @@ fn make(
     taken: bool,
 ) -> Result<RunState, DiskError> {
     let mount = disk.mount_identity();
-    let state = RunState { identity, clean: true, failed: false, loss_untold: false, taken, mount };
+    let feature_level = FeatureLevel::FIRST;
+    let state =
+        RunState { identity, clean: true, failed: false, loss_untold: false, taken, mount, feature_level };
     disk.create_dir(PARTITIONS_DIR)?;
     file.write(disk, &state)?;
     disk.sync_dir("")?;

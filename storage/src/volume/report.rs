@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_proto::disk::{DiskCause, DiskLevel};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, Offset, PartitionId, SpuId, VolumeId};
 
 use crate::fs::{DiskError, FailureCause};
@@ -37,6 +38,17 @@ pub enum OpenError {
         directory: String,
         /// Description of the problem.
         why: &'static str,
+    },
+    /// The directory has a feature level that this build does not support. Exit code 7.
+    #[error(
+        "{directory} is at feature level {level}, but this version supports only level {}; install a newer version",
+        FeatureLevel::NEWEST
+    )]
+    NewerLevel {
+        /// The directory, for people.
+        directory: String,
+        /// Level of the directory.
+        level: FeatureLevel,
     },
     /// The configured marks do not fit this volume. Exit code 7.
     #[error("{directory}: {invalid}")]

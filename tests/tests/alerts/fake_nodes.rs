@@ -63,7 +63,7 @@ impl FakeNodes {
                 address: address.clone(),
                 volumes: (0..VOLUMES).map(volume).collect(),
                 protocol_min: 1,
-                protocol_max: 1,
+                protocol_max: plimsoll_proto::feature::FeatureLevel::NEWEST.to_wire(),
                 ..Default::default()
             };
             let answer = nodes.control.register(request).await?.into_inner();

@@ -76,6 +76,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Admin/RemoveSpu", ADMINS, |_| {
         v1::RemoveSpuRequest { spu_id: 9, dry_run: true }.encode_to_vec()
     }),
+    call("plimsoll.v1.Admin/RaiseFeatureLevel", ADMINS, nothing),
     call("plimsoll.v1.Admin/ListAlerts", WATCHERS, nothing),
     call("plimsoll.v1.Admin/TestAlert", ADMINS, nothing),
     call("plimsoll.v1.Admin/ChangeMaintenance", ADMINS, nothing),

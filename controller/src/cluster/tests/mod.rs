@@ -3,6 +3,7 @@ mod alerts;
 mod deletions;
 mod duties;
 mod eligible;
+mod feature_level;
 mod leadership;
 mod moves;
 mod notified;

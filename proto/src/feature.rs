@@ -1,0 +1,128 @@
+//! Feature levels: which formats and rules the servers of a cluster may use (`docs/rfcs/0023-feature-levels.md`).
+//!
+//! A server uses a [`Feature`] only when the cluster has committed its level. Until then it writes and sends nothing that a
+//! server of the lower level would misread.
+
+use std::fmt;
+
+use crate::v1::{ErrorDetail, Reason};
+
+/// The command that raises the level of a cluster.
+pub const RAISE_COMMAND: &str = "plimsoll cluster finalize";
+
+/// The feature level of a cluster or a data directory. It never falls.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct FeatureLevel(u32);
+
+impl FeatureLevel {
+    /// The level of clusters whose servers know no levels.
+    pub const FIRST: Self = Self(1);
+    /// The highest level that this build supports. It supports all lower ones, too.
+    pub const NEWEST: Self = Self(2);
+
+    /// Reads a level from a message or a file. Servers that know no levels leave the field at 0.
+    pub const fn from_wire(level: u32) -> Self {
+        if level == 0 { Self::FIRST } else { Self(level) }
+    }
+
+    /// The number of the level, from 1.
+    pub const fn to_wire(self) -> u32 {
+        self.0
+    }
+
+    /// True if this build can run at this level.
+    pub fn is_supported(self) -> bool {
+        self <= Self::NEWEST
+    }
+
+    /// True if servers may use the feature at this level.
+    pub fn has(self, feature: Feature) -> bool {
+        self >= feature.level()
+    }
+
+    /// Checks that a request may use the feature.
+    ///
+    /// # Errors
+    /// `FEATURE_DISABLED`, with the command that enables the feature.
+    pub fn require(self, feature: Feature) -> Result<(), Box<ErrorDetail>> {
+        if self.has(feature) {
+            return Ok(());
+        }
+        let text = format!(
+            "{feature} needs feature level {}, but the cluster is at level {self}; upgrade every server, then run `{RAISE_COMMAND}`",
+            feature.level()
+        );
+        Err(Box::new(ErrorDetail::not_written(Reason::FeatureDisabled, text)))
+    }
+
+    /// The features that this level lacks and `higher` has.
+    pub fn gains(self, higher: Self) -> impl Iterator<Item = Feature> {
+        Feature::ALL.iter().copied().filter(move |feature| !self.has(*feature) && higher.has(*feature))
+    }
+}
+
+impl Default for FeatureLevel {
+    fn default() -> Self {
+        Self::FIRST
+    }
+}
+
+impl fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+macro_rules! features {
+    ($($name:ident = $level:literal, $words:literal;)*) => {
+        /// A format or rule that servers of a lower level do not know.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $(#[doc = $words] $name,)*
+        }
+
+        impl Feature {
+            /// All features, oldest first.
+            pub const ALL: &[Self] = &[$(Self::$name),*];
+
+            /// The level that enables the feature.
+            pub const fn level(self) -> FeatureLevel {
+                match self {
+                    $(Self::$name => FeatureLevel($level),)*
+                }
+            }
+        }
+
+        impl fmt::Display for Feature {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(match self {
+                    $(Self::$name => $words,)*
+                })
+            }
+        }
+    };
+}
+
+features! {
+    TopicSizeLimit = 2, "a size limit for a whole topic";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_feature_above_the_level_is_refused_with_the_command_that_enables_it() {
+        let refusal = FeatureLevel::FIRST.require(Feature::TopicSizeLimit).expect_err("level 2");
+        assert_eq!(refusal.reason(), Reason::FeatureDisabled);
+        assert!(refusal.message.contains("level 2") && refusal.message.contains(RAISE_COMMAND));
+        assert_eq!(FeatureLevel::NEWEST.require(Feature::TopicSizeLimit), Ok(()));
+    }
+
+    #[test]
+    fn the_first_level_has_no_feature_and_the_newest_has_all() {
+        let gained: Vec<Feature> = FeatureLevel::from_wire(0).gains(FeatureLevel::NEWEST).collect();
+        assert_eq!(gained, Feature::ALL);
+        assert_eq!(FeatureLevel::NEWEST.gains(FeatureLevel::NEWEST).count(), 0);
+    }
+}
