@@ -21,8 +21,9 @@ const FOLLOW_PAUSE: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1000;
 
 /// Kinds of events, as the controllers name them.
-const KINDS: [&str; 18] = [
+const KINDS: [&str; 19] = [
     "controllers_changed",
+    "feature_level_raised",
     "in_sync_changed",
     "leader_changed",
     "mark_lowered",
@@ -34,7 +35,6 @@ const KINDS: [&str; 18] = [
     "spu_duty",
     "spu_registered",
     "spu_removed",
-    "feature_level_raised",
     "spu_state",
     "topic_altered",
     "topic_created",

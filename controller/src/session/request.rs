@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_proto::ids::{ClusterId, Incarnation, SpuId, TopicId, VolumeId};
-use plimsoll_proto::v1::{self, ErrorDetail, Reason};
+use plimsoll_proto::v1::{self, ErrorDetail};
 use tonic::{Status, Streaming};
 
 use super::answer;
