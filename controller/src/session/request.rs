@@ -199,7 +199,7 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(registration(&good), Ok(()));
-        let bad: [(&str, v1::RegisterRequest); 7] = [
+        let bad: [(&str, v1::RegisterRequest); 6] = [
             ("id", v1::RegisterRequest { spu_id: 0, ..good.clone() }),
             ("nonce", v1::RegisterRequest { start_nonce: vec![].into(), ..good.clone() }),
             ("address", v1::RegisterRequest { address: "x".to_owned(), ..good.clone() }),
