@@ -286,9 +286,10 @@ impl Cluster {
         self.servers.spu(id).set_binary(build);
     }
 
-    /// Selects this build for the next start of a controller.
-    pub fn change_build_of_controller(&mut self, id: u32) {
-        self.servers.controller(id).set_binary(&self.template.binary);
+    /// As [`Cluster::change_build_of_spu`], for a controller.
+    pub fn change_build_of_controller(&mut self, id: u32, earlier: bool) {
+        let build = self.earlier.as_ref().filter(|_| earlier).unwrap_or(&self.template.binary);
+        self.servers.controller(id).set_binary(build);
     }
 
     /// Kills a controller (`kill -9`) without waiting for its end. Call [`Server::kill`] later to clean up.

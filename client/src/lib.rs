@@ -94,7 +94,8 @@ pub use words::alerts::{
 };
 pub use words::cluster::{
     Alert, ClusterEvent, ClusterStatusResponse, ControllerStatus, EventCount, MemoryLevel, MetadataImage,
-    MetricsResponse, ProcessFacts, SpuDuty, SpuInfo, SpuState, SpuStatus, VolumeOutOfSync,
+    MetricsResponse, ProcessFacts, RaiseFeatureLevelResponse, SpuDuty, SpuInfo, SpuState, SpuStatus,
+    VolumeOutOfSync,
 };
 pub use words::disks::{
     BorrowRequest, BorrowResponse, DiskCause, DiskDetail, DiskLevel, DrillRequest, DrillResponse, LogSize,

@@ -73,7 +73,7 @@ async fn renew(run: &mut Run) -> anyhow::Result<()> {
         restart_spu(run, spu, false).await?;
     }
     for id in 1..=CONTROLLERS {
-        restart_controller(run, id).await?;
+        restart_controller(run, id, false).await?;
     }
     run.expect_flow("with new certificates").await;
     Ok(())

@@ -1,6 +1,8 @@
 //! A rolling upgrade under load. Every server starts with an earlier build. Then one server after the other
-//! restarts with this build.
+//! restarts with this build. The whole cluster goes back and returns, and then its feature level rises.
 
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::Scenario;
@@ -13,13 +15,13 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     const NO_FULL_DISK: &str = "no disk is full";
     let scenario = Scenario::new(
         "rolling-upgrade",
-        "server by server, this build replaces an earlier one; one node goes back and returns",
+        "server by server, this build replaces an earlier one; all go back and return; then the feature level rises",
         |run| Box::pin(upgrade(run)),
     );
     vec![
         scenario
             .on(|| Topology { begins_earlier: true, ..super::three_nodes() })
-            .within(Duration::from_secs(300))
+            .within(Duration::from_secs(600))
             .without(&[
                 (Bar::Detect, NO_FULL_DISK),
                 NO_REROUTE,
@@ -32,28 +34,121 @@ pub(super) fn scenarios() -> Vec<Scenario> {
 
 async fn upgrade(run: &mut Run) -> anyhow::Result<()> {
     run.flowing(3, 1_000, 512).await?;
-    for spu in 1..=3 {
-        restart_spu(run, spu, false).await?;
+    restart_spus(run, false).await?;
+    restart_controllers(run, false).await?;
+    let said = run.cluster.command_line(&["cluster", "upgrade", "--check", "--wait", "60s"]).await?;
+    run.expect(said.contains("plimsoll cluster finalize"), || format!("no word of a higher level: {said}"));
+
+    // One earlier server of either kind keeps the level where it is.
+    restart_spu(run, 1, true).await?;
+    stays_at_its_level(run, "storage node 1 supports only level 1").await?;
+    restart_controllers(run, true).await?;
+    restart_spus(run, true).await?;
+    restart_spus(run, false).await?;
+    for id in 2..=CONTROLLERS {
+        restart_controller(run, id, false).await?;
     }
+    may_restart(run).await?;
+    run.cluster.command_line(&["controller", "transfer", "2"]).await?;
+    stays_at_its_level(run, "controller 1 supports only level 1").await?;
+    restart_controller(run, 1, false).await?;
+
+    may_restart(run).await?;
+    let raised = run.now();
+    run.cluster.command_line(&["cluster", "finalize"]).await?;
+    acknowledged_again(run, raised, "the features").await;
+    earlier_controller_stays_out(run).await?;
+    earlier_node_stays_out(run).await?;
     // Builds differ in their number of threads, and each thread has descriptors.
     run.note_open_files();
-    for id in 1..=CONTROLLERS {
-        restart_controller(run, id).await?;
-    }
-    // Go back to the earlier build on one node, while the controllers run this build.
-    restart_spu(run, 1, true).await?;
-    restart_spu(run, 1, false).await?;
     may_restart(run).await
+}
+
+async fn restart_spus(run: &mut Run, earlier: bool) -> anyhow::Result<()> {
+    for spu in 1..=3 {
+        restart_spu(run, spu, earlier).await?;
+    }
+    Ok(())
+}
+
+async fn restart_controllers(run: &mut Run, earlier: bool) -> anyhow::Result<()> {
+    for id in 1..=CONTROLLERS {
+        restart_controller(run, id, earlier).await?;
+    }
+    Ok(())
+}
+
+async fn stays_at_its_level(run: &mut Run, why: &str) -> anyhow::Result<()> {
+    may_restart(run).await?;
+    let said = run.cluster.command_line(&["cluster", "finalize"]).await.map_err(|error| error.to_string());
+    let refused = said.as_ref().is_err_and(|error| error.contains(why));
+    run.expect(refused, || format!("the level must stay because {why}: {said:?}"));
+    Ok(())
+}
+
+/// At the higher level, the earlier build of a node ends with a message and changes no file.
+async fn earlier_node_stays_out(run: &mut Run) -> anyhow::Result<()> {
+    const SPU: u32 = 1;
+    stop_spu(run, SPU).await?;
+    let data = run.cluster.disk(SPU).data().to_owned();
+    let before = contents(&data)?;
+    run.cluster.change_build_of_spu(SPU, true);
+    run.cluster.spu(SPU).start()?;
+    let ended = run.wait_ended(SPU).await?;
+    let said = run.cluster.spu(SPU).last_lines(3);
+    let refused = ended.is_some_and(|code| code != 0) && said.contains("another version");
+    run.expect(refused, || format!("the earlier build ended with {ended:?}: {said}"));
+    run.expect(contents(&data)? == before, || "the earlier build changed the data directory".to_owned());
+    start_spu(run, SPU, false).await
+}
+
+/// At the higher level, the earlier build of a controller names the cause and takes no part.
+async fn earlier_controller_stays_out(run: &mut Run) -> anyhow::Result<()> {
+    const ID: u32 = 1;
+    restart_controller(run, ID, true).await?;
+    let says_why = |run: &mut Run| run.cluster.controller(ID).last_lines(10).contains("upgrade it");
+    let deadline = run.now() + Duration::from_secs(15);
+    while !says_why(run) && run.now() < deadline {
+        run.pause(0.1).await;
+    }
+    let said_why = says_why(run);
+    run.expect(said_why, || {
+        format!("the earlier build of controller {ID} does not say why it takes no part")
+    });
+    change_controller(run, ID, false).await
+}
+
+/// Returns the bytes of every file below a folder.
+fn contents(folder: &Path) -> std::io::Result<BTreeMap<PathBuf, Vec<u8>>> {
+    let mut found = BTreeMap::new();
+    for entry in std::fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            found.extend(contents(&path)?);
+        } else {
+            found.insert(path.clone(), std::fs::read(path)?);
+        }
+    }
+    Ok(found)
 }
 
 /// Upgrades a node like an operator: checks that it may restart, stops it, and starts the other build on the
 /// same directory.
 pub(super) async fn restart_spu(run: &mut Run, spu: u32, earlier: bool) -> anyhow::Result<()> {
+    stop_spu(run, spu).await?;
+    start_spu(run, spu, earlier).await
+}
+
+async fn stop_spu(run: &mut Run, spu: u32) -> anyhow::Result<()> {
     may_restart(run).await?;
     run.silence(spu);
     run.cluster.spu(spu).terminate();
     let ended = run.wait_ended(spu).await?;
     run.expect(ended == Some(0), || format!("spu {spu} ended with {ended:?} after SIGTERM"));
+    Ok(())
+}
+
+async fn start_spu(run: &mut Run, spu: u32, earlier: bool) -> anyhow::Result<()> {
     run.cluster.change_build_of_spu(spu, earlier);
     let started = run.now();
     run.start_again(spu)?;
@@ -63,8 +158,12 @@ pub(super) async fn restart_spu(run: &mut Run, spu: u32, earlier: bool) -> anyho
 }
 
 /// As [`restart_spu`], for a controller.
-pub(super) async fn restart_controller(run: &mut Run, id: u32) -> anyhow::Result<()> {
+pub(super) async fn restart_controller(run: &mut Run, id: u32, earlier: bool) -> anyhow::Result<()> {
     may_restart(run).await?;
+    change_controller(run, id, earlier).await
+}
+
+async fn change_controller(run: &mut Run, id: u32, earlier: bool) -> anyhow::Result<()> {
     run.say(&format!("controller {id} restarts"));
     run.cluster.controller(id).terminate();
     let stopping = run.now();
@@ -72,7 +171,7 @@ pub(super) async fn restart_controller(run: &mut Run, id: u32) -> anyhow::Result
         anyhow::ensure!(run.now() < stopping + Duration::from_secs(15), "controller {id} does not stop");
         run.pause(0.05).await;
     }
-    run.cluster.change_build_of_controller(id);
+    run.cluster.change_build_of_controller(id, earlier);
     let started = run.now();
     run.cluster.controller(id).start()?;
     acknowledged_again(run, started, &format!("controller {id}")).await;
@@ -86,5 +185,5 @@ async fn may_restart(run: &mut Run) -> anyhow::Result<()> {
 
 async fn acknowledged_again(run: &mut Run, since: Duration, who: &str) {
     let again = run.until(Duration::from_secs(30), |run| run.first_ack(since, |_| true).is_some()).await;
-    run.expect(again.is_some(), || format!("nothing is acknowledged in {TOPIC} after the restart of {who}"));
+    run.expect(again.is_some(), || format!("nothing is acknowledged in {TOPIC} after the change of {who}"));
 }

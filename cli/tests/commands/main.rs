@@ -5,6 +5,7 @@ mod command_line;
 mod disks;
 mod documents;
 mod dry_runs;
+mod feature_level;
 mod interrupted;
 mod local_cluster;
 mod log_files;

@@ -53,6 +53,7 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
     let mut cases = vec![
         (format!("{start} --dir {other}"), true),
         (format!("cluster stop --dir {}", local.dir), true),
+        ("cluster finalize".to_owned(), false),
         ("controller add 9@127.0.0.1:7009".to_owned(), true),
         ("controller remove 3".to_owned(), false),
         (format!("controller transfer {}", leads % 3 + 1), true),

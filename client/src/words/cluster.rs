@@ -200,3 +200,17 @@ pub use plimsoll_proto::v1::Alert;
 /// ```
 #[doc(inline)]
 pub use plimsoll_proto::v1::VolumeOutOfSync;
+
+/// The feature level before and after [`Admin::raise_feature_level`](crate::Admin::raise_feature_level).
+///
+/// ```no_run
+/// use plimsoll_client::{Client, RaiseFeatureLevelResponse};
+///
+/// # async fn run(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let dry_run = true;
+/// let plan: RaiseFeatureLevelResponse = client.admin().raise_feature_level(dry_run).await?;
+/// println!("every server supports level {}; the cluster is at level {}", plan.level, plan.before);
+/// # Ok(()) }
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::RaiseFeatureLevelResponse;
