@@ -25,7 +25,7 @@ const ADVICE: &[(&str, &str, &str)] = &[
     ("topic", "produce", "plimsoll produce NAME"),
     ("topic", "consume", "plimsoll consume NAME"),
     ("topic alter", "--partitions", "plimsoll topic add-partitions NAME --to TOTAL"),
-    ("topic alter", "--replicas", "plimsoll partition reassign NAME/PARTITION --to SPU,SPU"),
+    ("topic alter", "--replicas", "plimsoll topic add-replicas NAME --to TOTAL"),
     ("topic create", "--replication-factor", "--replicas"),
     ("topic create", "--topic", "plimsoll topic create NAME"),
     ("group", "ls", "plimsoll group list"),

@@ -304,12 +304,13 @@ mod tests {
     }
 
     /// Required arguments of each command, so that a test can add a single wrong value.
-    const NEEDED: [(&str, &[&str]); 48] = [
+    const NEEDED: [(&str, &[&str]); 49] = [
         ("plimsoll topic create", &["t"]),
         ("plimsoll topic describe", &["t"]),
         ("plimsoll topic delete", &["t"]),
         ("plimsoll topic alter", &["t"]),
         ("plimsoll topic add-partitions", &["t", "--to=2"]),
+        ("plimsoll topic add-replicas", &["t"]),
         ("plimsoll retention set", &["t"]),
         ("plimsoll produce", &["t"]),
         ("plimsoll consume", &["t"]),
@@ -437,6 +438,7 @@ mod tests {
             ("plimsoll topic alter", &["min-in-sync=0", "retention=0s", "retention-bytes=0"]),
             ("plimsoll topic alter", &["batch-bytes-max=0", "flush-interval=0s"]),
             ("plimsoll topic add-partitions", &["to=0"]),
+            ("plimsoll topic add-replicas", &["to=0"]),
             ("plimsoll retention set", &["for=0s", "bytes=0"]),
             ("plimsoll cluster start", &["controllers=0", "controllers=2", "controllers=4", "controllers=6"]),
             ("plimsoll cluster start", &["controllers=7", "spus=0", "port=0"]),

@@ -1,5 +1,6 @@
 //! `plimsoll topic`.
 
+pub(crate) mod copies;
 mod create;
 
 use clap::{Args, Subcommand};
@@ -30,6 +31,8 @@ pub(crate) enum TopicCommand {
     Alter(AlterArgs),
     /// Adds partitions to a topic
     AddPartitions(AddPartitionsArgs),
+    /// Raises the number of copies of topics; they can be in use meanwhile
+    AddReplicas(copies::AddReplicasArgs),
     /// Shows topics with their partitions
     Describe(DescribeArgs),
     /// Deletes topics with all their records; their space is free at once
@@ -145,6 +148,7 @@ pub(crate) async fn run(command: TopicCommand, host: &Host) -> Outcome {
         TopicCommand::Describe(args) => describe(args, host).await,
         TopicCommand::Delete(args) => delete(args, host).await,
         TopicCommand::Alter(args) => topic_change::alter(args, host).await,
+        TopicCommand::AddReplicas(args) => copies::add(args, host).await,
         TopicCommand::AddPartitions(args) => topic_change::add_partitions(args, host).await,
     }
 }

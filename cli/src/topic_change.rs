@@ -344,10 +344,15 @@ fn undo(name: &str, before: &TopicConfig, after: &TopicConfig) -> Option<Typed> 
 }
 
 pub(crate) async fn add_partitions(args: AddPartitionsArgs, host: &Host) -> Outcome {
-    let admin = args.connect.connect(host).await?.admin();
+    let client = args.connect.connect(host).await?;
+    let admin = client.admin();
     let before = admin.describe_topic(args.name.clone()).await?.partitions.len();
     if !args.change.dry_run {
         admin.add_partitions(args.name.clone(), args.to).await?;
+        let image = client.metadata();
+        if let Some(grown) = image.topic_by_name(&args.name) {
+            topic::copies::tell(&image, grown, before);
+        }
     } else if usize::try_from(args.to).unwrap_or(usize::MAX) < before {
         let why =
             format!("INVALID_ARGUMENT: the topic has {before} partitions; it can have more, but never fewer");

@@ -87,11 +87,12 @@ impl Admin {
     }
 
     /// Creates a topic. When the call returns, this client's metadata already contains the topic, unless the
-    /// metadata lags by more than 5 s. For zeros in `config` the controllers use their defaults.
+    /// metadata lags by more than 5 s. For zeros in `config` the controllers use their defaults. Replicas on nodes that are
+    /// full or down begin outside the in-sync set, and join by themselves.
     ///
     /// # Errors
     /// `TOPIC_EXISTS`, `INVALID_TOPIC`, `INVALID_ARGUMENT`: correct the request. `NO_PLACEMENT`: too few
-    /// storage nodes with room are online. `CONTROLLER_DISK`, `NO_QUORUM`: retry later.
+    /// storage nodes, or none with room. `CONTROLLER_DISK`, `NO_QUORUM`: retry later.
     pub async fn create_topic(
         &self,
         name: impl Into<String>,

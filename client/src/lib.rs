@@ -111,6 +111,7 @@ pub use words::ids::{
     SpuId, TlsFiles, TopicId, VolumeId,
 };
 pub use words::topics::{
-    AlterTopicRequest, ElectLeaderResponse, ElectionCandidate, FlushPolicy, ListOffsetsResponse, MoveCause,
-    OnPressure, PartitionInfo, PartitionMove, Reassignment, ReplicaAssignment, TopicConfig, TopicInfo,
+    AddReplicasResponse, AlterTopicRequest, ElectLeaderResponse, ElectionCandidate, FlushPolicy,
+    ListOffsetsResponse, MoveCause, OnPressure, PartitionInfo, PartitionMove, Reassignment,
+    ReplicaAssignment, TopicConfig, TopicInfo,
 };

@@ -30,7 +30,7 @@ impl Admin {
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC`, `INVALID_ARGUMENT` (`total` is less than the current number, or too large): correct
-    /// the request. `NO_PLACEMENT`: too few storage nodes with room are online. `CONTROLLER_DISK`,
+    /// the request. `NO_PLACEMENT`: too few storage nodes, or none with room. `CONTROLLER_DISK`,
     /// `NO_QUORUM`: retry later.
     pub async fn add_partitions(&self, name: impl Into<String>, total: u32) -> Result<(), AdminError> {
         let name = name.into();
@@ -42,6 +42,31 @@ impl Admin {
             .await?;
         self.visible(added.version).await;
         Ok(())
+    }
+
+    /// Raises the number of replicas of a topic to `total`, or to the cluster's default for `None`. Returns at once; the
+    /// new replicas catch up by themselves, also on nodes that are full or down now. `min_in_sync` stays. With `dry_run`
+    /// nothing is changed. A repeated call changes nothing.
+    ///
+    /// # Errors
+    /// `UNKNOWN_TOPIC`, `INVALID_ARGUMENT` (`total` is less than the current number, or too large): correct the request.
+    /// `NO_PLACEMENT`: the cluster has too few storage nodes. `FEATURE_DISABLED`: raise the feature level.
+    /// `EXPECTATION_FAILED` (a partition is being moved), `CONTROLLER_DISK`, `NO_QUORUM`: retry later.
+    pub async fn add_replicas(
+        &self,
+        name: impl Into<String>,
+        total: Option<u32>,
+        dry_run: bool,
+    ) -> Result<v1::AddReplicasResponse, AdminError> {
+        let request = v1::AddReplicasRequest { name: name.into(), total: total.unwrap_or(0), dry_run };
+        let added = self
+            .call(&mut false, move |mut admin| {
+                let request = request.clone();
+                async move { admin.add_replicas(request).await }
+            })
+            .await?;
+        self.visible(added.version).await;
+        Ok(added)
     }
 
     /// Cordons a storage node, drains it, takes it out of service, or brings it back. Returns the duty that

@@ -105,6 +105,8 @@ macro_rules! features {
 
 features! {
     TopicSizeLimit = 2, "a size limit for a whole topic";
+    WaitingReplicas = 2, "a new replica on a node that is full or down";
+    AddReplicas = 2, "raising the number of replicas of a topic";
 }
 
 #[cfg(test)]

@@ -197,6 +197,16 @@ codes! {
         effect "The partition is served as usual, but has fewer copies than configured."
         remedy "Bring back the nodes and disks that hold its replicas; the replicas catch up automatically."
         next "plimsoll topic describe TOPIC";
+    OffsetsFewCopies "OFFSETS_FEW_COPIES" Degraded
+        cause "The internal topic with the offsets of consumer groups has fewer replicas than the cluster's default: one for each storage node, at most 3."
+        effect "The loss of fewer nodes than usual stops consumer groups, or loses their offsets."
+        remedy "Add replicas. Groups keep working meanwhile. An upgraded cluster needs `plimsoll cluster finalize` first."
+        next "plimsoll topic add-replicas __offsets";
+    TopicFewCopies "TOPIC_FEW_COPIES" Note
+        cause "A topic has fewer replicas than the cluster's default: one for each storage node, at most 3. Its creator asked for fewer, or the cluster has grown, or an earlier version created it while disks were full."
+        effect "Fewer full disks or lost nodes than usual stop the topic, or lose its records."
+        remedy "Unless the number is intended, add replicas: to one topic, or to all such topics with --all. The disks need room for the new copies."
+        next "plimsoll topic add-replicas TOPIC --dry-run";
     ReplicaStopped "REPLICA_STOPPED" Critical
         cause "A replica has stopped copying from its leader, because the leader's log lacks records that are committed in the replica."
         effect "The partition has one copy less. Consumers can't read the records that the leader lacks; the stopped replica keeps them."

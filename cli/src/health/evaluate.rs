@@ -121,6 +121,7 @@ pub(crate) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
     }
     copies::lost(picture, &mut found);
     partitions(picture, &mut found);
+    super::few_copies::look(picture, &mut found);
     headroom(picture, &mut found);
     found.findings()
 }

@@ -70,7 +70,7 @@ fn well() -> World {
         topics: vec![TopicInfo {
             topic_id: vec![9; 16].into(),
             name: "orders".to_owned(),
-            config: Some(TopicConfig { min_in_sync: 1, ..Default::default() }),
+            config: Some(TopicConfig { replicas: 2, min_in_sync: 1, ..Default::default() }),
             partitions: vec![partition],
             ..Default::default()
         }],
@@ -149,7 +149,7 @@ fn damage(world: &mut World, node: usize, replica: DamagedReplica) {
 
 #[test]
 fn every_code_comes_from_the_least_that_makes_it_and_alone() {
-    let cases: [(Code, Change); 36] = [
+    let cases: [(Code, Change); 38] = [
         (Code::Plaintext, |w| w.encrypted = false),
         (Code::ControllerNoQuorum, |w| {
             w.status.leader = 0;
@@ -204,6 +204,11 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             w.topics[0].config.as_mut().expect("made with one").min_in_sync = 2;
         }),
         (Code::PartitionUnderReplicated, |w| w.partition().in_sync = vec![1]),
+        (Code::OffsetsFewCopies, |w| {
+            w.topics[0].name = plimsoll_proto::group::OFFSETS_TOPIC.to_owned();
+            w.partition().replicas.truncate(1);
+        }),
+        (Code::TopicFewCopies, |w| w.topics[0].config.as_mut().expect("made with one").replicas = 1),
         (Code::ReplicaStopped, |w| stop_replicas(w, 1, 1)),
         (Code::RecordsLost, |w| damage(w, 0, DamagedReplica { lost: true, ..lacking(40, 80) })),
         (Code::ReplicaDamaged, |w| {

@@ -3,6 +3,7 @@
 mod codes;
 mod copies;
 mod evaluate;
+mod few_copies;
 mod mute;
 mod plaintext;
 mod process;

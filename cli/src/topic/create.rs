@@ -1,13 +1,14 @@
 //! `plimsoll topic create`.
 
 use clap::{Args, ValueEnum};
-use plimsoll_client::{Client, FlushPolicy, OnPressure, SpuInfo, SpuState, TopicConfig, VolumeState};
+use plimsoll_client::{Client, FlushPolicy, OnPressure, TopicConfig};
 use plimsoll_controller::cluster::{ConfigError, with_defaults};
 use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_proto::copies::DEFAULT_MAX;
 use plimsoll_proto::ids::TopicName;
 
-use super::{Many, One, Topic, after};
+use super::{Many, One, Topic, after, copies};
 use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
@@ -27,9 +28,9 @@ pub(crate) struct CreateArgs {
     /// Number of partitions
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     partitions: u32,
-    /// Copies of each partition, each on a different node
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
-    replicas: u32,
+    /// Copies of each partition, each on a different node; default one for each node, at most 3
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    replicas: Option<u32>,
     /// Copies that must be in sync for acks=all; default one less than the replicas, at least 1
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     min_in_sync: Option<u32>,
@@ -124,9 +125,9 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
     };
     let undo = Typed::new("topic delete", &args.names.iter().map(String::as_str).collect::<Vec<_>>());
     if args.change.dry_run {
-        check_nodes(&client, args.replicas)?;
+        let replicas = copies::planned(&client.metadata(), config)?;
         let partitions = usize::try_from(args.partitions).unwrap_or(usize::MAX);
-        let would = format!("create {}", what(partitions, args.replicas));
+        let would = format!("create {}", what(partitions, replicas));
         return Change::new(args.change, would, "").undo(undo).print(args.change);
     }
     let admin = client.admin();
@@ -137,7 +138,10 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
             admin.describe_topic(name.clone()).await
         };
         match created.await {
-            Ok(topic) => topics.push(topic.into()),
+            Ok(topic) => {
+                copies::tell(&client.metadata(), &topic, 0);
+                topics.push(topic.into());
+            }
             Err(error) => return Err(after(error.into(), "created", &args.names[..topics.len()])),
         }
     }
@@ -171,8 +175,8 @@ fn config(args: &CreateArgs) -> Result<TopicConfig, Failure> {
     }
     let config = TopicConfig {
         partitions: args.partitions,
-        replicas: args.replicas,
-        min_in_sync: args.min_in_sync.unwrap_or(args.replicas.saturating_sub(1).max(1)),
+        replicas: args.replicas.unwrap_or(0),
+        min_in_sync: args.min_in_sync.unwrap_or(0),
         retention_ms: args.retention.map_or(0, milliseconds),
         retention_bytes: args.retention_bytes.map_or(0, |size| size.0),
         segment_bytes: args.segment_bytes.map_or(0, |size| size.0),
@@ -186,7 +190,7 @@ fn config(args: &CreateArgs) -> Result<TopicConfig, Failure> {
         batch_bytes_max,
         ..TopicConfig::default()
     };
-    match with_defaults(config, args.replicas) {
+    match with_defaults(config, DEFAULT_MAX) {
         Ok(_) => Ok(config),
         Err(error) => {
             let why = contradiction(error, args);
@@ -204,11 +208,11 @@ fn contradiction(error: ConfigError, args: &CreateArgs) -> String {
     };
     match error {
         ConfigError::Partitions => format!("--partitions {}: {error}", args.partitions),
-        ConfigError::Replicas => format!("--replicas {}: {error}", args.replicas),
+        ConfigError::Replicas => format!("--replicas {}: {error}", args.replicas.unwrap_or(0)),
         ConfigError::MinInSync => format!(
-            "--min-in-sync {} is more than --replicas, which is {} (1 when it is not given)",
+            "--min-in-sync {} is more than --replicas, which is {} (at most {DEFAULT_MAX} when it is not given)",
             args.min_in_sync.unwrap_or(1),
-            args.replicas
+            args.replicas.unwrap_or(DEFAULT_MAX)
         ),
         ConfigError::SegmentBytes => format!("--segment-bytes {segment}: a segment has 64KiB to 2GiB"),
         ConfigError::BatchBytes => format!("{batch}: a batch has 1KiB to 16MiB"),
@@ -243,20 +247,6 @@ fn check_names(client: &Client, names: &[String]) -> Outcome {
     Ok(())
 }
 
-fn check_nodes(client: &Client, replicas: u32) -> Outcome {
-    let takes = |spu: &&SpuInfo| {
-        let writable = spu.volumes.iter().any(|volume| volume.state() == VolumeState::Writable);
-        spu.state() == SpuState::Online && writable
-    };
-    let nodes = client.metadata().spus.values().filter(takes).count();
-    if usize::try_from(replicas).unwrap_or(usize::MAX) > nodes {
-        let why =
-            format!("NO_PLACEMENT: {replicas} replicas need as many nodes with room; there are {nodes}");
-        return Err(Failure::new(Code::Failed, why));
-    }
-    Ok(())
-}
-
 pub(crate) fn milliseconds(span: Span) -> u64 {
     u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX)
 }
@@ -282,7 +272,7 @@ mod tests {
                 &["--segment-bytes 64KiB", "--batch-bytes-max", "1MiB when it is not given"][..],
             ),
             ("t --segment-bytes 64KiB --batch-bytes-max 128KiB", &["--batch-bytes-max 128KiB does not fit"]),
-            ("t --min-in-sync 2", &["--min-in-sync 2", "--replicas", "1 when it is not given"]),
+            ("t --min-in-sync 4", &["--min-in-sync 4", "--replicas", "3 when it is not given"]),
             ("t --replicas 2 --min-in-sync 3", &["--min-in-sync 3", "which is 2"]),
             ("t --segment-bytes 1KiB", &["--segment-bytes 1KiB", "64KiB to 2GiB"]),
             ("t --batch-bytes-max 32MiB", &["--batch-bytes-max 32MiB", "16MiB"]),

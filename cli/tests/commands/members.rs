@@ -78,7 +78,7 @@ fn members_come_and_go_without_a_false_word() {
     assert!(again["undo"].is_null() && again.to_string().contains("as leader, as before"), "{again:#}");
 
     // A node that was emptied may stop, and be forgotten.
-    assert_eq!(cluster.ask("topic create t --partitions 2").0, 0);
+    assert_eq!(cluster.ask("topic create t --partitions 2 --replicas 1").0, 0);
     let (code, _, err) = cluster.ask("spu remove 2");
     assert!(code == 1 && err.contains("plimsoll spu drain 2"), "{err}");
     assert_eq!(cluster.ask("spu drain 2").0, 0);

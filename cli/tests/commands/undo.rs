@@ -64,6 +64,7 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
         ("topic create u".to_owned(), true),
         ("topic alter t --retention 1h".to_owned(), true),
         ("topic add-partitions t --to 4".to_owned(), false),
+        ("topic add-replicas t".to_owned(), false),
         ("topic delete t".to_owned(), false),
         (format!("partition reassign t/0 --to {leader}"), true),
         // If the node leads already, there is nothing to undo.
@@ -156,7 +157,7 @@ fn needs_tls<'a>(name: &'a str, at: &'a str) -> Vec<&'a str> {
 }
 
 fn a_move_is_taken_back_while_it_lasts_and_when_it_is_done(local: &Local) {
-    local.must(&format!("topic create m --controller {}", local.controllers));
+    local.must(&format!("topic create m --replicas 1 --controller {}", local.controllers));
     let moving = || {
         let partition = &local.json("topic describe m")["topic"]["partitions"][0];
         partition["replicas"].as_array().unwrap().iter().map(|id| id.as_u64().unwrap()).collect::<Vec<_>>()

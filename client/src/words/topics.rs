@@ -200,3 +200,16 @@ pub use plimsoll_proto::v1::ElectionCandidate;
 /// ```
 #[doc(inline)]
 pub use plimsoll_proto::v1::ListOffsetsResponse;
+
+/// The number of replicas before and after [`Admin::add_replicas`](crate::Admin::add_replicas).
+///
+/// ```no_run
+/// use plimsoll_client::{AddReplicasResponse, Client};
+///
+/// # async fn run(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let raised: AddReplicasResponse = client.admin().add_replicas("flights", Some(3), false).await?;
+/// println!("{} copies instead of {}", raised.total, raised.before);
+/// # Ok(()) }
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::AddReplicasResponse;

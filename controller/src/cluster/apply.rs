@@ -169,6 +169,7 @@ impl Applying<'_> {
             Change::HandOver(change) => self.hand_over(change),
             Change::AlterTopic(change) => self.alter_topic(change),
             Change::AddPartitions(change) => self.add_partitions(change),
+            Change::AddReplicas(change) => self.add_replicas(change),
             Change::SetSpuDuty(change) => self.set_spu_duty(change),
             Change::StartReassignment(change) => self.start_reassignment(change),
             Change::FinishReassignment(change) => self.finish_reassignment(change),

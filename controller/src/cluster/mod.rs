@@ -13,6 +13,7 @@ mod access;
 mod alerts;
 mod apply;
 mod controllers;
+mod copies;
 mod duty;
 mod expectation;
 mod feature_level;

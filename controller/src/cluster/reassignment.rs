@@ -106,6 +106,7 @@ impl Applying<'_> {
         next.reassignment = None;
         let next = election::raise_epochs(partition, self.state.settled(id, &next));
         self.store_move(id, next, "reassignment_finished", moving.cause.name());
+        self.follow_partitions(id.topic_id);
         Ok(Effect::Done)
     }
 

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, SpuId, TopicId, TopicName, VolumeId};
+use plimsoll_proto::copies;
+use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, TopicId, TopicName};
 use plimsoll_proto::v1::{self, FlushPolicy, OnPressure};
 
 use super::apply::{Applying, Effect, expect};
 use super::expectation::Mismatch;
-use super::partition::{Partition, Replica, Topic};
+use super::partition::{Partition, Topic};
 use crate::election;
 
 /// Most partitions of one topic.
@@ -61,7 +62,7 @@ pub fn with_defaults(config: v1::TopicConfig, spus: u32) -> Result<v1::TopicConf
     let mut full = config;
     let or = |value: u32, default: u32| if value == 0 { default } else { value };
     full.partitions = or(config.partitions, 1);
-    full.replicas = or(config.replicas, spus.clamp(1, 3));
+    full.replicas = or(config.replicas, copies::default_replicas(spus));
     full.min_in_sync = or(config.min_in_sync, full.replicas.saturating_sub(1).max(1));
     full.batch_bytes_max = or(config.batch_bytes_max, BATCH_BYTES_DEFAULT);
     if config.flush() == FlushPolicy::Unspecified {
@@ -120,23 +121,18 @@ impl Applying<'_> {
         Ok(Effect::Done)
     }
 
-    /// Creates a partition. All its replicas are empty and therefore in sync; the first one leads.
+    /// Creates a partition. Its replicas are empty, so all that can take part are in sync, and the first of them
+    /// leads. The others join like any replica that has fallen behind.
     pub(super) fn new_partition(
         &self,
         config: &v1::TopicConfig,
         placement: &[v1::ReplicaAssignment],
     ) -> Result<Partition, Mismatch> {
         expect(u32::try_from(placement.len()) == Ok(config.replicas), Mismatch::Malformed)?;
-        let mut in_sync = BTreeSet::new();
-        let mut replicas = Vec::new();
-        for assignment in placement {
-            let spu = SpuId(assignment.spu_id);
-            let volume = VolumeId::from_slice(&assignment.volume_id).map_err(|_| Mismatch::Malformed)?;
-            let fit = self.state.spu_state(spu).is_live() && self.state.is_writable(spu, volume);
-            expect(fit, Mismatch::PlacementChanged)?;
-            expect(in_sync.insert(spu), Mismatch::Malformed)?;
-            replicas.push(Replica { spu, volume, cache_lost: None });
-        }
+        let replicas = self.state.new_replicas(placement)?;
+        let fit = replicas.iter().filter(|replica| self.state.takes_part(replica.spu, replica.volume));
+        let in_sync: BTreeSet<_> = fit.map(|replica| replica.spu).collect();
+        expect(!in_sync.is_empty(), Mismatch::PlacementChanged)?;
         let partition = Partition {
             replicas,
             in_sync,

@@ -4,7 +4,10 @@
 //! The load of a volume is its number of replicas per free byte; a volume that is filling counts with fewer
 //! free bytes. The load of a leader is its leaderships per replica. Replicas planned for one partition
 //! already count for the next partition of the same topic.
+//!
+//! If too few nodes have such a volume, a new partition still gets all its replicas: see [`assign`].
 
+mod copies;
 mod moves;
 #[cfg(test)]
 mod moves_tests;
@@ -18,6 +21,7 @@ use plimsoll_proto::v1;
 
 use crate::cluster::{ClusterState, Duty, SpuState};
 
+pub use copies::{Readiness, additions, assign, assignable};
 pub use moves::{Move, drains, is_short, reassign, relief};
 
 /// Latest reports of nodes about their volumes.
@@ -41,6 +45,8 @@ pub struct Target {
     pub replicas: u64,
     /// Leaderships on the volume.
     pub leaders: u64,
+    /// A volume is chosen only if no other node has a readier one.
+    pub readiness: Readiness,
 }
 
 /// No placement is possible now, and nothing was changed. More room or another node makes it possible later.
@@ -95,6 +101,7 @@ pub fn targets(state: &ClusterState, facts: &Facts) -> (Vec<Target>, Vec<Exclude
                     weight: weight(reported),
                     replicas: replicas.into(),
                     leaders: leaders.into(),
+                    readiness: Readiness::Ready,
                 });
             } else {
                 let why = why.unwrap_or_default();
@@ -163,7 +170,7 @@ pub fn nodes(targets: &[Target]) -> u32 {
 ///
 /// # Errors
 /// [`NoPlacement`] if fewer nodes than replicas have a target.
-pub fn place(
+fn place(
     partitions: u32,
     replicas: u32,
     mut targets: Vec<Target>,
@@ -189,7 +196,12 @@ fn place_one(replicas: u32, targets: &mut [Target]) -> v1::PartitionPlacement {
     // of replicas.
     chosen.sort_by_key(|i| {
         let target = &targets[*i];
-        (share(target.leaders, target.replicas), share(target.replicas, target.weight), target.spu)
+        (
+            target.readiness,
+            share(target.leaders, target.replicas),
+            share(target.replicas, target.weight),
+            target.spu,
+        )
     });
     if let Some(first) = chosen.first() {
         targets[*first].leaders += 1;
@@ -204,13 +216,13 @@ fn place_one(replicas: u32, targets: &mut [Target]) -> v1::PartitionPlacement {
     v1::PartitionPlacement { replicas }
 }
 
-/// Returns the target with the least load. Its node must not be taken; its rack must not be taken either,
+/// Returns the readiest target with the least load. Its node must not be taken; its rack must not be taken either,
 /// unless all are.
 fn pick(targets: &[Target], taken: &BTreeSet<SpuId>, racks: &BTreeSet<&str>) -> Option<usize> {
     (0..targets.len()).filter(|i| !taken.contains(&targets[*i].spu)).min_by_key(|i| {
         let target = &targets[*i];
         let rack_taken = !target.rack.is_empty() && racks.contains(target.rack.as_str());
-        (rack_taken, share(target.replicas, target.weight), target.spu, target.volume)
+        (target.readiness, rack_taken, share(target.replicas, target.weight), target.spu, target.volume)
     })
 }
 

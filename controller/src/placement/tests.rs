@@ -8,6 +8,7 @@ fn target(spu: u32, rack: &str, free: u64) -> Target {
         weight: free,
         replicas: 0,
         leaders: 0,
+        readiness: Readiness::Ready,
     }
 }
 

@@ -186,7 +186,12 @@ pub(super) enum Kind {
 impl Kind {
     fn of(entry: &v1::Entry) -> Self {
         match &entry.change {
-            Some(Change::CreateTopic(_) | Change::AlterTopic(_) | Change::AddPartitions(_)) => Self::Grows,
+            Some(
+                Change::CreateTopic(_)
+                | Change::AlterTopic(_)
+                | Change::AddPartitions(_)
+                | Change::AddReplicas(_),
+            ) => Self::Grows,
             Some(Change::SetControllers(change)) => Self::of_members(change),
             _ => Self::Plain,
         }

@@ -8,7 +8,7 @@ use tonic::{Request, Response, Status};
 
 use super::shared::Shared;
 use super::{
-    access, alter, duty, elect, feature_level, maintenance, members, metrics, notify, removal,
+    access, alter, copies, duty, elect, feature_level, maintenance, members, metrics, notify, removal,
     requested_moves, status, topics,
 };
 
@@ -155,6 +155,14 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::AddPartitionsResponse>, Status> {
         let request = allowed(request, Operation::Alter, |request| &request.name)?;
         Ok(Response::new(alter::add_partitions(&self.shared, request).await?))
+    }
+
+    async fn add_replicas(
+        &self,
+        request: Request<v1::AddReplicasRequest>,
+    ) -> Result<Response<v1::AddReplicasResponse>, Status> {
+        let request = allowed(request, Operation::Alter, |request| &request.name)?;
+        Ok(Response::new(copies::add(&self.shared, request).await?))
     }
 
     async fn elect_leader(

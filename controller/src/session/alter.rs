@@ -3,12 +3,12 @@
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 
 use super::shared::Shared;
-use super::{answer, topics};
+use super::{answer, copies, topics};
 use crate::cluster::{Mismatch, Outcome, altered};
 use crate::placement;
 
 /// Attempts to plan a change when other changes of the topic get in between.
-const ATTEMPTS: u32 = 5;
+pub(super) const ATTEMPTS: u32 = 5;
 
 /// Changes the configuration of a topic.
 pub(super) async fn alter(
@@ -66,12 +66,9 @@ pub(super) async fn add_partitions(
             )));
         }
         let since = shared.host.clock.now().saturating_sub(shared.settings.facts_fresh);
-        let (targets, excluded) = placement::targets(&view.state, &shared.facts.volumes(since));
-        let placed = placement::place(request.total - there, topic.config.replicas, targets, excluded)
-            .map_err(|error| {
-                ErrorDetail::not_written(Reason::NoPlacement, error.to_string())
-                    .retry_after(shared.settings.facts_fresh)
-            })?;
+        let facts = shared.facts.volumes(since);
+        let placed = placement::assign(&view.state, &facts, request.total - there, topic.config.replicas)
+            .map_err(|error| copies::no_placement(shared, &view.state, &error))?;
         let entry = v1::AddPartitionsEntry { topic_id: id.to_bytes(), expected: there, partitions: placed };
         let proposed = shared.propose(Change::AddPartitions(entry)).await?;
         match proposed.applied {
@@ -86,7 +83,7 @@ pub(super) async fn add_partitions(
     Err(busy())
 }
 
-fn busy() -> ErrorDetail {
+pub(super) fn busy() -> ErrorDetail {
     ErrorDetail::not_written(
         Reason::ExpectationFailed,
         "another request changed the topic at the same time; try again",

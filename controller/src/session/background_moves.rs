@@ -35,6 +35,7 @@ impl Moving {
         }
         self.look_at = now.saturating_add(LOOK_EVERY);
         let mut changes = finished(&view.state);
+        changes.extend(super::copies::offsets_minimum(&view.state).filter(|_| shared.room_to_grow().is_ok()));
         changes.extend(self.begun(shared, now, &view.state));
         if !changes.is_empty() {
             let shared = shared.clone();

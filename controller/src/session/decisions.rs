@@ -259,15 +259,15 @@ impl Turn {
         }
     }
 
-    /// Creates the internal topic of consumer groups, if there is room for all its replicas.
+    /// Creates the internal topic of consumer groups, if it can get all its replicas.
     fn make_offsets_topic(&mut self, now: Duration, view: &View) {
         if !self.shared.settings.offsets_topic_early {
             return;
         }
         let Some(nodes) = self.offsets.due(&view.state, now) else { return };
         let since = now.saturating_sub(self.shared.settings.facts_fresh);
-        let (targets, _) = placement::targets(&view.state, &self.shared.facts.volumes(since));
-        if usize::try_from(placement::nodes(&targets)).is_ok_and(|with_room| with_room < nodes) {
+        let assignable = placement::assignable(&view.state, &self.shared.facts.volumes(since));
+        if usize::try_from(assignable).is_ok_and(|assignable| assignable < nodes) {
             return;
         }
         let shared = self.shared.clone();

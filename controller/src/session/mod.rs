@@ -16,6 +16,7 @@ mod answer;
 mod background_moves;
 mod cluster_time;
 mod control;
+mod copies;
 mod decisions;
 mod duty;
 mod elect;

@@ -30,7 +30,7 @@ impl OffsetsTopic {
         Self { nodes: (0, now), tried_at: None }
     }
 
-    /// Returns the number of nodes that must have room if the topic is to be created now, else `None`.
+    /// Returns the number of replicas that must be possible if the topic is to be created now, else `None`.
     pub(super) fn due(&mut self, state: &ClusterState, now: Duration) -> Option<usize> {
         let nodes = state.spus().len();
         if self.nodes.0 != nodes {
@@ -44,7 +44,8 @@ impl OffsetsTopic {
         let serving = state.spus().values().filter(|spu| serves(&spu.state, spu.duty)).count();
         let joining = state.spus().values().any(|spu| spu.state == SpuState::Joining);
         let settled = serving == nodes && now.saturating_sub(self.nodes.1) >= SETTLED;
-        let enough = serving >= COPIES && !joining;
+        // Nodes that are full or down count: their replicas wait for them.
+        let enough = usize::try_from(state.members()).is_ok_and(|members| members >= COPIES) && !joining;
         let tried = self.tried_at.is_some_and(|at| now.saturating_sub(at) < AGAIN);
         if nodes == 0 || tried || !(enough || settled) {
             return None;
@@ -77,6 +78,13 @@ mod tests {
         assert_eq!(offsets.due(&cluster.state, s(1010)), Some(3));
         cluster.create_topic(OFFSETS_TOPIC, TopicId([9; 16]), &[&[1, 2, 3]], 2);
         assert_eq!(offsets.due(&cluster.state, s(2000)), None);
+    }
+
+    #[test]
+    fn a_node_that_is_down_does_not_delay_it() {
+        let mut cluster = Cluster::with_topic();
+        cluster.offline(3);
+        assert_eq!(OffsetsTopic::new(s(0)).due(&cluster.state, s(0)), Some(3));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 use prost::Message as _;
 
 use super::shared::Shared;
-use super::{answer, request};
+use super::{answer, copies, request};
 use crate::cluster::{ClusterState, SpuState, with_defaults};
 use crate::placement;
 use crate::raft_runtime::View;
@@ -44,7 +44,7 @@ pub(super) async fn create(
             return Err(exists(&name));
         }
         let late = shared.host.clock.now() >= deadline;
-        match plan(shared, &view, wanted, late) {
+        match plan(shared, &view, wanted, internal, late) {
             Ok(Some((mut config, partitions))) => {
                 if internal {
                     config = offsets_config_for(shared, config, &partitions);
@@ -70,7 +70,9 @@ pub(super) async fn create(
             Err(refused) if refused.reason() != Reason::NoPlacement => return Err(refused),
             // More nodes may still register or join. If there are enough nodes but they have no room, waiting
             // does not help.
-            Err(refused) if !may_grow(shared, &view, wanted.replicas) => return Err(refused),
+            Err(refused) if !may_grow(shared, &view, copies::or_default(&view.state, wanted.replicas)) => {
+                return Err(refused);
+            }
             Err(_) => {}
         }
         shared.host.clock.sleep(shared.settings.tick).await;
@@ -84,23 +86,25 @@ fn plan(
     shared: &Shared,
     view: &Arc<View>,
     wanted: v1::TopicConfig,
+    internal: bool,
     late: bool,
 ) -> Result<Option<Plan>, ErrorDetail> {
     let since = shared.host.clock.now().saturating_sub(shared.settings.facts_fresh);
-    let (targets, excluded) = placement::targets(&view.state, &shared.facts.volumes(since));
-    let nodes = placement::nodes(&targets);
+    let (state, facts) = (&view.state, shared.facts.volumes(since));
     // The first topic of a starting cluster is spread over all nodes, not only over those that started first.
-    let waits = wanted.replicas == 0 || view.state.topics().is_empty();
-    if waits && !late && (nodes == 0 || is_joining(&view.state)) {
+    let waits = wanted.replicas == 0 || state.topics().is_empty();
+    if waits && !late && (state.spus().is_empty() || is_joining(state)) {
         return Ok(None);
     }
+    if !late && copies::awaits_reports(state, &facts, wanted.replicas) {
+        return Ok(None);
+    }
+    // Only a feature level without waiting replicas makes these numbers differ. Without the internal topic no group could
+    // work, so it begins with fewer copies there, and health reports that.
+    let nodes = if internal { placement::assignable(state, &facts) } else { state.members() };
     let config = with_defaults(wanted, nodes).map_err(|error| answer::invalid(error.to_string()))?;
-    let placed = placement::place(config.partitions, config.replicas, targets, excluded);
-    let placed = placed.map_err(|error| {
-        ErrorDetail::not_written(Reason::NoPlacement, error.to_string())
-            .retry_after(shared.settings.facts_fresh)
-    })?;
-    Ok(Some((config, placed)))
+    let placed = placement::assign(state, &facts, config.partitions, config.replicas);
+    Ok(Some((config, placed.map_err(|error| copies::no_placement(shared, state, &error))?)))
 }
 
 /// True if more volumes may become available soon. That is so if nodes are joining, if fewer nodes than
@@ -114,7 +118,7 @@ fn may_grow(shared: &Shared, view: &View, wanted: u32) -> bool {
         .filter(|(_, spu)| spu.state == SpuState::Online)
         .map(|(id, _)| *id)
         .collect();
-    let few = u32::try_from(online.len()).unwrap_or(u32::MAX) < wanted.max(1);
+    let few = u32::try_from(online.len()).unwrap_or(u32::MAX) < wanted;
     is_joining(&view.state)
         || few && is_starting(&view.state, shared.host.clock.wall_ms(), shared.settings.placement_wait)
         || online.iter().any(|id| shared.facts.get(*id).is_none_or(|heard| is_filling(&heard.volumes)))

@@ -10,6 +10,8 @@ use kafka_protocol::messages::{
     CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use plimsoll_proto::copies;
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::ids::{TopicId, TopicName};
 use plimsoll_proto::v1::{self, AlterTopicRequest, TopicConfig};
@@ -56,8 +58,9 @@ async fn create_one(
     if only_check {
         TopicName::new(topic.name.to_string())
             .map_err(|error| Refused::new(Code::InvalidTopicException, error.to_string()))?;
-        let nodes = image.spus.values().filter(|spu| is_up(spu)).count();
-        if usize::try_from(config.replicas).is_ok_and(|replicas| replicas > nodes) {
+        let may_wait = image.feature_level.has(Feature::WaitingReplicas);
+        let nodes = copies::members(image.spus.values().filter(|spu| may_wait || is_up(spu)));
+        if config.replicas > nodes {
             let message = format!("{} replicas need as many nodes; {nodes} are there", config.replicas);
             return Err(Refused::new(Code::InvalidReplicationFactor, message));
         }

@@ -44,6 +44,7 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Admin/InitProducer", Needs::Login),
     ("plimsoll.v1.Admin/AlterTopic", Needs::On(Alter)),
     ("plimsoll.v1.Admin/AddPartitions", Needs::On(Alter)),
+    ("plimsoll.v1.Admin/AddReplicas", Needs::On(Alter)),
     ("plimsoll.v1.Admin/SetSpuDuty", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/Reassign", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/Relieve", Needs::Cluster(Admin)),

@@ -2,6 +2,7 @@
 //! replacing controllers, using tokens.
 
 mod controllers;
+mod copies;
 mod damaged_disks;
 mod earlier_data;
 mod locked_code;

@@ -66,6 +66,9 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Admin/AddPartitions", "alter admin server", |_| {
         v1::AddPartitionsRequest { name: absent(), total: 2 }.encode_to_vec()
     }),
+    call("plimsoll.v1.Admin/AddReplicas", "alter admin server", |_| {
+        v1::AddReplicasRequest { name: absent(), ..Default::default() }.encode_to_vec()
+    }),
     call("plimsoll.v1.Admin/SetSpuDuty", ADMINS, nothing),
     call("plimsoll.v1.Admin/Reassign", ADMINS, nothing),
     call("plimsoll.v1.Admin/Relieve", ADMINS, |_| {

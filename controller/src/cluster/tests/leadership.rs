@@ -192,7 +192,7 @@ fn topics_come_and_go() {
     assert_eq!(cluster.refused(topic("u", other, &[&[1, 1]], 1)), Mismatch::Malformed);
     assert_eq!(cluster.refused(topic("u", other, &[&[1, 9]], 1)), Mismatch::PlacementChanged);
     cluster.fill(2);
-    assert_eq!(cluster.refused(topic("u", other, &[&[1, 2]], 1)), Mismatch::PlacementChanged);
+    assert_eq!(cluster.refused(topic("u", other, &[&[2]], 1)), Mismatch::PlacementChanged);
 
     let delete = Change::DeleteTopic(v1::DeleteTopicEntry { topic_id: TOPIC.to_bytes() });
     cluster.done(delete.clone());

@@ -1,5 +1,6 @@
 mod access;
 mod alerts;
+mod copies;
 mod deletions;
 mod duties;
 mod eligible;

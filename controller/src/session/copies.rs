@@ -1,0 +1,144 @@
+//! The number of replicas of topics: the cluster's default, and requests that raise the number.
+
+use plimsoll_proto::copies::default_replicas;
+use plimsoll_proto::feature::{Feature, RAISE_COMMAND};
+use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_proto::ids::SpuId;
+use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
+
+use super::shared::Shared;
+use super::{alter, answer, topics};
+use crate::cluster::{ClusterState, Duty, Mismatch, Outcome, REPLICAS_MAX, SpuState, Topic};
+use crate::placement::{self, Facts, NoPlacement};
+
+/// The number that a request gives, or the cluster's default for 0.
+pub(super) fn or_default(state: &ClusterState, replicas: u32) -> u32 {
+    if replicas == 0 { default_replicas(state.members()) } else { replicas }
+}
+
+/// True if too few nodes have room, and others will soon report or be judged: they are joining, or they count as online
+/// without a recent report, as after an election of controllers.
+pub(super) fn awaits_reports(state: &ClusterState, facts: &Facts, replicas: u32) -> bool {
+    let is_due = |id: SpuId, node: SpuState| {
+        node == SpuState::Joining || node == SpuState::Online && facts.keys().all(|(spu, _)| *spu != id)
+    };
+    state.spus().iter().any(|(id, spu)| spu.duty == Duty::Serving && is_due(*id, spu.state))
+        && placement::nodes(&placement::targets(state, facts).0) < or_default(state, replicas)
+}
+
+/// The refusal of a placement. It names the feature level if that is the obstacle.
+pub(super) fn no_placement(shared: &Shared, state: &ClusterState, error: &NoPlacement) -> ErrorDetail {
+    let could_wait = error.available > 0 && error.wanted <= state.members();
+    let text = match could_wait && !state.feature_level().has(Feature::WaitingReplicas) {
+        true => {
+            format!("{error}; after `{RAISE_COMMAND}`, replicas can wait for nodes that are full or down")
+        }
+        false => error.to_string(),
+    };
+    ErrorDetail::not_written(Reason::NoPlacement, text).retry_after(shared.settings.facts_fresh)
+}
+
+/// Raises the number of replicas of a topic.
+pub(super) async fn add(
+    shared: &Shared,
+    request: v1::AddReplicasRequest,
+) -> Result<v1::AddReplicasResponse, ErrorDetail> {
+    let name = topics::name(&request.name)?;
+    shared.room_to_grow()?;
+    for _ in 0..alter::ATTEMPTS {
+        let view = shared.current().await?;
+        let state = &view.state;
+        let (id, topic) = state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
+        let (before, total) = (topic.config.replicas, total(state, topic, request.total)?);
+        let lacking: usize = topic.partitions.iter().map(|partition| partition.lacks(total)).sum();
+        let added = u32::try_from(lacking).unwrap_or(u32::MAX);
+        let response = |version| v1::AddReplicasResponse { before, total, added, version };
+        if added == 0 && total == before {
+            return Ok(response(state.version().0));
+        }
+        state.feature_level().require(Feature::AddReplicas).map_err(|refusal| *refusal)?;
+        none_moves(topic, total)?;
+        let since = shared.host.clock.now().saturating_sub(shared.settings.facts_fresh);
+        let placed = placement::additions(state, &shared.facts.volumes(since), topic, total);
+        let placed = placed.map_err(|error| no_placement(shared, state, &error))?;
+        if request.dry_run {
+            return Ok(response(state.version().0));
+        }
+        let entry = v1::AddReplicasEntry { topic_id: id.to_bytes(), total, added: placed };
+        let proposed = shared.propose(Change::AddReplicas(entry)).await?;
+        match proposed.applied {
+            Outcome::Changed(_) => return Ok(response(proposed.index)),
+            Outcome::NoOp(mismatch @ Mismatch::Malformed) => return Err(answer::mismatch(mismatch)),
+            // The topic has changed since the plan was made. The next attempt finds out how.
+            Outcome::NoOp(_) => {}
+        }
+    }
+    Err(alter::busy())
+}
+
+fn total(state: &ClusterState, topic: &Topic, asked: u32) -> Result<u32, ErrorDetail> {
+    let has = topic.config.replicas;
+    match asked {
+        0 => Ok(or_default(state, 0).max(has)),
+        _ if (has..=REPLICAS_MAX).contains(&asked) => Ok(asked),
+        _ => Err(answer::invalid(format!(
+            "the topic has {has} replicas and can have up to {REPLICAS_MAX}; for fewer, move its partitions with `plimsoll partition reassign`"
+        ))),
+    }
+}
+
+fn none_moves(topic: &Topic, total: u32) -> Result<(), ErrorDetail> {
+    let mut partitions = topic.partitions.iter();
+    match partitions.position(|partition| partition.reassignment.is_some() && partition.lacks(total) > 0) {
+        None => Ok(()),
+        Some(index) => Err(ErrorDetail::not_written(
+            Reason::ExpectationFailed,
+            format!(
+                "partition {}/{index} is being moved; wait until the move has ended, or cancel it",
+                topic.name
+            ),
+        )),
+    }
+}
+
+/// Returns the entry that raises `min_in_sync` of the internal topic after it got more replicas. Users can't alter that
+/// topic. The entry waits until all replicas are in sync, so that it stops no commits.
+pub(super) fn offsets_minimum(state: &ClusterState) -> Option<Change> {
+    let (id, topic) = state.topic_by_name(OFFSETS_TOPIC)?;
+    let min_in_sync = default_replicas(topic.config.replicas) - 1;
+    let replicas = usize::try_from(topic.config.replicas).ok()?;
+    let caught_up = || topic.partitions.iter().all(|partition| partition.in_sync.len() >= replicas);
+    (min_in_sync > topic.config.min_in_sync && caught_up()).then(|| {
+        Change::AlterTopic(v1::AlterTopicEntry {
+            topic_id: id.to_bytes(),
+            expected: Some(topic.config),
+            config: Some(v1::TopicConfig { min_in_sync, ..topic.config }),
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::testing::{Cluster, TOPIC};
+
+    #[test]
+    fn the_minimum_of_the_internal_topic_rises_when_its_new_replicas_have_caught_up() {
+        let mut cluster = Cluster::of(3);
+        cluster.create_topic(OFFSETS_TOPIC, TOPIC, &[&[1]], 1);
+        assert_eq!(offsets_minimum(&cluster.state), None);
+        let topic = cluster.state.topic(TOPIC).unwrap();
+        let added = placement::additions(&cluster.state, &Facts::new(), topic, 3).unwrap();
+        cluster.done(Change::AddReplicas(v1::AddReplicasEntry {
+            topic_id: TOPIC.to_bytes(),
+            total: 3,
+            added,
+        }));
+        cluster.done(Change::SetInSync(cluster.in_sync(&[1, 2])));
+        assert_eq!(offsets_minimum(&cluster.state), None);
+        cluster.done(Change::SetInSync(cluster.in_sync(&[1, 2, 3])));
+        cluster.done(offsets_minimum(&cluster.state).unwrap());
+        assert_eq!(cluster.state.topic(TOPIC).unwrap().config.min_in_sync, 2);
+        assert_eq!(offsets_minimum(&cluster.state), None);
+    }
+}

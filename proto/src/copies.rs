@@ -1,0 +1,28 @@
+//! The number of copies that topics get and have (`docs/rfcs/0029-copies.md`).
+
+use crate::v1::{SpuDuty, SpuInfo, TopicInfo};
+
+/// Default number of replicas in a cluster with at least as many storage nodes.
+pub const DEFAULT_MAX: u32 = 3;
+
+/// Replicas of a topic that leaves the number to a cluster with this many [`members`].
+pub fn default_replicas(members: u32) -> u32 {
+    members.clamp(1, DEFAULT_MAX)
+}
+
+/// Number of nodes that get new replicas, even while they are full or down. Only an operator takes a node out of this
+/// count: by a cordon, a drain, `spu offline` or its removal.
+pub fn members<'a>(spus: impl IntoIterator<Item = &'a SpuInfo>) -> u32 {
+    let serving = spus.into_iter().filter(|spu| spu.duty() == SpuDuty::Serving).count();
+    u32::try_from(serving).unwrap_or(u32::MAX)
+}
+
+/// Lowest number of replicas of the topic's partitions, present or added later. A partition that moves counts with the
+/// replicas that it will have.
+pub fn fewest(topic: &TopicInfo) -> u32 {
+    let counts = topic.partitions.iter().map(|partition| {
+        let replicas = partition.reassignment.as_ref().map_or(&partition.replicas, |moving| &moving.to);
+        u32::try_from(replicas.len()).unwrap_or(u32::MAX)
+    });
+    counts.chain(topic.config.map(|config| config.replicas)).min().unwrap_or(0)
+}
