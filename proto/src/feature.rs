@@ -104,6 +104,7 @@ macro_rules! features {
 }
 
 features! {
+    CutSegments = 2, "deleting a part of a segment";
     TopicSizeLimit = 2, "a size limit for a whole topic";
     WaitingReplicas = 2, "a new replica on a node that is full or down";
     AddReplicas = 2, "raising the number of replicas of a topic";

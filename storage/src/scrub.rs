@@ -7,13 +7,13 @@
 
 use std::ops::ControlFlow;
 
-use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
+use plimsoll_proto::ids::{Offset, PartitionId};
 
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode, SharedDisk, over_bad_blocks};
 use crate::offsets::AREA_NAME;
 use crate::recovery::{CHECKPOINT_NAME, dir_of};
 use crate::segment::{
-    Expect, FileKind, IndexFile, IndexKind, Seal, SparseIndex, WalkEnd, path_of, verify_from,
+    Cut, Expect, FileKind, IndexFile, IndexKind, Seal, SparseIndex, WalkEnd, path_of, verify_from,
 };
 use crate::volume::DamagedRange;
 
@@ -30,6 +30,8 @@ pub struct SegmentToScrub {
     pub end_offset: Offset,
     /// Bytes of its batches.
     pub size_bytes: u64,
+    /// Its first batch that is not deleted.
+    pub(crate) cut: Cut,
     pub(crate) last_append_ms: u64,
     /// The log still appends to this segment. Only the batches up to `size_bytes` are read, and no indexes,
     /// because they are in memory.
@@ -104,7 +106,7 @@ impl SegmentScrub {
         };
         Self {
             disk: over_bad_blocks(disk),
-            at: Expect { position: 0, offset: segment.base_offset, epoch: LeaderEpoch(0) },
+            at: segment.cut.begin(),
             segment,
             file: None,
             found: NewIndexes { offsets: SparseIndex::default(), times: SparseIndex::default(), seal },

@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::ids::{Offset, VolumeId};
 use plimsoll_proto::v1::{self, peer_client::PeerClient};
+use plimsoll_storage::log::Copied;
 
 use crate::runtime::{Found, Lacking, NodeHandle};
 
@@ -39,7 +40,7 @@ pub(super) async fn mend_volume(host: Host, node: NodeHandle, volume: VolumeId) 
 /// Returns the pause that keeps the rate at [`BYTES_A_SECOND`].
 fn pause_after(found: &Found) -> Duration {
     let bytes = match found {
-        Found::Batches(batches) => u64::try_from(batches.len()).unwrap_or(u64::MAX),
+        Found::Batches(copied) => u64::try_from(copied.batches.len()).unwrap_or(u64::MAX),
         Found::Trimmed(_) | Found::Nowhere(_) | Found::Unanswered => 0,
     };
     Duration::from_micros(bytes.saturating_mul(1_000_000) / BYTES_A_SECOND)
@@ -66,7 +67,7 @@ async fn ask(host: &Host, node: &NodeHandle, lacking: &Lacking) -> Found {
             continue;
         };
         if !answer.batches.is_empty() {
-            return Found::Batches(answer.batches);
+            return Found::Batches(Copied::from_wire(answer.batches, answer.appended_ms));
         }
         all_trimmed &= answer.log_start > lacking.from.get();
         log_start = log_start.min(answer.log_start);
@@ -101,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_repair_takes_at_most_64_mib_a_second() {
-        let answers = (0..64).map(|_| Found::Batches(vec![0; 1 << 20].into()));
+        let answers = (0..64).map(|_| Found::Batches(Copied::from_wire(vec![0; 1 << 20].into(), 0)));
         let pauses: Duration = answers.map(|found| pause_after(&found)).sum();
         assert_eq!(pauses, Duration::from_secs(1));
         assert_eq!(pause_after(&Found::Unanswered), Duration::ZERO);

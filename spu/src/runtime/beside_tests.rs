@@ -237,7 +237,7 @@ async fn a_repair_delays_no_other_log_and_its_readers_wait_for_it() {
     let lacking = node.handle.lacking(node.volume).await.unwrap().unwrap();
     let copy = cluster.node(2).handle.read_copy(PARTITION, lacking.from, 10_000).await.unwrap();
     let held = node.disk.hold_syncs();
-    let mut mended = pin!(node.handle.found(node.volume, lacking, Found::Batches(copy.batches)));
+    let mut mended = pin!(node.handle.found(node.volume, lacking, Found::Batches(copy.batches.into())));
     let mut fetched =
         pin!(node.handle.fetch(FetchJob { partition: PARTITION, ..one_batch(FetchFrom::Earliest) }));
     clock.timeout(Duration::from_millis(1), &mut mended).await.unwrap_err();

@@ -62,7 +62,7 @@ async fn ask(cluster: &TestCluster, lacking: &Lacking) -> Found {
         let answer =
             other.handle.read_copy(lacking.partition, lacking.from, 10_000).await.expect("it has one");
         if !answer.batches.is_empty() {
-            return Found::Batches(answer.batches);
+            return Found::Batches(answer.batches.into());
         }
     }
     Found::Nowhere(None)

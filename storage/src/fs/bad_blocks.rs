@@ -138,6 +138,10 @@ impl DiskFile for PatchyFile {
         self.file.clear(offset, len)
     }
 
+    fn free_range(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        self.file.free_range(offset, len)
+    }
+
     fn is_cached(&self, offset: u64) -> bool {
         self.file.is_cached(offset)
     }

@@ -325,6 +325,11 @@ impl DiskFile for FaultyFile {
         self.inner.clear(offset, len)
     }
 
+    fn free_range(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        self.faults.check(Operation::SetLen, &self.path)?;
+        self.inner.free_range(offset, len)
+    }
+
     fn is_cached(&self, offset: u64) -> bool {
         self.inner.is_cached(offset)
     }

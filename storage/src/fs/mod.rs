@@ -299,6 +299,15 @@ pub trait DiskFile: Send + Sync {
     /// # Errors
     /// `OutOfSpace`, `VolumeFailed`; `Unknown` if the filesystem can't do it.
     fn clear(&self, offset: u64, len: u64) -> Result<(), DiskError>;
+    /// Frees the blocks of a range, which reads as zeros afterwards. The length stays the same. Needs no space, except
+    /// on filesystems that copy on write. Does nothing if the filesystem can't free parts of a file.
+    ///
+    /// # Errors
+    /// `OutOfSpace`, `VolumeFailed`, `Unknown`.
+    fn free_range(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        let _ = (offset, len);
+        Ok(())
+    }
     /// Starts to write a range to the device. Only advice: nothing is durable before
     /// [`DiskFile::sync_data`], which also returns the errors of these writes. Blocks while the device has too
     /// much to do.

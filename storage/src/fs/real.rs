@@ -425,6 +425,14 @@ impl DiskFile for RealFile {
             .map_err(|errno| Self::error(Operation::Allocate, errno, 0))
     }
 
+    fn free_range(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        match retry_on_intr(|| sys::fallocate(&self.fd, flags, offset, len)) {
+            Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
+            Err(errno) => Err(Self::error(Operation::Allocate, errno, 0)),
+        }
+    }
+
     fn is_cached(&self, offset: u64) -> bool {
         page_cache::is_cached(&self.fd, offset)
     }

@@ -16,14 +16,16 @@ pub(super) struct Batches {
     /// Offsets in the time index, and the greatest timestamp up to there.
     times: BTreeMap<u64, Option<i64>>,
     max_timestamp_ms: Option<i64>,
+    /// The batches before this position are deleted. If there are any, the greatest timestamps can't be checked.
+    begin: u64,
 }
 
 impl Batches {
     /// Prepares to collect the facts that these index entries refer to.
-    pub(super) fn asked_by(offsets: &IndexContents, times: &IndexContents) -> Self {
+    pub(super) fn asked_by(offsets: &IndexContents, times: &IndexContents, begin: u64) -> Self {
         let positions = offsets.entries.iter().map(|&(_, position)| (position, None)).collect();
         let times = times.entries.iter().map(|&(_, offset)| (offset, None)).collect();
-        Self { positions, times, max_timestamp_ms: None }
+        Self { positions, times, max_timestamp_ms: None, begin }
     }
 
     pub(super) fn see(&mut self, position: u64, header: &BatchHeader) {
@@ -46,7 +48,7 @@ impl Batches {
             ));
         }
         match self.max_timestamp_ms {
-            Some(max) if max != seal.max_timestamp_ms => Some(format!(
+            Some(max) if self.begin == 0 && max != seal.max_timestamp_ms => Some(format!(
                 "the greatest timestamp is {} in the seal, but {max} in the log",
                 seal.max_timestamp_ms
             )),
@@ -63,6 +65,8 @@ impl Batches {
             }
             before = Some((key, value));
             let fits = match kind {
+                IndexKind::Offsets if value < self.begin => true,
+                IndexKind::Times if self.begin > 0 => true,
                 IndexKind::Offsets => {
                     self.positions.get(&value).copied().flatten().is_some_and(|offset| offset.get() == key)
                 }

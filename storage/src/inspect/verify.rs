@@ -9,7 +9,7 @@ use super::walk::{BadBytes, Seen, SeenBatch, SeenSegment};
 use super::{LogFiles, area, checkpoint_of};
 use crate::fs::{Disk, DiskError, OpenMode};
 use crate::log::{Checkpoint, TrimmedBy};
-use crate::segment::{FileKind, IndexContents, IndexFile, IndexKind, path_of};
+use crate::segment::{Cut, FileKind, IndexContents, IndexFile, IndexKind, path_of};
 use crate::slots::SlotFile;
 
 /// Number of findings kept for one log. Further findings are only counted.
@@ -254,19 +254,20 @@ impl<'a> Check<'a> {
             };
         let offsets = contents(FileKind::Index, IndexKind::Offsets)?;
         let times = contents(FileKind::TimeIndex, IndexKind::Times)?;
+        let cut = Cut::of(base, self.checkpoint.as_ref().and_then(|checkpoint| checkpoint.cut));
         self.current = Some(Current {
             segment: segment.clone(),
             is_last: self.files.base_offsets.last() == Some(&base),
-            batches: Batches::asked_by(&offsets, &times),
+            batches: Batches::asked_by(&offsets, &times, cut.position),
             offsets,
             times,
-            sound_to: 0,
+            sound_to: cut.position,
             tail: None,
         });
-        self.next = Some(base);
+        self.next = Some(cut.offset);
         self.out.segments += 1;
-        self.out.bytes += segment.size_bytes;
-        self.out.log_end = self.out.log_end.max(base);
+        self.out.bytes += segment.size_bytes.saturating_sub(cut.position);
+        self.out.log_end = self.out.log_end.max(cut.offset);
         Ok(())
     }
 

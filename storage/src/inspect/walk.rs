@@ -6,9 +6,9 @@ use bytes::{Bytes, BytesMut};
 use plimsoll_proto::batch::{self, BatchError, BatchHeader, HEADER_BYTES, Limits, Records};
 use plimsoll_proto::ids::Offset;
 
-use super::{LogFiles, area};
+use super::{LogFiles, area, checkpoint_of};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
-use crate::segment::{FileKind, IndexFile, IndexKind, path_of};
+use crate::segment::{Cut, FileKind, IndexFile, IndexKind, path_of};
 
 const CHUNK_BYTES: usize = 256 * 1024;
 
@@ -89,6 +89,7 @@ impl LogFiles {
         if self.is_area {
             return area::walk(self, disk, visit);
         }
+        let cut = checkpoint_of(disk, &self.dir)?.and_then(|checkpoint| checkpoint.cut);
         for &base_offset in &self.base_offsets {
             let path = path_of(&self.dir, base_offset, FileKind::Log);
             let file = disk.open(&path, OpenMode::Read)?;
@@ -100,7 +101,8 @@ impl LogFiles {
                 file: path,
             };
             if visit(Seen::Segment(&segment)).is_break()
-                || walk_segment(&*file, segment.size_bytes, &mut visit)?.is_break()
+                || walk_segment(&*file, Cut::of(base_offset, cut).position, segment.size_bytes, &mut visit)?
+                    .is_break()
             {
                 break;
             }
@@ -147,11 +149,11 @@ impl Window<'_> {
 
 fn walk_segment(
     file: &dyn DiskFile,
+    mut position: u64,
     size: u64,
     visit: &mut impl FnMut(Seen<'_>) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, DiskError> {
     let mut window = Window { file, size, at: 0, bytes: Bytes::new() };
-    let mut position = 0u64;
     while position < size {
         let bytes = window.get(position, HEADER_BYTES)?;
         let whole = BatchHeader::parse(&bytes).and_then(|header| {

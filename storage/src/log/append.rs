@@ -166,7 +166,8 @@ impl PartitionLog {
     pub(crate) fn is_roll_due(&self, bytes: u64, segment_bytes: u64, now: Duration, wall_ms: u64) -> bool {
         let full = self.active.size + bytes > segment_bytes;
         let age_max = u64::try_from(self.settings.segment_age_max.as_millis()).unwrap_or(u64::MAX);
-        let old = self.active.first_append_ms.is_some_and(|at| since(at, wall_ms) > age_max);
+        let old = self.active.first_append_ms.is_some_and(|at| since(at, wall_ms) > age_max)
+            || self.is_later_window(self.active.last_append_ms, wall_ms);
         self.must_roll || (self.active.size > 0 && (full || old) && now >= self.roll_again_at)
     }
 

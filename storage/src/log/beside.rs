@@ -20,6 +20,8 @@ pub(crate) enum LogErrand {
         files: Vec<SegmentFile>,
         /// The same files, for syncs of the owner in the meantime.
         witnesses: Arc<Vec<Box<dyn DiskFile>>>,
+        /// Base offsets of the segments whose unused blocks the sync frees.
+        shortened: Vec<Offset>,
         /// `None` if the names of the files are durable.
         dir: Option<String>,
         to: Offset,
@@ -53,6 +55,11 @@ impl Cuts {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Number of cuts so far.
+    pub(super) fn count(&self) -> u64 {
+        *self.lock()
+    }
+
     /// Must be called before records are removed or moved.
     pub(crate) fn note(&self) {
         *self.lock() += 1;
@@ -79,6 +86,7 @@ impl LogErrand {
         Self::Sync {
             files,
             witnesses: Arc::default(),
+            shortened: Vec::new(),
             dir: None,
             to,
             cuts: *cuts.lock(),
@@ -270,7 +278,8 @@ impl PartitionLog {
     /// there is nothing to sync, or if only the owner can do it.
     pub(crate) fn begin_flush(&mut self, env: &Env<'_>) -> Option<LogErrand> {
         let mut errand = self.begin_sync(env, true).ok()??;
-        if let LogErrand::Sync { files, dir, .. } = &mut errand {
+        if let LogErrand::Sync { files, dir, shortened, .. } = &mut errand {
+            shortened.clear();
             files.iter_mut().for_each(|file| file.sealed_size = None);
             // A file with durable records has a durable name.
             dir.take_if(|_| self.durable_end > self.active.base_offset);
@@ -307,7 +316,8 @@ impl PartitionLog {
         if !all && dir.is_some() {
             self.named_to = self.sealed.back().map_or(to, |last| last.base_offset);
         }
-        Ok(Some(LogErrand::Sync { files, witnesses, dir, to, cuts, all_cuts }))
+        let shortened = segments.iter().filter_map(|(base, _, size)| size.map(|_| *base)).collect();
+        Ok(Some(LogErrand::Sync { files, witnesses, shortened, dir, to, cuts, all_cuts }))
     }
 
     /// Must be called when files are created or removed other than by a roll or a trim.
@@ -330,6 +340,11 @@ impl PartitionLog {
     pub(crate) fn end_errand(&mut self, errand: &LogErrand, result: &Result<(), DiskError>) {
         match result {
             Ok(()) => {
+                if let LogErrand::Sync { shortened, .. } = errand
+                    && errand.covers(&self.cuts).is_some()
+                {
+                    self.gave_back(shortened);
+                }
                 if matches!(errand, LogErrand::Checkpoint { index: Some(index), .. } if index.is_written) {
                     self.active.end_index_update();
                 }

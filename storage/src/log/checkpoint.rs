@@ -2,9 +2,10 @@
 //!
 //! ```text
 //!   topic id 16, index 4, flags 1 (1 = being deleted, 2 = producers follow, 4 = and the log knows more,
-//!                                  bits 3 to 5 = what moved the log start, 64 = traces are marked)
+//!                                  bits 3 to 5 = what moved the log start, 64 = traces are marked, 128 = a cut follows)
 //!   log start 8, high watermark 8, durable end 8, written end 8
 //!   active base 8, first append 8, last append 8
+//!   [ cut: segment base 8, offset 8, position 8 ]
 //!   count 4, { leader epoch 4, start 8 }*
 //!   forgotten to 8 (-1 = none), count 4, { producer id 8, epoch 2, has older 1, count 1,
 //!                                          { sequence 4, records 4, offset 8 }* }*
@@ -21,6 +22,7 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, Produ
 use super::TrimmedBy;
 use super::epochs::Epochs;
 use super::producers::{BATCHES_KEPT, KeptBatch, Producer, Producers};
+use crate::segment::Cut;
 use crate::slots::PAYLOAD_BYTES_MAX;
 
 pub(crate) const MAGIC: [u8; 4] = *b"PLCP";
@@ -32,6 +34,8 @@ const TRIMMED_BY_SHIFT: u32 = 3;
 const TRIMMED_BY_BITS: u8 = 0b111;
 /// Older builds ignore this bit, too.
 const MARKS_TRACES: u8 = 64;
+/// From feature level 2 on.
+const HAS_CUT: u8 = 128;
 /// Number of epochs in a checkpoint that must fit without new disk space.
 const EPOCHS_SHORT: usize = 128;
 
@@ -61,6 +65,8 @@ pub(crate) struct Checkpoint {
     pub(crate) written_end: Offset,
     /// The active segment, and the cluster times of its first and last append.
     pub(crate) active: ActiveTimes,
+    /// Set if the first batches of the oldest segment are deleted.
+    pub(crate) cut: Option<Cut>,
     pub(crate) epochs: Epochs,
     /// State of the producers at `written_end`.
     pub(crate) producers: Producers,
@@ -100,13 +106,17 @@ impl Checkpoint {
         let read_log = if read_log { READ_LOG } else { 0 };
         let trimmed_by = self.trimmed_by.map_or(0, TrimmedBy::code) << TRIMMED_BY_SHIFT;
         let marks_traces = if self.marks_traces { MARKS_TRACES } else { 0 };
-        out.put_u8(deleted | HAS_PRODUCERS | read_log | trimmed_by | marks_traces);
+        let has_cut = if self.cut.is_some() { HAS_CUT } else { 0 };
+        out.put_u8(deleted | HAS_PRODUCERS | read_log | trimmed_by | marks_traces | has_cut);
         for offset in [self.log_start, self.high_watermark, self.durable_end, self.written_end] {
             out.put_u64(offset.get());
         }
         out.put_u64(self.active.base_offset.get());
         out.put_u64(self.active.first_append_ms);
         out.put_u64(self.active.last_append_ms);
+        if let Some(cut) = self.cut {
+            [cut.base.get(), cut.offset.get(), cut.position].into_iter().for_each(|field| out.put_u64(field));
+        }
         out.put_u32(count(epochs.len()));
         for (epoch, start) in epochs {
             out.put_u32(epoch.0);
@@ -132,6 +142,10 @@ impl Checkpoint {
             first_append_ms: from.try_get_u64().ok()?,
             last_append_ms: from.try_get_u64().ok()?,
         };
+        let cut = match flags & HAS_CUT {
+            0 => None,
+            _ => Some(Cut { base: offset(from)?, offset: offset(from)?, position: from.try_get_u64().ok()? }),
+        };
         let mut starts = Vec::new();
         for _ in 0..from.try_get_u32().ok()? {
             starts.push((LeaderEpoch(from.try_get_u32().ok()?), offset(from)?));
@@ -142,6 +156,7 @@ impl Checkpoint {
             true => decode_producers(from, producers_max)?,
         };
         let sane = log_start <= high_watermark && high_watermark <= written_end && durable_end <= written_end;
+        let sane = sane && cut.is_none_or(|cut| cut.base < cut.offset && cut.offset <= log_start);
         (sane && from.is_empty()).then_some(Self {
             partition,
             deleted: flags & DELETED != 0,
@@ -151,6 +166,7 @@ impl Checkpoint {
             durable_end,
             written_end,
             active,
+            cut,
             epochs: Epochs::from_starts(starts)?,
             producers,
             read_log: !has_producers || flags & READ_LOG != 0,
@@ -232,6 +248,7 @@ mod tests {
             durable_end: Offset::ZERO,
             written_end: Offset::new(8).unwrap(),
             active: ActiveTimes { base_offset: Offset::ZERO, first_append_ms: 1, last_append_ms: 2 },
+            cut: None,
             epochs,
             producers,
             read_log: false,
@@ -268,6 +285,7 @@ mod tests {
             durable_end: at(5),
             written_end: at(8),
             active: ActiveTimes { base_offset: at(3), first_append_ms: 1, last_append_ms: 2 },
+            cut: None,
             epochs: Epochs::default(),
             producers: Producers::new(10),
             read_log: true,

@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use plimsoll_proto::ids::{LeaderEpoch, Offset, ProducerId};
+use plimsoll_proto::ids::{Offset, ProducerId};
 
 use super::read::walk_over;
 use super::removal::{Removal, What};
@@ -58,7 +58,7 @@ impl PartitionLog {
             self.sealed.pop_front();
             self.sum_up();
             self.dir_dirty = true;
-            freed += first.disk_bytes();
+            freed += first.disk_bytes().saturating_sub(self.cut_of(first.base_offset).freed_bytes());
         }
         // This is queued even if no file is removed, so that the log start becomes durable soon.
         if let Some(removals) = env.removals.as_deref_mut().filter(|_| moves || !bases.is_empty()) {
@@ -73,7 +73,7 @@ impl PartitionLog {
 
     /// Records the new log start and the decision behind it before any file is removed. If another thread
     /// removes the files, that thread syncs the record first.
-    fn note_log_start(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
+    pub(super) fn note_log_start(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
         let noted = if env.has_help() && !self.start_unnoted {
             self.checkpoint.put(env.disk, &self.to_checkpoint(false))
         } else {
@@ -110,7 +110,7 @@ impl PartitionLog {
     /// new file would need an inode.
     fn empty_active(&mut self, env: &mut Env<'_>) -> Result<u64, DiskError> {
         let (base, to) = (self.active.base_offset, self.log_end());
-        let freed = self.active.disk_bytes();
+        let freed = self.active.disk_bytes().saturating_sub(self.cut_of(base).freed_bytes());
         // After a crash, recovery would report a durable end below the log start as a loss.
         self.durable_end = to;
         let noted = self.write_checkpoint(env, false);
@@ -304,7 +304,7 @@ impl PartitionLog {
             return Ok(());
         }
         let file = self.active.file(env.disk, &self.dir)?;
-        let begin = Expect { position: 0, offset: self.active.base_offset, epoch: LeaderEpoch(0) };
+        let begin = self.cut_of(self.active.base_offset).begin();
         // The walk must end at a hole that the cut removes, and not skip it.
         let mut holes = self.holes.clone();
         holes.truncate_tail(to);
@@ -334,13 +334,13 @@ impl PartitionLog {
                 continue;
             }
             let reader = env.handles.get(env.disk, self.id, &self.dir, segment.base_offset)?;
-            let begin = Expect { position: 0, offset: segment.base_offset, epoch: LeaderEpoch(0) };
+            let begin = self.cut_of(segment.base_offset).begin();
             let ends = (segment.size_bytes, segment.end_offset);
             read_producers(&self.holes, &*reader.file, begin, ends, &mut producers)?;
         }
         if !self.active.is_absent() {
             let file = self.active.file(env.disk, &self.dir)?;
-            let begin = Expect { position: 0, offset: self.active.base_offset, epoch: LeaderEpoch(0) };
+            let begin = self.cut_of(self.active.base_offset).begin();
             let ends = (self.active.size, self.active.end_offset);
             read_producers(&self.holes, &*file, begin, ends, &mut producers)?;
         }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use plimsoll_proto::batch::BatchHeader;
 use plimsoll_proto::ids::{LeaderEpoch, Offset};
 
-use super::{AppendError, AppendFailure, Appended, Aside, Env, Hole, PartitionLog};
+use super::{AppendError, AppendFailure, Appended, Aside, Copied, Env, Hole, PartitionLog};
 use crate::fs::{DiskError, DiskFile, OpenMode};
 use crate::segment::{ActiveSegment, Expect, FileKind, Room, SealedSegment, path_of};
 
@@ -75,7 +75,7 @@ impl PartitionLog {
         &mut self,
         env: &mut Env<'_>,
         aside: &mut Aside,
-        bytes: &[u8],
+        copied: &Copied,
         headers: &[BatchHeader],
     ) -> Result<Appended, AppendFailure> {
         let log_end = self.log_end();
@@ -113,10 +113,12 @@ impl PartitionLog {
         if at_end && (next != hole.to || !self.is_hole_in_file(from)) {
             return Err(misplaced(first));
         }
-        let (bytes, headers) = (&bytes[..length], &headers[..count]);
+        let (bytes, headers) = (&copied.batches[..length], &headers[..count]);
         let needed_bytes = u64::try_from(length).expect("usize is at most 64 bits");
         let written = match self.segment_at(from) {
-            Some((at, segment)) if segment.missing => self.grow(env, aside, at, bytes, headers),
+            Some((at, segment)) if segment.missing => {
+                self.grow(env, aside, at, (bytes, copied.time_by(segment.last_append_ms)), headers)
+            }
             Some(_) | None => self.overwrite(env, aside, hole, bytes, (from, next)),
         };
         if matches!(written, Ok(Some(_))) {
@@ -201,13 +203,19 @@ impl PartitionLog {
         env: &mut Env<'_>,
         aside: &mut Aside,
         mut at: usize,
-        bytes: &[u8],
+        (bytes, appended_ms): (&[u8], u64),
         headers: &[BatchHeader],
     ) -> Result<Option<Expect>, DiskError> {
         let first = headers[0].base_offset;
         let lacking = self.sealed[at];
         let segment_bytes = self.settings.effective_segment_bytes(env.capacity_bytes);
-        let mut growing = match self.growing.take().filter(|growing| growing.end_offset == first) {
+        let mut growing = self.growing.take().filter(|growing| growing.end_offset == first);
+        if let Some(mut older) =
+            growing.take_if(|file| file.size > 0 && self.is_later_window(file.last_append_ms, appended_ms))
+        {
+            self.sealed[at - 1] = older.seal(env.disk, &self.dir, true)?;
+        }
+        let mut growing = match growing {
             Some(growing) => growing,
             None => {
                 aside.take(env.disk, (self.id, first), &self.dir)?;
@@ -221,7 +229,7 @@ impl PartitionLog {
         let written = extend(env, &self.dir, &mut growing, bytes, segment_bytes);
         if written.is_ok() {
             for header in headers {
-                growing.advance(header, segment_bytes, lacking.last_append_ms);
+                growing.advance(header, segment_bytes, appended_ms);
             }
         }
         let base = growing.base_offset;
@@ -266,6 +274,7 @@ fn as_sealed(growing: &ActiveSegment) -> SealedSegment {
         size_bytes: growing.size,
         max_timestamp_ms: growing.max_timestamp_ms,
         last_append_ms: growing.last_append_ms,
+        unused_bytes: 0,
         missing: false,
     }
 }

@@ -11,7 +11,9 @@ mod cold;
 mod cut;
 mod epochs;
 mod error;
+mod head;
 mod holes;
+mod limits;
 mod mend;
 mod persist;
 mod producers;
@@ -22,6 +24,7 @@ mod set_aside;
 mod settings;
 mod times;
 mod trimmed_by;
+mod unused;
 mod view;
 mod write_back;
 
@@ -40,20 +43,24 @@ pub(crate) use cold::ColdRead;
 pub(crate) use cut::{load_indexes, remove_partition_files};
 pub(crate) use epochs::Epochs;
 pub use error::{AppendError, ReadError};
+use head::Head;
+pub(crate) use head::HeadSearch;
 pub(crate) use holes::{Hole, Holes};
+pub(crate) use limits::Fit;
 pub(crate) use producers::Producers;
 pub(crate) use recheck::Rechecked;
 pub(crate) use removal::Removal;
 pub use set_aside::SetAside;
 pub use settings::{FlushPolicy, LogSettings, OnPressure};
-pub(crate) use times::UNKNOWN as TIME_UNKNOWN;
+pub use times::Copied;
+pub(crate) use times::{UNKNOWN as TIME_UNKNOWN, last_append_after_crash};
 pub use trimmed_by::TrimmedBy;
 pub use view::{Appended, LogView, Offsets};
 pub(crate) use write_back::FileRange;
 use write_back::Unwritten;
 
 use crate::fs::{Disk, DiskFile, FailureCause};
-use crate::segment::{ActiveSegment, AheadSegments, ReadHandles, SealedSegment};
+use crate::segment::{ActiveSegment, AheadSegments, Cut, ReadHandles, SealedSegment};
 use crate::slots::SlotFile;
 use crate::space::SpareFiles;
 
@@ -99,6 +106,7 @@ pub(crate) struct PartitionLog {
     high_watermark: Offset,
     durable_end: Offset,
     sealed: VecDeque<SealedSegment>,
+    head: Head,
     sums: Sums,
     active: ActiveSegment,
     epochs: Epochs,
@@ -144,6 +152,7 @@ pub(crate) struct PartitionLog {
 struct Sums {
     data_bytes: u64,
     disk_bytes: u64,
+    unused_bytes: u64,
 }
 
 /// The result of recovery, from which a log is built.
@@ -154,6 +163,7 @@ pub(crate) struct RecoveredLog {
     pub(crate) offsets: Offsets,
     pub(crate) trimmed_by: Option<TrimmedBy>,
     pub(crate) sealed: VecDeque<SealedSegment>,
+    pub(crate) cut: Option<Cut>,
     pub(crate) holes: Holes,
     pub(crate) active: ActiveSegment,
     pub(crate) epochs: Epochs,
@@ -169,6 +179,7 @@ impl PartitionLog {
     pub(crate) fn from_recovery(parts: RecoveredLog) -> Self {
         let mut log = Self {
             id: parts.id,
+            head: Head::recovered(parts.cut),
             sums: Sums::default(),
             dir: parts.dir,
             settings: parts.settings,
@@ -229,8 +240,8 @@ impl PartitionLog {
             log_end: offsets.log_end(),
             durable_end: offsets.durable_end(),
             last_epoch: self.epochs.last(),
-            bytes: self.sums.data_bytes + self.active.size,
-            preallocated_bytes: self.active.preallocated(),
+            bytes: self.record_bytes(),
+            preallocated_bytes: self.preallocated(),
             segments: self.sealed.len() + 1,
             sync_failed: self.sync_failed.is_some(),
             damaged: self.lacks().any(|hole| !hole.lost),
@@ -240,7 +251,13 @@ impl PartitionLog {
     /// Bytes of the disk that the log occupies, its small files included.
     pub(crate) fn disk_bytes(&self) -> u64 {
         const SMALL_FILES: u64 = SlotFile::DISK_BYTES + 2 * crate::segment::BLOCK_BYTES;
-        self.sums.disk_bytes + self.active.disk_bytes() + SMALL_FILES
+        let freed = self.cut().map_or(0, Cut::freed_bytes);
+        (self.sums.disk_bytes + self.active.disk_bytes()).saturating_sub(freed) + SMALL_FILES
+    }
+
+    /// Bytes of all batches that the files hold.
+    pub(crate) fn record_bytes(&self) -> u64 {
+        (self.sums.data_bytes + self.active.size).saturating_sub(self.cut().map_or(0, |cut| cut.position))
     }
 
     /// Updates the totals. Must be called after each change of the sealed segments.
@@ -248,11 +265,12 @@ impl PartitionLog {
         self.sums = Sums {
             data_bytes: self.sealed.iter().map(|s| s.size_bytes).sum(),
             disk_bytes: self.sealed.iter().map(SealedSegment::disk_bytes).sum(),
+            unused_bytes: self.sealed.iter().map(|s| s.unused_bytes).sum(),
         };
     }
 
     pub(crate) fn preallocated(&self) -> u64 {
-        self.active.preallocated()
+        self.active.preallocated() + self.sums.unused_bytes
     }
 
     pub(crate) fn sealed(&self) -> &VecDeque<SealedSegment> {

@@ -9,12 +9,11 @@ use crate::segment::{FileKind, path_of, trace};
 
 const CHUNK_BYTES: usize = 1 << 20;
 
-/// Writes every byte of the file over itself. After a failed sync, pages in the page cache count as clean
+/// Writes every byte from `at` on over itself. After a failed sync, pages in the page cache count as clean
 /// although they never reached the device. A sync alone would not write them. The bytes were checked when the
 /// log was opened.
-fn write_anew(file: &dyn DiskFile) -> Result<(), DiskError> {
+fn write_anew(file: &dyn DiskFile, mut at: u64) -> Result<(), DiskError> {
     let mut chunk = vec![0; CHUNK_BYTES];
-    let mut at: u64 = 0;
     loop {
         let read = file.read_at(&mut chunk, at)?;
         if read == 0 {
@@ -88,7 +87,7 @@ impl PartitionLog {
         if self.durable_end < self.log_end() && !self.active.is_absent() {
             let file = self.active.file(env.disk, &self.dir)?;
             if self.is_distrusted() {
-                write_anew(&*file)?;
+                write_anew(&*file, self.cut_of(self.active.base_offset).freed_bytes())?;
             }
             file.sync_data()?;
         }
@@ -111,7 +110,7 @@ impl PartitionLog {
     fn sync_segment(&self, env: &Env<'_>, base: Offset) -> Result<(), DiskError> {
         let file = env.disk.open(&path_of(&self.dir, base, FileKind::Log), OpenMode::Write)?;
         if self.is_distrusted() {
-            write_anew(&*file)?;
+            write_anew(&*file, self.cut_of(base).freed_bytes())?;
         }
         file.sync_data()
     }
@@ -184,6 +183,7 @@ impl PartitionLog {
                 first_append_ms: self.active.first_append_ms.unwrap_or(0),
                 last_append_ms: self.active.last_append_ms,
             },
+            cut: self.cut(),
             epochs: self.epochs.clone(),
             producers: self.producers.clone(),
             read_log: false,
@@ -209,6 +209,7 @@ impl PartitionLog {
 
     /// Frees unused preallocation. Needs no space.
     pub(crate) fn give_back(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
+        self.give_back_sealed(env.disk)?;
         if self.active.preallocated() == 0 && !self.active.is_torn() {
             return Ok(());
         }

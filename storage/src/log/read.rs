@@ -317,7 +317,7 @@ impl PartitionLog {
 
     /// Returns the nearest known place before `from` at which good batches begin.
     fn begin_before(&self, target: &Target, from: Offset) -> Expect {
-        let begin = Expect { position: 0, offset: target.base_offset, epoch: LeaderEpoch(0) };
+        let begin = self.cut_of(target.base_offset).begin();
         self.holes.resume_before(target.base_offset, from).unwrap_or(begin)
     }
 

@@ -5,8 +5,9 @@
 
 use super::beside::CheckpointFile;
 use super::cut::{remove_but_keep_open, remove_segment_but_keep_open};
-use crate::fs::{Disk, DiskError, DiskFile};
+use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::recovery::{PARTITIONS_DIR, dir_of};
+use crate::segment::{Cut, FileKind, path_of};
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 /// A large file is shortened by this much at a time. The filesystem blocks all other writes while it frees
@@ -26,6 +27,8 @@ pub(crate) struct Removal {
 pub(super) enum What {
     /// Segments below the log start.
     Segments(Vec<Offset>),
+    /// The first batches of a segment, below the log start.
+    Head(Cut),
     /// The whole log.
     Log,
 }
@@ -60,6 +63,7 @@ impl Removal {
             What::Segments(bases) => bases
                 .iter()
                 .try_for_each(|base| remove_segment_but_keep_open(disk, &self.dir, *base, &mut removed)),
+            What::Head(cut) => free_head(disk, &self.dir, *cut),
             What::Log => {
                 remove_but_keep_open(disk, &self.dir, Some(&mut removed))?;
                 disk.sync_dir(PARTITIONS_DIR)
@@ -68,6 +72,21 @@ impl Removal {
         removed.iter().for_each(|file| free(file.as_ref()));
         result
     }
+}
+
+/// Frees the blocks before the first batch of a segment. The segment may be gone by now.
+pub(super) fn free_head(disk: &dyn Disk, dir: &str, cut: Cut) -> Result<(), DiskError> {
+    let file = match disk.open(&path_of(dir, cut.base, FileKind::Log), OpenMode::Write) {
+        Err(DiskError::NotFound { .. }) => return Ok(()),
+        file => file?,
+    };
+    let mut at = 0;
+    while at < cut.freed_bytes() {
+        let step = FREE_STEP_BYTES.min(cut.freed_bytes() - at);
+        file.free_range(at, step)?;
+        at += step;
+    }
+    Ok(())
 }
 
 /// Frees the blocks of a removed file step by step. Errors are ignored: the file is unlinked already, and the

@@ -33,16 +33,16 @@ pub enum OnPressure {
 pub struct LogSettings {
     /// When appended bytes are made durable.
     pub flush: FlushPolicy,
-    /// Size at which a segment is sealed. Default 128 MiB. Never more than 1/32 of the volume, never less
-    /// than 64 KiB.
+    /// Size at which a segment is sealed. Default 128 MiB. See [`Self::effective_segment_bytes`].
     pub segment_bytes_max: u64,
-    /// Age at which a segment is sealed. Default 7 days.
+    /// Age at which a segment is sealed at the latest. Default 7 days.
     pub segment_age_max: Duration,
     /// Largest batch that a producer may send, in bytes. Default 1 MiB.
     pub batch_bytes_max: usize,
-    /// Size of the log in bytes beyond which the oldest segments are deleted. Default none.
+    /// Bytes of batches beyond which the oldest ones are deleted. A change takes effect with the next tick. Default
+    /// none.
     pub retention_bytes_max: Option<u64>,
-    /// A segment is deleted when its last append is older than this. Default 7 days.
+    /// Records are deleted soon after they are older than this. Default 7 days.
     pub retention_age_max: Option<Duration>,
     /// Data younger than this is never deleted for lack of space. Default 1 hour.
     pub min_retention: Duration,
@@ -57,9 +57,23 @@ impl LogSettings {
     /// Smallest effective segment size.
     pub const SEGMENT_BYTES_MIN: u64 = 64 * 1024;
 
-    /// Segment size on a volume of this capacity: at most 1/32 of it.
+    /// Segment size on a volume of this capacity: at most 1/32 of it and at most [`Self::overshoot_bytes`], but never
+    /// less than 64 KiB.
     pub fn effective_segment_bytes(&self, capacity_bytes: u64) -> u64 {
-        self.segment_bytes_max.min(capacity_bytes / 32).max(Self::SEGMENT_BYTES_MIN)
+        // With a power of two, the segments that were made in advance still fit after a small change of the limit.
+        let by_limit = self.overshoot_bytes().map_or(u64::MAX, |bytes| 1 << bytes.ilog2());
+        self.segment_bytes_max.min(capacity_bytes / 32).min(by_limit).max(Self::SEGMENT_BYTES_MIN)
+    }
+
+    /// Bytes by which a log may exceed its size limit while the volume has room: 1/16 of the limit, at least 256 KiB.
+    /// `None` without a limit.
+    pub fn overshoot_bytes(&self) -> Option<u64> {
+        self.retention_bytes_max.map(|limit| (limit / 16).max(256 * 1024))
+    }
+
+    /// Time for which a record may outlive its retention: a tenth of it, at least a minute. `None` without a limit.
+    pub fn overtime(&self) -> Option<Duration> {
+        self.retention_age_max.map(|age| (age / 10).max(Duration::from_secs(60)))
     }
 }
 

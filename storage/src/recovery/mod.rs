@@ -65,6 +65,7 @@ pub(crate) fn create_log(
         offsets: Offsets::new(Offset::ZERO, Offset::ZERO, Offset::ZERO, Offset::ZERO),
         trimmed_by: None,
         sealed: std::collections::VecDeque::new(),
+        cut: None,
         holes: Holes::default(),
         active,
         epochs: Epochs::default(),

@@ -1,26 +1,22 @@
 //! Builds a partition's log from its files.
 
 use std::collections::VecDeque;
-use std::ops::ControlFlow;
 
 use plimsoll_proto::ids::{Offset, PartitionId, ProducerId};
 
-use super::scan::{Known, Scanned, Trust, scan_segment};
+use super::scan::{Known, Scanned, Trust, is_broken_off, position_of, scan_segment, unused_bytes};
 use super::{CHECKPOINT_NAME, dir_of};
 use crate::fs::{DirEntry, DiskError, DiskFile, FailureCause, OpenMode};
 use crate::log::{
     CHECKPOINT_MAGIC, Checkpoint, Env, Epochs, Hole, Holes, LogSettings, Offsets, PartitionLog, Producers,
-    RecoveredLog, load_indexes, remove_partition_files,
+    RecoveredLog, TIME_UNKNOWN, last_append_after_crash, load_indexes, remove_partition_files,
 };
 use crate::segment::trace;
 use crate::segment::{
-    ActiveSegment, BLOCK_BYTES, Expect, FileKind, IndexFile, IndexKind, Seal, SealedSegment, WalkEnd,
-    if_readable, load_index, parse_name, path_of, walk_headers, whole_blocks,
+    ActiveSegment, Cut, Expect, FileKind, IndexFile, IndexKind, Seal, SealedSegment, if_readable, load_index,
+    parse_name, path_of,
 };
 use crate::slots::SlotFile;
-
-/// Unused preallocation up to this size is not worth freeing when a log is opened.
-const SLACK_BYTES: u64 = 16 * BLOCK_BYTES;
 
 /// An opened log, and the findings of recovery.
 pub(crate) struct Opened {
@@ -227,7 +223,7 @@ impl Opening {
     /// Notes that the files with these offsets are missing.
     fn lack(&mut self, from: Offset, to: Offset) {
         if from < to {
-            self.sealed.push_back(SealedSegment::missing(from, to, u64::MAX));
+            self.sealed.push_back(SealedSegment::missing(from, to, TIME_UNKNOWN));
             self.holes.put(Hole::new(from, to, None));
         }
     }
@@ -261,6 +257,10 @@ impl Opening {
         Ok(kept)
     }
 
+    fn cut_of(&self, base: Offset) -> Cut {
+        Cut::of(base, self.known.as_ref().and_then(|known| known.cut))
+    }
+
     fn log_path(&self, base: Offset) -> String {
         path_of(&self.dir, base, FileKind::Log)
     }
@@ -290,7 +290,8 @@ impl Opening {
             end_offset: next,
             size_bytes,
             max_timestamp_ms: seal.map_or(i64::MAX, |s| s.max_timestamp_ms),
-            last_append_ms: seal.map_or(env.wall_ms, |s| s.last_append_ms),
+            last_append_ms: seal.map_or(TIME_UNKNOWN, |s| s.last_append_ms),
+            unused_bytes: 0,
             missing: false,
         };
         if let Some(seal) = seal.filter(|_| trusted) {
@@ -298,12 +299,19 @@ impl Opening {
         } else {
             let trusted_end = if trusted { next } else { self.trusted_end };
             let (Scanned { end, holes }, _) = self.scan(env, &*file, base, trusted_end)?;
-            let end = if end.offset > next { position_of(&*file, base, next, size_bytes)? } else { end };
+            let end = if end.offset > next {
+                position_of(&*file, self.cut_of(base).begin(), next, size_bytes)?
+            } else {
+                end
+            };
             holes.into_iter().for_each(|hole| self.holes.put(hole));
             if end.offset < next && !trusted && self.page_cache_lost {
                 return Ok(Some(end));
             }
             (segment.end_offset, segment.size_bytes) = (end.offset, end.position);
+        }
+        if segment.size_bytes == size_bytes {
+            segment.unused_bytes = unused_bytes(&*file, self.cut_of(base), size_bytes)?;
         }
         let end = segment.end_offset;
         if end > base {
@@ -328,6 +336,10 @@ impl Opening {
             self.take_active(env, base, end)?;
             if let Some(active) = &mut self.active {
                 active.max_timestamp_ms = active.max_timestamp_ms.max(max_timestamp_ms);
+                let noted = self.known.as_ref().filter(|known| known.written_end < end.offset);
+                let last =
+                    noted.and_then(|c| last_append_after_crash(c.active.last_append_ms, max_timestamp_ms));
+                active.last_append_ms = last.map_or(active.last_append_ms, |at_ms| at_ms.min(env.wall_ms));
             }
             return Ok(());
         }
@@ -338,6 +350,7 @@ impl Opening {
                 size_bytes: end.position,
                 max_timestamp_ms,
                 last_append_ms: env.wall_ms,
+                unused_bytes: 0,
                 missing: false,
             });
         }
@@ -371,8 +384,7 @@ impl Opening {
             self.cut_bytes += size - end.position;
             self.lost_end |= !is_broken_off(&*file, end, size)?;
         }
-        let ahead = file.allocated_bytes()?.saturating_sub(whole_blocks(end.position));
-        if size > end.position || ahead > SLACK_BYTES {
+        if unused_bytes(&*file, self.cut_of(base), end.position)? > 0 || size > end.position {
             active.give_back(&*file)?;
         }
         active.close();
@@ -391,8 +403,12 @@ impl Opening {
         let index = if_readable(index)?.unwrap_or_default();
         let mut max_timestamp_ms = i64::MIN;
         let known_end = self.known_end;
-        let known =
-            Known { base_offset: base, index: &index, trusted_end, page_cache_lost: self.page_cache_lost };
+        let known = Known {
+            begin: self.cut_of(base).begin(),
+            index: &index,
+            trusted_end,
+            page_cache_lost: self.page_cache_lost,
+        };
         let (epochs, producers) = (&mut self.epochs, &mut self.producers);
         let scanned = scan_segment(file, &known, &mut |header, trust| {
             max_timestamp_ms = max_timestamp_ms.max(header.max_timestamp_ms);
@@ -418,8 +434,8 @@ impl Opening {
         let mut sealed = self.sealed;
         let mut later_ms = active.last_append_ms;
         for segment in sealed.iter_mut().rev() {
-            if segment.missing {
-                // A missing segment is at least as old as the segment behind it.
+            if segment.last_append_ms == TIME_UNKNOWN {
+                // A segment without a file or a seal is at least as old as the segment behind it.
                 segment.last_append_ms = later_ms;
             }
             later_ms = segment.last_append_ms;
@@ -448,6 +464,7 @@ impl Opening {
             offsets: Offsets::new(log_start, high_watermark, log_end, durable_end),
             trimmed_by,
             sealed,
+            cut: self.known.as_ref().and_then(|known| known.cut),
             holes: self.holes,
             active,
             epochs,
@@ -469,27 +486,4 @@ impl Opening {
         let (cut_bytes, lost_end) = (self.cut_bytes, self.lost_end);
         Ok(Opened { log, cut_bytes, lost_end, damaged, unknown_entries: 0 })
     }
-}
-
-/// True if the last bytes of a file are the beginning of the next batch. Such a write was interrupted and
-/// never acknowledged. Any other bytes were a complete batch once.
-fn is_broken_off(file: &dyn DiskFile, end: Expect, size: u64) -> Result<bool, DiskError> {
-    let mut head = [0; 12];
-    let read = file.read_at(&mut head, end.position)?;
-    let next = end.offset.get().to_be_bytes();
-    let Some((length, _)) = head.get(8..).and_then(|rest| rest.split_first_chunk::<4>()) else {
-        return Ok(false);
-    };
-    let begins = head.iter().zip(next).take(read).all(|(byte, expected)| *byte == expected);
-    Ok(begins && (read < head.len() || end.position + 12 + u64::from(u32::from_be_bytes(*length)) > size))
-}
-
-/// Finds the batch that contains the offset `to` in a segment's file.
-fn position_of(file: &dyn DiskFile, base: Offset, to: Offset, size: u64) -> Result<Expect, DiskError> {
-    let begin = Expect { position: 0, offset: base, epoch: super::FIRST_EPOCH };
-    let end = walk_headers(file, begin, size, |found| {
-        if found.header.end_offset() > to { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-    })?;
-    let (WalkEnd::Good(at) | WalkEnd::Bad(at)) = end;
-    Ok(at)
 }

@@ -8,7 +8,13 @@ use plimsoll_proto::ids::Offset;
 use super::FIRST_EPOCH;
 use crate::fs::{DiskError, DiskFile};
 use crate::log::Hole;
-use crate::segment::{Anchors, Expect, SparseIndex, WalkEnd, find_next, verify_from, walk_headers};
+use crate::segment::{
+    Anchors, BLOCK_BYTES, Cut, Expect, SparseIndex, WalkEnd, find_next, verify_from, walk_headers,
+    whole_blocks,
+};
+
+/// Unused preallocation up to this size is not worth freeing when a log is opened.
+const SLACK_BYTES: u64 = 16 * BLOCK_BYTES;
 
 /// The reason why a visited batch counts as good.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +28,7 @@ pub(super) enum Trust {
 /// Facts about a segment that are known before it is read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Known<'a> {
-    pub(super) base_offset: Offset,
+    pub(super) begin: Expect,
     pub(super) index: &'a SparseIndex,
     /// All records below this offset existed when the log was last written.
     pub(super) trusted_end: Offset,
@@ -50,18 +56,19 @@ pub(super) fn scan_segment(
     visit: &mut dyn FnMut(&BatchHeader, Trust),
 ) -> Result<Scanned, DiskError> {
     let size = file.len()?;
-    let begin = Expect { position: 0, offset: known.base_offset, epoch: FIRST_EPOCH };
+    let begin = known.begin;
     let mut at = match known.trusted_end {
-        trusted_end if trusted_end <= known.base_offset => begin,
+        trusted_end if trusted_end <= begin.offset => begin,
         trusted_end => {
             // An index entry for the trusted end itself is not used: no batch before it would prove the entry
             // right.
-            let near =
-                known.index.floor(trusted_end.get() - 1).filter(|&(_, position)| position < size).and_then(
-                    |(offset, position)| {
-                        Some(Expect { position, offset: Offset::new(offset).ok()?, epoch: FIRST_EPOCH })
-                    },
-                );
+            let near = known
+                .index
+                .floor(trusted_end.get() - 1)
+                .filter(|(_, at)| (begin.position..size).contains(at))
+                .and_then(|(offset, position)| {
+                    Some(Expect { position, offset: Offset::new(offset).ok()?, epoch: FIRST_EPOCH })
+                });
             let reached = reach(file, near.unwrap_or(begin), size, trusted_end, visit)?;
             if reached.offset < trusted_end && near.is_some() {
                 // The index may be wrong. The log itself decides.
@@ -112,4 +119,37 @@ fn reach(
     })?;
     let (WalkEnd::Good(at) | WalkEnd::Bad(at)) = end;
     Ok(at)
+}
+
+/// True if the last bytes of a file are the beginning of the next batch. Such a write was interrupted and
+/// never acknowledged. Any other bytes were a complete batch once.
+pub(super) fn is_broken_off(file: &dyn DiskFile, end: Expect, size: u64) -> Result<bool, DiskError> {
+    let mut head = [0; 12];
+    let read = file.read_at(&mut head, end.position)?;
+    let next = end.offset.get().to_be_bytes();
+    let Some((length, _)) = head.get(8..).and_then(|rest| rest.split_first_chunk::<4>()) else {
+        return Ok(false);
+    };
+    let begins = head.iter().zip(next).take(read).all(|(byte, expected)| *byte == expected);
+    Ok(begins && (read < head.len() || end.position + 12 + u64::from(u32::from_be_bytes(*length)) > size))
+}
+
+/// Finds the batch that contains the offset `to` in a segment's file.
+pub(super) fn position_of(
+    file: &dyn DiskFile,
+    begin: Expect,
+    to: Offset,
+    size: u64,
+) -> Result<Expect, DiskError> {
+    let end = walk_headers(file, begin, size, |found| {
+        if found.header.end_offset() > to { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    let (WalkEnd::Good(at) | WalkEnd::Bad(at)) = end;
+    Ok(at)
+}
+
+/// Bytes that are allocated behind the first `size` bytes of a file. 0 if they are not worth freeing.
+pub(super) fn unused_bytes(file: &dyn DiskFile, cut: Cut, size: u64) -> Result<u64, DiskError> {
+    let unused = (file.allocated_bytes()? + cut.freed_bytes()).saturating_sub(whole_blocks(size));
+    Ok(if unused > SLACK_BYTES { unused } else { 0 })
 }

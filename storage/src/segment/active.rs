@@ -345,11 +345,12 @@ impl ActiveSegment {
             }
             self.since_entry = 0;
         }
+        // The records of another copy may be older than the empty segment.
+        self.last_append_ms = if self.size == 0 { wall_ms } else { self.last_append_ms.max(wall_ms) };
         self.since_entry += bytes;
         self.size += bytes;
         self.end_offset = header.end_offset();
         self.first_append_ms.get_or_insert(wall_ms);
-        self.last_append_ms = self.last_append_ms.max(wall_ms);
     }
 
     /// Writes index entries that only memory holds. Entries are hints: if there is no room, they wait.
@@ -403,6 +404,7 @@ impl ActiveSegment {
             size_bytes: self.size,
             max_timestamp_ms: self.max_timestamp_ms,
             last_append_ms: self.last_append_ms,
+            unused_bytes: self.preallocated(),
             missing: false,
         })
     }

@@ -100,6 +100,12 @@ impl SparseIndex {
         self.entries.get(self.entries.partition_point(|&(_, v)| v < value)).copied()
     }
 
+    /// The last entry that has at most this key and at most this value.
+    pub(crate) fn up_to(&self, key: u64, value: u64) -> Option<(u64, u64)> {
+        let behind = self.entries.partition_point(|&(k, v)| k <= key && v <= value);
+        behind.checked_sub(1).map(|at| self.entries[at])
+    }
+
     /// The greatest key.
     pub(crate) fn last_key(&self) -> Option<u64> {
         self.entries.last().map(|&(key, _)| key)

@@ -14,6 +14,7 @@
 mod active;
 mod ahead;
 mod beside;
+mod cut;
 mod handles;
 mod index;
 mod name;
@@ -26,6 +27,7 @@ pub(crate) use ahead::{
     AHEAD_MAX, AheadSegment, AheadSegments, recover as recover_ahead, resume_all as resume_ahead,
 };
 pub(crate) use beside::IndexUpdate;
+pub(crate) use cut::Cut;
 pub(crate) use handles::{ReadHandles, SegmentReader};
 pub(crate) use index::{
     IndexContents, IndexFile, IndexKind, Seal, SparseIndex, if_readable, load_index, open_index,

@@ -14,6 +14,8 @@ pub(crate) struct SealedSegment {
     pub(crate) max_timestamp_ms: i64,
     /// Cluster time of the last append. The age of the segment counts from it.
     pub(crate) last_append_ms: u64,
+    /// Bytes that are still allocated behind the last batch.
+    pub(crate) unused_bytes: u64,
     /// The segment has no file. Its offsets are a hole in the log until they are fetched again.
     pub(crate) missing: bool,
 }
@@ -27,13 +29,14 @@ impl SealedSegment {
             size_bytes: 0,
             max_timestamp_ms: i64::MAX,
             last_append_ms,
+            unused_bytes: 0,
             missing: true,
         }
     }
 
     /// Bytes that deleting the segment frees, including its indexes.
     pub(crate) fn disk_bytes(&self) -> u64 {
-        if self.missing { 0 } else { whole_blocks(self.size_bytes) + 2 * BLOCK_BYTES }
+        if self.missing { 0 } else { whole_blocks(self.size_bytes) + self.unused_bytes + 2 * BLOCK_BYTES }
     }
 
     /// Removes the three files, the log last: as long as that file exists, the segment exists. Missing files

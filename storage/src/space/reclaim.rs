@@ -6,9 +6,9 @@
 //!      1. Age          2. Size         3. Pressure, oldest first, largest log first
 //! ```
 //!
-//! Only whole segments are deleted, from the start of a log. The topic's configuration demands steps 1 and 2,
+//! A plan deletes whole segments, from the start of a log. The topic's configuration demands steps 1 and 2,
 //! also without pressure. Step 3 stops as soon as enough space is freed, so it deletes at most one segment
-//! too much.
+//! too much. The volume deletes a part of a segment by itself if whole ones do not keep a size limit.
 
 use std::time::Duration;
 
@@ -39,6 +39,8 @@ pub struct SegmentFacts {
     pub end_offset: Offset,
     /// Bytes that its deletion frees: allocated blocks, including its indexes.
     pub bytes: u64,
+    /// Bytes of its batches. Only they count towards the size limit.
+    pub record_bytes: u64,
     /// Time since its last append, in cluster time.
     pub last_append_age: Duration,
     /// True if the segment takes no more appends. Only the last segment of a log is not sealed.
@@ -80,8 +82,7 @@ pub struct ReplicaFacts {
     pub ages_trusted: bool,
     /// Data older than this is deleted.
     pub retention_age_max: Option<Duration>,
-    /// The oldest segments are deleted while the log is larger than this, in bytes. The log never becomes
-    /// smaller than this.
+    /// The oldest segments are deleted while the remaining ones have at least this many bytes of batches.
     pub retention_bytes_max: Option<u64>,
     /// Data that may be deleted when the volume is short of space.
     pub pressure: Pressure,
@@ -170,11 +171,13 @@ struct Cursor<'a> {
     /// Index of the next segment. All segments before it are planned for deletion.
     next: usize,
     remaining: u64,
+    remaining_records: u64,
 }
 
 impl<'a> Cursor<'a> {
     fn new(facts: &'a ReplicaFacts) -> Self {
-        Self { facts, next: 0, remaining: facts.segments.iter().map(|segment| segment.bytes).sum() }
+        let sum = |of: fn(&SegmentFacts) -> u64| facts.segments.iter().map(of).sum();
+        Self { facts, next: 0, remaining: sum(|s| s.bytes), remaining_records: sum(|s| s.record_bytes) }
     }
 
     /// Records at or above this offset are never deleted.
@@ -199,7 +202,7 @@ impl<'a> Cursor<'a> {
             return Some(ReclaimReason::Age);
         }
         let size_max = self.facts.retention_bytes_max?;
-        let left = self.remaining.saturating_sub(segment.bytes);
+        let left = self.remaining_records.saturating_sub(segment.record_bytes);
         (segment.sealed && left >= size_max).then_some(ReclaimReason::Size)
     }
 
@@ -222,6 +225,7 @@ impl<'a> Cursor<'a> {
         // The active segment is replaced by a new one, which needs new files.
         plan.inodes += if segment.sealed { FILES_PER_SEGMENT } else { 0 };
         self.remaining = self.remaining.saturating_sub(bytes);
+        self.remaining_records = self.remaining_records.saturating_sub(segment.record_bytes);
         self.next += 1;
     }
 }

@@ -14,6 +14,7 @@ fn replica(index: u32, ages: &[u32]) -> ReplicaFacts {
         base_offset: offset(10 * n as u64),
         end_offset: offset(10 * n as u64 + 10),
         bytes: 100,
+        record_bytes: 100,
         last_append_age: HOUR * *age,
         sealed: n + 1 < ages.len(),
     };

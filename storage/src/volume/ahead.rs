@@ -68,6 +68,7 @@ impl Volume {
         self.ahead.segments.taken.append(&mut self.ahead.unnamed);
         match self.wanted_ahead() {
             Some((wanted, bytes)) if self.extra_max() >= 2 * bytes => {
+                self.give_back_misfit(bytes);
                 if !self.ahead.making && self.ahead.segments.ready.len() < wanted {
                     self.ahead.making = true;
                     self.ahead.made += 1;
@@ -78,6 +79,19 @@ impl Volume {
                 }
             }
             Some(_) | None => self.give_back_ahead(),
+        }
+    }
+
+    /// Frees a ready segment whose size no log has any more, because a limit has changed.
+    fn give_back_misfit(&mut self, wanted_bytes: u64) {
+        let capacity_bytes = self.sensor.marks().shape().capacity_bytes;
+        let sizes =
+            || self.logs.values().map(|entry| entry.log.settings().effective_segment_bytes(capacity_bytes));
+        let fits =
+            |ready: &AheadSegment| ready.bytes == wanted_bytes || sizes().any(|bytes| bytes == ready.bytes);
+        if let Some(at) = self.ahead.segments.ready.iter().position(|ready| !fits(ready)) {
+            let segment = self.ahead.segments.ready.remove(at);
+            self.begin_ahead(segment, false);
         }
     }
 

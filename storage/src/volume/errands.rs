@@ -16,7 +16,7 @@ use super::note::NoteWrite;
 use super::rework::SharedBench;
 use super::{Entry, Volume};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode, SharedDisk};
-use crate::log::{AppendError, ColdRead, FileRange, LogErrand, Removal, SetAside};
+use crate::log::{AppendError, ColdRead, FileRange, HeadSearch, LogErrand, Removal, SetAside};
 use crate::offsets::ColdCommits;
 use crate::segment::AheadSegment;
 use crate::space::PhysicalReserve;
@@ -88,6 +88,8 @@ pub(super) enum Work {
     /// Creates the spare files that are missing.
     Refill(PhysicalReserve),
     Remove(Removal),
+    /// Finds the first batch that a size limit leaves in a segment.
+    Search(Box<HeadSearch>),
     /// Removes a file that a repair has set aside.
     Unlink(String),
     /// Creates the files of a segment, or removes them.
@@ -195,6 +197,7 @@ impl Errand {
             Work::Note(note) => note.run(disk.as_ref()),
             Work::Refill(reserve) => reserve.replenish(disk.as_ref()).map(drop),
             Work::Remove(removal) => removal.run(disk.as_ref()),
+            Work::Search(search) => search.run(disk.as_ref()),
             Work::Ahead { segment, make: true } => segment.make(disk.as_ref()),
             Work::Ahead { segment, make: false } => segment.remove(disk.as_ref()),
             Work::Name(segment) => segment.finish(disk.as_ref()),
@@ -224,9 +227,11 @@ impl Errand {
             Work::Rework { kind, .. } => kind,
             Work::Read { .. } | Work::ReadCommits { .. } | Work::FindRemoved(_) => ErrandKind::Read,
             Work::Log { .. } | Work::Area { trims: false, .. } => ErrandKind::Sync,
-            Work::Remove(_) | Work::Unlink(_) | Work::Close(_) | Work::Ahead { make: false, .. } => {
-                ErrandKind::Remove
-            }
+            Work::Remove(_)
+            | Work::Search(_)
+            | Work::Unlink(_)
+            | Work::Close(_)
+            | Work::Ahead { make: false, .. } => ErrandKind::Remove,
             Work::Ahead { make: true, .. } | Work::Name(_) | Work::Refill(_) => ErrandKind::Make,
             Work::Advise(_) => ErrandKind::Advise,
         }
@@ -326,16 +331,20 @@ impl Volume {
                 let entry = self.logs.get_mut(&partition).filter(|entry| entry.errand == Some(number));
                 let Some(entry) = entry else { return };
                 entry.errand = None;
+                let unused = entry.log.preallocated();
                 entry.end_errand(errand, done.result.clone());
+                let freed = unused - entry.log.preallocated();
                 if done.result.is_err() {
                     // No sync covers the records of this log, so the interval until its next sync begins
                     // again.
                     entry.unsynced_since.get_or_insert(self.time.now);
                 }
+                self.account_ahead(0, freed);
             }
             Work::Note(note) => self.end_note(note, done.result.is_ok()),
             Work::Refill(reserve) => self.reserve = reserve,
             Work::Remove(removal) => self.end_removal(&removal, &done.result),
+            Work::Search(search) => self.end_search(&search),
             Work::Ahead { segment, make: true } => self.made_ahead(segment, done.result.is_ok()),
             Work::Ahead { segment, make: false } => self.removed_ahead(segment),
             Work::Name(segment) => self.ahead.unnamed.extend(done.result.is_err().then_some(segment)),
@@ -372,6 +381,7 @@ impl Volume {
         if removal.is_of_all() {
             self.make_way(&partition);
         }
+        self.retention.has_shrunk();
         self.look_again();
     }
 

@@ -1,9 +1,11 @@
 //! Frees the unused blocks of all logs when room gets short. While appends go on, errands do it for a few logs at a time.
 
-use plimsoll_proto::disk::DiskLevel;
+use plimsoll_proto::disk::{DiskCause, DiskLevel};
 
 use super::Volume;
 use super::rework::Step;
+use crate::fs::DiskError;
+use crate::log::AppendFailure;
 use crate::space::Repeat;
 
 /// Number of logs that errands have at a time. Their appends wait meanwhile.
@@ -14,6 +16,33 @@ impl Volume {
         self.give_back_ahead();
         self.giving_back = self.logs.keys().copied().collect();
         self.give_back_more();
+    }
+
+    /// Frees all unused blocks now if an append has failed for lack of them, and the volume is not full without them.
+    /// They count as free space, so the level gives no warning before. Returns true if the append should be repeated.
+    pub(super) fn give_back_for(&mut self, failure: &AppendFailure) -> bool {
+        let AppendFailure::Disk { error, needed_bytes, uncut: false, .. } = failure else { return false };
+        let unused = self.accounts.preallocated_bytes;
+        let helps = matches!(error, DiskError::OutOfSpace { cause: DiskCause::Bytes, .. })
+            && unused >= *needed_bytes
+            && unused + needed_bytes > self.marks().bytes(DiskLevel::ReadOnly).enter;
+        if !helps {
+            return false;
+        }
+        for segment in std::mem::take(&mut self.ahead.segments.ready) {
+            // The next start removes the files that are left.
+            let _ = segment.remove(self.disk.as_ref());
+            self.removed_ahead(segment);
+        }
+        let holding = self.logs.iter().filter(|(_, entry)| entry.log.preallocated() > 0);
+        for partition in holding.map(|(partition, _)| *partition).collect::<Vec<_>>() {
+            if let Some(Err(error)) = self.with_log(&partition, |log, env| log.give_back(env)) {
+                self.note_failure(&error, 0);
+                return false;
+            }
+        }
+        self.look_again();
+        true
     }
 
     /// Goes on with the logs that are left. A volume that refuses appends does them all now.

@@ -11,7 +11,7 @@ use super::errands::Work;
 use super::write::verified_headers;
 use super::{DamagedRange, Volume};
 use crate::fs::DiskError;
-use crate::log::{AppendError, Appended, Hole};
+use crate::log::{AppendError, Appended, Copied, Hole};
 
 impl Volume {
     /// Ranges of a log that are damaged or missing here, oldest first.
@@ -43,9 +43,11 @@ impl Volume {
     pub fn mend(
         &mut self,
         partition: &PartitionId,
-        batches: &Bytes,
+        copied: impl Into<Copied>,
         now: Duration,
     ) -> Result<Appended, AppendError> {
+        let copied = copied.into();
+        let batches = &copied.batches;
         self.time.now = now;
         let headers = verified_headers(batches)?;
         self.finish_rework(partition);
@@ -53,7 +55,7 @@ impl Volume {
         let mut aside = std::mem::take(&mut self.aside);
         aside.bytes_max = self.aside_bytes_max();
         let mended = self.append(partition, WriteClass::FollowerCatchUp, takes, Duration::MAX, |log, env| {
-            log.mend(env, &mut aside, batches, &headers)
+            log.mend(env, &mut aside, &copied, &headers)
         });
         self.aside = aside;
         mended

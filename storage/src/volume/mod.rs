@@ -21,6 +21,7 @@ mod flush;
 mod give_back;
 mod identity;
 mod level;
+mod limits;
 mod mend;
 mod note;
 mod open;
@@ -101,6 +102,7 @@ pub struct Volume {
     running_reclaim: RunningReclaim,
     reclaim_wanted: Option<reclaim::Wanted>,
     reclaim_missing_bytes: u64,
+    retention: limits::Backlog,
     /// Logs that still have to free their unused blocks.
     giving_back: Vec<PartitionId>,
     unclassified: bool,
@@ -145,7 +147,7 @@ struct Entry {
     since_checkpoint_bytes: u64,
     /// Number of the errand that is in flight for this log.
     errand: Option<u64>,
-    /// Number of segment removals that are in flight.
+    /// Number of removals, and of searches for a cut, that are in flight.
     removing: usize,
     /// The work that an errand has done for the next append.
     prepared: Option<prepare::Preparation>,
@@ -214,6 +216,7 @@ impl Volume {
             entry.log.configure(settings);
             entry.configured = true;
         }
+        self.check_limits_of(partition);
     }
 
     /// Reads whole batches, beginning with the batch that contains `from`. So the first batch may begin
@@ -238,6 +241,12 @@ impl Volume {
         let result = found.unwrap_or(Err(ReadError::NotFound));
         self.note_read(partition, &result);
         result
+    }
+
+    /// Cluster time from which the age counts of the batches that a read at `from` returns. Another copy takes it with
+    /// them, as [`crate::log::Copied`]. `None` if it is not known.
+    pub fn appended_ms(&self, partition: &PartitionId, from: Offset) -> Option<u64> {
+        self.logs.get(partition)?.log.appended_ms(from)
     }
 
     /// First offset with a timestamp of at least `timestamp_ms`. `None` if all timestamps are earlier.
@@ -316,6 +325,7 @@ impl Volume {
             if let Some(away) = &mut entry.away {
                 away.high_watermark = away.high_watermark.max(high_watermark);
             }
+            self.check_limits_of(partition);
         } else if let Some(entry) = self.areas.get_mut(partition) {
             entry.area.set_high_watermark(high_watermark);
             if let Some(away) = &mut entry.away {

@@ -151,6 +151,7 @@ impl Volume {
             running_reclaim: RunningReclaim::default(),
             reclaim_wanted: None,
             reclaim_missing_bytes: 0,
+            retention: super::limits::Backlog::default(),
             giving_back: Vec::new(),
             unclassified: false,
             time: Time { now, steady: None, retention_at: now },

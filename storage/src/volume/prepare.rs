@@ -9,7 +9,7 @@ use plimsoll_proto::ids::PartitionId;
 
 use super::Volume;
 use super::rework::Step;
-use crate::log::{Env, PartitionLog};
+use crate::log::{Copied, Env, PartitionLog};
 
 /// For this long after an append, the page cache very likely has the last block, so the next append skips the check.
 const WARM_FOR: Duration = Duration::from_secs(1);
@@ -39,7 +39,24 @@ impl Volume {
     /// [`Volume::take_finished`] tells when to append.
     pub fn prepare_soon(&mut self, partition: &PartitionId, bytes: u64, now: Duration, wall_ms: u64) -> bool {
         self.set_time(now, wall_ms);
-        let needed = self.preparation(partition, bytes);
+        self.prepare(partition, bytes, self.time.ms())
+    }
+
+    /// As [`Volume::prepare_soon`], for [`Volume::append_as_follower`].
+    pub fn prepare_copy_soon(
+        &mut self,
+        partition: &PartitionId,
+        copied: &Copied,
+        now: Duration,
+        wall_ms: u64,
+    ) -> bool {
+        self.set_time(now, wall_ms);
+        let bytes = u64::try_from(copied.batches.len()).unwrap_or(u64::MAX);
+        self.prepare(partition, bytes, copied.time_by(self.time.ms()))
+    }
+
+    fn prepare(&mut self, partition: &PartitionId, bytes: u64, appended_ms: u64) -> bool {
+        let needed = self.preparation(partition, bytes, appended_ms);
         let Some(needed) = needed.filter(|_| self.run_noted && self.reworks_elsewhere(partition)) else {
             return false;
         };
@@ -48,12 +65,12 @@ impl Volume {
         true
     }
 
-    fn preparation(&self, partition: &PartitionId, bytes: u64) -> Option<Preparation> {
+    fn preparation(&self, partition: &PartitionId, bytes: u64, appended_ms: u64) -> Option<Preparation> {
         let now = self.time.now;
         let entry = self.logs.get(partition)?;
         let segment_bytes =
             entry.log.settings().effective_segment_bytes(self.sensor.marks().shape().capacity_bytes);
-        let rolls = entry.log.is_roll_due(bytes, segment_bytes, now, self.time.ms());
+        let rolls = entry.log.is_roll_due(bytes, segment_bytes, now, appended_ms);
         let is_ready = || self.ahead.segments.ready.iter().any(|segment| segment.bytes == segment_bytes);
         let needed = if rolls && !is_ready() {
             Preparation::Roll

@@ -6,7 +6,6 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use plimsoll_proto::batch::BatchHeader;
 use plimsoll_proto::disk::{DiskLevel, WriteClass};
 use plimsoll_proto::ids::{Offset, PartitionId};
@@ -18,10 +17,11 @@ use super::write::verified_headers;
 use super::{Entry, Volume, VolumeEvent};
 use crate::fs::{Disk, DiskError};
 use crate::log::{
-    AppendError, AppendFailure, Appended, Aside, Env, LogErrand, PartitionLog, ReadBuffers, Removal,
+    AppendError, AppendFailure, Appended, Aside, Copied, Env, LogErrand, PartitionLog, ReadBuffers, Removal,
     SetAside, TrimmedBy,
 };
 use crate::segment::ReadHandles;
+use crate::space::reclaim::Deletion;
 
 /// A change of a log that takes long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub(super) enum Step {
     },
     Skip(Offset),
     Mend {
-        batches: Bytes,
+        copied: Copied,
         headers: Vec<BatchHeader>,
         takes: u64,
         aside: Aside,
@@ -117,8 +117,8 @@ impl Bench {
             }
             Step::Trim { to, by, .. } => Outcome::Changed(self.log.trim_head(env, *to, *by).map(drop)),
             Step::Skip(to) => Outcome::Changed(self.log.skip(env, *to)),
-            Step::Mend { batches, headers, aside, .. } => {
-                Outcome::Mended(self.log.mend(env, aside, batches, headers))
+            Step::Mend { copied, headers, aside, .. } => {
+                Outcome::Mended(self.log.mend(env, aside, copied, headers))
             }
             Step::Prepare(needed) => {
                 needed.run(&mut self.log, env);
@@ -155,6 +155,8 @@ pub(super) struct Away {
     /// Bytes that the rework will free.
     frees: u64,
     pub(super) keeps_records: bool,
+    /// Deletions that retention has decided meanwhile.
+    pub(super) deletions: Vec<Deletion>,
 }
 
 impl Entry {
@@ -202,7 +204,9 @@ impl Volume {
     }
 
     /// As [`Volume::rework_soon`], for [`Volume::mend`].
-    pub fn mend_soon(&mut self, partition: &PartitionId, batches: &Bytes) -> bool {
+    pub fn mend_soon(&mut self, partition: &PartitionId, copied: impl Into<Copied>) -> bool {
+        let copied = copied.into();
+        let batches = &copied.batches;
         let is_possible = self.reworks_elsewhere(partition) && !self.is_offsets_area(partition);
         let headers = is_possible.then(|| verified_headers(batches));
         let Some(Ok(headers)) = headers else { return false };
@@ -212,7 +216,7 @@ impl Volume {
         }
         let mut aside = self.aside.clone();
         aside.bytes_max = self.aside_bytes_max();
-        self.begin_rework(partition, Step::Mend { batches: batches.clone(), headers, takes, aside });
+        self.begin_rework(partition, Step::Mend { copied, headers, takes, aside });
         true
     }
 
@@ -257,15 +261,25 @@ impl Volume {
         let bench = Bench { log, step, now, wall_ms, capacity_bytes, removals: Vec::new(), outcome: None };
         let bench = SharedBench(Arc::new(Mutex::new(Some(bench))));
         let (ended, high_watermark, time_set_ms) = (Vec::new(), Offset::ZERO, None);
-        entry.away =
-            Some(Away { bench: bench.clone(), ended, high_watermark, time_set_ms, frees, keeps_records });
+        entry.away = Some(Away {
+            bench: bench.clone(),
+            ended,
+            high_watermark,
+            time_set_ms,
+            frees,
+            keeps_records,
+            deletions: Vec::new(),
+        });
         self.errands.waiting.push(Work::Rework { partition: *partition, bench, kind });
     }
 
     pub(super) fn end_rework(&mut self, partition: &PartitionId, bench: &SharedBench) {
-        let away = self.logs.get(partition).and_then(|entry| entry.away.as_ref());
-        if away.is_some_and(|away| Arc::ptr_eq(&away.bench.0, &bench.0)) {
-            self.finish_rework(partition);
+        let away = self.logs.get_mut(partition).and_then(|entry| entry.away.as_mut());
+        let Some(away) = away.filter(|away| Arc::ptr_eq(&away.bench.0, &bench.0)) else { return };
+        let deletions = std::mem::take(&mut away.deletions);
+        self.finish_rework(partition);
+        if !self.is_locked(partition) && self.sensor.view().level < DiskLevel::Failed {
+            self.carry_out(*partition, &deletions, None);
         }
     }
 
@@ -314,6 +328,7 @@ impl Volume {
             }
             (Step::Trim { events, .. }, _) => {
                 self.events.extend(events);
+                self.retention.has_shrunk();
                 self.look_again();
                 Ok(())
             }

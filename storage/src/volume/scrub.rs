@@ -20,6 +20,7 @@ impl Volume {
                 base_offset: segment.base_offset,
                 end_offset: segment.end_offset,
                 size_bytes: segment.size_bytes,
+                cut: entry.log.cut_of(segment.base_offset),
                 last_append_ms: segment.last_append_ms,
                 is_active: false,
             });
@@ -29,6 +30,7 @@ impl Volume {
                 base_offset: active.base_offset,
                 end_offset: active.end_offset,
                 size_bytes: active.size,
+                cut: entry.log.cut_of(active.base_offset),
                 last_append_ms: active.last_append_ms,
                 is_active: true,
             });

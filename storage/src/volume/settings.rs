@@ -26,7 +26,8 @@ pub struct VolumeSettings {
     pub marks: MarkSettings,
     /// Bytes kept for later write classes; default max(1 % of capacity, 2 MiB).
     pub reserve_bytes: Option<u64>,
-    /// Time between two retention runs over all logs when there is no pressure. Default 5 minutes.
+    /// Time between two retention runs over all logs, which retry what has failed. A log that passes a limit does not
+    /// wait for them. Default 5 minutes.
     pub retention_interval: Duration,
     /// Time between two checkpoints of a log that changes. Default 10 s.
     pub checkpoint_interval: Duration,

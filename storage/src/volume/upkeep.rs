@@ -21,7 +21,7 @@ const AMPLE_BYTES: u64 = 512 << 20;
 type LogWork = fn(&mut PartitionLog, &mut Env<'_>) -> Result<(), DiskError>;
 
 impl Volume {
-    /// Does the upkeep that is due: reclaim at once under pressure, else retention at its interval; interval
+    /// Does the upkeep that is due: reclaim under pressure; retention in logs that have passed a limit; interval
     /// flushes; checkpoints; syncs of sealed segments. The work per call is limited, and the rest waits for
     /// the next call. Returns the events since the last call.
     pub fn tick(&mut self, now: Duration, wall_ms: u64, guards: &ReplicaGuards) -> Vec<VolumeEvent> {
@@ -36,9 +36,9 @@ impl Volume {
         }
         self.clear_aside();
         if self.reclaims_at(now) {
-            self.time.retention_at = now + self.settings.retention_interval;
             self.run_reclaim(guards);
         }
+        self.check_limits();
         self.finish_deletions();
         self.flush_intervals();
         self.sync_segments();
@@ -65,7 +65,7 @@ impl Volume {
 
     /// True if a tick at `now` deletes records. Only then does the tick need its guards.
     pub fn reclaims_at(&self, now: Duration) -> bool {
-        self.reclaim_wanted.is_some() || now >= self.time.retention_at
+        self.reclaim_wanted.is_some() || self.retention.is_due() || now >= self.time.retention_at
     }
 
     fn finish_deletions(&mut self) {
@@ -144,9 +144,12 @@ impl Volume {
             return;
         }
         let now = self.time.now;
+        // Blocks that are left over in sealed segments must not use up the allowance for preallocation.
+        let is_used_up = self.extra_max() < self.accounts.preallocated_bytes;
         let idle = |entry: &Entry| {
-            now.saturating_sub(entry.appended_at) >= IDLE_AFTER
-                && (entry.log.preallocated() > 0 || entry.log.is_open())
+            let is_idle = now.saturating_sub(entry.appended_at) >= IDLE_AFTER;
+            (is_idle && (entry.log.preallocated() > 0 || entry.log.is_open()))
+                || (is_used_up && entry.log.has_blocks_left_over())
         };
         for partition in self.select(CHECKPOINTS_A_TURN, idle) {
             if self.reworks_elsewhere(&partition) {

@@ -11,7 +11,7 @@ use super::rework::Step;
 use super::{Deleting, Entry, Volume};
 use crate::fs::{DiskError, FailureCause};
 use crate::log::{
-    AppendError, AppendFailure, Appended, Env, PartitionLog, TrimmedBy, remove_partition_files,
+    AppendError, AppendFailure, Appended, Copied, Env, PartitionLog, TrimmedBy, remove_partition_files,
 };
 use crate::recovery;
 use crate::space::{LevelCause, Refusal, Repeat, Shortage, Verdict, canary};
@@ -143,8 +143,11 @@ impl Volume {
         if length > limit {
             return Err(AppendError::TooLarge { limit });
         }
-        let appended = self.append(partition, WriteClass::Produce, length, waited, |log, env| {
-            log.append_as_leader(env, batch, epoch)
+        let may_append = if waited == Duration::MAX { Ok(()) } else { self.wait_for_retention(length) };
+        let appended = may_append.and_then(|()| {
+            self.append(partition, WriteClass::Produce, length, waited, |log, env| {
+                log.append_as_leader(env, batch, epoch)
+            })
         });
         match appended {
             // A duplicate is already in the log and needs no space.
@@ -166,20 +169,24 @@ impl Volume {
     ///
     /// # Errors
     /// Nothing was appended, except after `VolumeFailed{written: true}`. `NotContiguous` tells the end of the
-    /// log.
+    /// log. `Later` while retention makes room.
     pub fn append_as_follower(
         &mut self,
         partition: &PartitionId,
-        batches: Bytes,
+        copied: impl Into<Copied>,
         now: Duration,
         wall_ms: u64,
     ) -> Result<Appended, AppendError> {
         self.set_time(now, wall_ms);
+        let copied = copied.into();
+        let (appended_ms, batches) = (copied.time_by(self.time.ms()), copied.batches);
         if self.areas.contains_key(partition) {
             return self.append_to_area(partition, &batches);
         }
         let headers = verified_headers(&batches)?;
+        self.wait_for_retention(batches.len())?;
         self.append(partition, WriteClass::FollowerCatchUp, batches.len(), Duration::MAX, |log, env| {
+            env.wall_ms = appended_ms;
             log.append_as_follower(env, &batches, &headers)
         })
     }
@@ -190,11 +197,15 @@ impl Volume {
         class: WriteClass,
         length: usize,
         waited: Duration,
-        work: impl FnOnce(&mut PartitionLog, &mut Env<'_>) -> Result<Appended, AppendFailure>,
+        mut work: impl FnMut(&mut PartitionLog, &mut Env<'_>) -> Result<Appended, AppendFailure>,
     ) -> Result<Appended, AppendError> {
         let bytes = u64::try_from(length).expect("usize is at most 64 bits");
         self.check_room(class, bytes, waited)?;
-        let result = self.with_log(partition, work).ok_or(AppendError::NotFound)?;
+        let mut result = self.with_log(partition, &mut work).ok_or(AppendError::NotFound)?;
+        if result.as_ref().is_err_and(|failure| self.give_back_for(failure)) {
+            self.check_room(class, bytes, waited)?;
+            result = self.with_log(partition, work).ok_or(AppendError::NotFound)?;
+        }
         self.end_append(partition, bytes, result)
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, SpuId};
 use plimsoll_proto::v1::{self, Reason, replica_batches};
 use plimsoll_storage::fs::DiskError;
-use plimsoll_storage::log::{AppendError, LogView};
+use plimsoll_storage::log::{AppendError, Copied, LogView};
 use plimsoll_storage::volume::{Backlog, Rework};
 
 use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, StopReason};
@@ -158,7 +158,12 @@ impl Worker {
         let Role::Follows(follower) = &mut replica.role else { return };
         let step = follower.on_answer(own, asked, told, leader_start, epoch_lookup(&self.volume, partition));
         let step = step.map(|step| self.protect(partition, step));
-        let has_failed = step.is_some_and(|step| !self.take_step(partition, step));
+        let has_failed = step.is_some_and(|step| match step {
+            FollowerStep::Append(batches) => {
+                !self.append_copy(partition, Copied::from_wire(batches, answer.appended_ms))
+            }
+            other => !self.take_step(partition, other),
+        });
         if continues && !has_failed && !self.volume.is_reworked(partition) {
             self.follow_ends(partition, high_watermark, log_start);
             self.compare_with_committed(partition, committed_max);
@@ -310,22 +315,9 @@ impl Worker {
 
     /// Carries out a step. Returns whether it succeeded.
     fn take_step(&mut self, partition: &PartitionId, step: FollowerStep) -> bool {
-        let (now, wall_ms) = (self.now(), self.cluster_ms());
+        let now = self.now();
         let done = match step {
-            FollowerStep::Append(batches) => {
-                let bytes = u64::try_from(batches.len()).unwrap_or(u64::MAX);
-                if self.volume.prepare_soon(partition, bytes, now, wall_ms) {
-                    // The follower fetches these batches again.
-                    return false;
-                }
-                return match self.volume.append_as_follower(partition, batches, now, wall_ms) {
-                    Ok(_) => self.appended_as_follower(partition, bytes),
-                    Err(error) => {
-                        self.follower_append_failed(partition, &error);
-                        false
-                    }
-                };
-            }
+            FollowerStep::Append(batches) => return self.append_copy(partition, batches.into()),
             FollowerStep::TruncateTail(to) => {
                 tracing::debug!(%partition, %to, "the replica truncates its log");
                 self.tell(partition, "the replica removed records that its leader does not have");
@@ -378,6 +370,19 @@ impl Worker {
                 false
             }
         }
+    }
+
+    /// Appends the leader's batches. Returns whether it succeeded.
+    fn append_copy(&mut self, partition: &PartitionId, copied: Copied) -> bool {
+        let (now, wall_ms) = (self.now(), self.cluster_ms());
+        let bytes = u64::try_from(copied.batches.len()).unwrap_or(u64::MAX);
+        if self.volume.prepare_copy_soon(partition, &copied, now, wall_ms) {
+            // The follower fetches these batches again.
+            return false;
+        }
+        let appended = self.volume.append_as_follower(partition, copied, now, wall_ms);
+        appended.inspect_err(|error| self.follower_append_failed(partition, error)).is_ok()
+            && self.appended_as_follower(partition, bytes)
     }
 
     fn appended_as_follower(&mut self, partition: &PartitionId, bytes: u64) -> bool {

@@ -43,6 +43,7 @@ impl Worker {
             answer.ready = true;
             if let Some(one) = answer.partitions.get_mut(wish.at) {
                 one.result = Some(result);
+                one.appended_ms = self.volume.appended_ms(partition, offset(position.log_end)).unwrap_or(0);
             }
         }
         // The other partitions get an empty answer. The follower's progress in them was counted above.

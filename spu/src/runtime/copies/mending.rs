@@ -7,11 +7,10 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::v1::{self, ErrorDetail, MendingStop};
 use plimsoll_storage::fs::DiskError;
-use plimsoll_storage::log::{AppendError, ReadError};
+use plimsoll_storage::log::{AppendError, Copied, ReadError};
 use plimsoll_storage::volume::DamagedRange;
 use tokio::sync::oneshot;
 
@@ -69,7 +68,7 @@ pub struct Lacking {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
     /// Batches from the requested offset on.
-    Batches(Bytes),
+    Batches(Copied),
     /// All copies answered. All of them have deleted the records up to this offset by retention.
     Trimmed(Offset),
     /// All copies answered, and none has the record. Holds the next offset that one of them has.
@@ -211,13 +210,15 @@ impl Worker {
             leader.on_gap(None);
         }
         let (pause, stop) = match found {
-            Found::Batches(batches) => {
-                if self.copies.repairs.under_way.is_none() && self.volume.mend_soon(partition, &batches) {
-                    self.copies.repairs.under_way = Some(Mending { lacking, bytes: batches.len(), reply });
+            Found::Batches(copied) => {
+                let bytes = copied.batches.len();
+                if self.copies.repairs.under_way.is_none() && self.volume.mend_soon(partition, copied.clone())
+                {
+                    self.copies.repairs.under_way = Some(Mending { lacking, bytes, reply });
                     return;
                 }
-                let mended = self.volume.mend(partition, &batches, now).map(drop);
-                self.mended(&lacking, batches.len(), mended)
+                let mended = self.volume.mend(partition, copied, now).map(drop);
+                self.mended(&lacking, bytes, mended)
             }
             Found::Trimmed(to) => match self.volume.trim_head(partition, to) {
                 Ok(_) => (Duration::ZERO, MendingStop::Unspecified),
@@ -378,7 +379,8 @@ impl Worker {
         }
         match self.volume.read(partition, from, end, bytes_max) {
             Ok(batches) if !batches.is_empty() => {
-                Ok(v1::ReadCopyResponse { batches, next_offset: from.get(), ..nothing })
+                let appended_ms = self.volume.appended_ms(partition, from).unwrap_or(0);
+                Ok(v1::ReadCopyResponse { batches, next_offset: from.get(), appended_ms, ..nothing })
             }
             Err(ReadError::Disk(error)) if !matches!(error, DiskError::NotFound { .. }) => {
                 Err(refusal::unread(self.shared.spu))

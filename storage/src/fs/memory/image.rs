@@ -437,6 +437,12 @@ impl Image {
         Ok(())
     }
 
+    pub(super) fn free_range(&mut self, inode: u64, offset: u64, len: u64) {
+        let block_bytes = self.settings.block_bytes;
+        self.used_blocks -= self.inode_mut(inode).free_range(offset, offset + len, block_bytes);
+        self.feed_greedy();
+    }
+
     pub(super) fn spoil_block(&mut self, path: &str, at: u64) -> Result<(), DiskError> {
         let Some(Node::File(inode)) = self.node(path) else {
             return Err(DiskError::NotFound { operation: "open" });

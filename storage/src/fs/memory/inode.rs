@@ -53,6 +53,20 @@ impl Inode {
         self.allocated.split_off(&first).len() as u64
     }
 
+    /// Zeroes a range and frees the blocks that lie within it. Returns their number. This reaches the device at once,
+    /// which is the worst case for a crash.
+    pub(super) fn free_range(&mut self, from: u64, to: u64, block_bytes: u64) -> u64 {
+        for bytes in [&mut self.live, &mut self.durable] {
+            let to = index(to).min(bytes.len());
+            bytes.get_mut(index(from)..to).unwrap_or_default().fill(0);
+        }
+        let (blocks, before) = (from.div_ceil(block_bytes)..to / block_bytes, self.blocks());
+        for set in [&mut self.allocated, &mut self.durable_allocated] {
+            set.retain(|block| !blocks.contains(block));
+        }
+        before - self.blocks()
+    }
+
     pub(super) fn read(&self, buf: &mut [u8], offset: u64) -> usize {
         let rest = self.live.get(index(offset)..).unwrap_or_default();
         let taken = rest.len().min(buf.len());

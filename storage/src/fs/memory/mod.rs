@@ -436,6 +436,11 @@ impl DiskFile for MemoryFile {
         self.changing("allocate")?.clear(self.inode, offset, len)
     }
 
+    fn free_range(&self, offset: u64, len: u64) -> Result<(), DiskError> {
+        self.changing("allocate")?.free_range(self.inode, offset, len);
+        Ok(())
+    }
+
     fn is_cached(&self, offset: u64) -> bool {
         let block = (self.inode, offset / super::bad_blocks::BLOCK_BYTES);
         !self.live("read").is_ok_and(|image| image.is_cold || image.dropped.blocks.contains(&block))

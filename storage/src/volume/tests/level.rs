@@ -147,8 +147,7 @@ fn pressure_frees_what_retention_allows_before_anything_is_refused() {
         let appended = produce(&mut volume, s(2)).unwrap();
         volume.set_high_watermark(&partition(0), appended.log_end);
     }
-    // The interval is not over, so nothing is deleted without pressure.
-    assert!(volume.tick(s(3), WALL_MS, &ReplicaGuards::new()).is_empty());
+    // No tick has come yet, so nothing is deleted.
     let left = disk.available_bytes();
     disk.take_bytes(left - (2 << 20));
     sample(&mut volume, &disk, s(4));

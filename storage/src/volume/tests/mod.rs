@@ -1,5 +1,6 @@
 //! Tests of a whole volume on the memory disk.
 
+mod ages;
 mod bad_blocks;
 mod basics;
 mod clocks;
@@ -12,6 +13,7 @@ mod gone;
 mod late_names;
 mod late_samples;
 mod level;
+mod limits;
 mod mend;
 mod model;
 mod page_cache;
@@ -22,11 +24,14 @@ mod recovery;
 mod rework;
 mod scrub;
 mod set_aside;
+mod shapes;
 mod short_of_room;
 mod soon;
 mod taken;
 mod trimmed_by;
+mod unused;
 mod upkeep;
+mod worker;
 mod world;
 
 /// Opens a volume on `disk`, for tests that lie beside its modules.
