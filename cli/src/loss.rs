@@ -34,7 +34,7 @@ pub(crate) struct Keeps {
 /// All records of a topic, and those that it would lose.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Loss {
-    /// Upper limit of the loss. Only whole segments are deleted, so some records may stay longer.
+    /// Upper limit of the loss. A partition may exceed its limits a little, so some records may stay longer.
     #[serde(flatten)]
     pub(crate) lost: Held,
     pub(crate) of_records: u64,

@@ -103,7 +103,7 @@ const KEYS: &[Key] = &[
         "retention_check_interval",
         Kind::Span,
         "100ms; at most 1d",
-        "How often the node looks for expired records while the volume has room",
+        "How often the node retries failed deletions. Records beyond a limit do not wait for it",
     ),
     key(
         "scrub_interval",

@@ -128,3 +128,24 @@ async fn no_record_is_old_before_the_time_is_known_nor_because_of_it() {
         assert_eq!(node.offsets(PARTITION).await.0, Offset::ZERO, "a clock {hours} h ahead");
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_copies_a_record_later_takes_its_age_from_the_leader() {
+    let cluster = TestCluster::new(2, CAPACITY, config(2, 1)).await;
+    cluster.node(1).handle.hear_time(TimeHeard::Agreed(NOON_MS));
+    cluster.node(2).handle.hear_time(TimeHeard::Agreed(NOON_MS + HOUR_MS.unsigned_abs()));
+    let produced = produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a record"))).await;
+    assert!(matches!(produced, ProduceResult::Ack(_)), "{produced:?}");
+    let appended_ms = async |node: usize| {
+        let copy = cluster.node(node).handle.read_copy(PARTITION, Offset::ZERO, 1000).await;
+        copy.map_or(0, |copy| copy.appended_ms)
+    };
+    let copied = async {
+        while appended_ms(1).await == 0 {}
+        while appended_ms(2).await == 0 {
+            cluster.replicate_round().await;
+        }
+    };
+    cluster.host.clock.timeout(LIMIT, copied).await.expect("both have the record");
+    assert_eq!(appended_ms(2).await, appended_ms(1).await);
+}

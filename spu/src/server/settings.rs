@@ -70,7 +70,7 @@ pub struct SpuSettings {
     /// Bytes of each volume that are reserved for work that must go on when the volume is full. Default: 1 %
     /// of it, at least "2MiB".
     pub reserve: Option<ByteSize>,
-    /// Pause between two retention checks of every log when there is no disk pressure. Default "5min";
+    /// Pause between two retention runs over all logs, which retry failed deletions. Default "5min";
     /// minimum "100ms".
     pub retention_check_interval: Span,
     /// Pause after a scrub before the next one starts. A scrub reads every volume to find damage. Default
