@@ -13,7 +13,7 @@ use crate::screen::mib;
 
 /// Bytes of each partition of `scratch` that retention keeps.
 const SCRATCH_KEPT_BYTES: u64 = 24 << 20;
-/// Bytes written to each partition of `scratch`. The oldest part has expired.
+/// Bytes written to each partition of `scratch`. The oldest part lies beyond the size limit.
 const SCRATCH_WRITTEN_BYTES: u64 = 30 << 20;
 const SCRATCH_SEGMENT_BYTES: u64 = 2 << 20;
 /// Size of each record of `scratch`.

@@ -59,7 +59,6 @@ impl Story {
             hammer::to_leader(&self.board.client, "flights", *moved.first().context("a moved partition")?)?;
         let probe = RefusalProbe::start(&self.host, self.probe_target(spu).unwrap_or_else(|| target.clone()));
 
-        let scratch_before = self.scratch_starts(spu).await?;
         let from = self.now();
         let mut filler = Filler::create(self.cluster.disk(spu))?;
         let before = self.space(spu)?;
@@ -77,12 +76,7 @@ impl Story {
         ));
         self.board.screen.detail(&in_full(&first.detail));
 
-        let scratch_after = self.scratch_starts(spu).await?;
-        let trimmed: u64 = scratch_after
-            .iter()
-            .zip(&scratch_before)
-            .map(|(after, before)| after.saturating_sub(*before))
-            .sum();
+        let trimmed: u64 = self.scratch_starts(spu).await?.into_iter().sum();
         self.say(&format!(
             "before it refused records, spu {spu} deleted what the retention of scratch allows: {trimmed} records, {}",
             mib(trimmed.saturating_mul(SCRATCH_RECORD_BYTES))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_client::TopicConfig;
+use plimsoll_client::{OnPressure, TopicConfig};
 
 use super::Scenario;
 use super::bars::{Bar, EVERY_PARTITION, NO_REROUTE, Without};
@@ -123,7 +123,7 @@ async fn large_batches(run: &mut Run) -> anyhow::Result<()> {
 async fn slow_reader(run: &mut Run) -> anyhow::Result<()> {
     let config = TopicConfig {
         partitions: 1,
-        retention_bytes: 8 << 20,
+        on_pressure: OnPressure::Trim.into(),
         segment_bytes: 1 << 20,
         ..TopicConfig::default()
     };
@@ -137,7 +137,7 @@ async fn slow_reader(run: &mut Run) -> anyhow::Result<()> {
     for spu in 1..=3 {
         let disk = run.cluster.disk(spu).clone();
         let mut filler = Filler::create(&disk)?;
-        // Leave about 12 % free. Pressure then deletes records beyond the retention, and nothing is refused.
+        // Leave about 12 % free. Pressure then deletes the oldest records, and nothing is refused.
         let take = disk.space()?.free_bytes.saturating_sub(disk.bytes() / 100 * 12);
         filler.take(take)?;
         fillers.push(filler);

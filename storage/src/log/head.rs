@@ -123,9 +123,9 @@ impl PartitionLog {
         Cut::of(base, self.head.cut)
     }
 
-    /// The cut of the oldest segment, if it has one.
+    /// The cut, while its segment exists.
     pub(super) fn cut(&self) -> Option<Cut> {
-        self.head.cut.filter(|cut| self.first_file().is_some_and(|(base, ..)| base == cut.base))
+        self.head.cut.filter(|cut| self.sums.has_cut || self.active.base_offset == cut.base)
     }
 
     /// Base offset, end offset and length of the oldest segment. `None` if it has no file.
@@ -145,8 +145,9 @@ impl PartitionLog {
         let bytes = self.bytes_to_cut(fit).filter(|bytes| *bytes == self.surplus_bytes())?;
         let from = self.cut_of(self.first_file()?.0);
         let aim = Aim { from, position: from.position + bytes, fit, high_watermark: self.high_watermark };
-        // A repair may be writing the file.
-        let is_possible = self.growing.is_none() && from.offset < self.high_watermark;
+        // A repair may be writing the file, or may have put it before the segment that has the log's one cut.
+        let is_repaired = self.growing.is_some() || self.cut().is_some_and(|cut| cut != from);
+        let is_possible = !is_repaired && from.offset < self.high_watermark;
         (is_possible && self.head.fruitless != Some(aim)).then_some(aim)
     }
 
@@ -206,6 +207,7 @@ impl PartitionLog {
         }
         self.holes.trim_files(cut.offset);
         self.head = Head { cut: Some(cut), must_free: true, fruitless: None };
+        self.sum_up();
         self.free_cut(env, search.deletion().bytes)
     }
 

@@ -153,6 +153,8 @@ struct Sums {
     data_bytes: u64,
     disk_bytes: u64,
     unused_bytes: u64,
+    /// The first batches of a sealed segment are deleted.
+    has_cut: bool,
 }
 
 /// The result of recovery, from which a log is built.
@@ -266,6 +268,7 @@ impl PartitionLog {
             data_bytes: self.sealed.iter().map(|s| s.size_bytes).sum(),
             disk_bytes: self.sealed.iter().map(SealedSegment::disk_bytes).sum(),
             unused_bytes: self.sealed.iter().map(|s| s.unused_bytes).sum(),
+            has_cut: self.sealed.iter().any(|s| !s.missing && self.cut_of(s.base_offset).position > 0),
         };
     }
 
