@@ -72,6 +72,7 @@ fn conforms(disk: &dyn Disk) {
     names_and_directories(disk);
     contents(disk);
     allocation_keeps_the_length_and_cutting_gives_it_back(disk);
+    a_freed_range_reads_as_zeros_and_has_no_blocks(disk);
     unlinked_files_stay_readable(disk);
     one_lock_at_a_time(disk);
     a_lock_whose_file_is_gone_is_told(disk);
@@ -137,6 +138,18 @@ fn allocation_keeps_the_length_and_cutting_gives_it_back(disk: &dyn Disk) {
     assert!(file.allocated_bytes().unwrap() < STEP, "cutting to the same length frees what lies beyond");
     assert_eq!(read_all(disk, "f"), b"abc");
     disk.remove_file("f").unwrap();
+}
+
+fn a_freed_range_reads_as_zeros_and_has_no_blocks(disk: &dyn Disk) {
+    const HALF: usize = 128 << 10;
+    let file = disk.open("cut", OpenMode::CreateNew).unwrap();
+    file.write_at(&vec![7; 2 * HALF], 0).unwrap();
+    file.sync_data().unwrap();
+    let before = file.allocated_bytes().unwrap();
+    file.free_range(0, HALF as u64).unwrap();
+    assert_eq!(read_all(disk, "cut"), [vec![0; HALF], vec![7; HALF]].concat());
+    assert!(file.allocated_bytes().unwrap() + HALF as u64 <= before);
+    disk.remove_file("cut").unwrap();
 }
 
 fn unlinked_files_stay_readable(disk: &dyn Disk) {

@@ -42,8 +42,14 @@ fn assert_whole(disk: &MemoryDisk, volume: &mut Volume, what: &str) {
         assert_eq!(volume.offset_at(&log, 0), Ok((records > 0).then_some(view.log_start)), "{what}");
     }
     for segment in volume.segments_to_scrub() {
-        let scrubbed = SegmentScrub::new(shared(disk), segment).step(u64::MAX).unwrap();
-        assert!(matches!(scrubbed, Scrubbed::Good(None)), "{what}: {scrubbed:?}");
+        match SegmentScrub::new(shared(disk), segment).step(u64::MAX).unwrap() {
+            Scrubbed::Good(None) => {}
+            // A power loss may take the indexes.
+            Scrubbed::Good(Some(indexes)) => {
+                assert_eq!(volume.reindex(&segment, *indexes), Ok(true), "{what}")
+            }
+            other => panic!("{what}: {other:?}"),
+        }
     }
     for log in find_logs(disk).unwrap() {
         assert_eq!(log.verify(disk).unwrap().findings, [], "{what}");
