@@ -274,6 +274,12 @@ impl Marks {
         self.inodes[index(level)]
     }
 
+    /// With fewer free bytes, logs keep closely to their size limits. This lies above the early mark of Throttle, so that
+    /// records beyond the limits do not delay producers.
+    pub fn close_fit_bytes(&self) -> u64 {
+        (self.soon_bytes[1] / 4 * 5).max(self.bytes(DiskLevel::Reclaim).exit)
+    }
+
     /// True if the level is due because the disk fills fast. A level that was entered already (`already`) is
     /// left at twice its time.
     pub(super) fn soon(

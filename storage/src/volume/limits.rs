@@ -58,12 +58,11 @@ impl Entry {
 impl Volume {
     /// The precision of size limits now. `None` while the feature level allows no cuts.
     pub(super) fn fit(&self) -> Option<Fit> {
-        let reclaim = self.marks().bytes(DiskLevel::Reclaim);
         let fit = match self.ledger.free() {
             // A drill only pretends that room is short, and must not delete records.
             _ if self.sensor.running().is_some() => Fit::Loose,
-            free if free < reclaim.enter => Fit::Within,
-            free if free < reclaim.exit => Fit::Close,
+            free if free < self.marks().bytes(DiskLevel::Reclaim).enter => Fit::Within,
+            free if free < self.marks().close_fit_bytes() => Fit::Close,
             _ => Fit::Loose,
         };
         self.feature_level().has(Feature::CutSegments).then_some(fit)

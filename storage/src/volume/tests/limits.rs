@@ -149,6 +149,17 @@ fn a_cut_leaves_records_that_are_not_committed_or_not_replicated() {
 }
 
 #[test]
+fn the_less_room_a_volume_has_the_closer_a_log_keeps_to_its_limit() {
+    for (free_percent, kept) in [(27, 20), (23, 10), (13, 9)] {
+        let mut worker = filled(FeatureLevel::NEWEST, 1, 20);
+        worker.configure(&limited(LIMIT));
+        worker.disk.take_bytes(worker.disk.available_bytes() - 32 * MIB / 100 * free_percent);
+        worker.ticks(5);
+        assert_eq!(worker.log(0).log_start, offset(20 - kept), "{free_percent} % free");
+    }
+}
+
+#[test]
 fn a_drill_deletes_no_batch_that_would_stay_without_it() {
     let mut worker = Worker::start(&disk(), TICK, 1, &limited(LIMIT));
     (0..20).for_each(|_| worker.produce(0, &batch_of(1, RECORD)).unwrap());
