@@ -1,5 +1,5 @@
 //! `scripts/setup` on machines without some tools. Before anything compiles, it must name the missing tools
-//! and the commands that install them.
+//! and the commands that install them. Also the functions with which `scripts/test` counts results and skips.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -101,5 +101,54 @@ fn libclang_is_told_from_its_neighbours() {
         let found =
             Command::new("bash").args(["-c", function, "-"]).arg(&script).arg(&folder).status().unwrap();
         assert_eq!(found.code(), Some(i32::from(!is_there)), "{file:?}");
+    }
+}
+
+/// Runs bash with the functions of `tests/suite/runner`.
+fn with_runner(commands: &str, log: &Path) -> (Option<i32>, String) {
+    let runner = Path::new(env!("CARGO_MANIFEST_DIR")).join("suite/runner");
+    let script = format!(r#"set -uo pipefail; . "$1"; {commands}"#);
+    let output = Command::new("bash").args(["-c", &script, "-"]).arg(runner).arg(log).output().unwrap();
+    (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
+/// The word is in two parts, so that the output of a failed test does not count as a skip.
+fn skip_line(name: &str) -> String {
+    format!("    {}PED {name}: no root\n", "SKIP")
+}
+
+#[test]
+fn a_skip_is_allowed_only_if_the_list_names_it() {
+    let scratch = Scratch::new().unwrap();
+    let log = scratch.root().join("tests.log");
+    let list = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("suite/skips.txt")).unwrap();
+    let mut entries = list.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(": "));
+    let (listed, _reason) = entries.next().unwrap();
+    for (text, status) in [
+        ("test a ... ok\n".to_owned(), 0),
+        (skip_line(listed), 0),
+        (skip_line(listed) + &skip_line("another"), 1),
+        (skip_line(&format!("{listed}-too")), 1),
+    ] {
+        std::fs::write(&log, text).unwrap();
+        let (code, said) = with_runner(r#"skips_are_listed "$2""#, &log);
+        assert_eq!((code, said.contains("does not allow")), (Some(status), status == 1), "{said}");
+    }
+}
+
+#[test]
+fn both_runners_are_counted_alike_and_a_crash_counts_as_a_failure() {
+    let scratch = Scratch::new().unwrap();
+    let log = scratch.root().join("tests.log");
+    let nextest = "     Summary [ 1.0s] 7 tests run: 5 passed (1 slow), 1 failed, 1 timed out, 9 skipped\n";
+    let libtest = "test result: ok. 4 passed; 0 failed; 0 ignored\ntest result: FAILED. 1 passed; 2 failed; 0 ignored\n";
+    for (counter, text, counted) in [
+        ("count_nextest", nextest.to_owned() + &skip_line("a"), "4 2"),
+        ("count_libtest", libtest.to_owned() + &skip_line("a"), "4 2"),
+        ("count_nextest", String::new(), "0 1"),
+    ] {
+        std::fs::write(&log, text).unwrap();
+        let commands = format!(r#"passed=0 failed=0; {counter} "$2" 101; echo "$passed $failed""#);
+        assert_eq!(with_runner(&commands, &log).1.trim(), counted, "{counter}");
     }
 }

@@ -145,6 +145,20 @@ fn what_documents_point_at_exists() {
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
+/// After a test was renamed, its old name would take nothing out of the quick suite, and give nothing to the full one.
+#[test]
+fn each_name_in_the_list_of_long_tests_is_a_test_or_a_module() {
+    let list = std::fs::read_to_string(root().join("tests/suite/long.txt")).expect("the list");
+    let sources: String = texts().filter(|(path, _)| path.ends_with(".rs")).map(|(_, text)| text).collect();
+    for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let (part, name) = line.split_once(' ').expect("a part and a name");
+        assert!(["long", "seeds", "monitoring"].contains(&part), "{line}: no such part");
+        let last = name.trim_end_matches(':').rsplit("::").next().unwrap_or_default();
+        let exists = sources.contains(&format!("fn {last}")) || sources.contains(&format!("mod {last};"));
+        assert!(exists, "{line}: no such test");
+    }
+}
+
 /// Returns the targets of Markdown links into the repository, without their anchors.
 fn links(text: &str) -> Vec<String> {
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());

@@ -48,7 +48,8 @@ impl Batches {
             ));
         }
         match self.max_timestamp_ms {
-            Some(max) if self.begin == 0 && max != seal.max_timestamp_ms => Some(format!(
+            // After a truncation the greatest timestamp may be that of a batch that is gone. A search only begins earlier then.
+            Some(max) if max > seal.max_timestamp_ms => Some(format!(
                 "the greatest timestamp is {} in the seal, but {max} in the log",
                 seal.max_timestamp_ms
             )),
@@ -72,7 +73,7 @@ impl Batches {
                 }
                 IndexKind::Times => {
                     let max = self.times.get(&value).copied().flatten();
-                    max.is_some_and(|max| u64::try_from(max).is_ok_and(|max| max == key))
+                    max.is_some_and(|max| i128::from(max) <= i128::from(key))
                 }
             };
             if !fits {

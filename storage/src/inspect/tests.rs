@@ -133,6 +133,26 @@ fn what_a_volume_leaves_is_sound() {
 }
 
 #[test]
+fn a_log_that_was_truncated_and_went_on_with_earlier_times_is_sound() {
+    let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
+    let settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(3), VolumeId([2; 16]));
+    let (mut volume, _) = Volume::open(Arc::new(disk.clone()), settings, NOW, WALL_MS).unwrap();
+    let small = LogSettings { segment_bytes_max: 64 * 1024, ..LogSettings::default() };
+    volume.create_partition(partition(), small, NOW).unwrap();
+    let append = |volume: &mut Volume, timestamp_ms| {
+        let mut builder = BatchBuilder::new(Compression::None);
+        builder.push(&NewRecord { value: Some(&[7; 5000]), timestamp_ms, ..NewRecord::default() }).unwrap();
+        volume.append_as_leader(&partition(), builder.build().unwrap(), LeaderEpoch(1), NOW, WALL_MS).unwrap();
+    };
+    [1, 9000].into_iter().for_each(|time| append(&mut volume, time));
+    volume.truncate_tail(&partition(), Offset::new(1).unwrap()).unwrap();
+    (2..30).for_each(|time| append(&mut volume, time));
+    assert_eq!(volume.offset_at(&partition(), 25), Ok(Offset::new(24).ok()));
+    volume.close(WALL_MS).unwrap();
+    assert_eq!(the_log(&disk).verify(&disk).unwrap().findings, []);
+}
+
+#[test]
 fn damage_is_found_and_named() {
     let logs = the_log(&written()).base_offsets;
     let path = |number: usize, kind| path_of(&dir(), logs[number], kind);
