@@ -228,6 +228,7 @@ fn topic_in_0_1(topic: &v1::TopicInfo) -> Cow<'_, v1::TopicInfo> {
         segment_ms: 0,
         fail_when_full: false,
         needs_keys: false,
+        retention_topic_bytes: 0,
         ..config
     });
     if config == topic.config {
@@ -354,6 +355,7 @@ mod tests {
         let before = image.digest();
 
         let config = v1::TopicConfig { segment_ms: 1, fail_when_full: true, needs_keys: true, ..plain };
+        let config = v1::TopicConfig { retention_topic_bytes: 1, ..config };
         image.spus.insert(SpuId(1), v1::SpuInfo { kafka_address: "a:1".to_owned(), ..spu });
         image.topics.insert(TopicId([1; 16]), v1::TopicInfo { config: Some(config), ..known.clone() });
         assert_eq!(image.digest(), before, "these fields are later");

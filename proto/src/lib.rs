@@ -17,6 +17,7 @@ pub mod invalid;
 pub mod methods;
 pub mod parts;
 pub mod reasons;
+pub mod share;
 pub mod status;
 pub mod steady;
 
