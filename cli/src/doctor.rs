@@ -3,6 +3,7 @@
 
 mod certificates;
 mod disks;
+mod limits;
 mod local;
 mod machine;
 mod reach;

@@ -6,6 +6,7 @@ use futures::{StreamExt as _, stream};
 use plimsoll_client::{Client, ListOffsetsResponse, PartitionId};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
+use plimsoll_proto::share::share;
 use serde::Serialize;
 
 /// Number of partitions that are asked at the same time.
@@ -29,6 +30,8 @@ pub(crate) struct Keeps {
     pub(crate) since_ms: Option<i64>,
     /// Size that each partition keeps.
     pub(crate) bytes: Option<u64>,
+    /// Size that all partitions together keep.
+    pub(crate) topic_bytes: Option<u64>,
 }
 
 /// All records of a topic, and those that it would lose.
@@ -56,8 +59,10 @@ pub(crate) async fn loss(client: &Client, host: &Host, topic: &str, keeps: Keeps
         host.clock.timeout(ANSWER_MAX, asked).await.ok().and_then(Result::ok)
     };
     let answers = stream::iter(0..u32::try_from(partitions).unwrap_or(u32::MAX)).map(ask);
-    let add = |loss: Loss, ends: Option<ListOffsetsResponse>| async move { loss.and(ends.as_ref(), keeps) };
-    answers.buffer_unordered(AT_ONCE).fold(Loss::default(), add).await
+    let answers: Vec<Option<ListOffsetsResponse>> = answers.buffer_unordered(AT_ONCE).collect().await;
+    let shared = keeps.topic_bytes.map(|limit| share(limit, answers.iter().flatten().map(|ends| ends.bytes)));
+    let keeps = Keeps { bytes: keeps.bytes.into_iter().chain(shared).min(), ..keeps };
+    answers.iter().fold(Loss::default(), |loss, ends| loss.and(ends.as_ref(), keeps))
 }
 
 impl Loss {
@@ -133,7 +138,8 @@ mod tests {
 
     #[test]
     fn what_is_too_old_and_what_is_too_much_goes() {
-        let (age, size) = (Keeps { since_ms: Some(1), bytes: None }, |bytes| Keeps { since_ms: None, bytes });
+        let (age, size) =
+            (Keeps { since_ms: Some(1), ..Keeps::default() }, |bytes| Keeps { bytes, ..Keeps::default() });
         for (keeps, ends, lost) in [
             (age, ends(10, 110, 1000, Some(60)), (50, 500)),
             (age, ends(10, 110, 1000, None), (100, 1000)),

@@ -27,6 +27,7 @@ mod interrupts;
 mod known;
 mod lags;
 mod latency;
+mod limits;
 mod log;
 mod loss;
 mod maintenance;

@@ -43,6 +43,8 @@ struct Row {
     retention_ms: Option<u64>,
     /// Limit of each partition; absent if there is none.
     retention_bytes: Option<u64>,
+    /// Limit of all partitions together; absent if there is none.
+    retention_topic_bytes: Option<u64>,
     on_pressure: &'static str,
     min_retention_ms: Option<u64>,
 }
@@ -55,6 +57,7 @@ impl From<TopicInfo> for Row {
             topic: info.name,
             retention_ms: some(config.retention_ms),
             retention_bytes: some(config.retention_bytes),
+            retention_topic_bytes: some(config.retention_topic_bytes),
             on_pressure: crate::topic::pressure_name(config.on_pressure()),
             min_retention_ms: some(config.min_retention_ms),
         }
@@ -86,10 +89,15 @@ async fn show(args: RetentionShowArgs, host: &Host) -> Outcome {
                     row.retention_bytes.map_or_else(|| "forever".to_owned(), |b| ByteSize(b).to_string()),
                     row.on_pressure.to_owned(),
                     time(row.min_retention_ms, "-"),
+                    row.retention_topic_bytes
+                        .map_or_else(|| "forever".to_owned(), |b| ByteSize(b).to_string()),
                 ]
             })
             .collect();
-        table(&["topic", "kept for", "of each partition", "on pressure", "never below"], &rows)
+        table(
+            &["topic", "kept for", "of each partition", "on pressure", "never below", "of the whole topic"],
+            &rows,
+        )
     })?;
     known.end()
 }

@@ -99,6 +99,7 @@ pub(crate) struct Topic {
     min_in_sync: u32,
     retention_ms: Option<u64>,
     retention_bytes: Option<u64>,
+    retention_topic_bytes: Option<u64>,
     segment_bytes: Option<u64>,
     batch_bytes_max: Option<u32>,
     flush: &'static str,
@@ -283,6 +284,7 @@ impl From<TopicInfo> for Topic {
             min_in_sync: config.min_in_sync,
             retention_ms: some(config.retention_ms),
             retention_bytes: some(config.retention_bytes),
+            retention_topic_bytes: some(config.retention_topic_bytes),
             segment_bytes: some(config.segment_bytes),
             batch_bytes_max: (config.batch_bytes_max > 0).then_some(config.batch_bytes_max),
             flush: match config.flush() {
@@ -331,15 +333,13 @@ fn list_table(topics: &Many, wide: bool) -> String {
 
 /// Describes how long and how much is kept.
 fn kept(topic: &Topic) -> String {
-    match (topic.retention_ms, topic.retention_bytes) {
-        (None, None) => "forever".to_owned(),
-        (Some(ms), None) => Span(std::time::Duration::from_millis(ms)).to_string(),
-        (None, Some(bytes)) => format!("{} a partition", ByteSize(bytes)),
-        (Some(ms), Some(bytes)) => {
-            let age = Span(std::time::Duration::from_millis(ms));
-            format!("{age} or {} a partition", ByteSize(bytes))
-        }
-    }
+    let limits = [
+        topic.retention_ms.map(|ms| Span(std::time::Duration::from_millis(ms)).to_string()),
+        topic.retention_bytes.map(|bytes| format!("{} a partition", ByteSize(bytes))),
+        topic.retention_topic_bytes.map(|bytes| format!("{} in all", ByteSize(bytes))),
+    ];
+    let limits: Vec<String> = limits.into_iter().flatten().collect();
+    if limits.is_empty() { "forever".to_owned() } else { limits.join(" or ") }
 }
 
 fn describe_table(topic: &Topic) -> String {

@@ -12,6 +12,7 @@ use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
 use crate::given;
 use crate::known;
+use crate::limits;
 use crate::loss::{self, Keeps, Loss};
 use crate::topic::{self, Flush, Pressure, milliseconds, pressure_name};
 use crate::typed::Typed;
@@ -30,6 +31,9 @@ pub(crate) struct AlterArgs {
     /// Size that each partition keeps, such as 10GiB, or forever
     #[arg(long, value_parser = kept_size)]
     retention_bytes: Option<Kept<ByteSize>>,
+    /// Size that all partitions together keep, counting one copy, such as 200GiB, or forever
+    #[arg(long, value_parser = kept_size)]
+    retention_topic_bytes: Option<Kept<ByteSize>>,
     /// Size of a segment, from the next one on; 0 for the node's default
     #[arg(long)]
     segment_bytes: Option<ByteSize>,
@@ -66,6 +70,9 @@ pub(crate) struct RetentionArgs {
     /// Size that each partition keeps, such as 10GiB, or forever
     #[arg(long, value_name = "SIZE", value_parser = kept_size)]
     bytes: Option<Kept<ByteSize>>,
+    /// Size that all partitions together keep, counting one copy, such as 200GiB, or forever
+    #[arg(long, value_name = "SIZE", value_parser = kept_size)]
+    topic_bytes: Option<Kept<ByteSize>>,
     /// Records that a filling disk may delete before they expire
     #[arg(long, value_enum)]
     on_pressure: Option<Pressure>,
@@ -85,6 +92,7 @@ impl From<RetentionArgs> for AlterArgs {
             min_in_sync: None,
             retention: args.retention,
             retention_bytes: args.bytes,
+            retention_topic_bytes: args.topic_bytes,
             segment_bytes: None,
             batch_bytes_max: None,
             flush: None,
@@ -123,6 +131,16 @@ pub(crate) struct AddPartitionsArgs {
 enum Kept<T> {
     Limit(T),
     ForEver,
+}
+
+impl Kept<ByteSize> {
+    /// The limit as the controllers take it.
+    fn bytes(self) -> u64 {
+        match self {
+            Self::Limit(size) => size.0,
+            Self::ForEver => 0,
+        }
+    }
 }
 
 fn kept_time(text: &str) -> Result<Kept<Span>, String> {
@@ -168,6 +186,7 @@ pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
     }
     let client = args.connect.connect(host).await?;
     let admin = client.admin();
+    admin.check_topic_limit(request.retention_topic_bytes.unwrap_or(0)).await?;
     // If one of several topics does not exist, alter none. Also count the records that will be deleted while
     // they still exist.
     let mut found = Vec::new();
@@ -182,6 +201,7 @@ pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
         found.push((before, loss));
     }
     let (mut altered, mut said, mut losses, mut undos) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut configs = Vec::new();
     for (at, (name, (before, loss))) in args.names.iter().zip(found).enumerate() {
         let request = AlterTopicRequest { name: name.clone(), ..request.clone() };
         let after = match args.change.dry_run {
@@ -191,12 +211,14 @@ pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
                 Err(error) => return Err(topic::after(error.into(), "altered", &args.names[..at])),
             },
         };
+        configs.push((name.clone(), after));
         let changes = differences(&before, &after);
         said.push(format!("topic {name}: {}", told(&changes)));
         losses.extend(loss.as_ref().map(|loss| (name, deletes(loss, &before, &after))));
         undos.extend(undo(name, &before, &after));
         altered.push(Altered { topic: name.clone(), changes, loss });
     }
+    limits::warn(&client, &configs).await;
     let said = said.join("; ");
     let (would, done) = (format!("alter {said}"), format!("altered {said}"));
     let losses: Vec<String> = match args.names.as_slice() {
@@ -238,10 +260,8 @@ fn request(args: &AlterArgs) -> Result<AlterTopicRequest, Failure> {
             Kept::Limit(span) => milliseconds(span),
             Kept::ForEver => 0,
         }),
-        retention_bytes: args.retention_bytes.map(|kept| match kept {
-            Kept::Limit(size) => size.0,
-            Kept::ForEver => 0,
-        }),
+        retention_bytes: args.retention_bytes.map(Kept::bytes),
+        retention_topic_bytes: args.retention_topic_bytes.map(Kept::bytes),
         segment_bytes: args.segment_bytes.map(|size| size.0),
         flush_interval_ms: args.flush_interval.map(milliseconds),
         min_retention_ms: args.min_retention.map(milliseconds),
@@ -263,6 +283,7 @@ fn planned(before: &TopicConfig, request: &AlterTopicRequest) -> TopicConfig {
     after.min_in_sync = request.min_in_sync.unwrap_or(after.min_in_sync);
     after.retention_ms = request.retention_ms.unwrap_or(after.retention_ms);
     after.retention_bytes = request.retention_bytes.unwrap_or(after.retention_bytes);
+    after.retention_topic_bytes = request.retention_topic_bytes.unwrap_or(after.retention_topic_bytes);
     after.segment_bytes = request.segment_bytes.unwrap_or(after.segment_bytes);
     after.flush = request.flush.unwrap_or(after.flush);
     after.flush_interval_ms = request.flush_interval_ms.unwrap_or(match after.flush() {
@@ -280,7 +301,8 @@ fn keeps_less(before: &TopicConfig, after: &TopicConfig, now_ms: u64) -> Option<
     let age = lowered(before.retention_ms, after.retention_ms)
         .map(|ms| i64::try_from(now_ms.saturating_sub(ms)).unwrap_or(i64::MAX));
     let bytes = lowered(before.retention_bytes, after.retention_bytes);
-    (age.is_some() || bytes.is_some()).then_some(Keeps { since_ms: age, bytes })
+    let topic_bytes = lowered(before.retention_topic_bytes, after.retention_topic_bytes);
+    Some(Keeps { since_ms: age, bytes, topic_bytes }).filter(|keeps| *keeps != Keeps::default())
 }
 
 /// The new limit if it is lower than the old one; 0 stands for no limit.
@@ -305,18 +327,25 @@ fn deletes(loss: &Loss, before: &TopicConfig, after: &TopicConfig) -> String {
         .map(|ms| format!("records older than {}", Span(std::time::Duration::from_millis(ms))));
     let size = lowered(before.retention_bytes, after.retention_bytes)
         .map(|bytes| format!("the oldest records of each partition beyond {}", ByteSize(bytes)));
-    let later: Vec<String> = age.into_iter().chain(size).collect();
+    let whole = lowered(before.retention_topic_bytes, after.retention_topic_bytes).map(|bytes| {
+        format!("the oldest records of the largest partitions beyond {} in all", ByteSize(bytes))
+    });
+    let later: Vec<String> = age.into_iter().chain(size).chain(whole).collect();
     format!("{text}; later: {}", later.join(", and "))
 }
 
 /// Each setting as the name of its flag and its value.
-fn shown(config: &TopicConfig) -> [(&'static str, String); 9] {
+fn shown(config: &TopicConfig) -> [(&'static str, String); 10] {
     let span = |ms: u64| Span(std::time::Duration::from_millis(ms)).to_string();
     let limit = |value: u64, text: String| if value == 0 { "forever".to_owned() } else { text };
     [
         ("min-in-sync", config.min_in_sync.to_string()),
         ("retention", limit(config.retention_ms, span(config.retention_ms))),
         ("retention-bytes", limit(config.retention_bytes, config.retention_bytes.to_string())),
+        (
+            "retention-topic-bytes",
+            limit(config.retention_topic_bytes, config.retention_topic_bytes.to_string()),
+        ),
         ("segment-bytes", config.segment_bytes.to_string()),
         ("flush", config.flush().as_str_name().trim_start_matches("FLUSH_POLICY_").to_lowercase()),
         ("flush-interval", span(config.flush_interval_ms)),
@@ -346,13 +375,15 @@ fn undo(name: &str, before: &TopicConfig, after: &TopicConfig) -> Option<Typed> 
 pub(crate) async fn add_partitions(args: AddPartitionsArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
     let admin = client.admin();
-    let before = admin.describe_topic(args.name.clone()).await?.partitions.len();
+    let topic = admin.describe_topic(args.name.clone()).await?;
+    let before = topic.partitions.len();
     if !args.change.dry_run {
         admin.add_partitions(args.name.clone(), args.to).await?;
         let image = client.metadata();
         if let Some(grown) = image.topic_by_name(&args.name) {
             topic::copies::tell(&image, grown, before);
         }
+        limits::warn(&client, &[(args.name.clone(), topic.config.unwrap_or_default())]).await;
     } else if usize::try_from(args.to).unwrap_or(usize::MAX) < before {
         let why =
             format!("INVALID_ARGUMENT: the topic has {before} partitions; it can have more, but never fewer");
@@ -429,7 +460,7 @@ mod tests {
             retention_bytes,
             ..Default::default()
         };
-        let keeps = |since_ms, bytes| Some(Keeps { since_ms, bytes });
+        let keeps = |since_ms, bytes| Some(Keeps { since_ms, bytes, topic_bytes: None });
         for (before, after, expected) in [
             (config(0, 0), config(60_000, 0), keeps(Some(40_000), None)),
             (config(90_000, 0), config(60_000, 0), keeps(Some(40_000), None)),

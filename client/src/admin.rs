@@ -45,8 +45,8 @@ use crate::refusal::{Outcome, Refusal};
 /// ```
 #[derive(Clone, Debug)]
 pub struct Admin {
-    client: Client,
-    timeout: Duration,
+    pub(crate) client: Client,
+    pub(crate) timeout: Duration,
 }
 
 /// Time for one attempt. After that the other controllers are asked.
@@ -92,12 +92,14 @@ impl Admin {
     ///
     /// # Errors
     /// `TOPIC_EXISTS`, `INVALID_TOPIC`, `INVALID_ARGUMENT`: correct the request. `NO_PLACEMENT`: too few
-    /// storage nodes, or none with room. `CONTROLLER_DISK`, `NO_QUORUM`: retry later.
+    /// storage nodes, or none with room. `CONTROLLER_DISK`, `NO_QUORUM`: retry later. `FEATURE_DISABLED`: see
+    /// [`Admin::check_topic_limit`].
     pub async fn create_topic(
         &self,
         name: impl Into<String>,
         config: v1::TopicConfig,
     ) -> Result<TopicId, AdminError> {
+        self.check_topic_limit(config.retention_topic_bytes).await?;
         let request = v1::CreateTopicRequest { name: name.into(), config: Some(config) };
         let mut unknown = false;
         let sent = request.clone();

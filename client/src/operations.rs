@@ -13,7 +13,9 @@ impl Admin {
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC`, `INVALID_ARGUMENT`: correct the request. `CONTROLLER_DISK`, `NO_QUORUM`: retry later.
+    /// `FEATURE_DISABLED`: see [`Admin::check_topic_limit`].
     pub async fn alter_topic(&self, request: v1::AlterTopicRequest) -> Result<v1::TopicConfig, AdminError> {
+        self.check_topic_limit(request.retention_topic_bytes.unwrap_or(0)).await?;
         let altered = self
             .call(&mut false, move |mut admin| {
                 let request = request.clone();

@@ -55,6 +55,14 @@ impl FeatureLevel {
         Err(Box::new(ErrorDetail::not_written(Reason::FeatureDisabled, text)))
     }
 
+    /// Checks that a topic may get this limit for all its partitions together. Every level allows 0, which is no limit.
+    ///
+    /// # Errors
+    /// As [`FeatureLevel::require`].
+    pub fn allow_topic_limit(self, bytes: u64) -> Result<(), Box<ErrorDetail>> {
+        if bytes == 0 { Ok(()) } else { self.require(Feature::TopicSizeLimit) }
+    }
+
     /// The features that this level lacks and `higher` has.
     pub fn gains(self, higher: Self) -> impl Iterator<Item = Feature> {
         Feature::ALL.iter().copied().filter(move |feature| !self.has(*feature) && higher.has(*feature))

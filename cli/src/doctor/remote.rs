@@ -80,6 +80,8 @@ impl Remote {
             }
         }
         self.checks.extend(super::shared::checks(status));
+        let topics: Vec<_> = client.metadata().topics.values().cloned().collect();
+        self.checks.extend(super::limits::checks(&topics, status));
         for finding in &looked.findings {
             let (name, found) = (finding.code.to_owned(), finding.summary.clone());
             let remedy = format!("{}; `plimsoll health explain {}`", finding.next, finding.code);
@@ -95,8 +97,7 @@ impl Remote {
         self.clock(host, &looked.events);
         self.keep("findings", &looked.findings);
         self.keep("status", &crate::cluster::Status::from(looked.status));
-        let topics: Vec<crate::topic::Topic> =
-            client.metadata().topics.values().cloned().map(Into::into).collect();
+        let topics: Vec<crate::topic::Topic> = topics.into_iter().map(Into::into).collect();
         self.keep("topics", &topics);
         let events: Vec<crate::events::Event> = looked.events.into_iter().map(Into::into).collect();
         self.keep("events", &events);

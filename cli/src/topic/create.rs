@@ -13,6 +13,7 @@ use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
 use crate::given;
+use crate::limits;
 use crate::output::say;
 use crate::typed::Typed;
 
@@ -40,6 +41,9 @@ pub(crate) struct CreateArgs {
     /// Size that each partition keeps, such as 10GiB; without it, there is no limit
     #[arg(long, value_parser = given::size)]
     retention_bytes: Option<ByteSize>,
+    /// Size that all partitions together keep, counting one copy, such as 200GiB; without it, there is no limit
+    #[arg(long, value_parser = given::size)]
+    retention_topic_bytes: Option<ByteSize>,
     /// Size of a segment; without it, the node's default
     #[arg(long, value_parser = given::size)]
     segment_bytes: Option<ByteSize>,
@@ -119,6 +123,8 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
     let config = config(&args)?;
     let client = args.connect.connect(host).await?;
     check_names(&client, &args.names)?;
+    client.admin().check_topic_limit(config.retention_topic_bytes).await?;
+    let configs: Vec<_> = args.names.iter().map(|name| (name.clone(), config)).collect();
     let what = |partitions: usize, replicas: u32| {
         let topics = if args.names.len() == 1 { "topic" } else { "topics" };
         format!("{topics} {} with {partitions} partitions of {replicas} replicas", args.names.join(" "))
@@ -126,6 +132,7 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
     let undo = Typed::new("topic delete", &args.names.iter().map(String::as_str).collect::<Vec<_>>());
     if args.change.dry_run {
         let replicas = copies::planned(&client.metadata(), config)?;
+        limits::warn(&client, &configs).await;
         let partitions = usize::try_from(args.partitions).unwrap_or(usize::MAX);
         let would = format!("create {}", what(partitions, replicas));
         return Change::new(args.change, would, "").undo(undo).print(args.change);
@@ -145,6 +152,7 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
             Err(error) => return Err(after(error.into(), "created", &args.names[..topics.len()])),
         }
     }
+    limits::warn(&client, &configs).await;
     let shape = topics.first().map_or((0, 0), |topic| (topic.partitions.len(), topic.replicas));
     let done = format!("created {}", what(shape.0, shape.1));
     match topics.pop() {
@@ -179,6 +187,7 @@ fn config(args: &CreateArgs) -> Result<TopicConfig, Failure> {
         min_in_sync: args.min_in_sync.unwrap_or(0),
         retention_ms: args.retention.map_or(0, milliseconds),
         retention_bytes: args.retention_bytes.map_or(0, |size| size.0),
+        retention_topic_bytes: args.retention_topic_bytes.map_or(0, |size| size.0),
         segment_bytes: args.segment_bytes.map_or(0, |size| size.0),
         flush: FlushPolicy::from(args.flush).into(),
         flush_interval_ms: match args.flush {

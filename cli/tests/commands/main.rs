@@ -22,5 +22,6 @@ mod script;
 mod surroundings;
 mod taken_at_its_word;
 mod terminal;
+mod topic_limits;
 mod undo;
 mod unreachable;

@@ -5,12 +5,14 @@
 /// ```
 /// use plimsoll_client::{FlushPolicy, TopicConfig};
 ///
-/// // A week, and on disk before anything is acknowledged. The rest takes the controllers' defaults.
+/// // A week, at most 200 GiB in all partitions together, and on disk before anything is acknowledged. The rest takes
+/// // the controllers' defaults.
 /// let config = TopicConfig {
 ///     partitions: 12,
 ///     replicas: 3,
 ///     min_in_sync: 2,
 ///     retention_ms: 7 * 24 * 3_600_000,
+///     retention_topic_bytes: 200 << 30,
 ///     flush: FlushPolicy::Ack.into(),
 ///     ..TopicConfig::default()
 /// };

@@ -31,6 +31,7 @@ pub fn altered(
     next.min_in_sync = request.min_in_sync.unwrap_or(next.min_in_sync);
     next.retention_ms = request.retention_ms.unwrap_or(next.retention_ms);
     next.retention_bytes = request.retention_bytes.unwrap_or(next.retention_bytes);
+    next.retention_topic_bytes = request.retention_topic_bytes.unwrap_or(next.retention_topic_bytes);
     next.segment_bytes = request.segment_bytes.unwrap_or(next.segment_bytes);
     next.flush_interval_ms = request.flush_interval_ms.unwrap_or(next.flush_interval_ms);
     next.min_retention_ms = request.min_retention_ms.unwrap_or(next.min_retention_ms);
@@ -122,6 +123,7 @@ fn differences(from: &v1::TopicConfig, to: &v1::TopicConfig) -> String {
             ("min_in_sync", config.min_in_sync.to_string()),
             ("retention_ms", config.retention_ms.to_string()),
             ("retention_bytes", config.retention_bytes.to_string()),
+            ("retention_topic_bytes", config.retention_topic_bytes.to_string()),
             ("segment_bytes", config.segment_bytes.to_string()),
             ("flush", config.flush().as_str_name().trim_start_matches("FLUSH_POLICY_").to_lowercase()),
             ("flush_interval_ms", config.flush_interval_ms.to_string()),

@@ -22,6 +22,10 @@ pub(super) async fn alter(
         let view = shared.current().await?;
         let (id, topic) = view.state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
         let config = altered(&topic.config, &request).map_err(|error| answer::invalid(error.to_string()))?;
+        view.state
+            .feature_level()
+            .allow_topic_limit(config.retention_topic_bytes)
+            .map_err(|detail| *detail)?;
         if config == topic.config {
             let version = view.state.version().0;
             return Ok(v1::AlterTopicResponse { config: Some(config), version });

@@ -9,6 +9,8 @@ use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, SpuId, TopicId,
 use plimsoll_proto::v1;
 
 use super::cluster_time::ClockHeard;
+use super::topic_sizes::{Report, TopicSizes};
+use crate::cluster::ClusterState;
 use crate::election::VolumeLevels;
 use crate::placement::Facts;
 
@@ -50,6 +52,7 @@ pub(super) struct FactsTable {
     heard: Arc<Mutex<BTreeMap<SpuId, Heard>>>,
     waiting: Arc<Mutex<BTreeMap<SpuId, Waiting>>>,
     rivals: Arc<Mutex<BTreeMap<SpuId, Rival>>>,
+    topic_sizes: Arc<Mutex<TopicSizes>>,
 }
 
 impl FactsTable {
@@ -74,6 +77,16 @@ impl FactsTable {
         if let Some(heard) = self.lock().get_mut(&spu).filter(|heard| heard.incarnation == incarnation) {
             heard.volumes = volumes;
         }
+    }
+
+    /// Notes the sizes of topics in a heartbeat, and returns the shares for its answer.
+    pub(super) fn shares(
+        &self,
+        state: &ClusterState,
+        report: Report<'_>,
+        now: Duration,
+    ) -> Vec<v1::TopicShare> {
+        self.topic_sizes.lock().unwrap_or_else(PoisonError::into_inner).exchange(state, report, now)
     }
 
     pub(super) fn note_rival(&self, spu: SpuId, address: String, at: Duration) {

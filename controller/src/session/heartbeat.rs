@@ -10,6 +10,7 @@ use tonic::{Status, Streaming};
 use super::cluster_time::ClockHeard;
 use super::facts::Heard;
 use super::shared::Shared;
+use super::topic_sizes::Report;
 use super::{answer, request};
 use crate::liveness::Event;
 use crate::raft_runtime::View;
@@ -55,14 +56,31 @@ impl HeartbeatStream {
         let error = self.accept(at, &view, &heartbeat).err();
         self.ended = error.is_some();
         let agreed_ms = self.shared.time.borrow().agreed_ms(at);
+        let topic_shares =
+            if self.ended { Vec::new() } else { self.shares(at, &view, &heartbeat, agreed_ms) };
         v1::HeartbeatResponse {
             sequence: heartbeat.sequence,
             error,
+            topic_shares,
             controller_term: view.term,
             cluster_time_ms: agreed_ms.unwrap_or(0),
             cluster_time_agreed: agreed_ms.is_some(),
             refused_rival: self.rival(at, &view, SpuId(heartbeat.spu_id)).unwrap_or_default(),
         }
+    }
+
+    fn shares(
+        &self,
+        at: Duration,
+        view: &View,
+        heartbeat: &v1::HeartbeatRequest,
+        agreed_ms: Option<u64>,
+    ) -> Vec<v1::TopicShare> {
+        // The delay is known only if both sides have the cluster time.
+        let now_ms = agreed_ms.filter(|_| heartbeat.running_ms > 0).unwrap_or(0);
+        let delay = Duration::from_millis(now_ms.saturating_sub(heartbeat.running_ms));
+        let report = Report { spu: SpuId(heartbeat.spu_id), delay, topics: &heartbeat.topic_sizes };
+        self.shared.facts.shares(&view.state, report, at)
     }
 
     /// Address of another process that uses the id of this node. The refused process may have become the

@@ -43,6 +43,7 @@ mod shared;
 mod status;
 #[cfg(test)]
 mod testing;
+mod topic_sizes;
 mod topics;
 
 pub use admin::AdminService;

@@ -40,6 +40,10 @@ pub(super) async fn create(
     let deadline = shared.host.clock.now().saturating_add(shared.settings.placement_wait);
     loop {
         let view = shared.current().await?;
+        view.state
+            .feature_level()
+            .allow_topic_limit(wanted.retention_topic_bytes)
+            .map_err(|detail| *detail)?;
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));
         }

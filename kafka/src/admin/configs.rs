@@ -221,6 +221,9 @@ async fn apply(
     only_check: bool,
 ) -> Result<(), Refused> {
     let change = change?;
+    // A controller of an earlier version would ignore the limit.
+    let limit = change.retention_topic_bytes.unwrap_or(0);
+    broker.image().feature_level.allow_topic_limit(limit).map_err(|detail| *detail)?;
     if only_check {
         return Ok(());
     }
@@ -233,4 +236,51 @@ async fn apply(
         .await?;
     broker.controllers.visible(altered.version).await;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::CreateTopicsRequest;
+    use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+    use plimsoll_proto::feature::{FeatureLevel, RAISE_COMMAND};
+
+    use super::*;
+    use crate::testing::{TOPIC, TestBroker};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_limit_of_a_topic_waits_for_its_feature_level() {
+        let test = TestBroker::start().await;
+        let setting = CreatableTopicConfig::default()
+            .with_name(text("plimsoll.retention.topic.bytes".to_owned()))
+            .with_value(Some(text("1000".to_owned())));
+        let topic = CreatableTopic::default()
+            .with_name(text("new".to_owned()).into())
+            .with_num_partitions(1)
+            .with_replication_factor(1)
+            .with_configs(vec![setting]);
+        let create = |only_check| {
+            let request = CreateTopicsRequest::default()
+                .with_topics(vec![topic.clone()])
+                .with_validate_only(only_check);
+            crate::admin::topics::create(&test.broker, request, 5)
+        };
+        let change = AlterTopicRequest {
+            name: TOPIC.to_owned(),
+            retention_topic_bytes: Some(1000),
+            ..Default::default()
+        };
+        for only_check in [false, true] {
+            assert_eq!(create(only_check).await.topics[0].error_code, Code::PolicyViolation.code());
+            let refused = apply(&test.broker, Ok(change.clone()), only_check).await.expect_err("level 1");
+            assert!(
+                refused.code == Code::PolicyViolation.code() && refused.message.contains(RAISE_COMMAND),
+                "{refused:?}"
+            );
+        }
+        let mut image = (*test.broker.image()).clone();
+        (image.feature_level, image.version.0) = (FeatureLevel::NEWEST, image.version.0 + 1);
+        test.broker.node.apply_metadata(image.into());
+        assert_eq!(create(true).await.topics[0].error_code, 0);
+        assert_eq!(apply(&test.broker, Ok(change), true).await, Ok(()));
+    }
 }

@@ -14,6 +14,8 @@ const SEGMENT_MS_DEFAULT: u64 = 7 * 24 * 3600 * 1000;
 
 /// Answer of a full disk to producers: `fail` is a final error, `wait` makes them try again.
 const FULL_POLICY: &str = "plimsoll.disk.full.policy";
+/// Size limit of all partitions together.
+const TOPIC_BYTES: &str = "plimsoll.retention.topic.bytes";
 
 /// Settings that have no effect here: the node decides these things itself. With the value that is reported.
 const WITHOUT_EFFECT: &[(&str, &str)] = &[
@@ -122,6 +124,7 @@ pub(crate) fn describe(config: &TopicConfig) -> Vec<Setting> {
         setting("segment.bytes", or(config.segment_bytes, SEGMENT_BYTES_DEFAULT), "1073741824", Kind::Int),
         setting("segment.ms", or(config.segment_ms, SEGMENT_MS_DEFAULT), "604800000", Kind::Long),
         setting(FULL_POLICY, when_full.to_owned(), "wait", Kind::Text),
+        setting(TOPIC_BYTES, limit(config.retention_topic_bytes), "-1", Kind::Long),
     ];
     all.extend(
         WITHOUT_EFFECT.iter().map(|(name, value)| setting(name, (*value).to_owned(), value, Kind::Text)),
@@ -143,6 +146,7 @@ pub(crate) fn set(change: &mut AlterTopicRequest, name: &str, value: Option<&str
     match name {
         "retention.ms" => change.retention_ms = Some(kept(number()?)),
         "retention.bytes" => change.retention_bytes = Some(kept(number()?)),
+        TOPIC_BYTES => change.retention_topic_bytes = Some(kept(number()?)),
         "segment.bytes" => {
             change.segment_bytes =
                 Some(positive(number()?).map_err(|()| wrong("is not a size"))?.unwrap_or(0));
@@ -188,6 +192,7 @@ pub(crate) fn complete(change: &mut AlterTopicRequest, before: &TopicConfig) {
     if change.min_retention_ms.unwrap_or(before.min_retention_ms) == KEPT_FOR_EVER_MS {
         change.on_pressure = Some(OnPressure::Refuse.into());
         (change.retention_ms, change.retention_bytes) = (Some(0), Some(0));
+        change.retention_topic_bytes = Some(0);
     }
 }
 
@@ -210,6 +215,7 @@ pub(crate) fn defaults(name: &str, config: &TopicConfig) -> AlterTopicRequest {
         name: name.to_owned(),
         retention_ms: Some(0),
         retention_bytes: Some(0),
+        retention_topic_bytes: Some(0),
         segment_bytes: Some(0),
         batch_bytes_max: Some(BATCH_BYTES_DEFAULT),
         min_retention_ms: is_compacted(config).then_some(0),
@@ -229,6 +235,7 @@ pub(crate) fn new_topic(partitions: u32, replicas: u32, mut change: AlterTopicRe
         min_in_sync: change.min_in_sync.unwrap_or(0),
         retention_ms: change.retention_ms.unwrap_or(0),
         retention_bytes: change.retention_bytes.unwrap_or(0),
+        retention_topic_bytes: change.retention_topic_bytes.unwrap_or(0),
         segment_bytes: change.segment_bytes.unwrap_or(0),
         on_pressure: change.on_pressure.unwrap_or(0),
         min_retention_ms: change.min_retention_ms.unwrap_or(0),
@@ -260,6 +267,8 @@ mod tests {
             ("retention.ms", "60000"),
             ("retention.ms", "-1"),
             ("retention.bytes", "1000"),
+            ("plimsoll.retention.topic.bytes", "200000000000"),
+            ("plimsoll.retention.topic.bytes", "-1"),
             ("segment.bytes", "1048576"),
             ("min.insync.replicas", "2"),
             ("max.message.bytes", "2000000"),
@@ -322,6 +331,8 @@ mod tests {
         let settings = [("retention.ms", "1000"), ("cleanup.policy", "compact"), ("retention.bytes", "1000")];
         let compacted = config(&settings).expect("good");
         assert!(is_compacted(&compacted));
+        let limited = config(&[(TOPIC_BYTES, "1000"), ("cleanup.policy", "compact")]).expect("good");
+        assert_eq!(limited.retention_topic_bytes, 0);
         assert_eq!((compacted.retention_ms, compacted.retention_bytes), (0, 0));
         assert_eq!(compacted.on_pressure(), OnPressure::Refuse);
         assert_eq!(defaults("t", &compacted).min_retention_ms, Some(0));

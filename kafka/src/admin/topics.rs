@@ -52,6 +52,7 @@ async fn create_one(
 ) -> Result<v1::TopicInfo, Refused> {
     let config = wanted(topic, broker.default_partitions)?;
     let image = broker.image();
+    image.feature_level.allow_topic_limit(config.retention_topic_bytes).map_err(|detail| *detail)?;
     if image.topic_by_name(&topic.name).is_some() {
         return Err(Refused::new(Code::TopicAlreadyExists, format!("topic {} exists", &*topic.name)));
     }

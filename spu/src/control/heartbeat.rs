@@ -182,6 +182,7 @@ impl Session<'_> {
             running_ms: self.lane.node.cluster_ms().unwrap_or(0),
             wall_was_ahead_ms: self.lane.node.clock_was_ahead_ms(),
             process: Some(self.lane.node.process_facts()),
+            topic_sizes: self.lane.node.topic_sizes(),
         };
         // A full queue means that the connection is stuck. The timeout for answers then ends the session.
         drop(self.out.try_send(request));
@@ -206,6 +207,7 @@ impl Session<'_> {
         }
         if let Some(sent_at) = self.sent.answered(answer.sequence) {
             node.heartbeat_answered(sent_at);
+            node.hear_shares(&answer.topic_shares, sent_at);
         }
         if !answer.refused_rival.is_empty() {
             let what = "the controllers refused another process that tried to register as this node; it has the same data directory or a copy of it; stop that process";

@@ -25,6 +25,7 @@ mod records;
 mod refusal;
 mod replica;
 mod runs;
+mod topic_limit;
 mod work;
 mod worker;
 

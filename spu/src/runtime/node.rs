@@ -36,6 +36,7 @@ use super::records::Pending;
 use super::records::offsets::GroupFloors;
 use super::refusal::Place;
 use super::replica::Replica;
+use super::topic_limit::{Shares, SizeExchange};
 use super::work::{Gate, Pulse, Routes, Shared, VolumeDoor, VolumeView};
 use super::worker::{Inbox, Worker};
 use crate::replica::Lease;
@@ -197,6 +198,7 @@ impl Node {
             memory: watch::Sender::new(Assessment::default()),
             open_files: watch::Sender::new(OpenFiles::default()),
             meter: NodeMeter::default(),
+            topic_sizes: SizeExchange::default(),
         });
         let (control, requests) = mpsc::channel(CONTROL_QUEUE);
         let log_budget = LogBudget::new();
@@ -414,6 +416,7 @@ impl Plan {
             seats,
             busy_poll: self.busy_poll.then(BusyPoll::default),
             surveyor: Surveyor::default(),
+            shares: Shares::default(),
             unfinished: false,
             retried_at: now,
             log_budget: self.log_budget,

@@ -45,6 +45,7 @@ impl Worker {
         self.unfinished = false;
         self.follow_feature_level(&image);
         self.delete_unwanted(&image, &desired);
+        self.shares.assign(desired.values().map(|wanted| (wanted.partition, wanted.config)));
         let may_exist =
             |partition: &PartitionId| desired.contains_key(partition) || self.volume.log(partition).is_some();
         self.copies.doubts.unsure.retain(|partition, _| may_exist(partition));
@@ -169,6 +170,7 @@ impl Worker {
         settings: LogSettings,
     ) -> bool {
         let (partition, info, now) = (&wanted.partition, wanted.info, self.now());
+        let settings = self.shares.limited(partition.topic_id, settings);
         if self.volume.log(partition).is_none() {
             if !self.is_registered_for(image) {
                 // First the registration must report that this node has no copy. Otherwise the controllers

@@ -21,6 +21,7 @@ use super::figures::{Meter, NodeMeter, Survey};
 use super::job::{FetchJob, Fetched, ListOffsetsJob, ProduceJob, ProduceResult};
 use super::records::offsets::{GroupFloors, ReadOffsets, StoreOffsets};
 use super::refusal::Place;
+use super::topic_limit::SizeExchange;
 use crate::replica::Lease;
 
 /// A batch in the queue of a worker.
@@ -177,6 +178,7 @@ pub(super) struct Shared {
     /// Zeros while they are not known.
     pub(super) open_files: watch::Sender<OpenFiles>,
     pub(super) meter: NodeMeter,
+    pub(super) topic_sizes: SizeExchange,
 }
 
 /// The current registration of this node.

@@ -26,6 +26,7 @@ use super::job::ControlRequest;
 use super::records::Pending;
 use super::refusal::{self, Place};
 use super::replica::{Replica, Role};
+use super::topic_limit::Shares;
 use super::work::{Pulse, QueuedProduce, Routes, Shared, VolumeView, Work};
 use crate::replica::ProposalOutcome;
 
@@ -63,6 +64,7 @@ pub(super) struct Worker {
     pub(super) busy_poll: Option<BusyPoll>,
     pub(super) disk: DiskWatch,
     pub(super) surveyor: Surveyor,
+    pub(super) shares: Shares,
     /// True if a replica could not be created or deleted, or waits before it leads. The worker then applies
     /// the metadata again soon.
     pub(super) unfinished: bool,
@@ -269,6 +271,7 @@ impl Worker {
         self.answer_late(now);
         if self.ticked_at.is_none_or(|at| now.saturating_sub(at) >= TICK) {
             self.ticked_at = Some(now);
+            self.share_topic_limits(now);
             self.tick_volume(now);
             self.tick_leaders(now);
         }

@@ -1,0 +1,149 @@
+//! The size limit of a whole topic, and the warnings about limits.
+
+#![allow(clippy::unwrap_used, reason = "a test")]
+
+use plimsoll_client::{Client, Record};
+use plimsoll_host::Host;
+use plimsoll_host::process::{Role, Server};
+use serde_json::{Value, json};
+
+use crate::process::{Folder, WAIT_MAX, block_on, free_addresses, plimsoll};
+
+const MIB: u64 = 1 << 20;
+
+/// One controller, and storage nodes of 64 MiB.
+struct Cluster {
+    _servers: Vec<Server>,
+    _folder: Folder,
+    controller: String,
+}
+
+impl Cluster {
+    fn start(name: &str, feature_level: &str, spus: u32) -> Self {
+        let (folder, controllers) = (Folder::new(name), free_addresses::<1>());
+        let members = [format!("1@{}", controllers[0])];
+        let flags = ["--bootstrap", "--feature-level", feature_level];
+        let mut servers = vec![folder.member(&members, (Role::Controller, 1), &controllers[0], &flags)];
+        for id in 1..=spus {
+            let [listen] = free_addresses();
+            let flags = ["--byte-limit", "64MiB", "--retention-check-interval", "1s"];
+            servers.push(folder.member(&controllers, (Role::Spu, id), &listen, &flags));
+        }
+        let settings = Client::builder().controllers(&controllers);
+        let alive = || servers.iter_mut().try_for_each(Server::check_alive);
+        block_on(settings.build_online(spus.try_into().unwrap(), WAIT_MAX, alive)).unwrap().unwrap();
+        let [controller] = controllers;
+        Self { _servers: servers, _folder: folder, controller }
+    }
+
+    fn ask(&self, line: &str) -> (i32, String, String) {
+        plimsoll(&format!("{line} --controller {}", self.controller).split(' ').collect::<Vec<_>>())
+    }
+
+    /// The document of a command that succeeds, and its warnings.
+    fn json(&self, line: &str) -> (Value, String) {
+        let (code, out, err) = self.ask(&format!("{line} -o json"));
+        assert_eq!(code, 0, "{line}: {out}{err}");
+        (serde_json::from_str(&out).unwrap(), err)
+    }
+
+    fn write(&self, partition: u32, bytes: u64) {
+        block_on(async {
+            let client = Client::builder().controllers([&self.controller]).build().await.unwrap();
+            let producer = client.producer("t").build().await.unwrap();
+            for _ in 0..bytes / (32 << 10) {
+                let record = Record::new(vec![b'.'; 32 << 10]).partition(partition);
+                producer.send(record).await.unwrap().await.unwrap();
+            }
+        });
+    }
+
+    /// Waits until the partitions have about these sizes.
+    fn until_sizes(&self, wanted: &[u64]) {
+        let clock = Host::real().clock;
+        let until = clock.now() + WAIT_MAX;
+        loop {
+            let (described, _) = self.json("topic describe t");
+            let partitions = described["topic"]["partitions"].as_array().unwrap();
+            let sizes: Vec<u64> =
+                partitions.iter().map(|found| found["bytes"].as_u64().unwrap_or(u64::MAX)).collect();
+            let pairs = || sizes.iter().zip(wanted);
+            assert!(
+                pairs().all(|(size, wanted)| *size >= wanted / 10 * 9),
+                "too much is gone: {sizes:?}, wanted {wanted:?}"
+            );
+            if pairs().all(|(size, wanted)| *size <= wanted / 10 * 13) {
+                return;
+            }
+            assert!(clock.now() < until, "{sizes:?}, wanted {wanted:?}");
+        }
+    }
+}
+
+#[test]
+fn partitions_on_several_nodes_share_the_limit_of_their_topic() {
+    let cluster = Cluster::start("topic-limit", "2", 3);
+    cluster.json("topic create t --partitions 3 --replicas 1 --retention-topic-bytes 6MiB --segment-bytes 256KiB --batch-bytes-max 64KiB");
+    cluster.write(0, 12 * MIB);
+    cluster.until_sizes(&[6 * MIB, 0, 0]);
+    cluster.write(1, 6 * MIB);
+    cluster.until_sizes(&[3 * MIB, 3 * MIB, 0]);
+    cluster.json("topic add-partitions t --to 5");
+    cluster.write(4, 6 * MIB);
+    cluster.until_sizes(&[2 * MIB, 2 * MIB, 0, 0, 2 * MIB]);
+
+    let (lowered, _) = cluster.json("retention set t --topic-bytes 3MiB");
+    let lost = lowered["loss"]["bytes"].as_u64().unwrap();
+    assert!((2 * MIB..5 * MIB).contains(&lost), "{lowered:#}");
+    assert!(lowered["undo"].as_str().unwrap().contains("--retention-topic-bytes 6291456"), "{lowered:#}");
+    cluster.until_sizes(&[MIB, MIB, 0, 0, MIB]);
+    assert!(cluster.ask("topic describe t").1.contains("kept 3MiB in all"));
+    assert_eq!(cluster.json("retention show t").0["topics"][0]["retention_topic_bytes"], json!(3 * MIB));
+}
+
+#[test]
+fn the_limit_of_a_topic_waits_for_its_feature_level() {
+    let cluster = Cluster::start("topic-limit-level", "1", 1);
+    cluster.json("topic create old");
+    cluster.json("topic alter old --retention-topic-bytes forever");
+    let lines =
+        ["topic create new --retention-topic-bytes 1MiB", "topic alter old --retention-topic-bytes 1MiB"];
+    for line in lines.iter().flat_map(|line| [(*line).to_owned(), format!("{line} --dry-run")]) {
+        let (code, _, err) = cluster.ask(&line);
+        assert!(
+            code == 1 && err.contains("FEATURE_DISABLED") && err.contains("plimsoll cluster finalize"),
+            "{line}: {code} {err}"
+        );
+    }
+    cluster.json("cluster finalize");
+    for line in lines {
+        cluster.json(line);
+    }
+    for name in ["new", "old"] {
+        assert_eq!(
+            cluster.json(&format!("topic describe {name}")).0["topic"]["retention_topic_bytes"],
+            json!(MIB)
+        );
+    }
+}
+
+#[test]
+fn limits_that_do_not_fit_and_topics_without_one_are_named() {
+    let cluster = Cluster::start("topic-limit-sums", "2", 1);
+    let warns = |line: &str| cluster.json(line).1;
+    let doctor = |name: &str| {
+        let report: Value = serde_json::from_str(&cluster.ask("doctor -o json").1).unwrap();
+        let found = report["checks"].as_array().unwrap().iter().find(|check| check["check"] == name);
+        found.map(|check| format!("{} {}", check["result"], check["found"])).unwrap_or_default()
+    };
+    assert_eq!(warns("topic create a --partitions 4 --retention-topic-bytes 40MiB"), "");
+    assert!(doctor("size limits").contains("PASS") && doctor("no limit").is_empty());
+    assert!(warns("topic create b --partitions 3 --retention-bytes 10MiB").contains("add up to 70MiB"));
+    assert!(doctor("size limits").contains("(a 40MiB, b 30MiB)"));
+    assert_eq!(warns("topic alter b --retention-bytes 5MiB"), "");
+    assert!(warns("topic alter a --retention-topic-bytes 1GiB --dry-run").contains("a 1GiB"));
+    assert!(warns("topic add-partitions b --to 8").contains("add up to 80MiB"));
+    assert!(warns("topic create c").contains("topic c has no limit"));
+    assert!(warns("topic alter a --retention-topic-bytes forever").contains("topics a, c have no limit"));
+    assert!(doctor("no limit").starts_with("\"WARN\" \"topics a, c"));
+}
