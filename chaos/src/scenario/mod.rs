@@ -30,6 +30,7 @@ mod report_page;
 mod retention;
 mod run;
 mod scale;
+mod shapes;
 mod soak;
 mod space;
 mod timeline;
@@ -69,6 +70,8 @@ pub struct Scenario {
     whole: Whole,
     limit: Duration,
     topology: fn() -> Topology,
+    /// Replaces `topology` by one that depends on the seed.
+    drawn: Option<fn(u64) -> Topology>,
     play: Play,
 }
 
@@ -89,6 +92,7 @@ pub fn all() -> Vec<Scenario> {
         kafka::scenarios(),
         space::scenarios(),
         retention::scenarios(),
+        shapes::scenarios(),
         full_start::scenarios(),
         kills::scenarios(),
         inodes::scenarios(),
@@ -120,6 +124,7 @@ impl Scenario {
             whole: Whole::InTime,
             limit: LIMIT,
             topology: three_nodes,
+            drawn: None,
             play,
         }
     }
@@ -132,6 +137,15 @@ impl Scenario {
     /// Selects other nodes or disks.
     const fn on(self, topology: fn() -> Topology) -> Self {
         Self { topology, ..self }
+    }
+
+    /// Lets the seed select the nodes and disks.
+    const fn drawn(self, topology: fn(u64) -> Topology) -> Self {
+        Self { drawn: Some(topology), ..self }
+    }
+
+    fn topology(&self, seed: u64) -> Topology {
+        self.drawn.map_or_else(self.topology, |draw| draw(seed))
     }
 
     /// Leaves out these limits.
@@ -159,7 +173,7 @@ impl Scenario {
     }
 
     async fn run_untimed(&self, show: &Show) -> Outcome {
-        if let Some(why) = show.no_network.as_ref().filter(|_| (self.topology)().network) {
+        if let Some(why) = show.no_network.as_ref().filter(|_| self.topology(show.seed).network) {
             return Outcome::skipped(self.name, why);
         }
         let rig = match Rig::create(false, DiskKind::Tmpfs) {

@@ -79,7 +79,7 @@ pub struct Run {
 impl Run {
     pub(super) async fn start(show: &Show, rig: Rig, scenario: &Scenario) -> anyhow::Result<Self> {
         let host = show.host.clone();
-        let mut cluster = Cluster::start(rig, &(scenario.topology)())?;
+        let mut cluster = Cluster::start(rig, &scenario.topology(show.seed))?;
         let client = cluster.connect(&host).await?;
         let logs = cluster.spu_logs().iter().map(|path| LogTail::new(path)).collect();
         let volumes = cluster
@@ -109,6 +109,10 @@ impl Run {
             recorder,
             screen: Arc::clone(&show.screen),
         })
+    }
+
+    pub(super) fn seed(&self) -> u64 {
+        self.outcome.seed
     }
 
     pub(super) fn disk_kind(&self) -> DiskKind {

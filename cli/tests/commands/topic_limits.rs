@@ -4,7 +4,9 @@
 
 use plimsoll_client::{Client, Record};
 use plimsoll_host::Host;
+use plimsoll_host::net::ChannelOptions;
 use plimsoll_host::process::{Role, Server};
+use plimsoll_proto::v1::{self, admin_client::AdminClient};
 use serde_json::{Value, json};
 
 use crate::process::{Folder, WAIT_MAX, block_on, free_addresses, plimsoll};
@@ -115,6 +117,22 @@ fn the_limit_of_a_topic_waits_for_its_feature_level() {
             "{line}: {code} {err}"
         );
     }
+    // The controllers refuse it themselves, for clients that do not check.
+    block_on(async {
+        let mut admin = AdminClient::new(
+            Host::real().network.channel(&cluster.controller, &ChannelOptions::default()).unwrap(),
+        );
+        let config = Some(v1::TopicConfig { retention_topic_bytes: MIB, ..Default::default() });
+        let created = admin.create_topic(v1::CreateTopicRequest { name: "new".to_owned(), config }).await;
+        let change = v1::AlterTopicRequest {
+            name: "old".to_owned(),
+            retention_topic_bytes: Some(MIB),
+            ..Default::default()
+        };
+        for status in [created.unwrap_err(), admin.alter_topic(change).await.unwrap_err()] {
+            assert_eq!(v1::ErrorDetail::from_status(&status).unwrap().reason(), v1::Reason::FeatureDisabled);
+        }
+    });
     cluster.json("cluster finalize");
     for line in lines {
         cluster.json(line);
