@@ -3,9 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use plimsoll_client::{Client, Record};
-use plimsoll_host::Host;
-use plimsoll_host::net::ChannelOptions;
 use plimsoll_host::process::{Role, Server};
+use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::v1::{self, admin_client::AdminClient};
 use serde_json::{Value, json};
 

@@ -69,7 +69,8 @@ async fn play(run: &mut Run) -> anyhow::Result<()> {
         written_bytes += records * topic.record_bytes;
         let ends = ends(run, topic).await?;
         let kept = mib(ends.iter().map(|ends| ends.bytes).sum());
-        run.say(&format!("{}: {} written, {kept} kept", topic.name, mib(records * topic.record_bytes)));
+        let (written, limit) = (mib(records * topic.record_bytes), mib(topic.limit_bytes()));
+        run.say(&format!("{}: {written} written, {kept} kept, limit {limit}", topic.name));
         let stored: u64 = ends.iter().map(|ends| ends.high_watermark).sum();
         run.expect(stored == records, || format!("{}: {records} acknowledged, {stored} stored", topic.name));
         let wrong = deleted_too_much(topic.limit, &ends);
