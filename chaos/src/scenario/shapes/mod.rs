@@ -24,6 +24,10 @@ const WRITING: Duration = Duration::from_secs(30);
 /// Records that a producer has sent and not seen acknowledged.
 const IN_FLIGHT_MAX: usize = 10_000;
 const KEYS: u64 = 100_000;
+/// A disk that was seen this full may have been short of room between two looks.
+const SHORT_PERCENT: u64 = 80;
+/// Default size of the largest batch.
+const BATCH_BYTES: u64 = 1 << 20;
 
 const WITHOUT: Without = &[
     (Bar::Detect, "no disk fills"),
@@ -64,6 +68,8 @@ async fn play(run: &mut Run) -> anyhow::Result<()> {
     let writing = try_join_all(shape.topics.iter().map(|topic| write(run, topic, end)));
     let (written, fullest) = tokio::try_join!(writing, watch_disks(run, end))?;
     run.figure("fullest_disk_percent", Some(fullest), None);
+    // A volume that is short of room also deletes a batch that lies partly beyond the limit.
+    let batch_bytes = if fullest >= SHORT_PERCENT { BATCH_BYTES } else { 0 };
     let mut written_bytes = 0;
     for (topic, records) in shape.topics.iter().zip(written) {
         written_bytes += records * topic.record_bytes;
@@ -73,7 +79,7 @@ async fn play(run: &mut Run) -> anyhow::Result<()> {
         run.say(&format!("{}: {written} written, {kept} kept, limit {limit}", topic.name));
         let stored: u64 = ends.iter().map(|ends| ends.high_watermark).sum();
         run.expect(stored == records, || format!("{}: {records} acknowledged, {stored} stored", topic.name));
-        let wrong = deleted_too_much(topic.limit, &ends);
+        let wrong = deleted_too_much(topic.limit, &ends, batch_bytes);
         run.expect(wrong.is_none(), || format!("{}: {}", topic.name, wrong.unwrap_or_default()));
     }
     run.figure("written_mib", Some(written_bytes >> 20), None);
@@ -141,12 +147,12 @@ async fn ends(run: &Run, topic: &Topic) -> anyhow::Result<Vec<ListOffsetsRespons
     Ok(ends)
 }
 
-/// Describes a deletion that the limit did not demand, if there was one.
-fn deleted_too_much(limit: Limit, ends: &[ListOffsetsResponse]) -> Option<String> {
+/// Describes a deletion that the limit did not demand, if there was one. A partition may lack `batch_bytes`.
+fn deleted_too_much(limit: Limit, ends: &[ListOffsetsResponse], batch_bytes: u64) -> Option<String> {
     let mut trimmed = ends.iter().enumerate().filter(|(_, ends)| ends.log_start > 0);
     match limit {
         Limit::EachPartition(bytes) => {
-            let (index, ends) = trimmed.find(|(_, ends)| ends.bytes < bytes)?;
+            let (index, ends) = trimmed.find(|(_, ends)| ends.bytes + batch_bytes < bytes)?;
             Some(format!(
                 "partition {index} has lost records, and keeps only {} of {bytes} bytes",
                 ends.bytes
@@ -154,7 +160,8 @@ fn deleted_too_much(limit: Limit, ends: &[ListOffsetsResponse]) -> Option<String
         }
         Limit::WholeTopic(bytes) => {
             let kept: u64 = ends.iter().map(|ends| ends.bytes).sum();
-            (trimmed.next().is_some() && kept < bytes)
+            let trimmed = u64::try_from(trimmed.count()).ok()?;
+            (trimmed > 0 && kept + trimmed * batch_bytes < bytes)
                 .then(|| format!("it has lost records, and keeps only {kept} of {bytes} bytes"))
         }
     }
@@ -178,7 +185,8 @@ mod tests {
                 bytes,
                 ..Default::default()
             });
-            assert_eq!(deleted_too_much(limit, &ends).is_some(), is_wrong, "{limit:?} {partitions:?}");
+            assert_eq!(deleted_too_much(limit, &ends, 50), None);
+            assert_eq!(deleted_too_much(limit, &ends, 0).is_some(), is_wrong, "{limit:?} {partitions:?}");
         }
     }
 }
