@@ -2,6 +2,7 @@
 
 mod draw;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -20,7 +21,7 @@ use crate::cluster::Topology;
 use crate::rig::VolumeSpec;
 use crate::screen::mib;
 
-const WRITING: Duration = Duration::from_secs(30);
+const WRITING: Duration = Duration::from_secs(20);
 /// Records that a producer has sent and not seen acknowledged.
 const IN_FLIGHT_MAX: usize = 10_000;
 const KEYS: u64 = 100_000;
@@ -65,8 +66,15 @@ async fn play(run: &mut Run) -> anyhow::Result<()> {
         run.plain_topic(&topic.name, topic.config()).await?;
     }
     let end = run.now() + WRITING;
-    let writing = try_join_all(shape.topics.iter().map(|topic| write(run, topic, end)));
-    let (written, fullest) = tokio::try_join!(writing, watch_disks(run, end))?;
+    let is_written = Cell::new(false);
+    let writing = async {
+        let written = try_join_all(shape.topics.iter().map(|topic| write(run, topic, end))).await?;
+        // The next heartbeats tell of the last batches.
+        run.pause(2.0).await;
+        is_written.set(true);
+        anyhow::Ok(written)
+    };
+    let (written, fullest) = tokio::try_join!(writing, watch_disks(run, &is_written))?;
     run.figure("fullest_disk_percent", Some(fullest), None);
     // A volume that is short of room also deletes a batch that lies partly beyond the limit.
     let batch_bytes = if fullest >= SHORT_PERCENT { BATCH_BYTES } else { 0 };
@@ -118,10 +126,9 @@ async fn write(run: &Run, topic: &Topic, end: Duration) -> anyhow::Result<u64> {
 }
 
 /// Fails as soon as a volume refuses a batch or turns read-only. Returns the highest use of a disk, in percent.
-async fn watch_disks(run: &Run, end: Duration) -> anyhow::Result<u64> {
+async fn watch_disks(run: &Run, is_written: &Cell<bool>) -> anyhow::Result<u64> {
     let mut fullest = 0;
-    // The last heartbeats tell of the last batches.
-    while run.now() < end + Duration::from_secs(2) {
+    while !is_written.get() {
         run.pause(0.25).await;
         for spu in run.cluster.spu_ids() {
             let space = run.cluster.disk(spu).space()?;
@@ -140,11 +147,8 @@ async fn watch_disks(run: &Run, end: Duration) -> anyhow::Result<u64> {
 
 async fn ends(run: &Run, topic: &Topic) -> anyhow::Result<Vec<ListOffsetsResponse>> {
     let topic_id = run.client.topic_id(&topic.name).context("the topic is gone")?;
-    let mut ends = Vec::new();
-    for index in 0..topic.partitions {
-        ends.push(run.client.partition_ends(PartitionId { topic_id, index }, None).await?);
-    }
-    Ok(ends)
+    let ask = |index| run.client.partition_ends(PartitionId { topic_id, index }, None);
+    Ok(try_join_all((0..topic.partitions).map(ask)).await?)
 }
 
 /// Describes a deletion that the limit did not demand, if there was one. A partition may lack `batch_bytes`.
