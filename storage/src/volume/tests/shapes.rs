@@ -117,10 +117,11 @@ impl Shape {
 #[test]
 fn limits_that_fit_the_volume_hold_for_any_shape_of_load() {
     let seeds = seed().map_or(0..if in_full() { 100 } else { 4 }, |seed| seed..seed + 1);
-    for seed in seeds {
+    for seed in seeds.clone() {
         let mut dice = Dice::new(seed);
         Shape::draw(&mut dice).live(&mut dice, &format!("replay with PLIMSOLL_SEED={seed}"));
     }
+    println!("CASES shapes random cases={} seed={}", seeds.end - seeds.start, seeds.start);
 }
 
 /// The batches that reach beyond the limits would fill the volume, and so would one burst.
