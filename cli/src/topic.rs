@@ -2,6 +2,7 @@
 
 pub(crate) mod copies;
 mod create;
+mod power_loss;
 
 use clap::{Args, Subcommand};
 use plimsoll_client::{Client, FlushPolicy, PartitionId, SpuId, TopicId, TopicInfo};
@@ -121,6 +122,8 @@ struct Partition {
     in_sync: Vec<u32>,
     /// Replicas that are not in sync but have all committed records.
     eligible: Vec<u32>,
+    /// Replicas that were in sync a moment ago. After a power loss the election waits for them.
+    former: Vec<u32>,
     /// Leader epoch of the last election that may have lost committed records.
     lossy_epoch: Option<u32>,
     /// Offset of the oldest record. Then the end for consumers, and the end of the log.
@@ -266,6 +269,7 @@ impl From<TopicInfo> for Topic {
             replicas: partition.replicas.iter().map(|replica| replica.spu_id).collect(),
             in_sync: partition.in_sync,
             eligible: partition.eligible,
+            former: partition.former,
             lossy_epoch: (partition.lossy_epoch > 0).then_some(partition.lossy_epoch),
             log_start: None,
             high_watermark: None,
@@ -367,6 +371,15 @@ fn describe_table(topic: &Topic) -> String {
         }
         _ => String::new(),
     };
+    let waits = topic
+        .partitions
+        .iter()
+        .filter(|partition| partition.leader.is_none() && !partition.former.is_empty());
+    let waits: String = waits
+        .map(|at| {
+            format!("partition {} also waits for its former members: spu {}\n", at.index, list(&at.former))
+        })
+        .collect();
     let header =
         ["partition", "leader", "epoch", "replicas", "in sync", "eligible", "from", "to", "on disks"];
     format!(
@@ -378,6 +391,6 @@ fn describe_table(topic: &Topic) -> String {
         kept(topic),
         topic.flush,
         topic.on_pressure,
-        table(&header, &rows) + &topic.missing
+        table(&header, &rows) + &waits + &topic.missing
     )
 }

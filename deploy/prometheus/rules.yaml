@@ -52,7 +52,7 @@ groups:
         labels: { severity: ticket, kind: warning, code: RECLAIM_BLOCKED }
         annotations:
           summary: "Volume {{ $labels.volume }} of spu {{ $labels.spu }} is short of space, and too little may be deleted"
-          remedy: "Shorten retention, allow trimming (--on-pressure trim), delete a topic, or make room."
+          remedy: "Shorten retention, delete a topic, or make room. `plimsoll cluster health` names the topics that are not trimmed."
           next: "plimsoll disk plan --spu {{ $labels.spu }}"
 
       - alert: PlimsollSpuOffline

@@ -108,6 +108,7 @@ features! {
     TopicSizeLimit = 2, "a size limit for a whole topic";
     WaitingReplicas = 2, "a new replica on a node that is full or down";
     AddReplicas = 2, "raising the number of replicas of a topic";
+    FormerMembers = 2, "waiting for former in-sync replicas after a power loss";
 }
 
 #[cfg(test)]

@@ -230,10 +230,12 @@ fn topic_in_0_1(topic: &v1::TopicInfo) -> Cow<'_, v1::TopicInfo> {
         needs_keys: false,
         ..config
     });
-    if config == topic.config {
+    if config == topic.config && topic.partitions.iter().all(|partition| partition.former.is_empty()) {
         return Cow::Borrowed(topic);
     }
-    Cow::Owned(v1::TopicInfo { config, ..topic.clone() })
+    let mut known = v1::TopicInfo { config, ..topic.clone() };
+    known.partitions.iter_mut().for_each(|partition| partition.former.clear());
+    Cow::Owned(known)
 }
 
 fn ids(bytes: &[bytes::Bytes]) -> Result<Vec<TopicId>, crate::invalid::Invalid> {
@@ -361,6 +363,17 @@ mod tests {
         let config = v1::TopicConfig { partitions: 2, ..config };
         image.topics.insert(TopicId([1; 16]), v1::TopicInfo { config: Some(config), ..known });
         assert_ne!(image.digest(), before);
+    }
+
+    #[test]
+    fn former_members_are_left_out_of_the_digest() {
+        let digest = |former: Vec<u32>| {
+            let mut image = MetadataImage::empty();
+            let partitions = vec![v1::PartitionInfo { former, ..Default::default() }];
+            image.topics.insert(TopicId([1; 16]), v1::TopicInfo { partitions, ..topic(1) });
+            image.digest()
+        };
+        assert_eq!(digest(vec![2]), digest(Vec::new()));
     }
 
     #[test]

@@ -341,7 +341,7 @@ pub(super) async fn reclaim(args: ReclaimArgs, host: &Host) -> Outcome {
         return Ok(());
     }
     let why = format!(
-        "{} are missing until {} are free, but nothing else may be deleted\nsee `plimsoll disk plan --spu {}`; shorten retention, allow trimming, or make room",
+        "{} are missing until {} are free, but nothing else may be deleted\nsee `plimsoll disk plan --spu {}`; shorten retention, delete a topic, or make room",
         ByteSize(missing),
         ByteSize(target),
         volume.spu.0

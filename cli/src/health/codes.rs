@@ -155,7 +155,7 @@ codes! {
     ReclaimBlocked "RECLAIM_BLOCKED" Degraded
         cause "A volume is short of space, and retention and the topics do not allow enough records to be deleted."
         effect "It continues to fill until it refuses new records."
-        remedy "Shorten retention, allow trimming (--on-pressure trim), delete a topic, or make room."
+        remedy "Shorten retention, delete a topic, or make room. `plimsoll cluster health` names the topics that are not trimmed."
         next "plimsoll disk plan --spu SPU";
     ReclaimCannotKeepUp "RECLAIM_CANNOT_KEEP_UP" Degraded
         cause "A volume fills faster than reclaim frees space: it will be full within 10 minutes."

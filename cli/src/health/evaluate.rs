@@ -10,7 +10,7 @@ use plimsoll_proto::v1::{PartitionInfo, SpuDuty, SpuInfo, SpuState, SpuStatus, V
 use serde::Serialize;
 
 use super::codes::{CODES, Code, Severity};
-use super::{copies, plaintext, process};
+use super::{copies, plaintext, process, trimming};
 use crate::words;
 
 /// All reports that are evaluated.
@@ -323,7 +323,8 @@ fn volume(
     let pressed = matches!(facts.level(), DiskLevel::Reclaim | DiskLevel::Throttle | DiskLevel::ReadOnly);
     if pressed && facts.reclaim_missing_bytes > 0 {
         let missing = ByteSize(facts.reclaim_missing_bytes);
-        add(Code::ReclaimBlocked, format!("reclaim needs {missing} more than it may delete"));
+        let why = trimming::obstacle(picture.topics, id, &known.volume_id);
+        add(Code::ReclaimBlocked, format!("reclaim needs {missing} more than it may delete{why}"));
     } else if pressed && facts.level() != DiskLevel::ReadOnly && (1..SOON_MS).contains(&facts.time_to_full_ms)
     {
         add(Code::ReclaimCannotKeepUp, format!("{room}{rate}"));
@@ -352,7 +353,14 @@ fn partition_fault(partition: &PartitionInfo, min_in_sync: u32) -> Option<(Code,
     let (have, all) = (partition.in_sync.len(), partition.replicas.len());
     let detail = format!("{have} of {all} replicas in sync (spu {})", ids(&partition.in_sync));
     if partition.leader == 0 {
-        Some((Code::PartitionNoLeader, format!("no leader; in sync: spu {}", ids(&partition.in_sync))))
+        let former = match partition.former.as_slice() {
+            [] => String::new(),
+            former => format!("; former members: spu {}", ids(former)),
+        };
+        Some((
+            Code::PartitionNoLeader,
+            format!("no leader; in sync: spu {}{former}", ids(&partition.in_sync)),
+        ))
     } else if have < usize::try_from(min_in_sync).unwrap_or(usize::MAX) {
         Some((Code::PartitionBelowMinInSync, format!("{detail}, {min_in_sync} required")))
     } else if have < all {

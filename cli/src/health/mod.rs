@@ -7,6 +7,7 @@ mod few_copies;
 mod mute;
 mod plaintext;
 mod process;
+mod trimming;
 mod users;
 
 use std::time::Duration;

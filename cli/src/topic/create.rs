@@ -119,6 +119,11 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
     let config = config(&args)?;
     let client = args.connect.connect(host).await?;
     check_names(&client, &args.names)?;
+    let image = client.metadata();
+    let full = copies::planned(&image, config).ok().and_then(|replicas| with_defaults(config, replicas).ok());
+    if let Some(warning) = full.and_then(|full| super::power_loss::warning(&full, image.feature_level)) {
+        say(&warning);
+    }
     let what = |partitions: usize, replicas: u32| {
         let topics = if args.names.len() == 1 { "topic" } else { "topics" };
         format!("{topics} {} with {partitions} partitions of {replicas} replicas", args.names.join(" "))

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{ClusterId, Incarnation, PartitionEpoch, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::DELETED_TOPICS_MAX;
 use plimsoll_proto::v1::{self, entry::Change};
@@ -305,13 +306,17 @@ impl Applying<'_> {
     }
 
     /// Stores the partition and adds events for changes of its leader and in-sync set.
-    pub(super) fn store_partition(&mut self, id: PartitionId, after: Partition, reason: &str) {
+    pub(super) fn store_partition(&mut self, id: PartitionId, mut after: Partition, reason: &str) {
         let Some(topic) = self.state.topics.get_mut(&id.topic_id) else { return };
+        let keeps_former = self.state.feature_level.has(Feature::FormerMembers) && !topic.is_always_synced();
         let Some(slot) =
             usize::try_from(id.index).ok().and_then(|i| Arc::make_mut(topic).partitions.get_mut(i))
         else {
             return;
         };
+        if keeps_former {
+            election::remember_former(slot, &mut after);
+        }
         let before = std::mem::replace(slot, after.clone());
         self.touched.topics.insert(id.topic_id);
         let event = |kind: &str, from: String, to: String| v1::ClusterEvent {

@@ -39,6 +39,8 @@ impl ClusterState {
         for replica in next.replicas.iter_mut().filter(|replica| next.in_sync.contains(&replica.spu)) {
             replica.cache_lost = None;
         }
+        // The leader was alive after these replicas had left, so they have not left a dead leader.
+        next.former.clear();
         election::remember_eligible(self.min_in_sync(id), partition, &mut next);
         expect(next != *partition, Mismatch::Unchanged)?;
         Ok((id, election::raise_epochs(partition, self.settled(id, &next))))

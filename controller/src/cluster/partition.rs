@@ -110,6 +110,9 @@ pub struct Partition {
     /// Replicas outside of the in-sync set that still hold every committed record: they were in it when it
     /// fell below the minimum of the topic, and a set below its minimum commits nothing.
     pub eligible: BTreeSet<SpuId>,
+    /// Replicas that stopped being complete since the leader last proposed a set, the latest first. See
+    /// [`crate::election::remember_former`].
+    pub former: Vec<SpuId>,
     /// Current leader. `None` only while every candidate lost its page cache and not all have reported.
     pub leader: Option<(SpuId, Incarnation)>,
     /// Epoch of the current leader. Replicas refuse former leaders by it.
@@ -170,6 +173,7 @@ impl Partition {
             partition_epoch: self.partition_epoch.0,
             leader_incarnation: self.leader.map_or(0, |(_, incarnation)| incarnation.0),
             eligible: self.eligible.iter().map(|spu| spu.0).collect(),
+            former: self.former.iter().map(|spu| spu.0).collect(),
             lossy_epoch: self.lossy_epoch.0,
             incomplete: self
                 .replicas
@@ -202,6 +206,11 @@ pub struct Topic {
 }
 
 impl Topic {
+    /// True if every acknowledged record was synced before its acknowledgement. A lost page cache then costs none.
+    pub fn is_always_synced(&self) -> bool {
+        self.config.flush() == v1::FlushPolicy::Ack && !self.was_not_synced
+    }
+
     /// Converts the topic to the form in which metadata shows it.
     pub fn to_info(&self, id: TopicId) -> v1::TopicInfo {
         v1::TopicInfo {

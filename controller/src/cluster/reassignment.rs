@@ -67,6 +67,7 @@ fn with_replicas(partition: &Partition, places: &[(SpuId, VolumeId)]) -> Partiti
     next.replicas = places.iter().map(kept).collect();
     next.in_sync.retain(|spu| places.iter().any(|(kept, _)| kept == spu));
     next.eligible.retain(|spu| places.iter().any(|(kept, _)| kept == spu));
+    next.former.retain(|spu| places.iter().any(|(kept, _)| kept == spu));
     next
 }
 

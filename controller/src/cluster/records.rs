@@ -379,6 +379,7 @@ fn partition_from(info: &v1::PartitionInfo) -> Result<Partition, CorruptState> {
         replicas,
         in_sync,
         eligible,
+        former: info.former.iter().map(|id| SpuId(*id)).collect(),
         leader,
         leader_epoch: LeaderEpoch(info.leader_epoch),
         partition_epoch: PartitionEpoch(info.partition_epoch),

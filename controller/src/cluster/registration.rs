@@ -131,10 +131,7 @@ impl Applying<'_> {
             .partitions()
             .filter(|(_, _, partition)| partition.is_on(spu))
             .map(|(id, topic, before)| {
-                // Every acknowledged record of this topic was synced before its acknowledgement, so the lost
-                // page cache cost none.
-                let synced = topic.config.flush() == v1::FlushPolicy::Ack && !topic.was_not_synced;
-                let loss = losses.get(&id).filter(|loss| loss.is_damaged || !synced);
+                let loss = losses.get(&id).filter(|loss| loss.is_damaged || !topic.is_always_synced());
                 let next = match loss {
                     Some(loss)
                         if loss.is_damaged && before.is_complete(spu) && !before.is_whole_without(spu) =>

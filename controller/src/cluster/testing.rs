@@ -159,6 +159,11 @@ impl Cluster {
         }
     }
 
+    /// The leader proposes its set again, so the partition has no former members any more.
+    pub(crate) fn confirm(&mut self) {
+        self.done(Change::SetInSync(self.in_sync(&self.set())));
+    }
+
     pub(crate) fn p(&self) -> &Partition {
         self.state.partition(P0).unwrap()
     }

@@ -137,6 +137,7 @@ impl Applying<'_> {
             replicas,
             in_sync,
             eligible: BTreeSet::new(),
+            former: Vec::new(),
             leader: None,
             leader_epoch: LeaderEpoch(0),
             partition_epoch: PartitionEpoch(0),

@@ -19,9 +19,12 @@
 //!    members remain. The leader never leaves, so the set is never empty.
 //! 6. A replica that leaves a set below its minimum stays eligible, since such a set commits nothing
 //!    ([`remember_eligible`]).
+//! 7. Any other replica that leaves is a former member until the leader proposes a set ([`remember_former`]). Rule 4
+//!    waits for former members, too. If one of them has kept its page cache, [`longest_log`] decides.
 
 mod damaged;
 mod eligible;
+mod former;
 mod risk;
 mod slow_return;
 
@@ -32,6 +35,7 @@ use crate::cluster::{CacheLoss, ClusterState, Duty, Partition, Replica, SpuState
 
 pub use damaged::{leave_damaged, leave_short};
 pub use eligible::remember_eligible;
+pub use former::{longest_log, remember_former, waits_for_former};
 pub use risk::{Candidates, at_risk, candidates, is_clean};
 pub use slow_return::{LeaderMove, VolumeLevels, next_leader_move};
 
@@ -228,11 +232,12 @@ fn candidate(
     member(state, partition, fit)
 }
 
-/// Returns the replica with the longest log, if every complete replica has reported the loss of its page
-/// cache. The winner is the only in-sync replica; the others join again when they have caught up with it.
+/// Returns the replica with the longest log, if every complete replica and every former member has reported the loss
+/// of its page cache. The winner is the only in-sync replica; the others join again when they have caught up with it.
 fn greatest_after_cache_loss(state: &ClusterState, partition: &mut Partition) -> Option<SpuId> {
     let lost = |spu: &SpuId| partition.replica(*spu).and_then(|replica| replica.cache_lost);
-    if !partition.in_sync.iter().chain(&partition.eligible).all(|spu| lost(spu).is_some()) {
+    let mut awaited = partition.in_sync.iter().chain(&partition.eligible).chain(&partition.former);
+    if !awaited.all(|spu| lost(spu).is_some()) {
         return None;
     }
     let greatest = partition.replicas.iter().filter_map(|replica| replica.cache_lost).max()?;
@@ -257,6 +262,7 @@ pub(crate) fn lead_alone(partition: &mut Partition, winner: SpuId) {
     }
     partition.in_sync = [winner].into();
     partition.eligible.clear();
+    partition.former.clear();
     partition.lossy_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(1));
 }
 

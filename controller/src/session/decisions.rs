@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 
 use super::background_moves::Moving;
 use super::cluster_time::ClusterTime;
+use super::former::FormerElections;
 use super::loans::next_note;
 use super::offsets_topic::OffsetsTopic;
 use super::shared::{EVENTS_WAITING_MAX, Shared};
@@ -61,6 +62,7 @@ async fn lead(shared: &Shared, queue: &mut mpsc::Receiver<(Duration, Event)>) {
         tick_at: now,
         moves_at: now,
         damaged_at: now,
+        former: FormerElections::default(),
         leader_moving: None,
         noting: None,
         holdings_at: now,
@@ -108,6 +110,7 @@ struct Turn {
     tick_at: Duration,
     moves_at: Duration,
     damaged_at: Duration,
+    former: FormerElections,
     leader_moving: Option<Task>,
     noting: Option<Task>,
     holdings_at: Duration,
@@ -129,6 +132,7 @@ impl Turn {
             self.tick_at = at.saturating_add(self.shared.settings.tick);
             cluster_time::keep(&self.shared, at, view);
             self.leave_damaged(at, view);
+            self.former.tick(&self.shared, at, view);
             self.move_one_leader(at, view);
             self.note_one_loan(at, view);
             self.note_holdings(at, view);

@@ -106,7 +106,7 @@ fn choose(
 }
 
 /// Asks all replicas at the same time. Returns the positions of those that answer in time.
-async fn standings(
+pub(super) async fn standings(
     shared: &Shared,
     view: &View,
     id: PartitionId,

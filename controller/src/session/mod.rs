@@ -22,6 +22,7 @@ mod duty;
 mod elect;
 mod facts;
 mod feature_level;
+mod former;
 mod heartbeat;
 mod holdings;
 mod loans;

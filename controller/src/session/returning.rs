@@ -64,8 +64,7 @@ pub(super) fn doubts(state: &ClusterState, request: &v1::RegisterRequest, heard:
             continue;
         };
         let lost_itself = reported.get(&id).is_some_and(|report| report.cache_lost);
-        let synced = topic.config.flush() == v1::FlushPolicy::Ack && !topic.was_not_synced;
-        doubts.synced |= synced && !lost_itself && partition.is_complete(spu);
+        doubts.synced |= topic.is_always_synced() && !lost_itself && partition.is_complete(spu);
         doubts.replicas.push(report);
     }
     doubts

@@ -219,7 +219,9 @@ fn the_last_complete_copy_waits_for_nobody_unless_it_is_damaged() {
         for (log_end, cache_lost) in [(ENDS, false), (ENDS - 1, true)] {
             let mut cluster = stopped(1, flush);
             come_back(&mut cluster, 1, Some(log_end), cache_lost);
-            assert_eq!(cluster.leader(), 1, "{flush:?} {log_end}");
+            // The former members may have the records that it had not synced.
+            let waits = cache_lost && flush == v1::FlushPolicy::Os;
+            assert_eq!(cluster.leader(), u32::from(!waits), "{flush:?} {log_end}");
         }
     }
 }

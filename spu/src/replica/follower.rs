@@ -4,6 +4,7 @@ use bytes::Bytes;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, SpuId};
 
 use super::position::{EpochEnd, Position};
+use super::trim::TrimRequest;
 
 /// State of a follower. Made anew for each leader epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +23,8 @@ pub struct Follower {
     pub has_more: bool,
     /// The records from here on wait to be set aside. Until then the follower acts as if its log ended here.
     pub surplus_from: Option<Offset>,
+    /// Set while it asks the leader to delete old records.
+    pub trim: Option<TrimRequest>,
 }
 
 /// Reason for which a follower stops following its leader.
@@ -114,6 +117,7 @@ impl Follower {
             lossy_epoch: LeaderEpoch(0),
             has_more: false,
             surplus_from: None,
+            trim: None,
         }
     }
 

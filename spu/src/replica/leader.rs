@@ -1,6 +1,7 @@
 //! The leader of a partition: progress of its followers, the high watermark, the in-sync set.
 
 mod doubt;
+mod former;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub struct Leader {
     proposed: Option<Proposed>,
     propose_not_before: Duration,
     ticked_at: Duration,
+    /// Time at which this leader learned of the present version of the partition.
+    term_since: Duration,
     /// See [`Leader::unproven`].
     is_unproven: bool,
 }
@@ -86,6 +89,7 @@ impl Leader {
             proposed: None,
             propose_not_before: now,
             ticked_at: now,
+            term_since: now,
             is_unproven: false,
         };
         leader.term.in_sync.insert(leader.term.me);
@@ -120,6 +124,7 @@ impl Leader {
     pub fn on_term(&mut self, term: Term, now: Duration) -> bool {
         assert_eq!(term.epoch, self.term.epoch, "another epoch is another leader");
         let newer = term.partition_epoch > self.term.partition_epoch;
+        self.term_since = if newer { now } else { self.term_since };
         let in_sync = if newer { term.in_sync.clone() } else { self.term.in_sync.clone() };
         let partition_epoch = self.term.partition_epoch.max(term.partition_epoch);
         self.term = Term { in_sync, partition_epoch, ..term };
@@ -302,7 +307,8 @@ impl Leader {
         if now < self.propose_not_before {
             return None;
         }
-        let proposal = self.invite(now).or_else(|| self.shrink(now)).or_else(|| self.expand(now))?;
+        let proposal = self.invite(now).or_else(|| self.shrink(now)).or_else(|| self.expand(now));
+        let proposal = proposal.or_else(|| self.confirm(now))?;
         assert!(proposal.in_sync.contains(&self.term.me), "a leader never proposes a set without itself");
         self.proposed = Some(Proposed { proposal: proposal.clone(), send_at: None });
         Some(proposal)

@@ -30,6 +30,7 @@ fn term(partition_epoch: u32, in_sync: &[u32], min_in_sync: usize) -> Term {
         epoch: LeaderEpoch(4),
         partition_epoch: PartitionEpoch(partition_epoch),
         in_sync: set(in_sync),
+        has_former: false,
         peers: BTreeMap::from([(SpuId(2), peer), (SpuId(3), peer)]),
         min_in_sync,
         flush_ack: false,
@@ -401,4 +402,14 @@ fn a_follower_with_all_that_the_leader_can_give_joins_and_nothing_behind_it_is_c
     assert_eq!(leader.high_watermark(), at(12));
     leader.on_term(term(3, &[1], 1), s(8));
     assert_eq!(leader.high_watermark(), at(12), "nobody gets an acknowledgement for a lost record");
+}
+
+#[test]
+fn a_leader_confirms_its_set_a_minute_after_a_member_has_left() {
+    let mut leader = leader(&[1], 1);
+    assert_eq!(proposed(&mut leader, 0, 99), None, "nobody has left");
+    leader.on_term(Term { has_former: true, ..term(2, &[1], 1) }, s(100));
+    assert_eq!(proposed(&mut leader, 100, 200), Some((160, set(&[1]))));
+    leader.on_term(term(3, &[1], 1), s(161));
+    assert_eq!(proposed(&mut leader, 161, 300), None);
 }

@@ -7,6 +7,7 @@
 //! - [`Follower`] turns a leader's answer into steps.
 //! - [`Position`] tells whether a follower's log continues the leader's.
 //! - [`Share`] divides an answer among partitions.
+//! - [`TrimRequest`] asks a leader for room on a follower's volume.
 //! - [`WaitingAcks`] holds appends that wait for the high watermark.
 //! - [`Lease`] stops a leader that is cut off.
 
@@ -16,6 +17,7 @@ mod lease;
 mod position;
 mod share;
 mod term;
+mod trim;
 mod waiting;
 
 #[cfg(test)]
@@ -33,4 +35,5 @@ pub use share::{Share, Wish};
 pub use term::{
     LogEnds, Peer, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
 };
+pub use trim::TrimRequest;
 pub use waiting::WaitingAcks;

@@ -310,6 +310,7 @@ impl World {
         }
         let peer = Peer { incarnation: Some(Incarnation(1)), writable: true };
         let term = Term {
+            has_former: false,
             me: SpuId(to),
             epoch: LeaderEpoch(meta.epoch),
             partition_epoch: PartitionEpoch(meta.partition_epoch),

@@ -16,6 +16,8 @@ pub struct Term {
     pub partition_epoch: PartitionEpoch,
     /// The committed in-sync set, the leader included.
     pub in_sync: BTreeSet<SpuId>,
+    /// True if the controllers remember former members. They forget them when the leader proposes a set.
+    pub has_former: bool,
     /// The other replicas.
     pub peers: BTreeMap<SpuId, Peer>,
     /// Number of in-sync members that acks=all requires.

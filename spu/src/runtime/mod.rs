@@ -61,6 +61,8 @@ pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 #[cfg(test)]
+mod trim_tests;
+#[cfg(test)]
 mod unproven_tests;
 #[cfg(test)]
 mod volume_tests;

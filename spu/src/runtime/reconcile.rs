@@ -374,6 +374,7 @@ fn term(image: &MetadataImage, wanted: &Desired<'_>, me: SpuId, flush_ack: bool)
         epoch: LeaderEpoch(info.leader_epoch),
         partition_epoch: PartitionEpoch(info.partition_epoch),
         in_sync: info.in_sync.iter().map(|spu| SpuId(*spu)).collect(),
+        has_former: !info.former.is_empty(),
         peers: info.replicas.iter().filter(|replica| replica.spu_id != me.0).map(standing).collect(),
         min_in_sync: usize::try_from(wanted.config.min_in_sync).unwrap_or(usize::MAX).max(1),
         flush_ack,

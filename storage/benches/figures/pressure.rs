@@ -107,6 +107,7 @@ impl Scene {
         let wall_ms = self.wall_ms();
         let guard = |volume: &Volume, log: &PartitionId| ReplicaGuard {
             leads: true,
+            asks_leader: false,
             replicated_to: volume.log(log).map(|view| view.log_end),
             group_floor: None,
         };

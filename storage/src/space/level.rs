@@ -261,7 +261,7 @@ impl LevelMachine {
                 (DiskLevel::ReadOnly, cause) => self.enter(read_only(cause), now, commands),
                 (to, cause) if to > level => self.enter(State::Open { level: to, cause }, now, commands),
                 (to, cause) => {
-                    if !self.still_fills(level, marks, now) && self.budget.improvement_at(to, now) <= now {
+                    if !self.still_fills(marks, now) && self.budget.improvement_at(to, now) <= now {
                         self.enter(State::Open { level: to, cause }, now, commands);
                     }
                 }
@@ -277,9 +277,12 @@ impl LevelMachine {
     }
 
     /// True if the volume filled fast a moment ago, and has not got the room that would make this harmless.
-    fn still_fills(&self, level: DiskLevel, marks: &Marks, now: Duration) -> bool {
+    ///
+    /// The mark of Reclaim counts for Throttle, too. A reclaim ends right at the mark of Throttle, so each trim would
+    /// leave that level, and the next records would enter it again.
+    fn still_fills(&self, marks: &Marks, now: Duration) -> bool {
         self.filling_at.is_some_and(|at| now.saturating_sub(at) < FILLING_LASTS)
-            && marks.soon(level, self.facts.free_bytes, Some(Duration::ZERO), true)
+            && marks.soon(DiskLevel::Reclaim, self.facts.free_bytes, Some(Duration::ZERO), true)
     }
 
     fn note_filling(&mut self, now: Duration) {

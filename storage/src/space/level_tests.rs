@@ -140,6 +140,19 @@ fn deletions_during_a_fast_fill_do_not_change_the_level_again_and_again() {
 }
 
 #[test]
+fn trims_to_the_goal_of_a_reclaim_do_not_use_up_the_budget_of_changes() {
+    let mut machine = machine(ROOM);
+    for step in 0..200_u64 {
+        let free = if step.is_multiple_of(2) { 19_000_000 } else { 22_000_000 };
+        let soon = Facts { time_to_full: Some(s(30)), ..facts(free) };
+        machine.handle(Event::Sample(soon), &marks(), Duration::from_millis(100 * step));
+        assert_eq!(machine.level(), DiskLevel::Throttle, "step {step}");
+    }
+    sample(&mut machine, 22_000_000, s(25));
+    assert_eq!(machine.level(), DiskLevel::Normal);
+}
+
+#[test]
 fn filling_fast_counts_to_the_byte_and_to_the_second() {
     for (free, seconds, level) in [
         (30_000_000, 599, DiskLevel::Normal),

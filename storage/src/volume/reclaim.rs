@@ -1,5 +1,7 @@
 //! Retention and reclaim: makes a plan from the state of the logs, and deletes according to the plan.
 
+mod followers;
+
 use std::cmp::Reverse;
 use std::time::Duration;
 
@@ -57,7 +59,7 @@ impl Volume {
 
     /// Frees the space that is wanted under pressure. Without pressure, deletes only what retention allows.
     pub(super) fn run_reclaim(&mut self, guards: &ReplicaGuards) {
-        let pressed = self.reclaim_wanted.take();
+        let pressed = self.reclaim_wanted.take().map(|wanted| self.still_wanted(wanted));
         // Files that were removed before will free a part of the wanted space, and so will cuts.
         let coming = || self.pending_bytes() + self.bytes_to_cut();
         let want = pressed.map_or_else(Want::default, |wanted| wanted.want.less(coming(), 0));
@@ -65,6 +67,7 @@ impl Volume {
         let now_ms = self.time.ms();
         let facts = self.replica_facts(guards, |entry| of_all || entry.log.has_segment_to_delete(now_ms));
         let plan = reclaim::plan(&facts, want);
+        let plan = self.leave_to_leaders(plan, guards, pressed);
         // A log that is being trimmed may have more to free, so the missing amount is not known yet.
         if pressed.is_some() && !self.logs.values().any(Entry::is_being_trimmed) {
             self.reclaim_missing_bytes = plan.missing_bytes;
@@ -172,7 +175,7 @@ impl Volume {
             |past_active_groups| Pressure::Trim { min_retention: settings.min_retention, past_active_groups };
         ReplicaFacts {
             partition,
-            leads: guard.leads,
+            leads: guard.leads || guard.asks_leader,
             log_start: offsets.log_start(),
             high_watermark: offsets.high_watermark(),
             replicated_to: guard.replicated_to,

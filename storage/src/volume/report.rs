@@ -135,6 +135,13 @@ pub enum VolumeEvent {
         /// The reason that allowed the deletion.
         reason: ReclaimReason,
     },
+    /// A follower needs room, and only its leader may delete these records.
+    TrimWanted {
+        /// The partition.
+        partition: PartitionId,
+        /// Offset at which the log should start.
+        to: Offset,
+    },
     /// The volume has enough free space to leave ReadOnly, but the operation that had failed still fails when
     /// it is repeated.
     CanaryFailed {
@@ -159,6 +166,9 @@ pub type ReplicaGuards = BTreeMap<PartitionId, ReplicaGuard>;
 pub struct ReplicaGuard {
     /// This replica leads. Only the leader may trim unexpired data under pressure.
     pub leads: bool,
+    /// This replica follows, and can ask its leader to trim. Its share of a reclaim becomes a
+    /// [`VolumeEvent::TrimWanted`].
+    pub asks_leader: bool,
     /// Records at or beyond this offset must stay, because fewer than `min_in_sync` replicas have them.
     /// `None` means that the high watermark is the limit.
     pub replicated_to: Option<Offset>,

@@ -103,6 +103,7 @@ fn a_leader_back_without_its_page_cache_waits_for_the_eligible_replica() {
 fn when_the_last_eligible_one_lost_its_page_cache_too_the_greatest_leads_and_it_is_told() {
     let mut cluster = Cluster::with_topic();
     cluster.fill(3);
+    cluster.confirm();
     cluster.offline(2);
     cluster.register_as(1, 2, &[(1, 400)]);
     let replicas = vec![v1::ReplicaReport {

@@ -12,6 +12,7 @@ use plimsoll_proto::disk::DiskLevel;
 fn sets_change_only_as_expected() {
     let mut cluster = Cluster::with_topic();
     cluster.done(Change::SetInSync(cluster.in_sync(&[1, 2])));
+    cluster.confirm();
     let good = cluster.in_sync(&[1, 2, 3]);
     let members = |spus: &[u32]| cluster.in_sync(spus).in_sync;
     let stranger = v1::InSyncMember { spu_id: 9, incarnation: 1 };

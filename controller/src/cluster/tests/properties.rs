@@ -218,6 +218,7 @@ fn check(before: &ClusterState, change: &Change, after: &ClusterState) {
         assert!(partition.in_sync.iter().all(|spu| partition.is_on(*spu)));
         let lost = |spu| partition.replica(spu).is_none_or(|replica| replica.cache_lost.is_some());
         assert!(partition.eligible.iter().all(|spu| !partition.in_sync.contains(spu) && !lost(*spu)));
+        assert!(partition.former.iter().all(|spu| partition.is_on(*spu) && !partition.is_complete(*spu)));
         let minimum = usize::try_from(topic.config.min_in_sync).unwrap();
         let commits = partition.leader.is_some() && partition.in_sync.len() >= minimum;
         assert!(partition.eligible.is_empty() || !commits);

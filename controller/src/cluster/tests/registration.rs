@@ -118,6 +118,7 @@ fn a_member_that_may_have_more_is_waited_for() {
     cluster.offline(3);
     assert_eq!(cluster.set(), [1, 2]);
     cluster.offline(2);
+    cluster.confirm();
     cluster.offline(1);
     assert_eq!((cluster.leader(), cluster.set()), (1, vec![1]), "the last one stays");
     cluster.register_as(2, 2, &[]);

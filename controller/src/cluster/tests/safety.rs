@@ -1,5 +1,6 @@
 //! Checks the rules of in-sync sets and elections against a model with three logs. Its nodes are killed, lose
-//! power, fill up and hear of every change late. Each leader must have every acknowledged record.
+//! power, fill up and hear of every change late. Each leader must have every acknowledged record. The only limit is
+//! that of the promise: a power loss leaves one intact member in the committed set.
 //!
 //! The nodes of the model do only what the rules rely on. A leader waits for the members of both the
 //! committed set that it knows and the set that it proposes, and it commits nothing while the set is below
@@ -13,9 +14,9 @@ use proptest::prelude::*;
 
 use crate::cluster::testing::{Cluster, TOPIC};
 use crate::cluster::{Outcome, Partition};
+use crate::election::longest_log;
 
 const NODES: u32 = 3;
-const MIN_IN_SYNC: usize = 2;
 
 type Record = (u32, u64);
 
@@ -47,23 +48,35 @@ struct World {
     acked: Vec<Record>,
     next: u64,
     on_the_way: Vec<v1::SetInSync>,
-    /// The node that lost power last, with its run at that time.
-    lost: Option<(u32, u64)>,
+    min_in_sync: usize,
+    /// Elections that compared the logs of former members.
+    comparisons: u32,
     elections: u32,
     losses: u32,
 }
 
 impl World {
-    fn new() -> Self {
-        let cluster = Cluster::with_topic();
+    fn new(min_in_sync: u32) -> Self {
+        let mut cluster = Cluster::of(NODES);
+        cluster.create_topic("t", TOPIC, &[&[1, 2, 3]], min_in_sync);
+        let min_in_sync = usize::try_from(min_in_sync).unwrap();
         let node = |spu| {
             let incarnation = cluster.incarnation(spu);
             (spu, Node { up: true, nonce: 1, incarnation, ..Node::default() })
         };
         let nodes = (1..=NODES).map(node).collect();
         let (acked, on_the_way) = (Vec::new(), Vec::new());
-        let mut world =
-            Self { cluster, nodes, acked, next: 0, on_the_way, lost: None, elections: 0, losses: 0 };
+        let mut world = Self {
+            cluster,
+            nodes,
+            acked,
+            next: 0,
+            on_the_way,
+            min_in_sync,
+            comparisons: 0,
+            elections: 0,
+            losses: 0,
+        };
         (1..=NODES).for_each(|spu| world.learn(spu));
         world
     }
@@ -76,7 +89,8 @@ impl World {
             10..=29 => self.fetch(spu),
             30..=39 => self.learn(spu),
             40..=44 => self.propose(leader, if b.is_multiple_of(4) { b } else { u8::MAX }),
-            45..=49 => self.deliver(b),
+            45..=48 => self.deliver(b),
+            49 => self.compare_logs(),
             50 => self.kill(spu),
             51..=53 => self.power_loss(spu, b),
             54 => self.nodes.get_mut(&spu).unwrap().up = true,
@@ -118,7 +132,6 @@ impl World {
             let epoch = now.partition_epoch.0;
             leading.proposed = leading.proposed.take().filter(|proposed| proposed.partition_epoch >= epoch);
         } else {
-            assert!(now.lossy_epoch.0 == 0, "no election may lose anything here: {now:?}");
             assert!(
                 node.log.starts_with(&self.acked),
                 "{spu} leads in epoch {epoch} with {} records of {} acknowledged",
@@ -167,7 +180,7 @@ impl World {
     fn advance(&mut self, spu: u32) {
         let node = self.nodes.get_mut(&spu).unwrap();
         let (Some(leading), Some(known)) = (node.leads.as_mut(), node.known.as_ref()) else { return };
-        if known.in_sync.len() < MIN_IN_SYNC {
+        if known.in_sync.len() < self.min_in_sync {
             return;
         }
         let mut counted: BTreeSet<u32> = known.in_sync.iter().map(|spu| spu.0).collect();
@@ -233,14 +246,37 @@ impl World {
         (node.up, node.known, node.leads, node.incarnation) = (false, None, None, 0);
     }
 
-    /// At most one node loses power until all replicas are in sync again.
+    /// The leading controller asks the running nodes for their logs, and elects the longest one.
+    fn compare_logs(&mut self) {
+        let standing = |(spu, node): (&u32, &Node)| v1::StandingResponse {
+            spu_id: *spu,
+            incarnation: node.incarnation,
+            held: node.up,
+            last_epoch: node.log.last().map_or(0, |(epoch, _)| *epoch),
+            log_end: u64::try_from(node.log.len()).unwrap(),
+            ..Default::default()
+        };
+        let standings: Vec<_> = self.nodes.iter().map(standing).collect();
+        let Some(winner) = longest_log(&self.cluster.state, self.cluster.p(), &standings) else { return };
+        self.comparisons += 1;
+        self.cluster.done(Change::ForceLeader(v1::ForceLeader {
+            topic_id: TOPIC.to_bytes(),
+            partition_epoch: self.cluster.p().partition_epoch.0,
+            leader: winner.0,
+            leader_incarnation: self.cluster.incarnation(winner.0),
+            ..Default::default()
+        }));
+    }
+
+    /// A node loses power if another member of the committed set is intact.
     fn power_loss(&mut self, spu: u32, b: u8) {
-        let whole = self.cluster.p().in_sync.len() == 3;
-        let back = self.lost.is_none_or(|(lost, run)| self.cluster.incarnation(lost) > run);
-        if !whole || !back {
+        let partition = self.cluster.p();
+        let is_intact = |other: plimsoll_proto::ids::SpuId| {
+            partition.in_sync.contains(&other) && !self.nodes[&other.0].loss_untold
+        };
+        if !partition.intact_beside(spu_id(spu)).any(is_intact) {
             return;
         }
-        self.lost = Some((spu, self.cluster.incarnation(spu)));
         self.losses += 1;
         self.kill(spu);
         let node = self.nodes.get_mut(&spu).unwrap();
@@ -309,9 +345,10 @@ proptest! {
 
     #[test]
     fn whoever_leads_has_every_acknowledged_record(
-        steps in prop::collection::vec(any::<(u8, u8, u8)>(), 0..800)
+        steps in prop::collection::vec(any::<(u8, u8, u8)>(), 0..800),
+        min_in_sync in 1..=2u32,
     ) {
-        let mut world = World::new();
+        let mut world = World::new(min_in_sync);
         steps.into_iter().for_each(|step| world.step(step));
     }
 }
@@ -319,10 +356,10 @@ proptest! {
 /// Checks that the model makes progress; otherwise it would prove nothing.
 #[test]
 fn the_model_acknowledges_elects_and_loses_power() {
-    let (mut acked, mut elections, mut losses) = (0, 0, 0);
+    let (mut acked, mut elections, mut losses, mut comparisons) = (0, 0, 0, 0);
     for seed in 0..600u64 {
         let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) + 1;
-        let mut world = World::new();
+        let mut world = World::new(if seed.is_multiple_of(3) { 1 } else { 2 });
         for _ in 0..3000 {
             // xorshift64; any pseudo-random sequence will do.
             state ^= state << 13;
@@ -334,8 +371,10 @@ fn the_model_acknowledges_elects_and_loses_power() {
         acked += world.acked.len();
         elections += world.elections;
         losses += world.losses;
+        comparisons += world.comparisons;
     }
     assert!(acked > 5000, "only {acked} were acknowledged");
     assert!(elections > 3000, "only {elections} elections");
     assert!(losses > 200, "only {losses} lost power");
+    assert!(comparisons > 50, "only {comparisons} elections compared the logs of former members");
 }

@@ -210,3 +210,37 @@ async fn an_election_is_judged_again_if_the_in_sync_set_changes_while_the_replic
         world.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn after_a_power_loss_the_controller_asks_the_former_member_and_elects_its_longer_log() {
+    let (asked, mut questions) = mpsc::channel(1);
+    let mut world = World::with(asked).await;
+    let (leader, other) = (world.leader(), world.other());
+    let report = v1::ReplicaReport {
+        topic_id: world.id.topic_id.to_bytes(),
+        last_epoch: 1,
+        log_end: 3,
+        cache_lost: true,
+        ..Default::default()
+    };
+    let address = world.controllers[0].raft().view().state.spu(SpuId(leader)).unwrap().address.clone();
+    let again = v1::RegisterRequest {
+        address,
+        start_nonce: vec![2; 16].into(),
+        replicas: vec![report],
+        ..registration(leader)
+    };
+    world.nodes.retain(|node| node.id != leader);
+    world.nodes.push(Node::start_as(&Host::real(), &world.controllers[0], again).await);
+    // The second question shows that a round without an answer has ended.
+    for _ in 0..2 {
+        while questions.recv().await.unwrap().0 != other {}
+    }
+    assert_eq!(world.partition().leader, None);
+    world.stands(other, 5, 5);
+    drop(questions);
+    let mut views = world.controllers[0].raft().watch();
+    views.wait_for(|view| view.state.partition(world.id).unwrap().leader.is_some()).await.unwrap();
+    assert_eq!((world.leader(), world.partition().in_sync), (other, [SpuId(other)].into()));
+    world.stop().await;
+}

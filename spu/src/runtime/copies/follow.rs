@@ -58,6 +58,9 @@ impl Worker {
             // More records would keep the durable end behind the leader's high watermark.
             let awaits_sync = replica.complete_at.is_some();
             let log = self.followed_log(partition)?;
+            let is_reworked = self.volume.is_reworked(partition);
+            let trim = follower.trim.filter(|request| request.to() > log.log_start && !is_reworked);
+            let is_full = replica.paused_until > now || self.waits_for_trim(trim);
             Some(v1::ReplicaPosition {
                 topic_id: partition.topic_id.to_bytes(),
                 partition: partition.index,
@@ -66,9 +69,12 @@ impl Worker {
                 durable_end: log.durable_end.get(),
                 last_epoch: self.last_record_epoch(partition, &log).map_or(0, |epoch| epoch.0),
                 level,
-                paused: replica.paused_until > now || awaits_sync || self.volume.is_reworked(partition),
+                paused: is_full || awaits_sync || is_reworked,
                 incomplete: log.damaged,
                 has_more: follower.has_more,
+                trim_to: trim.map_or(0, |request| request.to().get()),
+                trim_age_ms: trim
+                    .map_or(0, |request| u64::try_from(request.age().as_millis()).unwrap_or(u64::MAX)),
             })
         };
         self.replicas.iter().filter_map(follows).collect()

@@ -85,7 +85,10 @@ impl Worker {
             Ok(Compared::Diverging(diverging)) => {
                 answer.result = Some(replica_batches::Result::Diverging(diverging));
             }
-            Ok(Compared::Continues) => wish = self.wish(spu, partition, position, at),
+            Ok(Compared::Continues) => {
+                self.trim_as_asked(partition, position, &mut answer);
+                wish = self.wish(spu, partition, position, at);
+            }
             Err(detail) => answer.result = Some(replica_batches::Result::Error(detail)),
         }
         (answer, wish)

@@ -82,6 +82,7 @@ impl Worker {
             let events = self.volume.observe(Observation::NoAnswer, now);
             self.observed(events);
         }
+        self.review_trim_requests(now);
         let guards = if self.volume.reclaims_at(now) { self.guards() } else { ReplicaGuards::default() };
         self.synchronise(now);
         let events = self.volume.tick(now, self.cluster_ms(), &guards);
@@ -103,6 +104,7 @@ impl Worker {
                     self.shared.meter.commits.deleted(&partition, from, to);
                     tracing::debug!(%partition, %from, %to, bytes, ?reason, "the node deleted records");
                 }
+                VolumeEvent::TrimWanted { partition, to } => self.ask_for_trim(&partition, to),
                 VolumeEvent::CanaryFailed { error } => tracing::debug!(%error, "the volume stays read-only"),
                 VolumeEvent::Failed { .. } => self.check_failed(),
                 VolumeEvent::Damaged(range) => {

@@ -137,7 +137,7 @@ fn a_cut_leaves_records_that_are_not_committed_or_not_replicated() {
         }
         worker.volume.set_high_watermark(&partition(0), offset(high_watermark));
         worker.configure(&limited(LIMIT));
-        let guard = ReplicaGuard { leads: true, replicated_to, group_floor: None };
+        let guard = ReplicaGuard { leads: true, replicated_to, ..ReplicaGuard::default() };
         for _ in 0..4 {
             worker.volume.tick(TICK, WALL_MS, &ReplicaGuards::from([(partition(0), guard)]));
             let errands = worker.volume.take_errands();
