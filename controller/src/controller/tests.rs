@@ -243,7 +243,9 @@ async fn a_full_leader_makes_way_and_everybody_hears_of_it() {
 
     // Every controller serves metadata and reads. Only the leader accepts changes.
     let mut metadata = MetadataClient::new(channel(&host, follower));
-    let image = watch_metadata(&mut metadata, |image| image.topic_by_name("flights").is_some()).await;
+    // The controllers create the topic for offsets by themselves. It must not appear in the middle of the next steps.
+    let exist = |image: &MetadataImage| ["flights", "__offsets"].iter().all(|name| image.topic_by_name(name).is_some());
+    let image = watch_metadata(&mut metadata, exist).await;
     let topic = image.topic_by_name("flights").unwrap();
     assert_eq!(topic.config.unwrap().replicas, 3);
     assert_eq!(topic.config.unwrap().min_in_sync, 2);
