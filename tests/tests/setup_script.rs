@@ -121,8 +121,10 @@ fn skip_line(name: &str) -> String {
 fn a_skip_is_allowed_only_if_the_list_names_it() {
     let scratch = Scratch::new().unwrap();
     let log = scratch.root().join("tests.log");
-    let list = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("suite/skips.txt")).unwrap();
-    let mut entries = list.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(": "));
+    let list =
+        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("suite/skips.txt")).unwrap();
+    let mut entries =
+        list.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(": "));
     let (listed, _reason) = entries.next().unwrap();
     for (text, status) in [
         ("test a ... ok\n".to_owned(), 0),

@@ -7,6 +7,7 @@ mod earlier_programs;
 mod examples;
 mod framed;
 mod full_disks;
+mod handovers;
 mod producing;
 mod python;
 mod servers;

@@ -6,6 +6,7 @@ use plimsoll_host::ChannelOptions;
 use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change, peer_client::PeerClient};
 
+use super::handover::Urgency;
 use super::replan::{self, Failed};
 use super::shared::Shared;
 use super::{answer, topics};
@@ -74,7 +75,8 @@ async fn attempt(
         leader_incarnation: view.state.incarnation(SpuId(chosen.spu_id)).map_or(0, |run| run.0),
         reason,
     };
-    let version = replan::change(shared, Change::ForceLeader(change)).await?;
+    let urgency = if request.unclean { Urgency::Urgent } else { Urgency::CanWait };
+    let version = replan::change_as(shared, urgency, Change::ForceLeader(change)).await?;
     let state = shared.raft.view().state.clone();
     response.elected = true;
     response.version = version;

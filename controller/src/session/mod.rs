@@ -23,6 +23,7 @@ mod elect;
 mod facts;
 mod feature_level;
 mod former;
+mod handover;
 mod heartbeat;
 mod holdings;
 mod loans;

@@ -4,6 +4,7 @@
 use plimsoll_proto::v1::{ErrorDetail, Reason, entry::Change};
 
 use super::answer;
+use super::handover::Urgency;
 use super::shared::Shared;
 use crate::cluster::{Mismatch, Outcome};
 
@@ -39,7 +40,12 @@ where
 
 /// Proposes the entry of one attempt. Returns the version of the state that contains the change.
 pub(super) async fn change(shared: &Shared, change: Change) -> Result<u64, Failed> {
-    let proposed = shared.propose(change).await?;
+    change_as(shared, Urgency::of(&change), change).await
+}
+
+/// Like [`change`], but the caller says whether the entry can wait for a handover.
+pub(super) async fn change_as(shared: &Shared, urgency: Urgency, change: Change) -> Result<u64, Failed> {
+    let proposed = shared.propose_as(urgency, change).await?;
     match proposed.applied {
         Outcome::Changed(_) => Ok(proposed.index),
         Outcome::NoOp(Mismatch::StalePartitionEpoch) => Err(Failed::Outdated),

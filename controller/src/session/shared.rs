@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use super::answer;
 use super::cluster_time::{self, ClusterTime};
 use super::facts::FactsTable;
+use super::handover::{self, Urgency};
 use super::notify::SharedBoard;
 use super::producer_ids::ProducerIds;
 use crate::cluster::{Effect, Outcome, rules_of};
@@ -250,8 +251,14 @@ impl Shared {
         self.raft.view()
     }
 
-    /// Proposes a change and waits until this controller has applied it.
+    /// Proposes a change and waits until this controller has applied it. Leaders that the change replaces on purpose
+    /// hand over their logs first.
     pub(super) async fn propose(&self, change: Change) -> Result<Proposed, ErrorDetail> {
+        self.propose_as(Urgency::of(&change), change).await
+    }
+
+    /// Like `propose`, but the caller says whether the change can wait for a handover.
+    pub(super) async fn propose_as(&self, urgency: Urgency, change: Change) -> Result<Proposed, ErrorDetail> {
         let view = self.leading()?;
         let level = match &change {
             Change::RaiseFeatureLevel(raise) => FeatureLevel::from_wire(raise.level),
@@ -263,6 +270,7 @@ impl Shared {
             change: Some(change),
             ..Default::default()
         };
+        handover::prepare(self, &entry, urgency).await?;
         let proposed = self.raft.propose(entry, self.settings.propose_timeout).await;
         let proposed = proposed.map_err(answer::from_propose)?;
         self.applied(proposed.index).await;

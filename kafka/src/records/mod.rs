@@ -6,6 +6,7 @@ pub(crate) mod deletes;
 pub(crate) mod ends;
 pub(crate) mod epochs;
 pub(crate) mod fetch;
+mod outlook;
 pub(crate) mod produce;
 mod times;
 

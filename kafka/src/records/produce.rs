@@ -18,6 +18,7 @@ use plimsoll_proto::v1::{Acks, ErrorDetail, Reason, TopicConfig};
 use plimsoll_spu::runtime::{ProduceJob, ProduceResult};
 use tokio::sync::oneshot;
 
+use super::outlook::{self, Outlook};
 use crate::answer::{Answer, Due};
 use crate::broker::Broker;
 use crate::metadata::endpoint;
@@ -97,6 +98,7 @@ pub(crate) async fn begin(broker: Arc<Broker>, request: Produce, version: i16) -
         if acks == 0 {
             return unanswered(&outcomes);
         }
+        outlook::await_leaders(&broker, &outcomes, timeout).await;
         Ok(response(&broker.image(), broker.me(), outcomes, version).into())
     })
 }
@@ -181,9 +183,18 @@ async fn outcome(begun: Begun) -> Outcome {
 pub(crate) fn response(
     image: &MetadataImage,
     me: SpuId,
-    outcomes: Outcomes,
+    mut outcomes: Outcomes,
     version: i16,
 ) -> ProduceResponse {
+    for (name, all) in &mut outcomes {
+        for (index, outcome) in all {
+            if let Err(Refused::ByNode(detail)) = outcome
+                && let Some(outlook) = Outlook::of(image, me, name, *index)
+            {
+                outlook.adapt(detail);
+            }
+        }
+    }
     let config = |topic: &str| image.topic_by_name(topic).and_then(|topic| topic.config).unwrap_or_default();
     // A client that gets a final error has nothing to wait for.
     let waits = outcomes.iter().filter(|(name, _)| !config(name).fail_when_full);

@@ -1,7 +1,7 @@
 //! The code that a Kafka client gets for each error of the node, in one table.
 //!
-//! The codes decide what clients do. Most of them retry after 6 and 56 with fresh metadata. They give up at once
-//! after 8, 89 and -1, so no refused produce gets one of these.
+//! The codes decide what clients do. All of them retry after 6 with fresh metadata, and most after 56. They give up
+//! at once after 8, 89 and -1, so no refused produce gets one of these.
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::ResponseError as Code;

@@ -70,6 +70,7 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Peer/Ping", Needs::Server),
     ("plimsoll.v1.Peer/Standing", Needs::Server),
     ("plimsoll.v1.Peer/ReadCopy", Needs::Server),
+    ("plimsoll.v1.Peer/PrepareMoves", Needs::Server),
     ("plimsoll.v1.Spu/Produce", Needs::On(Produce)),
     ("plimsoll.v1.Spu/Fetch", Needs::On(Consume)),
     ("plimsoll.v1.Spu/ListOffsets", Needs::On(Describe)),

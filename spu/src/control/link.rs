@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use plimsoll_host::config::Secret;
 use plimsoll_host::{Lane, Task};
-use plimsoll_proto::ids::{ClusterId, Incarnation, SpuId};
+use plimsoll_proto::ids::{ClusterId, Incarnation, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use tokio::sync::{mpsc, watch};
@@ -170,6 +170,7 @@ impl ControlLink {
     }
 
     async fn moved(&self, incarnation: Incarnation, limit: Duration) {
+        let before = self.node.metadata();
         let request = v1::HandOverRequest {
             cluster_id: self.settings.cluster_id.to_bytes(),
             spu_id: self.settings.spu_id.0,
@@ -195,7 +196,10 @@ impl ControlLink {
                 let mut images = self.images.clone();
                 let spu = self.settings.spu_id;
                 // An error means that the metadata watch has ended. Then there is nothing to wait for.
-                drop(images.wait_for(|image| led_by(image, spu) <= kept).await);
+                let is_done = |image: &Arc<MetadataImage>| {
+                    led_by(image, spu) <= kept && !awaits_follower(&before, image, spu)
+                };
+                drop(images.wait_for(is_done).await);
             }
             Err(error) => tracing::warn!("this node could not hand over its leaderships: {error}"),
         }
@@ -210,4 +214,20 @@ impl ControlLink {
 
 fn led_by(image: &MetadataImage, spu: SpuId) -> usize {
     image.topics.values().flat_map(|topic| &topic.partitions).filter(|p| p.leader == spu.0).count()
+}
+
+/// True if `spu` still leads a partition because a follower was too slow for the handover and has left the in-sync set.
+/// The leadership moves as soon as that follower has caught up.
+fn awaits_follower(before: &MetadataImage, now: &MetadataImage, spu: SpuId) -> bool {
+    let may_lead = |replica: &v1::ReplicaAssignment| {
+        let follower = SpuId(replica.spu_id);
+        now.spus.get(&follower).is_some_and(|node| node.state() == v1::SpuState::Online)
+            && VolumeId::from_slice(&replica.volume_id)
+                .is_ok_and(|volume| now.volume_state(follower, volume) == v1::VolumeState::Writable)
+    };
+    let both = now.topics.iter().filter_map(|(id, topic)| Some((before.topics.get(id)?, topic)));
+    both.flat_map(|(was, is)| was.partitions.iter().zip(&is.partitions)).any(|(was, is)| {
+        let has_left = |id: &u32| was.in_sync.contains(id) && !is.in_sync.contains(id);
+        is.leader == spu.0 && is.replicas.iter().any(|replica| has_left(&replica.spu_id) && may_lead(replica))
+    })
 }

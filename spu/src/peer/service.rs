@@ -89,6 +89,16 @@ impl Peer for PeerService {
         Ok(Response::new(self.node.read_copy(partition, from, bytes_max).await?))
     }
 
+    async fn prepare_moves(
+        &self,
+        request: Request<v1::PrepareMovesRequest>,
+    ) -> Result<Response<v1::PrepareMovesResponse>, Status> {
+        let request = request.into_inner();
+        self.node.check_cluster(&request.cluster_id)?;
+        let behind = self.node.prepare_moves(request.moves, request.urgent).await;
+        Ok(Response::new(v1::PrepareMovesResponse { behind }))
+    }
+
     async fn ping(&self, request: Request<v1::PingRequest>) -> Result<Response<v1::PingResponse>, Status> {
         let request = request.into_inner();
         // A node of another cluster can't tell whether a node of this cluster is reachable.

@@ -2,6 +2,7 @@
 
 mod doubt;
 mod former;
+mod handover;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,6 +11,8 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Incarnation, Offset, SpuId};
 use plimsoll_proto::v1::Acks;
 
+use self::handover::Handover;
+pub use self::handover::{PlannedMove, Readiness};
 use super::term::{
     LogEnds, Peer, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
 };
@@ -37,6 +40,7 @@ pub struct Leader {
     term_since: Duration,
     /// See [`Leader::unproven`].
     is_unproven: bool,
+    handover: Handover,
 }
 
 /// Progress of a follower in this epoch.
@@ -91,6 +95,7 @@ impl Leader {
             ticked_at: now,
             term_since: now,
             is_unproven: false,
+            handover: Handover::new(ends.log_end),
         };
         leader.term.in_sync.insert(leader.term.me);
         leader.follow_assignment(now);
@@ -304,11 +309,15 @@ impl Leader {
             proposed.send_at = proposed.send_at.filter(|_| !due);
             return due.then(|| proposed.proposal.clone());
         }
-        if now < self.propose_not_before {
-            return None;
-        }
-        let proposal = self.invite(now).or_else(|| self.shrink(now)).or_else(|| self.expand(now));
-        let proposal = proposal.or_else(|| self.confirm(now))?;
+        let proposal = match self.evict(now) {
+            Some(urgent) => urgent,
+            None if now < self.propose_not_before => return None,
+            None => self
+                .invite(now)
+                .or_else(|| self.shrink(now))
+                .or_else(|| self.expand(now))
+                .or_else(|| self.confirm(now))?,
+        };
         assert!(proposal.in_sync.contains(&self.term.me), "a leader never proposes a set without itself");
         self.proposed = Some(Proposed { proposal: proposal.clone(), send_at: None });
         Some(proposal)
@@ -383,6 +392,7 @@ impl Leader {
                 && now.saturating_sub(fetch.at) <= self.lag_max
                 && !self.is_late(*spu, now)
                 && !self.lacks(*spu)
+                && !self.misses_handover(*spu, now)
                 && self.counted_end(fetch.ends) >= self.high_watermark.max(self.epoch_start);
             ready.then_some(*spu)
         };

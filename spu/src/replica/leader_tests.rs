@@ -7,7 +7,7 @@ use plimsoll_proto::v1::Acks;
 
 use super::{Leader, LogEnds, Peer, ProduceRefusal, ProposalOutcome, ReportedPosition, Term};
 
-fn at(offset: u64) -> Offset {
+pub(super) fn at(offset: u64) -> Offset {
     Offset::new(offset).expect("a small offset")
 }
 
@@ -15,15 +15,15 @@ fn s(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-fn ends(log_end: u64) -> LogEnds {
+pub(super) fn ends(log_end: u64) -> LogEnds {
     LogEnds { log_end: at(log_end), durable_end: at(log_end) }
 }
 
-fn set(members: &[u32]) -> BTreeSet<SpuId> {
+pub(super) fn set(members: &[u32]) -> BTreeSet<SpuId> {
     members.iter().map(|spu| SpuId(*spu)).collect()
 }
 
-fn term(partition_epoch: u32, in_sync: &[u32], min_in_sync: usize) -> Term {
+pub(super) fn term(partition_epoch: u32, in_sync: &[u32], min_in_sync: usize) -> Term {
     let peer = Peer { incarnation: Some(Incarnation(5)), writable: true };
     Term {
         me: SpuId(1),
@@ -38,11 +38,11 @@ fn term(partition_epoch: u32, in_sync: &[u32], min_in_sync: usize) -> Term {
     }
 }
 
-fn leader(in_sync: &[u32], min_in_sync: usize) -> Leader {
+pub(super) fn leader(in_sync: &[u32], min_in_sync: usize) -> Leader {
     Leader::new(term(1, in_sync, min_in_sync), ends(10), at(6), s(3), s(0))
 }
 
-fn fetch(leader: &mut Leader, spu: u32, log_end: u64, level: DiskLevel, now: Duration) -> bool {
+pub(super) fn fetch(leader: &mut Leader, spu: u32, log_end: u64, level: DiskLevel, now: Duration) -> bool {
     let position =
         ReportedPosition { incarnation: Incarnation(5), ends: ends(log_end), level, incomplete: false };
     leader.on_fetch(SpuId(spu), position, now).expect("a fetch of the present incarnation")

@@ -23,12 +23,14 @@ mod waiting;
 #[cfg(test)]
 mod divergence_tests;
 #[cfg(test)]
+mod handover_tests;
+#[cfg(test)]
 mod leader_tests;
 #[cfg(test)]
 mod model_tests;
 
 pub use follower::{Asked, Follower, FollowerStep, LeaderAnswer, OwnLog, StopReason};
-pub use leader::Leader;
+pub use leader::{Leader, PlannedMove, Readiness};
 pub use lease::Lease;
 pub use position::{EpochEnd, Position};
 pub use share::{Share, Wish};

@@ -40,6 +40,8 @@ mod clock_tests;
 #[cfg(test)]
 mod deleted_tests;
 #[cfg(test)]
+mod handover_tests;
+#[cfg(test)]
 mod kept_tests;
 #[cfg(test)]
 mod late_tests;

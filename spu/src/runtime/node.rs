@@ -20,6 +20,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::busy_poll::BusyPoll;
 use super::cluster_time::ClusterTime;
+use super::copies::handover::Handovers;
 use super::copies::scrub::{self, ScrubSettings};
 use super::copies::{Copies, Doubts, Repairs};
 use super::disk::DiskWatch;
@@ -406,6 +407,7 @@ impl Plan {
                     lost_records: 0,
                     scrubbing,
                 },
+                handovers: Handovers::default(),
                 proposals: FuturesUnordered::new(),
                 answers: 0,
                 replica_stops: 0,

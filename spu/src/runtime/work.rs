@@ -69,6 +69,8 @@ pub(super) enum Work {
     },
     /// A follower fetches from replicas that this node leads.
     Replicate(ReplicateWork),
+    /// A controller is about to move leaderships of this volume.
+    HandOver(super::copies::handover::Announced),
     /// Asks for the positions of the replicas that follow `leader`.
     Positions {
         leader: SpuId,

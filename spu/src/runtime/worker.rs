@@ -197,6 +197,7 @@ impl Worker {
                 drop(reply.send(self.delete_records(&partition, to)));
             }
             Work::Replicate(work) => self.on_replicate(work),
+            Work::HandOver(announced) => self.copies.handovers.begin(announced),
             Work::StoreOffsets(work) => self.on_store_offsets(work),
             Work::ReadOffsets(work) => self.on_read_offsets(work),
             Work::Positions { leader, reply } => self.pending.fetchers.push((leader, reply)),
@@ -269,6 +270,7 @@ impl Worker {
         self.settle_dirty();
         self.answer_fetchers();
         self.answer_late(now);
+        self.copies.handovers.advance(&mut self.replicas, now);
         if self.ticked_at.is_none_or(|at| now.saturating_sub(at) >= TICK) {
             self.ticked_at = Some(now);
             self.share_topic_limits(now);

@@ -142,7 +142,9 @@ fn a_log_that_was_truncated_and_went_on_with_earlier_times_is_sound() {
     let append = |volume: &mut Volume, timestamp_ms| {
         let mut builder = BatchBuilder::new(Compression::None);
         builder.push(&NewRecord { value: Some(&[7; 5000]), timestamp_ms, ..NewRecord::default() }).unwrap();
-        volume.append_as_leader(&partition(), builder.build().unwrap(), LeaderEpoch(1), NOW, WALL_MS).unwrap();
+        volume
+            .append_as_leader(&partition(), builder.build().unwrap(), LeaderEpoch(1), NOW, WALL_MS)
+            .unwrap();
     };
     [1, 9000].into_iter().for_each(|time| append(&mut volume, time));
     volume.truncate_tail(&partition(), Offset::new(1).unwrap()).unwrap();

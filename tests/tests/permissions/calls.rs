@@ -98,6 +98,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Peer/Ping", SERVERS, nothing),
     call("plimsoll.v1.Peer/Standing", SERVERS, nothing),
     call("plimsoll.v1.Peer/ReadCopy", SERVERS, nothing),
+    call("plimsoll.v1.Peer/PrepareMoves", SERVERS, nothing),
     // Without a batch, the node refuses the request in another way.
     call("plimsoll.v1.Spu/Produce", "produce admin server", |topic_id| {
         v1::ProduceRequest { topic_id: topic_id.clone(), ..Default::default() }.encode_to_vec()

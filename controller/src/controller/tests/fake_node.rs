@@ -51,6 +51,13 @@ impl Peer for FakeNode {
         Err(Status::unimplemented("not asked by controllers"))
     }
 
+    async fn prepare_moves(
+        &self,
+        _: Request<v1::PrepareMovesRequest>,
+    ) -> Result<Response<v1::PrepareMovesResponse>, Status> {
+        Ok(Response::new(v1::PrepareMovesResponse::default()))
+    }
+
     async fn ping(&self, _: Request<v1::PingRequest>) -> Result<Response<v1::PingResponse>, Status> {
         Ok(Response::new(v1::PingResponse { spu_id: self.id, ..Default::default() }))
     }

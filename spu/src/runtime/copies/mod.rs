@@ -2,6 +2,7 @@
 
 pub(in crate::runtime) mod exchange;
 pub(in crate::runtime) mod follow;
+pub(in crate::runtime) mod handover;
 pub(in crate::runtime) mod lead;
 pub(in crate::runtime) mod mending;
 pub(in crate::runtime) mod scrub;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId};
 
+use self::handover::Handovers;
 use self::mending::{Damage, Mending};
 use self::scrub::Scrubbing;
 use super::worker::ProposalAnswer;
@@ -22,6 +24,7 @@ use super::worker::ProposalAnswer;
 pub(in crate::runtime) struct Copies {
     pub(in crate::runtime) doubts: Doubts,
     pub(in crate::runtime) repairs: Repairs,
+    pub(in crate::runtime) handovers: Handovers,
     /// Proposed in-sync sets that the controllers have not answered yet.
     pub(in crate::runtime) proposals: FuturesUnordered<ProposalAnswer>,
     /// Number of answers to followers so far.

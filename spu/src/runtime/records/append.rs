@@ -26,7 +26,8 @@ const BACKLOG_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(in crate::runtime) struct Held {
     queue: VecDeque<QueuedProduce>,
-    /// Batches of logs that an errand has or creates. They are older than those of their log in `queue`, and delay no other log.
+    /// Batches of logs that an errand has or creates, or whose leader is about to move. They are older than those of
+    /// their log in `queue`, and delay no other log.
     for_errands: BTreeMap<PartitionId, Vec<QueuedProduce>>,
     bytes: usize,
     /// Time of the next try to append the first one.
@@ -83,7 +84,7 @@ impl Worker {
     /// Appends held batches in order, until one has to wait longer.
     pub(in crate::runtime) fn release_held(&mut self) {
         for (partition, batches) in std::mem::take(&mut self.pending.held.for_errands) {
-            if self.is_with_errand(&partition) {
+            if self.is_with_errand(&partition) || self.is_handing_over(&partition) {
                 self.pending.held.for_errands.insert(partition, batches);
             } else {
                 batches.into_iter().rev().for_each(|queued| self.pending.held.queue.push_front(queued));
@@ -119,10 +120,19 @@ impl Worker {
         self.volume.is_reworked(partition) || self.pending.creating.contains(partition)
     }
 
+    /// True while the leader appends nothing, so that its successor can get the whole log.
+    fn is_handing_over(&self, partition: &PartitionId) -> bool {
+        let role = self.replicas.get(partition).map(|replica| &replica.role);
+        matches!(role, Some(Role::Leads(leader)) if leader.holds_batches(self.now()))
+    }
+
     /// Appends or refuses the batch, or holds it for the end of an errand. Gives it back if it has to wait for room.
     fn try_produce(&mut self, mut queued: QueuedProduce) -> Option<QueuedProduce> {
         let partition = queued.job.partition;
-        if self.is_with_errand(&partition) || self.pending.held.for_errands.contains_key(&partition) {
+        if self.is_with_errand(&partition)
+            || self.pending.held.for_errands.contains_key(&partition)
+            || (queued.refused.is_none() && self.is_handing_over(&partition))
+        {
             self.pending.held.until_errand_ends(queued);
             return None;
         }
@@ -237,7 +247,15 @@ impl Worker {
             stopwatch: Some(Stopwatch { asked_at: deadline.saturating_sub(job.timeout), appended_at: now }),
             reply,
         };
-        match job.acks {
+        let mut acks = job.acks;
+        if let Role::Leads(leader) = &mut replica.role {
+            match acks {
+                Acks::Leader if leader.is_careful(now) => acks = Acks::All,
+                Acks::Leader | Acks::None => leader.on_early_ack(appended.end_offset),
+                Acks::All | Acks::Unspecified => {}
+            }
+        }
+        match acks {
             Acks::All | Acks::Unspecified => replica.waiting_acks.push(appended.end_offset, deadline, token),
             Acks::Leader if replica.flush_ack() => replica.waiting_syncs.push(token),
             Acks::Leader => self.acknowledge(&job.partition, token, v1::AckMeaning::Leader, 1),
