@@ -264,13 +264,9 @@ impl Shared {
             Change::RaiseFeatureLevel(raise) => FeatureLevel::from_wire(raise.level),
             _ => view.state.feature_level(),
         };
-        let entry = v1::Entry {
-            rules: rules_of(level),
-            time_ms: cluster_time::date_ms(self),
-            change: Some(change),
-            ..Default::default()
-        };
+        let mut entry = v1::Entry { rules: rules_of(level), change: Some(change), ..Default::default() };
         handover::prepare(self, &entry, urgency).await?;
+        entry.time_ms = cluster_time::date_ms(self);
         let proposed = self.raft.propose(entry, self.settings.propose_timeout).await;
         let proposed = proposed.map_err(answer::from_propose)?;
         self.applied(proposed.index).await;
