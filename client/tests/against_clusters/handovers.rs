@@ -44,25 +44,23 @@ async fn loses_nothing(cause: Cause, nodes: u32) {
     }
 
     let admin = client.admin();
-    let begun = async {
-        match cause {
-            Cause::FullDisk => fill(&mut cluster, leader),
-            Cause::Stop => assert!(cluster.spu(leader).stop(LIMIT).await),
-            Cause::Drain => {
-                admin.set_spu_duty(SpuId(leader), SpuDuty::Draining, false).await.expect("a drain");
-            }
-            Cause::Reassignment => {
-                let to = replicas[1..].iter().copied().map(SpuId).collect();
-                admin.reassign(TOPIC, 0, to, false).await.expect("a move");
-            }
+    let decided = || until(&client, |now| now.leader != leader || !now.in_sync.contains(&successor));
+    match cause {
+        Cause::FullDisk => fill(&mut cluster, leader),
+        // The node goes on stopping, and waits for its follower.
+        Cause::Stop => tokio::select! {
+            _ = cluster.spu(leader).stop(LIMIT) => {}
+            () = decided() => {}
+        },
+        Cause::Drain => {
+            admin.set_spu_duty(SpuId(leader), SpuDuty::Draining, false).await.expect("a drain");
         }
-        std::future::pending::<()>().await;
-    };
-    let decided = until(&client, |now| now.leader != leader || !now.in_sync.contains(&successor));
-    tokio::select! {
-        () = begun => {}
-        () = decided => {}
+        Cause::Reassignment => {
+            let to = replicas[1..].iter().copied().map(SpuId).collect();
+            admin.reassign(TOPIC, 0, to, false).await.expect("a move");
+        }
     }
+    decided().await;
     cluster.spu(successor).resume();
     until(&client, |now| ![0, leader].contains(&now.leader)).await;
 
