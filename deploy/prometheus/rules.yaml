@@ -55,6 +55,16 @@ groups:
           remedy: "Shorten retention, allow trimming (--on-pressure trim), delete a topic, or make room."
           next: "plimsoll disk plan --spu {{ $labels.spu }}"
 
+      - alert: PlimsollOffsetsNearFull
+        expr: max by (cluster, spu, volume) (plimsoll_offsets_bytes / (plimsoll_offsets_limit_bytes > 0)) >= 0.8
+        for: 1m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: OFFSETS_NEARFULL }
+        annotations:
+          summary: "Volume {{ $labels.volume }} of spu {{ $labels.spu }} has little room for the offsets of new consumer groups"
+          remedy: "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
+          next: "plimsoll group list"
+
       - alert: PlimsollSpuOffline
         expr: |
           label_replace(

@@ -158,6 +158,26 @@ tests:
         eval_time: 8m
         exp_alerts: []
 
+  - name: offsets near their limit
+    interval: 1m
+    input_series:
+      - series: 'plimsoll_offsets_bytes{cluster="a", spu="1", volume="/a"}'
+        values: "70+1x20"
+      - series: 'plimsoll_offsets_limit_bytes{cluster="a", spu="1", volume="/a"}'
+        values: "100x20"
+    alert_rule_test:
+      - alertname: PlimsollOffsetsNearFull
+        eval_time: 9m
+        exp_alerts: []
+      - alertname: PlimsollOffsetsNearFull
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: { cluster: a, spu: "1", volume: /a, severity: ticket, kind: warning, code: OFFSETS_NEARFULL }
+            exp_annotations:
+              summary: "Volume /a of spu 1 has little room for the offsets of new consumer groups"
+              remedy: "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
+              next: "plimsoll group list"
+
   - name: groups, flapping, receivers and the watchdog
     interval: 1m
     input_series:

@@ -104,6 +104,7 @@ macro_rules! features {
 }
 
 features! {
+    GrowingOffsets = 2, "a store of consumer offsets that grows";
     TopicSizeLimit = 2, "a size limit for a whole topic";
 }
 

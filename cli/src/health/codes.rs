@@ -227,6 +227,11 @@ codes! {
         effect "Its application works with old data. Records that expire before the group reads them are lost for it."
         remedy "Check that its consumers run and keep up. Add consumers, or partitions."
         next "plimsoll group describe GROUP";
+    OffsetsNearFull "OFFSETS_NEARFULL" Degraded
+        cause "The offsets of consumer groups take 80 % or more of the room that they can get on a volume."
+        effect "At 100 %, the first offset of a new group or partition is refused with OFFSETS_FULL. Offsets that were committed before can still be updated."
+        remedy "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
+        next "plimsoll group list";
     Watchdog "WATCHDOG" Degraded
         cause "A receiver does not take notifications. The alert `WATCHDOG` always fires, so that you notice when it stops arriving."
         effect "People may not be notified of faults. Once the receiver answers, it gets the present state of all alerts."

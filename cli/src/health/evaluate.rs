@@ -10,7 +10,7 @@ use plimsoll_proto::v1::{PartitionInfo, SpuDuty, SpuInfo, SpuState, SpuStatus, V
 use serde::Serialize;
 
 use super::codes::{CODES, Code, Severity};
-use super::{copies, plaintext, process};
+use super::{copies, offsets, plaintext, process};
 use crate::words;
 
 /// All reports that are evaluated.
@@ -116,6 +116,7 @@ pub(crate) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
                 copies::stopped(picture, info.spu_id, facts, &mut found);
                 copies::damaged(picture, info.spu_id, facts, &mut found);
                 copies::set_aside(picture, info.spu_id, facts, &mut found);
+                offsets::look(info.spu_id, facts, &mut found);
             }
         }
     }

@@ -217,6 +217,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
                 ..Default::default()
             });
         }),
+        (Code::OffsetsNearFull, |w| (w.facts().offsets_bytes, w.facts().offsets_limit_bytes) = (80, 100)),
         (Code::ReplicaRepair, |w| damage(w, 0, lacking(40, 80))),
         (Code::ClusterHeadroom, |w| w.facts().used_bytes = 51 * GIB),
         (Code::ClocksDiffer, |w| w.status.spus[0].clock_ahead_ms = -300_001),

@@ -4,6 +4,7 @@ mod codes;
 mod copies;
 mod evaluate;
 mod mute;
+mod offsets;
 mod plaintext;
 mod process;
 mod users;

@@ -128,7 +128,7 @@ const KEYS: &[Key] = &[
         "offsets_retention",
         Kind::Span,
         "1s; at most 3650d",
-        "How long the offsets of a consumer group are kept while it has no members and no commits",
+        "How long an offset of a consumer group is kept after its commit, and after the last member has left. It stays while a member subscribes to its topic",
     ),
     key(
         "heartbeat_interval",

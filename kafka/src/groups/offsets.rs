@@ -22,7 +22,7 @@ use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::group::METADATA_BYTES_MAX;
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::v1::{self, Reason};
+use plimsoll_proto::v1;
 use plimsoll_spu::group::{ClassicMember, GroupError};
 
 use super::with;
@@ -226,41 +226,33 @@ fn several_response((group, found): (GroupId, Result<Topics, i16>)) -> OffsetFet
     }
 }
 
-/// Deletes offsets of a group that nobody uses.
+/// Deletes offsets in topics to which no member of the group subscribes.
 pub(crate) async fn delete(broker: &Broker, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let image = broker.image();
+    let id_of = |topic: &TopicName, index: i32| find(&image, topic, index).map(|(id, ..)| id);
     let mut ids = Vec::new();
-    let mut topics = Vec::with_capacity(request.topics.len());
-    for topic in request.topics {
+    for topic in &request.topics {
+        ids.extend(topic.partitions.iter().filter_map(|one| id_of(&topic.name, one.partition_index).ok()));
+    }
+    let group = request.group_id;
+    let subscribed = match with(broker, |groups| async move { groups.forget(&group, &ids).await }).await {
+        Ok(subscribed) => subscribed,
+        Err(error) => return OffsetDeleteResponse::default().with_error_code(codes::group_error(&error)),
+    };
+    let topics = request.topics.into_iter().map(|topic| {
         let one = |index: i32| {
-            let code = match find(&image, &topic.name, index) {
-                Ok((id, ..)) => {
-                    ids.push(id);
-                    0
-                }
+            let code = match id_of(&topic.name, index) {
+                Ok(id) if subscribed.contains(&id) => Code::GroupSubscribedToTopic.code(),
+                Ok(_) => 0,
                 Err(detail) => codes::data(&detail, broker.me()),
             };
             OffsetDeleteResponsePartition::default().with_partition_index(index).with_error_code(code)
         };
         let partitions =
             topic.partitions.iter().map(|partition| partition.partition_index).map(one).collect();
-        topics.push(OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions));
-    }
-    let group = request.group_id;
-    let deleted = with(broker, |groups| async move { groups.forget(&group, &ids).await }).await;
-    match deleted {
-        Ok(()) => OffsetDeleteResponse::default().with_topics(topics),
-        Err(GroupError::Node(detail)) if detail.reason() == Reason::GroupActive => {
-            let used = |mut topic: OffsetDeleteResponseTopic| {
-                for partition in topic.partitions.iter_mut().filter(|partition| partition.error_code == 0) {
-                    partition.error_code = Code::GroupSubscribedToTopic.code();
-                }
-                topic
-            };
-            OffsetDeleteResponse::default().with_topics(topics.into_iter().map(used).collect())
-        }
-        Err(error) => OffsetDeleteResponse::default().with_error_code(codes::group_error(&error)),
-    }
+        OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions)
+    });
+    OffsetDeleteResponse::default().with_topics(topics.collect())
 }
 
 #[cfg(test)]
@@ -324,5 +316,46 @@ mod tests {
         assert_eq!(committed(&mut wire, 9).await, (20, longest));
         assert_eq!(commit(&mut wire, 9, 22, "").await, 0);
         assert_eq!(committed(&mut wire, 9).await, (22, String::new()));
+    }
+
+    async fn delete(wire: &mut Wire) -> i16 {
+        use kafka_protocol::messages::offset_delete_request::{
+            OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
+        };
+        let partitions = vec![OffsetDeleteRequestPartition::default()];
+        let topic = OffsetDeleteRequestTopic::default().with_name(name_of(TOPIC)).with_partitions(partitions);
+        let request =
+            OffsetDeleteRequest::default().with_group_id(GroupId(text("g"))).with_topics(vec![topic]);
+        match wire.ask(ApiKey::OffsetDelete, 0, &request.into()).await {
+            ResponseKind::OffsetDelete(answer) => answer.topics[0].partitions[0].error_code,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[tokio::test]
+    async fn an_offset_of_a_live_group_is_deleted_only_if_no_member_may_read_its_topic() {
+        let subscribed = Code::GroupSubscribedToTopic.code();
+        // The version, the number of topics, and their names.
+        for (protocol_type, subscription, code) in [
+            ("consumer", &b"\0\0\0\0\0\x01\0\x01u"[..], 0),
+            ("consumer", b"\0\x03\0\0\0\x02\0\x01u\0\x01t", subscribed),
+            ("consumer", b"\0\0\0\0\0\x02\0\x01u", subscribed),
+            ("connect", b"\0\0\0\0\0\x01\0\x01u", subscribed),
+        ] {
+            let broker = TestBroker::start().await;
+            let mut wire = broker.connect();
+            assert_eq!(commit(&mut wire, 9, 5, "").await, 0);
+            let join = plimsoll_spu::group::JoinRequest {
+                new_id: "m".to_owned(),
+                protocol_type: protocol_type.to_owned(),
+                protocols: vec![("range".to_owned(), subscription.into())],
+                session: std::time::Duration::from_secs(60),
+                rebalance: std::time::Duration::from_secs(60),
+                ..Default::default()
+            };
+            broker.broker.groups.join("g", join).await.expect("it joins");
+            assert_eq!(delete(&mut wire).await, code, "{subscription:?}");
+            assert_eq!(committed(&mut wire, 9).await.0, if code == 0 { -1 } else { 5 });
+        }
     }
 }

@@ -9,7 +9,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{GroupOffsets, GroupValue};
 
 use super::classic::{self, Classic};
-use super::expiry;
+use super::expiry::{self, Reading};
 use super::group::{Answer, Group, Heartbeat, Refused, Ticket, Told};
 
 /// If more time than this passes between two turns, the coordinator itself was paused. Members are then not
@@ -307,10 +307,22 @@ impl Coordinator {
 
     /// Groups that have no members, wait for none to come back, and had no change since `before_ms`.
     pub(super) fn dead(&self, kept: &BTreeMap<String, GroupOffsets>, before_ms: u64) -> Vec<String> {
-        let known = |name: &String| self.groups.contains_key(name) || self.classic.contains_key(name);
-        let unused = |name: &String| !known(name) && !self.noting.contains_key(name);
+        let unused = |name: &String| self.reading(name) == Reading::Nothing;
         let dead = kept.iter().filter(|(name, kept)| unused(name) && expiry::is_dead(kept, before_ms));
         dead.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// The topics that a group reads.
+    pub(super) fn reading(&self, name: &str) -> Reading {
+        let topics = match (self.groups.get(name), self.classic.get(name)) {
+            (None, None) if !self.noting.contains_key(name) => return Reading::Nothing,
+            (Some(group), _) if !group.members.is_empty() && group.wait_until.is_none() => {
+                Some(group.members.values().flat_map(|member| member.topics.iter().cloned()).collect())
+            }
+            (_, Some(group)) if !group.members.is_empty() => group.subscribed(),
+            (_, _) => None,
+        };
+        topics.map_or(Reading::Unknown, Reading::Topics)
     }
 
     /// Number of members of each group that this coordinator knows.

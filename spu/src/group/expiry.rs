@@ -1,24 +1,98 @@
-//! Finds dead groups: groups without members, and without a commit for the retention time. Pure.
+//! Finds the offsets that are no longer needed, by the rules of Apache Kafka. Pure.
+//!
+//! | an offset | goes |
+//! |---|---|
+//! | of a deleted topic | at once |
+//! | of a group without members | after the retention time, from its commit or from the last member, whichever is later |
+//! | of a topic to which no member subscribes | after the retention time, from its commit |
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use plimsoll_storage::offsets::GroupOffsets;
+use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::image::MetadataImage;
+use plimsoll_storage::offsets::{GroupOffsets, OffsetValue};
 
 /// Number of checks within the retention time.
 const LOOKS: u32 = 10;
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
+/// A client may know a new topic before its coordinator does. So a topic that the coordinator has never seen counts as
+/// deleted only this long after a commit.
+const UNKNOWN_TOPIC_GRACE: Duration = Duration::from_secs(600);
 
-/// Schedules the checks for dead groups, and computes which age counts as dead.
+/// The topics that the members of a group subscribe to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Reading {
+    /// The group has no members, and waits for none.
+    Nothing,
+    Topics(BTreeSet<String>),
+    /// Members may come back, or they are no consumers. They may read any topic.
+    Unknown,
+}
+
+impl Reading {
+    pub(super) fn may_include(&self, topic: &str) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Topics(topics) => topics.contains(topic),
+            Self::Unknown => true,
+        }
+    }
+}
+
+/// Schedules the checks, and decides which offsets go.
 #[derive(Debug)]
 pub(super) struct Expiry {
     keep: Duration,
     next: Duration,
+    /// Topics that this node has lately seen disappear, with the time.
+    deleted: BTreeMap<TopicId, Duration>,
 }
 
 impl Expiry {
     /// Keeps the offsets of dead groups for `keep`. The first check is due some time after `now`.
     pub(super) fn new(keep: Duration, now: Duration) -> Self {
-        Self { keep, next: now.saturating_add(pause(keep)) }
+        Self { keep, next: now.saturating_add(pause(keep)), deleted: BTreeMap::new() }
+    }
+
+    /// Makes the next check due at this time, or earlier.
+    pub(super) fn look_by(&mut self, time: Duration) {
+        self.next = self.next.min(time);
+    }
+
+    /// Notes the topics that were deleted between two versions of the metadata. A check is then due.
+    pub(super) fn follow(&mut self, before: &MetadataImage, after: &MetadataImage, now: Duration) {
+        self.deleted.retain(|_, at| now.saturating_sub(*at) < 2 * UNKNOWN_TOPIC_GRACE);
+        if after.version <= before.version {
+            return;
+        }
+        for topic in before.topics.keys().filter(|topic| !after.topics.contains_key(topic)) {
+            self.deleted.insert(*topic, now);
+            self.look_by(now);
+        }
+    }
+
+    /// Keeps only those offsets of a group that shall go. `before_ms` is from [`Self::look`].
+    pub(super) fn pick(
+        &self,
+        kept: &mut GroupOffsets,
+        reading: &Reading,
+        image: &MetadataImage,
+        before_ms: u64,
+    ) {
+        let unknown_before_ms =
+            before_ms.saturating_add(millis(self.keep)).saturating_sub(millis(UNKNOWN_TOPIC_GRACE));
+        let is_left_long_ago =
+            kept.group.is_none_or(|group| !group.has_members && group.changed_ms < before_ms);
+        let may_expire = *reading != Reading::Nothing || is_left_long_ago;
+        let goes = |partition: &PartitionId, value: &mut OffsetValue| match image
+            .topics
+            .get(&partition.topic_id)
+        {
+            Some(topic) => may_expire && value.committed_ms < before_ms && !reading.may_include(&topic.name),
+            None => self.deleted.contains_key(&partition.topic_id) || value.committed_ms < unknown_before_ms,
+        };
+        kept.offsets.retain(goes);
     }
 
     /// If a check is due, returns the time before which unused groups are dead, in milliseconds since 1970.
@@ -102,6 +176,54 @@ mod tests {
         ] {
             assert_eq!(expiry.look(now, cluster_ms), before_ms, "at {now:?}");
         }
+    }
+
+    fn image(version: u64, has_topic: bool) -> MetadataImage {
+        let topic = plimsoll_proto::v1::TopicInfo { name: "t".to_owned(), ..Default::default() };
+        let topics = has_topic.then_some((TopicId([1; 16]), topic)).into_iter().collect();
+        MetadataImage {
+            version: plimsoll_proto::ids::MetadataVersion(version),
+            topics,
+            ..MetadataImage::empty()
+        }
+    }
+
+    fn picked(expiry: &Expiry, mut kept: GroupOffsets, reading: &Reading, has_topic: bool) -> Vec<u32> {
+        expiry.pick(&mut kept, reading, &image(9, has_topic), 100);
+        kept.offsets.keys().map(|partition| partition.index).collect()
+    }
+
+    #[test]
+    fn an_old_offset_expires_unless_a_member_may_read_its_topic() {
+        let expiry = Expiry::new(days(7), Duration::ZERO);
+        let topics = |name: &str| Reading::Topics([name.to_owned()].into());
+        for (changed, reading, expected) in [
+            (None, Reading::Nothing, &[0][..]),
+            (Some((20, false)), Reading::Nothing, &[0]),
+            (Some((100, false)), Reading::Nothing, &[]),
+            (Some((20, true)), Reading::Nothing, &[]),
+            (Some((100, true)), topics("other"), &[0]),
+            (Some((20, true)), topics("t"), &[]),
+            (Some((20, true)), Reading::Unknown, &[]),
+        ] {
+            assert_eq!(
+                picked(&expiry, group(&[10, 100], changed), &reading, true),
+                expected,
+                "{changed:?} {reading:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn offsets_go_with_their_topic_but_not_because_the_metadata_is_behind() {
+        let (mut expiry, now) = (Expiry::new(days(7), Duration::ZERO), Duration::from_secs(1));
+        let kept = || group(&[6 * DAY_MS, 7 * DAY_MS], Some((20, true)));
+        expiry.follow(&image(2, true), &image(1, false), now);
+        assert_eq!(picked(&expiry, kept(), &Reading::Unknown, false), [0], "the topic may be new");
+        assert_eq!(expiry.look(now, Some(DAY_MS)), None);
+        expiry.follow(&image(2, true), &image(3, false), now);
+        assert_eq!(picked(&expiry, kept(), &Reading::Unknown, false), [0, 1]);
+        assert!(expiry.look(now, Some(DAY_MS)).is_some());
     }
 
     #[test]

@@ -149,13 +149,24 @@ impl Groups {
         Ok(self.node.store_offsets(led, changes, request::timeout(0)).await?)
     }
 
-    /// Deletes committed offsets of a group without members.
+    /// Deletes committed offsets, except in topics that members of the group may read. Returns the partitions of these
+    /// topics.
     ///
     /// # Errors
-    /// GROUP_ACTIVE or another [`ErrorDetail`].
-    pub async fn forget(&self, group: &str, partitions: &[PartitionId]) -> Result<(), ErrorDetail> {
+    /// [`ErrorDetail`]. Some of the offsets may be deleted.
+    pub async fn forget(
+        &self,
+        group: &str,
+        partitions: &[PartitionId],
+    ) -> Result<BTreeSet<PartitionId>, ErrorDetail> {
         request::name(group)?;
-        let led = self.idle(group).await?;
+        let (reply, answer) = oneshot::channel();
+        let (led, reading) = self.ask(Job::Reading { group: group.to_owned(), reply }, answer).await??;
+        let image = self.node.metadata();
+        let (read, partitions): (Vec<PartitionId>, Vec<PartitionId>) =
+            partitions.iter().partition(|partition| {
+                image.topics.get(&partition.topic_id).is_some_and(|topic| reading.may_include(&topic.name))
+            });
         let offset = |partition: &PartitionId| Change::Offset {
             group: group.to_owned(),
             partition: *partition,
@@ -164,7 +175,7 @@ impl Groups {
         for part in partitions.chunks(OFFSETS_DELETED_AT_ONCE) {
             self.node.store_offsets(led, part.iter().map(offset).collect(), request::timeout(0)).await?;
         }
-        Ok(())
+        Ok(read.into_iter().collect())
     }
 
     async fn idle(&self, group: &str) -> Result<LedOffsets, ErrorDetail> {

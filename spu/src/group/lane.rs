@@ -2,9 +2,10 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use plimsoll_host::Host;
 use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
@@ -16,7 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::classic_lane::{ClassicJob, Waiting};
 use super::coordinator::{Command, CommitOrder, Coordinator};
-use super::expiry::Expiry;
+use super::expiry::{Expiry, Reading};
 use super::group::{Heartbeat, Ticket, Told};
 use crate::runtime::{LedOffsets, NodeHandle};
 
@@ -29,8 +30,10 @@ const IDLE: Duration = Duration::from_secs(1);
 /// Timeout of writing a note, and of reading the log at a takeover. Then the lane tries again.
 const STORE_MAX: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(100);
-/// Largest number of groups that one check deletes. The others wait for the next check.
-const EXPIRED_AT_ONCE: usize = 100;
+/// Largest number of groups of one partition whose offsets are being deleted at the same time.
+const EXPIRED_AT_ONCE: usize = 32;
+/// Pause before the next check, if one could not finish.
+const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
 type Reply<T> = oneshot::Sender<Result<T, ErrorDetail>>;
 
@@ -54,6 +57,11 @@ pub(super) enum Job {
     Idle {
         group: String,
         reply: Reply<LedOffsets>,
+    },
+    /// Finds the topics that the group reads.
+    Reading {
+        group: String,
+        reply: Reply<(LedOffsets, Reading)>,
     },
     /// Finds the partition here that coordinates the group.
     Led {
@@ -84,13 +92,16 @@ enum Done {
     Noted(LedOffsets, String, bool, Result<(), ErrorDetail>),
     /// Stored offsets, and the time before which unused groups are dead.
     Looked(LedOffsets, u64, Result<Kept, ErrorDetail>),
-    Expired(String, Result<(), ErrorDetail>),
+    /// For each group that had offsets to delete, the result.
+    Expired(LedOffsets, Vec<Result<(), ErrorDetail>>),
 }
 
 struct Led {
     led: LedOffsets,
     /// `None` while the log of the partition is being read.
     coordinator: Option<Coordinator>,
+    /// True from the beginning of a check for expired offsets until its deletions have ended.
+    is_expiring: bool,
 }
 
 pub(super) struct Lane {
@@ -98,6 +109,8 @@ pub(super) struct Lane {
     node: NodeHandle,
     led: BTreeMap<PartitionId, Led>,
     seen: Option<(u64, u64)>,
+    /// The metadata of `seen`.
+    image: Arc<MetadataImage>,
     held: BTreeMap<Ticket, oneshot::Sender<Result<Told, ErrorDetail>>>,
     /// Held requests of Kafka clients.
     pub(super) waiting: Waiting,
@@ -114,6 +127,7 @@ pub(super) fn start(host: &Host, node: &NodeHandle, offsets_retention: Duration)
         node: node.clone(),
         led: BTreeMap::new(),
         seen: None,
+        image: node.metadata(),
         held: BTreeMap::new(),
         waiting: Waiting::default(),
         next_ticket: 0,
@@ -161,6 +175,8 @@ impl Lane {
             return;
         }
         self.seen = Some(version);
+        let before = std::mem::replace(&mut self.image, self.node.metadata());
+        self.expiry.follow(&before, &self.image, self.host.clock.now());
         let led: BTreeMap<PartitionId, LedOffsets> =
             self.node.led_offsets().into_iter().map(|led| (led.partition, led)).collect();
         let (stay, gone) = std::mem::take(&mut self.led)
@@ -170,7 +186,7 @@ impl Lane {
         self.let_go(gone);
         for (partition, led) in led {
             if let Entry::Vacant(vacant) = self.led.entry(partition) {
-                vacant.insert(Led { led, coordinator: None });
+                vacant.insert(Led { led, coordinator: None, is_expiring: false });
                 self.read_log(led, Duration::ZERO);
             }
         }
@@ -212,6 +228,8 @@ impl Lane {
                     Ok(kept) => {
                         tracing::debug!(partition = %led.partition, groups = kept.len(), "this node coordinates consumer groups");
                         here.coordinator = Some(Coordinator::new(led.leader_epoch.0, &kept, now));
+                        // The former coordinator may have left offsets of deleted topics.
+                        self.expiry.look_by(now + LOOK_AGAIN);
                     }
                     Err(detail) => {
                         tracing::debug!(partition = %led.partition, why = detail.message, "this node can't coordinate consumer groups yet");
@@ -225,52 +243,66 @@ impl Lane {
                 let commands = coordinator.noted(&group, has_members, result, now, &image);
                 self.obey(led, commands);
             }
-            Done::Looked(led, before_ms, kept) => self.forget_dead(led, before_ms, kept),
-            Done::Expired(group, Ok(())) => {
-                tracing::info!(group, "the node deleted the offsets of an unused consumer group");
-            }
-            // Either the group is in use again, or the next check finds it.
-            Done::Expired(group, Err(detail)) => {
-                tracing::debug!(
-                    group,
-                    why = detail.message,
-                    "the node could not delete the offsets of an unused consumer group"
-                );
-            }
+            Done::Looked(led, before_ms, Ok(kept)) => self.expire(led, before_ms, kept),
+            Done::Looked(led, _, Err(detail)) => self.end_check(led, &[Err(detail)]),
+            Done::Expired(led, results) => self.end_check(led, &results),
         }
     }
 
-    /// Reads the stored offsets to find unused groups, if a check is due.
-    fn look_for_dead(&mut self, now: Duration) {
+    /// Reads the stored offsets to find those that shall go, if a check is due.
+    fn look_for_expired(&mut self, now: Duration) {
         let Some(before_ms) = self.expiry.look(now, self.node.cluster_ms()) else { return };
-        for led in self.led.values().filter(|here| here.coordinator.is_some()).map(|here| here.led) {
-            let node = self.node.clone();
+        for here in self.led.values_mut().filter(|here| here.coordinator.is_some()) {
+            if std::mem::replace(&mut here.is_expiring, true) {
+                self.expiry.look_by(now + LOOK_AGAIN);
+                continue;
+            }
+            let (led, node) = (here.led, self.node.clone());
             self.under_way.push(Box::pin(async move {
                 Done::Looked(led, before_ms, node.read_offsets(led, None, STORE_MAX).await)
             }));
         }
     }
 
-    fn forget_dead(&mut self, led: LedOffsets, before_ms: u64, kept: Result<Kept, ErrorDetail>) {
+    fn expire(&mut self, led: LedOffsets, before_ms: u64, kept: Kept) {
         let here = self.led.get(&led.partition).filter(|here| here.led == led);
-        let (Some(coordinator), Ok(mut kept)) = (here.and_then(|here| here.coordinator.as_ref()), kept)
-        else {
-            return;
-        };
-        for group in coordinator.dead(&kept, before_ms).into_iter().take(EXPIRED_AT_ONCE) {
-            let Some(seen) = kept.remove(&group) else { continue };
-            let node = self.node.clone();
-            self.under_way.push(Box::pin(async move {
-                let result = node.expire_offsets(led, group.clone(), seen, STORE_MAX).await;
-                Done::Expired(group, result)
-            }));
+        let Some(coordinator) = here.and_then(|here| here.coordinator.as_ref()) else { return };
+        let dead: BTreeSet<String> = coordinator.dead(&kept, before_ms).into_iter().collect();
+        let image = self.node.metadata();
+        let mut deletions = Vec::new();
+        for (group, mut seen) in kept {
+            let (node, is_dead) = (self.node.clone(), dead.contains(&group));
+            if !is_dead {
+                self.expiry.pick(&mut seen, &coordinator.reading(&group), &image, before_ms);
+            }
+            if is_dead || !seen.offsets.is_empty() {
+                let deletion: BoxFuture<'static, _> =
+                    Box::pin(async move { node.expire_offsets(led, group, seen, is_dead, STORE_MAX).await });
+                deletions.push(deletion);
+            }
+        }
+        let results = futures::stream::iter(deletions).buffer_unordered(EXPIRED_AT_ONCE).collect();
+        self.under_way.push(Box::pin(results.map(move |results| Done::Expired(led, results))));
+    }
+
+    fn end_check(&mut self, led: LedOffsets, results: &[Result<(), ErrorDetail>]) {
+        if let Some(here) = self.led.get_mut(&led.partition).filter(|here| here.led == led) {
+            here.is_expiring = false;
+        }
+        let groups = results.iter().filter(|result| result.is_ok()).count();
+        if groups > 0 {
+            tracing::info!(groups, "the node deleted offsets that have expired or belong to deleted topics");
+        }
+        if let Some(detail) = results.iter().find_map(|result| result.as_ref().err()) {
+            tracing::debug!(why = detail.message, "the node could not delete all expired offsets");
+            self.expiry.look_by(self.host.clock.now() + LOOK_AGAIN);
         }
     }
 
     fn tick(&mut self) {
         let now = self.host.clock.now();
         let image = self.node.metadata();
-        self.look_for_dead(now);
+        self.look_for_expired(now);
         let mut all = Vec::new();
         for here in self.led.values_mut() {
             if let Some(coordinator) = &mut here.coordinator {
@@ -314,7 +346,7 @@ impl Lane {
         let partition = partition_of(&image, group)?;
         let (me, _) = self.node.identity();
         match self.led.get_mut(&partition) {
-            Some(Led { led, coordinator: Some(coordinator) }) => Ok((*led, coordinator)),
+            Some(Led { led, coordinator: Some(coordinator), .. }) => Ok((*led, coordinator)),
             Some(_) => Err(ErrorDetail::not_written(
                 Reason::NoLeader,
                 "the new coordinator of the group is not ready yet",
@@ -357,6 +389,14 @@ impl Lane {
                     .coordinator(&group)
                     .and_then(|(led, coordinator)| coordinator.check_idle(&group).map(|()| led));
                 drop(reply.send(idle));
+            }
+            Job::Reading { group, reply } => {
+                let reading =
+                    self.coordinator(&group).map(|(led, coordinator)| match coordinator.check_idle(&group) {
+                        Ok(()) => (led, Reading::Nothing),
+                        Err(_) => (led, coordinator.reading(&group)),
+                    });
+                drop(reply.send(reading));
             }
             Job::Led { group, reply } => drop(reply.send(self.coordinator(&group).map(|(led, _)| led))),
             Job::Members { reply } => {

@@ -31,7 +31,7 @@ pub struct GroupService {
 }
 
 impl GroupService {
-    /// Starts the lane of the coordinators. If a group has no members and no commits, its offsets are kept
+    /// Starts the lane of the coordinators. If no member of a group reads a topic, its offsets there are kept
     /// for `offsets_retention`.
     pub fn new(host: Host, node: NodeHandle, offsets_retention: Duration) -> Self {
         let lane = lane::start(&host, &node, offsets_retention);

@@ -49,6 +49,8 @@ mod memory_tests;
 #[cfg(test)]
 mod mending_tests;
 #[cfg(test)]
+mod offsets_tests;
+#[cfg(test)]
 mod order_tests;
 #[cfg(test)]
 mod overload_tests;

@@ -264,6 +264,7 @@ impl Worker {
         let now = self.now();
         self.finish_errands();
         self.resume_postponed();
+        self.tick_offsets(now);
         self.settle_dirty();
         self.answer_fetchers();
         self.answer_late(now);
@@ -285,6 +286,7 @@ impl Worker {
         for queued in self.pending.held.take_all() {
             self.refuse(queued, refusal::shutting_down());
         }
+        self.pending.offsets.refuse_held(&refusal::shutting_down());
         self.inbox.produce.close();
         while let Ok(queued) = self.inbox.produce.try_recv() {
             self.refuse(queued, refusal::shutting_down());

@@ -82,7 +82,7 @@ pub struct SpuSettings {
     pub dirty_bytes_max: ByteSize,
     /// Lets the thread of a volume sleep between small batches, even if they come quickly. Default no.
     pub no_busy_poll: bool,
-    /// Time for which the offsets of a group without members and commits are kept. Default "7d"; minimum
+    /// Time for which an offset is kept if no member of its group reads its topic. Default "7d"; minimum
     /// "1s", maximum "3650d".
     pub offsets_retention: Span,
     /// Pause between two heartbeats. Default "500ms"; minimum "50ms".

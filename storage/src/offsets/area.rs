@@ -10,6 +10,7 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use super::blocks::LastBlock;
 use super::record::{self, Change, Entry, SNAPSHOT_SHARE};
 use super::ring::{self, Span};
+use super::sizing::{Sizing, Snapshot};
 use super::table::OffsetsTable;
 use crate::fs::{DiskError, DiskFile, FailureCause};
 use crate::log::{AppendError, Appended, CheckpointFile, Cuts, Epochs, LogView, Offsets, ReadError};
@@ -21,8 +22,8 @@ const OVERHEAD_BYTES: u64 = 128;
 /// Reason why offsets were not committed. None of them was.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OffsetsError {
-    /// The area has no room for another key. Existing keys can still be committed. Deleting groups makes
-    /// room.
+    /// The area has no room for another key, and can't grow. Existing keys can still be committed. Deleting groups
+    /// makes room.
     #[error("the log of offsets is full: {keys} offsets take {live_bytes} of {limit_bytes} bytes")]
     Full {
         /// Keys with a value.
@@ -40,7 +41,8 @@ pub enum OffsetsError {
         /// Limit for a batch.
         limit_bytes: u64,
     },
-    /// A snapshot waits for the in-sync set, and there is no room beside it. Retry later.
+    /// The area is about to grow, or a snapshot waits for the in-sync set and there is no room beside it. Retry
+    /// later.
     #[error("the log of offsets waits for its followers")]
     Busy,
     /// A later owner of the partition has committed.
@@ -88,7 +90,6 @@ pub(super) struct Batch {
     pub(super) position: u64,
     pub(super) length: usize,
     pub(super) chain_before: u32,
-    pub(super) snapshot: bool,
 }
 
 impl Batch {
@@ -102,13 +103,17 @@ impl Batch {
 pub(crate) struct AreaLog {
     pub(super) id: PartitionId,
     pub(super) file: Arc<dyn DiskFile>,
+    /// Size of the ring. The leader uses no more of it than [`AreaLog::agreed_bytes`].
     pub(super) size: u64,
+    pub(super) sizing: Sizing,
     pub(super) checkpoint: CheckpointFile,
     pub(super) cuts: Cuts,
     pub(super) log_start: Offset,
     pub(super) high_watermark: Offset,
     pub(super) durable_end: Offset,
     pub(super) batches: VecDeque<Batch>,
+    /// The snapshots among the batches, oldest first.
+    pub(super) snapshots: Vec<Snapshot>,
     /// Position of the next frame, and the chain before it.
     pub(super) tail: (u64, u32),
     pub(super) last_block: Option<LastBlock>,
@@ -139,15 +144,17 @@ impl AreaLog {
         chain_before: u32,
         entries: Vec<Entry>,
     ) {
-        let snapshot = entries.first() == Some(&Entry::SnapshotBegins);
         let batch = Batch {
             base: header.base_offset,
             end: header.end_offset(),
             position,
             length: header.size_bytes,
             chain_before,
-            snapshot,
         };
+        if let Some(&Entry::SnapshotBegins { agreed_bytes }) = entries.first() {
+            let (base, end, bytes_before) = (batch.base, batch.end, self.used_bytes);
+            self.snapshots.push(Snapshot { base, end, agreed_bytes, bytes_before });
+        }
         self.used_bytes += batch.framed();
         self.batches.push_back(batch);
         entries.into_iter().for_each(|entry| self.table.apply(entry));
@@ -186,11 +193,6 @@ impl AreaLog {
     /// Bytes that the area occupies on disk.
     pub(crate) fn disk_bytes(&self) -> u64 {
         self.size + SlotFile::DISK_BYTES
-    }
-
-    /// Bytes that all keys together may take in a snapshot.
-    pub(crate) fn live_bytes_max(&self) -> u64 {
-        self.size / SNAPSHOT_SHARE
     }
 
     pub(super) fn span(&self) -> Span {
@@ -249,29 +251,68 @@ impl AreaLog {
                 return Err(OffsetsError::Fenced { partition: *partition }.into());
             }
         }
-        let after = self.table.bytes_after(changes).saturating_add(OVERHEAD_BYTES);
-        let limit_bytes = self.live_bytes_max();
-        if after > limit_bytes && after > self.table.live_bytes() + OVERHEAD_BYTES {
-            let (keys, live_bytes) = (self.table.keys(), self.table.live_bytes());
-            return Err(OffsetsError::Full { keys, live_bytes, limit_bytes }.into());
-        }
-        let batch = record::encode(changes, false, now_ms).map_err(AppendError::Corrupt)?;
+        let batch = if self.sizing.grows() {
+            record::encode_packed(changes, now_ms)
+        } else {
+            record::encode(changes, false, now_ms)
+        };
+        let batch = batch.map_err(AppendError::Corrupt)?;
         let need = ring::framed(wide(batch.len()));
-        let most = self.size / (SNAPSHOT_SHARE * 2);
-        if need > most {
-            return Err(OffsetsError::TooLarge { bytes: need, limit_bytes: most }.into());
+        self.check_limits(changes, need)?;
+        let size = self.agreed_bytes();
+        if (self.snapshot_due || self.used_bytes + need > size / 2) && self.pending_snapshot().is_none() {
+            self.append_snapshot(size, epoch, now_ms)?;
         }
-        let pending = self.batches.iter().any(|batch| batch.snapshot && batch.base > self.log_start);
-        if (self.snapshot_due || self.used_bytes + need > self.size / 2) && !pending {
-            let snapshot =
-                record::encode(&self.table.changes(), true, now_ms).map_err(AppendError::Corrupt)?;
-            self.append_as_leader(snapshot, epoch)?;
-            self.snapshot_due = false;
-        }
-        if self.used_bytes + need > self.size / SNAPSHOT_SHARE * 3 {
+        // After the trim, the next snapshot must find room.
+        let stays = self.pending_snapshot().map_or(0, |pending| self.used_bytes - pending.bytes_before);
+        if self.used_bytes + need > size / SNAPSHOT_SHARE * 3 || stays + need > size / 2 {
             return Err(OffsetsError::Busy.into());
         }
         self.append_as_leader(batch, epoch)
+    }
+
+    /// Checks that the keys, and a batch of `need` bytes, fit the agreed size. Otherwise asks for growth.
+    fn check_limits(&mut self, changes: &[Change], need: u64) -> Result<(), OffsetsError> {
+        let (size, live_bytes) = (self.agreed_bytes(), self.live_bytes());
+        let after = if self.sizing.grows() {
+            self.table.packed_bytes_after(changes)
+        } else {
+            self.table.bytes_after(changes)
+        };
+        let for_keys = if after > live_bytes { (after + OVERHEAD_BYTES) * SNAPSHOT_SHARE } else { 0 };
+        let required = for_keys.max(need * SNAPSHOT_SHARE * 2);
+        if required <= size {
+            Ok(())
+        } else if self.sizing.ask_for(required) {
+            Err(OffsetsError::Busy)
+        } else if for_keys > size {
+            let limit_bytes = size / SNAPSHOT_SHARE;
+            Err(OffsetsError::Full { keys: self.table.keys(), live_bytes, limit_bytes })
+        } else {
+            Err(OffsetsError::TooLarge { bytes: need, limit_bytes: size / (SNAPSHOT_SHARE * 2) })
+        }
+    }
+
+    /// A snapshot to which the log is not trimmed yet.
+    pub(super) fn pending_snapshot(&self) -> Option<&Snapshot> {
+        self.snapshots.last().filter(|snapshot| snapshot.base > self.log_start)
+    }
+
+    /// Appends a snapshot. If it is packed, it tells the size that all copies need from then on.
+    pub(super) fn append_snapshot(
+        &mut self,
+        agreed_bytes: u64,
+        epoch: LeaderEpoch,
+        now_ms: u64,
+    ) -> Result<(), AreaFailure> {
+        let snapshot = if self.sizing.grows() {
+            record::encode_packed_snapshot(&self.table, agreed_bytes, now_ms)
+        } else {
+            record::encode(&self.table.changes(), true, now_ms)
+        };
+        self.append_as_leader(snapshot.map_err(AppendError::Corrupt)?, epoch)?;
+        self.snapshot_due = false;
+        Ok(())
     }
 
     fn append_as_leader(&mut self, mut batch: BytesMut, epoch: LeaderEpoch) -> Result<Appended, AreaFailure> {
@@ -312,6 +353,9 @@ impl AreaLog {
         let base_offset = self.log_end();
         for (header, bytes) in batches {
             let entries = record::decode(bytes).map_err(AppendError::Corrupt)?;
+            if !self.can_hold(&entries) {
+                return Err(OffsetsError::Busy.into());
+            }
             let (position, chain_before) = self.write(bytes)?;
             if let Some(epoch) = header.leader_epoch {
                 self.epochs.wrote(epoch, header.base_offset);
@@ -327,7 +371,9 @@ impl AreaLog {
     /// frame is not in the log and will not be found later, unless the error says so.
     fn write(&mut self, batch: &[u8]) -> Result<(u64, u32), AreaFailure> {
         let need = ring::framed(wide(batch.len()));
-        let slot = self.span().place(need, self.size).ok_or(OffsetsError::Busy)?;
+        // A frame at the very end would wrap without a mark, and a longer file would lose the frames behind it.
+        let slot =
+            self.span().place(need, self.size.saturating_sub(ring::HEAD_BYTES)).ok_or(OffsetsError::Busy)?;
         let mut before = self.tail.1;
         let mut written = Ok(());
         if slot.wraps && self.tail.0 > 0 {

@@ -2,8 +2,9 @@
 
 use plimsoll_proto::ids::Offset;
 
-use super::area::{AreaLog, Batch};
+use super::area::AreaLog;
 use super::open::AREA_NAME;
+use super::sizing::Snapshot;
 use crate::fs::{Disk, DiskError, OpenMode};
 use crate::log::{CheckpointFile, LogErrand, Removal};
 use crate::recovery::dir_of;
@@ -36,10 +37,10 @@ impl AreaLog {
     /// True if an errand can finish a trim: a durable snapshot begins at `to`. A follower also needs room in the ring
     /// meanwhile; a replica that `leads` refuses commits instead.
     pub(crate) fn may_trim_beside(&self, to: Offset, leads: bool) -> bool {
-        let begins = |batch: &Batch| batch.snapshot && batch.base == to && batch.end <= self.durable_end;
+        let begins = |snapshot: &Snapshot| snapshot.base == to && snapshot.end <= self.durable_end;
         let has_room = self.used_bytes <= self.size / 4 * 3;
         let is_plain = self.sync_failed.is_none() && self.kept_head.is_none();
-        to > self.log_start && is_plain && (leads || has_room) && self.batches.iter().rev().any(begins)
+        to > self.log_start && is_plain && (leads || has_room) && self.snapshots.iter().any(begins)
     }
 
     /// Moves the log start, and begins the checkpoint that frees the space in front of it. No other errand may write a

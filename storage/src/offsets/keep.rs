@@ -154,10 +154,8 @@ impl AreaLog {
 
     /// The start of the newest committed snapshot, which supersedes everything before it.
     pub(crate) fn superseded_to(&self) -> Option<Offset> {
-        let committed = |batch: &&Batch| {
-            batch.snapshot && batch.base > self.log_start && batch.end <= self.high_watermark
-        };
-        self.batches.iter().rev().find(committed).map(|batch| batch.base)
+        let committed = self.snapshots.iter().rfind(|snapshot| snapshot.end <= self.high_watermark);
+        committed.map(|snapshot| snapshot.base).filter(|base| *base > self.log_start)
     }
 
     /// Moves the log start. If `to` lies beyond the log end, the log restarts empty there. The new start is
@@ -179,9 +177,14 @@ impl AreaLog {
     pub(super) fn drop_head(&mut self, to: Offset) {
         let restarts = to > self.log_end();
         self.kept_head.get_or_insert(self.batches.front().map_or(self.tail.0, |first| first.position));
+        let used_before = self.used_bytes;
         while let Some(first) = self.batches.front().copied().filter(|first| first.end <= to) {
             self.used_bytes -= first.framed();
             self.batches.pop_front();
+        }
+        self.snapshots.retain(|snapshot| snapshot.end > to);
+        for snapshot in &mut self.snapshots {
+            snapshot.bytes_before -= used_before - self.used_bytes;
         }
         self.log_start = to;
         self.high_watermark = self.high_watermark.max(to);
@@ -213,6 +216,7 @@ impl AreaLog {
             self.batches.pop_back();
             restored = Some(last);
         }
+        self.snapshots.retain(|snapshot| snapshot.end <= to);
         let Some(first_cut) = restored else { return Ok(()) };
         self.tail = match self.batches.back() {
             // The chain before the cut frame may include a wrap. The wrap is written again when it is needed.

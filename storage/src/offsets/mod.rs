@@ -1,7 +1,7 @@
-//! The store of consumer offsets: a replicated log that lives in one file of fixed size.
+//! The store of consumer offsets: a replicated log that lives in one file.
 //!
 //! ```text
-//!   partitions/TOPIC_ID-INDEX/offsets-area    a ring, every block written when the file is made
+//!   partitions/TOPIC_ID-INDEX/offsets-area    a ring, every block written before the ring uses it
 //!   partitions/TOPIC_ID-INDEX/checkpoint      two slots: where the log starts in the ring, and its ends
 //!
 //!   |- free -|= snapshot =|= commit =|= commit =| ... |= commit =|------- free -------|
@@ -14,7 +14,7 @@
 //! Snapshots keep it small. When half of the ring is used, the leader appends a *snapshot*: one batch with
 //! the newest value of every key. Once the snapshot is committed, the leader trims the log to it. So the size
 //! depends on the number of keys, not of commits, and no append ever asks the filesystem for a block, an
-//! inode or a name.
+//! inode or a name. The file grows ahead of the keys, while the volume has room: see `sizing`.
 //!
 //! This module does not know group members, sessions or peers; `spu` does.
 
@@ -23,12 +23,15 @@ mod beside;
 mod blocks;
 mod checkpoint;
 mod cold;
+mod extend;
 mod keep;
 mod look;
 mod open;
+mod packed;
 mod record;
 mod ring;
 mod salvage;
+mod sizing;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -36,7 +39,9 @@ mod tests;
 pub use area::OffsetsError;
 pub(crate) use area::{AreaFailure, AreaLog};
 pub(crate) use cold::ColdCommits;
+pub(crate) use extend::Extension;
 pub(crate) use look::{AreaCheckpoint, AreaFiles};
 pub(crate) use open::{AREA_NAME, OpenedArea, is_area, open_area};
 pub use record::{Change, GroupValue, OffsetValue, SNAPSHOT_SHARE};
+pub use sizing::{AreaRoom, AreaSize};
 pub use table::{GroupOffsets, OffsetsTable};

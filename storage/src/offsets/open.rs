@@ -8,19 +8,20 @@ use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::area::{AreaLog, wide};
 use super::checkpoint::{Checkpoint, MAGIC};
+use super::extend::write_zeros;
 use super::record::{self, Entry};
 use super::ring::{Found, Walk};
 use super::salvage::{Start, find_start};
+use super::sizing::Sizing;
 use super::table::OffsetsTable;
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::log::{CheckpointFile, Cuts, Epochs};
 use crate::recovery::{CHECKPOINT_NAME, PARTITIONS_DIR, dir_of};
+use crate::segment::BLOCK_BYTES;
 use crate::slots::SlotFile;
 
 /// Name of the ring's file.
 pub(crate) const AREA_NAME: &str = "offsets-area";
-/// Bytes written at once when the file is created.
-const FILL_BYTES: usize = 256 << 10;
 /// Size of the smallest area.
 const AREA_BYTES_MIN: u64 = 64 << 10;
 
@@ -68,7 +69,10 @@ pub(crate) fn open_area(
     };
     let is_deleted = known.as_ref().is_some_and(|checkpoint| checkpoint.deleted);
     let ring = match &file {
-        Some(file) if !is_deleted => read_all(file.as_ref(), file.len()?)?,
+        Some(file) if !is_deleted => {
+            // A crash during a growth may have left a part of a block.
+            read_all(file.as_ref(), file.len()? / BLOCK_BYTES * BLOCK_BYTES)?
+        }
         Some(_) | None => Bytes::new(),
     };
     let is_lost = known.is_none();
@@ -82,6 +86,8 @@ pub(crate) fn open_area(
         id: partition,
         file: file.into(),
         size: wide(ring.len()),
+        sizing: Sizing::new(wide(ring.len())),
+        snapshots: Vec::new(),
         checkpoint: CheckpointFile::new(checkpoint),
         cuts: Cuts::default(),
         log_start: known.log_start,
@@ -110,6 +116,11 @@ pub(crate) fn open_area(
     let damaged = (is_lost || end < known.durable_end).then_some((end, known.durable_end.max(end)));
     area.damaged = damaged.is_some();
     Ok(Some(OpenedArea { area, damaged }))
+}
+
+/// Size of a new area whose settings ask for `bytes`.
+pub(super) fn first_size(bytes: u64) -> u64 {
+    bytes.max(AREA_BYTES_MIN).next_multiple_of(BLOCK_BYTES)
 }
 
 /// A checkpoint with what the ring tells.
@@ -146,7 +157,7 @@ impl AreaLog {
     /// `OutOfSpace` if there is no room. Nothing counts as created then.
     pub(crate) fn create(disk: &dyn Disk, partition: PartitionId, size: u64) -> Result<Self, DiskError> {
         let dir = dir_of(partition);
-        let size = size.max(AREA_BYTES_MIN).next_multiple_of(4096);
+        let size = first_size(size);
         let made = Self::create_files(disk, partition, &dir, size);
         if made.is_err() {
             let _ = crate::log::remove_partition_files(disk, &dir);
@@ -169,15 +180,7 @@ impl AreaLog {
         };
         disk.overwrites(&path);
         file.allocate(0, size)?;
-        // The blocks are written, not only allocated. To turn an allocated block into a written one, a
-        // filesystem may need another block.
-        let zeros = vec![0; FILL_BYTES];
-        let mut at = 0;
-        while at < size {
-            let part = usize::try_from(size - at).unwrap_or(usize::MAX).min(FILL_BYTES);
-            file.write_at(&zeros[..part], at)?;
-            at += wide(part);
-        }
+        write_zeros(file.as_ref(), 0, size)?;
         file.sync_data()?;
         disk.sync_dir(dir)?;
         let chain = crc32c::crc32c(partition.to_string().as_bytes());
@@ -185,6 +188,8 @@ impl AreaLog {
             id: partition,
             file: file.into(),
             size,
+            sizing: Sizing::new(size),
+            snapshots: Vec::new(),
             checkpoint: CheckpointFile::new(checkpoint),
             cuts: Cuts::default(),
             log_start: Offset::ZERO,

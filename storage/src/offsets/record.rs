@@ -4,7 +4,9 @@
 //!   key:    kind u8 = 0                                                        a snapshot begins: forget all before
 //!           kind u8 = 1 | topic id 16 | partition u32 | group name, UTF-8      an offset
 //!           kind u8 = 2 | group name, UTF-8                                    a group
+//!           kind u8 = 3 | group name, UTF-8                                    offsets of a group, see `packed`
 //!   value:  absent                                                             the key is deleted
+//!           version u8 = 1 | agreed size of the area u64                       of a snapshot, if it is packed
 //!           version u8 = 1 | offset u64 | leader epoch u32 | owner epoch u64 | committed at u64
 //!                          | metadata, UTF-8; earlier builds neither write nor read it             of an offset
 //!           version u8 = 1 | has members u8 | changed at u64 | session timeout u32                 of a group
@@ -16,6 +18,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use plimsoll_proto::batch::{self, BatchBuilder, BatchError, Compression, Limits, NewRecord};
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 
+use super::packed;
+use super::table::OffsetsTable;
+
 /// A snapshot may take at most one part in this many of an area. So there is room for the old snapshot, the
 /// new one and commits.
 pub const SNAPSHOT_SHARE: u64 = 4;
@@ -24,6 +29,7 @@ const VERSION: u8 = 1;
 const KIND_SNAPSHOT: u8 = 0;
 const KIND_OFFSET: u8 = 1;
 const KIND_GROUP: u8 = 2;
+const KIND_PACKED: u8 = 3;
 
 /// The newest committed offset of a group in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,8 +83,23 @@ pub enum Change {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Entry {
     /// A snapshot begins. Everything before it is superseded.
-    SnapshotBegins,
+    SnapshotBegins {
+        /// Size that every copy of the log needs from here on. `None` in the plain format.
+        agreed_bytes: Option<u64>,
+    },
     Change(Change),
+    /// New values for several offsets of a group.
+    Packed {
+        group: String,
+        offsets: Vec<(PartitionId, OffsetValue)>,
+    },
+}
+
+impl Entry {
+    /// True if builds of the first feature level would ignore the record or a part of it.
+    pub(super) fn is_packed(&self) -> bool {
+        matches!(self, Self::Packed { .. } | Self::SnapshotBegins { agreed_bytes: Some(_) })
+    }
 }
 
 impl Change {
@@ -151,6 +172,74 @@ pub(crate) fn encode(changes: &[Change], snapshot: bool, now_ms: u64) -> Result<
     builder.build()
 }
 
+/// As [`encode`] for a commit, in the packed format.
+pub(super) fn encode_packed(changes: &[Change], now_ms: u64) -> Result<BytesMut, BatchError> {
+    let mut batch = PackedBatch::new(now_ms);
+    let packs = |a: &Change, b: &Change| a.group() == b.group() && set_by(a).is_some() && set_by(b).is_some();
+    for run in changes.chunk_by(packs) {
+        match run {
+            [other] if set_by(other).is_none() => batch.push(&other.key(), other.value().as_deref())?,
+            [first, ..] => batch.push_offsets(first.group(), run.iter().filter_map(set_by))?,
+            [] => {}
+        }
+    }
+    batch.builder.build()
+}
+
+/// Encodes a snapshot in the packed format.
+pub(super) fn encode_packed_snapshot(
+    table: &OffsetsTable,
+    agreed_bytes: u64,
+    now_ms: u64,
+) -> Result<BytesMut, BatchError> {
+    let mut batch = PackedBatch::new(now_ms);
+    batch.push(&[KIND_SNAPSHOT], Some(&[&[VERSION][..], &agreed_bytes.to_be_bytes()].concat()))?;
+    for (group, kept) in table.groups() {
+        if kept.group.is_some() {
+            let note = Change::Group { group: group.clone(), value: kept.group };
+            batch.push(&note.key(), note.value().as_deref())?;
+        }
+        if !kept.offsets.is_empty() {
+            batch.push_offsets(group, kept.offsets.iter())?;
+        }
+    }
+    batch.builder.build()
+}
+
+/// The offset that a change sets.
+fn set_by(change: &Change) -> Option<(&PartitionId, &OffsetValue)> {
+    match change {
+        Change::Offset { partition, value, .. } => Some((partition, value.as_ref()?)),
+        Change::Group { .. } => None,
+    }
+}
+
+struct PackedBatch {
+    builder: BatchBuilder,
+    timestamp_ms: i64,
+}
+
+impl PackedBatch {
+    fn new(now_ms: u64) -> Self {
+        let timestamp_ms = i64::try_from(now_ms).unwrap_or(i64::MAX);
+        Self { builder: BatchBuilder::new(Compression::None), timestamp_ms }
+    }
+
+    fn push(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), BatchError> {
+        let timestamp_ms = self.timestamp_ms;
+        self.builder.push(&NewRecord { key: Some(key), value, timestamp_ms, ..NewRecord::default() })?;
+        Ok(())
+    }
+
+    fn push_offsets<'a>(
+        &mut self,
+        group: &str,
+        offsets: impl Iterator<Item = (&'a PartitionId, &'a OffsetValue)>,
+    ) -> Result<(), BatchError> {
+        self.push(&[&[KIND_PACKED], group.as_bytes()].concat(), Some(&packed::encode(offsets)))
+    }
+}
+
 /// Decodes the records of a batch, in order. Records of an unknown kind are ignored.
 pub(crate) fn decode(batch: &Bytes) -> Result<Vec<Entry>, BatchError> {
     let mut entries = Vec::new();
@@ -165,7 +254,11 @@ pub(crate) fn decode(batch: &Bytes) -> Result<Vec<Entry>, BatchError> {
 fn entry(mut key: &[u8], value: Option<&[u8]>) -> Option<Entry> {
     let key = &mut key;
     match key.try_get_u8().ok()? {
-        KIND_SNAPSHOT => Some(Entry::SnapshotBegins),
+        KIND_SNAPSHOT => Some(Entry::SnapshotBegins { agreed_bytes: value.and_then(agreed_bytes) }),
+        KIND_PACKED => {
+            let group = std::str::from_utf8(key).ok()?.to_owned();
+            Some(Entry::Packed { group, offsets: packed::decode(value?)? })
+        }
         KIND_OFFSET => {
             let mut topic_id = [0; 16];
             key.try_copy_to_slice(&mut topic_id).ok()?;
@@ -187,6 +280,11 @@ fn entry(mut key: &[u8], value: Option<&[u8]>) -> Option<Entry> {
         }
         _ => None,
     }
+}
+
+fn agreed_bytes(mut bytes: &[u8]) -> Option<u64> {
+    (bytes.try_get_u8().ok()? == VERSION).then_some(())?;
+    bytes.try_get_u64().ok()
 }
 
 fn offset_value(mut bytes: &[u8]) -> Option<OffsetValue> {
@@ -235,7 +333,7 @@ mod tests {
         ];
         let batch = encode(&changes, true, 99).unwrap().freeze();
         let found = decode(&batch).unwrap();
-        let expected: Vec<Entry> = std::iter::once(Entry::SnapshotBegins)
+        let expected: Vec<Entry> = std::iter::once(Entry::SnapshotBegins { agreed_bytes: None })
             .chain(changes.iter().cloned().map(Entry::Change))
             .collect();
         assert_eq!(found, expected);

@@ -38,7 +38,7 @@ fn start_at(ring: &Bytes, position: usize) -> Option<Start> {
     let (batch, chain) = ring::batch_at(ring, position)?;
     let header = batch::verify(&batch, &Limits::REPLICA).ok()?;
     let starts = header.base_offset == Offset::ZERO
-        || record::decode(&batch).ok()?.first() == Some(&Entry::SnapshotBegins);
+        || matches!(record::decode(&batch).ok()?.first(), Some(Entry::SnapshotBegins { .. }));
     starts.then(|| Start {
         position: wide(position),
         chain: ring::chain_before(chain, &batch),

@@ -1,9 +1,11 @@
 //! The newest value of every key. A snapshot holds exactly this.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::ids::{PartitionId, TopicId};
 
+use super::packed;
 use super::record::{Change, Entry, GroupValue, OffsetValue};
 
 /// See [`metadata_bytes`].
@@ -18,24 +20,33 @@ pub struct GroupOffsets {
     pub offsets: BTreeMap<PartitionId, OffsetValue>,
 }
 
-/// Groups by name.
+impl GroupOffsets {
+    fn has_topic(&self, topic_id: TopicId) -> bool {
+        let [first, last] = [0, u32::MAX].map(|index| PartitionId { topic_id, index });
+        self.offsets.range(first..=last).next().is_some()
+    }
+}
+
+/// Groups by name. A copy shares the groups that neither of the two has changed since.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetsTable {
-    groups: BTreeMap<String, GroupOffsets>,
+    groups: BTreeMap<String, Arc<GroupOffsets>>,
     keys: usize,
     /// Most bytes that a snapshot of this table can take.
     live_bytes: u64,
+    /// The same in the packed format.
+    packed_bytes: u64,
 }
 
 impl OffsetsTable {
     /// All groups, by name.
-    pub fn groups(&self) -> &BTreeMap<String, GroupOffsets> {
+    pub fn groups(&self) -> &BTreeMap<String, Arc<GroupOffsets>> {
         &self.groups
     }
 
     /// One group.
     pub fn group(&self, name: &str) -> Option<&GroupOffsets> {
-        self.groups.get(name)
+        self.groups.get(name).map(Arc::as_ref)
     }
 
     /// One committed offset.
@@ -48,7 +59,7 @@ impl OffsetsTable {
         self.keys
     }
 
-    /// Most bytes that a snapshot of this table can take.
+    /// Most bytes that a snapshot of this table can take in the plain format.
     pub fn live_bytes(&self) -> u64 {
         self.live_bytes
     }
@@ -62,7 +73,7 @@ impl OffsetsTable {
                 Change::Offset { group, partition, value } => {
                     let bytes = value.as_ref().map(|value| match self.offset(group, partition) {
                         Some(kept) => metadata_bytes(value).saturating_sub(metadata_bytes(kept)),
-                        None => offset_bytes(group, *partition) + metadata_bytes(value),
+                        None => offset_bytes(group) + metadata_bytes(value),
                     });
                     ((group.as_str(), Some(*partition)), bytes)
                 }
@@ -78,44 +89,105 @@ impl OffsetsTable {
         self.live_bytes.saturating_add(added.values().sum())
     }
 
+    /// As [`Self::live_bytes`], in the packed format.
+    pub(super) fn packed_bytes(&self) -> u64 {
+        self.packed_bytes
+    }
+
+    /// As [`Self::bytes_after`], in the packed format.
+    pub(super) fn packed_bytes_after(&self, changes: &[Change]) -> u64 {
+        let (mut groups, mut topics) = (BTreeSet::new(), BTreeSet::new());
+        let mut bytes = self.packed_bytes;
+        for change in changes {
+            let kept = self.group(change.group());
+            match change {
+                Change::Offset { group, partition, value: Some(value) } => {
+                    bytes += match self.offset(group, partition) {
+                        Some(kept) => metadata_bytes(value).saturating_sub(metadata_bytes(kept)),
+                        None => packed::OFFSET_BYTES + metadata_bytes(value),
+                    };
+                    if kept.is_none_or(|kept| kept.offsets.is_empty()) && groups.insert(group) {
+                        bytes += packed::group_bytes(group);
+                    }
+                    let topic = partition.topic_id;
+                    if kept.is_none_or(|kept| !kept.has_topic(topic)) && topics.insert((group, topic)) {
+                        bytes += packed::TOPIC_BYTES;
+                    }
+                }
+                Change::Group { group, value: Some(_) } if kept.is_none_or(|kept| kept.group.is_none()) => {
+                    bytes += group_bytes(group);
+                }
+                Change::Offset { .. } | Change::Group { .. } => {}
+            }
+        }
+        bytes
+    }
+
     pub(crate) fn clear(&mut self) {
         *self = Self::default();
     }
 
     pub(crate) fn apply(&mut self, entry: Entry) {
         match entry {
-            Entry::SnapshotBegins => self.clear(),
-            Entry::Change(change) => self.change(change),
+            Entry::SnapshotBegins { .. } => self.clear(),
+            Entry::Change(Change::Offset { group, partition, value }) => {
+                self.change_offsets(group, [(partition, value)]);
+            }
+            Entry::Change(Change::Group { group, value }) => self.change_group(group, value),
+            Entry::Packed { group, offsets } => {
+                self.change_offsets(group, offsets.into_iter().map(|(key, value)| (key, Some(value))));
+            }
         }
     }
 
-    fn change(&mut self, change: Change) {
-        // Without metadata, all values of a kind have the same length.
-        let bytes = match &change {
-            Change::Offset { group, partition, .. } => offset_bytes(group, *partition),
-            Change::Group { group, .. } => group_bytes(group),
-        };
-        let name = change.group().to_owned();
-        let kept = self.groups.entry(name.clone()).or_default();
-        let with_metadata = |value: &OffsetValue| bytes + metadata_bytes(value);
-        let (before, after) = match change {
-            Change::Offset { partition, value: Some(value), .. } => {
-                let after = with_metadata(&value);
-                (kept.offsets.insert(partition, value).as_ref().map(with_metadata), Some(after))
+    fn change_offsets(
+        &mut self,
+        group: String,
+        changes: impl IntoIterator<Item = (PartitionId, Option<OffsetValue>)>,
+    ) {
+        let (plain_bytes, record_bytes) = (offset_bytes(&group), packed::group_bytes(&group));
+        let mut shared = self.groups.remove(&group).unwrap_or_default();
+        let kept = Arc::make_mut(&mut shared);
+        let record = |kept: &GroupOffsets| u64::from(!kept.offsets.is_empty()) * record_bytes;
+        self.packed_bytes -= record(kept);
+        for (partition, value) in changes {
+            let topic =
+                |kept: &GroupOffsets| u64::from(kept.has_topic(partition.topic_id)) * packed::TOPIC_BYTES;
+            self.packed_bytes -= topic(kept);
+            let before = match value {
+                Some(value) => {
+                    self.keys += 1;
+                    self.live_bytes += plain_bytes + metadata_bytes(&value);
+                    self.packed_bytes += packed::OFFSET_BYTES + metadata_bytes(&value);
+                    kept.offsets.insert(partition, value)
+                }
+                None => kept.offsets.remove(&partition),
+            };
+            if let Some(before) = before {
+                self.keys -= 1;
+                self.live_bytes -= plain_bytes + metadata_bytes(&before);
+                self.packed_bytes -= packed::OFFSET_BYTES + metadata_bytes(&before);
             }
-            Change::Offset { partition, value: None, .. } => {
-                (kept.offsets.remove(&partition).as_ref().map(with_metadata), None)
-            }
-            Change::Group { value, .. } => {
-                let after = value.map(|_| bytes);
-                (std::mem::replace(&mut kept.group, value).map(|_| bytes), after)
-            }
-        };
-        if *kept == GroupOffsets::default() {
-            self.groups.remove(&name);
+            self.packed_bytes += topic(kept);
         }
-        self.keys = self.keys + usize::from(after.is_some()) - usize::from(before.is_some());
-        self.live_bytes = self.live_bytes + after.unwrap_or(0) - before.unwrap_or(0);
+        self.packed_bytes += record(kept);
+        self.keep(group, shared);
+    }
+
+    fn change_group(&mut self, group: String, value: Option<GroupValue>) {
+        let mut shared = self.groups.remove(&group).unwrap_or_default();
+        let before = std::mem::replace(&mut Arc::make_mut(&mut shared).group, value);
+        let [added, removed] = [value, before].map(|value| value.map_or(0, |_| group_bytes(&group)));
+        self.keys = self.keys + usize::from(value.is_some()) - usize::from(before.is_some());
+        self.live_bytes = self.live_bytes + added - removed;
+        self.packed_bytes = self.packed_bytes + added - removed;
+        self.keep(group, shared);
+    }
+
+    fn keep(&mut self, group: String, kept: Arc<GroupOffsets>) {
+        if *kept != GroupOffsets::default() {
+            self.groups.insert(group, kept);
+        }
     }
 
     /// All keys with their values, in order.
@@ -141,8 +213,9 @@ fn metadata_bytes(value: &OffsetValue) -> u64 {
 }
 
 /// Size of an offset without its metadata.
-fn offset_bytes(group: &str, partition: PartitionId) -> u64 {
+fn offset_bytes(group: &str) -> u64 {
     use plimsoll_proto::ids::{LeaderEpoch, Offset};
+    let partition = PartitionId { topic_id: TopicId([0; 16]), index: 0 };
     let value = OffsetValue {
         offset: Offset::ZERO,
         leader_epoch: LeaderEpoch(0),
@@ -161,7 +234,7 @@ fn group_bytes(group: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use plimsoll_proto::ids::{LeaderEpoch, Offset, TopicId};
+    use plimsoll_proto::ids::{LeaderEpoch, Offset};
 
     fn set(group: &str, index: u32, offset: u64) -> Change {
         let value = OffsetValue {

@@ -1,5 +1,7 @@
 //! Tests of the offsets area behind a volume: full disks, failing calls, crashes, cuts, and a model.
 
+mod growth;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use super::errands::{Finished, Work};
 use super::{Rework, Volume};
 use crate::fs::{Disk, DiskError};
 use crate::log::{AppendError, LogErrand};
-use crate::offsets::AreaLog;
+use crate::offsets::{AreaLog, Extension};
 
 struct Bench {
     area: AreaLog,
@@ -46,6 +46,8 @@ pub(super) struct AreaAway {
     bench: AreaBench,
     /// Results of syncs and checkpoints that have come meanwhile.
     ended: Vec<(LogErrand, Result<(), DiskError>)>,
+    /// The same for extensions of the file.
+    pub(super) extended: Vec<(Extension, Result<(), DiskError>)>,
     /// The high watermark, if the owner has set it meanwhile.
     pub(super) high_watermark: Offset,
 }
@@ -64,7 +66,10 @@ impl Volume {
     /// Returns an area for a change. Waits for its rework first.
     pub(super) fn area_mut(&mut self, partition: &PartitionId) -> Option<&mut AreaEntry> {
         self.finish_area_rework(partition);
-        self.areas.get_mut(partition)
+        let level = self.feature_level();
+        let entry = self.areas.get_mut(partition)?;
+        entry.area.set_feature_level(level);
+        Some(entry)
     }
 
     pub(super) fn begin_area_rework(&mut self, partition: &PartitionId, rework: Rework) -> bool {
@@ -77,7 +82,8 @@ impl Volume {
         }
         let bench = Bench { area: entry.area.clone(), rework, outcome: None };
         let bench = AreaBench(Arc::new(Mutex::new(Some(bench))));
-        entry.away = Some(AreaAway { bench: bench.clone(), ended: Vec::new(), high_watermark: Offset::ZERO });
+        let (ended, extended) = (Vec::new(), Vec::new());
+        entry.away = Some(AreaAway { bench: bench.clone(), ended, extended, high_watermark: Offset::ZERO });
         self.errands.waiting.push(Work::AreaRework { partition: *partition, bench });
         true
     }
@@ -95,7 +101,9 @@ impl Volume {
         let taken = away.bench.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         let mut bench = taken.expect("only the owner empties the bench");
         let outcome = bench.outcome.take().unwrap_or_else(|| bench.work(self.disk.as_ref()));
+        bench.area.take_sizing_of(&entry.area);
         entry.area = bench.area;
+        away.extended.iter().for_each(|(extension, result)| entry.area.end_extension(extension, result));
         away.ended.iter().for_each(|(errand, result)| entry.area.end_errand(errand, result));
         entry.area.set_high_watermark(away.high_watermark);
         let result = self.noted(outcome).map_err(AppendError::Temporary);

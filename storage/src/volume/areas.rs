@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
+use super::area_growth::Growth;
 use super::area_rework::AreaAway;
 use super::errands::Work;
 use super::{DamagedRange, Deleting, OpenReport, Volume};
@@ -29,6 +30,13 @@ pub(super) struct AreaEntry {
     is_busy: bool,
     /// Set during a rework. `area` shows the state from before then.
     pub(super) away: Option<AreaAway>,
+    pub(super) growth: Growth,
+}
+
+impl AreaEntry {
+    fn new(area: AreaLog, checkpoint_at: Duration) -> Self {
+        Self { area, checkpoint_at, is_busy: false, away: None, growth: Growth::default() }
+    }
 }
 
 pub(super) type Areas = BTreeMap<PartitionId, AreaEntry>;
@@ -52,10 +60,7 @@ pub(super) fn open_if_area(
         Ok(None) => {}
         Ok(Some(OpenedArea { area, damaged })) => {
             report.damaged.extend(damaged.map(|(from, to)| DamagedRange { partition, from, to }));
-            areas.insert(
-                partition,
-                AreaEntry { area, checkpoint_at: Duration::ZERO, is_busy: false, away: None },
-            );
+            areas.insert(partition, AreaEntry::new(area, Duration::ZERO));
         }
         Err(error) => report.failed.push((partition, error)),
     }
@@ -98,7 +103,7 @@ impl Volume {
         }
     }
 
-    fn area_refused(&mut self, failure: AreaFailure) -> OffsetsError {
+    pub(super) fn area_refused(&mut self, failure: AreaFailure) -> OffsetsError {
         match failure {
             AreaFailure::Refused(error) => error,
             AreaFailure::Disk { error, needed_bytes, uncut } => {
@@ -127,8 +132,7 @@ impl Volume {
 
     pub(super) fn insert_area(&mut self, partition: PartitionId, area: AreaLog) {
         self.accounts.used_bytes += area.disk_bytes();
-        self.areas
-            .insert(partition, AreaEntry { area, checkpoint_at: self.time.now, is_busy: false, away: None });
+        self.areas.insert(partition, AreaEntry::new(area, self.time.now));
     }
 
     pub(super) fn end_area_checkpoint(
@@ -157,7 +161,7 @@ impl Volume {
             }
             Err(failure) => Err(match self.area_refused(failure) {
                 OffsetsError::Append(error) => error,
-                // The leader's log fits as soon as this replica follows the leader's log start.
+                // The leader's log fits as soon as this replica follows the leader's log start, and has grown.
                 OffsetsError::Busy
                 | OffsetsError::Full { .. }
                 | OffsetsError::TooLarge { .. }

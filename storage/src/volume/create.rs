@@ -88,6 +88,7 @@ impl Volume {
         }
         self.time.now = now;
         if self.areas.contains_key(&partition) {
+            self.configure(&partition, settings);
             return Ok(());
         }
         if self.creating.in_flight.contains(&partition) {

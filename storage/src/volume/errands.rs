@@ -17,7 +17,7 @@ use super::rework::SharedBench;
 use super::{Entry, Volume};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode, SharedDisk};
 use crate::log::{AppendError, ColdRead, FileRange, LogErrand, Removal, SetAside};
-use crate::offsets::ColdCommits;
+use crate::offsets::{ColdCommits, Extension};
 use crate::segment::AheadSegment;
 use crate::space::PhysicalReserve;
 
@@ -73,6 +73,8 @@ pub(super) enum Work {
         at: (PartitionId, Sought),
         read: ColdCommits,
     },
+    /// Makes the file of an offsets area longer.
+    Extend(Extension),
     /// The checkpoint of an offsets area. After a trim, commits need it to get room.
     Area {
         partition: PartitionId,
@@ -192,6 +194,7 @@ impl Errand {
                 Ok(())
             }
             Work::Log { errand, .. } | Work::Area { errand, .. } => errand.run(disk.as_ref()),
+            Work::Extend(extension) => extension.run(),
             Work::Note(note) => note.run(disk.as_ref()),
             Work::Refill(reserve) => reserve.replenish(disk.as_ref()).map(drop),
             Work::Remove(removal) => removal.run(disk.as_ref()),
@@ -220,6 +223,8 @@ impl Errand {
     pub fn kind(&self) -> ErrandKind {
         match self.work {
             Work::Flush(_) | Work::Area { trims: true, .. } | Work::AreaRework { .. } => ErrandKind::Flush,
+            // Its sync may be the only one that hears of lost commits, so no flush may overtake its result.
+            Work::Extend(_) => ErrandKind::Flush,
             Work::Create(_) | Work::Note(_) => ErrandKind::Create,
             Work::Rework { kind, .. } => kind,
             Work::Read { .. } | Work::ReadCommits { .. } | Work::FindRemoved(_) => ErrandKind::Read,
@@ -317,6 +322,7 @@ impl Volume {
             Work::Read { at, .. } | Work::ReadCommits { at, .. } => self.end_read(at),
             Work::Rework { partition, bench, .. } => self.end_rework(&partition, &bench),
             Work::AreaRework { partition, bench } => self.end_area_rework(&partition, &bench),
+            Work::Extend(extension) => self.end_extension(extension, done.result.clone()),
             Work::Unlink(_) | Work::Close(_) => {}
             Work::Area { partition, errand, .. } => {
                 self.end_area_checkpoint(&partition, errand, done.result.clone())

@@ -10,6 +10,7 @@
 //! Start at [`Volume::open`].
 
 mod ahead;
+mod area_growth;
 mod area_rework;
 mod areas;
 mod clock_note;
@@ -213,6 +214,8 @@ impl Volume {
         if let Some(entry) = self.logs.get_mut(partition) {
             entry.log.configure(settings);
             entry.configured = true;
+        } else if let Some((entry, bytes)) = self.areas.get_mut(partition).zip(settings.offsets_area_bytes) {
+            entry.area.configure(bytes);
         }
     }
 

@@ -103,7 +103,9 @@ impl Volume {
             return SmallFiles::default();
         }
         if let Some(entry) = self.areas.get_mut(partition) {
-            return entry.area.scrub(disk);
+            // The scrub may replace the file, which an errand must not be extending.
+            let is_growing = entry.growth.bytes_in_flight() > 0;
+            return if is_growing { SmallFiles::default() } else { entry.area.scrub(disk) };
         }
         let good = self.logs.get_mut(partition).is_none_or(|entry| entry.log.scrub_checkpoint(disk));
         SmallFiles { checkpoint: !good, ..SmallFiles::default() }

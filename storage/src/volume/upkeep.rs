@@ -48,6 +48,7 @@ impl Volume {
         }
         self.write_checkpoints();
         self.checkpoint_areas();
+        self.grow_areas();
         self.settle_idle();
         if self.sensor.view().level == DiskLevel::Normal && !self.reserve.is_complete() {
             self.refill_reserve();

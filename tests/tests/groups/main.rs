@@ -2,6 +2,7 @@
 //! disks.
 
 mod handing_over;
+mod many;
 mod quiet;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,7 @@
 //!          v                                              |
 //!       Joining --all are there, or time is over--> Syncing --the leader sends the assignment--> Stable
 //! ```
-//! The coordinator understands neither subscriptions nor assignments. It passes them on as bytes.
+//! The coordinator passes subscriptions and assignments on as bytes.
 
 mod member;
 mod subscription;

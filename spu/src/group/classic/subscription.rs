@@ -1,4 +1,4 @@
-//! Reads the assignment of a consumer, for people who want to see it. Pure.
+//! Reads the subscriptions and assignments of consumers. Pure.
 //!
 //! Groups of other kinds have assignments that nobody here can read. They show no partitions.
 
@@ -7,6 +7,36 @@ use std::collections::BTreeSet;
 use bytes::{Buf as _, Bytes};
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
+
+use super::Classic;
+
+impl Classic {
+    /// The topics to which the members subscribe. `None` if the members are no consumers, or if more may come back.
+    pub(crate) fn subscribed(&self) -> Option<BTreeSet<String>> {
+        if self.protocol_type != "consumer" || self.come_back_until.is_some() {
+            return None;
+        }
+        let mut topics = BTreeSet::new();
+        for (_, subscription) in self.members.values().flat_map(|member| &member.protocols) {
+            read_topics(subscription.clone(), &mut topics)?;
+        }
+        Some(topics)
+    }
+}
+
+/// All versions of a subscription begin with its topics.
+fn read_topics(mut from: Bytes, into: &mut BTreeSet<String>) -> Option<()> {
+    let _version = from.try_get_i16().ok()?;
+    for _ in 0..from.try_get_u32().ok()? {
+        into.insert(String::from_utf8(name(&mut from)?.to_vec()).ok()?);
+    }
+    Some(())
+}
+
+fn name(from: &mut Bytes) -> Option<Bytes> {
+    let length = usize::try_from(from.try_get_i16().ok()?).ok()?;
+    (length <= from.len()).then(|| from.split_to(length))
+}
 
 /// Returns the partitions in an assignment of Kafka's consumer protocol.
 pub(crate) fn assigned(mut assignment: Bytes, image: &MetadataImage) -> BTreeSet<PartitionId> {
@@ -19,11 +49,7 @@ pub(crate) fn assigned(mut assignment: Bytes, image: &MetadataImage) -> BTreeSet
 fn read(from: &mut Bytes, image: &MetadataImage, into: &mut BTreeSet<PartitionId>) -> Option<()> {
     let _version = from.try_get_i16().ok()?;
     for _ in 0..from.try_get_i32().ok()? {
-        let length = usize::try_from(from.try_get_i16().ok()?).ok()?;
-        if length > from.len() {
-            return None;
-        }
-        let name = from.split_to(length);
+        let name = name(from)?;
         let topic = std::str::from_utf8(&name).ok().and_then(|name| image.topic_by_name(name));
         let topic_id = topic.and_then(|topic| TopicId::from_slice(&topic.topic_id).ok());
         for _ in 0..from.try_get_i32().ok()? {

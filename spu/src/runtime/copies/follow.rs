@@ -58,7 +58,10 @@ impl Worker {
             // More records would keep the durable end behind the leader's high watermark.
             let awaits_sync = replica.complete_at.is_some();
             let log = self.followed_log(partition)?;
+            let area = self.volume.offsets_room(partition).map(|room| room.size);
             Some(v1::ReplicaPosition {
+                area_bytes: area.map_or(0, |area| area.bytes),
+                area_reach_bytes: area.map_or(0, |area| area.reach_bytes),
                 topic_id: partition.topic_id.to_bytes(),
                 partition: partition.index,
                 leader_epoch: follower.epoch.0,
@@ -90,6 +93,9 @@ impl Worker {
             .collect();
         for answer in answers {
             let partition = partition_of(&answer.topic_id, answer.partition);
+            if let Some(partition) = partition.filter(|_| answer.area_wanted_bytes > 0) {
+                self.volume.follow_offsets_growth(&partition, answer.area_wanted_bytes);
+            }
             if let Some((partition, asked)) = partition.and_then(|id| Some((id, *asked.get(&id)?))) {
                 self.follow(leader, &partition, asked, answer);
             }

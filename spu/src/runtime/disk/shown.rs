@@ -59,6 +59,7 @@ impl Worker {
         shown.filesystem = self.volume.filesystem();
         (shown.stopped_replicas, shown.replicas_stopped) = self.stopped_replicas(now);
         (shown.set_aside, shown.records_set_aside) = self.records_set_aside();
+        (shown.offsets_bytes, shown.offsets_limit_bytes) = self.fullest_offsets();
         self.note_damage_on_the_way();
         (shown.damaged_replicas, shown.replicas_damaged) = self.damaged_replicas(now);
         (shown.mended_bytes_total, shown.lost_records_total) =

@@ -66,7 +66,7 @@ impl Commits {
 
 fn listed(table: &OffsetsTable) -> Vec<Commit> {
     let of_group =
-        |(name, group): (&String, &plimsoll_storage::offsets::GroupOffsets)| {
+        |(name, group): (&String, &Arc<plimsoll_storage::offsets::GroupOffsets>)| {
             let name: Arc<str> = name.as_str().into();
             let commit = |(partition, value): (&PartitionId, &plimsoll_storage::offsets::OffsetValue)| {
                 Commit { group: name.clone(), partition: *partition, offset: value.offset }

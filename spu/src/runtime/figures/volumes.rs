@@ -108,6 +108,16 @@ const ROWS: &[Row] = &[
         "Records that may have been acknowledged, and that replicas have moved out of their logs.",
         |volume| Some(volume.records_set_aside.into()),
     ),
+    of(
+        "plimsoll_offsets_bytes",
+        "Bytes that the offsets of consumer groups need in the fullest partition of `__offsets` on this volume.",
+        |volume| Some(volume.offsets_bytes.into()),
+    ),
+    of(
+        "plimsoll_offsets_limit_bytes",
+        "Bytes that these offsets can get on this volume, growth included; 0 if the volume holds none.",
+        |volume| Some(volume.offsets_limit_bytes.into()),
+    ),
     total("plimsoll_mended_bytes", "Bytes that damaged replicas copied from other replicas.", |volume| {
         Some(volume.mended_bytes_total.into())
     }),

@@ -3,6 +3,7 @@
 pub(in crate::runtime) mod append;
 mod flush;
 pub(in crate::runtime) mod offsets;
+mod offsets_growth;
 mod pace;
 pub(in crate::runtime) mod read;
 
@@ -13,6 +14,7 @@ use plimsoll_proto::v1::ReplicaPosition;
 use tokio::sync::oneshot;
 
 use self::append::Held;
+use self::offsets_growth::OffsetsGrowth;
 use self::pace::Pace;
 use super::work::Work;
 
@@ -21,6 +23,7 @@ use super::work::Work;
 pub(in crate::runtime) struct Pending {
     pub(in crate::runtime) held: Held,
     pace: Pace,
+    pub(in crate::runtime) offsets: OffsetsGrowth,
     /// Requests that wait for an errand.
     pub(in crate::runtime) postponed: Vec<Work>,
     /// Logs that errands create. Requests of clients for them wait.

@@ -2,13 +2,14 @@
 //! returns only after everything that it has read is committed.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, Acks, ErrorDetail, Reason, produce_response};
-use plimsoll_storage::log::{AppendError, LogView};
+use plimsoll_storage::log::{AppendError, Appended, LogView};
 use plimsoll_storage::offsets::{Change, GroupOffsets, OffsetsError};
 use tokio::sync::oneshot;
 
@@ -38,7 +39,7 @@ pub struct LedOffsets {
 pub(in crate::runtime) struct StoreOffsets {
     pub(in crate::runtime) led: LedOffsets,
     pub(in crate::runtime) changes: Vec<Change>,
-    /// Expected state of a group. If its stored state differs, nothing is changed.
+    /// Expected state of a group, and of some of its offsets. If the stored state differs, nothing is changed.
     pub(in crate::runtime) seen: Option<(String, GroupOffsets)>,
     pub(in crate::runtime) deadline: Duration,
     pub(in crate::runtime) reply: oneshot::Sender<ProduceResult>,
@@ -55,7 +56,7 @@ pub(in crate::runtime) struct ReadOffsets {
 }
 
 /// Groups by name.
-pub(in crate::runtime) type Groups = BTreeMap<String, GroupOffsets>;
+pub(in crate::runtime) type Groups = BTreeMap<String, Arc<GroupOffsets>>;
 
 /// For each partition, the lowest offset that an active group still has to read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -93,23 +94,40 @@ impl GroupFloors {
 
 impl Worker {
     pub(in crate::runtime) fn on_store_offsets(&mut self, work: StoreOffsets) {
-        let StoreOffsets { led, changes, seen, deadline, reply } = work;
-        match self.check_seen(&led, seen).and_then(|()| self.store_offsets(&led, &changes)) {
-            Ok((base, end)) => self.await_offsets(
-                led.partition,
-                deadline,
-                AckToken { base, end, duplicate: false, stopwatch: None, reply },
-            ),
+        self.store_or_hold(work, self.now());
+    }
+
+    /// Appends the changes of a request that `arrived` at this time, or holds it until the area has room.
+    pub(super) fn store_or_hold(&mut self, work: StoreOffsets, arrived: Duration) {
+        let checked = self.leads_offsets(&work.led).and_then(|()| self.check_seen(&work));
+        let stored = match checked {
             // Sending fails if the caller no longer waits. The same applies below.
-            Err(detail) => drop(reply.send(produce_response::Result::Error(detail))),
+            Err(detail) => return drop(work.reply.send(produce_response::Result::Error(detail))),
+            // An earlier commit must not overwrite a later one.
+            Ok(()) if self.pending.offsets.holds_earlier(&work) => Err(OffsetsError::Busy),
+            Ok(()) => self.store_offsets(&work.led, &work.changes),
+        };
+        match stored {
+            Ok(Appended { base_offset: base, end_offset: end, .. }) => {
+                let token = AckToken { base, end, duplicate: false, stopwatch: None, reply: work.reply };
+                self.await_offsets(work.led.partition, work.deadline, token);
+            }
+            Err(OffsetsError::Busy) if self.pending.offsets.may_hold(&work, arrived, self.now()) => {
+                self.pending.offsets.hold(work, arrived);
+            }
+            Err(error) => drop(work.reply.send(produce_response::Result::Error(self.offsets_error(&error)))),
         }
     }
 
     /// Checks that a group still has the state that the caller has seen.
-    fn check_seen(&self, led: &LedOffsets, seen: Option<(String, GroupOffsets)>) -> Result<(), ErrorDetail> {
-        let Some((group, seen)) = seen else { return Ok(()) };
-        let kept = self.volume.offsets(&led.partition).and_then(|table| table.group(&group));
-        if kept == Some(&seen) {
+    fn check_seen(&self, work: &StoreOffsets) -> Result<(), ErrorDetail> {
+        let Some((group, seen)) = &work.seen else { return Ok(()) };
+        let kept = self.volume.offsets(&work.led.partition).and_then(|table| table.group(group));
+        let is_same = |kept: &GroupOffsets| {
+            kept.group == seen.group
+                && seen.offsets.iter().all(|(partition, value)| kept.offsets.get(partition) == Some(value))
+        };
+        if kept.is_some_and(is_same) {
             return Ok(());
         }
         let message = format!("group {group} has changed in the meantime; try again");
@@ -124,7 +142,7 @@ impl Worker {
     }
 
     /// Checks that this replica leads in that epoch and may still commit.
-    fn leads_offsets(&self, led: &LedOffsets) -> Result<(), ErrorDetail> {
+    pub(super) fn leads_offsets(&self, led: &LedOffsets) -> Result<(), ErrorDetail> {
         let image = self.shared.image();
         let hint = || Shared::hint(&image, &led.partition);
         let not_leader = || refusal::not_leader(&led.partition, hint(), self.shared.spu);
@@ -147,23 +165,16 @@ impl Worker {
         Ok(())
     }
 
-    fn store_offsets(
-        &mut self,
-        led: &LedOffsets,
-        changes: &[Change],
-    ) -> Result<(Offset, Offset), ErrorDetail> {
-        self.leads_offsets(led)?;
+    fn store_offsets(&mut self, led: &LedOffsets, changes: &[Change]) -> Result<Appended, OffsetsError> {
+        self.lead_offsets_growth(led);
         let (now, wall_ms) = (self.now(), self.cluster_ms());
         let stored = self.volume.commit_offsets(&led.partition, changes, led.leader_epoch, now, wall_ms);
-        match stored {
-            Ok(appended) => Ok((appended.base_offset, appended.end_offset)),
-            Err(error) => {
-                self.check_failed();
-                // A snapshot may have been appended before the refusal.
-                self.pending.dirty.insert(led.partition);
-                Err(self.offsets_error(&error))
-            }
+        if stored.is_err() {
+            self.check_failed();
+            // A snapshot may have been appended before the refusal.
+            self.pending.dirty.insert(led.partition);
         }
+        stored
     }
 
     fn offsets_error(&self, error: &OffsetsError) -> ErrorDetail {
@@ -171,7 +182,9 @@ impl Worker {
             OffsetsError::Full { limit_bytes, .. } => {
                 let mut detail = ErrorDetail::not_written(
                     Reason::OffsetsFull,
-                    format!("{error}; delete groups that are not needed"),
+                    format!(
+                        "{error}, and it can't grow; delete groups that are not needed, or see `plimsoll cluster health`"
+                    ),
                 );
                 detail.limit = *limit_bytes;
                 detail
@@ -205,7 +218,9 @@ impl Worker {
         };
         let groups: Groups = match &group {
             None => table.groups().clone(),
-            Some(name) => table.group(name).map(|kept| (name.clone(), kept.clone())).into_iter().collect(),
+            Some(name) => {
+                table.groups().get(name).map(|kept| (name.clone(), kept.clone())).into_iter().collect()
+            }
         };
         drop(reply.send(groups));
         // The answer counts once everything that was read is committed.
@@ -261,9 +276,9 @@ impl NodeHandle {
         self.store_if(led, changes, None, timeout).await
     }
 
-    /// Deletes a group with all its offsets, if its state is still `seen`. If a member joins or commits in
-    /// the meantime, the group stays. A group with more keys than one log entry can delete may then have lost
-    /// some of its offsets.
+    /// Deletes the offsets in `seen`, if they and the state of the group are still as seen. With `ends_group`, also
+    /// deletes that state. If a member joins or commits in the meantime, the offsets stay. Of more offsets than one
+    /// log entry can delete, some may be gone then.
     ///
     /// # Errors
     /// As [`NodeHandle::store_offsets`]; `EXPECTATION_FAILED` if the group has changed.
@@ -272,25 +287,25 @@ impl NodeHandle {
         led: LedOffsets,
         group: String,
         mut seen: GroupOffsets,
+        ends_group: bool,
         timeout: Duration,
     ) -> Result<(), ErrorDetail> {
         loop {
-            let part: Vec<PartitionId> = seen.offsets.keys().take(OFFSETS_DELETED_AT_ONCE).copied().collect();
-            let rest = seen.offsets.len() > part.len();
+            let part = std::iter::from_fn(|| seen.offsets.pop_first()).take(OFFSETS_DELETED_AT_ONCE);
+            let part = GroupOffsets { group: seen.group, offsets: part.collect() };
             let offset = |partition: &PartitionId| Change::Offset {
                 group: group.clone(),
                 partition: *partition,
                 value: None,
             };
-            let mut changes: Vec<Change> = part.iter().map(offset).collect();
-            if !rest {
+            let mut changes: Vec<Change> = part.offsets.keys().map(offset).collect();
+            if ends_group && seen.offsets.is_empty() {
                 changes.push(Change::Group { group: group.clone(), value: None });
             }
-            self.store_if(led, changes, Some((group.clone(), seen.clone())), timeout).await?;
-            if !rest {
+            self.store_if(led, changes, Some((group.clone(), part)), timeout).await?;
+            if seen.offsets.is_empty() {
                 return Ok(());
             }
-            seen.offsets.retain(|partition, _| !part.contains(partition));
         }
     }
 
@@ -330,7 +345,9 @@ impl NodeHandle {
         let result = self.ask(door, work, answer, timeout).await.and_then(committed);
         // A read changes nothing, so its outcome is never unknown.
         result.map_err(|detail| ErrorDetail { outcome: v1::Outcome::NotWritten.into(), ..detail })?;
-        groups.await.map_err(|_| refusal::shutting_down())
+        let groups = groups.await.map_err(|_| refusal::shutting_down())?;
+        // Copied here, so that the lane of the volume does not spend the time.
+        Ok(groups.into_iter().map(|(name, kept)| (name, Arc::unwrap_or_clone(kept))).collect())
     }
 
     /// Sets the lowest offsets that active groups still have to read. In topics with the policy `Trim`, disk
@@ -341,7 +358,7 @@ impl NodeHandle {
 
     /// Topics that disk pressure may trim and that have a replica on this node.
     pub fn trimmed_topics(&self) -> Vec<TopicId> {
-        let image: std::sync::Arc<MetadataImage> = self.metadata();
+        let image: Arc<MetadataImage> = self.metadata();
         let me = self.identity().0;
         let trimmed = |topic: &&v1::TopicInfo| {
             topic.config.as_ref().is_some_and(pressure_trims)
