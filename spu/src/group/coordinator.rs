@@ -317,7 +317,11 @@ impl Coordinator {
         let topics = match (self.groups.get(name), self.classic.get(name)) {
             (None, None) if !self.noting.contains_key(name) => return Reading::Nothing,
             (Some(group), _) if !group.members.is_empty() && group.wait_until.is_none() => {
-                Some(group.members.values().flat_map(|member| member.topics.iter().cloned()).collect())
+                // A member of a former coordinator may not have named its topics yet.
+                let is_known = group.members.values().all(|member| !member.topics.is_empty());
+                is_known.then(|| {
+                    group.members.values().flat_map(|member| member.topics.iter().cloned()).collect()
+                })
             }
             (_, Some(group)) if !group.members.is_empty() => group.subscribed(),
             (_, _) => None,

@@ -54,7 +54,7 @@ async fn ten_thousand_groups_fit_a_gibibyte_after_the_level_is_raised() -> anyho
         Ok(())
     };
     eventually(LIMIT, "health warns", || warns(true)).await?;
-    let raised = cluster.command(&["cluster", "finalize", "--yes"]).await?;
+    let raised = cluster.command(&["cluster", "finalize"]).await?;
     assert_eq!(raised.code, Some(0), "{raised:?}");
     eventually(LIMIT, "the warning ends", || warns(false)).await?;
 

@@ -148,7 +148,7 @@ impl Worker {
         // After one truncation the log may still differ from the leader's, so the leader's ends say nothing about it.
         let continues = !matches!(told, LeaderAnswer::Diverging(_));
         if batches && self.volume.is_offsets_area(partition) {
-            // An offsets area has a fixed size. First trim it as the leader did, so that the new records fit.
+            // An offsets area is a ring. First trim it as the leader did, so that the new records fit.
             self.follow_ends(partition, high_watermark, log_start);
             if self.volume.is_reworked(partition) {
                 return;
