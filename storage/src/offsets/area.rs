@@ -144,6 +144,11 @@ impl AreaLog {
         chain_before: u32,
         entries: Vec<Entry>,
     ) {
+        self.add_batch(header, position, chain_before, entries.first());
+        entries.into_iter().for_each(|entry| self.table.apply(entry));
+    }
+
+    fn add_batch(&mut self, header: &BatchHeader, position: u64, chain_before: u32, first: Option<&Entry>) {
         let batch = Batch {
             base: header.base_offset,
             end: header.end_offset(),
@@ -151,13 +156,12 @@ impl AreaLog {
             length: header.size_bytes,
             chain_before,
         };
-        if let Some(&Entry::SnapshotBegins { agreed_bytes }) = entries.first() {
+        if let Some(&Entry::SnapshotBegins { agreed_bytes }) = first {
             let (base, end, bytes_before) = (batch.base, batch.end, self.used_bytes);
             self.snapshots.push(Snapshot { base, end, agreed_bytes, bytes_before });
         }
         self.used_bytes += batch.framed();
         self.batches.push_back(batch);
-        entries.into_iter().for_each(|entry| self.table.apply(entry));
     }
 
     pub(crate) fn log_end(&self) -> Offset {
@@ -352,7 +356,13 @@ impl AreaLog {
         }
         let base_offset = self.log_end();
         for (header, bytes) in batches {
-            let entries = record::decode(bytes).map_err(AppendError::Corrupt)?;
+            // A snapshot repeats a table that has all keys. To build a large one again would delay all appends.
+            let has_all_keys = self.log_start == Offset::ZERO || !self.snapshots.is_empty();
+            let repeats = record::packed_snapshot_begins(bytes).filter(|_| has_all_keys);
+            let entries = match &repeats {
+                Some(begins) => vec![begins.clone()],
+                None => record::decode(bytes).map_err(AppendError::Corrupt)?,
+            };
             if !self.can_hold(&entries) {
                 return Err(OffsetsError::Busy.into());
             }
@@ -360,7 +370,10 @@ impl AreaLog {
             if let Some(epoch) = header.leader_epoch {
                 self.epochs.wrote(epoch, header.base_offset);
             }
-            self.take(header, position, chain_before, entries);
+            match repeats {
+                Some(begins) => self.add_batch(header, position, chain_before, Some(&begins)),
+                None => self.take(header, position, chain_before, entries),
+            }
             self.changed = true;
         }
         let log_end = self.view().log_end;

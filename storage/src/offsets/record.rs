@@ -251,6 +251,13 @@ pub(crate) fn decode(batch: &Bytes) -> Result<Vec<Entry>, BatchError> {
     Ok(entries)
 }
 
+/// The first record of a packed snapshot. `None` for any other batch.
+pub(super) fn packed_snapshot_begins(batch: &Bytes) -> Option<Entry> {
+    let first = batch::records(batch, &Limits::REPLICA).ok()?.next()?.ok()?;
+    let value = first.value.filter(|_| first.key.as_deref() == Some(&[KIND_SNAPSHOT][..]))?;
+    Some(Entry::SnapshotBegins { agreed_bytes: Some(agreed_bytes(&value)?) })
+}
+
 fn entry(mut key: &[u8], value: Option<&[u8]>) -> Option<Entry> {
     let key = &mut key;
     match key.try_get_u8().ok()? {
