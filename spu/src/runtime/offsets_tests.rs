@@ -116,8 +116,8 @@ async fn a_full_follower_stops_only_new_groups_and_only_while_it_is_full() {
 async fn a_follower_that_was_away_grows_and_catches_up() {
     let test = async {
         let mut cluster = cluster().await;
-        cluster.change(|partition| partition.in_sync = vec![1, 2]);
         replicate_for(&cluster, &[2], Duration::from_secs(6)).await;
+        cluster.change(|partition| partition.in_sync = vec![1, 2]);
         for group in 0..60 {
             commit(&cluster, &[2], group, 1).await.expect("two copies grow");
         }
