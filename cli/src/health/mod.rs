@@ -5,6 +5,7 @@ mod copies;
 mod evaluate;
 mod few_copies;
 mod mute;
+mod offsets;
 mod plaintext;
 mod process;
 mod trimming;

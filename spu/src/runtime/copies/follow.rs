@@ -61,7 +61,10 @@ impl Worker {
             let is_reworked = self.volume.is_reworked(partition);
             let trim = follower.trim.filter(|request| request.to() > log.log_start && !is_reworked);
             let is_full = replica.paused_until > now || self.waits_for_trim(trim);
+            let area = self.volume.offsets_room(partition).map(|room| room.size);
             Some(v1::ReplicaPosition {
+                area_bytes: area.map_or(0, |area| area.bytes),
+                area_reach_bytes: area.map_or(0, |area| area.reach_bytes),
                 topic_id: partition.topic_id.to_bytes(),
                 partition: partition.index,
                 leader_epoch: follower.epoch.0,
@@ -96,6 +99,9 @@ impl Worker {
             .collect();
         for answer in answers {
             let partition = partition_of(&answer.topic_id, answer.partition);
+            if let Some(partition) = partition.filter(|_| answer.area_wanted_bytes > 0) {
+                self.volume.follow_offsets_growth(&partition, answer.area_wanted_bytes);
+            }
             if let Some((partition, asked)) = partition.and_then(|id| Some((id, *asked.get(&id)?))) {
                 self.follow(leader, &partition, asked, answer);
             }
@@ -148,7 +154,7 @@ impl Worker {
         // After one truncation the log may still differ from the leader's, so the leader's ends say nothing about it.
         let continues = !matches!(told, LeaderAnswer::Diverging(_));
         if batches && self.volume.is_offsets_area(partition) {
-            // An offsets area has a fixed size. First trim it as the leader did, so that the new records fit.
+            // An offsets area is a ring. First trim it as the leader did, so that the new records fit.
             self.follow_ends(partition, high_watermark, log_start);
             if self.volume.is_reworked(partition) {
                 return;
