@@ -61,6 +61,20 @@ impl TestBroker {
         Self::start_in(folder).await
     }
 
+    /// As [`Self::restart`], and changes this byte of the first segment while the node is stopped.
+    #[expect(clippy::disallowed_methods, reason = "the test plays a faulty disk")]
+    pub(crate) async fn restart_with_damage(mut self, at: usize) -> Self {
+        self.broker.node.shut_down().await;
+        let folder = std::mem::take(&mut self.folder);
+        drop(self);
+        let partition = PartitionId { topic_id: TOPIC_ID, index: 0 };
+        let segment = folder.join(format!("partitions/{partition}/{:020}.log", 0));
+        let mut bytes = std::fs::read(&segment).expect("the segment");
+        bytes[at] ^= 1;
+        std::fs::write(&segment, bytes).expect("the segment");
+        Self::start_in(folder).await
+    }
+
     async fn start_in(folder: PathBuf) -> Self {
         let host = Host::real();
         let disks = SpuSettings { data_dirs: vec![folder.clone()], ..SpuSettings::default() }.open_disks();

@@ -1,5 +1,6 @@
 //! Every request at every version that clients are told, and bytes that are no requests at all.
 
+mod fetching;
 mod new_leader;
 mod tools;
 

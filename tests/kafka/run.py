@@ -18,12 +18,16 @@ from cases import CASES, ON_FULL_DISKS, QUICK, Given
 from client import Missing, Unsupported
 from cluster import Cluster
 from libraries import connect
+from oracle.comparison import run_apache_kafka, run_oracle
 from secured import run_secured
 from suites import SUITES, run_suite
 
 CLIENTS = ("kcat", "confluent-kafka", "kafka-python", "confluent-kafka-rust")
 # The Rust client takes minutes to build.
 QUICK_CLIENTS = CLIENTS[:3]
+
+# The comparison with the recorded answers of Apache Kafka, and the check of these answers, which needs Java.
+ORACLE, APACHE_KAFKA = "oracle", "apache-kafka"
 
 Case = Callable[[Given], None]
 
@@ -93,14 +97,19 @@ def run_suites(binary: Path, builds: Path, folder: Path, names: list[str]) -> Co
     outcomes: Counter[str] = Counter()
     for name in names:
         try:
-            outcomes += run_suite(name, binary, builds, folder / name)
+            if name == ORACLE:
+                outcomes += run_oracle(binary, folder / name)
+            elif name == APACHE_KAFKA:
+                outcomes += run_apache_kafka(binary, builds, folder / name)
+            else:
+                outcomes += run_suite(name, binary, builds, folder / name)
         except Missing as why:
             outcomes += report_missing(name, why)
     return outcomes
 
 
 def read_arguments() -> argparse.Namespace:
-    names = (*CLIENTS, *SUITES)
+    names = (*CLIENTS, APACHE_KAFKA, ORACLE, *SUITES)
     parser = argparse.ArgumentParser(description="Runs outside clients against clusters of real processes.")
     parser.add_argument("binary", type=Path, help="the program plimsoll")
     parser.add_argument("builds", type=Path, help="folder for what must be built, which later runs use again")
@@ -110,7 +119,7 @@ def read_arguments() -> argparse.Namespace:
     given = parser.parse_intermixed_args()
     if unknown := set(given.names) - set(names):
         parser.error(f"no such client or suite: {', '.join(sorted(unknown))}")
-    given.names = given.names or list(QUICK_CLIENTS if given.quick else names)
+    given.names = given.names or list((*QUICK_CLIENTS, ORACLE) if given.quick else names)
     return given
 
 
@@ -125,7 +134,7 @@ def main() -> int:
     outcomes: Counter[str] = sum(missing.values(), Counter())
     outcomes += run_clients(given.binary, folder, clients, cases)
     outcomes += run_secured(given.binary, folder / "secured", clients, given.case)
-    suites = [name for name in given.names if name in SUITES]
+    suites = [name for name in given.names if name not in CLIENTS]
     outcomes += run_suites(given.binary, given.builds, folder, suites)
     if outcomes["failed"]:
         print(f"the logs are in {folder}")

@@ -26,6 +26,10 @@ const ID_FIRST: i16 = 4;
 /// First version of a JoinGroup that may leave out the name of the protocol.
 const NO_PROTOCOL: i16 = 7;
 
+/// Errors that concern no single member.
+const OF_THE_COORDINATOR: [Code; 3] =
+    [Code::NotCoordinator, Code::CoordinatorNotAvailable, Code::CoordinatorLoadInProgress];
+
 /// The client behind a request.
 pub(crate) struct Caller {
     pub(crate) client: StrBytes,
@@ -62,7 +66,7 @@ pub(crate) async fn join(
         protocols: protocols.collect(),
         session,
         // Version 0 has no time of its own for this.
-        rebalance: Duration::from_millis(milliseconds(request.rebalance_timeout_ms)).max(session),
+        rebalance: u64::try_from(request.rebalance_timeout_ms).map_or(session, Duration::from_millis),
         client: caller.client.to_string(),
         host: caller.host,
     };
@@ -121,7 +125,10 @@ pub(crate) async fn sync(broker: &Broker, request: SyncGroupRequest, version: i1
             let answer = SyncGroupResponse::default().with_assignment(assignment);
             if version >= 5 { answer.with_protocol_type(kind).with_protocol_name(protocol) } else { answer }
         }
-        Err(error) => SyncGroupResponse::default().with_error_code(codes::group_error(&error)),
+        Err(error) => {
+            let code = unless_loading(codes::group_error(&error), Code::RebalanceInProgress.code());
+            SyncGroupResponse::default().with_error_code(code)
+        }
     }
 }
 
@@ -132,7 +139,12 @@ pub(crate) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> Hea
         generation: request.generation_id,
     };
     let beat = with(broker, |groups| async move { groups.beat(&request.group_id, member).await }).await;
-    HeartbeatResponse::default().with_error_code(codes::group_result(&beat))
+    HeartbeatResponse::default().with_error_code(unless_loading(codes::group_result(&beat), 0))
+}
+
+/// Apache Kafka never answers a Heartbeat or a SyncGroup with COORDINATOR_LOAD_IN_PROGRESS, and some clients end on it.
+fn unless_loading(code: i16, instead: i16) -> i16 {
+    if code == Code::CoordinatorLoadInProgress.code() { instead } else { code }
 }
 
 pub(crate) async fn leave(broker: &Broker, request: LeaveGroupRequest, version: i16) -> LeaveGroupResponse {
@@ -144,6 +156,10 @@ pub(crate) async fn leave(broker: &Broker, request: LeaveGroupRequest, version: 
     let mut members = Vec::with_capacity(request.members.len());
     for member in request.members {
         let code = leave_one(broker, &request.group_id, &member).await;
+        // Clients look for another coordinator only if the whole request has the error.
+        if OF_THE_COORDINATOR.iter().any(|error| error.code() == code) {
+            return LeaveGroupResponse::default().with_error_code(code);
+        }
         let answer = MemberResponse::default().with_member_id(member.member_id).with_error_code(code);
         members.push(answer.with_group_instance_id(member.group_instance_id));
     }

@@ -44,14 +44,13 @@ impl Guarded for FetchRequest {
         }
         // As with every other error of a partition, the client learns of it at once.
         self.max_wait_ms = 0;
-        let denied = || ErrorDetail::not_written(Reason::PermissionDenied, "");
         let topics = refused.into_iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|asked| (asked.partition, Err(denied())));
+            let partitions = topic.partitions.iter().map(|asked| (asked.partition, Err(TOPIC)));
             let partitions = partitions.collect();
             (topic.topic, partitions)
         });
         let committed_only = self.isolation_level == 1;
-        let refused = fetch::response(topics.collect(), committed_only, check.version, |_| TOPIC);
+        let refused = fetch::response(topics.collect(), committed_only, check.version);
         add!(Fetch.responses, refused.responses)
     }
 }

@@ -1,15 +1,17 @@
 //! ListOffsets: the first offset, the end, or the first record after a time.
 
 use futures::future::join_all;
+use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::ErrorDetail;
 use plimsoll_spu::runtime::ListOffsetsJob;
 
-use super::times;
+use super::{epochs, times};
 use crate::broker::Broker;
 use crate::wire::codes;
 use crate::wire::text::{signed, signed_long};
@@ -46,8 +48,15 @@ async fn one(
     asked: &ListOffsetsPartition,
     version: i16,
 ) -> ListOffsetsPartitionResponse {
-    let found = find(broker, topic, asked).await;
-    response(asked.partition_index, found.map_err(|detail| codes::data(&detail, broker.me())), version)
+    let (index, me) = (asked.partition_index, broker.me());
+    let image = broker.image();
+    let found = match super::find_in_epoch(&image, me, topic, index, asked.current_leader_epoch) {
+        // Later versions of the request have further times with a meaning of their own.
+        Ok(_) if asked.timestamp < LARGEST_TIME => Err(Code::UnsupportedVersion.code()),
+        Ok((partition, _)) => find(broker, partition, asked.timestamp).await.map_err(|detail| codes::data(&detail, me)),
+        Err(code) => Err(code),
+    };
+    response(index, found, version)
 }
 
 /// The answer for one partition; an error is the code for the client.
@@ -62,25 +71,25 @@ pub(crate) fn response(index: i32, found: Result<Found, i16>, version: i16) -> L
     }
 }
 
-async fn find(broker: &Broker, topic: &str, asked: &ListOffsetsPartition) -> Result<Found, ErrorDetail> {
-    let (partition, ..) = super::find(&broker.image(), topic, asked.partition_index)?;
-    let time = match asked.timestamp {
-        LATEST | EARLIEST | LARGEST_TIME => None,
-        time => Some(time),
-    };
+async fn find(broker: &Broker, partition: PartitionId, timestamp: i64) -> Result<Found, ErrorDetail> {
+    let time = (timestamp >= 0).then_some(timestamp);
     let job = ListOffsetsJob { partition, any_replica: false, timestamp_ms: time };
     let ends = broker.node.list_offsets(job).await?;
-    let leader_epoch = signed(ends.leader_epoch);
-    let at = |offset| Found { offset, timestamp: -1, leader_epoch };
-    let none = Found { offset: -1, timestamp: -1, leader_epoch: -1 };
-    let dated = |(offset, timestamp)| Found { timestamp, ..at(signed_long(offset)) };
-    Ok(match asked.timestamp {
-        LATEST => at(signed_long(ends.high_watermark)),
-        EARLIEST => at(signed_long(ends.log_start)),
-        LARGEST_TIME => times::newest(broker, partition).await?.map_or(none, dated),
+    let found = match timestamp {
+        LATEST => Some((ends.high_watermark, -1)),
+        EARLIEST => Some((ends.log_start, -1)),
+        LARGEST_TIME => times::newest(broker, partition).await?,
         _ => match ends.offset_at_timestamp {
-            Some(offset) => dated((offset, times::of_record(broker, partition, offset).await?)),
-            None => none,
+            Some(offset) => Some((offset, times::of_record(broker, partition, offset).await?)),
+            None => None,
         },
-    })
+    };
+    let Some((offset, timestamp)) = found else { return Ok(Found { offset: -1, timestamp: -1, leader_epoch: -1 }) };
+    // The offset is the answer, even if its batch can't be read now.
+    let of_record = match offset < ends.high_watermark {
+        true => epochs::epoch_at(broker, partition, offset).await.ok().flatten(),
+        false => None,
+    };
+    let leader_epoch = signed(of_record.map_or(ends.leader_epoch, |(epoch, ..)| epoch));
+    Ok(Found { offset: signed_long(offset), timestamp, leader_epoch })
 }

@@ -32,21 +32,21 @@ pub(crate) async fn answer(
 
 async fn one(broker: &Broker, topic: &str, asked: &OffsetForLeaderPartition) -> EpochEndOffset {
     let answer = EpochEndOffset::default().with_partition(asked.partition);
-    match find(broker, topic, asked).await {
+    let (image, me) = (broker.image(), broker.me());
+    let partition = match super::find_in_epoch(&image, me, topic, asked.partition, asked.current_leader_epoch) {
+        Ok((partition, _)) => partition,
+        Err(code) => return answer.with_error_code(code),
+    };
+    match find(broker, partition, asked.leader_epoch).await {
         Ok(Some((epoch, end))) => answer.with_leader_epoch(signed(epoch)).with_end_offset(signed_long(end)),
         Ok(None) => answer,
-        Err(detail) => answer.with_error_code(codes::data(&detail, broker.me())),
+        Err(detail) => answer.with_error_code(codes::data(&detail, me)),
     }
 }
 
 /// Returns the latest epoch up to the given one that has records, and the end of its records.
-async fn find(
-    broker: &Broker,
-    topic: &str,
-    asked: &OffsetForLeaderPartition,
-) -> Result<Option<(u32, u64)>, ErrorDetail> {
-    let (partition, ..) = super::find(&broker.image(), topic, asked.partition)?;
-    let Ok(wanted) = u32::try_from(asked.leader_epoch) else { return Ok(None) };
+async fn find(broker: &Broker, partition: PartitionId, epoch: i32) -> Result<Option<(u32, u64)>, ErrorDetail> {
+    let Ok(wanted) = u32::try_from(epoch) else { return Ok(None) };
     let job = ListOffsetsJob { partition, any_replica: false, timestamp_ms: None };
     let ends = broker.node.list_offsets(job).await?;
     if wanted > ends.leader_epoch {
@@ -69,8 +69,8 @@ async fn find(
     Ok(Some((epoch, from.min(ends.high_watermark))))
 }
 
-/// Epoch, first offset and end of the batch with this offset.
-async fn epoch_at(
+/// Epoch, first offset and end of the batch with this offset, or of the next one if that batch is lost.
+pub(super) async fn epoch_at(
     broker: &Broker,
     partition: PartitionId,
     offset: u64,
@@ -84,7 +84,7 @@ async fn epoch_at(
         leader_epoch: None,
         wait_max: Duration::ZERO,
     };
-    let fetched = broker.node.fetch(job).await?;
+    let fetched = super::reading::fetch(broker, job).await?;
     let header = first_batch(&fetched.batches).ok();
     Ok(header.map(|header| {
         let LeaderEpoch(epoch) = header.leader_epoch.unwrap_or_default();

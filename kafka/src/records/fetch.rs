@@ -3,11 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt as _;
-use futures::future::join_all;
-use futures::stream::FuturesUnordered;
 use kafka_protocol::ResponseError as Code;
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_request::FetchPartition;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 use plimsoll_proto::ids::{LeaderEpoch, Offset, SpuId};
@@ -15,66 +12,58 @@ use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{ErrorDetail, PartitionInfo, Reason};
 use plimsoll_spu::runtime::{FetchFrom, FetchJob, Fetched};
 
+use super::reading::{self, Bounds};
 use crate::answer::Answer;
 use crate::broker::Broker;
-use crate::limits::{Share, shrink};
 use crate::metadata::{endpoint, is_up};
 use crate::wire::codes;
 use crate::wire::text::{broker as id_of, signed_long};
 
 /// Largest size of the batches in one answer. A single larger batch comes whole.
 const BYTES_MAX: usize = 8 << 20;
-/// Partitions that are read at the same time.
-const AT_ONCE: usize = 16;
 /// Longest wait that a client may ask for.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Longest wait for memory. After that the answer has no records, and the client asks again.
-const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Session epochs that ask for all partitions of the request: without a session, and with a new one.
+const FULL: [i32; 2] = [-1, 0];
 
 /// One partition of the request.
 struct Wanted {
-    /// `None` if the partition is not known.
-    job: Option<FetchJob>,
-    /// Limit of the client for this partition.
-    bytes_max: usize,
-    result: Result<Fetched, ErrorDetail>,
+    /// The read, or the code with which the partition is refused.
+    job: Result<FetchJob, i16>,
     /// The node from which the client should read instead.
     nearer: Option<SpuId>,
 }
 
 /// Answers when `min_bytes` have come, when a partition has an error, or after the wait of the client.
 pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16) -> Answer {
-    if request.session_id != 0 {
+    if !FULL.contains(&request.session_epoch) {
         // The door never gives out a session, so this one is of another server.
         return FetchResponse::default().with_error_code(Code::FetchSessionIdNotFound.code()).into();
     }
-    let limit = usize::try_from(request.max_bytes).unwrap_or(0).min(BYTES_MAX);
-    let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0).min(limit);
+    let (image, me) = (broker.image(), broker.me());
+    let asked = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |asked| (topic, asked)));
+    let wanted: Vec<Wanted> =
+        asked.map(|(topic, asked)| wanted(&image, me, &topic.topic, asked, &request.rack_id)).collect();
+    let is_due = wanted.iter().any(|one| one.job.is_err() || one.nearer.is_some());
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
-    let deadline = broker.host.clock.now() + wait;
-    let rack = &*request.rack_id;
-    let mut wanted: Vec<Wanted> =
-        request.topics.iter().flat_map(|topic| wanted_of(broker, topic, rack)).collect();
-    let share = loop {
-        let Some(share) = read(broker, &mut wanted, limit).await else { break None };
-        let is_due = |one: &Wanted| one.result.is_err() || one.nearer.is_some();
-        let is_enough = size(&wanted) >= min_bytes || wanted.iter().any(is_due);
-        if is_enough || broker.host.clock.now() >= deadline {
-            break Some(share);
-        }
-        drop(share);
-        wait_for_more(broker, &wanted, deadline).await;
+    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).clamp(1, BYTES_MAX);
+    let bounds = Bounds {
+        bytes_max,
+        bytes_min: if is_due { 0 } else { usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max) },
+        deadline: broker.host.clock.now() + wait,
     };
-    let committed_only = request.isolation_level == 1;
-    let nearer: Vec<Option<SpuId>> = wanted.iter().map(|one| one.nearer).collect();
-    let mut results = wanted.into_iter().map(|one| one.result);
-    let topics = request.topics.into_iter().map(|topic| {
-        let indexes: Vec<i32> = topic.partitions.iter().map(|partition| partition.partition).collect();
-        (topic.topic, indexes.into_iter().zip(results.by_ref()).collect())
+    let (read, share) = reading::read(broker, wanted.iter().filter_map(|one| one.job.ok()), bounds).await;
+    let mut read = read.into_iter().map(|result| result.map_err(|detail| code(&detail, me)));
+    let mut results = wanted.iter().filter_map(|one| match one.job {
+        Ok(_) => read.next(),
+        Err(code) => Some(Err(code)),
     });
-    let mut response =
-        response(topics.collect(), committed_only, version, |detail| code(detail, broker.me()));
-    send_elsewhere(&mut response, nearer);
+    let topics = request.topics.into_iter().map(|topic| {
+        let indexes = topic.partitions.iter().map(|partition| partition.partition);
+        (topic.topic, indexes.zip(results.by_ref()).collect())
+    });
+    let mut response = response(topics.collect(), request.isolation_level == 1, version);
+    send_elsewhere(&mut response, wanted.iter().map(|one| one.nearer).collect());
     Answer { response: Some(response.into()), share }
 }
 
@@ -101,85 +90,22 @@ fn nearer(image: &MetadataImage, me: SpuId, partition: &PartitionInfo, rack: &st
     partition.in_sync.iter().map(|id| SpuId(*id)).find(|id| is_near(*id))
 }
 
-fn wanted_of(broker: &Broker, topic: &FetchTopic, rack: &str) -> Vec<Wanted> {
-    let (image, me) = (broker.image(), broker.me());
-    let one = |asked: &FetchPartition| {
-        let found = super::find(&image, &topic.topic, asked.partition);
-        let nearer = found.as_ref().ok().and_then(|(.., known)| nearer(&image, me, known, rack));
-        let bytes_max = usize::try_from(asked.partition_max_bytes).unwrap_or(0);
-        let job = found.and_then(|(partition, _, known)| {
-            let offset = u64::try_from(asked.fetch_offset).ok().and_then(|offset| Offset::new(offset).ok());
-            let beyond =
-                || ErrorDetail::not_written(Reason::OffsetTrimmed, "no record has a negative offset");
-            Ok(FetchJob {
-                partition,
-                from: FetchFrom::Offset(offset.ok_or_else(beyond)?),
-                bytes_max,
-                // A replica that is not in sync may never get the next records. The client then asks the leader.
-                any_replica: !rack.is_empty() && known.leader != me.0 && known.in_sync.contains(&me.0),
-                leader_epoch: u32::try_from(asked.current_leader_epoch).ok().map(LeaderEpoch),
-                wait_max: Duration::ZERO,
-            })
-        });
-        let (job, result) = match job {
-            Ok(job) => (Some(job), Ok(nothing())),
-            Err(detail) => (None, Err(detail)),
-        };
-        Wanted { job, bytes_max, result, nearer }
-    };
-    topic.partitions.iter().map(one).collect()
-}
-
-fn nothing() -> Fetched {
-    Fetched {
-        batches: Bytes::new(),
-        high_watermark: Offset::ZERO,
-        log_start: Offset::ZERO,
-        next_offset: Offset::ZERO,
-        leader_epoch: LeaderEpoch(0),
-    }
-}
-
-fn size(wanted: &[Wanted]) -> usize {
-    wanted.iter().filter_map(|one| one.result.as_ref().ok()).map(|fetched| fetched.batches.len()).sum()
-}
-
-/// Reads all partitions without a wait, up to `limit` bytes. `None` if there is no memory for that.
-async fn read(broker: &Broker, wanted: &mut [Wanted], limit: usize) -> Option<Share> {
-    let clock = &broker.host.clock;
-    let limit = limit / broker.node.memory_weight();
-    let mut share = clock.timeout(MEMORY_WAIT_MAX, broker.answers.take(limit)).await.ok()?;
-    let mut left = limit;
-    for part in wanted.chunks_mut(AT_ONCE) {
-        // Each gets the same share, so that a busy partition does not keep the others from being read.
-        let each = left / part.len();
-        let reads = part.iter_mut().filter_map(|one| {
-            let job = one.job?;
-            let bytes_max = one.bytes_max.min(each);
-            Some(async move { one.result = broker.node.fetch(FetchJob { bytes_max, ..job }).await })
-        });
-        join_all(reads).await;
-        left = left.saturating_sub(size(part));
-    }
-    shrink(&mut share, size(wanted));
-    Some(share)
-}
-
-/// Waits until a partition has records behind those that were read.
-async fn wait_for_more(broker: &Broker, wanted: &[Wanted], deadline: Duration) {
-    let wait_max = deadline.saturating_sub(broker.host.clock.now());
-    let next = |one: &Wanted| {
-        let (job, fetched) = (one.job?, one.result.as_ref().ok()?);
-        let from = if fetched.batches.is_empty() { job.from } else { FetchFrom::Offset(fetched.next_offset) };
-        Some(broker.node.fetch(FetchJob { from, bytes_max: 1, wait_max, ..job }))
-    };
-    let mut waiting: FuturesUnordered<_> = wanted.iter().filter_map(next).collect();
-    while let Some(result) = waiting.next().await {
-        if result.is_err() || result.is_ok_and(|fetched| !fetched.batches.is_empty()) {
-            return;
-        }
-    }
-    broker.host.clock.sleep_until(deadline).await;
+fn wanted(image: &MetadataImage, me: SpuId, topic: &str, asked: &FetchPartition, rack: &str) -> Wanted {
+    let found = super::find_in_epoch(image, me, topic, asked.partition, asked.current_leader_epoch);
+    let nearer = found.ok().and_then(|(_, known)| nearer(image, me, known, rack));
+    let job = found.and_then(|(partition, known)| {
+        let offset = u64::try_from(asked.fetch_offset).ok().and_then(|offset| Offset::new(offset).ok());
+        Ok(FetchJob {
+            partition,
+            from: FetchFrom::Offset(offset.ok_or(Code::OffsetOutOfRange.code())?),
+            bytes_max: usize::try_from(asked.partition_max_bytes).unwrap_or(0).max(1),
+            // A replica that is not in sync may never get the next records. The client then asks the leader.
+            any_replica: !rack.is_empty() && known.leader != me.0 && known.in_sync.contains(&me.0),
+            leader_epoch: u32::try_from(asked.current_leader_epoch).ok().map(LeaderEpoch),
+            wait_max: Duration::ZERO,
+        })
+    });
+    Wanted { job, nearer }
 }
 
 /// Code for an offset that can't be read or deleted.
@@ -196,17 +122,16 @@ pub(super) fn code(detail: &ErrorDetail, me: SpuId) -> i16 {
     }
 }
 
-/// Partitions of a topic with their results.
-type Results = Vec<(i32, Result<Fetched, ErrorDetail>)>;
+/// Partitions of a topic with their results. An error is the code for the client.
+type Results = Vec<(i32, Result<Fetched, i16>)>;
 
 /// The answer for the results of all partitions.
 pub(crate) fn response(
     topics: Vec<(TopicName, Results)>,
     committed_only: bool,
     version: i16,
-    code: impl Fn(&ErrorDetail) -> i16,
 ) -> FetchResponse {
-    let one = |(index, result): (i32, Result<Fetched, ErrorDetail>)| {
+    let one = |(index, result): (i32, Result<Fetched, i16>)| {
         let data = PartitionData::default().with_partition_index(index);
         // Without transactions, nothing is ever aborted. Only clients that ask get a list.
         let data = data.with_aborted_transactions(committed_only.then(Vec::new));
@@ -220,8 +145,8 @@ pub(crate) fn response(
                 let log_start = signed_long(fetched.log_start.get());
                 if version >= 5 { data.with_log_start_offset(log_start) } else { data }
             }
-            Err(detail) => data
-                .with_error_code(code(&detail))
+            Err(code) => data
+                .with_error_code(code)
                 .with_high_watermark(-1)
                 .with_last_stable_offset(-1)
                 .with_records(Some(Bytes::new())),
@@ -240,6 +165,7 @@ mod tests {
     use plimsoll_proto::v1::{SpuInfo, SpuState};
 
     use super::*;
+    use crate::records::reading::nothing;
     use crate::wire::text::topic as name_of;
 
     #[test]
@@ -266,7 +192,7 @@ mod tests {
     #[test]
     fn the_nearer_node_comes_without_records() {
         let topics = vec![(name_of("t"), vec![(0, Ok(nothing())), (1, Ok(nothing()))])];
-        let mut answer = response(topics, false, 11, |_| 0);
+        let mut answer = response(topics, false, 11);
         send_elsewhere(&mut answer, vec![None, Some(SpuId(2))]);
         let named: Vec<i32> =
             answer.responses[0].partitions.iter().map(|one| one.preferred_read_replica.0).collect();

@@ -8,12 +8,18 @@ pub(crate) mod epochs;
 pub(crate) mod fetch;
 mod outlook;
 pub(crate) mod produce;
+mod reading;
 mod times;
 
+use std::cmp::Ordering;
+
+use kafka_protocol::ResponseError as Code;
 use plimsoll_proto::group::is_internal;
-use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
+
+use crate::wire::codes;
 
 /// Finds a partition by the name of its topic.
 ///
@@ -27,10 +33,31 @@ pub(crate) fn find<'a>(
     let unknown = |reason, what| ErrorDetail::not_written(reason, format!("there is no {what}"));
     let info = image.topic_by_name(topic).filter(|info| !is_internal(&info.name));
     let info = info.ok_or_else(|| unknown(Reason::UnknownTopic, format!("topic {topic}")))?;
-    let partition =
-        u32::try_from(index).ok().and_then(|index| info.partitions.iter().find(|p| p.index == index));
-    let (Some(partition), Ok(topic_id)) = (partition, TopicId::from_slice(&info.topic_id)) else {
+    let id = u32::try_from(index).ok().zip(TopicId::from_slice(&info.topic_id).ok());
+    let id = id.map(|(index, topic_id)| PartitionId { topic_id, index });
+    let Some((id, partition)) = id.and_then(|id| Some((id, image.partition(&id)?))) else {
         return Err(unknown(Reason::UnknownPartition, format!("partition {index} of topic {topic}")));
     };
-    Ok((PartitionId { topic_id, index: partition.index }, info, partition))
+    Ok((id, info, partition))
+}
+
+/// As [`find`], and compares the leader epoch that the client knows with that of this node. A negative one is not compared.
+///
+/// # Errors
+/// The code for the client. After FENCED_LEADER_EPOCH it refreshes its metadata and checks its position. After
+/// UNKNOWN_LEADER_EPOCH it waits for this node.
+pub(crate) fn find_in_epoch<'a>(
+    image: &'a MetadataImage,
+    me: SpuId,
+    topic: &str,
+    index: i32,
+    epoch: i32,
+) -> Result<(PartitionId, &'a v1::PartitionInfo), i16> {
+    let (id, _, known) = find(image, topic, index).map_err(|detail| codes::data(&detail, me))?;
+    let has_replica = known.replicas.iter().any(|replica| replica.spu_id == me.0);
+    match u32::try_from(epoch).ok().filter(|_| has_replica).map(|epoch| epoch.cmp(&known.leader_epoch)) {
+        Some(Ordering::Less) => Err(Code::FencedLeaderEpoch.code()),
+        Some(Ordering::Greater) => Err(Code::UnknownLeaderEpoch.code()),
+        Some(Ordering::Equal) | None => Ok((id, known)),
+    }
 }

@@ -17,8 +17,8 @@ use crate::runtime::replica::{FetchWaiter, Role};
 use crate::runtime::work::{Deletion, Shared};
 use crate::runtime::worker::Worker;
 
-/// Largest number of waiting consumers in one worker.
-const WAITERS_MAX: usize = 8192;
+/// Largest number of waiting reads in one worker. A consumer waits once in each of its partitions.
+const WAITERS_MAX: usize = 1 << 17;
 /// Pause between two checks of a consumer that waits for the disk beyond its deadline.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 

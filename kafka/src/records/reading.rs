@@ -1,0 +1,209 @@
+//! Reads the partitions of one Fetch within its limits, and waits for enough records.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use plimsoll_proto::ids::Offset;
+use plimsoll_proto::v1::{ErrorDetail, Reason};
+use plimsoll_spu::runtime::{FetchFrom, FetchJob, Fetched};
+
+use crate::broker::Broker;
+use crate::limits::{Share, shrink};
+
+/// Partitions that are read at the same time.
+const AT_ONCE: usize = 16;
+/// Longest wait for memory. After that the answer has no records, and the client asks again.
+const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// The limits of a request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds {
+    /// Only the first batch of the answer may exceed this size.
+    pub(super) bytes_max: usize,
+    /// The answer waits for this many bytes, but not beyond the deadline.
+    pub(super) bytes_min: usize,
+    pub(super) deadline: Duration,
+}
+
+/// One partition of the request.
+struct Part {
+    /// Its `bytes_max` is the limit of the client for this partition.
+    job: FetchJob,
+    result: Result<Fetched, ErrorDetail>,
+    /// False if `result` has all that the partition had when it was last asked.
+    needs_read: bool,
+}
+
+impl Part {
+    fn size(&self) -> usize {
+        self.result.as_ref().map_or(0, |fetched| fetched.batches.len())
+    }
+
+    /// True if the log has more records than the result.
+    fn has_more(&self) -> bool {
+        self.needs_read || self.result.as_ref().is_ok_and(|read| read.next_offset < read.high_watermark)
+    }
+
+    /// Bytes that count towards the minimum. As in Apache Kafka, a backlog counts up to the limit of its partition.
+    fn available(&self) -> usize {
+        if self.has_more() { self.job.bytes_max.max(self.size()) } else { self.size() }
+    }
+
+    /// Leaves the records for a later read.
+    fn put_back(&mut self) {
+        if let Ok(fetched) = &mut self.result
+            && !fetched.batches.is_empty()
+        {
+            (fetched.batches, self.needs_read) = (Bytes::new(), true);
+        }
+    }
+}
+
+/// Returns a result for each job, and the memory that the results take. Answers when enough bytes are there, when a
+/// partition has an error, or at the deadline.
+pub(super) async fn read(
+    broker: &Broker,
+    jobs: impl Iterator<Item = FetchJob>,
+    bounds: Bounds,
+) -> (Vec<Result<Fetched, ErrorDetail>>, Option<Share>) {
+    let mut parts: Vec<Part> = jobs.map(|job| Part { job, result: Ok(nothing()), needs_read: true }).collect();
+    let mut share = read_within(broker, &mut parts, bounds.bytes_max).await;
+    let available = parts.iter().map(Part::available).fold(0, usize::saturating_add);
+    let is_due = parts.iter().any(|part| part.result.is_err() || part.needs_read);
+    if !is_due && available < bounds.bytes_min && broker.host.clock.now() < bounds.deadline {
+        let ends: Vec<Option<FetchJob>> = parts.iter().map(behind).collect();
+        // A client may wait for a minute. Its records take no memory meanwhile.
+        parts.iter_mut().for_each(Part::put_back);
+        drop(share);
+        wait(broker, &mut parts, ends, bounds.bytes_min - available, bounds.deadline).await;
+        share = read_within(broker, &mut parts, bounds.bytes_max).await;
+    }
+    (parts.into_iter().map(|part| part.result).collect(), share)
+}
+
+/// A result without records.
+pub(super) fn nothing() -> Fetched {
+    Fetched {
+        batches: Bytes::new(),
+        high_watermark: Offset::ZERO,
+        log_start: Offset::ZERO,
+        next_offset: Offset::ZERO,
+        leader_epoch: Default::default(),
+    }
+}
+
+/// Reads the partitions that need it, in the order of the request, up to `limit` bytes.
+async fn read_within(broker: &Broker, parts: &mut [Part], limit: usize) -> Option<Share> {
+    let mut parts: Vec<&mut Part> = parts.iter_mut().filter(|part| part.needs_read).collect();
+    if parts.is_empty() {
+        return None;
+    }
+    let limit = limit / broker.node.memory_weight();
+    let mut share = broker.host.clock.timeout(MEMORY_WAIT_MAX, broker.answers.take(limit)).await.ok();
+    let (mut taken, mut is_full) = (0, share.is_none());
+    for some in parts.chunks_mut(AT_ONCE) {
+        if is_full {
+            join_all(some.iter_mut().map(|part| ends_only(broker, part))).await;
+            continue;
+        }
+        // Each gets the same share, so that a busy partition does not keep the others from being read.
+        let each = limit.saturating_sub(taken) / some.len();
+        join_all(some.iter_mut().map(|part| read_one(broker, part, each))).await;
+        for part in some {
+            if taken > 0 && taken + part.size() > limit {
+                part.put_back();
+                is_full = true;
+            }
+            taken += part.size();
+        }
+    }
+    if let Some(share) = &mut share {
+        shrink(share, taken);
+    }
+    share
+}
+
+async fn read_one(broker: &Broker, part: &mut Part, bytes_max: usize) {
+    let job = FetchJob { bytes_max: part.job.bytes_max.min(bytes_max), ..part.job };
+    (part.result, part.needs_read) = (fetch(broker, job).await, false);
+}
+
+/// Asks only for the ends of a partition whose records find no room in the answer.
+async fn ends_only(broker: &Broker, part: &mut Part) {
+    part.result = broker.node.fetch(FetchJob { from: FetchFrom::Latest, ..part.job }).await;
+}
+
+/// The job that waits for new records of a partition. `None` if the client's limit lets no more into this answer.
+fn behind(part: &Part) -> Option<FetchJob> {
+    let fetched = part.result.as_ref().ok().filter(|_| !part.has_more())?;
+    let bytes_max = part.job.bytes_max.saturating_sub(part.size());
+    (bytes_max > 0 || part.size() == 0).then_some(FetchJob {
+        from: FetchFrom::Offset(fetched.next_offset),
+        bytes_max,
+        ..part.job
+    })
+}
+
+/// Waits until `missing` more bytes have come, and marks the partitions that got them. Each new record is counted once.
+async fn wait(
+    broker: &Broker,
+    parts: &mut [Part],
+    ends: Vec<Option<FetchJob>>,
+    mut missing: usize,
+    deadline: Duration,
+) {
+    let clock = &broker.host.clock;
+    let next = |index: usize, job: FetchJob, missing: usize| async move {
+        let wait_max = deadline.saturating_sub(clock.now());
+        (index, job, fetch(broker, FetchJob { bytes_max: job.bytes_max.min(missing), wait_max, ..job }).await)
+    };
+    let waits = ends.into_iter().enumerate().filter_map(|(index, job)| Some(next(index, job?, missing)));
+    let mut waiting: FuturesUnordered<_> = waits.collect();
+    loop {
+        // When enough has come, the partitions that have answered meanwhile still go into this answer.
+        let woken = if missing > 0 { waiting.next().await } else { waiting.next().now_or_never().flatten() };
+        let Some((index, job, result)) = woken else { break };
+        match result {
+            // The volume has no place for another waiter. The client gets this partition with its next request.
+            Err(detail) if detail.reason() == Reason::MemoryPressure => {}
+            Err(_) => (parts[index].needs_read, missing) = (true, 0),
+            Ok(fetched) if fetched.batches.is_empty() => {}
+            Ok(fetched) => {
+                let size = fetched.batches.len();
+                (parts[index].needs_read, missing) = (true, missing.saturating_sub(size));
+                if missing > 0 && size < job.bytes_max {
+                    let from = FetchFrom::Offset(fetched.next_offset);
+                    waiting.push(next(index, FetchJob { from, bytes_max: job.bytes_max - size, ..job }, missing));
+                }
+            }
+        }
+    }
+    if missing > 0 {
+        clock.sleep_until(deadline).await;
+    }
+}
+
+/// Reads as [`plimsoll_spu::runtime::NodeHandle::fetch`], but goes on behind records that no replica has any more.
+///
+/// Consumers take the gap for one that compaction left. "Out of range" would send them to the start or to the end of the
+/// log, so that they repeat or skip records that are whole.
+pub(super) async fn fetch(broker: &Broker, mut job: FetchJob) -> Result<Fetched, ErrorDetail> {
+    loop {
+        let result = broker.node.fetch(job).await;
+        let Some(behind) = result.as_ref().err().and_then(|detail| behind_loss(job.from, detail)) else {
+            return result;
+        };
+        let why = format!("records of partition {} before offset {behind} are lost", job.partition);
+        broker.complain(&job.partition.to_string(), "clients skip lost records", &why);
+        job.from = FetchFrom::Offset(behind);
+    }
+}
+
+/// The first offset behind lost records, if the read began in them.
+fn behind_loss(from: FetchFrom, detail: &ErrorDetail) -> Option<Offset> {
+    let FetchFrom::Offset(from) = from else { return None };
+    Offset::new(detail.log_start).ok().filter(|behind| detail.lost && *behind > from)
+}

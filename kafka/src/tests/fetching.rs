@@ -1,0 +1,120 @@
+//! Fetch: its limits, its wait, and lost records.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::future::{Either, select};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{ApiKey, FetchRequest, ResponseKind};
+use plimsoll_proto::batch::iter_batches;
+use plimsoll_proto::ids::{Offset, PartitionId};
+use plimsoll_spu::runtime::ListOffsetsJob;
+
+use super::{batch, sample};
+use crate::testing::{TOPIC, TOPIC_ID, TestBroker, Wire};
+use crate::wire::text::topic;
+
+/// Longest wait of a fetch. A test that waits for it in vain fails, see [`fetched`].
+const LONG_MS: i32 = 60_000;
+
+fn batches(count: i32) -> i32 {
+    count * i32::try_from(batch().len()).expect("small")
+}
+
+async fn write(broker: &TestBroker, count: usize) {
+    let mut wire = broker.connect();
+    for _ in 0..count {
+        wire.ask(ApiKey::Produce, 9, &sample(ApiKey::Produce, 9).expect("a request")).await;
+    }
+}
+
+/// A request for the only partition, once for each of these offsets.
+fn request(offsets: &[i64], partition_max_bytes: i32) -> FetchRequest {
+    let from = |offset: &i64| FetchPartition::default().with_fetch_offset(*offset);
+    let partitions = offsets.iter().map(|offset| from(offset).with_partition_max_bytes(partition_max_bytes));
+    let topic = FetchTopic::default().with_topic(topic(TOPIC)).with_partitions(partitions.collect());
+    FetchRequest::default().with_max_wait_ms(LONG_MS).with_min_bytes(1).with_topics(vec![topic])
+}
+
+/// Returns the high watermark and the offsets of the batches for each entry of the request.
+async fn fetched(wire: &mut Wire, request: FetchRequest) -> Vec<(i64, Vec<u64>)> {
+    let (clock, request) = (plimsoll_host::Clock::real(), request.into());
+    let answer = clock.timeout(Duration::from_secs(30), wire.ask(ApiKey::Fetch, 12, &request)).await;
+    let ResponseKind::Fetch(answer) = answer.expect("the fetch waits too long") else { panic!("another answer") };
+    let partitions = answer.responses[0].partitions.iter().map(|partition| {
+        assert_eq!(partition.error_code, 0);
+        let records = partition.records.clone().unwrap_or_default();
+        let offsets = iter_batches(&records).map(|batch| batch.expect("whole").0.base_offset.get());
+        (partition.high_watermark, offsets.collect())
+    });
+    partitions.collect()
+}
+
+#[tokio::test]
+async fn only_the_first_batch_of_an_answer_exceeds_its_limit() {
+    let broker = TestBroker::start().await;
+    write(&broker, 1).await;
+    for (max_bytes, wanted) in [(1, 1), (batches(3), 3), (batches(20) + 1, 20), (batches(40), 40)] {
+        let read = fetched(&mut broker.connect(), request(&[0; 40], 1 << 20).with_max_bytes(max_bytes)).await;
+        let expected: Vec<_> = (0..40).map(|at| (1, if at < wanted { vec![0] } else { Vec::new() })).collect();
+        assert_eq!(read, expected, "{max_bytes}");
+    }
+}
+
+#[tokio::test]
+async fn a_backlog_counts_towards_min_bytes_although_whole_batches_do_not_reach_them() {
+    let broker = TestBroker::start().await;
+    write(&broker, 4).await;
+    let limit = batches(2) + 1;
+    let read = fetched(&mut broker.connect(), request(&[0], limit).with_min_bytes(limit)).await;
+    assert_eq!(read, [(4, vec![0, 1])]);
+}
+
+#[tokio::test]
+async fn a_fetch_waits_until_min_bytes_have_come() {
+    let broker = TestBroker::start().await;
+    write(&broker, 1).await;
+    let mut wire = broker.connect();
+    let reading = pin!(fetched(&mut wire, request(&[0], 1 << 20).with_min_bytes(batches(4))));
+    let Either::Right(((), reading)) = select(reading, pin!(write(&broker, 2))).await else {
+        panic!("three batches are too few");
+    };
+    write(&broker, 1).await;
+    assert_eq!(reading.await, [(4, vec![0, 1, 2, 3])]);
+}
+
+#[tokio::test]
+async fn ten_thousand_waiting_reads_are_woken_by_a_record() {
+    let broker = TestBroker::start().await;
+    let mut wire = broker.connect();
+    let reading = fetched(&mut wire, request(&vec![0; 10_000], 1 << 20));
+    let (read, ()) = futures::join!(reading, write(&broker, 1));
+    assert!(read.iter().any(|(_, offsets)| offsets == &[0]));
+}
+
+#[tokio::test]
+async fn a_consumer_goes_on_behind_a_lost_batch() {
+    let broker = TestBroker::start().await;
+    write(&broker, 3).await;
+    let broker = broker.restart_with_damage(batch().len() * 2 - 2).await;
+    let partition = PartitionId { topic_id: TOPIC_ID, index: 0 };
+    let from = plimsoll_spu::runtime::FetchFrom::Offset(Offset::new(1).expect("small"));
+    let job = plimsoll_spu::runtime::FetchJob {
+        partition,
+        from,
+        bytes_max: 1,
+        any_replica: false,
+        leader_epoch: None,
+        wait_max: Duration::ZERO,
+    };
+    let (node, clock) = (&broker.broker.node, &broker.broker.host.clock);
+    let given_up = async {
+        while !node.fetch(job).await.is_err_and(|detail| detail.lost) {
+            clock.sleep(Duration::from_millis(10)).await;
+        }
+    };
+    clock.timeout(Duration::from_secs(30), given_up).await.expect("no other replica has the batch");
+    let ends = node.list_offsets(ListOffsetsJob { partition, any_replica: false, timestamp_ms: None }).await;
+    assert_eq!(ends.map(|ends| (ends.log_start, ends.high_watermark)), Ok((0, 3)));
+    assert_eq!(fetched(&mut broker.connect(), request(&[1], 1 << 20)).await, [(3, vec![2])]);
+}

@@ -1,0 +1,91 @@
+"""Apache Kafka from Maven Central, on the loopback interface."""
+
+import contextlib
+import shutil
+import socket
+import subprocess
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+from client import Missing
+from cluster import free_ports
+
+VERSION = "4.4.0"
+START_MAX_S = 180
+CLUSTER_ID = "cGxpbXNvbGwtb3JhY2xlIQ"
+JARS = (("org.apache.kafka", "kafka_2.13", VERSION), ("org.slf4j", "slf4j-simple", "1.7.36"))
+# A short run is over before the optimising compiler pays off.
+JAVA = ("java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+
+
+def class_path(builds: Path) -> str:
+    """Fetches the jars once."""
+    folder = builds / f"apache-kafka-{VERSION}"
+    if not (shutil.which("java") and shutil.which("mvn")):
+        raise Missing("Apache Kafka needs Java 17 and Maven (packages default-jre-headless and maven)")
+    if not (folder / "ready").exists():
+        folder.mkdir(parents=True, exist_ok=True)
+        names = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>"
+        jars = "".join(f"<dependency>{names.format(*jar)}</dependency>" for jar in JARS)
+        project = f"<modelVersion>4.0.0</modelVersion>{names.format('plimsoll', 'oracle', 0)}"
+        (folder / "pom.xml").write_text(f"<project>{project}<dependencies>{jars}</dependencies></project>")
+        fetch = ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=lib"]
+        if subprocess.run(fetch, cwd=folder, check=False).returncode:
+            raise Missing(f"Maven can't fetch Apache Kafka {VERSION}")
+        (folder / "ready").touch()
+    return f"{folder}/lib/*"
+
+
+def settings(node: int, folder: Path, port: int, controller: int) -> str:
+    """Node 1 is the controller, too. The defaults for topics and groups are those that Plimsoll has on two nodes."""
+    listeners = f"PLAINTEXT://127.0.0.1:{port}"
+    lines = {
+        "node.id": node,
+        "process.roles": "broker,controller" if node == 1 else "broker",
+        "listeners": f"{listeners},CONTROLLER://127.0.0.1:{controller}" if node == 1 else listeners,
+        "advertised.listeners": listeners,
+        "controller.listener.names": "CONTROLLER",
+        "controller.quorum.voters": f"1@127.0.0.1:{controller}",
+        "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
+        "log.dirs": folder / f"data-{node}",
+        "log.retention.ms": -1,
+        "broker.rack": f"RACK{node}",
+        "auto.create.topics.enable": "false",
+        "default.replication.factor": 2,
+        "offsets.topic.replication.factor": 2,
+        "offsets.topic.num.partitions": 4,
+        "group.initial.rebalance.delay.ms": 0,
+    }
+    return "".join(f"{key}={value}\n" for key, value in lines.items())
+
+
+def wait_for_port(port: int, process: subprocess.Popen[bytes], folder: Path) -> None:
+    ends = time.monotonic() + START_MAX_S
+    while True:
+        with contextlib.suppress(OSError), socket.create_connection(("127.0.0.1", port)):
+            return
+        if process.poll() is not None or time.monotonic() > ends:
+            raise RuntimeError(f"Apache Kafka does not start; see {folder}")
+        time.sleep(0.2)
+
+
+@contextlib.contextmanager
+def apache_kafka(builds: Path, folder: Path) -> Iterator[list[str]]:
+    """Runs two brokers, and yields their addresses."""
+    java = [*JAVA, "-cp", class_path(builds)]
+    folder.mkdir()
+    controller, *ports = free_ports(3)
+    with contextlib.ExitStack() as stack:
+        processes = []
+        for node, port in enumerate(ports, 1):
+            file = folder / f"{node}.properties"
+            file.write_text(settings(node, folder, port, controller))
+            log = stack.enter_context((folder / f"{node}.log").open("wb"))
+            storage = ["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(file)]
+            subprocess.run([*java, *storage], stdout=log, stderr=log, check=True)
+            processes.append(stack.enter_context(subprocess.Popen([*java, "kafka.Kafka", file], stdout=log, stderr=log)))
+            stack.callback(processes[-1].kill)
+        for port, process in zip(ports, processes, strict=True):
+            wait_for_port(port, process, folder)
+        yield [f"127.0.0.1:{port}" for port in ports]

@@ -1,0 +1,62 @@
+"""Runs the probes, and judges their answers."""
+
+import os
+from collections import Counter
+from pathlib import Path
+
+from cluster import Cluster
+
+from . import answers, differences, groups, records, topics
+from .answers import Answers
+from .apache import VERSION, apache_kafka
+from .session import Session, Versions, until, versions_of
+
+RECORDED = Path(__file__).with_name("answers.txt")
+# With these variables set to 1, a run corrects the file instead of failing.
+WRITE_ANSWERS, WRITE_PAGE = "PLIMSOLL_WRITE_EXPECTED", "PLIMSOLL_WRITE_DOCS"
+
+
+def probe(addresses: list[str], versions: Versions) -> Answers:
+    session = Session(addresses, versions)
+    try:
+        until("both nodes", lambda: len(session.ask("Metadata", {"topics": []})["brokers"]) == len(addresses))
+        for run in (*topics.PROBES, *records.PROBES, *groups.PROBES):
+            run(session)
+    finally:
+        session.close()
+    return session.answers
+
+
+def judge(name: str, complaints: list[str]) -> Counter[str]:
+    outcome = "failed" if complaints else "passed"
+    print("\n  ".join([f"{outcome:18}oracle: {name}", *complaints]), flush=True)
+    return Counter([outcome])
+
+
+def run_oracle(binary: Path, folder: Path) -> Counter[str]:
+    """Compares Plimsoll with the recorded answers of Apache Kafka."""
+    with Cluster(binary, folder, nodes=2, auto_create=False) as cluster:
+        ours = probe(cluster.kafka, versions_of(cluster.kafka[0]))
+    theirs, known = answers.read(RECORDED), differences.listed()
+    alike = sum(theirs.get(key) == fields for key, fields in ours.items())
+    found = differences.complaints(differences.compare(theirs, ours), known)
+    outcomes = judge(f"{alike} of {len(ours)} answers are Apache Kafka's; the others are listed", found)
+    page = differences.page_with(known)
+    if os.environ.get(WRITE_PAGE) == "1":
+        differences.PAGE.write_text(page)
+    stale = [f"{WRITE_PAGE}=1 corrects it"] if differences.PAGE.read_text() != page else []
+    return outcomes + judge("docs/kafka.md has the list of differences", stale)
+
+
+def run_apache_kafka(binary: Path, builds: Path, folder: Path) -> Counter[str]:
+    """Checks that the recorded answers are those of Apache Kafka, at all versions that Plimsoll offers."""
+    folder.mkdir()
+    with Cluster(binary, folder / "plimsoll", nodes=1) as cluster:
+        versions = versions_of(cluster.kafka[0])
+    with apache_kafka(builds, folder / "apache") as addresses:
+        live = probe(addresses, versions)
+    if os.environ.get(WRITE_ANSWERS) == "1":
+        head = f"Answers of Apache Kafka {VERSION}. `{WRITE_ANSWERS}=1 scripts/kafka-clients apache-kafka` records them."
+        answers.write(RECORDED, head, live)
+    changed = [f"live / recorded: {one}" for one in differences.compare(live, answers.read(RECORDED))]
+    return judge(f"the recorded answers are those of Apache Kafka {VERSION}", changed)
