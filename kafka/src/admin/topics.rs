@@ -14,6 +14,7 @@ use plimsoll_proto::copies;
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::ids::{TopicId, TopicName};
+use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, AlterTopicRequest, TopicConfig};
 use uuid::Uuid;
 
@@ -138,17 +139,26 @@ pub(crate) async fn delete(
         request.topic_names.into_iter().map(by_name).collect()
     };
     let one = |topic: DeleteTopicState| async move {
+        let topic = with_name_and_id(&broker.image(), topic);
         let deleted = delete_one(broker, &topic).await;
         deleted_response(topic, deleted, version)
     };
     DeleteTopicsResponse::default().with_responses(join_all(topics.into_iter().map(one)).await)
 }
 
+/// A client names a topic by its name or by its id. The answer has both.
+fn with_name_and_id(image: &MetadataImage, topic: DeleteTopicState) -> DeleteTopicState {
+    let known = match &topic.name {
+        Some(name) => image.topic_by_name(name),
+        None => image.topics.get(&TopicId(*topic.topic_id.as_bytes())),
+    };
+    let Some(known) = known.filter(|known| !is_internal(&known.name)) else { return topic };
+    let id = uuid::Uuid::from_slice(&known.topic_id).unwrap_or_default();
+    topic.with_name(Some(crate::wire::text::topic(known.name.clone()))).with_topic_id(id)
+}
+
 async fn delete_one(broker: &Broker, topic: &DeleteTopicState) -> Result<(), Refused> {
-    let by_id =
-        || broker.image().topics.get(&TopicId(*topic.topic_id.as_bytes())).map(|topic| topic.name.clone());
-    let name = topic.name.as_ref().map(|name| name.to_string()).or_else(by_id);
-    let name = name.filter(|name| !is_internal(name));
+    let name = topic.name.as_ref().map(|name| name.to_string()).filter(|name| !is_internal(name));
     let name = name.ok_or_else(|| Refused::new(Code::UnknownTopicId, UNKNOWN_ID))?;
     let request = v1::DeleteTopicRequest { name };
     let deleted = broker

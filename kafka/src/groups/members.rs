@@ -174,3 +174,44 @@ async fn leave_one(broker: &Broker, group: &str, member: &MemberIdentity) -> i16
     };
     codes::group_result(&with(broker, |groups| async move { groups.leave(group, member).await }).await)
 }
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::GroupId;
+    use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+
+    use super::*;
+    use crate::testing::TestBroker;
+
+    #[tokio::test]
+    async fn a_rebalance_waits_for_a_silent_member_only_as_long_as_its_timeout_says() {
+        let broker = TestBroker::start().await;
+        let joined = async || {
+            let request = JoinGroupRequest::default()
+                .with_group_id(GroupId(text("g")))
+                .with_session_timeout_ms(600_000)
+                .with_rebalance_timeout_ms(100)
+                .with_protocol_type(text("consumer"))
+                .with_protocols(vec![JoinGroupRequestProtocol::default().with_name(text("range"))]);
+            let caller = Caller { client: text("test"), host: String::new() };
+            let joining = join(&broker.broker, caller, request, 3);
+            broker
+                .broker
+                .host
+                .clock
+                .timeout(Duration::from_secs(60), joining)
+                .await
+                .expect("no wait for the session")
+        };
+        assert_eq!(joined().await.error_code, 0);
+        let second = joined().await;
+        assert_eq!((second.error_code, second.members.len()), (0, 1));
+    }
+
+    #[test]
+    fn a_coordinator_that_is_not_ready_ends_no_member() {
+        let loading = plimsoll_proto::v1::ErrorDetail::not_written(plimsoll_proto::v1::Reason::NoLeader, "");
+        assert_eq!(unless_loading(codes::group_error(&loading.into()), 0), 0);
+        assert_eq!(unless_loading(Code::NotCoordinator.code(), 0), Code::NotCoordinator.code());
+    }
+}

@@ -33,11 +33,15 @@ use crate::wire::text::{signed, signed_long, text, topic as name_of};
 
 /// First version that can ask for several groups.
 const SEVERAL: i16 = 8;
+/// First version whose answer has an error beside those of its partitions.
+const ERROR_OF_THE_GROUP: i16 = 2;
 
 /// Commits all offsets of partitions that exist, or none.
+///
+/// A negative offset deletes the stored one. kafkajs commits -1 or -2 to make its group start anew.
 pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> OffsetCommitResponse {
     let image = broker.image();
-    let mut offsets = Vec::new();
+    let (mut offsets, mut cleared) = (Vec::new(), Vec::new());
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
@@ -46,7 +50,7 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> Off
             let offset = u64::try_from(partition.committed_offset);
             let metadata = partition.committed_metadata.unwrap_or_default();
             let code = match (found, offset) {
-                (Ok(_), Ok(_)) if metadata.len() > METADATA_BYTES_MAX => Code::OffsetMetadataTooLarge.code(),
+                (Ok(_), _) if metadata.len() > METADATA_BYTES_MAX => Code::OffsetMetadataTooLarge.code(),
                 (Ok((id, ..)), Ok(offset)) => {
                     offsets.push(v1::CommittedOffset {
                         topic_id: id.topic_id.to_bytes(),
@@ -59,7 +63,10 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> Off
                     0
                 }
                 (Err(detail), _) => codes::data(&detail, broker.me()),
-                (Ok(_), Err(_)) => Code::InvalidCommitOffsetSize.code(),
+                (Ok((id, ..)), Err(_)) => {
+                    cleared.push(id);
+                    0
+                }
             };
             partitions.push((partition.partition_index, code));
         }
@@ -70,11 +77,12 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> Off
         instance_id: request.group_instance_id.map(|instance| instance.to_string()),
         generation: request.generation_id_or_member_epoch,
     };
-    let committed = if offsets.is_empty() {
+    let committed = if offsets.is_empty() && cleared.is_empty() {
         Ok(())
     } else {
         let group = request.group_id;
-        with(broker, |groups| async move { groups.commit_classic(&group, member, &offsets).await }).await
+        with(broker, |groups| async move { groups.commit_classic(&group, member, &offsets, &cleared).await })
+            .await
     };
     committed_response(topics, codes::group_result(&committed))
 }
@@ -103,10 +111,13 @@ pub(crate) struct Committed {
     /// -1 if it is not known.
     leader_epoch: i32,
     metadata: StrBytes,
+    /// 0 unless the offset could not be read.
+    code: i16,
 }
 
 impl Committed {
-    const NONE: Self = Self { offset: -1, leader_epoch: -1, metadata: StrBytes::from_static_str("") };
+    const NONE: Self =
+        Self { offset: -1, leader_epoch: -1, metadata: StrBytes::from_static_str(""), code: 0 };
 }
 
 /// Partitions with their offsets.
@@ -124,10 +135,24 @@ pub(crate) async fn fetch(broker: &Broker, request: OffsetFetchRequest, version:
         vec![(request.group_id, request.topics.map(topics))]
     };
     let found = groups.into_iter().map(|(group, asked)| async move {
-        let found = of_group(broker, &group, asked).await;
-        (group, found.map_err(|error| codes::group_error(&error)))
+        let found = of_group(broker, &group, asked.clone()).await;
+        match found.map_err(|error| codes::group_error(&error)) {
+            // An answer without partitions would tell the client that its group has committed nothing.
+            Err(code) if version < ERROR_OF_THE_GROUP => (group, Ok(refused_each(asked, code))),
+            found => (group, found),
+        }
     });
     fetched_response(join_all(found).await, version)
+}
+
+/// Puts the error of a group into each partition that the client asked for.
+fn refused_each(asked: Asked, code: i16) -> Topics {
+    let refused = |index| (index, Committed { code, ..Committed::NONE });
+    asked
+        .into_iter()
+        .flatten()
+        .map(|(name, indexes)| (name, indexes.into_iter().map(refused).collect()))
+        .collect()
 }
 
 fn only_topic(
@@ -174,6 +199,7 @@ fn by_name(
             offset: signed_long(committed.offset),
             leader_epoch: if committed.leader_epoch == 0 { -1 } else { signed(committed.leader_epoch) },
             metadata: text(committed.metadata.clone()),
+            code: 0,
         };
         known.entry(topic.name.clone()).or_default().insert(signed(committed.partition), one);
     }
@@ -195,7 +221,9 @@ pub(crate) fn fetched_response(
         None => (Vec::new(), 0),
     };
     let partition = |(index, committed): (i32, Committed)| {
-        let answer = OffsetFetchResponsePartition::default().with_partition_index(index);
+        let answer = OffsetFetchResponsePartition::default()
+            .with_partition_index(index)
+            .with_error_code(committed.code);
         let answer = answer.with_committed_offset(committed.offset).with_metadata(Some(committed.metadata));
         if version >= 5 { answer.with_committed_leader_epoch(committed.leader_epoch) } else { answer }
     };
@@ -204,7 +232,7 @@ pub(crate) fn fetched_response(
         OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions)
     };
     let answer = OffsetFetchResponse::default().with_topics(topics.into_iter().map(topic).collect());
-    if version >= 2 { answer.with_error_code(code) } else { answer }
+    if version >= ERROR_OF_THE_GROUP { answer.with_error_code(code) } else { answer }
 }
 
 fn several_response((group, found): (GroupId, Result<Topics, i16>)) -> OffsetFetchResponseGroup {
@@ -316,6 +344,17 @@ mod tests {
         assert_eq!(committed(&mut wire, 9).await, (20, longest));
         assert_eq!(commit(&mut wire, 9, 22, "").await, 0);
         assert_eq!(committed(&mut wire, 9).await, (22, String::new()));
+    }
+
+    #[tokio::test]
+    async fn a_negative_commit_makes_the_group_start_anew() {
+        let broker = TestBroker::start().await;
+        let mut wire = broker.connect();
+        for offset in [-1, -2] {
+            assert_eq!(commit(&mut wire, 9, 5, "").await, 0);
+            assert_eq!(commit(&mut wire, 9, offset, "").await, 0);
+            assert_eq!(committed(&mut wire, 9).await.0, -1);
+        }
     }
 
     async fn delete(wire: &mut Wire) -> i16 {

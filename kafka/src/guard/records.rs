@@ -15,7 +15,6 @@ use kafka_protocol::messages::{
     DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_proto::v1::{ErrorDetail, Reason};
 
 use super::{Check, Guarded, TOPIC, Verdict, add, take};
 use crate::records::{ends, fetch};

@@ -53,7 +53,9 @@ async fn one(
     let found = match super::find_in_epoch(&image, me, topic, index, asked.current_leader_epoch) {
         // Later versions of the request have further times with a meaning of their own.
         Ok(_) if asked.timestamp < LARGEST_TIME => Err(Code::UnsupportedVersion.code()),
-        Ok((partition, _)) => find(broker, partition, asked.timestamp).await.map_err(|detail| codes::data(&detail, me)),
+        Ok((partition, _)) => {
+            find(broker, partition, asked.timestamp).await.map_err(|detail| codes::data(&detail, me))
+        }
         Err(code) => Err(code),
     };
     response(index, found, version)
@@ -84,7 +86,9 @@ async fn find(broker: &Broker, partition: PartitionId, timestamp: i64) -> Result
             None => None,
         },
     };
-    let Some((offset, timestamp)) = found else { return Ok(Found { offset: -1, timestamp: -1, leader_epoch: -1 }) };
+    let Some((offset, timestamp)) = found else {
+        return Ok(Found { offset: -1, timestamp: -1, leader_epoch: -1 });
+    };
     // The offset is the answer, even if its batch can't be read now.
     let of_record = match offset < ends.high_watermark {
         true => epochs::epoch_at(broker, partition, offset).await.ok().flatten(),

@@ -33,7 +33,8 @@ pub(crate) async fn answer(
 async fn one(broker: &Broker, topic: &str, asked: &OffsetForLeaderPartition) -> EpochEndOffset {
     let answer = EpochEndOffset::default().with_partition(asked.partition);
     let (image, me) = (broker.image(), broker.me());
-    let partition = match super::find_in_epoch(&image, me, topic, asked.partition, asked.current_leader_epoch) {
+    let partition = match super::find_in_epoch(&image, me, topic, asked.partition, asked.current_leader_epoch)
+    {
         Ok((partition, _)) => partition,
         Err(code) => return answer.with_error_code(code),
     };
@@ -45,7 +46,11 @@ async fn one(broker: &Broker, topic: &str, asked: &OffsetForLeaderPartition) -> 
 }
 
 /// Returns the latest epoch up to the given one that has records, and the end of its records.
-async fn find(broker: &Broker, partition: PartitionId, epoch: i32) -> Result<Option<(u32, u64)>, ErrorDetail> {
+async fn find(
+    broker: &Broker,
+    partition: PartitionId,
+    epoch: i32,
+) -> Result<Option<(u32, u64)>, ErrorDetail> {
     let Ok(wanted) = u32::try_from(epoch) else { return Ok(None) };
     let job = ListOffsetsJob { partition, any_replica: false, timestamp_ms: None };
     let ends = broker.node.list_offsets(job).await?;

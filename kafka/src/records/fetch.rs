@@ -41,7 +41,8 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
         return FetchResponse::default().with_error_code(Code::FetchSessionIdNotFound.code()).into();
     }
     let (image, me) = (broker.image(), broker.me());
-    let asked = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |asked| (topic, asked)));
+    let asked =
+        request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |asked| (topic, asked)));
     let wanted: Vec<Wanted> =
         asked.map(|(topic, asked)| wanted(&image, me, &topic.topic, asked, &request.rack_id)).collect();
     let is_due = wanted.iter().any(|one| one.job.is_err() || one.nearer.is_some());

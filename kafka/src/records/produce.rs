@@ -151,8 +151,10 @@ fn refused_batch(error: &BatchError, batch: &Bytes) -> Refused {
             let why = "only record batches of version 2 are accepted; use a client of Kafka 0.11 or later";
             return Refused::ByDoor(Code::UnsupportedForMessageFormat, why);
         }
+        // Clients retry after CORRUPT_MESSAGE, and would send no batch or two batches again.
+        BatchError::TrailingBytes { .. } => Reason::InvalidArgument,
+        BatchError::Truncated { .. } if batch.is_empty() => Reason::InvalidArgument,
         BatchError::Truncated { .. }
-        | BatchError::TrailingBytes { .. }
         | BatchError::Length { .. }
         | BatchError::Checksum { .. }
         | BatchError::Record { .. }

@@ -69,7 +69,8 @@ pub(super) async fn read(
     jobs: impl Iterator<Item = FetchJob>,
     bounds: Bounds,
 ) -> (Vec<Result<Fetched, ErrorDetail>>, Option<Share>) {
-    let mut parts: Vec<Part> = jobs.map(|job| Part { job, result: Ok(nothing()), needs_read: true }).collect();
+    let mut parts: Vec<Part> =
+        jobs.map(|job| Part { job, result: Ok(nothing()), needs_read: true }).collect();
     let mut share = read_within(broker, &mut parts, bounds.bytes_max).await;
     let available = parts.iter().map(Part::available).fold(0, usize::saturating_add);
     let is_due = parts.iter().any(|part| part.result.is_err() || part.needs_read);
@@ -176,7 +177,11 @@ async fn wait(
                 (parts[index].needs_read, missing) = (true, missing.saturating_sub(size));
                 if missing > 0 && size < job.bytes_max {
                     let from = FetchFrom::Offset(fetched.next_offset);
-                    waiting.push(next(index, FetchJob { from, bytes_max: job.bytes_max - size, ..job }, missing));
+                    waiting.push(next(
+                        index,
+                        FetchJob { from, bytes_max: job.bytes_max - size, ..job },
+                        missing,
+                    ));
                 }
             }
         }

@@ -40,7 +40,9 @@ fn request(offsets: &[i64], partition_max_bytes: i32) -> FetchRequest {
 async fn fetched(wire: &mut Wire, request: FetchRequest) -> Vec<(i64, Vec<u64>)> {
     let (clock, request) = (plimsoll_host::Clock::real(), request.into());
     let answer = clock.timeout(Duration::from_secs(30), wire.ask(ApiKey::Fetch, 12, &request)).await;
-    let ResponseKind::Fetch(answer) = answer.expect("the fetch waits too long") else { panic!("another answer") };
+    let ResponseKind::Fetch(answer) = answer.expect("the fetch waits too long") else {
+        panic!("another answer")
+    };
     let partitions = answer.responses[0].partitions.iter().map(|partition| {
         assert_eq!(partition.error_code, 0);
         let records = partition.records.clone().unwrap_or_default();
@@ -56,7 +58,8 @@ async fn only_the_first_batch_of_an_answer_exceeds_its_limit() {
     write(&broker, 1).await;
     for (max_bytes, wanted) in [(1, 1), (batches(3), 3), (batches(20) + 1, 20), (batches(40), 40)] {
         let read = fetched(&mut broker.connect(), request(&[0; 40], 1 << 20).with_max_bytes(max_bytes)).await;
-        let expected: Vec<_> = (0..40).map(|at| (1, if at < wanted { vec![0] } else { Vec::new() })).collect();
+        let expected: Vec<_> =
+            (0..40).map(|at| (1, if at < wanted { vec![0] } else { Vec::new() })).collect();
         assert_eq!(read, expected, "{max_bytes}");
     }
 }

@@ -131,7 +131,7 @@ impl Groups {
         self.ask_classic(group, ClassicJob::Describe).await
     }
 
-    /// Commits offsets of a Kafka client. All are committed or none.
+    /// Commits offsets of a Kafka client, and deletes those of the partitions in `cleared`. All changes are made or none.
     ///
     /// # Errors
     /// [`GroupError`].
@@ -140,12 +140,21 @@ impl Groups {
         group: &str,
         member: ClassicMember,
         offsets: &[v1::CommittedOffset],
+        cleared: &[PartitionId],
     ) -> Result<(), GroupError> {
-        let commits = request::commits(offsets)?;
-        let partitions = commits.keys().copied().collect();
+        let only_clears = offsets.is_empty() && !cleared.is_empty();
+        let commits = if only_clears { BTreeMap::new() } else { request::commits(offsets)? };
+        let partitions = commits.keys().chain(cleared).copied().collect();
         let may = self.ask_classic(group, |reply| ClassicJob::MayCommit(member, partitions, reply));
         let (led, epochs) = may.await?;
-        let changes = self.changes(group, &commits, |partition| epochs.get(partition).copied().unwrap_or(0));
+        let mut changes =
+            self.changes(group, &commits, |partition| epochs.get(partition).copied().unwrap_or(0));
+        let clear = |partition: &PartitionId| Change::Offset {
+            group: group.to_owned(),
+            partition: *partition,
+            value: None,
+        };
+        changes.extend(cleared.iter().map(clear));
         Ok(self.node.store_offsets(led, changes, request::timeout(0)).await?)
     }
 

@@ -121,6 +121,7 @@ impl Classic {
         }
         self.expected.remove(&id);
         let known = self.members.get(&id).map(|member| member.protocols == asked.protocols);
+        let reads_the_same = replaced.is_some() && self.reads_the_same(&id, &asked);
         let is_leader = id == self.leader;
         self.protocol_type.clone_from(&asked.protocol_type);
         let member = self.members.entry(id.clone()).or_default();
@@ -129,7 +130,7 @@ impl Classic {
         let as_before = match self.phase {
             Phase::Joining { .. } => false,
             Phase::Syncing { .. } => known == Some(true) && replaced.is_none(),
-            Phase::Stable => known == Some(true) && (replaced.is_some() || !is_leader),
+            Phase::Stable => reads_the_same || (known == Some(true) && !is_leader),
         };
         if as_before {
             let mut joined = self.joined(&id);

@@ -8,7 +8,7 @@ use bytes::{Buf as _, Bytes};
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 
-use super::Classic;
+use super::{Classic, JoinRequest};
 
 impl Classic {
     /// The topics to which the members subscribe. `None` if the members are no consumers, or if more may come back.
@@ -21,6 +21,24 @@ impl Classic {
             read_topics(subscription.clone(), &mut topics)?;
         }
         Some(topics)
+    }
+
+    /// True if a member asks for the same protocols and topics as before. The rest of a subscription changes with each
+    /// start of a consumer: it lists the partitions that the consumer has.
+    pub(super) fn reads_the_same(&self, id: &str, asked: &JoinRequest) -> bool {
+        let topics = |subscription: &Bytes| {
+            let mut topics = BTreeSet::new();
+            read_topics(subscription.clone(), &mut topics)
+                .map(|()| topics)
+                .filter(|_| self.protocol_type == "consumer")
+        };
+        let alike = |(old, new): (&(String, Bytes), &(String, Bytes))| {
+            old == new || (old.0 == new.0 && topics(&old.1).is_some_and(|old| Some(old) == topics(&new.1)))
+        };
+        self.members.get(id).is_some_and(|member| {
+            member.protocols.len() == asked.protocols.len()
+                && member.protocols.iter().zip(&asked.protocols).all(alike)
+        })
     }
 }
 

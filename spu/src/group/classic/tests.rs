@@ -147,6 +147,26 @@ fn a_member_with_a_permanent_name_starts_again_without_disturbing_the_others() {
 }
 
 #[test]
+fn a_consumer_with_a_permanent_name_disturbs_the_others_only_if_its_topics_change() {
+    // The version, the number of topics, their names, and then the partitions that the consumer has.
+    let reading = |subscription: &'static [u8], new_id| JoinRequest {
+        protocols: vec![("range".to_owned(), Bytes::from_static(subscription))],
+        ..permanent("one", "", new_id)
+    };
+    for (again, state) in
+        [(b"\0\x01\0\0\0\x01\0\x01tnone", "Stable"), (b"\0\x01\0\0\0\x01\0\x01unone", "PreparingRebalance")]
+    {
+        let mut group = Classic::new(None);
+        group.join(reading(b"\0\x01\0\0\0\x01\0\x01tsome", "a"), 1, ms(0));
+        group.join(permanent("two", "", "b"), 2, ms(0));
+        group.tick(ms(500));
+        group.sync(sync("a", 1, &[("a", "p0"), ("b", "p1")]), 3, ms(600));
+        group.join(reading(again, "a2"), 4, ms(700));
+        assert_eq!(group.state(), state);
+    }
+}
+
+#[test]
 fn a_member_without_an_id_gets_one_first() {
     let mut group = Classic::new(None);
     let asked = JoinRequest { needs_id: true, ..join("", "a") };
