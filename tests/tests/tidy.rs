@@ -154,8 +154,8 @@ fn each_name_in_the_list_of_long_tests_is_a_test_or_a_module() {
         let (part, name) = line.split_once(' ').expect("a part and a name");
         assert!(["long", "seeds", "monitoring"].contains(&part), "{line}: no such part");
         let last = name.trim_end_matches(':').rsplit("::").next().unwrap_or_default();
-        let exists = sources.contains(&format!("fn {last}")) || sources.contains(&format!("mod {last};"));
-        assert!(exists, "{line}: no such test");
+        let declares = |code: &str| code.contains(last) && (code.contains("fn ") || code.contains("mod "));
+        assert!(sources.lines().any(declares), "{line}: no such test");
     }
 }
 

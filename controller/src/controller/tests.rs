@@ -281,7 +281,7 @@ async fn a_full_leader_makes_way_and_everybody_hears_of_it() {
     nodes[0].level.send_replace(v1::DiskLevel::Normal);
     assert!(nodes[0].change_volume(VolumeState::WriteOffline, VolumeState::Writable).await.applied);
     let state = controllers[leading].raft().view().state.clone();
-    for (id, _, partition) in state.partitions() {
+    for (id, _, partition) in state.partitions().filter(|(id, ..)| id.topic_id == topic_id) {
         let (spu, incarnation) = partition.leader.unwrap();
         let node = nodes.iter_mut().find(|node| node.id == spu.0).unwrap();
         let all = (1..=3).map(|spu| v1::InSyncMember {

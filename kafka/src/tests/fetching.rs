@@ -8,7 +8,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, ResponseKind};
 use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::ids::{Offset, PartitionId};
-use plimsoll_spu::runtime::ListOffsetsJob;
+use plimsoll_spu::runtime::{FetchFrom, FetchJob, Found, ListOffsetsJob};
 
 use super::{batch, sample};
 use crate::testing::{TOPIC, TOPIC_ID, TestBroker, Wire};
@@ -101,8 +101,8 @@ async fn a_consumer_goes_on_behind_a_lost_batch() {
     write(&broker, 3).await;
     let broker = broker.restart_with_damage(batch().len() * 2 - 2).await;
     let partition = PartitionId { topic_id: TOPIC_ID, index: 0 };
-    let from = plimsoll_spu::runtime::FetchFrom::Offset(Offset::new(1).expect("small"));
-    let job = plimsoll_spu::runtime::FetchJob {
+    let from = FetchFrom::Offset(Offset::new(1).expect("small"));
+    let job = FetchJob {
         partition,
         from,
         bytes_max: 1,
@@ -111,9 +111,13 @@ async fn a_consumer_goes_on_behind_a_lost_batch() {
         wait_max: Duration::ZERO,
     };
     let (node, clock) = (&broker.broker.node, &broker.broker.host.clock);
+    let volume = node.volumes()[0];
     let given_up = async {
         while !node.fetch(job).await.is_err_and(|detail| detail.lost) {
-            clock.sleep(Duration::from_millis(10)).await;
+            // The test plays the task that asks the other replicas.
+            if let Ok(Some(lacking)) = node.lacking(volume).await {
+                node.found(volume, lacking, Found::Nowhere(None)).await;
+            }
         }
     };
     clock.timeout(Duration::from_secs(30), given_up).await.expect("no other replica has the batch");
