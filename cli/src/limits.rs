@@ -65,9 +65,10 @@ fn bytes_max(config: &TopicConfig, replicas: u64) -> Option<u64> {
 
 /// Finds the volumes on which the size limits add up to more than fits. Leaves out volumes of unknown size.
 pub(crate) fn overbooked(topics: &[TopicInfo], status: &ClusterStatusResponse) -> Vec<Overbooked> {
-    let mut limits: BTreeMap<(u32, &[u8]), Vec<(u64, String)>> = BTreeMap::new();
+    type ByVolume<'a, T> = BTreeMap<(u32, &'a [u8]), T>;
+    let mut limits: ByVolume<'_, Vec<(u64, String)>> = BTreeMap::new();
     for topic in topics {
-        let mut replicas: BTreeMap<(u32, &[u8]), u64> = BTreeMap::new();
+        let mut replicas: ByVolume<'_, u64> = BTreeMap::new();
         for replica in topic.partitions.iter().flat_map(|partition| &partition.replicas) {
             *replicas.entry((replica.spu_id, &replica.volume_id[..])).or_default() += 1;
         }

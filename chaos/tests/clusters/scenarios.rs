@@ -4,11 +4,20 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn the_quick_scenarios_hold() {
+    hold("the_quick_scenarios_hold", "--smoke");
+}
+
+#[test]
+fn a_full_leader_loses_nothing() {
+    hold("a_full_leader_loses_nothing", "leader-full");
+}
+
+fn hold(test: &str, scenarios: &str) {
     let built = plimsoll_host::process::find_binary();
     assert!(built.is_ok(), "{built:?}");
     // The text goes to the log of the test, and the results to standard output.
     let output = Command::new(env!("CARGO_BIN_EXE_plimsoll-chaos"))
-        .args(["run", "--smoke", "--json", "--no-color"])
+        .args(["run", scenarios, "--json", "--no-color"])
         .stdin(Stdio::null())
         .output()
         .expect("it starts");
@@ -17,7 +26,7 @@ fn the_quick_scenarios_hold() {
         .unwrap_or_else(|error| panic!("no outcomes ({error}); the story:\n{story}"));
     assert!(!outcomes.is_empty(), "{story}");
     if outcomes.iter().all(|outcome| outcome["verdict"] == "skip") {
-        println!("SKIPPED the_quick_scenarios_hold: {}", outcomes[0]["reasons"][0]);
+        println!("SKIPPED {test}: {}", outcomes[0]["reasons"][0]);
         return;
     }
     for outcome in &outcomes {

@@ -163,7 +163,9 @@ mod tests {
 
     #[test]
     fn code_pause_and_wait_depend_on_the_other_copies_and_volumes() {
-        let cases: [(Reason, &[Change], (i16, i32, bool)); 12] = [
+        /// The code, the pause, and whether the answer waits.
+        type Told = (i16, i32, bool);
+        let cases: [(Reason, &[Change], Told); 12] = [
             (Reason::DiskFull, &[], (6, 0, true)),
             (Reason::VolumeFailed, &[], (6, 0, true)),
             (Reason::DiskFull, &[OTHER_LEADS], (6, 0, false)),

@@ -12,10 +12,26 @@ from .wire import Fields, offsets_in
 Answers = dict[tuple[str, int], dict[str, str]]
 
 # Texts for people, and facts of one installation.
-NOT_COMPARED = {"error_message", "error_string", "batch_index_error_message", "host", "port", "rack", "client_host"}
+NOT_COMPARED = {
+    "error_message",
+    "error_string",
+    "batch_index_error_message",
+    "host",
+    "port",
+    "rack",
+    "client_host",
+}
 # Values that each server chooses. Only their presence is compared.
 CHOSEN = {
-    *("cluster_id", "controller_id", "node_id", "broker_id", "leader_id", "leader_epoch", "committed_leader_epoch"),
+    *(
+        "cluster_id",
+        "controller_id",
+        "node_id",
+        "broker_id",
+        "leader_id",
+        "leader_epoch",
+        "committed_leader_epoch",
+    ),
     *("topic_id", "producer_id", "member_id", "leader"),
 }
 # Lists of nodes. Only their lengths are compared.
@@ -74,7 +90,9 @@ def write(path: Path, head: str, answers: Answers) -> None:
     lines = [f"# {head}"]
     for probe, values in probes.items():
         lines.append(probe)
-        lines += [f"  {ranges(sorted(versions))} {name} {value}" for (name, value), versions in values.items()]
+        lines += [
+            f"  {ranges(sorted(versions))} {name} {value}" for (name, value), versions in values.items()
+        ]
     path.write_text("\n".join(lines) + "\n")
 
 

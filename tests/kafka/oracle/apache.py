@@ -38,7 +38,7 @@ def class_path(builds: Path) -> str:
 
 
 def settings(node: int, folder: Path, port: int, controller: int) -> str:
-    """Node 1 is the controller, too. The defaults for topics and groups are those that Plimsoll has on two nodes."""
+    """Node 1 is the controller, too. The defaults are those that Plimsoll has on two nodes."""
     listeners = f"PLAINTEXT://127.0.0.1:{port}"
     lines = {
         "node.id": node,
@@ -84,7 +84,9 @@ def apache_kafka(builds: Path, folder: Path) -> Iterator[list[str]]:
             log = stack.enter_context((folder / f"{node}.log").open("wb"))
             storage = ["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(file)]
             subprocess.run([*java, *storage], stdout=log, stderr=log, check=True)
-            processes.append(stack.enter_context(subprocess.Popen([*java, "kafka.Kafka", file], stdout=log, stderr=log)))
+            processes.append(
+                stack.enter_context(subprocess.Popen([*java, "kafka.Kafka", file], stdout=log, stderr=log))
+            )
             stack.callback(processes[-1].kill)
         for port, process in zip(ports, processes, strict=True):
             wait_for_port(port, process, folder)

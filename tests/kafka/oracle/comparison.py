@@ -56,7 +56,8 @@ def run_apache_kafka(binary: Path, builds: Path, folder: Path) -> Counter[str]:
     with apache_kafka(builds, folder / "apache") as addresses:
         live = probe(addresses, versions)
     if os.environ.get(WRITE_ANSWERS) == "1":
-        head = f"Answers of Apache Kafka {VERSION}. `{WRITE_ANSWERS}=1 scripts/kafka-clients apache-kafka` records them."
+        command = f"{WRITE_ANSWERS}=1 scripts/kafka-clients apache-kafka"
+        head = f"Answers of Apache Kafka {VERSION}. `{command}` records them."
         answers.write(RECORDED, head, live)
     changed = [f"live / recorded: {one}" for one in differences.compare(live, answers.read(RECORDED))]
     return judge(f"the recorded answers are those of Apache Kafka {VERSION}", changed)

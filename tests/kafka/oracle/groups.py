@@ -35,7 +35,9 @@ def offsets(session: Session) -> None:
         session.probe(name, "OffsetCommit", fields, node)
     session.probe("at another node", "OffsetCommit", commit("simple", 1), other(node))
     session.probe("named partitions", "OffsetFetch", committed("simple", both), node)
-    session.probe("all partitions", "OffsetFetch", committed("simple", None), node, session.versions("OffsetFetch", 2))
+    session.probe(
+        "all partitions", "OffsetFetch", committed("simple", None), node, session.versions("OffsetFetch", 2)
+    )
     session.probe("at another node", "OffsetFetch", committed("simple", both), other(node))
     session.probe("without members", "DescribeGroups", {"groups": ["simple"]}, node)
     for offset in (-1, -2):
@@ -46,7 +48,9 @@ def offsets(session: Session) -> None:
     session.ask("OffsetCommit", commit("simple", 9, partition=1), node)
     first = [{"name": TOPIC, "partitions": [{"partition_index": 0}]}]
     session.probe("without members", "OffsetDelete", {"group_id": "simple", "topics": first}, node)
-    session.probe("unknown group", "OffsetDelete", {"group_id": "none", "topics": first}, session.coordinator("none"))
+    session.probe(
+        "unknown group", "OffsetDelete", {"group_id": "none", "topics": first}, session.coordinator("none")
+    )
     session.probe("at another node", "DeleteGroups", {"groups_names": ["simple"]}, other(node))
     session.probe_once("without members", "DeleteGroups", {"groups_names": ["simple"]}, node)
     session.probe("unknown group", "DeleteGroups", {"groups_names": ["simple"]}, node)
@@ -56,16 +60,27 @@ def offsets(session: Session) -> None:
 def join(group: str, member_id: str = "", **more: object) -> Fields:
     timeouts = {"session_timeout_ms": 30_000, "rebalance_timeout_ms": 30_000}
     protocols = [{"name": "range", "metadata": SUBSCRIPTION}]
-    return {"group_id": group, "member_id": member_id, "protocol_type": "consumer", "protocols": protocols} | timeouts | more
+    return (
+        {"group_id": group, "member_id": member_id, "protocol_type": "consumer", "protocols": protocols}
+        | timeouts
+        | more
+    )
 
 
 def member_of(group: str, joined: Fields, **more: object) -> Fields:
-    return {"group_id": group, "member_id": joined["member_id"], "generation_id": joined["generation_id"], **more}
+    return {
+        "group_id": group,
+        "member_id": joined["member_id"],
+        "generation_id": joined["generation_id"],
+        **more,
+    }
 
 
 def sync(group: str, joined: Fields, **more: object) -> Fields:
     assignments = [{"member_id": member["member_id"], "assignment": b"part"} for member in joined["members"]]
-    return member_of(group, joined, assignments=assignments, protocol_type="consumer", protocol_name="range", **more)
+    return member_of(
+        group, joined, assignments=assignments, protocol_type="consumer", protocol_name="range", **more
+    )
 
 
 def first_member(session: Session, group: str, node: int) -> Fields:
@@ -82,7 +97,9 @@ def joining(session: Session) -> None:
         node = session.coordinator(group)
         joined = session.probe("new member", "JoinGroup", join(group), node, [version])
         if joined["error_code"]:
-            session.probe("with the id that it got", "JoinGroup", join(group, joined["member_id"]), node, [version])
+            session.probe(
+                "with the id that it got", "JoinGroup", join(group, joined["member_id"]), node, [version]
+            )
     node = session.coordinator("refused")
     for name, fields in [
         ("unknown member", join("refused", "nobody")),
@@ -100,11 +117,12 @@ def life_of_a_group(session: Session) -> None:
     member = member_of(group, joined)
     session.probe("leader", "SyncGroup", sync(group, joined), node)
     session.probe("one member", "DescribeGroups", {"groups": [group]}, node)
-    for name, changed in [
-        ("member", {}),
-        ("unknown member", {"member_id": "nobody"}),
-        ("other generation", {"generation_id": 77}),
-    ]:
+    changes: dict[str, Fields] = {
+        "member": {},
+        "unknown member": {"member_id": "nobody"},
+        "other generation": {"generation_id": 77},
+    }
+    for name, changed in changes.items():
         asking = member | changed
         session.probe(name, "Heartbeat", asking, node)
         who = {"generation_id_or_member_epoch": asking["generation_id"], "member_id": asking["member_id"]}
@@ -147,7 +165,9 @@ def static_member(session: Session) -> None:
     again = session.probe_once("static member after a restart", "JoinGroup", join(group, **instance), node)
     session.probe_once("static member after a restart", "SyncGroup", sync(group, again, **instance), node)
     former = member_of(group, joined, **instance)
-    session.probe("former run of a static member", "Heartbeat", former, node, session.versions("Heartbeat", 3))
+    session.probe(
+        "former run of a static member", "Heartbeat", former, node, session.versions("Heartbeat", 3)
+    )
 
 
 PROBES = (offsets, joining, life_of_a_group, static_member)

@@ -37,7 +37,9 @@ def producers(session: Session) -> None:
 
     [leader] = session.create("sequences")
     first = new_producer()
-    session.probe("new producer", "InitProducerId", {"transactional_id": None, "transaction_timeout_ms": 1000})
+    session.probe(
+        "new producer", "InitProducerId", {"transactional_id": None, "transaction_timeout_ms": 1000}
+    )
     for name, epoch, sequence in [
         ("first batch", 0, 0),
         ("next batch", 0, 2),
@@ -82,7 +84,11 @@ def fetching(session: Session) -> None:
     ]:
         session.probe(name, "Fetch", fields, leader)
     session.probe("at a follower", "Fetch", fetch("fetch", start), other(leader), range(4, 11))
-    for name, session_id, epoch in [("no session", -1, -1), ("end of a session", 77, -1), ("unknown session", 77, 3)]:
+    for name, session_id, epoch in [
+        ("no session", -1, -1),
+        ("end of a session", 77, -1),
+        ("unknown session", 77, 3),
+    ]:
         fields = fetch("fetch", start, session_id=session_id, session_epoch=epoch)
         session.probe(name, "Fetch", fields, leader, session.versions("Fetch", 7))
 
@@ -124,11 +130,18 @@ def offsets_of_a_log(session: Session) -> None:
         ("time after all", TIME_MS + 9000),
     ]:
         session.probe(name, "ListOffsets", list_offsets("ends", timestamp), leader)
-    session.probe("largest time", "ListOffsets", list_offsets("ends", -3), leader, session.versions("ListOffsets", 7))
+    session.probe(
+        "largest time", "ListOffsets", list_offsets("ends", -3), leader, session.versions("ListOffsets", 7)
+    )
     session.probe("unknown topic", "ListOffsets", list_offsets("missing", -1), leader)
     session.probe("at a follower", "ListOffsets", list_offsets("ends", -1), other(leader))
 
-    for name, offset in [("beyond the end", 7), ("negative offset", -2), ("inside a batch", 3), ("deleted already", 1)]:
+    for name, offset in [
+        ("beyond the end", 7),
+        ("negative offset", -2),
+        ("inside a batch", 3),
+        ("deleted already", 1),
+    ]:
         topics = [{"name": "ends", "partitions": [{"partition_index": 0, "offset": offset}]}]
         session.probe(name, "DeleteRecords", {"topics": topics, "timeout_ms": 10_000}, leader)
     session.probe("start after a deletion", "ListOffsets", list_offsets("ends", -2), leader)
@@ -148,12 +161,16 @@ def leader_epochs(session: Session) -> None:
     def has_moved() -> bool:
         known = session.partitions("epochs", leader)[0]
         ends = session.ask("ListOffsets", list_offsets("epochs", -1), leader)
-        return known["replica_nodes"] == [leader] and ends["topics"][0]["partitions"][0]["error_code"] == 0
+        return known["replica_nodes"] == [leader] and not ends["topics"][0]["partitions"][0]["error_code"]
 
     until("the move", has_moved)
     session.write("epochs", leader, [b"c"])
     epoch = session.partitions("epochs", leader)[0]["leader_epoch"]
-    for name, current in [("former epoch", first_epoch), ("current epoch", epoch), ("future epoch", epoch + 1)]:
+    for name, current in [
+        ("former epoch", first_epoch),
+        ("current epoch", epoch),
+        ("future epoch", epoch + 1),
+    ]:
         asked = {"current_leader_epoch": current}
         fields = fetch("epochs", {"fetch_offset": 0, **asked})
         session.probe(name, "Fetch", fields, leader, session.versions("Fetch", 9))
@@ -162,7 +179,9 @@ def leader_epochs(session: Session) -> None:
         topics = [{"topic": "epochs", "partitions": [{"partition": 0, "leader_epoch": first_epoch, **asked}]}]
         session.probe(name, "OffsetForLeaderEpoch", {"replica_id": -1, "topics": topics}, leader)
     for name, timestamp in [("the start", -2), ("a time", 0)]:
-        found = session.ask("ListOffsets", list_offsets("epochs", timestamp), leader)["topics"][0]["partitions"][0]
+        found = session.ask("ListOffsets", list_offsets("epochs", timestamp), leader)["topics"][0][
+            "partitions"
+        ][0]
         told = {"is_epoch_of_the_record": found["leader_epoch"] == first_epoch}
         session.note(f"ListOffsets: epoch at {name}", session.versions("ListOffsets")[-1], told)
 

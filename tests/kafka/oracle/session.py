@@ -69,7 +69,7 @@ class Session:
         return answer
 
     def probe_once(self, name: str, api: str, fields: Fields, node: int = 1) -> Fields:
-        """As `probe`, at the newest version only: for a request whose answer depends on the requests before it."""
+        """As `probe`, at the newest version only: for a request that changes its own next answer."""
         return self.probe(name, api, fields, node, self.versions(api)[-1:])
 
     def partitions(self, topic: str, node: int = 1) -> list[Fields]:
@@ -77,7 +77,7 @@ class Session:
         return sorted(found["topics"][0]["partitions"], key=lambda partition: partition["partition_index"])
 
     def create(self, topic: str, partitions: int = 1, replicas: int = 2) -> list[int]:
-        """Creates a topic, waits until both nodes know it and it serves, and returns the leader of each partition."""
+        """Creates a topic, waits until it serves, and returns the leader of each partition."""
         wanted = {"name": topic, "num_partitions": partitions, "replication_factor": replicas}
         created = self.ask("CreateTopics", {"topics": [wanted], "timeout_ms": 20_000})
         assert created["topics"][0]["error_code"] == 0, created
@@ -96,7 +96,9 @@ class Session:
 
     def delete(self, topic: str) -> None:
         self.ask("DeleteTopics", {"topics": [{"name": topic}], "timeout_ms": 20_000})
-        until(f"the end of {topic}", lambda: not any(self.partitions(topic, node) for node in self.connections))
+        until(
+            f"the end of {topic}", lambda: not any(self.partitions(topic, node) for node in self.connections)
+        )
 
     def write(self, topic: str, node: int, values: list[bytes], partition: int = 0, **more: int) -> None:
         """Writes one batch with acks=all."""
@@ -111,7 +113,7 @@ class Session:
             nonlocal node
             node = self.ask("FindCoordinator", {"key": group}, version=2)["node_id"]
             fields = {"group_id": group, "topics": None}
-            return node > 0 and self.ask("OffsetFetch", fields, node, version=7)["error_code"] == 0
+            return node > 0 and not self.ask("OffsetFetch", fields, node, version=7)["error_code"]
 
         until(f"the coordinator of {group}", serves)
         return node

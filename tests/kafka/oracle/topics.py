@@ -48,9 +48,15 @@ def creating(session: Session) -> None:
 
 
 def changing(session: Session) -> None:
-    for name, topic, count in [("more", "known", 2), ("as many", "known", 1), ("unknown topic", "missing", 2)]:
+    for name, topic, count in [
+        ("more", "known", 2),
+        ("as many", "known", 1),
+        ("unknown topic", "missing", 2),
+    ]:
         topics = [{"name": topic, "count": count, "assignments": None}]
-        session.probe(name, "CreatePartitions", {"topics": topics, "timeout_ms": 20_000, "validate_only": True})
+        session.probe(
+            name, "CreatePartitions", {"topics": topics, "timeout_ms": 20_000, "validate_only": True}
+        )
 
     def delete(topic: str) -> Fields:
         return {"topic_names": [topic], "topics": [{"name": topic}], "timeout_ms": 20_000}

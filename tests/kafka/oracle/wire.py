@@ -16,7 +16,9 @@ TIME_MS = 1_700_000_000_000
 
 
 def message_class(name: str) -> Any:  # noqa: ANN401
-    return next(getattr(module, name) for module in (admin, consumer, metadata, producer) if hasattr(module, name))
+    return next(
+        getattr(module, name) for module in (admin, consumer, metadata, producer) if hasattr(module, name)
+    )
 
 
 def build(kind: Any, fields: Fields) -> Any:  # noqa: ANN401
