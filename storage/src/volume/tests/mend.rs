@@ -158,7 +158,7 @@ fn a_repair_that_breaks_off_at_any_call_moves_no_log_start() {
         let (faulty, faults) = FaultyDisk::new(shared(&disk));
         let (mut volume, _) = open(std::sync::Arc::new(faulty), NOW);
         faults.arm(Fault { kind: FaultKind::Dead, call, then: Then::StaysSo });
-        let mended = volume.mend(&partition(0), &fetch(&mut whole, offset(0), 5000), NOW);
+        let mended = volume.mend(&partition(0), fetch(&mut whole, offset(0), 5000), NOW);
         if faults.fired().is_empty() {
             return assert!(mended.is_ok() && call > 5, "call {call}: {mended:?}");
         }
@@ -318,7 +318,7 @@ fn what_no_copy_has_is_left_out_and_no_more() {
         let read = volume.read(&partition(0), range.from, offset(RECORDS), 1000);
         assert_eq!(read, Err(ReadError::Lost { from: range.from, to: next }));
         while let Some(range) = damaged(&volume).into_iter().find(|range| range.from != base) {
-            volume.mend(&partition(0), &fetch(&mut whole, range.from, 5000), NOW).unwrap();
+            volume.mend(&partition(0), fetch(&mut whole, range.from, 5000), NOW).unwrap();
         }
         let mut from = next;
         while from < offset(RECORDS) {

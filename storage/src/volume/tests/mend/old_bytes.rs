@@ -43,7 +43,7 @@ fn a_repair_changes_only_bad_bytes() {
         assert_eq!(content(&disk), bad, "finding damage changes nothing");
         let range = first_damaged(&volume).unwrap();
         faults.arm(Fault { kind: FaultKind::Dead, call, then: Then::StaysSo });
-        let mended = volume.mend(&partition(0), &fetch(&mut whole, range.from, 64 * 1024), NOW);
+        let mended = volume.mend(&partition(0), fetch(&mut whole, range.from, 64 * 1024), NOW);
         let now = content(&disk);
         assert_eq!(now.len(), good.len(), "call {call}");
         let differs = (0..good.len()).find(|at| now[*at] != bad[*at] && now[*at] != good[*at]);
@@ -93,7 +93,7 @@ fn overwritten_bytes_are_kept_until_the_log_is_whole() {
     let (mut volume, _) = open(shared(&disk), NOW);
     assert!(volume.read(&partition(0), offset(22), offset(RECORDS), 5000).is_err());
     let from = first_damaged(&volume).unwrap().from;
-    volume.mend(&partition(0), &fetch(&mut whole, from, 5000), NOW).unwrap();
+    volume.mend(&partition(0), fetch(&mut whole, from, 5000), NOW).unwrap();
     tick(&mut volume);
 
     let mut restored = bytes_of(&disk, path);
@@ -123,7 +123,7 @@ fn a_replaced_file_is_kept_over_a_power_loss_until_it_is_not_needed() {
     for (what, end) in ends {
         let (disk, (mut whole, _)) = (with_a_ruined_file(), open(shared(&copy().0), NOW));
         let (mut volume, _) = open(shared(&disk), NOW);
-        volume.mend(&partition(0), &fetch(&mut whole, offset(0), 5000), NOW).unwrap();
+        volume.mend(&partition(0), fetch(&mut whole, offset(0), 5000), NOW).unwrap();
         drop(volume);
         disk.power_loss(PowerLoss::LosesAllUnsynced);
         let kept = (format!("{}.{:020}.whole", partition(0), 0), RUINED.to_vec());
@@ -146,7 +146,7 @@ fn a_repair_that_breaks_off_at_any_call_leaves_the_old_file() {
         let (faulty, faults) = FaultyDisk::new(shared(&disk));
         let (mut volume, _) = open(std::sync::Arc::new(faulty), NOW);
         faults.arm(Fault { kind: FaultKind::Dead, call, then: Then::StaysSo });
-        let mended = volume.mend(&partition(0), &fetch(&mut whole, offset(0), 5000), NOW);
+        let mended = volume.mend(&partition(0), fetch(&mut whole, offset(0), 5000), NOW);
         if faults.fired().is_empty() {
             return assert!(mended.is_ok() && call > 10, "call {call}: {mended:?}");
         }
