@@ -145,5 +145,5 @@ async fn a_commit_that_waits_for_growth_is_not_overtaken_by_a_later_one_of_its_g
         let offsets = &kept["g0"].offsets;
         assert_eq!((offsets.len(), offsets[&partition(0)].offset.get()), (1000, 2));
     };
-    LocalSet::new().run_until(test).await;
+    Box::pin(LocalSet::new().run_until(test)).await;
 }

@@ -37,7 +37,9 @@ fn a_leader_without_its_page_cache_waits_for_a_member_that_left_for_whatever_rea
     let ways: [fn(&mut Cluster); 4] = [
         |cluster| cluster.fill(2),
         |cluster| cluster.offline(2),
-        |cluster| drop(cluster.done(Change::SetInSync(cluster.in_sync(&[1])))),
+        |cluster| {
+            cluster.done(Change::SetInSync(cluster.in_sync(&[1])));
+        },
         |cluster| {
             cluster.done(cluster.volume_state(2, VolumeState::Writable, VolumeState::Stalled));
             cluster.done(cluster.volume_state(2, VolumeState::Stalled, VolumeState::Writable));
