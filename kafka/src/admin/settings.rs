@@ -1,7 +1,7 @@
 //! Settings of topics under their Kafka names. Pure.
 
 use kafka_protocol::ResponseError as Code;
-use plimsoll_proto::v1::{AlterTopicRequest, OnPressure, TopicConfig};
+use plimsoll_proto::v1::{AlterTopicRequest, FlushPolicy, OnPressure, TopicConfig};
 
 use super::Refused;
 
@@ -11,6 +11,10 @@ const KEPT_FOR_EVER_MS: u64 = u64::MAX;
 const BATCH_BYTES_DEFAULT: u32 = 1 << 20;
 const SEGMENT_BYTES_DEFAULT: u64 = 1 << 30;
 const SEGMENT_MS_DEFAULT: u64 = 7 * 24 * 3600 * 1000;
+/// Value of `flush.messages` and `flush.ms` that leaves syncs to the operating system.
+const NEVER: &str = "9223372036854775807";
+/// Longest interval between syncs that a topic can have.
+const FLUSH_MS_MAX: u64 = 3_600_000;
 
 /// Answer of a full disk to producers: `fail` is a final error, `wait` makes them try again.
 const FULL_POLICY: &str = "plimsoll.disk.full.policy";
@@ -21,8 +25,6 @@ const TOPIC_BYTES: &str = "plimsoll.retention.topic.bytes";
 const WITHOUT_EFFECT: &[(&str, &str)] = &[
     ("delete.retention.ms", "86400000"),
     ("file.delete.delay.ms", "60000"),
-    ("flush.messages", "9223372036854775807"),
-    ("flush.ms", "9223372036854775807"),
     ("index.interval.bytes", "4096"),
     ("max.compaction.lag.ms", "9223372036854775807"),
     ("message.downconversion.enable", "true"),
@@ -113,9 +115,13 @@ pub(crate) fn describe(config: &TopicConfig) -> Vec<Setting> {
     };
     let when_full = if config.fail_when_full { "fail" } else { "wait" };
     let batch = or(config.batch_bytes_max.into(), BATCH_BYTES_DEFAULT.into());
+    let flush =
+        |policy, value: u64| if config.flush() == policy { value.to_string() } else { NEVER.to_owned() };
     let mut all = vec![
         setting("cleanup.policy", policy.to_owned(), "delete", Kind::List),
         setting("compression.type", "producer".to_owned(), "producer", Kind::Text),
+        setting("flush.messages", flush(FlushPolicy::Ack, 1), NEVER, Kind::Long),
+        setting("flush.ms", flush(FlushPolicy::Interval, config.flush_interval_ms), NEVER, Kind::Long),
         setting("max.message.bytes", batch, "1048576", Kind::Int),
         setting("message.timestamp.type", "CreateTime".to_owned(), "CreateTime", Kind::Text),
         setting("min.insync.replicas", config.min_in_sync.to_string(), "1", Kind::Int),
@@ -153,6 +159,18 @@ pub(crate) fn set(change: &mut AlterTopicRequest, name: &str, value: Option<&str
         }
         "segment.ms" => {
             change.segment_ms = Some(positive(number()?).map_err(|()| wrong("is not a time"))?.unwrap_or(0));
+        }
+        // Each of the two sets only its own field. `complete` makes one policy of them.
+        "flush.messages" => {
+            let messages: Option<i64> =
+                positive(number()?).map_err(|()| wrong("is not a number of records"))?;
+            let syncs = messages.is_some_and(|messages| messages < i64::MAX);
+            change.set_flush(if syncs { FlushPolicy::Ack } else { FlushPolicy::Os });
+        }
+        "flush.ms" => {
+            let ms = number()?.filter(|ms| *ms < i64::MAX).map(u64::try_from).transpose();
+            let ms = ms.map_err(|_| wrong("is not a time"))?;
+            change.flush_interval_ms = Some(ms.map_or(0, |ms| ms.clamp(1, FLUSH_MS_MAX)));
         }
         FULL_POLICY => match value {
             None | Some("wait") => change.fail_when_full = Some(false),
@@ -193,6 +211,16 @@ pub(crate) fn complete(change: &mut AlterTopicRequest, before: &TopicConfig) {
         change.on_pressure = Some(OnPressure::Refuse.into());
         (change.retention_ms, change.retention_bytes) = (Some(0), Some(0));
         change.retention_topic_bytes = Some(0);
+    }
+    if change.flush.is_some() || change.flush_interval_ms.is_some() {
+        // The stronger of the two settings counts. Resetting one of them must not undo the other.
+        let syncs_each = change.flush.unwrap_or(before.flush) == i32::from(FlushPolicy::Ack);
+        let (policy, interval_ms) = match change.flush_interval_ms.unwrap_or(before.flush_interval_ms) {
+            _ if syncs_each => (FlushPolicy::Ack, 0),
+            0 => (FlushPolicy::Os, 0),
+            ms => (FlushPolicy::Interval, ms),
+        };
+        (change.flush, change.flush_interval_ms) = (Some(policy.into()), Some(interval_ms));
     }
 }
 
@@ -237,6 +265,8 @@ pub(crate) fn new_topic(partitions: u32, replicas: u32, mut change: AlterTopicRe
         retention_bytes: change.retention_bytes.unwrap_or(0),
         retention_topic_bytes: change.retention_topic_bytes.unwrap_or(0),
         segment_bytes: change.segment_bytes.unwrap_or(0),
+        flush: change.flush.unwrap_or(0),
+        flush_interval_ms: change.flush_interval_ms.unwrap_or(0),
         on_pressure: change.on_pressure.unwrap_or(0),
         min_retention_ms: change.min_retention_ms.unwrap_or(0),
         batch_bytes_max: change.batch_bytes_max.unwrap_or(0),
@@ -281,9 +311,35 @@ mod tests {
             ("plimsoll.disk.full.policy", "fail"),
             ("plimsoll.disk.full.policy", "wait"),
             ("delete.retention.ms", "86400000"),
+            ("flush.messages", "1"),
+            ("flush.ms", "500"),
         ] {
             assert_eq!(reported(&config(&[(name, value)]).expect(name), name), value, "{name}");
         }
+    }
+
+    #[test]
+    fn a_setting_for_durability_is_never_ignored() {
+        use FlushPolicy::{Ack, Interval, Os};
+        for (before, settings, after) in [
+            ((Os, 0), &[("flush.messages", Some("1"))][..], (Ack, 0)),
+            ((Os, 0), &[("flush.messages", Some("500"))], (Ack, 0)),
+            ((Os, 0), &[("flush.ms", Some("0"))], (Interval, 1)),
+            ((Os, 0), &[("flush.messages", Some("1")), ("flush.ms", Some("500"))], (Ack, 0)),
+            ((Os, 0), &[("flush.ms", Some("500")), ("flush.messages", Some(NEVER))], (Interval, 500)),
+            ((Ack, 0), &[("flush.ms", None)], (Ack, 0)),
+            ((Ack, 0), &[("flush.messages", None)], (Os, 0)),
+            ((Interval, 7), &[("flush.messages", None)], (Interval, 7)),
+            ((Interval, 7), &[("flush.ms", Some(NEVER))], (Os, 0)),
+        ] {
+            let config =
+                TopicConfig { flush: before.0.into(), flush_interval_ms: before.1, ..Default::default() };
+            let mut change = AlterTopicRequest::default();
+            settings.iter().for_each(|(name, value)| set(&mut change, name, *value).expect(name));
+            complete(&mut change, &config);
+            assert_eq!((change.flush(), change.flush_interval_ms()), after, "{before:?} {settings:?}");
+        }
+        assert!(config(&[("flush.messages", "0")]).is_err() && config(&[("flush.ms", "-1")]).is_err());
     }
 
     #[test]
