@@ -40,7 +40,14 @@ fn a_leader_is_ready_when_its_followers_have_the_whole_log() {
 
     // The move never comes.
     let after = |at| (leader.holds_batches(ms(at)), leader.is_careful(ms(at)));
-    assert_eq!([1999, 2000, 10_000].map(after), [(true, true), (false, true), (false, false)]);
+    assert_eq!([501, 502, 10_000].map(after), [(true, true), (false, true), (false, false)]);
+}
+
+#[test]
+fn a_leader_whose_set_can_commit_nothing_holds_batches_for_longer() {
+    let mut leader = leader(&[1, 2], 3);
+    assert_eq!(leader.hand_over(to(2, true), ms(200)), Readiness::Ready);
+    assert_eq!([1999, 2000].map(|at| leader.holds_batches(ms(at))), [true, false]);
 }
 
 #[test]

@@ -10,7 +10,8 @@
 //! '------------------ new batches wait ----------------------'  acks=leader waits
 //!                                                               for the in-sync set
 //! ```
-//! The next leader epoch ends all of this, usually after a few milliseconds.
+//! The next leader epoch ends all of this, usually after a few milliseconds. If none comes, batches go on half a second
+//! after the answer to the controller.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,6 +29,9 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 const ANSWER_MAX: Duration = Duration::from_millis(1400);
 /// Longest time for which new batches wait. The move may never be committed.
 const HOLD_MAX: Duration = Duration::from_secs(2);
+/// Time for which they wait after the controller has its answer. An entry that another one overtakes may move nothing, for
+/// example when several full volumes get room at once.
+const COMMIT_MAX: Duration = Duration::from_millis(500);
 /// Time in which the move may still be committed, and reach this node with the metadata.
 const CAREFUL_MAX: Duration = Duration::from_secs(10);
 
@@ -68,6 +72,8 @@ pub(super) struct Handover {
     /// The value of `acknowledged` when the leader stopped appending.
     owed: Offset,
     holds_until: Duration,
+    /// Time of the answer to the controller. `None` while it waits.
+    answered_at: Option<Duration>,
     evicts_until: Duration,
     careful_until: Duration,
 }
@@ -87,7 +93,9 @@ impl Leader {
 
     /// True while new batches must wait for the move.
     pub fn holds_batches(&self, now: Duration) -> bool {
-        now < self.handover.holds_until
+        let is_late = self.handover.answered_at.is_some_and(|at| now >= at + COMMIT_MAX);
+        // A careful leader acknowledges nothing that a late move could lose.
+        now < self.handover.holds_until && !(is_late && self.is_careful(now))
     }
 
     /// True while acks=leader must wait for the in-sync set, because an announced move may still happen.
@@ -97,6 +105,12 @@ impl Leader {
 
     /// Begins or continues a handover. Call it again while the result is [`Readiness::Waiting`].
     pub fn hand_over(&mut self, planned: PlannedMove, now: Duration) -> Readiness {
+        let readiness = self.readiness(planned, now);
+        self.handover.answered_at = (readiness != Readiness::Waiting).then_some(now);
+        readiness
+    }
+
+    fn readiness(&mut self, planned: PlannedMove, now: Duration) -> Readiness {
         let PlannedMove { successor, is_urgent, since } = planned;
         let state = &mut self.handover;
         state.owed = state.acknowledged;
