@@ -46,6 +46,7 @@ fn a_leader_is_ready_when_its_followers_have_the_whole_log() {
 #[test]
 fn a_leader_whose_set_can_commit_nothing_holds_batches_for_longer() {
     let mut leader = leader(&[1, 2], 3);
+    fetch(&mut leader, 2, 10, Normal, ms(0));
     assert_eq!(leader.hand_over(to(2, true), ms(200)), Readiness::Ready);
     assert_eq!([1999, 2000].map(|at| leader.holds_batches(ms(at))), [true, false]);
 }
