@@ -108,7 +108,11 @@ async fn controllers_come_and_go_one_at_a_time() {
     // The cluster still works without one of three. The leader hands over its leadership before it removes
     // itself.
     let leader = client.admin().cluster_status().await.expect("led").leader;
-    client.admin().remove_controller(ControllerId(leader)).await.expect("removed");
+    // The removal is refused until the leader has heard from both others. A majority needed only one of them.
+    let removed = eventually(limit(), "both others answer", || async {
+        Ok(client.admin().remove_controller(ControllerId(leader)).await?)
+    });
+    removed.await.expect("removed");
     create(&client, "two-are-left", 1, 1).await;
 }
 
