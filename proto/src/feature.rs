@@ -18,7 +18,7 @@ impl FeatureLevel {
     /// The level of clusters whose servers know no levels.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports. It supports all lower ones, too.
-    pub const NEWEST: Self = Self(2);
+    pub const NEWEST: Self = Self(3);
 
     /// Reads a level from a message or a file. Servers that know no levels leave the field at 0.
     pub const fn from_wire(level: u32) -> Self {
