@@ -20,7 +20,7 @@ use crate::log::{CHECKPOINT_MAGIC, Checkpoint, LogSettings, ReadError};
 use crate::recovery::dir_of;
 use crate::segment::{FileKind, IndexFile, IndexKind, path_of};
 use crate::slots::SlotFile;
-use crate::volume::{Volume, VolumeSettings};
+use crate::volume::{Driver, VolumeSettings};
 
 /// A fuzz target.
 pub type Target = fn(&[u8]);
@@ -116,7 +116,7 @@ pub fn producers(input: &[u8]) {
 pub fn recovery(mut input: &[u8]) {
     let disk = memory();
     let settings = || VolumeSettings::new(ClusterId([1; 16]), SpuId(3), VolumeId([2; 16]));
-    let open = || Volume::open(Arc::new(disk.clone()), settings(), NOW, WALL_MS);
+    let open = || Driver::open(Arc::new(disk.clone()), settings(), NOW, WALL_MS);
     drop(open());
     let dir = dir_of(partition());
     if disk.create_dir(&dir).is_err() {
@@ -158,7 +158,7 @@ fn inspect(disk: &MemoryDisk) {
 }
 
 /// Checks that a recovered log can be used.
-fn live(volume: &mut Volume, partition: &PartitionId) {
+fn live(volume: &mut Driver, partition: &PartitionId) {
     let Some(view) = volume.log(partition) else { return };
     assert!(view.log_start <= view.high_watermark && view.high_watermark <= view.log_end);
     let mut from = view.log_start;
@@ -196,7 +196,7 @@ fn one_record() -> Option<BytesMut> {
 pub fn corpus() -> Vec<Vec<u8>> {
     let disk = memory();
     let settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(3), VolumeId([2; 16]));
-    let (mut volume, _) = Volume::open(Arc::new(disk.clone()), settings, NOW, WALL_MS).unwrap();
+    let (mut volume, _) = Driver::open(Arc::new(disk.clone()), settings, NOW, WALL_MS).unwrap();
     let small = LogSettings { segment_bytes_max: 64 * 1024, ..LogSettings::default() };
     volume.create_partition(partition(), small, NOW).unwrap();
     let codecs = [Compression::None, Compression::Gzip, Compression::Snappy, Compression::Lz4];

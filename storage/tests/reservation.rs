@@ -23,7 +23,7 @@ use plimsoll_storage::fs::{
 };
 use plimsoll_storage::log::{AppendError, LogSettings};
 use plimsoll_storage::space::Observation;
-use plimsoll_storage::volume::{ReplicaGuards, Volume, VolumeSettings};
+use plimsoll_storage::volume::{Driver, ReplicaGuards, VolumeSettings};
 use rig::Rig;
 use rig::life::{Random, WALL_MS, batch, partition};
 use rustix::fs::{Mode, OFlags};
@@ -151,7 +151,7 @@ struct Tally {
 }
 
 struct Fill<'a> {
-    volume: &'a mut Volume,
+    volume: &'a mut Driver,
     batches: &'a [BytesMut],
     met: &'a AtomicU64,
     now: Duration,
@@ -192,7 +192,7 @@ impl Fill<'_> {
     }
 }
 
-fn check_readable(volume: &mut Volume, what: &str) {
+fn check_readable(volume: &mut Driver, what: &str) {
     let view = volume.log(&partition(0)).unwrap();
     let mut from = view.log_start;
     while from < view.log_end {
@@ -228,7 +228,7 @@ fn fill(name: &str, root: &Path, fills: u64, seed: u64) -> (Tally, u64, bool) {
     let outside = RealDisk::open(root).unwrap();
     let settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(3), VolumeId([2; 16]));
     let mut now = Duration::from_secs(1);
-    let (mut volume, _) = Volume::open(Arc::new(disk), settings, now, WALL_MS).unwrap();
+    let (mut volume, _) = Driver::open(Arc::new(disk), settings, now, WALL_MS).unwrap();
     let keep = LogSettings { retention_age_max: None, ..LogSettings::default() };
     volume.create_partition(partition(0), keep, now).unwrap();
     let batches: Vec<BytesMut> = BATCH_BYTES.into_iter().map(|bytes| batch(&vec![b'v'; bytes])).collect();

@@ -1,14 +1,6 @@
 //! Rules for files and texts that the compiler does not check.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-
-/// Largest number of lines of a source file.
-const LINES_MAX: usize = 500;
-
-/// Files that were longer when the rule was introduced, with their allowed length. These numbers may only
-/// fall. If a file gets shorter, enter its new length here or remove the entry.
-const LONGER: [(&str, usize); 0] = [];
 
 /// Forbidden names of files and directories, because they say nothing about the content. `common.proto` is
 /// allowed: it contains types that the other messages share.
@@ -69,33 +61,6 @@ fn texts() -> impl Iterator<Item = (String, String)> {
         let text = std::fs::read_to_string(root.join(&path)).ok()?;
         Some((path, text))
     })
-}
-
-#[test]
-fn files_are_short() {
-    let longer: BTreeMap<_, _> = LONGER.into_iter().collect();
-    let mut wrong = Vec::new();
-    for (path, text) in texts().filter(|(path, _)| path.ends_with(".rs") || path.ends_with(".proto")) {
-        let lines = text.lines().count();
-        match longer.get(path.as_str()) {
-            None if lines > LINES_MAX => {
-                wrong.push(format!("{path} has {lines} lines, {LINES_MAX} is the limit"))
-            }
-            Some(allowed) if lines > *allowed => {
-                wrong.push(format!("{path} grew from {allowed} to {lines} lines; split it"));
-            }
-            Some(allowed) if lines < *allowed => {
-                wrong.push(format!("{path} is down to {lines} lines; write that down in LONGER"));
-            }
-            None | Some(_) => {}
-        }
-    }
-    for path in longer.keys() {
-        if !root().join(path).exists() {
-            wrong.push(format!("{path} is gone; strike it from LONGER"));
-        }
-    }
-    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn logs(disk: &MemoryDisk) -> Vec<String> {
 }
 
 /// Does the work of the menders: asks the other copies for the records that a node lacks, until it has all.
-async fn mend(cluster: &TestCluster, id: usize) -> Vec<Lacking> {
+async fn repair(cluster: &TestCluster, id: usize) -> Vec<Lacking> {
     let node = cluster.node(id);
     let mut asked = Vec::new();
     let until = cluster.host.clock.now() + LIMIT;

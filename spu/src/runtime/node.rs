@@ -25,7 +25,7 @@ use super::copies::scrub::{self, ScrubSettings};
 use super::copies::{Copies, Doubts, Repairs};
 use super::disk::DiskWatch;
 use super::disk::byte_limit::ByteLimit;
-use super::disk::errands::Errands;
+use super::disk::jobs::BackgroundJobs;
 use super::disk::levels::LevelLog;
 use super::disk::missing::MissingVolume;
 use super::disk::rebuild::Rebuilding;
@@ -300,7 +300,7 @@ impl Plan {
 
     fn assemble(
         self,
-        mut volume: Volume,
+        volume: Volume,
         recovery: plimsoll_storage::volume::OpenReport,
         limit: ByteLimit,
         now: Duration,
@@ -347,9 +347,8 @@ impl Plan {
         });
 
         let scrubbing = scrub::start(&self.host, self.disk.clone(), &work, self.scrub);
-        volume.want_errands();
         let seats = self.host.tasks.seats();
-        let errands = Errands::start(&self.host, &work, &pulse, self.busy_poll.then_some(&seats));
+        let jobs = BackgroundJobs::start(&self.host, &work, &pulse, self.busy_poll.then_some(&seats));
         let door = VolumeDoor {
             id: place.volume,
             place: place.clone(),
@@ -391,7 +390,7 @@ impl Plan {
                 failed: false,
                 forgot_at: None,
                 rebuilding: Rebuilding::default(),
-                errands,
+                jobs,
             },
             copies: Copies {
                 doubts: Doubts {

@@ -13,7 +13,7 @@ use super::ListOffsetsJob;
 use super::beside_tests::{NEW, OTHER, add_topic, goes_on, two_topics};
 use super::testing::{LIMIT, PARTITION, TestCluster, config};
 
-/// More than the queue of an errand lane holds.
+/// More than the queue of a job lane holds.
 const LOGS: u32 = 100;
 /// More than a worker postpones.
 const SEARCHES: u32 = 1100;

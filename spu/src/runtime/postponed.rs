@@ -1,4 +1,4 @@
-//! Requests that would wait for the disk. An errand does that instead, and the worker takes other work meanwhile.
+//! Requests that would wait for the disk. A job does that instead, and the worker takes other work meanwhile.
 
 use tokio::sync::oneshot;
 
@@ -11,7 +11,7 @@ use super::worker::Worker;
 const POSTPONED_MAX: usize = 1024;
 
 impl Worker {
-    /// Does the work, now or when its errand has ended. Returns the reply of an order to stop.
+    /// Does the work, now or when its job has ended. Returns the reply of an order to stop.
     pub(super) fn take_work(&mut self, work: Work) -> Option<oneshot::Sender<()>> {
         if !self.must_wait(&work) {
             return self.on_work(work);
@@ -36,7 +36,7 @@ impl Worker {
         }
     }
 
-    /// Begins the errand that a request needs, if there is none yet.
+    /// Begins the job that a request needs, if there is none yet.
     fn must_wait(&mut self, work: &Work) -> bool {
         match work {
             Work::Fetch { job, .. } => self.pending.creating.contains(&job.partition),
@@ -47,9 +47,9 @@ impl Worker {
             Work::ReadCopy { partition, from, bytes_max, .. } => {
                 self.volume.read_soon(partition, *from, *bytes_max)
             }
-            Work::Found { lacking, .. } => self.volume.is_reworked(&lacking.partition),
-            Work::RunNoted { .. } => self.volume.is_noting_runs(),
-            Work::Scrub(Ask::Bad { partition, .. }) => self.volume.is_reworked(partition),
+            Work::Found { lacking, .. } => self.volume.is_lent(&lacking.partition),
+            Work::RunNoted { .. } => self.volume.is_saving_runs(),
+            Work::Scrub(Ask::Bad { partition, .. }) => self.volume.is_lent(partition),
             _ => false,
         }
     }

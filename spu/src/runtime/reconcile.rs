@@ -286,7 +286,7 @@ impl Worker {
 
     fn lead(&mut self, image: &MetadataImage, wanted: &Desired<'_>, epoch: LeaderEpoch) {
         let partition = wanted.partition;
-        if self.volume.is_reworked(&partition) {
+        if self.volume.is_lent(&partition) {
             // A truncation for the former leader may still move the end of the log.
             self.unfinished = true;
             return;

@@ -39,7 +39,7 @@ pub(super) struct Replica {
     pub(super) complete_since: LeaderEpoch,
     /// A follower has received all records that may be committed, which end here. It is complete when they count.
     pub(super) complete_at: Option<Offset>,
-    /// True while an errand changes the end of the log.
+    /// True while a job changes the end of the log.
     pub(super) is_end_unknown: bool,
     pub(super) waiting_acks: WaitingAcks<AckToken>,
     pub(super) waiting_fetches: Vec<FetchWaiter>,

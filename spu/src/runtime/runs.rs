@@ -62,9 +62,7 @@ impl NodeHandle {
 
 impl Worker {
     pub(super) fn on_run_announced(&mut self, nonce: RunNonce) {
-        if let Err(error) = self.volume.run_announced(nonce) {
-            self.report_disk_error("the volume can't store the registration", &error);
-        }
+        self.volume.run_announced(nonce);
         self.tell_late();
         // The registration reports the nonces that the directory knows, and the present state of its
         // replicas.
@@ -79,9 +77,7 @@ impl Worker {
 
     pub(super) fn on_run_accepted(&mut self, nonce: RunNonce, is_old: bool) {
         self.volume.loss_told();
-        if let Err(error) = self.volume.run_accepted(nonce) {
-            self.report_disk_error("the volume can't store the registration", &error);
-        }
+        self.volume.run_accepted(nonce);
         if is_old {
             // If a replica already leads, the controllers chose it although they knew that this directory is
             // old. So no other copy is complete.

@@ -253,7 +253,7 @@ async fn an_old_copy_is_not_proven_by_the_low_high_watermark_of_a_new_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_needs_two_truncations_takes_no_high_watermark_after_the_first() {
-    // An errand truncates the log, except on a full volume.
+    // A job truncates the log, except on a full volume.
     for is_full in [false, true] {
         truncates_twice(is_full).await;
     }

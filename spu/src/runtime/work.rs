@@ -12,7 +12,7 @@ use plimsoll_proto::ids::{ClusterId, Incarnation, Offset, PartitionId, SpuId, Vo
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_storage::space::Verdict;
-use plimsoll_storage::volume::ErrandDone;
+use plimsoll_storage::volume::JobDone;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::cluster_time::ClusterTime;
@@ -45,7 +45,7 @@ pub(super) struct QueuedProduce {
 pub(super) enum Deletion {
     /// The log starts here now.
     Done(Offset),
-    /// The volume must finish an errand first. Ask again for this offset.
+    /// The volume must finish a job first. Ask again for this offset.
     Later(Offset),
 }
 
@@ -131,8 +131,8 @@ pub(super) enum Work {
     StoreOffsets(StoreOffsets),
     /// Reads an offsets area that this node leads. A second answer comes when everything in it is committed.
     ReadOffsets(ReadOffsets),
-    /// The result of an errand of the volume.
-    ErrandDone(Box<ErrandDone>),
+    /// The result of a job of the volume.
+    JobDone(Box<JobDone>),
     /// The worker syncs, marks the stop as clean, and ends.
     Stop {
         reply: oneshot::Sender<()>,
@@ -173,7 +173,7 @@ pub(super) struct Shared {
     pub(super) group_floors: watch::Sender<GroupFloors>,
     /// Grows whenever a worker has applied metadata. The replicas may then follow other leaders.
     pub(super) following: watch::Sender<u64>,
-    /// Changes when an errand has synced a follower. Its leader waits to hear that.
+    /// Changes when a job has synced a follower. Its leader waits to hear that.
     pub(super) followers_synced: watch::Sender<()>,
     pub(super) stopping: watch::Sender<bool>,
     pub(super) memory: watch::Sender<Assessment>,

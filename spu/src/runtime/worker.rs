@@ -13,7 +13,7 @@ use plimsoll_host::{Host, Seats};
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, PartitionId};
 use plimsoll_proto::v1;
-use plimsoll_storage::volume::Volume;
+use plimsoll_storage::volume::{JobKind, Volume};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::busy_poll::BusyPoll;
@@ -164,7 +164,7 @@ impl Worker {
             () = sleeping => Wake::Time,
         };
         if let Some(poll) = &mut self.busy_poll {
-            let is_flush = |work: &Work| matches!(work, Work::ErrandDone(done) if done.is_flush());
+            let is_flush = |work: &Work| matches!(work, Work::JobDone(done) if done.kind() == JobKind::Flush);
             let earns =
                 matches!(&wake, Wake::Produce(_)) || matches!(&wake, Wake::Work(work) if is_flush(work));
             poll.waited(self.host.clock.now().saturating_sub(now), earns);
@@ -225,7 +225,7 @@ impl Worker {
                 let _ = reply.send(());
             }
             Work::RunAccepted { nonce, is_old } => self.on_run_accepted(nonce, is_old),
-            Work::ErrandDone(done) => self.errand_done(*done),
+            Work::JobDone(done) => self.job_done(*done),
             Work::Stop { reply } => return Some(reply),
         }
         None
@@ -265,7 +265,7 @@ impl Worker {
     /// Ends a turn: syncs, answers, does the upkeep that is due, and publishes the state.
     fn end_turn(&mut self) {
         let now = self.now();
-        self.finish_errands();
+        self.finish_jobs();
         self.resume_postponed();
         self.tick_offsets(now);
         self.settle_dirty();
@@ -278,9 +278,9 @@ impl Worker {
             self.tick_volume(now);
             self.tick_leaders(now);
         }
-        self.run_errands();
+        self.run_jobs();
         self.publish(now);
-        if !self.disk.errands.are_stuck(self.now()) {
+        if !self.disk.jobs.are_stuck(self.now()) {
             // A sync for which producers wait is part of their path, on whichever thread it runs.
             self.pulse.beat(self.volume.flushes_since().unwrap_or_else(|| self.now()));
         }

@@ -8,7 +8,7 @@ use criterion::Criterion;
 use plimsoll_proto::disk::{DiskCause, WriteClass};
 use plimsoll_storage::log::LogSettings;
 use plimsoll_storage::space::{SpaceLedger, Verdict};
-use plimsoll_storage::volume::Volume;
+use plimsoll_storage::volume::Driver;
 
 use crate::figure::{Bar, Pairs, tell, timed};
 use crate::lab::{BATCH_BYTES, Batches, EPOCH, Lab, NOW, WALL_MS, partition, plain_write, wide};
@@ -59,7 +59,7 @@ pub(crate) fn figures(criterion: &mut Criterion) {
     tell("append", &pairs.ratios(), Bar::AtLeast(0.8), &detail);
 }
 
-fn append(volume: &mut Volume, batches: Vec<BytesMut>, now: Duration) -> Duration {
+fn append(volume: &mut Driver, batches: Vec<BytesMut>, now: Duration) -> Duration {
     timed(|| {
         for batch in batches {
             volume.append_as_leader(&partition(0), batch, EPOCH, now, WALL_MS).expect("appended");

@@ -14,7 +14,7 @@ use plimsoll_storage::fs::SharedDisk;
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::space::MarkSettings;
 use plimsoll_storage::space::marks::{Mark, SoonMark};
-use plimsoll_storage::volume::{Volume, VolumeSettings};
+use plimsoll_storage::volume::{Driver, VolumeSettings};
 use rustix::fs::{Mode, OFlags};
 
 use crate::rig::Rig;
@@ -70,7 +70,7 @@ impl Lab {
         &self.path
     }
 
-    pub(crate) fn volume(&self) -> Volume {
+    pub(crate) fn volume(&self) -> Driver {
         open(&self.path.join("volume"))
     }
 
@@ -109,16 +109,16 @@ pub(crate) fn filesystem(path: &Path) -> String {
 }
 
 /// Opens a volume whose levels do not disturb the measurement, even on a full machine.
-pub(crate) fn open(dir: &Path) -> Volume {
+pub(crate) fn open(dir: &Path) -> Driver {
     open_with(dir, |_| {})
 }
 
-pub(crate) fn open_with(dir: &Path, change: impl FnOnce(&mut VolumeSettings)) -> Volume {
+pub(crate) fn open_with(dir: &Path, change: impl FnOnce(&mut VolumeSettings)) -> Driver {
     let disk: SharedDisk = Arc::new(RealDisk::open(dir).expect("the folder of the volume opens"));
     open_on(disk, change)
 }
 
-pub(crate) fn open_on(disk: SharedDisk, change: impl FnOnce(&mut VolumeSettings)) -> Volume {
+pub(crate) fn open_on(disk: SharedDisk, change: impl FnOnce(&mut VolumeSettings)) -> Driver {
     let mark = |percent, mib: u64| Mark { percent, bytes_max: mib << 20 };
     let soon = |percent, seconds| SoonMark { percent, time_to_full: Duration::from_secs(seconds) };
     let mut settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(1), VolumeId([2; 16]));
@@ -133,7 +133,7 @@ pub(crate) fn open_on(disk: SharedDisk, change: impl FnOnce(&mut VolumeSettings)
         inodes_per_replica: 3,
     };
     change(&mut settings);
-    let (volume, report) = Volume::open(disk, settings, NOW, WALL_MS).expect("the volume opens");
+    let (volume, report) = Driver::open(disk, settings, NOW, WALL_MS).expect("the volume opens");
     assert!(report.failed.is_empty() && report.damaged.is_empty(), "{report:?}");
     volume
 }

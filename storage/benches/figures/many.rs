@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use plimsoll_proto::ids::Offset;
 use plimsoll_storage::log::LogSettings;
-use plimsoll_storage::volume::{ReplicaGuards, Volume};
+use plimsoll_storage::volume::{Driver, ReplicaGuards};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::figure::{Bar, tell};
@@ -81,11 +81,11 @@ pub(crate) fn run(dir: &Path, partitions: u32) -> Seen {
     Seen { bytes_each, files }
 }
 
-fn open(dir: &Path) -> Volume {
+fn open(dir: &Path) -> Driver {
     open_with(dir, |_| {})
 }
 
-fn read_whole(volume: &mut Volume, index: u32) {
+fn read_whole(volume: &mut Driver, index: u32) {
     let log = partition(index);
     let view = volume.log(&log).expect("there");
     let mut from = view.log_start;
@@ -97,7 +97,7 @@ fn read_whole(volume: &mut Volume, index: u32) {
 }
 
 /// Runs the upkeep until it has settled all idle partitions.
-fn rest(volume: &mut Volume, mut now: Duration) -> Duration {
+fn rest(volume: &mut Driver, mut now: Duration) -> Duration {
     // Each turn settles some partitions. After this many turns none is left.
     for _ in 0..volume.partitions().len() / 4 + 100 {
         now += Duration::from_secs(1);

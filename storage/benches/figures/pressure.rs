@@ -12,7 +12,7 @@ use plimsoll_storage::fs::SharedDisk;
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::log::{AppendError, LogSettings, OnPressure};
 use plimsoll_storage::space::Observation;
-use plimsoll_storage::volume::{ReplicaGuard, ReplicaGuards, Volume, VolumeSettings};
+use plimsoll_storage::volume::{Driver, ReplicaGuard, ReplicaGuards, VolumeSettings};
 
 use crate::figure::{Bar, tell, timed};
 use crate::lab::{BATCH_BYTES, Batches, EPOCH, WALL_MS, partition, wide};
@@ -54,7 +54,7 @@ pub(crate) fn figures() {
 
 /// A volume on a disk of its own and with a clock of its own. It is driven as by the node's worker.
 struct Scene {
-    volume: Volume,
+    volume: Driver,
     disk: SharedDisk,
     logs: Vec<PartitionId>,
     now: Duration,
@@ -69,7 +69,7 @@ impl Scene {
         volume_settings.retention_interval = HOUR * 1000;
         let now = Duration::from_secs(1000);
         let (volume, _) =
-            Volume::open(Arc::clone(&disk), volume_settings, now, WALL_MS).expect("the volume opens");
+            Driver::open(Arc::clone(&disk), volume_settings, now, WALL_MS).expect("the volume opens");
         let batch = Batches::of_64_kib().anonymous().next();
         let mut scene = Self { volume, disk, logs: Vec::new(), now, batch };
         scene.tick();
@@ -105,7 +105,7 @@ impl Scene {
 
     fn tick(&mut self) {
         let wall_ms = self.wall_ms();
-        let guard = |volume: &Volume, log: &PartitionId| ReplicaGuard {
+        let guard = |volume: &Driver, log: &PartitionId| ReplicaGuard {
             leads: true,
             asks_leader: false,
             replicated_to: volume.log(log).map(|view| view.log_end),

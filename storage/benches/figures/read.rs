@@ -9,7 +9,7 @@ use bytes::Bytes;
 use criterion::Criterion;
 use plimsoll_proto::ids::Offset;
 use plimsoll_storage::log::LogSettings;
-use plimsoll_storage::volume::Volume;
+use plimsoll_storage::volume::Driver;
 
 use crate::figure::{Bar, Pairs, tell, timed};
 use crate::lab::{
@@ -36,7 +36,7 @@ pub(crate) fn figures(criterion: &mut Criterion) {
         let (mut ours, mut other) = (Duration::ZERO, Duration::ZERO);
         for turn in 0..slices / TURN {
             let at = turn * TURN;
-            let mine = |volume: &mut Volume, in_flight: &mut VecDeque<Bytes>| {
+            let mine = |volume: &mut Driver, in_flight: &mut VecDeque<Bytes>| {
                 timed(|| (at..at + TURN).for_each(|slice| read_slice(volume, slice, in_flight))).0
             };
             let plain = |buffer: &mut [u8]| timed(|| (at..at + TURN).for_each(|i| pread(&file, buffer, i))).0;
@@ -62,7 +62,7 @@ pub(crate) fn figures(criterion: &mut Criterion) {
 }
 
 /// Reads like a fetch: a slice from the end of the last one, which is kept until it is sent.
-fn read_slice(volume: &mut Volume, slice: usize, in_flight: &mut VecDeque<Bytes>) {
+fn read_slice(volume: &mut Driver, slice: usize, in_flight: &mut VecDeque<Bytes>) {
     let from = wide(slice * SLICE_BYTES / BATCH_BYTES) * u64::from(BATCH_RECORDS);
     let bytes = volume.read(&partition(0), offset(from), offset(RECORDS), SLICE_BYTES).expect("records");
     assert_eq!(bytes.len(), SLICE_BYTES, "batches are cut to fit");
@@ -80,7 +80,7 @@ fn pread(file: &OwnedFd, buffer: &mut [u8], slice: usize) {
 }
 
 /// A log and a plain file with the same bytes, both in the page cache.
-fn filled(lab: &Lab, batches: &mut Batches, count: usize) -> (Volume, OwnedFd) {
+fn filled(lab: &Lab, batches: &mut Batches, count: usize) -> (Driver, OwnedFd) {
     let mut volume = lab.volume();
     volume.create_partition(partition(0), LogSettings::default(), NOW).expect("room for a log");
     let file = lab.plain_file();
@@ -138,7 +138,7 @@ fn lookup(criterion: &mut Criterion, name: &str, mut batches: Batches, count: us
     tell(name, &micros, bar, &detail);
 }
 
-fn volume_mib(volume: &Volume) -> u64 {
+fn volume_mib(volume: &Driver) -> u64 {
     volume.log(&partition(0)).map_or(0, |log| log.bytes >> 20)
 }
 

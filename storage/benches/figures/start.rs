@@ -8,7 +8,7 @@ use criterion::{Criterion, SamplingMode};
 use plimsoll_storage::fs::SharedDisk;
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::log::LogSettings;
-use plimsoll_storage::volume::Volume;
+use plimsoll_storage::volume::Driver;
 
 use crate::figure::{Bar, tell, timed};
 use crate::lab::{Batches, EPOCH, Lab, NOW, WALL_MS, open_on, partition};
@@ -47,7 +47,7 @@ pub(crate) fn figures(criterion: &mut Criterion) {
 }
 
 /// Measures opening in seconds, each time after `end` has ended the previous run.
-fn opened_again(criterion: &mut Criterion, name: &str, dir: &Path, mut end: impl FnMut(Volume)) -> Vec<f64> {
+fn opened_again(criterion: &mut Criterion, name: &str, dir: &Path, mut end: impl FnMut(Driver)) -> Vec<f64> {
     end(open(dir));
     let mut seconds = Vec::new();
     let mut group = criterion.benchmark_group("start");
@@ -69,12 +69,12 @@ fn opened_again(criterion: &mut Criterion, name: &str, dir: &Path, mut end: impl
     seconds
 }
 
-fn open(dir: &Path) -> Volume {
+fn open(dir: &Path) -> Driver {
     let disk: SharedDisk = Arc::new(SparseDisk(RealDisk::open(dir).expect("the folder opens")));
     open_on(disk, |_| {})
 }
 
-fn fill(volume: &mut Volume) {
+fn fill(volume: &mut Driver) {
     let settings = LogSettings { segment_bytes_max: SEGMENT_BYTES, ..LogSettings::default() };
     let batch = Batches::of_one_record((1 << 20) - 100).anonymous().next();
     for index in 0..PARTITIONS {
@@ -85,6 +85,6 @@ fn fill(volume: &mut Volume) {
     }
 }
 
-fn append(volume: &mut Volume, index: u32, batch: BytesMut) {
+fn append(volume: &mut Driver, index: u32, batch: BytesMut) {
     volume.append_as_leader(&partition(index), batch, EPOCH, NOW, WALL_MS).expect("appended");
 }

@@ -350,3 +350,8 @@ pub trait DiskFile: Send + Sync {
 
 /// A disk shared by the parts of one volume.
 pub type SharedDisk = Arc<dyn Disk>;
+
+/// Ignores a lack of space, for work that can wait or be left out.
+pub(crate) fn unless_full(result: Result<(), DiskError>) -> Result<(), DiskError> {
+    if matches!(result, Err(DiskError::OutOfSpace { .. })) { Ok(()) } else { result }
+}

@@ -15,7 +15,7 @@ use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::log::LogSettings;
 use crate::offsets::{Change, OffsetValue};
 use crate::segment::path_of;
-use crate::volume::{Volume, VolumeSettings};
+use crate::volume::{Driver, VolumeSettings};
 
 const NOW: Duration = Duration::from_secs(1);
 const WALL_MS: u64 = 1_700_000_000_000;
@@ -34,7 +34,7 @@ fn dir() -> String {
 fn written() -> MemoryDisk {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(3), VolumeId([2; 16]));
-    let (mut volume, _) = Volume::open(Arc::new(disk.clone()), settings, NOW, WALL_MS).unwrap();
+    let (mut volume, _) = Driver::open(Arc::new(disk.clone()), settings, NOW, WALL_MS).unwrap();
     let small = LogSettings { segment_bytes_max: 64 * 1024, ..LogSettings::default() };
     volume.create_partition(partition(), small, NOW).unwrap();
     let mut sequence = Sequence::ZERO;
@@ -136,10 +136,10 @@ fn what_a_volume_leaves_is_sound() {
 fn a_log_that_was_truncated_and_went_on_with_earlier_times_is_sound() {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(3), VolumeId([2; 16]));
-    let (mut volume, _) = Volume::open(Arc::new(disk.clone()), settings, NOW, WALL_MS).unwrap();
+    let (mut volume, _) = Driver::open(Arc::new(disk.clone()), settings, NOW, WALL_MS).unwrap();
     let small = LogSettings { segment_bytes_max: 64 * 1024, ..LogSettings::default() };
     volume.create_partition(partition(), small, NOW).unwrap();
-    let append = |volume: &mut Volume, timestamp_ms| {
+    let append = |volume: &mut Driver, timestamp_ms| {
         let mut builder = BatchBuilder::new(Compression::None);
         builder.push(&NewRecord { value: Some(&[7; 5000]), timestamp_ms, ..NewRecord::default() }).unwrap();
         volume
@@ -251,7 +251,7 @@ fn a_directory_of_something_else_has_no_log() {
 fn committed(commits: u64) -> MemoryDisk {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(3), VolumeId([2; 16]));
-    let (mut volume, _) = Volume::open(Arc::new(disk.clone()), settings, NOW, WALL_MS).unwrap();
+    let (mut volume, _) = Driver::open(Arc::new(disk.clone()), settings, NOW, WALL_MS).unwrap();
     let area = LogSettings { offsets_area_bytes: Some(64 << 10), ..LogSettings::default() };
     volume.create_partition(partition(), area, NOW).unwrap();
     for to in 0..commits {

@@ -1,147 +1,130 @@
-//! Making a log durable: syncs and checkpoints.
+//! Syncs and checkpoints of a log, on this thread or by a job.
 
 use plimsoll_proto::ids::Offset;
 
 use super::checkpoint::ActiveTimes;
-use super::{Checkpoint, Env, PartitionLog};
-use crate::fs::{Disk, DiskError, DiskFile, FailureCause, OpenMode};
-use crate::segment::{FileKind, path_of, trace};
+use super::{Checkpoint, CheckpointFile, Env, LogJob, PartitionLog};
+use crate::fs::{Disk, DiskError, FailureCause};
 
-const CHUNK_BYTES: usize = 1 << 20;
+/// Syncs.
+impl PartitionLog {
+    /// Syncs all that is written and returns the new durable end.
+    pub(crate) fn sync(&mut self, env: &mut Env<'_>) -> Result<Offset, DiskError> {
+        let has_synced = self.durability.sync_all(&mut self.segments, env.disk)?;
+        self.checkpoint.outdate_if(has_synced);
+        Ok(self.offsets().durable_end())
+    }
 
-/// Writes every byte from `at` on over itself. After a failed sync, pages in the page cache count as clean
-/// although they never reached the device. A sync alone would not write them. The bytes were checked when the
-/// log was opened.
-fn write_anew(file: &dyn DiskFile, mut at: u64) -> Result<(), DiskError> {
-    let mut chunk = vec![0; CHUNK_BYTES];
-    loop {
-        let read = file.read_at(&mut chunk, at)?;
-        if read == 0 {
-            return Ok(());
+    /// Syncs the first sealed segment that is not synced yet, if there is one.
+    pub(crate) fn sync_one_sealed(&mut self, env: &Env<'_>) -> Result<(), DiskError> {
+        let has_synced = self.durability.sync_first(&mut self.segments, env.disk)?;
+        self.checkpoint.outdate_if(has_synced);
+        Ok(())
+    }
+
+    /// Makes a truncation durable.
+    pub(crate) fn sync_cut(&mut self, env: &Env<'_>) -> Result<(), DiskError> {
+        self.durability.sync_cut(&mut self.segments, env.disk)
+    }
+
+    /// Must be called if the device failed before this log was opened. Unsynced records are then rewritten
+    /// before the next sync.
+    pub(crate) fn distrust(&mut self) {
+        self.durability.distrust(&self.segments);
+    }
+
+    /// True if a sync must rewrite records first.
+    pub(crate) fn is_distrusted(&self) -> bool {
+        self.durability.is_distrusted(&self.segments)
+    }
+
+    /// True if a sealed segment is not synced yet and got its last append before `before_ms` in cluster time.
+    pub(crate) fn has_unsynced_segment(&self, before_ms: u64) -> bool {
+        self.durability.first_unsynced(&self.segments).is_some_and(|first| first.last_append_ms < before_ms)
+    }
+
+    /// True if no later sync will free some of the unused blocks. A sync for an acknowledgement leaves them.
+    pub(crate) fn has_blocks_left_over(&self) -> bool {
+        self.segments.with_unused_blocks().any(|segment| !self.durability.lacks(segment))
+    }
+
+    /// True while no second job may sync the log.
+    pub(crate) fn is_being_synced(&self) -> bool {
+        self.durability.is_being_synced()
+    }
+
+    /// Begins a sync of everything written, and leaves out all work that an acknowledgement does not need. `None` if
+    /// there is nothing to sync, or if only the owner can do it.
+    pub(crate) fn begin_flush(&mut self, env: &Env<'_>) -> Option<LogJob> {
+        let mut job = self.begin_sync(env, true).ok()??;
+        if let LogJob::Sync { files, dir, shortened, .. } = &mut job {
+            shortened.clear();
+            files.iter_mut().for_each(|file| file.sealed_size = None);
+            // A file with durable records has a durable name.
+            dir.take_if(|_| self.durability.end() > self.segments.active().base_offset);
         }
-        file.write_at(&chunk[..read], at)?;
-        at += u64::try_from(read).expect("a chunk is small");
+        Some(job)
+    }
+
+    /// Begins a sync: of everything written if `all` is true, else of the first sealed segment that is not
+    /// synced. `None` if there is nothing to sync, or if only the owner may do it.
+    pub(crate) fn begin_sync(&mut self, env: &Env<'_>, all: bool) -> Result<Option<LogJob>, DiskError> {
+        if self.checkpoint.lacks_start() {
+            return Ok(None);
+        }
+        self.durability.begin_sync(&mut self.segments, env.disk, all)
+    }
+
+    /// Applies the result of a job to the log.
+    pub(crate) fn end_job(&mut self, job: &LogJob, result: &Result<(), DiskError>) {
+        if result.is_err() {
+            self.checkpoint.outdate();
+            self.segments.directory().sync_failed();
+            return self.durability.note_failure(result);
+        }
+        if matches!(job, LogJob::Checkpoint { index: Some(index), .. } if index.is_written) {
+            self.segments.end_index_update();
+        }
+        let is_further = self.durability.end_sync(&mut self.segments, job);
+        self.checkpoint.outdate_if(is_further);
     }
 }
 
+/// Checkpoints.
 impl PartitionLog {
-    /// Syncs all that is written and returns the new durable end.
-    ///
-    /// A failed sync is final. The kernel drops the dirty pages and reports the error only once, so a second
-    /// sync would succeed without the data. (Measured: on a thin volume the first fsync returns EIO, the
-    /// second succeeds.)
-    pub(crate) fn sync(&mut self, env: &mut Env<'_>) -> Result<Offset, DiskError> {
-        if let Some(cause) = self.sync_failed {
-            return Err(DiskError::VolumeFailed { cause, operation: "sync" });
-        }
-        if self.durable_end == self.log_end() && !self.dir_dirty {
-            return Ok(self.durable_end);
-        }
-        let result = self.sync_files(env);
-        match result {
-            Ok(()) => {
-                self.durable_end = self.log_end();
-                self.changed = true;
-                Ok(self.offsets().durable_end())
-            }
-            Err(error) => {
-                if let DiskError::VolumeFailed { cause, .. } = error {
-                    self.sync_failed = Some(cause);
-                }
-                Err(error)
-            }
-        }
-    }
-
-    /// Syncs the first sealed segment that is not synced yet. Meant for logs that are never synced on append.
-    /// Returns true if a segment was synced.
-    pub(crate) fn sync_one_sealed(&mut self, env: &mut Env<'_>) -> Result<bool, DiskError> {
-        if let Some(cause) = self.sync_failed {
-            return Err(DiskError::VolumeFailed { cause, operation: "sync" });
-        }
-        let Some(at) = self.sealed.iter().position(|s| self.is_unsynced(s)) else { return Ok(false) };
-        let (base, end) = (self.sealed[at].base_offset, self.sealed[at].end_offset);
-        let result = self.sync_segment(env, base).and_then(|()| self.sync_dir(env));
-        match result {
-            Ok(()) => {
-                self.durable_end = end;
-                self.changed = true;
-                Ok(true)
-            }
-            Err(error) => {
-                if let DiskError::VolumeFailed { cause, .. } = error {
-                    self.sync_failed = Some(cause);
-                }
-                Err(error)
-            }
-        }
-    }
-
-    fn sync_files(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
-        self.being_synced.upgrade().unwrap_or_default().iter().try_for_each(|file| file.sync_data())?;
-        let behind: Vec<Offset> =
-            self.sealed.iter().filter(|s| self.is_unsynced(s)).map(|s| s.base_offset).collect();
-        for base in behind {
-            self.sync_segment(env, base)?;
-        }
-        if self.durable_end < self.log_end() && !self.active.is_absent() {
-            let file = self.active.file(env.disk, &self.dir)?;
-            if self.is_distrusted() {
-                write_anew(&*file, self.cut_of(self.active.base_offset).freed_bytes())?;
-            }
-            file.sync_data()?;
-        }
-        self.sync_dir(env)
-    }
-
-    /// Makes a cut durable: the new file length, and the removed files.
-    pub(crate) fn sync_cut(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
-        if self.active.is_absent() {
-            return self.sync_dir(env);
-        }
-        let file = self.active.file(env.disk, &self.dir)?;
-        let result = file.sync_data().and_then(|()| self.sync_dir(env));
-        if let Err(DiskError::VolumeFailed { cause, .. }) = &result {
-            self.sync_failed = Some(*cause);
-        }
-        result
-    }
-
-    fn sync_segment(&self, env: &Env<'_>, base: Offset) -> Result<(), DiskError> {
-        let file = env.disk.open(&path_of(&self.dir, base, FileKind::Log), OpenMode::Write)?;
-        if self.is_distrusted() {
-            write_anew(&*file, self.cut_of(base).freed_bytes())?;
-        }
-        file.sync_data()
-    }
-
-    pub(super) fn sync_dir(&mut self, env: &Env<'_>) -> Result<(), DiskError> {
-        if self.dir_dirty {
-            env.disk.sync_dir(&self.dir)?;
-            self.dir_dirty = false;
-        }
-        Ok(())
+    /// The file of the log's checkpoint. A job may be using it.
+    pub(crate) fn checkpoint_file(&self) -> &CheckpointFile {
+        self.checkpoint.file()
     }
 
     /// True if a new checkpoint would differ from the last one.
     pub(crate) fn is_changed(&self) -> bool {
-        self.changed
+        self.checkpoint.is_outdated()
     }
 
     /// Writes the checkpoint. If there is no room for all of it, writes only its essential part, which needs
     /// no space.
     pub(crate) fn checkpoint(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
-        self.active.persist_index(env.disk, &self.dir)?;
-        self.write_checkpoint(env, false)
+        self.segments.persist_index(env.disk)?;
+        self.write_checkpoint(env)
     }
 
-    pub(super) fn write_checkpoint(&mut self, env: &mut Env<'_>, deleted: bool) -> Result<(), DiskError> {
-        let checkpoint = self.to_checkpoint(deleted);
+    /// Begins a checkpoint. `None` if only the owner may write it.
+    pub(crate) fn begin_checkpoint(&mut self) -> Option<LogJob> {
+        if self.checkpoint.lacks_start() || !self.durability.is_sound(&self.segments) {
+            return None;
+        }
+        let index = self.segments.begin_index_update();
+        Some(self.checkpoint.begin(&self.to_checkpoint(false), index))
+    }
+
+    pub(super) fn write_checkpoint(&mut self, env: &Env<'_>) -> Result<(), DiskError> {
+        let checkpoint = self.to_checkpoint(false);
         self.put_checkpoint(env, &checkpoint)
     }
 
     /// Writes a checkpoint as if the log already ended at `to`.
-    pub(super) fn write_checkpoint_ending(&mut self, env: &mut Env<'_>, to: Offset) -> Result<(), DiskError> {
+    pub(super) fn write_checkpoint_ending(&mut self, env: &Env<'_>, to: Offset) -> Result<(), DiskError> {
         let mut checkpoint = self.to_checkpoint(false);
         checkpoint.written_end = to;
         checkpoint.epochs.truncate_tail(to);
@@ -155,23 +138,18 @@ impl PartitionLog {
         self.put_checkpoint(env, &checkpoint)
     }
 
-    fn put_checkpoint(&mut self, env: &mut Env<'_>, checkpoint: &Checkpoint) -> Result<(), DiskError> {
-        let result = self.checkpoint.write(env.disk, checkpoint);
+    fn put_checkpoint(&mut self, env: &Env<'_>, checkpoint: &Checkpoint) -> Result<(), DiskError> {
+        let result = self.checkpoint.write(env.disk, self.segments.dir(), checkpoint);
         if let Err(DiskError::VolumeFailed { cause: FailureCause::SyncFailed, .. }) = result {
-            self.sync_failed.get_or_insert(FailureCause::SyncFailed);
+            self.durability.note_failure(&result);
         }
-        result?;
-        self.changed = false;
-        if std::mem::take(&mut self.start_unnoted) {
-            trace::remove(env.disk, &self.dir, self.log_start)?;
-        }
-        Ok(())
+        result
     }
 
     pub(super) fn to_checkpoint(&self, deleted: bool) -> Checkpoint {
         let offsets = self.offsets();
         Checkpoint {
-            partition: self.id,
+            partition: self.segments.id(),
             deleted,
             log_start: offsets.log_start(),
             trimmed_by: self.trimmed_by,
@@ -179,11 +157,11 @@ impl PartitionLog {
             durable_end: offsets.durable_end(),
             written_end: offsets.log_end(),
             active: ActiveTimes {
-                base_offset: self.active.base_offset,
-                first_append_ms: self.active.first_append_ms.unwrap_or(0),
-                last_append_ms: self.active.last_append_ms,
+                base_offset: self.segments.active().base_offset,
+                first_append_ms: self.segments.active().first_append_ms.unwrap_or(0),
+                last_append_ms: self.segments.active().last_append_ms,
             },
-            cut: self.cut(),
+            cut: self.segments.cut(),
             epochs: self.epochs.clone(),
             producers: self.producers.clone(),
             read_log: false,
@@ -193,27 +171,8 @@ impl PartitionLog {
 
     /// True if the checkpoint can be read. An unreadable checkpoint is written again.
     pub(crate) fn scrub_checkpoint(&mut self, disk: &dyn Disk) -> bool {
-        let good = self.checkpoint.is_readable(disk);
-        self.changed |= !good;
+        let good = self.checkpoint.file().is_readable(disk);
+        self.checkpoint.outdate_if(!good);
         good
-    }
-
-    /// Frees what an idle log does not need: unused preallocation, its open file, and the in-memory index if
-    /// the index files hold it. Needs no space.
-    pub(crate) fn rest(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
-        self.give_back(env)?;
-        self.active.persist_index(env.disk, &self.dir)?;
-        self.active.close();
-        Ok(())
-    }
-
-    /// Frees unused preallocation. Needs no space.
-    pub(crate) fn give_back(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
-        self.give_back_sealed(env.disk)?;
-        if self.active.preallocated() == 0 && !self.active.is_torn() {
-            return Ok(());
-        }
-        let file = self.active.file(env.disk, &self.dir)?;
-        self.active.give_back(&*file)
     }
 }

@@ -1,13 +1,12 @@
-//! Files that another thread removes, after the decision to remove them is durable.
+//! Files that a job removes, after the decision to remove them is durable.
 //!
 //! Freeing the blocks of a large file takes long, and some filesystems tell the device about each block at
 //! once.
 
-use super::beside::CheckpointFile;
-use super::cut::{remove_but_keep_open, remove_segment_but_keep_open};
+use super::jobs::CheckpointFile;
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::recovery::{PARTITIONS_DIR, dir_of};
-use crate::segment::{Cut, FileKind, path_of};
+use crate::segment::{Cut, FileKind, SealedSegment, path_of};
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 /// A large file is shortened by this much at a time. The filesystem blocks all other writes while it frees
@@ -75,7 +74,7 @@ impl Removal {
 }
 
 /// Frees the blocks before the first batch of a segment. The segment may be gone by now.
-pub(super) fn free_head(disk: &dyn Disk, dir: &str, cut: Cut) -> Result<(), DiskError> {
+fn free_head(disk: &dyn Disk, dir: &str, cut: Cut) -> Result<(), DiskError> {
     let file = match disk.open(&path_of(dir, cut.base, FileKind::Log), OpenMode::Write) {
         Err(DiskError::NotFound { .. }) => return Ok(()),
         file => file?,
@@ -99,4 +98,57 @@ fn free(file: &dyn DiskFile) {
             return;
         }
     }
+}
+
+/// Removes the log's files in a partition's directory, and then the directory if it is empty.
+pub(crate) fn remove_partition_files(disk: &dyn Disk, dir: &str) -> Result<(), DiskError> {
+    remove_but_keep_open(disk, dir, None)
+}
+
+/// Like [`remove_partition_files`]. `removed` receives the files, still open: their blocks are freed only
+/// when the caller drops them.
+fn remove_but_keep_open(
+    disk: &dyn Disk,
+    dir: &str,
+    mut removed: Option<&mut Vec<Box<dyn DiskFile>>>,
+) -> Result<(), DiskError> {
+    let entries = match disk.list(dir) {
+        Err(DiskError::NotFound { .. }) => return Ok(()),
+        other => other?,
+    };
+    let gone = |result| match result {
+        Err(DiskError::NotFound { .. }) => Ok(()),
+        other => other,
+    };
+    let mut foreign = 0;
+    for entry in &entries {
+        let is_area = entry.name == crate::offsets::AREA_NAME;
+        if is_area || crate::segment::parse_name(&entry.name).is_some() {
+            let path = format!("{dir}/{}", entry.name);
+            if let Some(removed) = removed.as_deref_mut() {
+                removed.extend(disk.open(&path, OpenMode::Write).ok());
+            }
+            gone(disk.remove_file(&path))?;
+        } else if entry.name != crate::recovery::CHECKPOINT_NAME {
+            foreign += 1;
+        }
+    }
+    gone(disk.remove_file(&format!("{dir}/{}", crate::recovery::CHECKPOINT_NAME)))?;
+    if foreign == 0 {
+        gone(disk.remove_dir(dir))?;
+    }
+    Ok(())
+}
+
+/// Removes the files of a segment. `removed` receives them, still open.
+fn remove_segment_but_keep_open(
+    disk: &dyn Disk,
+    dir: &str,
+    base: Offset,
+    removed: &mut Vec<Box<dyn DiskFile>>,
+) -> Result<(), DiskError> {
+    let kinds = [FileKind::Log, FileKind::Index, FileKind::TimeIndex];
+    removed
+        .extend(kinds.iter().filter_map(|kind| disk.open(&path_of(dir, base, *kind), OpenMode::Write).ok()));
+    SealedSegment::remove(disk, dir, base)
 }

@@ -9,9 +9,9 @@
 //! kept slightly longer, never shorter.
 
 use bytes::Bytes;
-use plimsoll_proto::ids::Offset;
+use plimsoll_proto::ids::PartitionId;
 
-use super::PartitionLog;
+use super::LogSettings;
 
 /// Stands for an unknown time.
 pub(crate) const UNKNOWN: u64 = u64::MAX;
@@ -64,42 +64,14 @@ impl From<&Bytes> for Copied {
     }
 }
 
-impl PartitionLog {
-    /// Cluster time from which the age of the record at `offset` counts, if it is known.
-    pub(crate) fn appended_ms(&self, offset: Offset) -> Option<u64> {
-        let sealed = self.sealed.get(self.sealed.partition_point(|s| s.end_offset <= offset));
-        Some(sealed.map_or(self.active.last_append_ms, |s| s.last_append_ms))
-            .filter(|at_ms| *at_ms != UNKNOWN)
-    }
-
-    /// True if records of the time `next_ms` must not share a segment with records of the time `last_ms`.
-    pub(super) fn is_later_window(&self, last_ms: u64, next_ms: u64) -> bool {
-        let Some(overtime) = self.settings.overtime().filter(|_| last_ms < next_ms && next_ms != UNKNOWN)
-        else {
-            return false;
-        };
-        // The last sixth is left for the deletion.
-        let window_ms = overtime.as_millis() / 6 * 5;
-        // Each partition has its own windows, so that not all logs of a volume roll at once.
-        let shift = u128::from(crc32c::crc32c_append(self.id.index, &self.id.topic_id.0));
-        (u128::from(last_ms) + shift) / window_ms < (u128::from(next_ms) + shift) / window_ms
-    }
-
-    /// Corrects append times that lie after `now_ms`. Such times were noted by a wrong clock or without one.
-    /// A record was appended no later than the records behind it, and no later than now.
-    pub(crate) fn bound_times(&mut self, now_ms: u64) {
-        let active = &mut self.active;
-        if active.last_append_ms > now_ms {
-            active.last_append_ms = now_ms;
-            self.changed = true;
-        }
-        active.first_append_ms = active.first_append_ms.map(|at_ms| at_ms.min(now_ms));
-        let mut next_ms = active.last_append_ms;
-        for segment in self.sealed.iter_mut().rev() {
-            if segment.last_append_ms > now_ms {
-                segment.last_append_ms = next_ms;
-            }
-            next_ms = segment.last_append_ms;
-        }
-    }
+/// True if records of the time `next_ms` must not share a segment with records of the time `last_ms`.
+pub(super) fn is_later_window(settings: &LogSettings, id: PartitionId, last_ms: u64, next_ms: u64) -> bool {
+    let Some(overtime) = settings.overtime().filter(|_| last_ms < next_ms && next_ms != UNKNOWN) else {
+        return false;
+    };
+    // The last sixth is left for the deletion.
+    let window_ms = overtime.as_millis() / 6 * 5;
+    // Each partition has its own windows, so that not all logs of a volume roll at once.
+    let shift = u128::from(crc32c::crc32c_append(id.index, &id.topic_id.0));
+    (u128::from(last_ms) + shift) / window_ms < (u128::from(next_ms) + shift) / window_ms
 }

@@ -2,8 +2,8 @@
 
 use plimsoll_proto::ids::Offset;
 
-use super::PartitionLog;
-use crate::segment::{BLOCK_BYTES, FileKind, SealedSegment, path_of};
+use super::Segments;
+use crate::segment::{BLOCK_BYTES, SealedSegment};
 
 /// Largest number of remembered segments. The regular sync of sealed segments writes the others.
 const TAILS_MAX: usize = 64;
@@ -27,50 +27,50 @@ pub(super) struct Unwritten {
     tails: Vec<(Offset, u64, u64)>,
 }
 
-impl PartitionLog {
-    /// Position in the active segment up to which its write-back has begun.
-    fn begun(&self) -> u64 {
-        let (base, position) = self.unwritten.begun;
-        if base == self.active.base_offset { position.min(self.active.size) } else { 0 }
+impl Unwritten {
+    /// Position in a segment of `size` bytes up to which its write-back has begun.
+    fn begun_in(&self, base: Offset, size: u64) -> u64 {
+        if self.begun.0 == base { self.begun.1.min(size) } else { 0 }
     }
 
-    /// Remembers the end of the active segment, which is about to be sealed.
-    pub(super) fn keep_tail(&mut self) {
-        let tail = (self.active.base_offset, self.begun(), self.active.size);
-        if tail.1 < tail.2 && self.unwritten.tails.len() < TAILS_MAX {
-            self.unwritten.tails.push(tail);
+    /// Remembers the end of a segment that was just sealed.
+    pub(super) fn keep_tail(&mut self, base: Offset, size: u64) {
+        let from = self.begun_in(base, size);
+        if from < size && self.tails.len() < TAILS_MAX {
+            self.tails.push((base, from, size));
         }
     }
 
     /// Adds the ranges whose write-back should begin now. They count as begun from then on. Leaves out the
     /// active segment if it has fewer than `least` new bytes.
-    pub(crate) fn take_unwritten(&mut self, least: u64, into: &mut Vec<FileRange>) {
+    pub(super) fn take(&mut self, segments: &Segments, least: u64, into: &mut Vec<FileRange>) {
+        let active = segments.active();
         // The last block will change with the next append.
-        let end = self.active.size / BLOCK_BYTES * BLOCK_BYTES;
-        let from = self.begun();
-        let mut ranges = std::mem::take(&mut self.unwritten.tails);
-        if end >= from + least.max(1) && !self.active.is_absent() {
-            ranges.push((self.active.base_offset, from, end));
-            self.unwritten.begun = (self.active.base_offset, end);
+        let end = active.size / BLOCK_BYTES * BLOCK_BYTES;
+        let from = self.begun_in(active.base_offset, active.size);
+        let mut ranges = std::mem::take(&mut self.tails);
+        if end >= from + least.max(1) && !active.is_absent() {
+            ranges.push((active.base_offset, from, end));
+            self.begun = (active.base_offset, end);
         }
-        let path = |base| path_of(&self.dir, base, FileKind::Log);
-        into.extend(ranges.into_iter().map(|(base, from, to)| FileRange { path: path(base), from, to }));
+        into.extend(ranges.into_iter().map(|(base, from, to)| FileRange {
+            path: segments.path(base),
+            from,
+            to,
+        }));
     }
+}
 
-    /// Adds sealed segments that a sync has made durable, unless `is_hot` names them. Before a sync, the page
-    /// cache may have the only copy of their records.
-    pub(crate) fn cold(&self, is_hot: impl Fn(Offset) -> bool, into: &mut Vec<FileRange>) {
-        if self.sync_failed.is_some() || self.is_distrusted() {
-            return;
-        }
-        let cold = |segment: &&SealedSegment| {
-            segment.end_offset <= self.durable_end && !segment.missing && !is_hot(segment.base_offset)
-        };
-        let range = |segment: &SealedSegment| FileRange {
-            path: path_of(&self.dir, segment.base_offset, FileKind::Log),
-            from: 0,
-            to: segment.size_bytes,
-        };
-        into.extend(self.sealed.iter().rev().take(COLD_MAX).filter(cold).map(range));
-    }
+/// Adds the sealed segments up to `durable_end`, unless `is_hot` names them. Before a sync, the page cache may have the only
+/// copy of records.
+pub(super) fn cold(
+    segments: &Segments,
+    durable_end: Offset,
+    is_hot: impl Fn(Offset) -> bool,
+    into: &mut Vec<FileRange>,
+) {
+    let cold = |s: &&SealedSegment| s.end_offset <= durable_end && !s.missing && !is_hot(s.base_offset);
+    let range =
+        |s: &SealedSegment| FileRange { path: segments.path(s.base_offset), from: 0, to: s.size_bytes };
+    into.extend(segments.sealed().iter().rev().take(COLD_MAX).filter(cold).map(range));
 }

@@ -132,8 +132,8 @@ pub(crate) struct AreaLog {
     /// Position of the log start on disk, as long as the log start in memory is further on. Data from there
     /// on must not be overwritten.
     pub(super) kept_head: Option<u64>,
-    /// An errand writes the checkpoint that ends `kept_head`, and no later checkpoint has replaced it.
-    pub(super) is_head_in_errand: bool,
+    /// A job writes the checkpoint that ends `kept_head`, and no later checkpoint has replaced it.
+    pub(super) is_head_in_job: bool,
 }
 
 impl AreaLog {

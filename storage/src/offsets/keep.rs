@@ -141,7 +141,7 @@ impl AreaLog {
     }
 
     fn put(&mut self, disk: &dyn Disk, checkpoint: &Checkpoint) -> Result<(), DiskError> {
-        self.is_head_in_errand = false;
+        self.is_head_in_job = false;
         let result = self.checkpoint.write_bytes(disk, &checkpoint.encode());
         if matches!(result, Err(DiskError::VolumeFailed { cause: FailureCause::SyncFailed, .. })) {
             self.note_sync(&result);
@@ -167,7 +167,7 @@ impl AreaLog {
         if to <= self.log_start {
             return Ok(());
         }
-        // The snapshot that supersedes the head may still wait for an errand.
+        // The snapshot that supersedes the head may still wait for a job.
         self.sync()?;
         self.drop_head(to);
         self.write_checkpoint(disk)
@@ -258,11 +258,5 @@ impl AreaLog {
         }
         self.table = table;
         Ok(())
-    }
-
-    /// Records that the area is being deleted. Needs no space.
-    pub(crate) fn mark_deleted(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {
-        let checkpoint = self.to_checkpoint(true);
-        self.put(disk, &checkpoint)
     }
 }

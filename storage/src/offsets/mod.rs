@@ -19,11 +19,11 @@
 //! This module does not know group members, sessions or peers; `spu` does.
 
 mod area;
-mod beside;
 mod blocks;
 mod checkpoint;
 mod cold;
 mod extend;
+mod jobs;
 mod keep;
 mod look;
 mod open;

@@ -104,7 +104,7 @@ pub(crate) fn open_area(
         snapshot_due: false,
         changed: is_lost,
         kept_head: None,
-        is_head_in_errand: false,
+        is_head_in_job: false,
         last_block: None,
     };
     area.scan(&ring);
@@ -206,7 +206,7 @@ impl AreaLog {
             snapshot_due: false,
             changed: true,
             kept_head: None,
-            is_head_in_errand: false,
+            is_head_in_job: false,
             last_block: None,
         };
         area.write_checkpoint(disk)?;

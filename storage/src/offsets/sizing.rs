@@ -125,7 +125,7 @@ impl AreaLog {
         self.sizing.grows = level.has(Feature::GrowingOffsets);
     }
 
-    /// Takes what the owner has set while an errand had this area.
+    /// Takes what the owner has set while a job had this area.
     pub(crate) fn take_sizing_of(&mut self, stand_in: &Self) {
         self.sizing = stand_in.sizing;
     }

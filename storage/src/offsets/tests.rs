@@ -15,18 +15,18 @@ use crate::fs::SharedDisk;
 use crate::fs::faulty::{Fault, FaultKind, FaultyDisk, Then};
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::log::{AppendError, FlushPolicy, LogSettings};
-use crate::volume::{OpenReport, ReplicaGuards, Volume, VolumeSettings};
+use crate::volume::{Driver, OpenReport, ReplicaGuards, VolumeSettings};
 
 const WALL_MS: u64 = 1_700_000_000_000;
 const AREA: PartitionId = PartitionId { topic_id: TopicId([9; 16]), index: 1 };
 const KEYS: u32 = 5;
 
-fn open(disk: SharedDisk) -> (Volume, OpenReport) {
+fn open(disk: SharedDisk) -> (Driver, OpenReport) {
     let settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(3), VolumeId([2; 16]));
-    Volume::open(disk, settings, Duration::from_millis(1), WALL_MS).unwrap()
+    Driver::open(disk, settings, Duration::from_millis(1), WALL_MS).unwrap()
 }
 
-fn create(volume: &mut Volume) {
+fn create(volume: &mut Driver) {
     let settings =
         LogSettings { flush: FlushPolicy::Ack, offsets_area_bytes: Some(64 << 10), ..LogSettings::default() };
     volume.create_partition(AREA, settings, Duration::from_millis(1)).unwrap();
@@ -51,7 +51,7 @@ fn set(group: &str, index: u32, to: u64) -> Change {
     Change::Offset { group: group.to_owned(), partition: key(index), value: Some(value) }
 }
 
-fn found(volume: &Volume, index: u32) -> Option<u64> {
+fn found(volume: &Driver, index: u32) -> Option<u64> {
     volume.offsets(&AREA)?.offset("group", &key(index)).map(|value| value.offset.get())
 }
 
@@ -63,7 +63,7 @@ struct Promises {
 
 impl Promises {
     /// Commits like a leader without followers: append, sync, high watermark, trim.
-    fn commit(&mut self, volume: &mut Volume, index: u32, to: u64) -> Result<(), OffsetsError> {
+    fn commit(&mut self, volume: &mut Driver, index: u32, to: u64) -> Result<(), OffsetsError> {
         let now = Duration::from_millis(to);
         let allowed = self.allowed.entry(index).or_insert_with(|| [None].into());
         match volume.commit_offsets(&AREA, &[set("group", index, to)], LeaderEpoch(1), now, WALL_MS + to) {
@@ -83,7 +83,7 @@ impl Promises {
         Ok(())
     }
 
-    fn check(&self, volume: &Volume, what: &str) {
+    fn check(&self, volume: &Driver, what: &str) {
         for (index, allowed) in &self.allowed {
             let found = found(volume, *index);
             assert!(allowed.contains(&found), "{what}: key {index}: {found:?} of {allowed:?}");
@@ -94,7 +94,7 @@ impl Promises {
 }
 
 /// Commits many times the size of the area. On a dead disk all commits fail.
-fn live(volume: &mut Volume, rounds: u64) -> Promises {
+fn live(volume: &mut Driver, rounds: u64) -> Promises {
     let mut promises = Promises::default();
     for round in 1..=rounds {
         for index in 0..KEYS {
@@ -182,7 +182,7 @@ fn a_former_owner_is_fenced_and_groups_are_kept() {
 
 const ROUNDS: u64 = 60;
 
-fn prepared() -> (MemoryDisk, SharedDisk, crate::fs::faulty::Faults, Volume) {
+fn prepared() -> (MemoryDisk, SharedDisk, crate::fs::faulty::Faults, Driver) {
     let memory = MemoryDisk::new(MemoryDiskSettings::plain(8 << 20));
     let (disk, faults) = FaultyDisk::new(Arc::new(memory.clone()));
     let disk: SharedDisk = Arc::new(disk);
@@ -432,7 +432,7 @@ proptest! {
 }
 
 /// Copies like the follower's worker: first the leader's ends, then its batches, then a sync.
-fn copy(leader: &mut Volume, follower: &mut Volume) {
+fn copy(leader: &mut Driver, follower: &mut Driver) {
     loop {
         let view = leader.log(&AREA).unwrap();
         let from = follower.log(&AREA).unwrap().log_end;

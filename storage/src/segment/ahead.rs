@@ -2,7 +2,7 @@
 //!
 //! While the disk writes, the filesystem may take long to find room for a segment. A log that fills segments
 //! quickly takes an existing one. A rename may take long, too. So the log only writes the new name into the segment's
-//! owner file and appends at once. An errand renames the files, or the next start if the process is killed before.
+//! owner file and appends at once. A job renames the files, or the next start if the process is killed before.
 
 use std::sync::Arc;
 

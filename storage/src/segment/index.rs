@@ -71,7 +71,7 @@ pub(crate) struct SparseIndex {
     entries: Vec<(u64, u64)>,
     /// Number of entries that the file holds.
     persisted: usize,
-    /// Number of entries that the file will hold when an errand has written them. A cut ends this.
+    /// Number of entries that the file will hold when a job has written them. A cut ends this.
     being_persisted: Option<usize>,
 }
 
@@ -129,13 +129,13 @@ impl SparseIndex {
         (!bytes.is_empty()).then(|| NewEntries { at: ENTRIES_AT + entry_bytes(self.persisted), bytes })
     }
 
-    /// Returns the entries for an errand to write.
+    /// Returns the entries for a job to write.
     pub(crate) fn begin_persist(&mut self) -> Option<NewEntries> {
         self.being_persisted = Some(self.entries.len());
         self.new_entries()
     }
 
-    /// Notes that the errand has written them.
+    /// Notes that the job has written them.
     pub(crate) fn end_persist(&mut self) {
         self.persisted = self.persisted.max(self.being_persisted.take().unwrap_or(0));
     }

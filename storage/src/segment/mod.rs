@@ -13,10 +13,10 @@
 
 mod active;
 mod ahead;
-mod beside;
 mod cut;
 mod handles;
 mod index;
+mod jobs;
 mod name;
 mod sealed;
 pub(crate) mod trace;
@@ -26,12 +26,12 @@ pub(crate) use active::{ActiveSegment, INDEX_ENTRIES, Room};
 pub(crate) use ahead::{
     AHEAD_MAX, AheadSegment, AheadSegments, recover as recover_ahead, resume_all as resume_ahead,
 };
-pub(crate) use beside::IndexUpdate;
 pub(crate) use cut::Cut;
 pub(crate) use handles::{ReadHandles, SegmentReader};
 pub(crate) use index::{
     IndexContents, IndexFile, IndexKind, Seal, SparseIndex, if_readable, load_index, open_index,
 };
+pub(crate) use jobs::IndexUpdate;
 pub(crate) use name::{FileKind, parse_name, path_of};
 pub(crate) use sealed::SealedSegment;
 pub(crate) use walk::{Anchors, Expect, Found, WalkEnd, find_next, verify_from, walk_headers};

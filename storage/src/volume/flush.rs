@@ -1,6 +1,6 @@
 //! Syncs for which acknowledgements wait.
 //!
-//! One errand syncs all logs that wait, and the next errand those that got records in the meantime.
+//! One job syncs all logs that wait, and the next job those that got records in the meantime.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,105 +8,111 @@ use std::time::Duration;
 use plimsoll_proto::ids::PartitionId;
 
 use super::Volume;
-use super::errands::{Finished, Work};
+use super::context::Context;
+use super::jobs::{Finished, JobKind, Task};
+use super::partitions::Partitions;
 use crate::fs::{Disk, DiskError};
-use crate::log::LogErrand;
+use crate::log::LogJob;
 
-/// Largest number of logs in one errand. Each takes two file handles.
+/// Largest number of logs in one job. Each takes two file handles.
 const LOGS_MAX: usize = 32;
 
 #[derive(Debug, Default)]
-pub(super) struct Flushes {
+pub(crate) struct Flushes {
     wanted: BTreeSet<PartitionId>,
-    /// The next errand begins behind this log, so that each gets its turn.
+    /// The next job begins behind this log, so that each gets its turn.
     last: Option<PartitionId>,
-    /// Beginning of the errand in flight.
+    /// Beginning of the job in flight.
     in_flight: Option<Duration>,
 }
 
-/// The share of one log in an errand.
-pub(super) struct Flush {
+impl Flushes {
+    pub(crate) fn want(&mut self, partition: PartitionId) {
+        self.wanted.insert(partition);
+    }
+
+    pub(crate) fn in_flight_since(&self) -> Option<Duration> {
+        self.in_flight
+    }
+
+    pub(crate) fn begin(&mut self, partitions: &mut Partitions, cx: &mut Context) {
+        if self.in_flight.is_some() {
+            return;
+        }
+        let is_later = |partition: &&PartitionId| Some(**partition) > self.last;
+        let in_turn = self
+            .wanted
+            .iter()
+            .filter(is_later)
+            .chain(self.wanted.iter().filter(|partition| !is_later(partition)));
+        let is_free = |partition: &&PartitionId| {
+            !partitions.is_lent(partition)
+                && partitions.logs.get(partition).is_none_or(|entry| !entry.log().is_being_synced())
+        };
+        let mut flushes = Vec::new();
+        for partition in in_turn.filter(is_free).take(LOGS_MAX).copied().collect::<Vec<_>>() {
+            self.wanted.remove(&partition);
+            self.last = Some(partition);
+            let job = partitions.begin_flush(&partition, cx);
+            let was_durable = partitions.view(&partition).is_some_and(|log| log.durable_end == log.log_end);
+            flushes.push(Flush { partition, job, was_durable, result: Ok(()) });
+        }
+        if !flushes.is_empty() {
+            self.in_flight = Some(cx.time.now());
+            cx.jobs.push(FlushAll(flushes));
+        }
+    }
+}
+
+/// The share of one log in a job.
+struct Flush {
     partition: PartitionId,
-    /// `None` if there was nothing to sync, or if only the owner can sync the log.
-    errand: Option<LogErrand>,
-    /// All records were durable when the errand began. Later ones wait for the next errand.
+    /// `None` if there was nothing to sync, or if only the volume's own thread can sync the log.
+    job: Option<LogJob>,
+    /// All records were durable when the job began. Later ones wait for the next job.
     was_durable: bool,
     result: Result<(), DiskError>,
 }
 
-/// Gives all records to the device first. A filesystem with a journal then commits them together, with the first sync.
-pub(super) fn run(flushes: &mut [Flush], disk: &dyn Disk) {
-    if flushes.len() > 1 {
-        flushes.iter().filter_map(|flush| flush.errand.as_ref()).for_each(LogErrand::start_write);
-    }
-    for Flush { errand, result, .. } in flushes {
-        if let Some(errand) = errand {
-            *result = errand.run(disk);
-        }
-    }
-}
+struct FlushAll(Vec<Flush>);
 
-impl Volume {
-    /// Lets an errand make all records of a log durable. [`Volume::take_finished`] tells when more of them are. Returns
-    /// false if the caller must use [`Volume::sync`] instead.
-    pub fn sync_soon(&mut self, partition: &PartitionId) -> bool {
-        let elsewhere = self.errands.wanted && self.log(partition).is_some_and(|log| !log.sync_failed);
-        if elsewhere {
-            self.flushes.wanted.insert(*partition);
-        }
-        elsewhere
+impl Task for FlushAll {
+    fn kind(&self) -> JobKind {
+        JobKind::Flush
     }
 
-    /// Time since which acknowledgements wait for the present errand.
-    pub fn flushes_since(&self) -> Option<Duration> {
-        self.flushes.in_flight
+    /// Gives all records to the device first. A filesystem with a journal then commits them together, with the first sync.
+    fn run(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {
+        if self.0.len() > 1 {
+            self.0.iter().filter_map(|flush| flush.job.as_ref()).for_each(LogJob::start_write);
+        }
+        for Flush { job, result, .. } in &mut self.0 {
+            if let Some(job) = job {
+                *result = job.run(disk);
+            }
+        }
+        Ok(())
     }
 
-    pub(super) fn begin_flushes(&mut self) {
-        let Flushes { wanted, last, in_flight } = &self.flushes;
-        if in_flight.is_some() {
-            return;
-        }
-        let is_later = |partition: &&PartitionId| Some(**partition) > *last;
-        let in_turn =
-            wanted.iter().filter(is_later).chain(wanted.iter().filter(|partition| !is_later(partition)));
-        let is_free = |partition: &&PartitionId| {
-            !self.is_reworked(partition)
-                && self.logs.get(partition).is_none_or(|entry| !entry.log.is_being_synced())
-        };
-        let mut flushes = Vec::new();
-        for partition in in_turn.filter(is_free).take(LOGS_MAX).copied().collect::<Vec<_>>() {
-            self.flushes.wanted.remove(&partition);
-            self.flushes.last = Some(partition);
-            let errand = match self.areas.get(&partition) {
-                Some(entry) => entry.area.begin_flush(self.disk.as_ref()),
-                None => self.with_log(&partition, |log, env| log.begin_flush(env)).flatten(),
-            };
-            let was_durable = self.log(&partition).is_some_and(|log| log.durable_end == log.log_end);
-            flushes.push(Flush { partition, errand, was_durable, result: Ok(()) });
-        }
-        if !flushes.is_empty() {
-            self.flushes.in_flight = Some(self.time.now);
-            self.errands.waiting.push(Work::Flush(flushes));
-        }
-    }
-
-    pub(super) fn end_flushes(&mut self, flushes: Vec<Flush>) {
-        self.flushes.in_flight = None;
-        for Flush { partition, errand, was_durable, result } in flushes {
-            let has_synced = errand.is_some() || was_durable;
-            match (errand, self.logs.get_mut(&partition), self.areas.get_mut(&partition)) {
-                (Some(errand), Some(entry), _) => entry.end_errand(errand, result.clone()),
-                (Some(errand), None, Some(entry)) => entry.end_errand(errand, result.clone()),
-                (None, ..) | (_, None, None) => {}
+    fn finish(self: Box<Self>, volume: &mut Volume, result: Result<(), DiskError>) -> Result<(), DiskError> {
+        let Volume { flushes, partitions, cx, .. } = volume;
+        flushes.in_flight = None;
+        for Flush { partition, job, was_durable, result } in self.0 {
+            let has_synced = job.is_some() || was_durable;
+            if let Some(job) = job {
+                partitions.end_job(&partition, job, result.clone(), cx);
             }
             if let Err(error @ DiskError::VolumeFailed { .. }) = &result {
-                self.note_failure(error, 0);
+                cx.failed(error);
             }
-            let Some(log) = self.log(&partition) else { continue };
+            let Some(log) = partitions.view(&partition) else { continue };
             let is_synced = result.is_ok() && !log.sync_failed && has_synced;
-            let finished = if is_synced { Finished::Synced } else { Finished::NotSynced };
-            self.errands.finished.push(finished(partition));
+            cx.jobs.report(if is_synced {
+                Finished::Synced(partition)
+            } else {
+                Finished::NotSynced(partition)
+            });
         }
+        result
     }
 }

@@ -1,6 +1,6 @@
 //! The identity of a directory, and the way in which its last run ended.
 //!
-//! The file `volume` (two slots, see `log::slots`): cluster id 16, SPU id 4, volume id 16, end of the last
+//! The file `volume` (two slots, see [`crate::slots`]): cluster id 16, SPU id 4, volume id 16, end of the last
 //! run 1 (0 = still running or crashed, 1 = clean, 2 = the device failed; 16 more while a loss of the page
 //! cache is not reported yet, 32 more while no cluster has accepted the directory), id of the mounted
 //! filesystem 8 (see [`MountIdentity`]), boot id as text. All integers are big-endian.
@@ -8,11 +8,13 @@
 //! From feature level 2 on, the byte 255 and the level (4) follow. That byte is no text, so builds that know no levels refuse
 //! the directory before they change it.
 
+use std::time::Duration;
+
 use bytes::{Buf, BufMut};
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, SpuId, VolumeId};
 
-use super::{OpenError, Volume};
+use super::OpenError;
 use crate::fs::{Disk, DiskError, MountIdentity, OpenMode};
 use crate::recovery::PARTITIONS_DIR;
 use crate::slots::SlotFile;
@@ -180,29 +182,104 @@ impl IdentityFile {
     }
 }
 
-impl Volume {
-    /// The level whose formats the files of this directory may use.
-    pub fn feature_level(&self) -> FeatureLevel {
-        self.run.feature_level
+/// The state of this run, and whether the identity file has it.
+#[derive(Debug)]
+pub(crate) struct RunRecord {
+    file: IdentityFile,
+    state: RunState,
+    /// The file has `state`. Logs are not written before that.
+    is_written: bool,
+    /// The device refused the record of its failure; the next attempt is due at this time.
+    retry_at: Duration,
+}
+
+impl RunRecord {
+    pub(super) fn begin(file: IdentityFile, state: RunState) -> Self {
+        Self { file, state, is_written: false, retry_at: Duration::ZERO }
     }
 
-    /// Notes that the cluster is at this level. From then on no build of a lower level opens the directory. Durable when
-    /// [`Volume::feature_level`] returns the level; needs no space. Ignores lower and unsupported levels.
+    pub(super) fn state(&self) -> &RunState {
+        &self.state
+    }
+
+    pub(crate) fn feature_level(&self) -> FeatureLevel {
+        self.state.feature_level
+    }
+
+    pub(crate) fn is_written(&self) -> bool {
+        self.is_written
+    }
+
+    /// Makes the next write due.
+    pub(crate) fn outdate(&mut self) {
+        self.is_written = false;
+    }
+
+    /// Writes the file, unless it is up to date.
+    pub(crate) fn write(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {
+        if !self.is_written {
+            self.file.write(disk, &self.state)?;
+            self.is_written = true;
+        }
+        Ok(())
+    }
+
+    /// Records that the device failed, so that the next run does not trust data that no sync covers. Returns true once
+    /// that is durable. Needs no space.
     ///
-    /// # Errors
-    /// The error of the disk. The volume stays at its level, and the caller tries again later.
-    pub fn raise_feature_level(&mut self, level: FeatureLevel) -> Result<(), DiskError> {
-        // Until the run is noted, the file must keep its account of the former run.
-        if level <= self.run.feature_level || !level.is_supported() || !self.run_noted || self.run.failed {
-            return Ok(());
+    /// While the device refuses, a call tries again only after `pause`. If the device never accepts, it also refuses the
+    /// record of the next run, and nothing is appended then.
+    pub(crate) fn write_failure(&mut self, disk: &dyn Disk, now: Duration, pause: Duration) -> bool {
+        if !self.state.failed || (!self.is_written && now >= self.retry_at) {
+            self.state.failed = true;
+            self.retry_at = now + pause;
+            // An error adds nothing: the device is already known to have failed.
+            self.is_written = self.file.write(disk, &self.state).is_ok();
         }
-        let raised = RunState { feature_level: level, ..self.run.clone() };
-        let written = self.identity.write(self.disk.as_ref(), &raised);
-        match &written {
-            Ok(()) => self.run = raised,
-            Err(error) => self.note_failure(error, 0),
+        self.is_written
+    }
+
+    /// Lets the next [`Self::write_failure`] try at once.
+    pub(crate) fn end_pause(&mut self) {
+        self.retry_at = Duration::ZERO;
+    }
+
+    /// Must be called once all uncertain data is rewritten or cut. A crash after that is an ordinary crash.
+    pub(crate) fn forget_failure(&mut self) {
+        (self.state.failed, self.is_written) = (false, false);
+    }
+
+    /// Notes that the controllers know of this volume. They also know of its loss, unless `is_loss_open`.
+    pub(crate) fn registered(&mut self, is_loss_open: bool) {
+        let loss_untold = self.state.loss_untold && is_loss_open;
+        if self.state.loss_untold != loss_untold || !self.state.taken {
+            (self.state.loss_untold, self.state.taken, self.is_written) = (loss_untold, true, false);
         }
-        written
+    }
+
+    /// Lets the next start rely on the page cache of this mount.
+    pub(crate) fn trust_page_cache(&mut self, mount: MountIdentity) {
+        (self.state.mount, self.is_written) = (mount, false);
+    }
+
+    pub(crate) fn raise_feature_level(
+        &mut self,
+        disk: &dyn Disk,
+        level: FeatureLevel,
+    ) -> Result<(), DiskError> {
+        // Until the run is recorded, the file must keep its account of the former run.
+        if level > self.state.feature_level && level.is_supported() && self.is_written && !self.state.failed {
+            let raised = RunState { feature_level: level, ..self.state.clone() };
+            self.file.write(disk, &raised)?;
+            self.state = raised;
+        }
+        Ok(())
+    }
+
+    /// Records the end of the run.
+    pub(crate) fn end(&mut self, disk: &dyn Disk, clean: bool, failed: bool) -> Result<(), DiskError> {
+        (self.state.clean, self.state.failed) = (clean, failed);
+        self.file.write(disk, &self.state)
     }
 }
 
@@ -223,7 +300,7 @@ mod tests {
     fn a_raised_level_survives_a_restart_and_keeps_builds_without_levels_out() {
         let disk = MemoryDisk::new(MemoryDiskSettings::plain(1 << 20));
         let (mut volume, _) = opened(&disk);
-        volume.run.taken = true;
+        volume.cx.run.state.taken = true;
         assert!(std::str::from_utf8(&payload(&disk)[BOOT_ID_AT..]).is_ok());
         volume.raise_feature_level(FeatureLevel::NEWEST).expect("written");
         volume.raise_feature_level(FeatureLevel::FIRST).expect("ignored");
@@ -237,7 +314,8 @@ mod tests {
         let disk = MemoryDisk::new(MemoryDiskSettings::plain(1 << 20));
         let (mut volume, _) = opened(&disk);
         let feature_level = FeatureLevel::from_wire(FeatureLevel::NEWEST.to_wire() + 1);
-        volume.identity.write(&disk, &RunState { feature_level, ..volume.run.clone() }).expect("written");
+        let run = &mut volume.cx.run;
+        run.file.write(&disk, &RunState { feature_level, ..run.state.clone() }).expect("written");
         drop(volume);
         let refused = read_identity(&disk).expect_err("too new");
         assert!(

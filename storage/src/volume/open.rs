@@ -1,34 +1,57 @@
-//! Opening a volume: lock, identity, logs, space. Needs no space if the directory was opened before.
+//! Opens, rebuilds and closes a volume. None of this needs space if the directory was opened before.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::feature::FeatureLevel;
-use plimsoll_proto::ids::PartitionId;
 
-use super::ahead::Ahead;
-use super::areas::{Areas, open_if_area};
-use super::clock_note::ClockNote;
-use super::committed::Committed;
-use super::errands::Errands;
-use super::identity::{IdentityFile, RunState, begun_volume};
-use super::page_cache::PageCache;
-use super::runs::Runs;
-use super::set_aside::KeptRecords;
+use super::accounts::{Found, SpaceAccounts, Totals, Usage, capacity_bytes};
+use super::clock_file::ClockFile;
+use super::context::Context;
+use super::high_watermarks::HighWatermarkFile;
+use super::identity::{IdentityFile, RunRecord, RunState, begun_volume};
+use super::jobs::JobQueue;
+use super::kept::KeptFiles;
+use super::logs::page_cache::PageCache;
+use super::logs::pool::SegmentPool;
+use super::logs::{Detached, Logs, usage_of};
+use super::partitions::Partitions;
+use super::recover::{AllRecovered, recover_all};
+use super::registrations::Registrations;
+use super::retention::Retention;
+use super::time::Time;
 use super::unread::Unread;
-use super::{
-    Accounts, DamagedRange, OpenError, OpenReport, TailCut, Time, Volume, VolumeIdentity, VolumeSettings,
-};
-use crate::fs::{Disk, DiskError, LockGuard, SharedDisk, over_bad_blocks, with_late_renames};
-use crate::log::{Aside, Env, PartitionLog, ReadBuffers, TIME_UNKNOWN};
-use crate::recovery::{PARTITIONS_DIR, open_log};
-use crate::segment::{ReadHandles, recover_ahead};
-use crate::space::ledger::default_reserve_bytes;
-use crate::space::{OwnUse, PhysicalReserve, RunningReclaim, Sensor, SensorSettings, SpaceLedger};
+use super::{OpenError, OpenReport, Volume, VolumeIdentity, VolumeSettings};
+use crate::fs::{Disk, DiskError, LockGuard, SharedDisk, over_bad_blocks, unless_full, with_late_renames};
+use crate::log::{PartitionLog, TIME_UNKNOWN};
+use crate::recovery::PARTITIONS_DIR;
+use crate::segment::recover_ahead;
+use crate::space::{Canary, PhysicalReserve, Repeat, canary};
 
 /// A process that uses the directory holds a lock on this file.
 pub const LOCK_FILE: &str = "lock";
+/// The trial write of a rebuild.
+const TRIAL: Repeat = Repeat::Allocate { bytes: 64 * 1024 };
+
+/// Reason why a failed volume stays failed. The volume is unchanged, and the caller may try again later.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RebuildError {
+    /// The directory no longer exists, or its disk does not report its space.
+    #[error("the data directory is missing: {0}")]
+    Gone(DiskError),
+    /// The device refuses the note that it failed. Without the note, a later crash would look as if nothing
+    /// had been lost.
+    #[error("the disk can't store the information that it failed")]
+    NotNoted,
+    /// The trial write failed.
+    #[error("a test write failed: {0}")]
+    Trial(DiskError),
+    /// The directory can't be opened.
+    #[error(transparent)]
+    Open(#[from] OpenError),
+}
 
 impl Volume {
     /// Opens a data directory and recovers all its logs. A fresh directory becomes a volume.
@@ -46,146 +69,202 @@ impl Volume {
         wall_ms: impl Into<Option<u64>>,
     ) -> Result<(Self, OpenReport), OpenError> {
         let disk = with_late_renames(over_bad_blocks(disk));
-        let directory = disk.label();
-        let failed = |error| OpenError::Disk { directory: directory.clone(), error };
-        let lock = disk.lock(LOCK_FILE).map_err(|error| match error {
-            DiskError::Locked => OpenError::Locked { directory: directory.clone() },
-            other => failed(other),
-        })?;
-        Self::open_locked(disk, lock.into(), settings, (0, 0), now, wall_ms.into())
+        let lock = lock(disk.as_ref())?;
+        Self::open_locked((disk, lock.into()), settings, Totals::default(), now, wall_ms.into())
     }
 
-    /// Opens a directory that this process has locked. `counted` holds the bytes that this process committed
-    /// and wrote before.
-    pub(super) fn open_locked(
-        disk: SharedDisk,
-        lock: Arc<dyn LockGuard>,
+    fn open_locked(
+        (disk, lock): (SharedDisk, Arc<dyn LockGuard>),
         settings: VolumeSettings,
-        counted: (u64, u64),
+        totals: Totals,
         now: Duration,
         wall_ms: Option<u64>,
     ) -> Result<(Self, OpenReport), OpenError> {
         let directory = disk.label();
         let failed = |error| OpenError::Disk { directory: directory.clone(), error };
         let mut report = OpenReport::default();
-        let (identity, before) = own_identity(&disk, &settings, &mut report)?;
-        let clock_note = ClockNote::open(disk.as_ref()).map_err(failed)?;
-        let runs = Runs::open(disk.as_ref()).map_err(failed)?;
+        let (file, before) = own_identity(&disk, &settings, &mut report)?;
+        let clock = ClockFile::open(disk.as_ref()).map_err(failed)?;
+        let registrations = Registrations::open(disk.as_ref()).map_err(failed)?;
         let was_killed = !report.clean && !report.page_cache_lost;
-        let ahead = Ahead::after(recover_ahead(disk.as_ref(), was_killed).map_err(failed)?);
-        let kept = KeptRecords::open(disk.as_ref()).map_err(failed)?;
-        let aside = Aside::open(disk.as_ref()).map_err(failed)?;
-        let sample = disk.space().map_err(failed)?;
-        let capacity_bytes =
-            settings.byte_limit.map_or(sample.total_bytes, |limit| limit.min(sample.total_bytes));
-        let mut handles = ReadHandles::new(settings.read_handles_max);
-        let mut env = Env {
-            disk: disk.as_ref(),
-            handles: &mut handles,
-            buffers: &mut ReadBuffers::default(),
-            spares: None,
+        let pool = SegmentPool::after(recover_ahead(disk.as_ref(), was_killed).map_err(failed)?);
+        let kept = KeptFiles::open(disk.as_ref()).map_err(failed)?;
+        let (recovered, is_recorded) =
+            recover(disk.as_ref(), &settings, (now, wall_ms), &mut report).map_err(failed)?;
+        let found = Found {
+            usage: usage(&recovered),
+            logs: recovered.logs.len(),
+            damaged_bytes: kept.damaged_bytes(),
+            reserve: PhysicalReserve::open(disk.as_ref()).map_err(failed)?,
+        };
+        let space = SpaceAccounts::open(
+            disk.as_ref(),
+            &settings,
+            (found, disk.space().map_err(failed)?),
+            totals,
             now,
-            wall_ms: wall_ms.unwrap_or(TIME_UNKNOWN),
-            capacity_bytes,
-            extra_max: 0,
-            ahead: None,
-            removals: None,
-        };
-        let mut areas = Areas::new();
-        let mut logs = open_logs(&mut env, &settings, &mut areas, &mut report).map_err(failed)?;
-        // The old boot id stays in force until every checkpoint contains the findings of this boot.
-        let rewritten = !report.page_cache_lost || rewrite_checkpoints(&mut env, &mut logs);
-        let reserve_bytes = settings.reserve_bytes.unwrap_or_else(|| default_reserve_bytes(capacity_bytes));
-        let reserve = PhysicalReserve::open(disk.as_ref()).map_err(failed)?;
-        let accounts = Accounts {
-            used_bytes: logs.values().map(PartitionLog::disk_bytes).sum::<u64>()
-                + areas.values().map(|entry| entry.area.disk_bytes()).sum::<u64>(),
-            preallocated_bytes: logs.values().map(PartitionLog::preallocated).sum(),
-            written_total: counted.1,
-        };
-        let own = OwnUse {
-            used: accounts.used_bytes + reserve.bytes() + aside.bytes(),
-            preallocated_unused: accounts.preallocated_bytes,
-            written_total: counted.1,
-            active_replicas: u64::try_from(logs.len()).unwrap_or(u64::MAX),
-            reserves: disk.reserves(),
-            reserve_bytes,
-        };
-        let sample = disk.space().map_err(failed)?;
-        let sensing = SensorSettings { marks: settings.marks, byte_limit: settings.byte_limit };
-        let sensor = Sensor::open(sensing, sample, own, now)
-            .map_err(|invalid| OpenError::Marks { directory: directory.clone(), invalid })?;
-        if report.device_failed {
-            logs.values_mut().for_each(PartitionLog::distrust);
-        }
+        )
+        .map_err(|invalid| OpenError::Marks { directory: directory.clone(), invalid })?;
         let unread = Unread::of(&report);
-        let failed = logs.values().any(PartitionLog::is_distrusted)
-            || areas.values().any(|entry| entry.area.is_distrusted())
-            || unread.is_distrusted();
-        let loss_untold = report.loss_untold;
-        // With the old boot id, the next start still knows that the page cache of the unread logs was lost.
-        let mount = if unread.lost_page_cache() { before.mount.clone() } else { disk.mount_identity() };
-        let run = RunState { clean: false, failed, loss_untold, mount, ..before };
+        let run = RunRecord::begin(file, new_run(before, disk.as_ref(), (&recovered, &unread), &report));
+        let logs = Logs::new(settings.read_handles_max, pool);
         let mut volume = Self {
-            ledger: SpaceLedger::new(reserve_bytes).after(counted.0),
-            clock_note,
-            committed: Committed::open(disk.as_ref()),
-            runs,
-            disk,
-            identity,
-            run,
-            run_noted: false,
-            failure_note_at: Duration::ZERO,
-            logs: BTreeMap::new(),
-            areas,
-            unread,
-            deleting: BTreeMap::new(),
-            handles,
-            buffers: ReadBuffers::default(),
-            open_logs: 0,
-            sensor,
-            reserve,
-            accounts,
-            committed_at_sample: counted.0,
-            meter: Arc::default(),
-            running_reclaim: RunningReclaim::default(),
-            reclaim_wanted: None,
-            reclaim_missing_bytes: 0,
-            retention: super::limits::Backlog::default(),
-            giving_back: Vec::new(),
-            unclassified: false,
-            time: Time { now, steady: None, retention_at: now },
-            uses: 0,
-            events: Vec::new(),
-            errands: Errands::default(),
-            ahead,
-            kept,
-            aside,
-            page_cache: PageCache::after(counted.1),
+            partitions: Partitions {
+                logs,
+                stores: Default::default(),
+                unread,
+                deletions: Default::default(),
+            },
+            creations: Default::default(),
             flushes: Default::default(),
-            creating: Default::default(),
             cold_reads: Default::default(),
-            settings,
+            retention: Retention::new(now),
+            give_back: Default::default(),
+            page_cache: PageCache::after(space.written_total()),
+            high_watermarks: HighWatermarkFile::open(disk.as_ref()),
+            registrations,
+            clock,
             lock,
+            cx: Context {
+                disk,
+                settings,
+                time: Time::at(now),
+                space,
+                run,
+                kept,
+                jobs: JobQueue::new(),
+                events: Vec::new(),
+                requests: VecDeque::new(),
+            },
         };
-        for (partition, log) in logs {
-            volume.insert(partition, log, false);
-        }
-        volume.partitions().iter().for_each(|partition| volume.restore_high_watermark(partition));
-        if let Some(wall_ms) = wall_ms {
-            volume.synchronise(now, wall_ms);
-        }
-        volume.refresh_ledger();
-        for (_, error) in &report.failed {
-            // If the device fails to read, the volume is Failed from the start. It still serves all data that
-            // can be read.
-            volume.note_failure(error, 0);
-        }
-        if rewritten {
-            volume.note_run();
-        }
+        volume.adopt(recovered, wall_ms);
+        volume.call(|Self { cx, .. }| {
+            // If the device fails to read, the volume is Failed from the start. It still serves all data that can be read.
+            report.failed.iter().for_each(|(_, error)| cx.failed(error));
+            if is_recorded {
+                cx.record_run();
+            }
+        });
         Ok((volume, report))
     }
+
+    fn adopt(&mut self, recovered: AllRecovered, wall_ms: Option<u64>) {
+        let Self { partitions, cx, high_watermarks, .. } = self;
+        recovered.logs.into_iter().for_each(|(id, log)| partitions.logs.insert(id, log, cx));
+        recovered
+            .stores
+            .into_iter()
+            .for_each(|(id, store)| partitions.stores.insert(id, store, Duration::ZERO));
+        partitions.ids().iter().for_each(|partition| high_watermarks.restore(partition, partitions));
+        if let Some(wall_ms) = wall_ms {
+            self.synchronise(self.cx.time.now(), wall_ms);
+        }
+    }
+
+    /// Brings a failed volume back within the running process, just as a restart would. Blocks like [`Volume::open`].
+    ///
+    /// A failed sync is final for the data that was written, but the device may still work. The volume first records the
+    /// failure on the device itself, then syncs a trial write and reads it back. If both succeed, it opens the directory
+    /// again as after a power loss: data that no sync covers no longer counts.
+    ///
+    /// The logs then have default settings, and retention ignores them until [`Volume::configure`]. `loss_untold` in the
+    /// report means that no replica of this volume may be trusted to hold the records that it acknowledged. Call this only
+    /// after the cluster has committed that the volume failed, so that nobody relies on its replicas. No job may be in flight.
+    ///
+    /// # Errors
+    /// [`RebuildError`]: the volume stays failed. Even after `Ok` the volume may be failed again, if a log
+    /// can't be read.
+    ///
+    /// # Panics
+    /// If the volume has not failed.
+    pub fn rebuild(
+        &mut self,
+        now: Duration,
+        wall_ms: impl Into<Option<u64>>,
+    ) -> Result<OpenReport, RebuildError> {
+        let Context { disk, settings, time, space, run, events, .. } = &mut self.cx;
+        assert_eq!(space.level(), DiskLevel::Failed, "only a failed volume is rebuilt");
+        time.set_now(now);
+        disk.space().map_err(RebuildError::Gone)?;
+        run.end_pause();
+        if !run.write_failure(disk.as_ref(), now, settings.checkpoint_interval) {
+            return Err(RebuildError::NotNoted);
+        }
+        canary::run(disk.as_ref(), Canary { attempt: 0, repeat: TRIAL }).map_err(RebuildError::Trial)?;
+        let locked = (Arc::clone(disk), Arc::clone(&self.lock));
+        let (mut fresh, report) =
+            Self::open_locked(locked, settings.clone(), space.totals(), now, wall_ms.into())?;
+        fresh.cx.events.splice(..0, events.drain(..));
+        *self = fresh;
+        Ok(report)
+    }
+
+    /// Syncs and checkpoints everything, and marks the run as ended in order. Needs space only if a new
+    /// segment still waits for its name. The mark is left out if the page cache was lost and some logs could not
+    /// be checked for that.
+    ///
+    /// # Errors
+    /// The first failure. The run is not marked then, and the next open recovers as after a crash.
+    pub fn close(mut self, wall_ms: u64) -> Result<(), DiskError> {
+        let Self { partitions: Partitions { logs, stores, unread, .. }, cx, .. } = &mut self;
+        cx.time.set(cx.time.now(), wall_ms);
+        for partition in logs.iter().map(|(partition, _)| *partition).collect::<Vec<_>>() {
+            logs.change(&partition, cx, "close", |log, env| {
+                // Cutting zeroes the rest of the last block. Where a copy shares that block (XFS), this needs a new block.
+                unless_full(log.give_back(env))?;
+                log.sync(env)?;
+                if log.is_changed() { log.checkpoint(env) } else { Ok(()) }
+            })?;
+        }
+        stores.close(cx)?;
+        cx.run.end(cx.disk.as_ref(), !unread.lost_page_cache(), unread.is_distrusted())
+    }
+}
+
+fn lock(disk: &dyn Disk) -> Result<Box<dyn LockGuard>, OpenError> {
+    disk.lock(LOCK_FILE).map_err(|error| match error {
+        DiskError::Locked => OpenError::Locked { directory: disk.label() },
+        error => OpenError::Disk { directory: disk.label(), error },
+    })
+}
+
+/// Opens all partitions. Also returns whether every checkpoint contains the findings of this boot. Until then the old boot id
+/// stays in force.
+fn recover(
+    disk: &dyn Disk,
+    settings: &VolumeSettings,
+    (now, wall_ms): (Duration, Option<u64>),
+    report: &mut OpenReport,
+) -> Result<(AllRecovered, bool), DiskError> {
+    let capacity_bytes = capacity_bytes(settings, &disk.space()?);
+    Detached { now, wall_ms: wall_ms.unwrap_or(TIME_UNKNOWN), capacity_bytes }.without_removals(disk, |env| {
+        let mut recovered = recover_all(env, settings.producers_max, report)?;
+        let is_recorded =
+            !report.page_cache_lost || recovered.logs.values_mut().all(|log| log.checkpoint(env).is_ok());
+        if report.device_failed {
+            recovered.logs.values_mut().for_each(PartitionLog::distrust);
+        }
+        Ok((recovered, is_recorded))
+    })
+}
+
+fn usage(recovered: &AllRecovered) -> Usage {
+    let of_stores = recovered.stores.values().map(|store| Usage::written(store.disk_bytes()));
+    recovered.logs.values().map(usage_of).chain(of_stores).fold(Usage::NONE, |sum, one| sum + one)
+}
+
+fn new_run(
+    before: RunState,
+    disk: &dyn Disk,
+    (recovered, unread): (&AllRecovered, &Unread),
+    report: &OpenReport,
+) -> RunState {
+    let failed = recovered.logs.values().any(PartitionLog::is_distrusted)
+        || recovered.stores.values().any(|store| store.is_distrusted())
+        || unread.is_distrusted();
+    // With the old boot id, the next start still knows that the page cache of the unread logs was lost.
+    let mount = if unread.lost_page_cache() { before.mount.clone() } else { disk.mount_identity() };
+    RunState { clean: false, failed, loss_untold: report.loss_untold, mount, ..before }
 }
 
 /// Reads the identity of the directory and checks it against the settings. A fresh directory gets its
@@ -259,10 +338,7 @@ pub fn replace_volume(disk: &dyn Disk, identity: VolumeIdentity) -> Result<(), O
     let directory = disk.label();
     let failed = |error| OpenError::Disk { directory: directory.clone(), error };
     // Another process may be creating a volume here.
-    let _lock = disk.lock(LOCK_FILE).map_err(|error| match error {
-        DiskError::Locked => OpenError::Locked { directory: directory.clone() },
-        other => failed(other),
-    })?;
+    let _lock = lock(disk)?;
     let (mut file, found) = IdentityFile::open(disk)?;
     if let Some(RunState { identity: found, .. }) = found {
         return Err(OpenError::ForeignIdentity {
@@ -274,60 +350,4 @@ pub fn replace_volume(disk: &dyn Disk, identity: VolumeIdentity) -> Result<(), O
     }
     make(disk, &mut file, identity, true).map_err(failed)?;
     Ok(())
-}
-
-fn open_logs(
-    env: &mut Env<'_>,
-    settings: &VolumeSettings,
-    areas: &mut Areas,
-    report: &mut OpenReport,
-) -> Result<BTreeMap<PartitionId, PartitionLog>, DiskError> {
-    let mut logs = BTreeMap::new();
-    for entry in env.disk.list(PARTITIONS_DIR)? {
-        let Some(partition) = entry.name.parse::<PartitionId>().ok().filter(|_| entry.is_dir) else {
-            report.unknown_entries += 1;
-            continue;
-        };
-        if let Some(log) = open_one(env, partition, settings.producers_max, areas, report) {
-            logs.insert(partition, log);
-        }
-    }
-    Ok(logs)
-}
-
-/// Opens one log, or adds an offsets area to `areas`. The findings and errors are added to the report.
-pub(super) fn open_one(
-    env: &mut Env<'_>,
-    partition: PartitionId,
-    producers_max: usize,
-    areas: &mut Areas,
-    report: &mut OpenReport,
-) -> Option<PartitionLog> {
-    if open_if_area(env.disk, partition, areas, report).is_some() {
-        return None;
-    }
-    match open_log(env, partition, producers_max, report.page_cache_lost) {
-        Ok(None) => None,
-        Ok(Some(opened)) => {
-            report.unknown_entries += opened.unknown_entries;
-            let log_end = opened.log.log_end();
-            if opened.cut_bytes > 0 {
-                report.cut.push(TailCut { partition, log_end, bytes: opened.cut_bytes });
-            }
-            if opened.lost_end {
-                report.lost_ends.push(partition);
-            }
-            let ranges = opened.damaged.into_iter();
-            report.damaged.extend(ranges.map(|(from, to)| DamagedRange { partition, from, to }));
-            Some(opened.log)
-        }
-        Err(error) => {
-            report.failed.push((partition, error));
-            None
-        }
-    }
-}
-
-fn rewrite_checkpoints(env: &mut Env<'_>, logs: &mut BTreeMap<PartitionId, PartitionLog>) -> bool {
-    logs.values_mut().map(|log| log.checkpoint(env)).all(|result| result.is_ok())
 }

@@ -15,7 +15,7 @@ use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::fs::{Disk, OpenMode};
 use plimsoll_storage::log::{AppendError, Appended, LogSettings};
 use plimsoll_storage::space::{Observation, Shortage};
-use plimsoll_storage::volume::{OpenReport, ReplicaGuards, Volume, VolumeSettings};
+use plimsoll_storage::volume::{Driver, OpenReport, ReplicaGuards, VolumeSettings};
 
 pub(crate) const WALL_MS: u64 = 1_700_000_000_000;
 
@@ -47,7 +47,7 @@ pub(crate) struct Life {
     path: PathBuf,
     /// A second handle on the same filesystem, for samples and the other writer.
     pub(crate) outside: RealDisk,
-    pub(crate) volume: Volume,
+    pub(crate) volume: Driver,
     pub(crate) opened: OpenReport,
     pub(crate) now: Duration,
     /// Numbers of the values that were acknowledged, by partition and offset.
@@ -253,10 +253,10 @@ impl Life {
     }
 }
 
-fn open(path: &Path, now: Duration) -> (Volume, OpenReport) {
+fn open(path: &Path, now: Duration) -> (Driver, OpenReport) {
     let disk = RealDisk::open(path).unwrap();
     let settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(3), VolumeId([2; 16]));
-    let (volume, opened) = Volume::open(Arc::new(disk), settings, now, WALL_MS).unwrap();
+    let (volume, opened) = Driver::open(Arc::new(disk), settings, now, WALL_MS).unwrap();
     assert!(opened.failed.is_empty() && opened.damaged.is_empty(), "{opened:?}");
     (volume, opened)
 }

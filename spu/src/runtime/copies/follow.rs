@@ -7,7 +7,7 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, SpuId};
 use plimsoll_proto::v1::{self, Reason, replica_batches};
 use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{AppendError, Copied, LogView};
-use plimsoll_storage::volume::{Backlog, Rework};
+use plimsoll_storage::volume::{Backlog, LogChange};
 
 use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, StopReason};
 use crate::runtime::replica::{Role, epoch_lookup};
@@ -58,8 +58,8 @@ impl Worker {
             // More records would keep the durable end behind the leader's high watermark.
             let awaits_sync = replica.complete_at.is_some();
             let log = self.followed_log(partition)?;
-            let is_reworked = self.volume.is_reworked(partition);
-            let trim = follower.trim.filter(|request| request.to() > log.log_start && !is_reworked);
+            let is_lent = self.volume.is_lent(partition);
+            let trim = follower.trim.filter(|request| request.to() > log.log_start && !is_lent);
             let is_full = replica.paused_until > now || self.waits_for_trim(trim);
             let area = self.volume.offsets_room(partition).map(|room| room.size);
             Some(v1::ReplicaPosition {
@@ -72,7 +72,7 @@ impl Worker {
                 durable_end: log.durable_end.get(),
                 last_epoch: self.last_record_epoch(partition, &log).map_or(0, |epoch| epoch.0),
                 level,
-                paused: is_full || awaits_sync || is_reworked,
+                paused: is_full || awaits_sync || is_lent,
                 incomplete: log.damaged,
                 has_more: follower.has_more,
                 trim_to: trim.map_or(0, |request| request.to().get()),
@@ -114,7 +114,7 @@ impl Worker {
         let Role::Follows(follower) = &mut replica.role else { return };
         if follower.leader != leader
             || follower.epoch.0 != answer.leader_epoch
-            || self.volume.is_reworked(partition)
+            || self.volume.is_lent(partition)
         {
             return;
         }
@@ -156,7 +156,7 @@ impl Worker {
         if batches && self.volume.is_offsets_area(partition) {
             // An offsets area is a ring. First trim it as the leader did, so that the new records fit.
             self.follow_ends(partition, high_watermark, log_start);
-            if self.volume.is_reworked(partition) {
+            if self.volume.is_lent(partition) {
                 return;
             }
         }
@@ -176,7 +176,7 @@ impl Worker {
             }
             other => !self.take_step(partition, other),
         });
-        if continues && !has_failed && !self.volume.is_reworked(partition) {
+        if continues && !has_failed && !self.volume.is_lent(partition) {
             self.follow_ends(partition, high_watermark, log_start);
             self.compare_with_committed(partition, committed_max);
         }
@@ -275,7 +275,7 @@ impl Worker {
         let left = self.volume.log(partition).filter(|log| log.durable_end < log.log_end);
         let Some(log) = left.filter(|_| counts && !self.disk.failed) else { return high_watermark };
         if log.durable_end < high_watermark && self.volume.is_offsets_area(partition) {
-            if !self.volume.rework_soon(partition, Rework::Sync) {
+            if !self.volume.change_soon(partition, LogChange::Sync) {
                 self.sync(partition);
                 return high_watermark;
             }
@@ -285,32 +285,32 @@ impl Worker {
         self.volume.log(partition).map_or(Offset::ZERO, |log| log.durable_end).min(high_watermark)
     }
 
-    /// Does a rework, or lets an errand begin it.
-    pub(super) fn rework(&mut self, partition: &PartitionId, rework: Rework) -> Result<(), DiskError> {
+    /// Does an exclusive job, or lets a job begin it.
+    pub(super) fn change(&mut self, partition: &PartitionId, change: LogChange) -> Result<(), DiskError> {
         let log_end = self.volume.log(partition).map(|log| log.log_end);
-        if self.volume.rework_soon(partition, rework) {
-            let keeps_end = matches!(rework, Rework::Trim(to) if Some(to) <= log_end);
+        if self.volume.change_soon(partition, change) {
+            let keeps_end = matches!(change, LogChange::Trim(to) if Some(to) <= log_end);
             self.replicas.entry(*partition).and_modify(|replica| replica.is_end_unknown = !keeps_end);
             return Ok(());
         }
-        match rework {
-            Rework::Truncate(to) => self.volume.truncate_tail(partition, to),
-            Rework::SetAside(to) => self.volume.set_aside(partition, to),
-            Rework::Trim(to) => self.volume.trim_head(partition, to).map(drop),
-            Rework::Skip(to) => self.volume.skip(partition, to),
-            Rework::Sync => self.volume.sync(partition).map(drop),
+        match change {
+            LogChange::Truncate(to) => self.volume.truncate_tail(partition, to),
+            LogChange::SetAside(to) => self.volume.set_aside(partition, to),
+            LogChange::Trim(to) => self.volume.trim_head(partition, to).map(drop),
+            LogChange::Skip(to) => self.volume.skip(partition, to),
+            LogChange::Sync => self.volume.sync(partition).map(drop),
         }
     }
 
-    /// Takes the result of an errand that has changed a log.
-    pub(in crate::runtime) fn on_reworked(
+    /// Takes the result of a job that has changed a log.
+    pub(in crate::runtime) fn on_changed(
         &mut self,
         partition: &PartitionId,
         result: Result<(), AppendError>,
     ) {
         self.disk.reported_at = None;
         if let Some(replica) = self.replicas.get_mut(partition) {
-            replica.is_end_unknown &= self.volume.is_reworked(partition);
+            replica.is_end_unknown &= self.volume.is_lent(partition);
         }
         if self.is_mending(partition) {
             self.on_mended(result);
@@ -334,7 +334,7 @@ impl Worker {
                 tracing::debug!(%partition, %to, "the replica truncates its log");
                 self.tell(partition, "the replica removed records that its leader does not have");
                 self.disk.reported_at = None;
-                self.rework(partition, Rework::Truncate(to))
+                self.change(partition, LogChange::Truncate(to))
             }
             FollowerStep::SetAside(to) => self.set_aside(partition, to),
             FollowerStep::Restart(at) => {
@@ -343,11 +343,11 @@ impl Worker {
                     partition,
                     "the replica restarts its log at the first offset that the leader still has",
                 );
-                self.rework(partition, Rework::Trim(at))
+                self.change(partition, LogChange::Trim(at))
             }
             FollowerStep::Skip(to) => {
                 self.tell(partition, "the replica skipped records that no replica has");
-                let skipped = self.rework(partition, Rework::Skip(to));
+                let skipped = self.change(partition, LogChange::Skip(to));
                 self.note_damage(*partition, false);
                 skipped
             }
@@ -356,7 +356,7 @@ impl Worker {
                 self.volume.keep_high_watermark(partition);
                 Ok(())
             }
-            FollowerStep::TrimHead(to) => self.rework(partition, Rework::Trim(to)),
+            FollowerStep::TrimHead(to) => self.change(partition, LogChange::Trim(to)),
             FollowerStep::Stop(reason) => {
                 if let Some(replica) = self.replicas.get_mut(partition) {
                     replica.stopped_at = now;

@@ -203,21 +203,22 @@ impl Worker {
         reply: oneshot::Sender<()>,
     ) {
         let (partition, now) = (&lacking.partition, self.now());
-        // The next result of a rework must be that of this repair.
-        self.volume.finish_rework(partition);
-        self.finish_errands();
+        // The next result of an exclusive job must be that of this repair.
+        self.volume.take_back(partition);
+        self.finish_jobs();
         if let Some(leader) = self.leader(partition) {
             leader.on_gap(None);
         }
         let (pause, stop) = match found {
             Found::Batches(copied) => {
                 let bytes = copied.batches.len();
-                if self.copies.repairs.under_way.is_none() && self.volume.mend_soon(partition, copied.clone())
+                if self.copies.repairs.under_way.is_none()
+                    && self.volume.repair_soon(partition, copied.clone())
                 {
                     self.copies.repairs.under_way = Some(Mending { lacking, bytes, reply });
                     return;
                 }
-                let mended = self.volume.mend(partition, copied, now).map(drop);
+                let mended = self.volume.repair(partition, copied, now).map(drop);
                 self.mended(&lacking, bytes, mended)
             }
             Found::Trimmed(to) => match self.volume.trim_head(partition, to) {
@@ -238,7 +239,7 @@ impl Worker {
         self.copies.repairs.under_way.as_ref().is_some_and(|mending| mending.lacking.partition == *partition)
     }
 
-    /// Takes the result of the errand that wrote records from another copy.
+    /// Takes the result of the job that wrote records from another copy.
     pub(in crate::runtime) fn on_mended(&mut self, result: Result<(), AppendError>) {
         let Some(Mending { lacking, bytes, reply }) = self.copies.repairs.under_way.take() else { return };
         let (pause, stop) = self.mended(&lacking, bytes, result);
@@ -360,7 +361,7 @@ impl Worker {
         from: Offset,
         bytes_max: usize,
     ) -> Result<v1::ReadCopyResponse, ErrorDetail> {
-        self.volume.finish_rework(partition);
+        self.volume.take_back(partition);
         let Some(log) = self.volume.log(partition) else {
             let is_unread = self.volume.is_unread(partition);
             let me = self.shared.spu;

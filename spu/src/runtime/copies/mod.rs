@@ -51,7 +51,7 @@ pub(in crate::runtime) struct Doubts {
 /// Replicas that lack records below their log end, and their repair.
 pub(in crate::runtime) struct Repairs {
     pub(in crate::runtime) damaged: BTreeMap<PartitionId, Damage>,
-    /// The records that an errand is writing.
+    /// The records that a job is writing.
     pub(in crate::runtime) under_way: Option<Mending>,
     /// Bytes fetched from other copies.
     pub(in crate::runtime) mended_bytes: u64,

@@ -14,7 +14,7 @@ use plimsoll_storage::scrub::{
     NewIndexes, Scrubbed, SegmentScrub, SegmentToScrub, SmallFiles, Suspected, preload_small_files,
 };
 use plimsoll_storage::volume::DamagedRange;
-use plimsoll_storage::volume::Rework;
+use plimsoll_storage::volume::LogChange;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::runtime::copies::scrubbed::{Finding, Scrubs};
@@ -318,9 +318,7 @@ impl Worker {
 
     fn scrub_ended(&mut self) {
         let now_ms = self.cluster_ms();
-        if let Err(error) = self.volume.scrub_ended(now_ms) {
-            self.report_disk_error("the node can't store the end of a scrub", &error);
-        }
+        self.volume.scrub_ended(now_ms);
     }
 
     /// Checks the small files of a log, and repairs them. In an offsets area, a leader replaces bad batches
@@ -346,7 +344,7 @@ impl Worker {
         }
         self.copies.doubts.cache_lost.insert(*partition);
         self.replicas.entry(*partition).and_modify(|replica| replica.complete_at = None);
-        if let Err(error) = self.rework(partition, Rework::Truncate(bad)) {
+        if let Err(error) = self.change(partition, LogChange::Truncate(bad)) {
             self.report_disk_error("the node can't remove damaged offsets", &error);
         }
     }

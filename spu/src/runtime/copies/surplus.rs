@@ -7,7 +7,7 @@ use plimsoll_proto::ids::{Offset, PartitionId};
 use plimsoll_proto::v1;
 use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{LogView, SetAside};
-use plimsoll_storage::volume::Rework;
+use plimsoll_storage::volume::LogChange;
 
 use super::follow::{FULL_PAUSE, REFUSED_PAUSE};
 use crate::replica::{FollowerStep, OwnLog};
@@ -54,15 +54,14 @@ impl Worker {
 
     pub(super) fn set_aside(&mut self, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
         self.disk.reported_at = None;
-        let done = self.rework(partition, Rework::SetAside(to));
+        let done = self.change(partition, LogChange::SetAside(to));
         self.check_surplus(partition);
         done
     }
 
     /// Looks at the result of an attempt to set records aside, if there was one.
     pub(super) fn check_surplus(&mut self, partition: &PartitionId) {
-        let (now, log) =
-            (self.now(), self.volume.log(partition).filter(|_| !self.volume.is_reworked(partition)));
+        let (now, log) = (self.now(), self.volume.log(partition).filter(|_| !self.volume.is_lent(partition)));
         let Some((log, replica)) = log.zip(self.replicas.get_mut(partition)) else { return };
         let Role::Follows(follower) = &mut replica.role else { return };
         let what = if follower.surplus_from.take_if(|from| log.log_end <= *from).is_some() {

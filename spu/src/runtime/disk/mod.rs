@@ -9,7 +9,7 @@
 //! The storage crate decides about levels; see `plimsoll_storage::space`.
 
 pub(in crate::runtime) mod byte_limit;
-pub(in crate::runtime) mod errands;
+pub(in crate::runtime) mod jobs;
 pub(in crate::runtime) mod levels;
 pub(in crate::runtime) mod missing;
 pub(in crate::runtime) mod orders;
@@ -24,7 +24,7 @@ use std::time::Duration;
 use plimsoll_proto::v1;
 use tokio::sync::watch;
 
-use self::errands::Errands;
+use self::jobs::BackgroundJobs;
 use self::levels::LevelLog;
 use self::rebuild::Rebuilding;
 
@@ -45,5 +45,5 @@ pub(in crate::runtime) struct DiskWatch {
     /// Time at which the page cache was last told to forget old records.
     pub(in crate::runtime) forgot_at: Option<Duration>,
     pub(in crate::runtime) rebuilding: Rebuilding,
-    pub(in crate::runtime) errands: Errands,
+    pub(in crate::runtime) jobs: BackgroundJobs,
 }

@@ -93,7 +93,7 @@ impl Worker {
         if self.disk.failed
             && committed == v1::VolumeState::Failed
             && self.disk.rebuilding.is_due(now)
-            && self.disk.errands.are_idle()
+            && self.disk.jobs.are_idle()
         {
             let why = self.place.failed(&self.volume.facts());
             let wall_ms = self.shared.time.borrow().ms_at(now);

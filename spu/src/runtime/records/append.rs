@@ -26,9 +26,9 @@ const BACKLOG_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub(in crate::runtime) struct Held {
     queue: VecDeque<QueuedProduce>,
-    /// Batches of logs that an errand has or creates, or whose leader is about to move. They are older than those of
+    /// Batches of logs that a job has or creates, or whose leader is about to move. They are older than those of
     /// their log in `queue`, and delay no other log.
-    for_errands: BTreeMap<PartitionId, Vec<QueuedProduce>>,
+    for_jobs: BTreeMap<PartitionId, Vec<QueuedProduce>>,
     bytes: usize,
     /// Time of the next try to append the first one.
     look_again_at: Duration,
@@ -37,12 +37,12 @@ pub(in crate::runtime) struct Held {
 impl Held {
     /// Number and bytes of the batches.
     pub(in crate::runtime) fn size(&self) -> (usize, usize) {
-        (self.queue.len() + self.for_errands.values().map(Vec::len).sum::<usize>(), self.bytes)
+        (self.queue.len() + self.for_jobs.values().map(Vec::len).sum::<usize>(), self.bytes)
     }
 
-    fn until_errand_ends(&mut self, queued: QueuedProduce) {
+    fn until_job_ends(&mut self, queued: QueuedProduce) {
         self.bytes += queued.job.batch.bytes().len();
-        self.for_errands.entry(queued.job.partition).or_default().push(queued);
+        self.for_jobs.entry(queued.job.partition).or_default().push(queued);
     }
 
     /// Time of the next try, if a batch waits.
@@ -51,8 +51,8 @@ impl Held {
     }
 
     pub(in crate::runtime) fn take_all(&mut self) -> VecDeque<QueuedProduce> {
-        let Self { queue, for_errands, .. } = std::mem::take(self);
-        for_errands.into_values().flatten().chain(queue).collect()
+        let Self { queue, for_jobs, .. } = std::mem::take(self);
+        for_jobs.into_values().flatten().chain(queue).collect()
     }
 }
 
@@ -60,7 +60,7 @@ impl Held {
 enum NotAppended {
     /// Space is being freed, or the volume slows producers down. Holds the pause before the next try.
     Later(Duration),
-    /// An errand prepares the log.
+    /// A job prepares the log.
     Prepared,
     Refused(Box<ErrorDetail>),
 }
@@ -83,9 +83,9 @@ impl Worker {
 
     /// Appends held batches in order, until one has to wait longer.
     pub(in crate::runtime) fn release_held(&mut self) {
-        for (partition, batches) in std::mem::take(&mut self.pending.held.for_errands) {
-            if self.is_with_errand(&partition) || self.is_handing_over(&partition) {
-                self.pending.held.for_errands.insert(partition, batches);
+        for (partition, batches) in std::mem::take(&mut self.pending.held.for_jobs) {
+            if self.is_with_job(&partition) || self.is_handing_over(&partition) {
+                self.pending.held.for_jobs.insert(partition, batches);
             } else {
                 batches.into_iter().rev().for_each(|queued| self.pending.held.queue.push_front(queued));
             }
@@ -115,9 +115,9 @@ impl Worker {
         self.next_append_at().is_some_and(|at| at <= now)
     }
 
-    /// True while an errand has this log or creates it.
-    fn is_with_errand(&self, partition: &PartitionId) -> bool {
-        self.volume.is_reworked(partition) || self.pending.creating.contains(partition)
+    /// True while a job has this log or creates it.
+    fn is_with_job(&self, partition: &PartitionId) -> bool {
+        self.volume.is_lent(partition) || self.pending.creating.contains(partition)
     }
 
     /// True while the leader appends nothing, so that its successor can get the whole log.
@@ -126,14 +126,14 @@ impl Worker {
         matches!(role, Some(Role::Leads(leader)) if leader.holds_batches(self.now()))
     }
 
-    /// Appends or refuses the batch, or holds it for the end of an errand. Gives it back if it has to wait for room.
+    /// Appends or refuses the batch, or holds it for the end of a job. Gives it back if it has to wait for room.
     fn try_produce(&mut self, mut queued: QueuedProduce) -> Option<QueuedProduce> {
         let partition = queued.job.partition;
-        if self.is_with_errand(&partition)
-            || self.pending.held.for_errands.contains_key(&partition)
+        if self.is_with_job(&partition)
+            || self.pending.held.for_jobs.contains_key(&partition)
             || (queued.refused.is_none() && self.is_handing_over(&partition))
         {
-            self.pending.held.until_errand_ends(queued);
+            self.pending.held.until_job_ends(queued);
             return None;
         }
         let outcome = match queued.refused.take() {
@@ -148,7 +148,7 @@ impl Worker {
                 return Some(queued);
             }
             Err(NotAppended::Prepared) => {
-                self.pending.held.until_errand_ends(queued);
+                self.pending.held.until_job_ends(queued);
                 return None;
             }
         };

@@ -34,7 +34,7 @@ impl Worker {
         self.committed(partition);
     }
 
-    /// Syncs a log, now or by an errand. Returns false if that has failed.
+    /// Syncs a log, now or by a job. Returns false if that has failed.
     pub(in crate::runtime) fn flush(&mut self, partition: &PartitionId) -> bool {
         self.volume.sync_soon(partition) || self.sync(partition)
     }

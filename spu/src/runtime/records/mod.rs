@@ -24,9 +24,9 @@ pub(in crate::runtime) struct Pending {
     pub(in crate::runtime) held: Held,
     pace: Pace,
     pub(in crate::runtime) offsets: OffsetsGrowth,
-    /// Requests that wait for an errand.
+    /// Requests that wait for a job.
     pub(in crate::runtime) postponed: Vec<Work>,
-    /// Logs that errands create. Requests of clients for them wait.
+    /// Logs that jobs create. Requests of clients for them wait.
     pub(in crate::runtime) creating: BTreeSet<PartitionId>,
     /// Fetchers that wait for their positions, each with its leader.
     pub(in crate::runtime) fetchers: Vec<(SpuId, oneshot::Sender<Vec<ReplicaPosition>>)>,

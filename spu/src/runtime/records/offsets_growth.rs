@@ -96,7 +96,7 @@ impl Worker {
         let led = |(partition, _): (PartitionId, AreaRoom)| {
             let Role::Leads(leader) = &self.replicas.get(&partition)?.role else { return None };
             let led = LedOffsets { partition, leader_epoch: leader.term().epoch };
-            (!self.volume.is_reworked(&partition) && self.leads_offsets(&led).is_ok()).then_some(led)
+            (!self.volume.is_lent(&partition) && self.leads_offsets(&led).is_ok()).then_some(led)
         };
         for led in self.volume.offsets_rooms().filter_map(led).collect::<Vec<_>>() {
             self.lead_offsets_growth(&led);

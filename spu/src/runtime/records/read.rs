@@ -40,7 +40,7 @@ enum Outcome {
         from: Offset,
         readable: Readable,
     },
-    /// An errand brings the records from the device, or has their log. No deadline ends this wait.
+    /// A job brings the records from the device, or has their log. No deadline ends this wait.
     OnDisk {
         from: Offset,
     },
@@ -172,7 +172,7 @@ impl Worker {
         job: &ListOffsetsJob,
     ) -> Result<v1::ListOffsetsResponse, ErrorDetail> {
         if job.timestamp_ms.is_some() {
-            self.volume.finish_rework(&job.partition);
+            self.volume.take_back(&job.partition);
         }
         let readable = self.readable(&job.partition, job.any_replica, None)?;
         let latest = readable.latest.ok_or_else(|| unconfirmed(readable))?;

@@ -13,7 +13,7 @@ const NOW: Duration = Duration::from_millis(1);
 /// A copy of the area in a cluster of the newest feature level.
 struct Replica {
     memory: MemoryDisk,
-    volume: Volume,
+    volume: Driver,
 }
 
 impl Replica {
@@ -58,9 +58,9 @@ impl Replica {
         self.volume.offsets_room(&AREA).unwrap()
     }
 
-    fn run_errands(&mut self) {
-        for errand in self.volume.take_errands() {
-            self.volume.errand_done(errand.run().unwrap());
+    fn run_jobs(&mut self) {
+        for job in self.volume.take_jobs() {
+            self.volume.job_done(job.run().unwrap());
         }
     }
 
@@ -71,7 +71,7 @@ impl Replica {
             self.volume.lead_offsets_growth(&AREA, size, LeaderEpoch(1), WALL_MS)?;
             self.tick();
             let done = self.volume.commit_offsets(&AREA, changes, LeaderEpoch(1), NOW, WALL_MS);
-            self.run_errands();
+            self.run_jobs();
             let end = self.volume.sync(&AREA).map_err(AppendError::Temporary)?;
             if let Some(follower) = &mut follower {
                 follower.volume.follow_offsets_growth(&AREA, self.room().wanted_bytes);
@@ -246,7 +246,7 @@ fn grow(copy: &mut Replica) -> Allowed {
     allowed
 }
 
-fn with_faults(by_errands: bool) -> (Replica, crate::fs::faulty::Faults) {
+fn with_faults(by_jobs: bool) -> (Replica, crate::fs::faulty::Faults) {
     let memory = MemoryDisk::new(MemoryDiskSettings::plain(8 << 20));
     let (disk, faults) = FaultyDisk::new(Arc::new(memory.clone()));
     let mut copy = Replica::on(memory, Arc::new(disk));
@@ -254,20 +254,20 @@ fn with_faults(by_errands: bool) -> (Replica, crate::fs::faulty::Faults) {
     for to in 0..28 {
         copy.commit(&all(0, to), None).unwrap();
     }
-    if by_errands {
-        copy.volume.want_errands();
+    if by_jobs {
+        copy.volume.set_order(crate::volume::JobOrder::ByOwner);
     }
     faults.reset();
     (copy, faults)
 }
 
-/// Each call of a run with growth, with and without errands. In a quick run, every fifth call.
+/// Each call of a run with growth, with and without jobs. In a quick run, every fifth call.
 fn growth_calls() -> impl Iterator<Item = (bool, u64)> {
-    [false, true].into_iter().flat_map(|by_errands| {
-        let (mut copy, faults) = with_faults(by_errands);
+    [false, true].into_iter().flat_map(|by_jobs| {
+        let (mut copy, faults) = with_faults(by_jobs);
         grow(&mut copy);
         assert!(copy.room().needed_bytes >= 3 * FIRST_BYTES, "{:?}", copy.room());
-        (1..=faults.calls()).step_by(if in_full() { 1 } else { 5 }).map(move |call| (by_errands, call))
+        (1..=faults.calls()).step_by(if in_full() { 1 } else { 5 }).map(move |call| (by_jobs, call))
     })
 }
 
@@ -289,17 +289,12 @@ fn check_after(copy: Replica, loss: Option<PowerLoss>, mut allowed: Allowed, wha
 #[test]
 fn a_process_or_a_machine_that_dies_at_any_call_of_a_growth_loses_no_commit() {
     let mut cases = 0;
-    for (by_errands, call) in growth_calls() {
+    for (by_jobs, call) in growth_calls() {
         for loss in [None, Some(PowerLoss::LosesAllUnsynced), Some(PowerLoss::Tears { seed: call })] {
-            let (mut copy, faults) = with_faults(by_errands);
+            let (mut copy, faults) = with_faults(by_jobs);
             faults.arm(Fault { kind: FaultKind::Dead, call, then: Then::StaysSo });
             let allowed = grow(&mut copy);
-            check_after(
-                copy,
-                loss,
-                allowed,
-                &format!("dead from call {call}, {loss:?}, errands {by_errands}"),
-            );
+            check_after(copy, loss, allowed, &format!("dead from call {call}, {loss:?}, jobs {by_jobs}"));
             cases += 1;
         }
     }
@@ -309,13 +304,13 @@ fn a_process_or_a_machine_that_dies_at_any_call_of_a_growth_loses_no_commit() {
 #[test]
 fn no_failing_call_of_a_growth_loses_a_commit() {
     let mut cases = 0;
-    for (by_errands, call) in growth_calls() {
+    for (by_jobs, call) in growth_calls() {
         for kind in FaultKind::ALL {
-            let (mut copy, faults) = with_faults(by_errands);
+            let (mut copy, faults) = with_faults(by_jobs);
             faults.arm(Fault { kind, call, then: Then::Works });
             let allowed = grow(&mut copy);
             if !faults.fired().is_empty() {
-                let what = format!("{kind:?} at call {call}, errands {by_errands}: {:?}", faults.fired());
+                let what = format!("{kind:?} at call {call}, jobs {by_jobs}: {:?}", faults.fired());
                 check_after(copy, Some(PowerLoss::LosesAllUnsynced), allowed, &what);
                 cases += 1;
             }

@@ -108,7 +108,7 @@ fn a_repair_makes_no_record_younger() {
     let mut repaired = Worker::start(&damaged.disk, damaged.now, 1, &kept_for(age));
     while repaired.log(0).damaged {
         let from = repaired.volume.damaged(&partition(0)).next().unwrap().from;
-        repaired.volume.mend(&partition(0), read_copy(&mut whole, from).0, repaired.now).unwrap();
+        repaired.volume.repair(&partition(0), read_copy(&mut whole, from).0, repaired.now).unwrap();
     }
     assert_all_go_on_time(&mut repaired, &times, age);
 }

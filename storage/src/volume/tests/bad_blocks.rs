@@ -12,7 +12,7 @@ use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::fs::{Disk, DiskError, FailureCause, OpenMode};
 use crate::log::ReadError;
 use crate::scrub::{Scrubbed, SegmentScrub};
-use crate::volume::Volume;
+use crate::volume::Driver;
 
 const NOW: Duration = Duration::from_secs(1);
 const RECORDS: u64 = 200;
@@ -25,7 +25,7 @@ fn copy() -> MemoryDisk {
     disk
 }
 
-fn fill(volume: &mut Volume) {
+fn fill(volume: &mut Driver) {
     volume.create_partition(partition(0), small_segments(), NOW).unwrap();
     for _ in 0..RECORDS {
         let batch = batch(&[&[b'x'; 1000]], None);
@@ -42,7 +42,7 @@ fn files(disk: &MemoryDisk) -> Vec<(String, u64)> {
 }
 
 /// Reads everything and fetches unreadable ranges from `whole`. Returns the number of damaged ranges.
-fn read_and_mend(volume: &mut Volume, whole: &mut Volume) -> usize {
+fn read_and_mend(volume: &mut Driver, whole: &mut Driver) -> usize {
     let (mut from, mut damaged) = (offset(0), 0);
     while from < offset(RECORDS) {
         match volume.read(&partition(0), from, offset(RECORDS), 16 * 1024) {
@@ -53,10 +53,10 @@ fn read_and_mend(volume: &mut Volume, whole: &mut Volume) -> usize {
             }
             Err(ReadError::Damaged { from: bad, .. }) => {
                 damaged += 1;
-                let next = |volume: &Volume| volume.damaged(&partition(0)).find(|range| range.from >= bad);
+                let next = |volume: &Driver| volume.damaged(&partition(0)).find(|range| range.from >= bad);
                 while let Some(range) = next(volume) {
                     let batches = whole.read(&partition(0), range.from, offset(RECORDS), 3000).unwrap();
-                    volume.mend(&partition(0), &batches, NOW).unwrap();
+                    volume.repair(&partition(0), &batches, NOW).unwrap();
                 }
             }
             Err(error) => panic!("{error:?} at {from}"),

@@ -9,11 +9,11 @@ use plimsoll_proto::ids::{LeaderEpoch, SpuId};
 use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::log::{AppendError, LogSettings, ReadError};
-use crate::volume::{OpenError, Volume, VolumeSettings};
+use crate::volume::{Driver, OpenError, VolumeSettings};
 
 const NOW: Duration = Duration::from_secs(10);
 
-fn fresh() -> (MemoryDisk, Volume) {
+fn fresh() -> (MemoryDisk, Driver) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let (mut volume, report) = open(shared(&disk), NOW);
     assert!(report.created);
@@ -21,7 +21,7 @@ fn fresh() -> (MemoryDisk, Volume) {
     (disk, volume)
 }
 
-fn append(volume: &mut Volume, batch: BytesMut, epoch: u32) -> Result<crate::log::Appended, AppendError> {
+fn append(volume: &mut Driver, batch: BytesMut, epoch: u32) -> Result<crate::log::Appended, AppendError> {
     volume.append_as_leader(&partition(0), batch, LeaderEpoch(epoch), NOW, WALL_MS)
 }
 
@@ -255,11 +255,11 @@ fn a_deleted_partition_is_gone_and_can_be_made_again() {
 #[test]
 fn a_directory_has_one_owner() {
     let (disk, volume) = fresh();
-    let second = Volume::open(shared(&disk), settings(), NOW, WALL_MS);
+    let second = Driver::open(shared(&disk), settings(), NOW, WALL_MS);
     assert!(matches!(second, Err(OpenError::Locked { .. })));
     drop(volume);
     let foreign = VolumeSettings { spu_id: SpuId(99), ..settings() };
-    let foreign = Volume::open(shared(&disk), foreign, NOW, WALL_MS);
+    let foreign = Driver::open(shared(&disk), foreign, NOW, WALL_MS);
     assert!(matches!(foreign, Err(OpenError::ForeignIdentity { found_spu: SpuId(3), .. })));
     assert!(open(shared(&disk), NOW).1.failed.is_empty());
 }

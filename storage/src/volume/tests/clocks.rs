@@ -11,7 +11,7 @@ use crate::fs::Disk;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::log::LogSettings;
 use crate::space::Observation;
-use crate::volume::{ReplicaGuards, Volume};
+use crate::volume::{Driver, ReplicaGuards};
 
 const CAPACITY: u64 = 64 << 20;
 const MINUTE: Duration = Duration::from_secs(60);
@@ -41,7 +41,7 @@ impl WallClock {
     }
 }
 
-fn append(volume: &mut Volume, index: u32, now: Duration, wall_ms: u64) {
+fn append(volume: &mut Driver, index: u32, now: Duration, wall_ms: u64) {
     let batch = batch(&[&[b'v'; 1000]], None);
     // Even an append that a full disk refuses has told the volume the time.
     if let Ok(appended) = volume.append_as_leader(&partition(index), batch, LeaderEpoch(1), now, wall_ms) {
@@ -50,7 +50,7 @@ fn append(volume: &mut Volume, index: u32, now: Duration, wall_ms: u64) {
 }
 
 /// Start and end of the first log.
-fn offsets(volume: &Volume) -> (u64, u64) {
+fn offsets(volume: &Driver) -> (u64, u64) {
     let log = volume.log(&partition(0)).unwrap();
     (log.log_start.get(), log.log_end.get())
 }
@@ -117,7 +117,7 @@ fn records_of_an_unknown_time_are_kept_from_when_it_is_known() {
     {
         let disk = MemoryDisk::new(MemoryDiskSettings::plain(CAPACITY));
         let open_blind = || {
-            let (mut volume, _) = Volume::open(shared(&disk), settings(), START, None).unwrap();
+            let (mut volume, _) = Driver::open(shared(&disk), settings(), START, None).unwrap();
             volume.create_partition(partition(0), hourly(), START).unwrap();
             volume
         };
@@ -152,7 +152,7 @@ fn records_of_a_known_time_are_kept_while_the_time_of_now_is_not() {
         append(&mut volume, 0, START, WALL_MS);
     }
     volume.close(WALL_MS).unwrap();
-    let (mut volume, _) = Volume::open(shared(&disk), settings(), START, None).unwrap();
+    let (mut volume, _) = Driver::open(shared(&disk), settings(), START, None).unwrap();
     volume.configure(&partition(0), hourly());
     volume.tick(START + 600 * MINUTE, WALL_MS + 10 * HOUR_MS, &ReplicaGuards::new());
     assert_eq!(offsets(&volume), (0, 200));
@@ -162,7 +162,7 @@ fn records_of_a_known_time_are_kept_while_the_time_of_now_is_not() {
 #[test]
 fn records_from_the_future_are_kept_no_longer_than_others() {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(CAPACITY));
-    let (mut volume, _) = Volume::open(shared(&disk), settings(), START, WALL_MS + 365 * DAY_MS).unwrap();
+    let (mut volume, _) = Driver::open(shared(&disk), settings(), START, WALL_MS + 365 * DAY_MS).unwrap();
     volume.create_partition(partition(0), hourly(), START).unwrap();
     for _ in 0..200 {
         append(&mut volume, 0, START, WALL_MS + 365 * DAY_MS);

@@ -9,18 +9,18 @@ use super::world::*;
 use crate::fs::faulty::{Fault, FaultKind, FaultyDisk, Then};
 use crate::fs::memory::{MemoryDisk, PowerLoss};
 use crate::fs::{Disk, OpenMode};
-use crate::volume::{ReplicaGuards, Volume};
+use crate::volume::{Driver, ReplicaGuards};
 
-fn commit(volume: &mut Volume, index: u32, to: u64) {
+fn commit(volume: &mut Driver, index: u32, to: u64) {
     volume.set_high_watermark(&partition(index), offset(to));
     volume.keep_high_watermark(&partition(index));
 }
 
-fn high_watermark(volume: &Volume, index: u32) -> u64 {
+fn high_watermark(volume: &Driver, index: u32) -> u64 {
     volume.log(&partition(index)).unwrap().high_watermark.get()
 }
 
-fn killed(disk: &MemoryDisk, volume: Volume) -> Volume {
+fn killed(disk: &MemoryDisk, volume: Driver) -> Driver {
     drop(volume);
     open(shared(disk), S).0
 }

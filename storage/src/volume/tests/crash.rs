@@ -10,15 +10,14 @@ use super::world::*;
 use crate::fs::SharedDisk;
 use crate::fs::faulty::{Fault, FaultKind, FaultyDisk, Then};
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
-use crate::volume::{ReplicaGuards, Volume};
+use crate::volume::{Driver, JobOrder, ReplicaGuards};
 
 fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
-/// Uses a volume for a while. Returns the acknowledged records, and those of them that a sync covers. If
-/// `help` is true, errands run beside it.
-fn live(volume: &mut Volume, help: bool) -> (Promises, Promises) {
+/// Uses a volume for a while. Returns the acknowledged records, and those of them that a sync covers.
+fn live(volume: &mut Driver) -> (Promises, Promises) {
     let mut acked = Promises::default();
     let mut synced = Promises::default();
     let mut clock = 10;
@@ -36,12 +35,6 @@ fn live(volume: &mut Volume, help: bool) -> (Promises, Promises) {
         }
         clock += 11_000;
         volume.tick(ms(clock), WALL_MS + clock, &ReplicaGuards::new());
-        if help {
-            volume.want_errands();
-            for errand in volume.take_errands() {
-                volume.errand_done(errand.run().unwrap());
-            }
-        }
         match round {
             1 => {
                 let _ = volume.trim_head(&partition(0), offset(30));
@@ -59,11 +52,7 @@ fn live(volume: &mut Volume, help: bool) -> (Promises, Promises) {
     (acked, synced)
 }
 
-fn run(call: Option<u64>, loss: Option<PowerLoss>) -> u64 {
-    run_with(call, loss, false)
-}
-
-fn run_with(call: Option<u64>, loss: Option<PowerLoss>, help: bool) -> u64 {
+fn run(call: Option<u64>, loss: Option<PowerLoss>, order: JobOrder) -> u64 {
     let memory = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let (disk, faults) = FaultyDisk::new(shared(&memory));
     let disk: SharedDisk = Arc::new(disk);
@@ -71,11 +60,12 @@ fn run_with(call: Option<u64>, loss: Option<PowerLoss>, help: bool) -> u64 {
     for index in 0..2 {
         volume.create_partition(partition(index), small_segments(), ms(1)).unwrap();
     }
+    volume.set_order(order);
     match call {
         Some(call) => faults.arm(Fault { kind: FaultKind::Dead, call, then: Then::StaysSo }),
         None => faults.reset(),
     }
-    let (acked, synced) = live(&mut volume, help);
+    let (acked, synced) = live(&mut volume);
     let calls = faults.calls();
     faults.disarm();
     drop(volume);
@@ -86,7 +76,7 @@ fn run_with(call: Option<u64>, loss: Option<PowerLoss>, help: bool) -> u64 {
         }
         None => &acked,
     };
-    let what = format!("dead from call {call:?}, {loss:?}");
+    let what = format!("dead from call {call:?}, {loss:?}, {order:?}");
     let (mut volume, report) = open(Arc::clone(&disk), ms(1));
     assert!(report.damaged.is_empty() && report.failed.is_empty(), "{what}: {report:?}");
     promises.check(&mut volume, &what);
@@ -104,43 +94,35 @@ fn run_with(call: Option<u64>, loss: Option<PowerLoss>, help: bool) -> u64 {
     calls
 }
 
-#[test]
-fn a_killed_process_loses_nothing_acknowledged() {
-    let calls = run(None, None);
-    for call in 1..=calls {
-        run(Some(call), None);
+/// Lets the disk die at each call in turn, with each of its `losses`. Returns the number of cases.
+fn prove(losses: impl Fn(u64) -> Vec<Option<PowerLoss>>) -> u64 {
+    let mut cases = 0;
+    for (order, step) in orders() {
+        let calls = run(None, losses(0)[0], order);
+        for call in (1..=calls).step_by(step) {
+            for loss in losses(call) {
+                run(Some(call), loss, order);
+                cases += 1;
+            }
+        }
     }
-    println!("CASES crash kill cases={calls}");
+    cases
 }
 
 #[test]
-fn nor_does_one_whose_errands_others_do() {
-    let step = if in_full() { 1 } else { 5 };
-    for loss in [None, Some(PowerLoss::LosesAllUnsynced), Some(PowerLoss::Tears { seed: 7 })] {
-        let calls = run_with(None, loss, true);
-        for call in (1..=calls).step_by(step) {
-            run_with(Some(call), loss, true);
-        }
-    }
+fn a_killed_process_loses_nothing_acknowledged() {
+    println!("CASES crash kill cases={}", prove(|_| vec![None]));
 }
 
 #[test]
 fn a_power_loss_loses_nothing_synced() {
-    let calls = run(None, Some(PowerLoss::LosesAllUnsynced));
-    for call in 1..=calls {
-        run(Some(call), Some(PowerLoss::LosesAllUnsynced));
-    }
-    println!("CASES crash power-loss cases={calls}");
+    println!("CASES crash power-loss cases={}", prove(|_| vec![Some(PowerLoss::LosesAllUnsynced)]));
 }
 
 #[test]
 fn a_power_loss_that_tears_loses_nothing_synced() {
-    let calls = run(None, Some(PowerLoss::Tears { seed: 1 }));
     let seeds = if in_full() { 20 } else { 2 };
-    for call in 1..=calls {
-        for seed in 0..seeds {
-            run(Some(call), Some(PowerLoss::Tears { seed: call * 31 + seed }));
-        }
-    }
-    println!("CASES crash torn cases={}", calls * seeds);
+    let cases =
+        prove(|call| (0..seeds).map(|seed| Some(PowerLoss::Tears { seed: call * 31 + seed })).collect());
+    println!("CASES crash torn cases={cases}");
 }

@@ -14,11 +14,11 @@ use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::fs::{Disk, DiskError, OpenMode};
 use crate::log::AppendError;
 use crate::space::{Observation, Shortage};
-use crate::volume::{ReplicaGuards, Volume};
+use crate::volume::{Driver, ReplicaGuards};
 
 const NOW: Duration = Duration::from_secs(2);
 
-fn fresh() -> (MemoryDisk, Faults, Volume) {
+fn fresh() -> (MemoryDisk, Faults, Driver) {
     let memory = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let (disk, faults) = FaultyDisk::new(shared(&memory));
     let (mut volume, _) = open(Arc::new(disk), NOW);
@@ -26,12 +26,12 @@ fn fresh() -> (MemoryDisk, Faults, Volume) {
     (memory, faults, volume)
 }
 
-fn append(volume: &mut Volume, batch: BytesMut) -> Result<crate::log::Appended, AppendError> {
+fn append(volume: &mut Driver, batch: BytesMut) -> Result<crate::log::Appended, AppendError> {
     volume.append_as_leader(&partition(0), batch, LeaderEpoch(1), NOW, WALL_MS)
 }
 
 /// Samples and ticks for two seconds, one minute later.
-fn recover(volume: &mut Volume, memory: &MemoryDisk) {
+fn recover(volume: &mut Driver, memory: &MemoryDisk) {
     for step in 1..=40 {
         let at = NOW + Duration::from_secs(60) + Duration::from_millis(50) * step;
         volume.observe(Observation::Sample(memory.space().unwrap()), at);

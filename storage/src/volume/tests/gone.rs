@@ -9,12 +9,12 @@ use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::fs::{Disk, FailureCause};
 use crate::log::AppendError;
-use crate::volume::{LOCK_FILE, RebuildError, ReplicaGuards, Volume, VolumeEvent};
+use crate::volume::{Driver, LOCK_FILE, RebuildError, ReplicaGuards, VolumeEvent};
 
 const NOW: Duration = Duration::from_secs(1);
 const LATER: Duration = Duration::from_secs(100);
 
-fn world() -> (MemoryDisk, Volume, Promises) {
+fn world() -> (MemoryDisk, Driver, Promises) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let (mut volume, _) = open(shared(&disk), NOW);
     volume.create_partition(partition(0), small_segments(), NOW).unwrap();
@@ -39,7 +39,7 @@ fn remove_all(disk: &MemoryDisk, dir: &str) {
     }
 }
 
-fn sample(volume: &mut Volume, at: Duration) -> Vec<VolumeEvent> {
+fn sample(volume: &mut Driver, at: Duration) -> Vec<VolumeEvent> {
     let measured = volume.sampler().sample();
     volume.observe_measured(measured, at)
 }

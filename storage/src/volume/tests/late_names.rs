@@ -10,7 +10,7 @@ use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::fs::{Disk, DiskError, SharedDisk};
 use crate::inspect;
 use crate::log::LogSettings;
-use crate::volume::{ReplicaGuards, Volume};
+use crate::volume::{Driver, JobOrder, ReplicaGuards};
 
 const NO_SPACE: Fault = Fault { kind: FaultKind::NoSpace, call: 1, then: Then::StaysSo };
 
@@ -22,37 +22,38 @@ struct Rolled {
     end: u64,
 }
 
-fn upkeep(volume: &mut Volume) {
+fn upkeep(volume: &mut Driver) {
     for _ in 0..5 {
         volume.tick(S, WALL_MS, &ReplicaGuards::new());
         finish(volume);
     }
 }
 
-/// A log has taken two segments, and no errand has run since.
-fn rolled() -> (Rolled, Volume) {
+/// A log has taken two segments, and no job has run since.
+fn rolled() -> (Rolled, Driver) {
     let memory = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let (disk, faults) = FaultyDisk::new(shared(&memory));
     let disk: SharedDisk = Arc::new(disk);
     let (mut volume, _) = open(Arc::clone(&disk), S);
-    volume.want_errands();
+    volume.set_order(JobOrder::ByOwner);
     volume.create_partition(partition(LOG), small_segments(), S).unwrap();
     append(&mut volume, LOG, 170);
     upkeep(&mut volume);
     faults.reset();
+    let ready = volume.partitions.logs.pool().ready.len();
     let end = append(&mut volume, LOG, 90);
-    assert_eq!(volume.ahead.segments.taken.len(), 2);
+    assert_eq!(volume.partitions.logs.pool().ready.len() + 2, ready);
     (Rolled { memory, disk, faults, end }, volume)
 }
 
 impl Rolled {
-    fn opened(&self, what: &str) -> Volume {
+    fn opened(&self, what: &str) -> Driver {
         let (volume, report) = open(Arc::clone(&self.disk), S);
         assert!(report.damaged.is_empty() && report.failed.is_empty(), "{what}: {report:?}");
         volume
     }
 
-    fn has_all(&self, volume: &mut Volume, what: &str) {
+    fn has_all(&self, volume: &mut Driver, what: &str) {
         assert_eq!(read_all(volume, &partition(LOG), None).len() as u64, self.end, "{what}");
     }
 
@@ -77,14 +78,14 @@ fn a_roll_changes_no_directory_and_closes_no_segment() {
 }
 
 #[test]
-fn a_kill_at_any_call_of_the_errand_or_of_the_next_start_loses_nothing() {
+fn a_kill_at_any_call_of_the_job_or_of_the_next_start_loses_nothing() {
     for in_start in [false, true] {
         for call in 1.. {
             let (rolled, mut volume) = rolled();
             rolled.faults.arm(Fault { kind: FaultKind::Dead, call, then: Then::StaysSo });
             if in_start {
                 drop(volume);
-                drop(Volume::open(Arc::clone(&rolled.disk), settings(), S, WALL_MS));
+                drop(Driver::open(Arc::clone(&rolled.disk), settings(), S, WALL_MS));
             } else {
                 finish(&mut volume);
                 drop(volume);
@@ -132,7 +133,7 @@ fn without_room_for_the_names_the_records_stay_readable_and_are_not_called_durab
     let mut volume = rolled.opened("full");
     rolled.has_all(&mut volume, "full");
     rolled.faults.disarm();
-    volume.want_errands();
+    volume.set_order(JobOrder::ByOwner);
     volume.configure(&partition(LOG), small_segments());
     upkeep(&mut volume);
     assert_eq!(rolled.files_ahead(), 0);
@@ -163,12 +164,12 @@ fn records_that_were_cut_or_deleted_do_not_come_back() {
 fn on_a_busy_disk_a_slow_log_finds_its_next_segment_made() {
     let memory = MemoryDisk::new(MemoryDiskSettings::plain(1 << 30));
     let (mut volume, _) = open(shared(&memory), S);
-    volume.want_errands();
+    volume.set_order(JobOrder::ByOwner);
     let large = LogSettings { segment_bytes_max: 16 << 20, ..small_segments() };
     volume.create_partition(partition(LOG), large, S).unwrap();
     for (records, ready) in [(8000, 0), (2000, 1)] {
         append(&mut volume, LOG, records);
         upkeep(&mut volume);
-        assert_eq!(volume.ahead.segments.ready.len(), ready);
+        assert_eq!(volume.partitions.logs.pool().ready.len(), ready);
     }
 }

@@ -8,13 +8,13 @@ use plimsoll_proto::ids::LeaderEpoch;
 use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::log::AppendError;
-use crate::volume::{ReplicaGuards, Volume};
+use crate::volume::{Driver, JobOrder, ReplicaGuards};
 
 const NOW: Duration = Duration::from_secs(1);
 const MIB: u64 = 1 << 20;
 
 /// A disk of 16 MiB. Partition 1 takes half of it.
-fn half_full() -> (MemoryDisk, Volume) {
+fn half_full() -> (MemoryDisk, Driver) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(16 * MIB));
     let (mut volume, _) = open(shared(&disk), NOW);
     for index in 0..2 {
@@ -26,24 +26,25 @@ fn half_full() -> (MemoryDisk, Volume) {
     (disk, volume)
 }
 
-fn produce(volume: &mut Volume, index: u32) -> Result<(), AppendError> {
+fn produce(volume: &mut Driver, index: u32) -> Result<(), AppendError> {
     let one = batch(&[&vec![b'v'; 30_000]], None);
     volume.append_as_leader(&partition(index), one, LeaderEpoch(1), NOW, WALL_MS).map(drop)
 }
 
 /// Takes a sample that is not late. Returns the level after it.
-fn sample(volume: &mut Volume) -> DiskLevel {
-    volume.observe_measured(volume.sampler().sample(), NOW);
+fn sample(volume: &mut Driver) -> DiskLevel {
+    let measured = volume.sampler().sample();
+    volume.observe_measured(measured, NOW);
     volume.level().level
 }
 
 /// Deletes partition 1 as a node does.
-fn delete(volume: &mut Volume) {
-    volume.want_errands();
+fn delete(volume: &mut Driver) {
+    volume.set_order(JobOrder::ByOwner);
     volume.delete_partition(&partition(1)).unwrap();
     volume.tick(NOW, WALL_MS, &ReplicaGuards::new());
-    for errand in volume.take_errands() {
-        volume.errand_done(errand.run().unwrap());
+    for job in volume.take_jobs() {
+        volume.job_done(job.run().unwrap());
     }
 }
 

@@ -10,13 +10,13 @@ use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::fs::{Disk, DiskError, FailureCause};
 use crate::log::{AppendError, LogSettings, OnPressure};
 use crate::space::{Observation, Shortage, Verdict};
-use crate::volume::{ReplicaGuard, ReplicaGuards, Volume, VolumeEvent, VolumeSettings};
+use crate::volume::{Driver, ReplicaGuard, ReplicaGuards, VolumeEvent, VolumeSettings};
 
 fn s(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-fn world(capacity: u64) -> (MemoryDisk, Volume) {
+fn world(capacity: u64) -> (MemoryDisk, Driver) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(capacity));
     let (mut volume, _) = open(shared(&disk), s(1));
     for index in 0..2 {
@@ -25,12 +25,12 @@ fn world(capacity: u64) -> (MemoryDisk, Volume) {
     (disk, volume)
 }
 
-fn sample(volume: &mut Volume, disk: &MemoryDisk, at: Duration) -> Vec<VolumeEvent> {
+fn sample(volume: &mut Driver, disk: &MemoryDisk, at: Duration) -> Vec<VolumeEvent> {
     volume.observe(Observation::Sample(disk.space().unwrap()), at)
 }
 
 /// Samples every 50 ms until the level is reached. Returns the time that this took.
-fn settle(volume: &mut Volume, disk: &MemoryDisk, from: Duration, level: DiskLevel) -> Duration {
+fn settle(volume: &mut Driver, disk: &MemoryDisk, from: Duration, level: DiskLevel) -> Duration {
     for step in 0..200u32 {
         let at = from + Duration::from_millis(50) * step;
         sample(volume, disk, at);
@@ -42,7 +42,7 @@ fn settle(volume: &mut Volume, disk: &MemoryDisk, from: Duration, level: DiskLev
     panic!("{level} is never reached: {:?}", volume.level());
 }
 
-fn produce(volume: &mut Volume, at: Duration) -> Result<crate::log::Appended, AppendError> {
+fn produce(volume: &mut Driver, at: Duration) -> Result<crate::log::Appended, AppendError> {
     volume.append_as_leader(&partition(0), batch(&[&[b'v'; 1000]], None), LeaderEpoch(1), at, WALL_MS)
 }
 
@@ -152,7 +152,7 @@ fn pressure_frees_what_retention_allows_before_anything_is_refused() {
     disk.take_bytes(left - (2 << 20));
     sample(&mut volume, &disk, s(4));
     assert!(volume.level().level >= DiskLevel::Reclaim);
-    assert!(volume.reclaim_wanted.is_some(), "the next tick reclaims");
+    assert!(volume.retention.is_pressed(), "the next tick reclaims");
     let verdict = volume.admit(WriteClass::Produce, 1000, Duration::ZERO);
     assert!(!matches!(verdict, Verdict::Refuse(_)), "{verdict:?}");
     let events = volume.tick(s(4), WALL_MS, &ReplicaGuards::new());
@@ -220,7 +220,7 @@ fn an_unconfigured_log_is_never_trimmed() {
     }
     volume.close(WALL_MS).unwrap();
     let much_later = WALL_MS + 400 * 24 * 3600 * 1000;
-    let (mut volume, _) = Volume::open(shared(&disk), settings(), s(3), much_later).unwrap();
+    let (mut volume, _) = Driver::open(shared(&disk), settings(), s(3), much_later).unwrap();
     assert!(volume.tick(s(3), much_later, &ReplicaGuards::new()).is_empty());
     volume.configure(&partition(0), LogSettings::default());
     let later = s(3) + settings().retention_interval;
@@ -295,7 +295,7 @@ fn a_run_that_ended_failed_trusts_nothing_above_the_durable_end() {
 fn a_byte_limit_counts_like_a_small_disk() {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(256 << 20));
     let limited = VolumeSettings { byte_limit: Some(16 << 20), ..settings() };
-    let (mut volume, _) = Volume::open(shared(&disk), limited, s(1), WALL_MS).unwrap();
+    let (mut volume, _) = Driver::open(shared(&disk), limited, s(1), WALL_MS).unwrap();
     volume.create_partition(partition(0), small_segments(), s(1)).unwrap();
     let refused = (0..100_000u32).find_map(|i| {
         let at = s(1) + Duration::from_millis(u64::from(i));

@@ -14,7 +14,7 @@ use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::inspect::find_logs;
 use crate::log::LogSettings;
 use crate::scrub::{Scrubbed, SegmentScrub};
-use crate::volume::{ReplicaGuard, ReplicaGuards, Volume};
+use crate::volume::{Driver, JobOrder, ReplicaGuard, ReplicaGuards};
 
 const LIMIT: u64 = 100_000;
 const RECORD: usize = 10_000;
@@ -34,7 +34,7 @@ fn filled(level: FeatureLevel, logs: u32, records: u32) -> Worker {
 }
 
 /// Checks that readers, a scrub and the offline check find the logs whole.
-fn assert_whole(disk: &MemoryDisk, volume: &mut Volume, what: &str) {
+fn assert_whole(disk: &MemoryDisk, volume: &mut Driver, what: &str) {
     for log in volume.partitions() {
         let view = volume.log(&log).unwrap();
         let records = read_all(volume, &log, None).len() as u64;
@@ -140,8 +140,8 @@ fn a_cut_leaves_records_that_are_not_committed_or_not_replicated() {
         let guard = ReplicaGuard { leads: true, replicated_to, ..ReplicaGuard::default() };
         for _ in 0..4 {
             worker.volume.tick(TICK, WALL_MS, &ReplicaGuards::from([(partition(0), guard)]));
-            let errands = worker.volume.take_errands();
-            errands.into_iter().for_each(|errand| worker.volume.errand_done(errand.run().unwrap()));
+            let jobs = worker.volume.take_jobs();
+            jobs.into_iter().for_each(|job| worker.volume.job_done(job.run().unwrap()));
         }
         assert_eq!(worker.log(0).log_start, offset(30));
         assert!(!worker.volume.reclaims_at(TICK), "a search that found nothing is not repeated");
@@ -169,7 +169,7 @@ fn a_drill_deletes_no_batch_that_would_stay_without_it() {
 }
 
 #[test]
-fn a_log_that_is_with_an_errand_at_every_tick_is_trimmed() {
+fn a_log_that_is_with_a_job_at_every_tick_is_trimmed() {
     let mut worker = Worker::start(&disk(), TICK, 1, &limited(MIB));
     let (log, batch) = (partition(0), batch_of(1, 200_000));
     worker.produce(0, &batch).unwrap();
@@ -192,16 +192,13 @@ fn a_crash_at_any_call_of_a_cut_leaves_the_records_within_the_limit() {
             volume.close(ms_at(now)).unwrap();
             let (faulty, faults) = FaultyDisk::new(shared(&disk));
             let (mut volume, _) = open(Arc::new(faulty), now);
-            volume.want_errands();
+            volume.set_order(JobOrder::ByOwner);
             volume.tick(now, WALL_MS, &ReplicaGuards::new());
             volume.configure(&partition(0), limited(LIMIT));
             faults.arm(Fault { kind: FaultKind::Unclassified, call, then: Then::StaysSo });
             for _ in 0..3 {
                 volume.tick(now, WALL_MS, &ReplicaGuards::new());
-                volume
-                    .take_errands()
-                    .into_iter()
-                    .for_each(|errand| volume.errand_done(errand.run().unwrap()));
+                volume.take_jobs().into_iter().for_each(|job| volume.job_done(job.run().unwrap()));
             }
             drop(volume);
             loss.into_iter().for_each(|loss| disk.power_loss(loss));

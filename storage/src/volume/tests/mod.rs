@@ -7,21 +7,21 @@ mod clocks;
 mod committed;
 mod crash;
 mod door;
-mod errands;
+mod exclusive;
 mod full_disk;
 mod gone;
+mod jobs;
 mod late_names;
 mod late_samples;
 mod level;
 mod limits;
-mod mend;
 mod model;
 mod page_cache;
 mod passing;
 mod prepare;
 mod rebuild;
 mod recovery;
-mod rework;
+mod repair;
 mod scrub;
 mod set_aside;
 mod shapes;
@@ -35,6 +35,6 @@ mod worker;
 mod world;
 
 /// Opens a volume on `disk`, for tests that lie beside its modules.
-pub(super) fn opened(disk: &crate::fs::memory::MemoryDisk) -> (super::Volume, super::OpenReport) {
+pub(super) fn opened(disk: &crate::fs::memory::MemoryDisk) -> (super::Driver, super::OpenReport) {
     world::open(world::shared(disk), std::time::Duration::from_secs(1))
 }

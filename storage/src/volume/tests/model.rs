@@ -11,7 +11,7 @@ use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::inspect::{Finding, FindingKind};
 use crate::log::AppendError;
-use crate::volume::{Errand, ErrandDone, Finished, ReplicaGuards, Volume};
+use crate::volume::{Driver, Finished, Job, JobDone, JobOrder, ReplicaGuards};
 
 #[derive(Clone, Debug)]
 enum Op {
@@ -20,7 +20,7 @@ enum Op {
     /// Send the producer's last batch again.
     Again,
     Sync,
-    /// Ask for a sync by an errand.
+    /// Ask for a sync by a job.
     SyncSoon,
     TrimTo(u8),
     TruncateTo(u8),
@@ -31,10 +31,10 @@ enum Op {
     Tick(u16),
     ForeignFill,
     ForeignRelease,
-    /// Another thread runs the oldest errand.
-    RunErrand,
-    /// The volume gets the oldest result of an errand.
-    TellErrand,
+    /// Another thread runs the oldest job.
+    RunJob,
+    /// The volume gets the oldest result of a job.
+    TellJob,
 }
 
 fn ops() -> impl Strategy<Value = Vec<Op>> {
@@ -50,8 +50,8 @@ fn ops() -> impl Strategy<Value = Vec<Op>> {
         1 => (0u16..20_000).prop_map(Op::Tick),
         1 => Just(Op::ForeignFill),
         1 => Just(Op::ForeignRelease),
-        2 => Just(Op::RunErrand),
-        2 => Just(Op::TellErrand),
+        2 => Just(Op::RunJob),
+        2 => Just(Op::TellJob),
     ];
     proptest::collection::vec(op, 1..120)
 }
@@ -69,37 +69,40 @@ struct Model {
     sequence: i32,
     made: u32,
     now: u64,
-    /// Other threads run the errands of the volume.
-    help: bool,
-    errands: VecDeque<Errand>,
-    done: VecDeque<ErrandDone>,
+    /// Jobs may run long after the call that has started them.
+    is_late: bool,
+    jobs: VecDeque<Job>,
+    done: VecDeque<JobDone>,
 }
 
 fn play(ops: &[Op]) {
-    play_with(ops, false);
-    play_with(ops, true);
+    let seeded = JobOrder::Seeded(u64::try_from(ops.len()).unwrap());
+    [JobOrder::AtOnce, seeded, JobOrder::ByOwner].into_iter().for_each(|order| play_with(ops, order));
 }
 
-/// If `help` is true, other threads run the errands of the volume, at any later time.
-fn play_with(ops: &[Op], help: bool) {
+/// With `ByOwner`, the operations run the jobs.
+fn play_with(ops: &[Op], order: JobOrder) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(32 << 20));
     let (mut volume, _) = open(shared(&disk), Duration::ZERO);
     volume.create_partition(partition(0), small_segments(), Duration::ZERO).unwrap();
     volume.sync(&partition(0)).unwrap();
-    let mut model = Model { help, ..Model::default() };
+    let mut model = Model { is_late: order != JobOrder::AtOnce, ..Model::default() };
     for op in ops {
         model.now += 1;
+        let has_reopened = volume.order() == JobOrder::AtOnce;
+        if has_reopened {
+            volume.set_order(order);
+        }
         volume = step(volume, &disk, &mut model, op);
-        if help {
-            volume.want_errands();
-            model.errands.extend(volume.take_errands());
+        if order == JobOrder::ByOwner {
+            model.jobs.extend(volume.take_jobs());
         }
         compare(&mut volume, &model);
     }
 }
 
 fn send(
-    volume: &mut Volume,
+    volume: &mut Driver,
     values: &[&[u8]],
     (epoch, sequence): (i16, i32),
     now: u64,
@@ -108,7 +111,7 @@ fn send(
     volume.append_as_leader(&partition(0), batch, LeaderEpoch(1), Duration::from_millis(now), WALL_MS + now)
 }
 
-fn step(mut volume: Volume, disk: &MemoryDisk, model: &mut Model, op: &Op) -> Volume {
+fn step(mut volume: Driver, disk: &MemoryDisk, model: &mut Model, op: &Op) -> Driver {
     let end = model.values.len();
     let between = |share: u8| model.start + (end - model.start) * usize::from(share) / 256;
     match op {
@@ -166,7 +169,7 @@ fn step(mut volume: Volume, disk: &MemoryDisk, model: &mut Model, op: &Op) -> Vo
             volume.trim_head(&partition(0), offset(u64::try_from(to).unwrap())).unwrap();
             // While another thread still removes the segments of the last trim, this trim may have to be
             // repeated.
-            let waits = model.help
+            let waits = model.is_late
                 && volume.log(&partition(0)).unwrap().log_start.get() == u64::try_from(model.start).unwrap();
             if !waits {
                 model.start = to;
@@ -213,7 +216,7 @@ fn step(mut volume: Volume, disk: &MemoryDisk, model: &mut Model, op: &Op) -> Vo
             // Once synced, a log start that a trim has recorded never moves back.
             let log_start = usize::try_from(view.log_start.get()).unwrap();
             assert!(log_start <= model.start.max(found));
-            assert!(model.help || log_start >= model.start.min(found));
+            assert!(model.is_late || log_start >= model.start.min(found));
             model.start = usize::try_from(view.log_start.get()).unwrap();
             volume.sync(&partition(0)).unwrap();
             model.synced = found;
@@ -223,10 +226,10 @@ fn step(mut volume: Volume, disk: &MemoryDisk, model: &mut Model, op: &Op) -> Vo
             model.now += u64::from(*by);
             volume.tick(Duration::from_millis(model.now), WALL_MS + model.now, &ReplicaGuards::new());
         }
-        Op::RunErrand => model.done.extend(model.errands.pop_front().and_then(Errand::run)),
-        Op::TellErrand => {
+        Op::RunJob => model.done.extend(model.jobs.pop_front().and_then(Job::run)),
+        Op::TellJob => {
             if let Some(done) = model.done.pop_front() {
-                volume.errand_done(done);
+                volume.job_done(done);
             }
             if volume.take_finished().contains(&Finished::Synced(partition(0))) {
                 let durable_end = volume.log(&partition(0)).unwrap().durable_end;
@@ -272,7 +275,7 @@ fn cut(model: &mut Model, to: usize) {
     model.start = model.start.min(model.values.len());
 }
 
-fn compare(volume: &mut Volume, model: &Model) {
+fn compare(volume: &mut Driver, model: &Model) {
     let view = volume.log(&partition(0)).unwrap();
     assert_eq!(view.log_end.get(), u64::try_from(model.values.len()).unwrap());
     assert_eq!(view.log_start.get(), u64::try_from(model.start).unwrap());

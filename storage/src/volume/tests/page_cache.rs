@@ -7,34 +7,33 @@ use plimsoll_proto::ids::LeaderEpoch;
 use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::log::LogSettings;
-use crate::volume::{Backlog, ErrandKind, Volume};
+use crate::volume::{Backlog, Driver, JobKind, JobOrder};
 
 const S: Duration = Duration::from_secs(1);
 const MIB: u64 = 1 << 20;
 
-fn helped(logs: u32) -> (MemoryDisk, Volume) {
+fn helped(logs: u32) -> (MemoryDisk, Driver) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(256 * MIB));
     let (mut volume, _) = open(shared(&disk), S);
-    volume.want_errands();
+    volume.set_order(JobOrder::ByOwner);
     let settings = LogSettings { segment_bytes_max: 4 * MIB, ..LogSettings::default() };
     (0..logs).for_each(|index| volume.create_partition(partition(index), settings.clone(), S).unwrap());
     (disk, volume)
 }
 
 /// Appends a little more than so many KiB.
-fn append(volume: &mut Volume, index: u32, kib: usize) {
+fn append(volume: &mut Driver, index: u32, kib: usize) {
     let one = batch(&[&vec![b'v'; kib << 10]], None);
     volume.append_as_leader(&partition(index), one, LeaderEpoch(1), S, WALL_MS).unwrap();
 }
 
-/// Runs the waiting advice, as another thread does. Returns the number of such errands.
-fn advise(volume: &mut Volume) -> usize {
-    let errands = volume.take_errands();
-    let (advice, others): (Vec<_>, Vec<_>) =
-        errands.into_iter().partition(|errand| errand.kind() == ErrandKind::Advise);
+/// Runs the waiting advice, as another thread does. Returns the number of such jobs.
+fn advise(volume: &mut Driver) -> usize {
+    let jobs = volume.take_jobs();
+    let (advice, others): (Vec<_>, Vec<_>) = jobs.into_iter().partition(|job| job.kind() == JobKind::Advise);
     let count = advice.len();
-    for errand in advice.into_iter().chain(others) {
-        volume.errand_done(errand.run().unwrap());
+    for job in advice.into_iter().chain(others) {
+        volume.job_done(job.run().unwrap());
     }
     count
 }
@@ -85,9 +84,9 @@ fn only_durable_records_are_forgotten() {
     volume.forget_cold();
     volume.forget_cold();
     // The sync fails while the advice is on its way. Now only the page cache has the later records.
-    let errands = volume.take_errands();
+    let jobs = volume.take_jobs();
     volume.sync(&partition(0)).unwrap_err();
-    errands.into_iter().for_each(|errand| volume.errand_done(errand.run().unwrap()));
+    jobs.into_iter().for_each(|job| volume.job_done(job.run().unwrap()));
     assert!(disk.advised_bytes().1 > 4 * MIB, "{:?}", disk.advised_bytes());
     assert!(read_all(&mut volume, &partition(0), None) == written, "records are gone");
 }
@@ -124,7 +123,7 @@ fn producers_slow_down_and_then_wait_before_64_mib_wait_for_the_device() {
     while volume.backlog() != Backlog::Full {
         append(&mut volume, 0, 512);
         seen.push(volume.backlog());
-        assert!(volume.accounts.written_total < 60 * MIB);
+        assert!(volume.cx.space.written_total() < 60 * MIB);
     }
     advise(&mut volume);
     seen.push(volume.backlog());
@@ -143,12 +142,12 @@ fn each_step_of_a_long_round_makes_room_for_as_much_as_the_device_has_taken() {
             }
             append(&mut volume, index, 256);
         }
-        let (mut errands, written) = (volume.take_errands(), volume.accounts.written_total);
-        errands.retain(|errand| errand.kind() == ErrandKind::Advise);
-        assert!(errands.len() >= 14, "{logs} logs: {} steps", errands.len());
-        for errand in errands {
+        let (mut jobs, written) = (volume.take_jobs(), volume.cx.space.written_total());
+        jobs.retain(|job| job.kind() == JobKind::Advise);
+        assert!(jobs.len() >= 14, "{logs} logs: {} steps", jobs.len());
+        for job in jobs {
             let given_before = disk.advised_bytes().0;
-            volume.errand_done(errand.run().unwrap());
+            volume.job_done(job.run().unwrap());
             let given = disk.advised_bytes().0;
             assert!(given - given_before <= 4 * MIB, "{logs} logs: from {given_before} to {given}");
             // No round takes the last block of a log.
@@ -165,14 +164,14 @@ fn the_device_has_enough_to_do_but_no_long_queue() {
     // On a disk of this size, one segment holds all records.
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(4096 * MIB));
     let (mut volume, _) = open(shared(&disk), S);
-    volume.want_errands();
+    volume.set_order(JobOrder::ByOwner);
     volume.create_partition(partition(0), LogSettings::default(), S).unwrap();
     let mut most = 0;
     // Short rounds, then a long one.
     for mib in [9, 9, 9, 50] {
         (0..2 * mib).for_each(|_| append(&mut volume, 0, 512));
-        for errand in volume.take_errands() {
-            volume.errand_done(errand.run().unwrap());
+        for job in volume.take_jobs() {
+            volume.job_done(job.run().unwrap());
             most = most.max(disk.advised_bytes().0 - disk.awaited_end());
         }
     }

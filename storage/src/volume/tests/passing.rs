@@ -12,7 +12,7 @@ use crate::fs::faulty::{Fault, FaultKind, FaultyDisk, Then};
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::fs::{Disk, OpenMode, SharedDisk};
 use crate::log::ReadError;
-use crate::volume::{OpenReport, ReplicaGuards, Volume, VolumeSettings};
+use crate::volume::{Driver, OpenReport, ReplicaGuards, VolumeSettings};
 
 const NOW: Duration = Duration::from_secs(1);
 const KINDS: [FaultKind; 2] = [FaultKind::OutOfHandles, FaultKind::Unclassified];
@@ -22,7 +22,7 @@ fn disk() -> MemoryDisk {
 }
 
 /// A log with this number of equal records.
-fn filled(records: u32) -> (MemoryDisk, Volume) {
+fn filled(records: u32) -> (MemoryDisk, Driver) {
     let disk = disk();
     let (mut volume, _) = open(shared(&disk), NOW);
     volume.create_partition(partition(0), small_segments(), NOW).unwrap();
@@ -46,7 +46,7 @@ fn segments(disk: &MemoryDisk) -> Vec<(String, u64)> {
 fn open_despite_each_error(
     memory: &MemoryDisk,
     settings: &VolumeSettings,
-    check: impl Fn(&Volume, &OpenReport, &str),
+    check: impl Fn(&Driver, &OpenReport, &str),
 ) -> BTreeSet<String> {
     let before = memory.copy();
     let (disk, faults) = FaultyDisk::new(shared(memory));
@@ -56,7 +56,7 @@ fn open_despite_each_error(
         for call in 1.. {
             memory.put_back(&before);
             faults.arm(Fault { kind, call, then: Then::Works });
-            let opened = Volume::open(Arc::clone(&disk), settings.clone(), NOW, WALL_MS);
+            let opened = Driver::open(Arc::clone(&disk), settings.clone(), NOW, WALL_MS);
             if faults.calls() < call {
                 break;
             }
@@ -77,7 +77,7 @@ fn open_despite_each_error(
 #[test]
 fn a_volume_forgets_neither_its_registrations_nor_its_clock() {
     let (memory, mut volume) = filled(1);
-    volume.run_accepted([7; 16]).unwrap();
+    volume.run_accepted([7; 16]);
     volume.note_clock(NOW, 3_600_000);
     drop(volume);
     let struck = open_despite_each_error(&memory, &settings(), |volume, _, what| {
@@ -163,7 +163,7 @@ fn damage_takes_no_good_records_with_it() {
 /// later run.
 #[test]
 fn a_power_loss_is_not_forgotten_before_every_log_is_checked() {
-    type End = fn(Volume);
+    type End = fn(Driver);
     let ends: [(&str, bool, End); 3] = [
         ("killed", true, drop),
         ("closed in order", true, |volume| volume.close(WALL_MS).unwrap()),
@@ -183,7 +183,7 @@ fn a_power_loss_is_not_forgotten_before_every_log_is_checked() {
         for call in 1.. {
             memory.put_back(&before);
             faults.arm(Fault { kind: FaultKind::OutOfHandles, call, then: Then::Works });
-            let opened = Volume::open(Arc::clone(&disk), settings(), NOW, WALL_MS);
+            let opened = Driver::open(Arc::clone(&disk), settings(), NOW, WALL_MS);
             if faults.calls() < call {
                 break;
             }

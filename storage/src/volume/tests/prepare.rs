@@ -1,4 +1,4 @@
-//! With errands, the owner reads nothing from the device and creates no segment.
+//! With jobs, the owner reads nothing from the device and creates no segment.
 
 use std::time::Duration;
 
@@ -8,35 +8,35 @@ use super::soon::{AREA, LOG, S, after_power_loss, append, busy, finish, run, tel
 use super::world::*;
 use crate::fs::Disk;
 use crate::fs::memory::MemoryDisk;
-use crate::volume::{ErrandKind, Finished, ReplicaGuards, Volume};
+use crate::volume::{Driver, Finished, JobKind, ReplicaGuards};
 
 const BUSY: u32 = 2;
 const BYTES: u64 = 1600;
 
 /// Does work of the owner after the page cache has dropped everything.
-fn cold<T>(disk: &MemoryDisk, volume: &mut Volume, work: impl FnOnce(&mut Volume) -> T) -> T {
+fn cold<T>(disk: &MemoryDisk, volume: &mut Driver, work: impl FnOnce(&mut Driver) -> T) -> T {
     disk.drop_pages();
     without_reads(disk, volume, work)
 }
 
-fn without_reads<T>(disk: &MemoryDisk, volume: &mut Volume, work: impl FnOnce(&mut Volume) -> T) -> T {
+fn without_reads<T>(disk: &MemoryDisk, volume: &mut Driver, work: impl FnOnce(&mut Driver) -> T) -> T {
     let before = disk.device_reads();
     let result = work(volume);
     assert_eq!(disk.device_reads(), before, "the owner has waited for the device");
     result
 }
 
-fn append_at(volume: &mut Volume, index: u32, now: Duration) {
+fn append_at(volume: &mut Driver, index: u32, now: Duration) {
     let one = batch(&[&[b'v'; 1500]], None);
     volume.append_as_leader(&partition(index), one, LeaderEpoch(1), now, WALL_MS).unwrap();
 }
 
-fn segments(volume: &Volume) -> usize {
+fn segments(volume: &Driver) -> usize {
     volume.log(&partition(LOG)).unwrap().segments
 }
 
 #[test]
-fn errands_do_all_reads_of_appends_rolls_upkeep_trims_and_commits() {
+fn jobs_do_all_reads_of_appends_rolls_upkeep_trims_and_commits() {
     let ((disk, mut volume), log) = (busy([LOG, AREA]), partition(LOG));
     let (mut now, mut prepared) = (S, 0);
     for round in 1..=200 {
@@ -47,7 +47,7 @@ fn errands_do_all_reads_of_appends_rolls_upkeep_trims_and_commits() {
             cold(&disk, &mut volume, |volume| volume.tick(now, WALL_MS, &ReplicaGuards::new()));
             finish(&mut volume);
         }
-        assert!(round % 7 > 0 || !volume.logs[&log].log.is_open());
+        assert!(round % 7 > 0 || !volume.partitions.logs.get(&log).unwrap().log().is_open());
         if cold(&disk, &mut volume, |volume| volume.prepare_soon(&log, BYTES, now, WALL_MS)) {
             assert_eq!(finish(&mut volume), [Finished::Prepared(log)]);
             prepared += 1;
@@ -84,7 +84,7 @@ fn commits_of_offsets_read_nothing_while_they_go_round_the_ring() {
 }
 
 #[test]
-fn an_errand_reads_old_commits_for_a_follower() {
+fn a_job_reads_old_commits_for_a_follower() {
     let ((disk, mut volume), area) = (busy([AREA]), partition(AREA));
     let end = offset(append(&mut volume, AREA, 100));
     assert!(!volume.read_soon(&area, offset(0), 1 << 20));
@@ -97,7 +97,7 @@ fn an_errand_reads_old_commits_for_a_follower() {
 }
 
 #[test]
-fn an_errand_creates_the_segment_that_is_not_ready() {
+fn a_job_creates_the_segment_that_is_not_ready() {
     let ((disk, mut volume), log) = (busy([LOG]), partition(LOG));
     let files = || disk.list(&format!("partitions/{log}")).unwrap().len();
     let mut records = 0;
@@ -105,9 +105,9 @@ fn an_errand_creates_the_segment_that_is_not_ready() {
         records = append(&mut volume, LOG, 1);
         assert_eq!((segments(&volume), files()), (1, 4));
     }
-    let [errand] = volume.take_errands().try_into().unwrap();
-    assert_eq!((errand.kind(), files()), (ErrandKind::Prepare, 4));
-    assert_eq!(tell(&mut volume, vec![errand.run().unwrap()]), [Finished::Prepared(log)]);
+    let [job] = volume.take_jobs().try_into().unwrap();
+    assert_eq!((job.kind(), files()), (JobKind::Prepare, 4));
+    assert_eq!(tell(&mut volume, vec![job.run().unwrap()]), [Finished::Prepared(log)]);
     assert_eq!((segments(&volume), files()), (2, 7));
     append(&mut volume, LOG, 1);
     volume.sync(&log).unwrap();
@@ -115,7 +115,7 @@ fn an_errand_creates_the_segment_that_is_not_ready() {
 }
 
 #[test]
-fn an_append_waits_only_once_for_a_segment_that_the_errand_could_not_create() {
+fn an_append_waits_only_once_for_a_segment_that_the_job_could_not_create() {
     let ((disk, mut volume), log) = (busy([LOG]), partition(LOG));
     while !volume.prepare_soon(&log, BYTES, S, WALL_MS) {
         append(&mut volume, LOG, 1);
@@ -129,14 +129,14 @@ fn an_append_waits_only_once_for_a_segment_that_the_errand_could_not_create() {
 }
 
 #[test]
-fn a_log_that_is_alone_gets_an_errand_too() {
+fn a_log_that_is_alone_gets_a_job_too() {
     let (disk, mut volume) = busy([]);
     disk.drop_pages();
     assert!(volume.prepare_soon(&partition(BUSY), 1 << 30, 5 * S, WALL_MS));
 }
 
 #[test]
-fn the_errand_of_a_checkpoint_writes_the_index_unless_a_cut_has_come_first() {
+fn the_job_of_a_checkpoint_writes_the_index_unless_a_cut_has_come_first() {
     for (is_cut, has_run) in [(false, true), (true, true), (true, false)] {
         let ((disk, mut volume), log) = (busy([LOG]), partition(LOG));
         append(&mut volume, LOG, 20);

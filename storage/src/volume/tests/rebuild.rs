@@ -8,13 +8,13 @@ use plimsoll_proto::ids::LeaderEpoch;
 use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::log::AppendError;
-use crate::volume::{RebuildError, ReplicaGuards, Volume};
+use crate::volume::{Driver, RebuildError, ReplicaGuards};
 
 const NOW: Duration = Duration::from_secs(1);
 const LATER: Duration = Duration::from_secs(100);
 
 /// Ten synced records, five unsynced ones, and a failed sync.
-fn failed() -> (MemoryDisk, Volume, Promises) {
+fn failed() -> (MemoryDisk, Driver, Promises) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let (mut volume, _) = open(shared(&disk), NOW);
     volume.create_partition(partition(0), small_segments(), NOW).unwrap();

@@ -11,7 +11,7 @@ use crate::fs::faulty::{Fault, FaultKind, FaultyDisk, Then};
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::fs::{Disk, OpenMode, SharedDisk};
 use crate::log::{LogSettings, ReadError};
-use crate::volume::{DamagedRange, Volume};
+use crate::volume::{DamagedRange, Driver};
 
 const NOW: Duration = Duration::from_secs(1);
 
@@ -40,7 +40,7 @@ fn a_log_that_could_not_be_opened_is_not_replaced_by_an_empty_one() {
     let mut unread = 0;
     for call in 1.. {
         faults.arm(Fault { kind: FaultKind::OutOfHandles, call, then: Then::Works });
-        let opened = Volume::open(Arc::clone(&disk), settings(), NOW, WALL_MS);
+        let opened = Driver::open(Arc::clone(&disk), settings(), NOW, WALL_MS);
         if faults.calls() < call {
             break;
         }
@@ -303,7 +303,7 @@ proptest! {
             let len = usize::try_from(file.len().unwrap()).unwrap();
             file.set_len(u64::try_from(at.index(len + 1)).unwrap()).unwrap();
         }
-        let (mut volume, _) = Volume::open(shared(&disk), settings(), NOW, WALL_MS).unwrap();
+        let (mut volume, _) = Driver::open(shared(&disk), settings(), NOW, WALL_MS).unwrap();
         for partition in volume.partitions() {
             let view = volume.log(&partition).unwrap();
             let mut from = view.log_start;

@@ -12,7 +12,7 @@ use crate::fs::{Disk, OpenMode};
 use crate::log::{FlushPolicy, LogSettings};
 use crate::offsets::{Change, OffsetValue, OffsetsError};
 use crate::scrub::{Scrubbed, SegmentScrub, SmallFiles};
-use crate::volume::{ReplicaGuards, Volume};
+use crate::volume::{Driver, ReplicaGuards};
 
 const NOW: Duration = Duration::from_secs(1);
 const RECORDS: u64 = 200;
@@ -30,7 +30,7 @@ enum Found {
 }
 
 /// Scrubs like a node.
-fn scrub(volume: &mut Volume, disk: &MemoryDisk) -> Vec<Found> {
+fn scrub(volume: &mut Driver, disk: &MemoryDisk) -> Vec<Found> {
     let mut found = Vec::new();
     for segment in volume.segments_to_scrub() {
         let mut reading = SegmentScrub::new(shared(disk), segment);
@@ -96,7 +96,7 @@ fn world() -> (MemoryDisk, DiskCopy) {
     (disk, copy)
 }
 
-fn commit(volume: &mut Volume) -> Result<Offset, OffsetsError> {
+fn commit(volume: &mut Driver) -> Result<Offset, OffsetsError> {
     let log_end = volume.log(&partition(AREA)).unwrap().log_end;
     let value = OffsetValue {
         offset: log_end,
@@ -194,7 +194,7 @@ fn a_bad_byte_of_a_batch_an_index_or_a_checkpoint_is_found() {
 fn a_bad_byte_of_an_offsets_area_is_found_wherever_it_matters() {
     let (disk, whole) = world();
     let path = format!("{}/offsets-area", dir(AREA));
-    let view = |volume: &Volume| {
+    let view = |volume: &Driver| {
         let log = volume.log(&partition(AREA)).unwrap();
         (log.log_start, log.log_end, log.damaged)
     };
@@ -253,10 +253,10 @@ fn a_file_that_goes_under_a_running_node_is_found_and_one_that_the_log_drops_is_
         let other = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
         other.put_back(&whole);
         let (mut other, _) = open(shared(&other), NOW);
-        let first = |volume: &Volume| volume.damaged(&partition(0)).next();
+        let first = |volume: &Driver| volume.damaged(&partition(0)).next();
         while let Some(range) = first(&volume) {
             let batches = other.read(&partition(0), range.from, range.to, 8 << 10).unwrap();
-            volume.mend(&partition(0), &batches, NOW).unwrap();
+            volume.repair(&partition(0), &batches, NOW).unwrap();
         }
         assert_eq!(read_all(&mut volume, &partition(0), None).len(), usize::try_from(RECORDS + 1).unwrap());
         assert_eq!(scrub(&mut volume, &disk), []);

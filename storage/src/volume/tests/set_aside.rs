@@ -13,11 +13,12 @@ use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::fs::{Disk, OpenMode};
 use crate::inspect::{LogFiles, Seen};
 use crate::space::Observation;
-use crate::volume::set_aside::copy_and_truncate;
-use crate::volume::{ReplicaGuards, Volume};
+use crate::volume::logs::exclusive::LogTask;
+use crate::volume::logs::set_aside::CopyAndTruncate;
+use crate::volume::{Driver, JobOrder, ReplicaGuards};
 
 /// A log of 100 synced records in three segments.
-fn filled() -> (MemoryDisk, Faults, Volume) {
+fn filled() -> (MemoryDisk, Faults, Driver) {
     let memory = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let (disk, faults) = FaultyDisk::new(shared(&memory));
     let (mut volume, _) = open(Arc::new(disk), S);
@@ -27,12 +28,12 @@ fn filled() -> (MemoryDisk, Faults, Volume) {
     (memory, faults, volume)
 }
 
-fn end(volume: &Volume) -> u64 {
+fn end(volume: &Driver) -> u64 {
     volume.log(&partition(LOG)).unwrap().log_end.get()
 }
 
 /// Offsets of the sound batches that are set aside, as `plimsoll log dump` finds them.
-fn kept(disk: &MemoryDisk, volume: &Volume) -> BTreeSet<u64> {
+fn kept(disk: &MemoryDisk, volume: &Driver) -> BTreeSet<u64> {
     let mut offsets = BTreeSet::new();
     for records in volume.records_set_aside() {
         let files = LogFiles {
@@ -80,10 +81,9 @@ fn without_room_the_log_keeps_its_records() {
     let (memory, _, mut volume) = filled();
     // Two batches need 3,140 bytes.
     for (room_bytes, expected) in [(3000, 100), (3200, 98)] {
-        let cut = (offset(98), room_bytes);
+        let mut task = CopyAndTruncate::new(offset(98), room_bytes);
         volume
-            .with_log(&partition(LOG), |log, env| copy_and_truncate(log, env, cut, &mut None))
-            .unwrap()
+            .on_logs(|logs, cx| logs.change(&partition(LOG), cx, "test", |log, env| task.run(log, env)))
             .unwrap();
         assert_eq!(end(&volume), expected);
     }
@@ -106,10 +106,10 @@ fn a_damaged_batch_does_not_cost_the_others() {
 #[test]
 fn only_an_operator_removes_the_records() {
     let (memory, _, mut volume) = filled();
-    volume.want_errands();
+    volume.set_order(JobOrder::ByOwner);
     volume.set_aside(&partition(LOG), offset(30)).unwrap();
     volume.delete_partition(&partition(LOG)).unwrap();
-    let look = |volume: &mut Volume, now| {
+    let look = |volume: &mut Driver, now| {
         volume.tick(now, WALL_MS, &ReplicaGuards::new());
         finish(volume);
         volume.records_set_aside().map(|records| records.dir()).collect::<Vec<_>>()

@@ -1,4 +1,4 @@
-//! Syncs, new logs and reads that errands do.
+//! Syncs, new logs and reads that jobs do.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::log::{AppendError, LogSettings};
 use crate::offsets::{Change, GroupValue, OffsetsError};
-use crate::volume::{ErrandDone, ErrandKind, Finished, ReplicaGuards, Rework, Volume};
+use crate::volume::{Driver, Finished, JobDone, JobKind, JobOrder, LogChange, ReplicaGuards};
 
 pub(super) const S: Duration = Duration::from_secs(1);
 pub(super) const LOG: u32 = 0;
@@ -20,10 +20,10 @@ fn settings_of(index: u32) -> LogSettings {
 }
 
 /// A volume with a log that has just got a record, and with these further logs.
-pub(super) fn busy(logs: impl IntoIterator<Item = u32>) -> (MemoryDisk, Volume) {
+pub(super) fn busy(logs: impl IntoIterator<Item = u32>) -> (MemoryDisk, Driver) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let (mut volume, _) = open(shared(&disk), S);
-    volume.want_errands();
+    volume.set_order(JobOrder::ByOwner);
     for index in logs.into_iter().chain([BUSY]) {
         volume.create_partition(partition(index), settings_of(index), S).unwrap();
     }
@@ -32,7 +32,7 @@ pub(super) fn busy(logs: impl IntoIterator<Item = u32>) -> (MemoryDisk, Volume) 
 }
 
 /// Returns the new end of the log.
-pub(super) fn append(volume: &mut Volume, index: u32, batches: u64) -> u64 {
+pub(super) fn append(volume: &mut Driver, index: u32, batches: u64) -> u64 {
     for changed_ms in 0..batches {
         if index == AREA {
             let value = Some(GroupValue { has_members: true, changed_ms, session_ms: 0 });
@@ -46,33 +46,33 @@ pub(super) fn append(volume: &mut Volume, index: u32, batches: u64) -> u64 {
     volume.log(&partition(index)).unwrap().log_end.get()
 }
 
-/// Runs the waiting errands. The volume does not know their results yet.
-pub(super) fn run(volume: &mut Volume) -> Vec<ErrandDone> {
-    volume.take_errands().into_iter().map(|errand| errand.run().unwrap()).collect()
+/// Runs the waiting jobs. The volume does not know their results yet.
+pub(super) fn run(volume: &mut Driver) -> Vec<JobDone> {
+    volume.take_jobs().into_iter().map(|job| job.run().unwrap()).collect()
 }
 
-pub(super) fn tell(volume: &mut Volume, done: Vec<ErrandDone>) -> Vec<Finished> {
-    done.into_iter().for_each(|done| volume.errand_done(done));
+pub(super) fn tell(volume: &mut Driver, done: Vec<JobDone>) -> Vec<Finished> {
+    done.into_iter().for_each(|done| volume.job_done(done));
     volume.take_finished()
 }
 
-pub(super) fn finish(volume: &mut Volume) -> Vec<Finished> {
+pub(super) fn finish(volume: &mut Driver) -> Vec<Finished> {
     let done = run(volume);
     tell(volume, done)
 }
 
-pub(super) fn durable(volume: &Volume, index: u32) -> u64 {
+pub(super) fn durable(volume: &Driver, index: u32) -> u64 {
     volume.log(&partition(index)).unwrap().durable_end.get()
 }
 
-pub(super) fn after_power_loss(disk: &MemoryDisk, volume: Volume) -> Volume {
+pub(super) fn after_power_loss(disk: &MemoryDisk, volume: Driver) -> Driver {
     drop(volume);
     disk.power_loss(PowerLoss::LosesAllUnsynced);
     open(shared(disk), S).0
 }
 
 #[test]
-fn one_errand_syncs_many_logs_and_what_it_covers_survives_a_power_loss() {
+fn one_job_syncs_many_logs_and_what_it_covers_survives_a_power_loss() {
     let (disk, mut volume) = busy([LOG, AREA]);
     let mut ends = [0, 0];
     // The last round begins new segments.
@@ -92,7 +92,7 @@ fn one_errand_syncs_many_logs_and_what_it_covers_survives_a_power_loss() {
 }
 
 #[test]
-fn a_record_behind_an_errand_without_work_waits_for_the_next_errand_and_not_for_the_owner() {
+fn a_record_behind_a_job_without_work_waits_for_the_next_job_and_not_for_the_owner() {
     for index in [LOG, AREA] {
         let (_disk, mut volume) = busy([index]);
         assert!(volume.sync_soon(&partition(index)));
@@ -140,12 +140,12 @@ fn a_failed_sync_is_final() {
 
         volume.rebuild(2 * S, WALL_MS).unwrap();
         append(&mut volume, BUSY, 1);
-        assert!(volume.unwritten_bytes() > 0, "a volume that is back in service has errands again");
+        assert!(volume.unwritten_bytes() > 0, "a volume that is back in service has jobs again");
     }
 }
 
 #[test]
-fn no_second_errand_syncs_a_log_before_the_error_of_the_first_is_known() {
+fn no_second_job_syncs_a_log_before_the_error_of_the_first_is_known() {
     let (disk, mut volume) = busy([LOG]);
     append(&mut volume, LOG, 200);
     volume.tick(20 * S, WALL_MS + 19_000, &ReplicaGuards::new());
@@ -173,7 +173,7 @@ fn each_of_many_busy_logs_gets_its_turn() {
 }
 
 #[test]
-fn an_errand_creates_a_log_once_and_durably() {
+fn a_job_creates_a_log_once_and_durably() {
     for index in [LOG, AREA] {
         let ((disk, mut volume), new) = (busy([]), partition(index));
         assert!(volume.create_soon(new, &settings_of(index)) && volume.create_soon(new, &settings_of(index)));
@@ -191,19 +191,19 @@ fn an_errand_creates_a_log_once_and_durably() {
 }
 
 #[test]
-fn errands_also_work_for_the_first_log_of_a_volume() {
+fn jobs_also_work_for_the_first_log_of_a_volume() {
     let (mut volume, _) = open(shared(&MemoryDisk::new(MemoryDiskSettings::plain(64 << 20))), S);
-    volume.want_errands();
+    volume.set_order(JobOrder::ByOwner);
     assert!(volume.create_soon(partition(LOG), &settings_of(LOG)));
     assert_eq!(finish(&mut volume), [Finished::Created]);
     append(&mut volume, LOG, 2);
     assert!(volume.sync_soon(&partition(LOG)));
     assert_eq!((finish(&mut volume), durable(&volume, LOG)), (vec![Finished::Synced(partition(LOG))], 2));
-    assert!(volume.rework_soon(&partition(LOG), Rework::Truncate(offset(1))));
+    assert!(volume.change_soon(&partition(LOG), LogChange::Truncate(offset(1))));
 }
 
 #[test]
-fn an_errand_removes_a_deleted_log_before_another_creates_it_again() {
+fn a_job_removes_a_deleted_log_before_another_creates_it_again() {
     for (index, comes_back) in [(LOG, false), (LOG, true), (AREA, false), (AREA, true)] {
         let ((disk, mut volume), log) = (busy([index]), partition(index));
         append(&mut volume, index, 3);
@@ -226,7 +226,7 @@ fn an_errand_removes_a_deleted_log_before_another_creates_it_again() {
 }
 
 #[test]
-fn the_owner_gets_the_error_if_an_errand_finds_no_room_for_a_log() {
+fn the_owner_gets_the_error_if_a_job_finds_no_room_for_a_log() {
     let ((disk, mut volume), new) = (busy([]), partition(LOG));
     assert!(volume.create_soon(new, &small_segments()));
     disk.take_all_bytes();
@@ -236,7 +236,7 @@ fn the_owner_gets_the_error_if_an_errand_finds_no_room_for_a_log() {
 }
 
 #[test]
-fn only_a_read_of_cold_records_waits_for_an_errand_and_only_once() {
+fn only_a_read_of_cold_records_waits_for_a_job_and_only_once() {
     let ((disk, mut volume), log) = (busy([LOG]), partition(LOG));
     append(&mut volume, LOG, 200);
     assert!(!volume.read_soon(&log, offset(0), 1));
@@ -244,9 +244,9 @@ fn only_a_read_of_cold_records_waits_for_an_errand_and_only_once() {
     assert!(!volume.read_soon(&log, offset(199), 1), "it was just written");
     for from in [offset(0), offset(100)] {
         assert!(volume.read_soon(&log, from, 1) && volume.read_soon(&log, from, 1));
-        let [errand] = volume.take_errands().try_into().unwrap();
-        assert_eq!(errand.kind(), ErrandKind::Read);
-        assert_eq!(tell(&mut volume, vec![errand.run().unwrap()]), [Finished::Read(log)]);
+        let [job] = volume.take_jobs().try_into().unwrap();
+        assert_eq!(job.kind(), JobKind::Read);
+        assert_eq!(tell(&mut volume, vec![job.run().unwrap()]), [Finished::Read(log)]);
         assert!(!volume.read_soon(&log, from, 1));
     }
 }
@@ -268,7 +268,7 @@ fn a_read_that_finds_all_places_taken_waits_for_one() {
 }
 
 #[test]
-fn a_new_leader_leaves_the_trim_of_a_full_area_to_an_errand() {
+fn a_new_leader_leaves_the_trim_of_a_full_area_to_a_job() {
     let (area, (_, mut former), (disk, mut volume)) = (partition(AREA), busy([AREA]), busy([AREA]));
     // The follower copies all commits, but none of the trims.
     loop {

@@ -6,7 +6,7 @@ use plimsoll_proto::ids::{ClusterId, SpuId, VolumeId};
 
 use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
-use crate::volume::{OpenError, ReplicaGuards, Volume, VolumeSettings, read_identity};
+use crate::volume::{Driver, OpenError, ReplicaGuards, VolumeSettings, read_identity};
 
 const NOW: Duration = Duration::from_secs(10);
 
@@ -26,7 +26,7 @@ fn a_node_that_was_started_once_with_a_wrong_number_can_have_its_own() {
             drop(volume)
         }
         assert_eq!(read_identity(&disk).unwrap(), None);
-        let (volume, report) = Volume::open(shared(&disk), other(), NOW, WALL_MS).unwrap();
+        let (volume, report) = Driver::open(shared(&disk), other(), NOW, WALL_MS).unwrap();
         assert!(report.created && !report.loss_untold, "{report:?}");
         assert_eq!(volume.id(), VolumeId([9; 16]));
     }
@@ -34,9 +34,9 @@ fn a_node_that_was_started_once_with_a_wrong_number_can_have_its_own() {
 
 #[test]
 fn a_directory_on_which_somebody_may_count_stays_what_it_is() {
-    type Begin = fn(&mut Volume);
+    type Begin = fn(&mut Driver);
     let cases: [(&str, Begin); 2] = [
-        ("the cluster has taken it", Volume::loss_told),
+        ("the cluster has taken it", |volume| volume.loss_told()),
         ("it holds a partition", |volume| {
             volume.create_partition(partition(0), small_segments(), NOW).unwrap();
         }),
@@ -48,7 +48,7 @@ fn a_directory_on_which_somebody_may_count_stays_what_it_is() {
         volume.tick(NOW, WALL_MS, &ReplicaGuards::new());
         drop(volume);
         assert_eq!(read_identity(&disk).unwrap().map(|found| found.spu_id), Some(SpuId(3)), "{why}");
-        let refused = Volume::open(shared(&disk), other(), NOW, WALL_MS);
+        let refused = Driver::open(shared(&disk), other(), NOW, WALL_MS);
         assert!(matches!(refused, Err(OpenError::ForeignIdentity { found_spu: SpuId(3), .. })), "{why}");
     }
 }

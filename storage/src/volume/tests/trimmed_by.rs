@@ -10,12 +10,12 @@ use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::inspect::find_logs;
 use crate::log::{LogSettings, OnPressure, TrimmedBy};
 use crate::space::{Observation, Want};
-use crate::volume::{ReplicaGuard, ReplicaGuards, Volume};
+use crate::volume::{Driver, ReplicaGuard, ReplicaGuards};
 
 const APPENDED: Duration = Duration::from_secs(1);
 const LATER: Duration = Duration::from_secs(100_000);
 
-fn produce(volume: &mut Volume) {
+fn produce(volume: &mut Driver) {
     let batch = batch(&[&[b'v'; 1000]], None);
     let appended = volume.append_as_leader(&partition(0), batch, LeaderEpoch(1), APPENDED, WALL_MS).unwrap();
     volume.set_high_watermark(&partition(0), appended.log_end);
@@ -26,7 +26,7 @@ fn shown(disk: &MemoryDisk) -> (Offset, Option<TrimmedBy>) {
     (found.log_start, found.trimmed_by)
 }
 
-fn tick(volume: &mut Volume, _: &MemoryDisk) {
+fn tick(volume: &mut Driver, _: &MemoryDisk) {
     let leads = ReplicaGuard { leads: true, ..ReplicaGuard::default() };
     let wall_ms = WALL_MS + u64::try_from((LATER - APPENDED).as_millis()).unwrap();
     volume.tick(LATER, wall_ms, &ReplicaGuards::from([(partition(0), leads)]));
@@ -37,7 +37,7 @@ fn every_decision_is_known_afterwards() {
     let kept = small_segments();
     let pressed =
         LogSettings { on_pressure: OnPressure::Trim, min_retention: Duration::ZERO, ..kept.clone() };
-    type Decide = fn(&mut Volume, &MemoryDisk);
+    type Decide = fn(&mut Driver, &MemoryDisk);
     let cases: [(TrimmedBy, LogSettings, Decide); 6] = [
         (TrimmedBy::Age, LogSettings { retention_age_max: Some(LATER / 2), ..kept.clone() }, tick),
         (TrimmedBy::Size, LogSettings { retention_bytes_max: Some(100_000), ..kept.clone() }, tick),

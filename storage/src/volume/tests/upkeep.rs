@@ -8,19 +8,19 @@ use plimsoll_proto::ids::{LeaderEpoch, PartitionId, TopicId};
 use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::log::{FlushPolicy, LogSettings};
-use crate::volume::{ReplicaGuards, Volume};
+use crate::volume::{Driver, ReplicaGuards};
 
 const MS: Duration = Duration::from_millis(1);
 const S: Duration = Duration::from_secs(1);
 
-fn fresh(bytes: u64, settings: LogSettings) -> (MemoryDisk, Volume) {
+fn fresh(bytes: u64, settings: LogSettings) -> (MemoryDisk, Driver) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(bytes));
     let (mut volume, _) = open(shared(&disk), S);
     volume.create_partition(partition(0), settings, S).unwrap();
     (disk, volume)
 }
 
-fn append(volume: &mut Volume, bytes: usize, now: Duration, wall_ms: u64) {
+fn append(volume: &mut Driver, bytes: usize, now: Duration, wall_ms: u64) {
     let value = vec![b'v'; bytes];
     volume.append_as_leader(&partition(0), batch(&[&value], None), LeaderEpoch(1), now, wall_ms).unwrap();
 }

@@ -12,7 +12,7 @@ use crate::fs::Disk;
 use crate::fs::memory::MemoryDisk;
 use crate::log::{AppendError, LogSettings, LogView};
 use crate::space::Observation;
-use crate::volume::{Errand, ErrandKind, OpenReport, ReplicaGuards, Volume};
+use crate::volume::{Driver, Job, JobKind, JobOrder, OpenReport, ReplicaGuards};
 
 pub(super) const TICK: Duration = Duration::from_millis(50);
 pub(super) const MIB: u64 = 1 << 20;
@@ -29,12 +29,12 @@ pub(super) fn limited(bytes: u64) -> LogSettings {
 
 pub(super) struct Worker {
     pub(super) disk: MemoryDisk,
-    pub(super) volume: Volume,
+    pub(super) volume: Driver,
     pub(super) report: OpenReport,
     pub(super) now: Duration,
-    /// Number of errands that remove records in one tick. All other errands are done at once.
+    /// Number of jobs that remove records in one tick. All other jobs are done at once.
     pub(super) removals_a_tick: usize,
-    removals: VecDeque<Errand>,
+    removals: VecDeque<Job>,
 }
 
 impl Worker {
@@ -50,14 +50,14 @@ impl Worker {
         logs: u32,
         log: &LogSettings,
     ) -> Self {
-        let (mut volume, report) = Volume::open(shared(disk), settings(), now, ms_at(now)).unwrap();
+        let (mut volume, report) = Driver::open(shared(disk), settings(), now, ms_at(now)).unwrap();
         for index in 0..logs {
             volume.create_partition(partition(index), log.clone(), now).unwrap();
         }
         volume.tick(now, ms_at(now), &ReplicaGuards::new());
         volume.raise_feature_level(level).unwrap();
         assert_eq!(volume.feature_level(), level);
-        volume.want_errands();
+        volume.set_order(JobOrder::ByOwner);
         Self {
             disk: disk.clone(),
             volume,
@@ -76,20 +76,17 @@ impl Worker {
         self.volume.partitions().iter().for_each(|log| self.volume.configure(log, settings.clone()));
     }
 
-    /// Runs all errands but the removals.
-    pub(super) fn run_errands(&mut self) {
+    /// Runs all jobs but the removals.
+    pub(super) fn run_jobs(&mut self) {
         loop {
-            let (removals, others): (Vec<_>, Vec<_>) = self
-                .volume
-                .take_errands()
-                .into_iter()
-                .partition(|errand| errand.kind() == ErrandKind::Remove);
+            let (removals, others): (Vec<_>, Vec<_>) =
+                self.volume.take_jobs().into_iter().partition(|job| job.kind() == JobKind::Remove);
             self.removals.extend(removals);
             self.volume.take_finished();
             if others.is_empty() {
                 return;
             }
-            others.into_iter().for_each(|errand| self.volume.errand_done(errand.run().unwrap()));
+            others.into_iter().for_each(|job| self.volume.job_done(job.run().unwrap()));
         }
     }
 
@@ -99,11 +96,11 @@ impl Worker {
         self.volume.observe(Observation::Sample(self.disk.space().unwrap()), self.now);
         self.volume.tick(self.now, ms_at(self.now), &ReplicaGuards::new());
         for _ in 0..self.removals_a_tick {
-            self.run_errands();
+            self.run_jobs();
             let Some(removal) = self.removals.pop_front() else { break };
-            self.volume.errand_done(removal.run().unwrap());
+            self.volume.job_done(removal.run().unwrap());
         }
-        self.run_errands();
+        self.run_jobs();
     }
 
     pub(super) fn ticks(&mut self, count: u32) {
@@ -115,8 +112,8 @@ impl Worker {
         let (log, asked_at) = (partition(index), self.now);
         loop {
             let (now, wall_ms) = (self.now, ms_at(self.now));
-            if self.volume.is_reworked(&log) || self.volume.prepare_soon(&log, batch.size(), now, wall_ms) {
-                self.run_errands();
+            if self.volume.is_lent(&log) || self.volume.prepare_soon(&log, batch.size(), now, wall_ms) {
+                self.run_jobs();
                 continue;
             }
             match self.volume.append_checked(&log, batch, LeaderEpoch(1), now - asked_at, now, wall_ms) {

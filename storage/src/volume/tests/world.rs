@@ -14,7 +14,7 @@ use plimsoll_proto::ids::{
 
 use crate::fs::SharedDisk;
 use crate::log::{AppendError, Appended, LogSettings, ReadError};
-use crate::volume::{OpenReport, Volume, VolumeSettings};
+use crate::volume::{Driver, JobOrder, OpenReport, VolumeSettings};
 
 pub(super) const WALL_MS: u64 = 1_700_000_000_000;
 
@@ -30,8 +30,8 @@ pub(super) fn settings() -> VolumeSettings {
     VolumeSettings::new(ClusterId([1; 16]), SpuId(3), VolumeId([2; 16]))
 }
 
-pub(super) fn open(disk: SharedDisk, now: Duration) -> (Volume, OpenReport) {
-    Volume::open(disk, settings(), now, WALL_MS).unwrap()
+pub(super) fn open(disk: SharedDisk, now: Duration) -> (Driver, OpenReport) {
+    Driver::open(disk, settings(), now, WALL_MS).unwrap()
 }
 
 /// One batch of one record per value.
@@ -51,7 +51,7 @@ pub(super) fn batch(values: &[&[u8]], producer: Option<(i64, i16, i32)>) -> Byte
 
 /// All records from the log start to `limit` or to the log end.
 pub(super) fn read_all(
-    volume: &mut Volume,
+    volume: &mut Driver,
     partition: &PartitionId,
     limit: Option<Offset>,
 ) -> Vec<(u64, Bytes)> {
@@ -98,7 +98,7 @@ impl Promises {
     /// Appends one record and notes the result.
     pub(super) fn produce(
         &mut self,
-        volume: &mut Volume,
+        volume: &mut Driver,
         partition: &PartitionId,
         bytes: usize,
         now: Duration,
@@ -134,7 +134,7 @@ impl Promises {
 
     /// Checks that all acknowledged records from the log start on can be read, that no refused one can, and
     /// that the offsets are consistent.
-    pub(super) fn check(&self, volume: &mut Volume, what: &str) {
+    pub(super) fn check(&self, volume: &mut Driver, what: &str) {
         for partition in volume.partitions() {
             let view = volume.log(&partition).unwrap();
             assert!(view.log_start <= view.high_watermark && view.high_watermark <= view.log_end, "{what}");
@@ -179,6 +179,12 @@ pub(super) fn trimmed(result: Result<Bytes, ReadError>) -> Option<Offset> {
 /// True if `scripts/prove` asked for all repetitions.
 pub(super) fn in_full() -> bool {
     std::env::var_os("PLIMSOLL_PROVE_FULL").is_some()
+}
+
+/// The orders of jobs that a proof tries. The quick run tries only every `step`th call of the later ones.
+pub(super) fn orders() -> [(JobOrder, usize); 3] {
+    let step = if in_full() { 1 } else { 7 };
+    [(JobOrder::AtOnce, 1), (JobOrder::Late, step), (JobOrder::Seeded(seed().unwrap_or(42)), step)]
 }
 
 /// The seed to replay, if there is one.

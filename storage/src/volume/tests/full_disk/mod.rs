@@ -17,7 +17,7 @@ use crate::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use crate::fs::{Disk, SharedDisk};
 use crate::log::AppendError;
 use crate::space::Observation;
-use crate::volume::{ReplicaGuards, Volume};
+use crate::volume::{Driver, JobOrder, ReplicaGuards};
 
 mod scenarios;
 mod start;
@@ -47,10 +47,10 @@ struct Bench {
     promises: Promises,
 }
 
-type Step = fn(&mut Volume, &mut Promises);
+type Step = fn(&mut Driver, &mut Promises);
 
 impl Bench {
-    fn new() -> (Self, Volume) {
+    fn new() -> (Self, Driver) {
         let memory = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
         let (disk, faults) = FaultyDisk::new(shared(&memory));
         let disk: SharedDisk = Arc::new(disk);
@@ -67,9 +67,9 @@ impl Bench {
 }
 
 /// Preparation of a scenario. Its calls are not counted.
-type Prepare = fn(&mut Volume, &mut Promises);
+type Prepare = fn(&mut Driver, &mut Promises);
 
-fn nothing(_: &mut Volume, _: &mut Promises) {}
+fn nothing(_: &mut Driver, _: &mut Promises) {}
 
 /// The calls that were made, and those that failed at least once: operation and kind of file.
 #[derive(Default)]
@@ -122,34 +122,51 @@ fn site((operation, path): &(Operation, String)) -> String {
 /// Runs `step` once for every call and kind. Returns the number of cases in which a call failed.
 fn prove(name: &str, prepare: Prepare, step: Step) -> u64 {
     let mut sites = Sites::default();
-    let calls = {
+    let (mut all_calls, mut cases) = (0, 0);
+    for (order, stride) in orders() {
         let (mut bench, mut volume) = Bench::new();
         prepare(&mut volume, &mut bench.promises);
         bench.faults.reset();
-        step(&mut volume, &mut bench.promises);
-        sites.see(&bench.faults);
+        play(step, order, &mut volume, &mut bench.promises);
+        if stride == 1 {
+            sites.see(&bench.faults);
+        }
+        let calls = bench.faults.calls();
         bench.promises.check(&mut volume, name);
-        bench.faults.calls()
-    };
-    assert!(calls > 0, "{name} goes through the door");
-    let mut cases = 0;
-    for kind in KINDS {
-        for then in [Then::Works, Then::StaysSo] {
-            for call in 1..=calls {
-                cases += u64::from(one(name, prepare, step, Fault { kind, call, then }, &mut sites));
+        assert!(calls > 0, "{name} uses the disk");
+        all_calls += calls;
+        for kind in KINDS {
+            for then in [Then::Works, Then::StaysSo] {
+                for call in (1..=calls).step_by(stride) {
+                    cases +=
+                        u64::from(one(name, (prepare, step, order), Fault { kind, call, then }, &mut sites));
+                }
             }
         }
     }
-    sites.tell(name, calls, cases);
+    sites.tell(name, all_calls, cases);
     cases
 }
 
-fn one(name: &str, prepare: Prepare, step: Step, fault: Fault, sites: &mut Sites) -> bool {
-    let what = format!("{name} {fault:?}");
+/// Runs a step, and then the jobs that it has left.
+fn play(step: Step, order: JobOrder, volume: &mut Driver, promises: &mut Promises) {
+    volume.set_order(order);
+    step(volume, promises);
+    volume.set_order(JobOrder::AtOnce);
+    volume.run_jobs();
+}
+
+fn one(
+    name: &str,
+    (prepare, step, order): (Prepare, Step, JobOrder),
+    fault: Fault,
+    sites: &mut Sites,
+) -> bool {
+    let what = format!("{name} {fault:?} {order:?}");
     let (mut bench, mut volume) = Bench::new();
     prepare(&mut volume, &mut bench.promises);
     bench.faults.arm(fault);
-    step(&mut volume, &mut bench.promises);
+    play(step, order, &mut volume, &mut bench.promises);
     sites.strike(&bench.faults);
     let fired = !bench.faults.fired().is_empty();
     bench.faults.disarm();
@@ -188,7 +205,7 @@ fn one(name: &str, prepare: Prepare, step: Step, fault: Fault, sites: &mut Sites
 }
 
 /// When there is space, the same handles accept records again within two seconds.
-fn accepts_again(volume: &mut Volume, bench: &mut Bench, what: &str) {
+fn accepts_again(volume: &mut Driver, bench: &mut Bench, what: &str) {
     let from = ms(60_000);
     for step in 0..40 {
         let at = from + ms(50) * step;

@@ -100,7 +100,7 @@ fn producer_snapshot() {
     });
 }
 
-fn idempotent(volume: &mut Volume, promises: &mut Promises, id: i64) -> Result<(), AppendError> {
+fn idempotent(volume: &mut Driver, promises: &mut Promises, id: i64) -> Result<(), AppendError> {
     let value = promises.value(20);
     let batch = batch(&[&value], Some((id, 0, 0)));
     let result = volume.append_as_leader(&partition(0), batch, LeaderEpoch(1), ms(20_001), WALL_MS);

@@ -28,7 +28,7 @@ fn run(loss: Option<PowerLoss>, fault: Option<Fault>, sites: &mut Sites) -> (u64
         Some(fault) => bench.faults.arm(fault),
         None => bench.faults.reset(),
     }
-    let opened = Volume::open(Arc::clone(&bench.disk), settings(), ms(50_000), WALL_MS);
+    let opened = Driver::open(Arc::clone(&bench.disk), settings(), ms(50_000), WALL_MS);
     let closed =
         opened.is_ok_and(|(volume, report)| report.failed.is_empty() && volume.close(WALL_MS).is_ok());
     let calls = bench.faults.calls();

@@ -1,0 +1,74 @@
+//! Keeps the checkpoint of a log up to date.
+//!
+//! A new log start goes into the checkpoint before any file is removed. On some filesystems even overwriting needs free space.
+//! If the checkpoint has none, each removed segment leaves a [`trace`] instead. The next checkpoint removes the traces.
+
+use super::{Checkpoint, CheckpointFile, LogJob};
+use crate::fs::{Disk, DiskError};
+use crate::segment::{IndexUpdate, trace};
+use crate::slots::SlotFile;
+
+#[derive(Clone)]
+pub(super) struct Checkpointer {
+    file: CheckpointFile,
+    /// Something that belongs into a checkpoint has changed since the last one.
+    is_outdated: bool,
+    /// The log start has moved, but there was no room for a checkpoint that records it.
+    lacks_start: bool,
+}
+
+impl Checkpointer {
+    pub(super) fn new(slots: SlotFile, has_traces: bool) -> Self {
+        Self { file: CheckpointFile::new(slots), is_outdated: true, lacks_start: has_traces }
+    }
+
+    pub(super) fn file(&self) -> &CheckpointFile {
+        &self.file
+    }
+
+    pub(super) fn is_outdated(&self) -> bool {
+        self.is_outdated
+    }
+
+    pub(super) fn outdate(&mut self) {
+        self.is_outdated = true;
+    }
+
+    pub(super) fn outdate_if(&mut self, is_changed: bool) {
+        self.is_outdated |= is_changed;
+    }
+
+    pub(super) fn lacks_start(&self) -> bool {
+        self.lacks_start
+    }
+
+    /// Writes and syncs a checkpoint of the log in `dir`.
+    pub(super) fn write(
+        &mut self,
+        disk: &dyn Disk,
+        dir: &str,
+        checkpoint: &Checkpoint,
+    ) -> Result<(), DiskError> {
+        self.file.write(disk, checkpoint)?;
+        self.is_outdated = false;
+        if std::mem::take(&mut self.lacks_start) {
+            trace::remove(disk, dir, checkpoint.log_start)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the result of writing a checkpoint with a new log start. A lack of space is no error.
+    pub(super) fn start_written(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
+        match result {
+            Err(DiskError::OutOfSpace { .. }) => self.lacks_start = true,
+            other => other?,
+        }
+        Ok(())
+    }
+
+    /// Returns the job that writes the new index entries and a checkpoint.
+    pub(super) fn begin(&mut self, checkpoint: &Checkpoint, index: IndexUpdate) -> LogJob {
+        self.is_outdated = false;
+        self.file.begin(checkpoint.encode(), checkpoint.encode_short(), Some(index))
+    }
+}

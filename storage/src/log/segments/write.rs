@@ -1,0 +1,112 @@
+//! Writes batches to the active segment, and begins the next segment.
+
+use plimsoll_proto::batch::BatchHeader;
+
+use super::Segments;
+use crate::fs::{Disk, DiskError};
+use crate::log::{AppendFailure, Env};
+use crate::segment::{ActiveSegment, IndexUpdate, Room, SealedSegment, bytes_of};
+
+impl Segments {
+    /// True if no batch can be appended before a roll.
+    pub(in crate::log) fn must_roll(&self) -> bool {
+        self.must_roll
+    }
+
+    /// Allocates blocks for stamped batches that come in two pieces, and writes them.
+    pub(in crate::log) fn append(
+        &mut self,
+        env: &Env<'_>,
+        (pieces, headers): ([&[u8]; 2], &[BatchHeader]),
+        segment_bytes: u64,
+    ) -> Result<(), AppendFailure> {
+        let needed_bytes = bytes_of(pieces);
+        let file_end = self.active.size + needed_bytes;
+        let failed = |error, uncut| AppendFailure::Disk { error, needed_bytes, file_end, uncut };
+        let file = self.active_file(env.disk).map_err(|error| failed(error, false))?;
+        if self.active.is_torn() {
+            self.active.give_back(&*file).map_err(|error| failed(error, false))?;
+        }
+        let room = Room { now: env.now, extra_max: env.extra_max, segment_bytes };
+        self.active.reserve(&*file, needed_bytes, &room).map_err(|error| failed(error, false))?;
+        self.active.write(&*file, pieces).map_err(|failure| failed(failure.error, failure.uncut))?;
+        headers.iter().for_each(|header| self.active.advance(header, segment_bytes, env.wall_ms));
+        Ok(())
+    }
+
+    /// Seals the active segment and starts a new one. Returns false if the active segment had no file, so that nothing was
+    /// sealed. On an error the active segment stays in use.
+    pub(in crate::log) fn roll(
+        &mut self,
+        env: &mut Env<'_>,
+        segment_bytes: u64,
+        frees_unused_blocks: bool,
+    ) -> Result<bool, DiskError> {
+        let next = self.next_segment(env, segment_bytes)?;
+        // Without a file, the sealed segments and the holes already cover the offsets before the next segment.
+        let seals = !self.active.is_absent();
+        if seals {
+            match self.active.seal(env.disk, self.dir.path(), frees_unused_blocks) {
+                Ok(sealed) => self.sealed.push_back(sealed),
+                Err(error) => {
+                    drop(next);
+                    let _ = SealedSegment::remove(env.disk, self.dir.path(), self.end());
+                    return Err(error);
+                }
+            }
+            if let Some(ahead) = env.ahead.as_deref_mut().filter(|ahead| !ahead.taken.is_empty()) {
+                ahead.replaced.extend(self.active_file(env.disk).ok());
+            }
+            self.sum_up();
+            self.hints.clear();
+        }
+        (self.active, self.must_roll) = (next, false);
+        self.dir.ends_changed();
+        Ok(seals)
+    }
+
+    /// Returns the next segment: one created in advance, else a new one. If the disk is full, spare files of
+    /// the physical reserve become the segment.
+    fn next_segment(&self, env: &mut Env<'_>, bytes: u64) -> Result<ActiveSegment, DiskError> {
+        if let Some(ahead) = env.ahead.as_deref_mut()
+            && let Some(at) = ahead.ready.iter().position(|segment| segment.bytes == bytes)
+        {
+            let segment = ahead.ready.remove(at);
+            if let Ok(next) = segment.take(env.disk, self.dir.path(), self.end(), env.wall_ms) {
+                ahead.taken.push(segment);
+                return Ok(next);
+            }
+        }
+        let made = ActiveSegment::create(env.disk, self.dir.path(), self.end(), env.wall_ms);
+        let Err(DiskError::OutOfSpace { .. }) = made else { return made };
+        let Some(spares) = env.spares.as_deref_mut() else { return made };
+        match ActiveSegment::from_spares(env.disk, spares, self.dir.path(), self.end(), env.wall_ms)? {
+            Some(segment) => Ok(segment),
+            None => made,
+        }
+    }
+
+    /// True if the next append would wait for a read, because the page cache lacks a block.
+    pub(crate) fn is_cold(&self, disk: &dyn Disk, rolls: bool) -> bool {
+        self.active.any_block(disk, self.dir.path(), rolls, |file, at| !file.is_cached(at))
+    }
+
+    /// Reads the blocks that the next append needs.
+    pub(crate) fn warm(&self, disk: &dyn Disk, rolls: bool) {
+        self.active.any_block(disk, self.dir.path(), rolls, |file, at| file.read_at(&mut [0], at).is_err());
+    }
+
+    /// Writes the new entries of the active segment's indexes.
+    pub(in crate::log) fn persist_index(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {
+        self.active.persist_index(disk, self.dir.path())
+    }
+
+    /// As [`Self::persist_index`], for a job.
+    pub(in crate::log) fn begin_index_update(&mut self) -> IndexUpdate {
+        self.active.begin_index_update(self.dir.path())
+    }
+
+    pub(in crate::log) fn end_index_update(&mut self) {
+        self.active.end_index_update();
+    }
+}

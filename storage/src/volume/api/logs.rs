@@ -1,0 +1,426 @@
+//! Calls that create, read, extend, shorten and delete logs.
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use plimsoll_proto::batch::{BatchError, CheckedBatch};
+use plimsoll_proto::disk::WriteClass;
+use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
+
+use crate::fs::DiskError;
+use crate::log::{
+    AppendError, AppendFailure, Appended, Copied, Env, LogSettings, LogView, PartitionLog, ReadError,
+    TrimmedBy,
+};
+use crate::volume::logs::append::{self, bytes_of, verified_headers};
+use crate::volume::logs::{give_back, prepare};
+use crate::volume::{LogChange, OpenReport, Volume, unread};
+
+/// The state of logs.
+impl Volume {
+    /// All partitions. Offset stores come last.
+    pub fn partitions(&self) -> Vec<PartitionId> {
+        self.partitions.ids()
+    }
+
+    /// State of a log.
+    pub fn log(&self, partition: &PartitionId) -> Option<LogView> {
+        self.partitions.view(partition)
+    }
+
+    /// Gives a log its settings. In each run, retention ignores a log until this was called.
+    pub fn configure(&mut self, partition: &PartitionId, settings: LogSettings) {
+        self.partitions.configure(partition, settings);
+        self.retention.check_limits_of(self.partitions.logs.get(partition), &self.cx);
+    }
+
+    /// Returns the greatest leader epoch at or below `epoch`, and the offset behind its last record. This
+    /// serves to find the offset at which two logs diverge. `None` if `epoch` is newer than all epochs, or
+    /// older than all remembered ones.
+    pub fn epoch_end(&self, partition: &PartitionId, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        self.partitions.epoch_end(partition, epoch)
+    }
+
+    /// Notes that `epoch` writes from `start` on, which must be the log end. A new leader does this before
+    /// its first batch. The note is durable with the next checkpoint, or with that batch.
+    ///
+    /// # Errors
+    /// `StaleEpoch`; `NotContiguous` if `start` is not the log end; `NotFound`.
+    pub fn note_epoch(
+        &mut self,
+        partition: &PartitionId,
+        epoch: LeaderEpoch,
+        start: Offset,
+    ) -> Result<(), AppendError> {
+        self.on_partitions(|partitions, cx| partitions.note_epoch(partition, (epoch, start), cx))
+    }
+
+    /// Moves the high watermark forward, at most to the log end; never back.
+    pub fn set_high_watermark(&mut self, partition: &PartitionId, high_watermark: Offset) {
+        self.partitions.set_high_watermark(partition, high_watermark);
+        self.retention.check_limits_of(self.partitions.logs.get(partition), &self.cx);
+    }
+
+    /// Lets the present high watermark of a log survive a kill. Does not wait for the device, and reports no error.
+    pub fn keep_high_watermark(&mut self, partition: &PartitionId) {
+        self.high_watermarks.save(partition, &self.partitions, &self.cx);
+    }
+
+    /// True while an exclusive job has the log. [`Volume::log`] then shows its state from before.
+    pub fn is_lent(&self, partition: &PartitionId) -> bool {
+        self.partitions.is_lent(partition)
+    }
+
+    /// Waits for the exclusive job of a log, if there is one. Does its work here if it has not begun.
+    pub fn take_back(&mut self, partition: &PartitionId) {
+        self.on_partitions(|partitions, cx| partitions.take_back(partition, cx));
+    }
+
+    /// True if [`Volume::delete_partition`] would wait for a job now.
+    pub fn is_locked(&self, partition: &PartitionId) -> bool {
+        self.partitions.is_locked(partition)
+    }
+}
+
+/// Creating and deleting.
+impl Volume {
+    /// Creates a log, durable when this returns. If the log exists already, it gets the new settings. If its
+    /// files could not be opened before, tries again and never replaces them.
+    ///
+    /// # Errors
+    /// `OutOfSpace`: no log was created. `VolumeFailed`, `Temporary`. `Later` while a job creates this log.
+    pub fn create_partition(
+        &mut self,
+        partition: PartitionId,
+        settings: LogSettings,
+        now: Duration,
+    ) -> Result<(), AppendError> {
+        if !self.partitions.contains(&partition) {
+            self.cx.time.set_now(now);
+            self.call(|Self { creations, partitions, cx, .. }| {
+                creations.clear_way(&partition, partitions, cx)
+            })?;
+            if self.open_unread(&partition, now)?.is_none() {
+                let new = (partition, settings);
+                return self.call(|Self { creations, partitions, cx, .. }| {
+                    creations.create_now(new, partitions, cx)
+                });
+            }
+        }
+        self.configure(&partition, settings);
+        Ok(())
+    }
+
+    /// Lets a job create a log, now or at a later call. [`Volume::take_finished`] tells when to look again. Returns
+    /// false if the caller must use [`Volume::create_partition`] instead.
+    pub fn create_soon(&mut self, partition: PartitionId, settings: &LogSettings) -> bool {
+        self.call(|Self { creations, partitions, cx, .. }| {
+            creations.begin((partition, settings), partitions, cx)
+        })
+    }
+
+    /// True while a job creates this log.
+    pub fn is_being_created(&self, partition: &PartitionId) -> bool {
+        self.creations.is_in_flight(partition)
+    }
+
+    /// True if the volume has files of this partition that it could not open.
+    pub fn is_unread(&self, partition: &PartitionId) -> bool {
+        self.partitions.unread.contains(partition)
+    }
+
+    /// The partitions with files that the volume could not open.
+    pub fn unread_partitions(&self) -> Vec<PartitionId> {
+        self.partitions.unread.ids()
+    }
+
+    /// Tries again to open a log that could not be opened before. The report has the findings about this log,
+    /// as that of [`Volume::open`] would have had. `None` if there was nothing to open. Retention ignores the
+    /// log until [`Volume::configure`].
+    ///
+    /// # Errors
+    /// The files are unchanged. As [`Volume::create_partition`].
+    pub fn open_unread(
+        &mut self,
+        partition: &PartitionId,
+        now: Duration,
+    ) -> Result<Option<OpenReport>, AppendError> {
+        if !self.is_unread(partition) {
+            return Ok(None);
+        }
+        self.cx.time.set_now(now);
+        let report = self.on_partitions(|partitions, cx| unread::open_again(partitions, partition, cx))?;
+        self.high_watermarks.restore(partition, &mut self.partitions);
+        Ok(report)
+    }
+
+    /// Deletes a log and returns the number of bytes that its files occupy, or 0 if there is no such log. Needs no space.
+    ///
+    /// First the log is marked as deleted. After an error before that, the log is still there. A job then removes its files.
+    /// Until that job has begun, a power loss can bring the log back.
+    ///
+    /// # Errors
+    /// The error of the disk. The next tick or the next open completes a deletion that has started.
+    pub fn delete_partition(&mut self, partition: &PartitionId) -> Result<u64, DiskError> {
+        self.on_partitions(|partitions, cx| partitions.delete(partition, cx))
+    }
+}
+
+/// Reading.
+impl Volume {
+    /// Reads whole batches, beginning with the batch that contains `from`. So the first batch may begin
+    /// before `from`. No batch ends beyond `limit`. Returns at most `max_bytes`, or one batch if that is
+    /// larger. Empty if `from` is at the limit.
+    ///
+    /// # Errors
+    /// `OffsetTrimmed` contains the next offset that is in the log.
+    pub fn read(
+        &mut self,
+        partition: &PartitionId,
+        from: Offset,
+        limit: Offset,
+        max_bytes: usize,
+    ) -> Result<Bytes, ReadError> {
+        self.on_partitions(|partitions, cx| partitions.read(partition, (from, limit, max_bytes), cx))
+    }
+
+    /// Returns true if [`Volume::read`] would wait for the device, and a job does that instead.
+    /// [`Volume::take_finished`] tells when to ask again.
+    pub fn read_soon(&mut self, partition: &PartitionId, from: Offset, bytes: usize) -> bool {
+        self.call(|Self { cold_reads, partitions, cx, .. }| {
+            cold_reads.before_read((partition, from, bytes), partitions, cx)
+        })
+    }
+
+    /// Cluster time from which the age counts of the batches that a read at `from` returns. Another copy takes it with
+    /// them, as [`crate::log::Copied`]. `None` if it is not known.
+    pub fn appended_ms(&self, partition: &PartitionId, from: Offset) -> Option<u64> {
+        self.partitions.logs.get(partition)?.log().segments().appended_ms(from)
+    }
+
+    /// First offset with a timestamp of at least `timestamp_ms`. `None` if all timestamps are earlier.
+    ///
+    /// # Errors
+    /// As [`Volume::read`].
+    pub fn offset_at(
+        &mut self,
+        partition: &PartitionId,
+        timestamp_ms: i64,
+    ) -> Result<Option<Offset>, ReadError> {
+        self.on_partitions(|partitions, cx| partitions.offset_at(partition, timestamp_ms, cx))
+    }
+
+    /// As [`Volume::read_soon`], for [`Volume::offset_at`]. A job prepares every search.
+    pub fn search_soon(&mut self, partition: &PartitionId, timestamp_ms: i64) -> bool {
+        self.cold_reads.before_search((partition, timestamp_ms), &self.partitions, &mut self.cx)
+    }
+}
+
+/// Appending.
+impl Volume {
+    /// Returns true if an append of `bytes` would wait for the device, and a job does that instead.
+    /// [`Volume::take_finished`] tells when to append.
+    pub fn prepare_soon(&mut self, partition: &PartitionId, bytes: u64, now: Duration, wall_ms: u64) -> bool {
+        self.cx.time.set(now, wall_ms);
+        self.on_logs(|logs, cx| prepare::begin(logs, partition, bytes, cx.time.ms(), cx))
+    }
+
+    /// As [`Volume::prepare_soon`], for [`Volume::append_as_follower`].
+    pub fn prepare_copy_soon(
+        &mut self,
+        partition: &PartitionId,
+        copied: &Copied,
+        now: Duration,
+        wall_ms: u64,
+    ) -> bool {
+        self.cx.time.set(now, wall_ms);
+        let (bytes, appended_ms) = (bytes_of(&copied.batches), copied.time_by(self.cx.time.ms()));
+        self.on_logs(|logs, cx| prepare::begin(logs, partition, bytes, appended_ms, cx))
+    }
+
+    /// Verifies the batch of a producer and appends it like [`Volume::append_checked`].
+    ///
+    /// # Errors
+    /// As [`Volume::append_checked`]; also `Corrupt`.
+    pub fn append_as_leader(
+        &mut self,
+        partition: &PartitionId,
+        batch: BytesMut,
+        epoch: LeaderEpoch,
+        now: Duration,
+        wall_ms: u64,
+    ) -> Result<Appended, AppendError> {
+        let (limit, length) = (self.batch_bytes_max(partition)?, batch.len());
+        let batch = CheckedBatch::new(batch.freeze(), limit).map_err(|error| match error {
+            BatchError::TooLarge { .. } if length > limit => AppendError::TooLarge { limit },
+            other => AppendError::Corrupt(other),
+        })?;
+        self.append_checked(partition, &batch, epoch, Duration::MAX, now, wall_ms)
+    }
+
+    /// Appends the batch of a producer as the leader of `epoch`: checks the sequence, stamps the offset and
+    /// the epoch, allocates blocks and writes. The batch is durable only after [`Volume::sync`].
+    ///
+    /// For a duplicate, returns the original offset, even if there is no space. `waited` is the time for
+    /// which the caller has already held the batch, or `Duration::MAX` if the caller can't hold it.
+    ///
+    /// # Errors
+    /// Nothing was appended, except after `VolumeFailed{written: true}`. A refused batch uses no sequence.
+    pub fn append_checked(
+        &mut self,
+        partition: &PartitionId,
+        batch: &CheckedBatch,
+        epoch: LeaderEpoch,
+        waited: Duration,
+        now: Duration,
+        wall_ms: u64,
+    ) -> Result<Appended, AppendError> {
+        self.cx.time.set(now, wall_ms);
+        let limit = self.batch_bytes_max(partition)?;
+        if batch.bytes().len() > limit {
+            return Err(AppendError::TooLarge { limit });
+        }
+        let bytes = bytes_of(batch.bytes());
+        let may_append = match waited {
+            Duration::MAX => Ok(()),
+            _ => self.retention.hold_append(bytes, &self.partitions.logs, &self.cx),
+        };
+        let appended = may_append.and_then(|()| {
+            self.append(partition, (WriteClass::Produce, bytes, waited), |log, env| {
+                log.append_as_leader(env, batch, epoch)
+            })
+        });
+        match appended {
+            // A duplicate is already in the log and needs no space.
+            Err(AppendError::OutOfSpace(_) | AppendError::Later { .. }) => {
+                self.appended_before(partition, batch).map_or(appended, Ok)
+            }
+            _ => appended,
+        }
+    }
+
+    /// Returns the position of the batch if it is already in the log, and if the log still remembers it. Does
+    /// not read the disk.
+    pub fn appended_before(&self, partition: &PartitionId, batch: &CheckedBatch) -> Option<Appended> {
+        self.partitions.logs.get(partition)?.log().appended_before(batch.header())
+    }
+
+    /// Appends batches that a leader has stamped. They must continue the log, and their CRCs must be correct.
+    /// The batches are durable only after [`Volume::sync`].
+    ///
+    /// # Errors
+    /// Nothing was appended, except after `VolumeFailed{written: true}`. `NotContiguous` tells the end of the
+    /// log. `Later` while retention makes room.
+    pub fn append_as_follower(
+        &mut self,
+        partition: &PartitionId,
+        copied: impl Into<Copied>,
+        now: Duration,
+        wall_ms: u64,
+    ) -> Result<Appended, AppendError> {
+        self.cx.time.set(now, wall_ms);
+        let copied = copied.into();
+        let (appended_ms, batches) = (copied.time_by(self.cx.time.ms()), copied.batches);
+        if self.partitions.stores.contains(partition) {
+            return self.on_partitions(|partitions, cx| {
+                partitions.stores.append_as_follower(partition, &batches, cx)
+            });
+        }
+        let (headers, bytes) = (verified_headers(&batches)?, bytes_of(&batches));
+        self.retention.hold_append(bytes, &self.partitions.logs, &self.cx)?;
+        self.append(partition, (WriteClass::FollowerCatchUp, bytes, Duration::MAX), |log, env| {
+            env.wall_ms = appended_ms;
+            log.append_as_follower(env, &batches, &headers)
+        })
+    }
+
+    fn batch_bytes_max(&self, partition: &PartitionId) -> Result<usize, AppendError> {
+        Ok(self.partitions.logs.get(partition).ok_or(AppendError::NotFound)?.log().settings().batch_bytes_max)
+    }
+
+    /// Admits and does a write that takes `bytes`. Repeats it once if unused blocks of other logs were in its way.
+    pub(super) fn append(
+        &mut self,
+        partition: &PartitionId,
+        (class, bytes, waited): (WriteClass, u64, Duration),
+        mut write: impl FnMut(&mut PartitionLog, &mut Env<'_>) -> Result<Appended, AppendFailure>,
+    ) -> Result<Appended, AppendError> {
+        let mut attempt = |volume: &mut Self| {
+            volume.on_logs(|logs, cx| {
+                cx.check_room(class, bytes, waited)?;
+                logs.with(partition, cx, &mut write).ok_or(AppendError::NotFound)
+            })
+        };
+        let mut result = attempt(self)?;
+        if let Err(failure) = &result
+            && self.on_logs(|logs, cx| give_back::make_room_after(failure, logs, cx))
+        {
+            result = attempt(self)?;
+        }
+        self.on_logs(|logs, cx| append::end(logs, partition, bytes, result, cx))
+    }
+
+    /// Syncs everything that is written to a log and returns the durable end. For a group commit, append
+    /// several times, then sync once.
+    ///
+    /// # Errors
+    /// `VolumeFailed` is final: records at or above `durable_end` no longer count.
+    pub fn sync(&mut self, partition: &PartitionId) -> Result<Offset, DiskError> {
+        self.on_partitions(|partitions, cx| partitions.sync(partition, cx))
+    }
+
+    /// Lets a job make all records of a log durable. [`Volume::take_finished`] tells when more of them are. Returns
+    /// false if the caller must use [`Volume::sync`] instead.
+    pub fn sync_soon(&mut self, partition: &PartitionId) -> bool {
+        let is_possible = self.log(partition).is_some_and(|log| !log.sync_failed);
+        if is_possible {
+            self.flushes.want(*partition);
+        }
+        is_possible
+    }
+
+    /// Time since which acknowledgements wait for the present job.
+    pub fn flushes_since(&self) -> Option<Duration> {
+        self.flushes.in_flight_since()
+    }
+}
+
+/// Shortening.
+impl Volume {
+    /// Lets an exclusive job make a change. [`Volume::take_finished`] tells its result. Returns false if the caller must use
+    /// the call that [`LogChange`] names instead.
+    pub fn change_soon(&mut self, partition: &PartitionId, change: LogChange) -> bool {
+        self.on_partitions(|partitions, cx| partitions.begin_change(partition, change, cx))
+    }
+
+    /// Truncates a log so that it ends at `to`, or at the start of the batch that contains `to`. The high
+    /// watermark and the durable end fall with it. The caller must know that this is allowed. Needs no space.
+    ///
+    /// # Errors
+    /// The error of the disk. The log is never shorter than requested.
+    pub fn truncate_tail(&mut self, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
+        self.on_partitions(|partitions, cx| partitions.truncate_tail(partition, to, cx))
+    }
+
+    /// Moves the start of a log to `to`, because another copy starts there. Removes the whole segments below
+    /// `to`, and returns the number of freed bytes. The high watermark moves along. If `to` lies beyond the
+    /// log end, the log restarts empty at `to`. Needs no space.
+    ///
+    /// Does nothing while another thread removes the segments of the last trim, or writes the checkpoint. Call
+    /// this again later.
+    ///
+    /// # Errors
+    /// The error of the disk. The log start has moved nevertheless.
+    pub fn trim_head(&mut self, partition: &PartitionId, to: Offset) -> Result<u64, DiskError> {
+        self.on_partitions(|partitions, cx| partitions.trim_head(partition, (to, TrimmedBy::OtherCopy), cx))
+    }
+
+    /// As [`Volume::trim_head`], because an operator ordered to delete these records. The log must be the
+    /// leader's, and `to` at most its high watermark. If an exclusive job empties the log, its start moves afterwards.
+    ///
+    /// # Errors
+    /// As [`Volume::trim_head`].
+    pub fn delete_records(&mut self, partition: &PartitionId, to: Offset) -> Result<u64, DiskError> {
+        self.on_partitions(|partitions, cx| partitions.trim_head(partition, (to, TrimmedBy::Operator), cx))
+    }
+}

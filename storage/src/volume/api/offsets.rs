@@ -1,0 +1,104 @@
+//! Calls that only offset stores have.
+
+use std::time::Duration;
+
+use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
+
+use crate::fs::DiskError;
+use crate::log::Appended;
+use crate::offsets::{AreaLog, AreaRoom, AreaSize, Change, OffsetsError, OffsetsTable};
+use crate::volume::Volume;
+use crate::volume::stores::growth;
+
+impl Volume {
+    /// True if the log is an offsets area.
+    pub fn is_offsets_area(&self, partition: &PartitionId) -> bool {
+        self.partitions.stores.contains(partition)
+    }
+
+    /// Content of an offsets area, including changes that are not committed yet.
+    pub fn offsets(&self, partition: &PartitionId) -> Option<&OffsetsTable> {
+        self.partitions.stores.get(partition).map(AreaLog::table)
+    }
+
+    /// Appends changes to an offsets area as the leader of `epoch`, in one batch. They are durable only after
+    /// [`Volume::sync`]. Works at every level but Failed, because no new block is needed.
+    ///
+    /// # Errors
+    /// None of the changes was appended. After `Append(VolumeFailed{written: true})` the outcome is unknown.
+    pub fn commit_offsets(
+        &mut self,
+        partition: &PartitionId,
+        changes: &[Change],
+        epoch: LeaderEpoch,
+        now: Duration,
+        wall_ms: u64,
+    ) -> Result<Appended, OffsetsError> {
+        self.cx.time.set(now, wall_ms);
+        self.on_partitions(|partitions, cx| {
+            let appended =
+                partitions.stores.write(partition, cx, |store| store.commit(changes, epoch, wall_ms));
+            appended.inspect(|_| cx.space.operation_worked())
+        })
+    }
+
+    /// Trims an offsets area to its newest committed snapshot. Only its leader may call this. Returns true if
+    /// it has such a snapshot. Needs no space.
+    ///
+    /// # Errors
+    /// The error of the disk.
+    pub fn settle_offsets(&mut self, partition: &PartitionId) -> Result<bool, DiskError> {
+        let Some(to) = self.partitions.stores.get(partition).and_then(AreaLog::superseded_to) else {
+            return Ok(false);
+        };
+        self.on_partitions(|partitions, cx| partitions.stores.trim(partition, to, true, cx)).map(|()| true)
+    }
+
+    /// Notes that a replica that had lost records has caught up.
+    pub fn offsets_repaired(&mut self, partition: &PartitionId) {
+        self.on_partitions(|partitions, cx| {
+            partitions.stores.for_change(partition, cx).map(AreaLog::repaired)
+        });
+    }
+
+    /// Replaces bad parts in the file of an offsets area with the state in memory. This happens with the next
+    /// commit.
+    pub fn renew_offsets(&mut self, partition: &PartitionId) {
+        self.on_partitions(|partitions, cx| partitions.stores.for_change(partition, cx).map(AreaLog::renew));
+    }
+
+    /// Size and use of an offsets area.
+    pub fn offsets_room(&self, partition: &PartitionId) -> Option<AreaRoom> {
+        growth::room(&self.partitions.stores, partition, &self.cx)
+    }
+
+    /// All offsets areas, with their sizes and use.
+    pub fn offsets_rooms(&self) -> impl Iterator<Item = (PartitionId, AreaRoom)> + '_ {
+        self.partitions
+            .stores
+            .iter()
+            .filter_map(|(partition, _)| Some((*partition, self.offsets_room(partition)?)))
+    }
+
+    /// Lets the copy of a follower grow to the size that its leader wants, as far as the volume has room.
+    pub fn follow_offsets_growth(&mut self, partition: &PartitionId, wanted_bytes: u64) {
+        growth::follow(&mut self.partitions.stores, partition, wanted_bytes);
+    }
+
+    /// Decides about the size of an area as the leader of `epoch`. Call it regularly, and before each commit. `followers`
+    /// is the least size of the other copies that count. When all have grown, appends a snapshot and returns true.
+    ///
+    /// # Errors
+    /// As [`Volume::commit_offsets`]. The next call tries again.
+    pub fn lead_offsets_growth(
+        &mut self,
+        partition: &PartitionId,
+        followers: AreaSize,
+        epoch: LeaderEpoch,
+        wall_ms: u64,
+    ) -> Result<bool, OffsetsError> {
+        self.on_partitions(|partitions, cx| {
+            growth::lead(&mut partitions.stores, partition, (followers, epoch, wall_ms), cx)
+        })
+    }
+}

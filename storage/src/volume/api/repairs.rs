@@ -1,0 +1,151 @@
+//! Calls that find damage, repair it, and set records aside.
+
+use std::time::Duration;
+
+use plimsoll_proto::disk::WriteClass;
+use plimsoll_proto::ids::{Offset, PartitionId};
+
+use crate::fs::DiskError;
+use crate::log::{AppendError, Appended, Copied, SetAside};
+use crate::scrub::{NewIndexes, SegmentToScrub, SmallFiles, Suspected};
+use crate::volume::logs::repair::{self, Repair};
+use crate::volume::logs::{scrub, set_aside};
+use crate::volume::{DamagedRange, Volume};
+
+/// Repairs.
+impl Volume {
+    /// Ranges of a log that are damaged or missing here, oldest first.
+    pub fn damaged<'a>(&'a self, partition: &'a PartitionId) -> impl Iterator<Item = DamagedRange> + 'a {
+        repair::damaged(&self.partitions.logs, partition)
+    }
+
+    /// True if no copy has the record at `offset`, as noted by [`Volume::give_up`].
+    pub fn is_lost(&self, partition: &PartitionId, offset: Offset) -> bool {
+        repair::is_lost(&self.partitions.logs, partition, offset)
+    }
+
+    /// Writes batches of another copy to the beginning of the damaged range that they belong to. Their CRCs,
+    /// offsets and leader epochs must match. They are durable when this returns. Within an existing file this
+    /// needs no space.
+    ///
+    /// # Errors
+    /// `NotContiguous` if no damaged range begins there. `StaleEpoch` if the other copy has a different
+    /// history.
+    pub fn repair(
+        &mut self,
+        partition: &PartitionId,
+        copied: impl Into<Copied>,
+        now: Duration,
+    ) -> Result<Appended, AppendError> {
+        self.cx.time.set_now(now);
+        self.take_back(partition);
+        let mut repair = Repair::new(&self.partitions.logs, partition, copied.into(), &self.cx)?;
+        let demand = (WriteClass::FollowerCatchUp, repair.takes_bytes(), Duration::MAX);
+        let repaired = self.append(partition, demand, |log, env| repair.write(log, env));
+        repair.end(&mut self.cx);
+        repaired
+    }
+
+    /// As [`Volume::change_soon`], for [`Volume::repair`].
+    pub fn repair_soon(&mut self, partition: &PartitionId, copied: impl Into<Copied>) -> bool {
+        self.on_logs(|logs, cx| repair::begin(logs, partition, copied.into(), cx))
+    }
+
+    /// Notes that no copy has the records from `from`, where a damaged range begins, up to `to`. Readers are
+    /// then told to continue behind them. With `lost` false, a copy has them after all. The note is lost when
+    /// the process ends.
+    ///
+    /// Returns false if the end of the range must be mended first.
+    pub fn give_up(&mut self, partition: &PartitionId, from: Offset, to: Offset, lost: bool) -> bool {
+        self.on_logs(|logs, cx| logs.with(partition, cx, |log, _| log.set_lost(from, to, lost)))
+            .unwrap_or(true)
+    }
+
+    /// Reads the damaged range at `offset` once more, before anybody declares it lost. Returns true if its
+    /// records are there.
+    pub fn reread(&mut self, partition: &PartitionId, offset: Offset) -> bool {
+        self.on_logs(|logs, cx| {
+            let found = logs.with(partition, cx, |log, env| log.reader().reread(env, offset));
+            found.is_some_and(|found| cx.reported(found) == Ok(true))
+        })
+    }
+
+    /// Skips the offsets up to `to`, which no copy has. The log continues there.
+    ///
+    /// # Errors
+    /// The error of the disk. Nothing changed then.
+    pub fn skip(&mut self, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
+        self.on_logs(|logs, cx| logs.change(partition, cx, "skip", |log, env| log.skip(env, to)))
+    }
+
+    /// As [`Volume::truncate_tail`], but first copies the records into a directory of their own. Does nothing while the
+    /// volume has no room for them; [`Volume::log`] tells that. Not for offsets areas.
+    ///
+    /// # Errors
+    /// The error of the disk. Each record is still in the log, or durable in the copy.
+    pub fn set_aside(&mut self, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
+        self.on_logs(|logs, cx| set_aside::now(logs, partition, to, cx))
+    }
+
+    /// All records that are set aside here.
+    pub fn records_set_aside(&self) -> impl Iterator<Item = &SetAside> {
+        self.cx.kept.set_aside()
+    }
+}
+
+/// Scrubs.
+impl Volume {
+    /// The current segments, log by log, oldest first.
+    pub fn segments_to_scrub(&self) -> Vec<SegmentToScrub> {
+        self.partitions
+            .logs
+            .iter()
+            .flat_map(|(partition, entry)| scrub::segments_of(*partition, entry))
+            .collect()
+    }
+
+    /// Checks a finding: a scrub saw no good batch at `offset`, or could not read `bytes` there. Damage is
+    /// also reported as an event, like damage that a reader finds.
+    pub fn suspect(&mut self, partition: &PartitionId, offset: Offset, bytes: usize) -> Suspected {
+        self.on_logs(|logs, cx| scrub::recheck(logs, partition, offset, bytes, cx))
+    }
+
+    /// Checks a finding: a scrub did not find the file of this segment. Its records are damaged, unless the
+    /// log itself has removed the segment. Damage is also reported as an event.
+    pub fn suspect_gone(&mut self, segment: &SegmentToScrub) -> Option<DamagedRange> {
+        self.on_logs(|logs, cx| scrub::recheck_file(logs, segment, cx))
+    }
+
+    /// Rewrites the indexes of a sealed segment. Returns false if the segment has changed since the scrub
+    /// read it.
+    ///
+    /// # Errors
+    /// The error of the disk. Indexes are only hints: without them reads take longer.
+    pub fn reindex(&mut self, segment: &SegmentToScrub, new: NewIndexes) -> Result<bool, DiskError> {
+        self.on_logs(|logs, cx| scrub::reindex(logs, segment, new, cx))
+    }
+
+    /// Reads and checks the checkpoint of a log, or all of an offset store. A bad checkpoint is written again. For a bad store
+    /// see [`Volume::renew_offsets`]. A log that a job has waits for the next scrub.
+    pub fn scrub_small_files(&mut self, partition: &PartitionId) -> SmallFiles {
+        let disk = self.cx.disk.as_ref();
+        // If the whole directory is gone, nothing may be written there.
+        if disk.space().is_err() {
+            return SmallFiles::default();
+        }
+        match self.partitions.logs.here(partition) {
+            Some(log) => SmallFiles { checkpoint: !log.scrub_checkpoint(disk), ..SmallFiles::default() },
+            None => self.partitions.stores.scrub(partition, disk),
+        }
+    }
+
+    /// End of the last complete scrub, in milliseconds since 1970. `None` if there was none.
+    pub fn scrubbed_ms(&self) -> Option<u64> {
+        self.registrations.scrubbed_ms()
+    }
+
+    /// Notes that a scrub has read everything. A job saves that.
+    pub fn scrub_ended(&mut self, wall_ms: u64) {
+        self.registrations.end_scrub(wall_ms, &mut self.cx.jobs);
+    }
+}

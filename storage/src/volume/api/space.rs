@@ -1,0 +1,131 @@
+//! Calls about free space, reclaim and the page cache.
+
+use std::time::Duration;
+
+use plimsoll_proto::disk::WriteClass;
+use plimsoll_proto::ids::{Offset, PartitionId};
+
+use crate::space::{Borrowed, Drill, LevelView, Marks, Observation, ReclaimPlan, Verdict, Want};
+use crate::volume::retention::{self, followers};
+use crate::volume::{
+    Backlog, Measured, ReplicaGuard, ReplicaGuards, SpaceSampler, Volume, VolumeEvent, VolumeFacts,
+};
+
+/// The disk level.
+impl Volume {
+    /// Takes the result of sampling the disk's space. The owner takes samples on a lane of its own; `now` is
+    /// the time of the answer. If a canary is due, it runs in this call and blocks for one small sync.
+    pub fn observe(&mut self, observation: Observation, now: Duration) -> Vec<VolumeEvent> {
+        self.cx.time.set_now(now);
+        self.call(|volume| volume.cx.observe(observation));
+        self.take_events()
+    }
+
+    /// Like [`Volume::observe`], for a sample that another thread took while this volume went on writing. A
+    /// late sample is dropped: one that was requested before the volume took a sample itself, entered or left
+    /// ReadOnly, or was rebuilt.
+    pub fn observe_measured(&mut self, measured: Measured, now: Duration) -> Vec<VolumeEvent> {
+        self.call(|volume| volume.cx.observe_measured(measured, now));
+        self.take_events()
+    }
+
+    /// Returns a sampler for [`Volume::observe_measured`]. It may be used on any thread.
+    pub fn sampler(&self) -> SpaceSampler {
+        self.cx.space.sampler(&self.cx.disk)
+    }
+
+    /// Time until the next sample: the worse the level, the shorter.
+    pub fn next_sample_in(&self) -> Duration {
+        self.cx.space.sensor().next_sample_in()
+    }
+
+    /// The level and its figures.
+    pub fn level(&self) -> LevelView {
+        self.cx.space.view()
+    }
+
+    /// Judges a batch of `bytes` that has `waited` so far: append it, hold it, or refuse it. An append asks this itself.
+    pub fn admit(&self, class: WriteClass, bytes: u64, waited: Duration) -> Verdict {
+        self.cx.space.admit(class, bytes, waited)
+    }
+
+    /// The current marks.
+    pub fn marks(&self) -> &Marks {
+        self.cx.space.marks()
+    }
+
+    /// Lowers the mark of ReadOnly for a while, or ends that. Takes effect with the next sample.
+    pub fn borrow(&mut self, borrowed: Option<Borrowed>) {
+        self.cx.space.borrow(borrowed);
+    }
+
+    /// Makes the volume behave as if less space were free, for a while, or ends that. Takes effect with the
+    /// next sample.
+    pub fn drill(&mut self, drill: Option<Drill>) {
+        self.cx.space.drill(drill);
+    }
+
+    /// True if the free space is below the mark of Reclaim. During a drill, the pretended free space counts.
+    pub fn is_short(&self) -> bool {
+        self.cx.space.sensor().is_short()
+    }
+
+    /// Changes the configured byte limit. Takes effect with the next sample.
+    pub fn set_byte_limit(&mut self, byte_limit: Option<u64>) {
+        self.cx.space.set_byte_limit(byte_limit);
+    }
+
+    /// Figures for heartbeats and operators.
+    pub fn facts(&self) -> VolumeFacts {
+        self.cx.space.facts(self.retention.missing_bytes())
+    }
+}
+
+/// Retention and reclaim.
+impl Volume {
+    /// True if a tick at `now` deletes records. Only then does the tick need its guards.
+    pub fn reclaims_at(&self, now: Duration) -> bool {
+        self.retention.is_due(now)
+    }
+
+    /// Returns the plan of a reclaim for `want` without carrying it out.
+    pub fn reclaim_plan(&self, want: Want, guards: &ReplicaGuards) -> ReclaimPlan {
+        retention::plan(want, &self.partitions.logs, guards, &self.cx)
+    }
+
+    /// Reclaims space for `want` with the next tick, by order of an operator.
+    pub fn reclaim_now(&mut self, want: Want) {
+        self.retention.order(want);
+    }
+
+    /// Deletes the records before `to` because a follower needs the room, as far as the topic and `guard` allow it. The
+    /// follower knows that these records are at least `age` old. If an exclusive job empties the log, its start moves afterwards.
+    ///
+    /// The follower judges the age because its segments end elsewhere. A segment here may also hold younger records.
+    pub fn trim_for_follower(
+        &mut self,
+        partition: &PartitionId,
+        (to, age): (Offset, Duration),
+        guard: ReplicaGuard,
+    ) {
+        self.on_logs(|logs, cx| followers::trim_for(logs, partition, (to, age), guard, cx));
+    }
+}
+
+/// The page cache.
+impl Volume {
+    /// Bytes of records, at most, that the device has not been given yet.
+    pub fn unwritten_bytes(&self) -> u64 {
+        self.page_cache.unwritten_bytes(&self.cx)
+    }
+
+    /// Tells if the page cache may take more records.
+    pub fn backlog(&self) -> Backlog {
+        self.page_cache.backlog(&self.cx)
+    }
+
+    /// Lets the page cache forget durable records that nobody has read since the last call. Call this while memory is short.
+    pub fn forget_cold(&mut self) {
+        self.page_cache.forget_cold(&self.partitions.logs, &mut self.cx);
+    }
+}

@@ -1,0 +1,42 @@
+//! The changes of a log that its owner may ask a job for.
+
+use plimsoll_proto::ids::{Offset, PartitionId};
+
+use super::exclusive::{Effect, lend};
+use super::{Logs, set_aside, trim};
+use crate::log::{Env, PartitionLog, TrimmedBy};
+use crate::volume::context::Context;
+
+/// A change of a log that takes long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogChange {
+    /// As [`truncate_tail`](crate::volume::Volume::truncate_tail).
+    Truncate(Offset),
+    /// As [`set_aside`](crate::volume::Volume::set_aside).
+    SetAside(Offset),
+    /// As [`trim_head`](crate::volume::Volume::trim_head). It takes long only if no record stays.
+    Trim(Offset),
+    /// As [`skip`](crate::volume::Volume::skip).
+    Skip(Offset),
+    /// As [`sync`](crate::volume::Volume::sync), for an offset store that takes no records until then.
+    Sync,
+}
+
+/// Starts the job for a log that may be lent. Returns false if the change needs none, or can't have one.
+pub(crate) fn begin(logs: &mut Logs, partition: &PartitionId, change: LogChange, cx: &mut Context) -> bool {
+    match change {
+        LogChange::Truncate(to) => {
+            let truncate = move |log: &mut PartitionLog, env: &mut Env<'_>| log.truncate_tail(env, to);
+            lend(logs, partition, Effect::ChangesRecords, truncate, cx);
+            true
+        }
+        LogChange::Skip(to) => {
+            let skip = move |log: &mut PartitionLog, env: &mut Env<'_>| log.skip(env, to);
+            lend(logs, partition, Effect::ChangesRecords, skip, cx);
+            true
+        }
+        LogChange::SetAside(to) => set_aside::begin(logs, partition, to, cx),
+        LogChange::Trim(to) => trim::begin_to_empty(logs, partition, (to, TrimmedBy::OtherCopy), &[], cx),
+        LogChange::Sync => false,
+    }
+}

@@ -1,0 +1,271 @@
+//! The logs with segments of a volume, and their open files.
+//!
+//! [`Logs`] only keeps them, and counts the space that a change takes or frees. Each module below has one kind of change.
+
+pub(crate) mod append;
+pub(crate) mod changes;
+mod entry;
+pub(crate) mod exclusive;
+pub(crate) mod give_back;
+pub(crate) mod page_cache;
+pub(crate) mod pool;
+pub(crate) mod prepare;
+pub(crate) mod repair;
+pub(crate) mod scrub;
+pub(crate) mod set_aside;
+pub(crate) mod syncs;
+pub(crate) mod trim;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_proto::ids::{Offset, PartitionId};
+
+pub(crate) use entry::Entry;
+use pool::SegmentPool;
+
+use super::accounts::Usage;
+use super::context::Context;
+use super::deletion::{Deleted, begin_removal};
+use crate::fs::{Disk, DiskError};
+use crate::log::{Env, LogSettings, PartitionLog, ReadBuffers, Removal};
+use crate::segment::ReadHandles;
+
+pub(crate) struct Logs {
+    entries: BTreeMap<PartitionId, Entry>,
+    handles: ReadHandles,
+    buffers: ReadBuffers,
+    pool: SegmentPool,
+    /// Logs with an open file for appending.
+    open_files: usize,
+    /// Rises with each use of a log.
+    uses: u64,
+    /// Logs whose unused blocks jobs are freeing.
+    freeing_blocks: usize,
+}
+
+pub(crate) fn usage_of(log: &PartitionLog) -> Usage {
+    Usage { disk_bytes: log.disk_bytes(), preallocated: log.preallocated() }
+}
+
+impl Logs {
+    pub(crate) fn new(read_handles_max: usize, pool: SegmentPool) -> Self {
+        Self {
+            entries: BTreeMap::new(),
+            handles: ReadHandles::new(read_handles_max),
+            buffers: ReadBuffers::default(),
+            pool,
+            open_files: 0,
+            uses: 0,
+            freeing_blocks: 0,
+        }
+    }
+
+    pub(crate) fn get(&self, partition: &PartitionId) -> Option<&Entry> {
+        self.entries.get(partition)
+    }
+
+    pub(crate) fn get_mut(&mut self, partition: &PartitionId) -> Option<&mut Entry> {
+        self.entries.get_mut(partition)
+    }
+
+    /// Returns a log for a change that needs no disk. `None` while a job has it.
+    pub(crate) fn here(&mut self, partition: &PartitionId) -> Option<&mut PartitionLog> {
+        self.entries.get_mut(partition)?.log_mut()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&PartitionId, &Entry)> {
+        self.entries.iter()
+    }
+
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &Entry> {
+        self.entries.values()
+    }
+
+    pub(crate) fn entries_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
+        self.entries.values_mut()
+    }
+
+    /// Returns at most `most` logs that are `due`, and that no job has.
+    pub(crate) fn select(&self, most: usize, due: impl Fn(&Entry) -> bool) -> Vec<PartitionId> {
+        let selected = self.entries.iter().filter(|(_, entry)| !entry.is_lent() && due(entry));
+        selected.map(|(partition, _)| *partition).take(most).collect()
+    }
+
+    pub(crate) fn is_lent(&self, partition: &PartitionId) -> bool {
+        self.get(partition).is_some_and(Entry::is_lent)
+    }
+
+    pub(crate) fn is_locked(&self, partition: &PartitionId) -> bool {
+        self.get(partition).is_some_and(Entry::is_locked)
+    }
+
+    /// Adds a log whose space is counted already. Retention ignores it until [`Self::configure`].
+    pub(crate) fn insert(&mut self, partition: PartitionId, log: PartitionLog, cx: &mut Context) {
+        self.open_files += usize::from(log.is_open());
+        let replaced = self.entries.insert(partition, Entry::new(log, self.uses, cx));
+        assert!(replaced.is_none(), "a volume opens each log once");
+        cx.space.set_logs(self.entries.len());
+        self.bound_open_files(&partition, cx.settings.open_logs_max);
+    }
+
+    pub(crate) fn configure(&mut self, partition: &PartitionId, settings: LogSettings) {
+        if let Some(entry) = self.entries.get_mut(partition) {
+            entry.configure(settings);
+        }
+    }
+
+    /// Marks a log as deleted, and lets a job remove its files. `None` if there is no such log.
+    pub(crate) fn delete(
+        &mut self,
+        partition: &PartitionId,
+        cx: &mut Context,
+    ) -> Result<Option<Deleted>, DiskError> {
+        let marked = self.with(partition, cx, PartitionLog::mark_deleted).transpose();
+        cx.reported(marked)?;
+        let Some(entry) = self.entries.remove(partition) else { return Ok(None) };
+        let log = entry.log();
+        cx.space.account(usage_of(log), Usage::written(log.disk_bytes()));
+        cx.space.set_logs(self.entries.len());
+        Ok(Some(Deleted::new(log.disk_bytes(), log.checkpoint_file())))
+    }
+
+    /// Runs `work` on a log. Waits if a job has the log.
+    pub(crate) fn with<T>(
+        &mut self,
+        partition: &PartitionId,
+        cx: &mut Context,
+        work: impl FnOnce(&mut PartitionLog, &mut Env<'_>) -> T,
+    ) -> Option<T> {
+        exclusive::take_back(self, partition, cx);
+        self.uses += 1;
+        let uses = self.uses;
+        self.update(partition, cx, |entry, env| {
+            entry.set_last_use(uses);
+            work(entry.log_mut().expect("the log was taken back"), env)
+        })
+    }
+
+    /// As [`Self::with`], but a missing log is an error of `operation`.
+    pub(crate) fn change<T>(
+        &mut self,
+        partition: &PartitionId,
+        cx: &mut Context,
+        operation: &'static str,
+        work: impl FnOnce(&mut PartitionLog, &mut Env<'_>) -> Result<T, DiskError>,
+    ) -> Result<T, DiskError> {
+        self.with(partition, cx, work).unwrap_or(Err(DiskError::NotFound { operation }))
+    }
+
+    /// Runs `work` on an entry. Then counts the space and the open files, and starts the jobs that the work has left.
+    pub(crate) fn update<T>(
+        &mut self,
+        partition: &PartitionId,
+        cx: &mut Context,
+        work: impl FnOnce(&mut Entry, &mut Env<'_>) -> T,
+    ) -> Option<T> {
+        let entry = self.entries.get_mut(partition)?;
+        // A pooled segment belongs to the log as soon as the log uses it.
+        let before = usage_of(entry.log()) + self.pool.usage();
+        let was_open = entry.log().is_open();
+        let mut removals = Vec::new();
+        let mut env = Env {
+            disk: cx.disk.as_ref(),
+            handles: &mut self.handles,
+            buffers: &mut self.buffers,
+            now: cx.time.now(),
+            wall_ms: cx.time.ms(),
+            capacity_bytes: cx.space.capacity_bytes(),
+            extra_max: cx.space.extra_max(),
+            spares: cx.space.reserve().spares(),
+            ahead: Some(self.pool.segments()),
+            removals: &mut removals,
+        };
+        let result = work(entry, &mut env);
+        cx.space.account(before, usage_of(entry.log()) + self.pool.usage());
+        self.pool.hand_out_renames(&mut cx.jobs);
+        for removal in removals {
+            entry.begin_removal();
+            begin_removal(removal, cx);
+        }
+        self.open_files = self.open_files + usize::from(entry.log().is_open()) - usize::from(was_open);
+        self.bound_open_files(partition, cx.settings.open_logs_max);
+        Some(result)
+    }
+
+    /// Limits the number of open files by closing the logs that were used longest ago. It closes several at
+    /// once, because it has to look at all logs each time.
+    fn bound_open_files(&mut self, keep: &PartitionId, most: usize) {
+        let most = most.max(1);
+        if self.open_files <= most {
+            return;
+        }
+        let open = self.entries.iter().filter(|(id, entry)| entry.log().is_open() && *id != keep);
+        let mut by_use: Vec<(u64, PartitionId)> = open.map(|(id, entry)| (entry.last_use(), *id)).collect();
+        by_use.sort_unstable();
+        for (_, partition) in by_use.into_iter().take(self.open_files - most + most / 8) {
+            if let Some(log) = self.here(&partition) {
+                log.close_file();
+                self.open_files -= 1;
+            }
+        }
+    }
+
+    /// Closes the file through which reads go, because the segment has changed.
+    fn close_reader(&mut self, partition: PartitionId, base: Offset) {
+        self.handles.close(partition, base);
+    }
+
+    #[cfg(test)]
+    pub(crate) fn open_files(&self) -> usize {
+        self.open_files
+    }
+
+    #[cfg(test)]
+    pub(crate) fn pool(&mut self) -> &mut crate::segment::AheadSegments {
+        self.pool.segments()
+    }
+}
+
+/// The surroundings for work on a log outside [`Logs`], on any thread. Such work takes no spare files and preallocates nothing.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Detached {
+    pub(crate) now: Duration,
+    pub(crate) wall_ms: u64,
+    pub(crate) capacity_bytes: u64,
+}
+
+impl Detached {
+    pub(crate) fn of(cx: &Context) -> Self {
+        Self { now: cx.time.now(), wall_ms: cx.time.ms(), capacity_bytes: cx.space.capacity_bytes() }
+    }
+
+    /// `removals` gets the files that the work wants removed.
+    pub(crate) fn run<T>(
+        self,
+        disk: &dyn Disk,
+        removals: &mut Vec<Removal>,
+        work: impl FnOnce(&mut Env<'_>) -> T,
+    ) -> T {
+        work(&mut Env {
+            disk,
+            handles: &mut ReadHandles::new(1),
+            buffers: &mut ReadBuffers::default(),
+            spares: None,
+            now: self.now,
+            wall_ms: self.wall_ms,
+            capacity_bytes: self.capacity_bytes,
+            extra_max: 0,
+            ahead: None,
+            removals,
+        })
+    }
+
+    /// For work that opens or creates logs.
+    pub(crate) fn without_removals<T>(self, disk: &dyn Disk, work: impl FnOnce(&mut Env<'_>) -> T) -> T {
+        let mut removals = Vec::new();
+        let result = self.run(disk, &mut removals, work);
+        assert!(removals.is_empty(), "recovery removes its files itself");
+        result
+    }
+}

@@ -1,0 +1,73 @@
+//! Opens the partitions of a directory, and adds the findings to the report.
+
+use std::collections::BTreeMap;
+
+use plimsoll_proto::ids::PartitionId;
+
+use super::{DamagedRange, OpenReport, TailCut};
+use crate::fs::DiskError;
+use crate::log::{Env, PartitionLog};
+use crate::offsets::{AreaLog, OpenedArea, is_area, open_area};
+use crate::recovery::{PARTITIONS_DIR, dir_of, open_log};
+
+pub(crate) enum Recovered {
+    Log(Box<PartitionLog>),
+    Store(Box<AreaLog>),
+}
+
+#[derive(Default)]
+pub(crate) struct AllRecovered {
+    pub(crate) logs: BTreeMap<PartitionId, PartitionLog>,
+    pub(crate) stores: BTreeMap<PartitionId, AreaLog>,
+}
+
+/// The report names the partitions that can't be opened.
+pub(crate) fn recover_all(
+    env: &mut Env<'_>,
+    producers_max: usize,
+    report: &mut OpenReport,
+) -> Result<AllRecovered, DiskError> {
+    let mut all = AllRecovered::default();
+    for entry in env.disk.list(PARTITIONS_DIR)? {
+        let Some(partition) = entry.name.parse::<PartitionId>().ok().filter(|_| entry.is_dir) else {
+            report.unknown_entries += 1;
+            continue;
+        };
+        match recover_one(env, partition, producers_max, report) {
+            Ok(None) => {}
+            Ok(Some(Recovered::Log(log))) => drop(all.logs.insert(partition, *log)),
+            Ok(Some(Recovered::Store(store))) => drop(all.stores.insert(partition, *store)),
+            Err(error) => report.failed.push((partition, error)),
+        }
+    }
+    Ok(all)
+}
+
+/// Returns `None` if the partition was deleted, or never was complete.
+pub(crate) fn recover_one(
+    env: &mut Env<'_>,
+    partition: PartitionId,
+    producers_max: usize,
+    report: &mut OpenReport,
+) -> Result<Option<Recovered>, DiskError> {
+    let range = |(from, to)| DamagedRange { partition, from, to };
+    if is_area(env.disk, &dir_of(partition))? {
+        let Some(OpenedArea { area, damaged }) = open_area(env.disk, partition, report.device_failed)? else {
+            return Ok(None);
+        };
+        report.damaged.extend(damaged.map(range));
+        return Ok(Some(Recovered::Store(area.into())));
+    }
+    let Some(opened) = open_log(env, partition, producers_max, report.page_cache_lost)? else {
+        return Ok(None);
+    };
+    report.unknown_entries += opened.unknown_entries;
+    if opened.cut_bytes > 0 {
+        report.cut.push(TailCut { partition, log_end: opened.log.log_end(), bytes: opened.cut_bytes });
+    }
+    if opened.lost_end {
+        report.lost_ends.push(partition);
+    }
+    report.damaged.extend(opened.damaged.into_iter().map(range));
+    Ok(Some(Recovered::Log(opened.log.into())))
+}

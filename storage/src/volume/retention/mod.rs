@@ -1,0 +1,260 @@
+//! Retention and reclaim: makes a plan from the state of the logs, and deletes according to the plan.
+//!
+//! A log that passes a limit makes retention due at the next tick. If appends outrun the deletions on a volume that is
+//! short of room, they wait.
+
+pub(crate) mod followers;
+mod limits;
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use plimsoll_proto::disk::DiskLevel;
+use plimsoll_proto::ids::PartitionId;
+
+use super::ReplicaGuards;
+use super::context::Context;
+use super::logs::exclusive::has_room_to_lend;
+use super::logs::trim::delete_segments;
+use super::logs::{Entry, Logs};
+use crate::log::{AppendError, OnPressure, TrimmedBy};
+use crate::space::admission::RECLAIM_WAIT_MAX;
+use crate::space::reclaim::{Deletion, Pressure, ReclaimReason};
+use crate::space::{ReclaimPlan, ReplicaFacts, Want, reclaim};
+use limits::Limits;
+
+/// Number of logs trimmed in one tick. The others wait for the next one, so that the owner can do other work.
+const TRIMS_A_TICK: usize = 128;
+/// Pause of an append that waits for retention.
+const LOOK_AGAIN: Duration = Duration::from_millis(10);
+
+/// Space to be freed beyond the space that retention frees.
+#[derive(Clone, Copy, Debug)]
+struct Wanted {
+    want: Want,
+    /// The decision behind it.
+    by: TrimmedBy,
+}
+
+#[derive(Debug)]
+pub(crate) struct Retention {
+    wanted: Option<Wanted>,
+    /// Bytes that the last reclaim under pressure was not allowed to free.
+    missing_bytes: u64,
+    /// Time of the next run over all logs.
+    next_run_at: Duration,
+    /// A log has passed a limit since the last run.
+    is_limit_passed: bool,
+    /// Appends have waited since this time, and the volume's count of deletions has not changed.
+    stuck_since: Option<(Duration, u64)>,
+}
+
+impl Retention {
+    pub(crate) fn new(now: Duration) -> Self {
+        Self { wanted: None, missing_bytes: 0, next_run_at: now, is_limit_passed: false, stuck_since: None }
+    }
+
+    pub(crate) fn missing_bytes(&self) -> u64 {
+        self.missing_bytes
+    }
+
+    pub(crate) fn is_due(&self, now: Duration) -> bool {
+        self.wanted.is_some() || self.is_limit_passed || now >= self.next_run_at
+    }
+
+    #[cfg(test)]
+    pub(crate) fn is_pressed(&self) -> bool {
+        self.wanted.is_some()
+    }
+
+    /// Takes the order of an operator.
+    pub(crate) fn order(&mut self, want: Want) {
+        self.wanted = Some(Wanted { want, by: TrimmedBy::Operator });
+    }
+
+    /// Takes the demand of the disk level. Producers then wait for the space that retention alone will free.
+    pub(crate) fn press(&mut self, want: Want, logs: &Logs, cx: &mut Context) {
+        self.wanted = Some(Wanted { want, by: TrimmedBy::Pressure });
+        let plan = reclaim::plan(&replica_facts(logs, &ReplicaGuards::new(), |_| true, cx), Want::default());
+        cx.space.expect_reclaim(plan.bytes + Limits::of(cx).bytes_to_cut(logs) + cx.space.pending_bytes());
+    }
+
+    pub(crate) fn end_pressure(&mut self, cx: &mut Context) {
+        (self.wanted, self.missing_bytes) = (None, 0);
+        cx.space.expect_reclaim(0);
+    }
+
+    /// Makes retention due if this log has passed a limit.
+    pub(crate) fn check_limits_of(&mut self, entry: Option<&Entry>, cx: &Context) {
+        let entry = entry.filter(|entry| entry.log().overrun().surplus_bytes() > 0);
+        self.is_limit_passed |= entry.is_some_and(|entry| Limits::of(cx).are_passed_by(entry));
+    }
+
+    /// Finds out if the next tick has records to delete.
+    pub(crate) fn check_limits(&mut self, logs: &Logs, cx: &Context) {
+        let limits = Limits::of(cx);
+        self.is_limit_passed = logs.entries().any(|entry| limits.are_passed_by(entry));
+    }
+
+    /// Delays an append of `bytes` that would take the volume below the mark of Throttle, while logs hold much more than their
+    /// size limits allow. Otherwise a fast producer could fill the volume between two ticks. A retention that frees nothing
+    /// delays appends only once.
+    pub(crate) fn hold_append(&mut self, bytes: u64, logs: &Logs, cx: &Context) -> Result<(), AppendError> {
+        let (space, now) = (&cx.space, cx.time.now());
+        let is_behind = space.free_bytes().saturating_sub(bytes)
+            < space.marks().bytes(DiskLevel::Throttle).enter
+            && space.level() < DiskLevel::ReadOnly
+            && space.sensor().running().is_none()
+            && Limits::of(cx).bytes_beyond(logs, space.pending_bytes()) >= space.capacity_bytes() / 100;
+        let stuck = self.stuck_since.filter(|(_, deletions)| *deletions == space.deletions());
+        self.stuck_since = is_behind.then(|| stuck.unwrap_or((now, space.deletions())));
+        if self.stuck_since.is_some_and(|(since, _)| now.saturating_sub(since) < RECLAIM_WAIT_MAX) {
+            self.is_limit_passed = true;
+            return Err(AppendError::Later { retry_after: LOOK_AGAIN });
+        }
+        Ok(())
+    }
+
+    /// Frees the space that is wanted under pressure. Without pressure, deletes only what the limits allow.
+    pub(crate) fn run(&mut self, logs: &mut Logs, guards: &ReplicaGuards, cx: &mut Context) {
+        let pressed = self.wanted.take().map(|wanted| still_wanted(wanted, cx));
+        let pressed_by = pressed.map(|wanted| wanted.by);
+        // Files that were removed before will free a part of the wanted space, and so will cuts.
+        let coming = || cx.space.pending_bytes() + Limits::of(cx).bytes_to_cut(logs);
+        let want = pressed.map_or_else(Want::default, |wanted| wanted.want.less(coming(), 0));
+        let of_all = self.begin_interval(logs, cx) || pressed.is_some();
+        let now_ms = cx.time.ms();
+        let facts = replica_facts(
+            logs,
+            guards,
+            |entry| of_all || entry.log().overrun().has_segment_to_delete(now_ms),
+            cx,
+        );
+        let plan = followers::leave_to_leaders(reclaim::plan(&facts, want), (logs, guards), pressed_by, cx);
+        // A log that is being trimmed may have more to free, so the missing amount is not known yet.
+        if pressed.is_some() && !logs.entries().any(Entry::is_being_trimmed) {
+            self.missing_bytes = plan.missing_bytes;
+        }
+        let Progress { freed, segments, has_more } = carry_out(&plan, logs, pressed_by, cx);
+        limits::cut_heads(logs, guards, TRIMS_A_TICK, cx);
+        if has_more && of_all {
+            // The next tick continues. Retention then goes on even if the pressure ends, and the rest of the
+            // wanted space is freed.
+            self.next_run_at = cx.time.now();
+            self.wanted = pressed.map(|wanted| Wanted { want: wanted.want.less(freed, segments), ..wanted });
+        }
+        let left = if has_more { plan.bytes.saturating_sub(freed) } else { 0 };
+        let pending = cx.space.pending_bytes();
+        cx.space.expect_reclaim(left + Limits::of(cx).bytes_to_cut(logs) + pending);
+        if freed > 0 && pending == 0 {
+            cx.has_freed();
+        }
+    }
+
+    /// Returns true if the regular run over all logs is due, and begins the next interval then.
+    fn begin_interval(&mut self, logs: &mut Logs, cx: &Context) -> bool {
+        let is_due = cx.time.now() >= self.next_run_at;
+        if is_due {
+            self.next_run_at = cx.time.now() + cx.settings.retention_interval;
+            logs.entries_mut().filter_map(Entry::log_mut).for_each(|log| log.allow_search());
+        }
+        is_due
+    }
+}
+
+/// Returns the plan of a reclaim for `want` without carrying it out.
+pub(crate) fn plan(want: Want, logs: &Logs, guards: &ReplicaGuards, cx: &Context) -> ReclaimPlan {
+    reclaim::plan(&replica_facts(logs, guards, |_| true, cx), want.less(Limits::of(cx).bytes_to_cut(logs), 0))
+}
+
+/// Lowers a demand by the room that came since it was made. Leaders trim at any moment.
+fn still_wanted(wanted: Wanted, cx: &Context) -> Wanted {
+    if wanted.by != TrimmedBy::Pressure {
+        return wanted;
+    }
+    let goal = cx.space.marks().bytes(DiskLevel::Reclaim).exit;
+    let bytes = wanted.want.bytes.min(goal.saturating_sub(cx.space.view().facts.free_bytes));
+    Wanted { want: Want { bytes, ..wanted.want }, ..wanted }
+}
+
+/// The part of a plan that one tick has done.
+struct Progress {
+    freed: u64,
+    segments: usize,
+    has_more: bool,
+}
+
+fn carry_out(
+    plan: &ReclaimPlan,
+    logs: &mut Logs,
+    pressed_by: Option<TrimmedBy>,
+    cx: &mut Context,
+) -> Progress {
+    let mut trims = trims(plan);
+    let mut progress = Progress { freed: 0, segments: 0, has_more: trims.len() > TRIMS_A_TICK };
+    if progress.has_more {
+        // Otherwise busy logs with low numbers could take every turn.
+        trims.sort_by_key(|(_, deletions)| Reverse(deletions.iter().map(|d| d.bytes).sum::<u64>()));
+    }
+    for (partition, deletions) in trims.iter().take(TRIMS_A_TICK) {
+        if logs.is_locked(partition) && (pressed_by.is_none() || has_room_to_lend(cx)) {
+            // A busy log with small segments is lent at nearly every tick.
+            if let Some(loan) = logs.get_mut(partition).and_then(Entry::loan) {
+                let of_limits = deletions.iter().copied().take_while(|d| d.reason != ReclaimReason::Pressure);
+                loan.delete_afterwards(of_limits.collect());
+            }
+            progress.has_more = true;
+        } else {
+            progress.freed += delete_segments(logs, deletions, pressed_by, cx);
+            progress.segments += deletions.len();
+        }
+    }
+    progress
+}
+
+/// Groups the deletions of a plan by log: one trim per log does all of them.
+fn trims(plan: &ReclaimPlan) -> Vec<(PartitionId, Vec<Deletion>)> {
+    let mut trims: Vec<(PartitionId, Vec<Deletion>)> = Vec::new();
+    for deletion in plan.deletions() {
+        match trims.iter_mut().find(|(partition, _)| *partition == deletion.partition) {
+            Some((_, deletions)) => deletions.push(*deletion),
+            None => trims.push((deletion.partition, vec![*deletion])),
+        }
+    }
+    trims
+}
+
+fn replica_facts(
+    logs: &Logs,
+    guards: &ReplicaGuards,
+    counts: impl Fn(&Entry) -> bool,
+    cx: &Context,
+) -> Vec<ReplicaFacts> {
+    let planned =
+        logs.iter().filter(|(_, entry)| counts(entry) && entry.is_configured() && !entry.is_being_trimmed());
+    planned.map(|(partition, entry)| facts_of(*partition, entry, guards, cx)).collect()
+}
+
+fn facts_of(partition: PartitionId, entry: &Entry, guards: &ReplicaGuards, cx: &Context) -> ReplicaFacts {
+    let guard = guards.get(&partition).copied().unwrap_or_default();
+    let (offsets, settings) = (entry.log().offsets(), entry.log().settings());
+    let trim =
+        |past_active_groups| Pressure::Trim { min_retention: settings.min_retention, past_active_groups };
+    ReplicaFacts {
+        partition,
+        leads: guard.leads || guard.asks_leader,
+        log_start: offsets.log_start(),
+        high_watermark: offsets.high_watermark(),
+        replicated_to: guard.replicated_to,
+        group_floor: guard.group_floor,
+        ages_trusted: cx.time.knows_cluster_time(),
+        retention_age_max: settings.retention_age_max,
+        retention_bytes_max: settings.retention_bytes_max,
+        pressure: match settings.on_pressure {
+            OnPressure::Refuse => Pressure::Refuse,
+            OnPressure::Trim => trim(false),
+            OnPressure::TrimPastActiveGroups => trim(true),
+        },
+        segments: entry.log().segments().facts(cx.time.ms()).collect(),
+    }
+}
