@@ -9,6 +9,11 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let descriptor = std::path::PathBuf::from(std::env::var("OUT_DIR")?).join("plimsoll_descriptor.bin");
     tonic_prost_build::configure()
         .bytes(".")
+        // Equal states must have equal bytes.
+        .btree_map(".")
+        // The SDK exports this request with both traits, and prost derives neither for a message that contains a map.
+        .message_attribute(".plimsoll.v1.AlterTopicRequest", "#[derive(Eq, Hash)]")
+        .message_attribute(".plimsoll.v1.KafkaSettingsChange", "#[derive(Eq, Hash)]")
         // `access::password` has their `Debug`, which shows no secrets.
         .skip_debug([".plimsoll.v1.Access", ".plimsoll.v1.User"])
         .file_descriptor_set_path(descriptor)

@@ -1,7 +1,7 @@
 //! Topics as the controllers have them. If no controller leads, the last known state of one controller.
 
 use plimsoll_client::{AdminError, Client, Reason, TopicInfo};
-use plimsoll_proto::group::{INTERNAL_PREFIX, is_internal};
+use plimsoll_proto::group::is_internal;
 
 use crate::exit::{Code, Failure, Outcome};
 
@@ -48,9 +48,7 @@ pub(crate) fn check_writable(topic: &str) -> Outcome {
     if !is_internal(topic) {
         return Ok(());
     }
-    let why = format!(
-        "INVALID_TOPIC: {topic} is an internal topic: only Plimsoll writes to names that begin with {INTERNAL_PREFIX}"
-    );
+    let why = format!("INVALID_TOPIC: {topic} is an internal topic: only Plimsoll writes to it");
     Err(Failure::new(Code::Failed, why))
 }
 

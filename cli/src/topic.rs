@@ -20,7 +20,7 @@ use crate::output::{ShowArgs, print, print_wide, say, table};
 use crate::sizes::{self, Sizes};
 use crate::topic_change::{self, AddPartitionsArgs, AlterArgs};
 
-pub(crate) use create::{Flush, Pressure, milliseconds, pressure_name};
+pub(crate) use create::{Flush, Pressure, Timestamps, milliseconds, pressure_name, timestamps_name};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
@@ -107,6 +107,9 @@ pub(crate) struct Topic {
     flush_interval_ms: Option<u64>,
     on_pressure: &'static str,
     min_retention_ms: Option<u64>,
+    timestamps: &'static str,
+    timestamp_before_ms_max: Option<u64>,
+    timestamp_after_ms_max: Option<u64>,
     partitions: Vec<Partition>,
     /// Names the nodes whose copies are not counted, in one line.
     #[serde(skip)]
@@ -299,6 +302,9 @@ impl From<TopicInfo> for Topic {
             flush_interval_ms: some(config.flush_interval_ms),
             on_pressure: pressure_name(config.on_pressure()),
             min_retention_ms: some(config.min_retention_ms),
+            timestamps: timestamps_name(&config),
+            timestamp_before_ms_max: some(config.timestamp_before_ms_max),
+            timestamp_after_ms_max: some(config.timestamp_after_ms_max),
             partitions: partitions.collect(),
             missing: String::new(),
         }
@@ -346,6 +352,23 @@ fn kept(topic: &Topic) -> String {
     if limits.is_empty() { "forever".to_owned() } else { limits.join(" or ") }
 }
 
+/// Describes the rules for timestamps. Empty for the default.
+fn timestamp_rules(topic: &Topic) -> String {
+    if topic.timestamps == "append" {
+        return "; records get the time of their append".to_owned();
+    }
+    let limit = |(ms, side): (Option<u64>, &str)| {
+        Some(format!(
+            "; timestamps at most {} {side} the leader's clock",
+            Span(std::time::Duration::from_millis(ms?))
+        ))
+    };
+    [(topic.timestamp_before_ms_max, "before"), (topic.timestamp_after_ms_max, "after")]
+        .into_iter()
+        .filter_map(limit)
+        .collect()
+}
+
 fn describe_table(topic: &Topic) -> String {
     let list = |ids: &[u32]| ids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
     let rows: Vec<Vec<String>> = topic
@@ -383,7 +406,7 @@ fn describe_table(topic: &Topic) -> String {
     let header =
         ["partition", "leader", "epoch", "replicas", "in sync", "eligible", "from", "to", "on disks"];
     format!(
-        "topic {} ({})\n{} replicas, {} must be in sync; kept {}; flush {}; on pressure {}\n{sizes}\n{}",
+        "topic {} ({})\n{} replicas, {} must be in sync; kept {}; flush {}; on pressure {}{}\n{sizes}\n{}",
         topic.name,
         topic.id,
         topic.replicas,
@@ -391,6 +414,7 @@ fn describe_table(topic: &Topic) -> String {
         kept(topic),
         topic.flush,
         topic.on_pressure,
+        timestamp_rules(topic),
         table(&header, &rows) + &waits + &topic.missing
     )
 }

@@ -4,6 +4,7 @@ use clap::Args;
 use plimsoll_client::{FlushPolicy, OnPressure, TopicConfig};
 use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_proto::topic::with_request;
 use plimsoll_proto::v1::AlterTopicRequest;
 use serde::Serialize;
 
@@ -14,7 +15,7 @@ use crate::given;
 use crate::known;
 use crate::limits;
 use crate::loss::{self, Keeps, Loss};
-use crate::topic::{self, Flush, Pressure, milliseconds, pressure_name};
+use crate::topic::{self, Flush, Pressure, Timestamps, milliseconds, pressure_name, timestamps_name};
 use crate::typed::Typed;
 
 #[derive(Debug, Args)]
@@ -52,6 +53,15 @@ pub(crate) struct AlterArgs {
     /// Age below which a filling disk never deletes records, with --on-pressure trim; 0s for none
     #[arg(long)]
     min_retention: Option<Span>,
+    /// Time that new records have
+    #[arg(long, value_enum)]
+    timestamps: Option<Timestamps>,
+    /// Refuses records whose time is more than this before the leader's clock; forever for no limit
+    #[arg(long, value_parser = kept_time)]
+    timestamp_before_max: Option<Kept<Span>>,
+    /// Refuses records whose time is more than this after the leader's clock; forever for no limit
+    #[arg(long, value_parser = kept_time)]
+    timestamp_after_max: Option<Kept<Span>>,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -99,6 +109,9 @@ impl From<RetentionArgs> for AlterArgs {
             flush_interval: None,
             on_pressure: args.on_pressure,
             min_retention: args.min,
+            timestamps: None,
+            timestamp_before_max: None,
+            timestamp_after_max: None,
             connect: args.connect,
             change: args.change,
         }
@@ -138,6 +151,16 @@ impl Kept<ByteSize> {
     fn bytes(self) -> u64 {
         match self {
             Self::Limit(size) => size.0,
+            Self::ForEver => 0,
+        }
+    }
+}
+
+impl Kept<Span> {
+    /// The limit as the controllers take it.
+    fn milliseconds(self) -> u64 {
+        match self {
+            Self::Limit(span) => milliseconds(span),
             Self::ForEver => 0,
         }
     }
@@ -186,7 +209,7 @@ pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
     }
     let client = args.connect.connect(host).await?;
     let admin = client.admin();
-    admin.check_topic_limit(request.retention_topic_bytes.unwrap_or(0)).await?;
+    admin.check_topic_config(&with_request(&TopicConfig::default(), &request)).await?;
     // If one of several topics does not exist, alter none. Also count the records that will be deleted while
     // they still exist.
     let mut found = Vec::new();
@@ -194,7 +217,7 @@ pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
         let described = admin.describe_topic(name.clone()).await;
         let described = described.map_err(|error| known::suggest(&client, name, error.into()))?;
         let before = described.config.unwrap_or_default();
-        let loss = match keeps_less(&before, &planned(&before, &request), host.clock.wall_ms()) {
+        let loss = match keeps_less(&before, &with_request(&before, &request), host.clock.wall_ms()) {
             Some(keeps) => Some(loss::loss(&client, host, name, keeps).await),
             None => None,
         };
@@ -205,7 +228,7 @@ pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
     for (at, (name, (before, loss))) in args.names.iter().zip(found).enumerate() {
         let request = AlterTopicRequest { name: name.clone(), ..request.clone() };
         let after = match args.change.dry_run {
-            true => planned(&before, &request),
+            true => with_request(&before, &request),
             false => match admin.alter_topic(request).await {
                 Ok(after) => after,
                 Err(error) => return Err(topic::after(error.into(), "altered", &args.names[..at])),
@@ -256,16 +279,16 @@ fn request(args: &AlterArgs) -> Result<AlterTopicRequest, Failure> {
         .map_err(|_| Failure::new(Code::Usage, "--batch-bytes-max must be below 4GiB"))?;
     let mut request = AlterTopicRequest {
         min_in_sync: args.min_in_sync,
-        retention_ms: args.retention.map(|kept| match kept {
-            Kept::Limit(span) => milliseconds(span),
-            Kept::ForEver => 0,
-        }),
+        retention_ms: args.retention.map(Kept::milliseconds),
         retention_bytes: args.retention_bytes.map(Kept::bytes),
         retention_topic_bytes: args.retention_topic_bytes.map(Kept::bytes),
         segment_bytes: args.segment_bytes.map(|size| size.0),
         flush_interval_ms: args.flush_interval.map(milliseconds),
         min_retention_ms: args.min_retention.map(milliseconds),
         batch_bytes_max,
+        log_append_time: args.timestamps.map(|timestamps| timestamps == Timestamps::Append),
+        timestamp_before_ms_max: args.timestamp_before_max.map(Kept::milliseconds),
+        timestamp_after_ms_max: args.timestamp_after_max.map(Kept::milliseconds),
         ..Default::default()
     };
     if let Some(flush) = args.flush {
@@ -275,25 +298,6 @@ fn request(args: &AlterArgs) -> Result<AlterTopicRequest, Failure> {
         request.set_on_pressure(OnPressure::from(pressure));
     }
     Ok(request)
-}
-
-/// The configuration after the change, as far as it is known without the controllers.
-fn planned(before: &TopicConfig, request: &AlterTopicRequest) -> TopicConfig {
-    let mut after = *before;
-    after.min_in_sync = request.min_in_sync.unwrap_or(after.min_in_sync);
-    after.retention_ms = request.retention_ms.unwrap_or(after.retention_ms);
-    after.retention_bytes = request.retention_bytes.unwrap_or(after.retention_bytes);
-    after.retention_topic_bytes = request.retention_topic_bytes.unwrap_or(after.retention_topic_bytes);
-    after.segment_bytes = request.segment_bytes.unwrap_or(after.segment_bytes);
-    after.flush = request.flush.unwrap_or(after.flush);
-    after.flush_interval_ms = request.flush_interval_ms.unwrap_or(match after.flush() {
-        FlushPolicy::Interval => after.flush_interval_ms,
-        FlushPolicy::Os | FlushPolicy::Ack | FlushPolicy::Unspecified => 0,
-    });
-    after.on_pressure = request.on_pressure.unwrap_or(after.on_pressure);
-    after.min_retention_ms = request.min_retention_ms.unwrap_or(after.min_retention_ms);
-    after.batch_bytes_max = request.batch_bytes_max.unwrap_or(after.batch_bytes_max);
-    after
 }
 
 /// New limits, if the topic will keep less than before.
@@ -335,7 +339,7 @@ fn deletes(loss: &Loss, before: &TopicConfig, after: &TopicConfig) -> String {
 }
 
 /// Each setting as the name of its flag and its value.
-fn shown(config: &TopicConfig) -> [(&'static str, String); 10] {
+fn shown(config: &TopicConfig) -> [(&'static str, String); 13] {
     let span = |ms: u64| Span(std::time::Duration::from_millis(ms)).to_string();
     let limit = |value: u64, text: String| if value == 0 { "forever".to_owned() } else { text };
     [
@@ -352,6 +356,9 @@ fn shown(config: &TopicConfig) -> [(&'static str, String); 10] {
         ("on-pressure", pressure_name(config.on_pressure()).to_owned()),
         ("min-retention", span(config.min_retention_ms)),
         ("batch-bytes-max", config.batch_bytes_max.to_string()),
+        ("timestamps", timestamps_name(config).to_owned()),
+        ("timestamp-before-max", limit(config.timestamp_before_ms_max, span(config.timestamp_before_ms_max))),
+        ("timestamp-after-max", limit(config.timestamp_after_ms_max, span(config.timestamp_after_ms_max))),
     ]
 }
 
@@ -416,7 +423,7 @@ mod tests {
                 let request = request(&args).expect("a request");
                 assert_eq!(request.on_pressure, Some(policy.into()), "{word}");
                 let before = TopicConfig { on_pressure: OnPressure::Refuse.into(), ..Default::default() };
-                let after = planned(&before, &request);
+                let after = with_request(&before, &request);
                 assert_eq!((after.on_pressure(), pressure_name(policy)), (policy, word));
                 // The undo command must be valid too.
                 let back = undo("t", &after, &before).map(|undo| undo.to_string());
@@ -444,7 +451,7 @@ mod tests {
             flush: Some(FlushPolicy::Ack.into()),
             ..Default::default()
         };
-        let after = planned(&before, &request);
+        let after = with_request(&before, &request);
         assert_eq!(after.flush_interval_ms, 0);
         assert_eq!(
             undo("t", &before, &after).expect("something changed").to_string(),

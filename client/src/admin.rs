@@ -93,14 +93,15 @@ impl Admin {
     /// # Errors
     /// `TOPIC_EXISTS`, `INVALID_TOPIC`, `INVALID_ARGUMENT`: correct the request. `NO_PLACEMENT`: too few
     /// storage nodes, or none with room. `CONTROLLER_DISK`, `NO_QUORUM`: retry later. `FEATURE_DISABLED`: see
-    /// [`Admin::check_topic_limit`].
+    /// [`Admin::check_topic_config`].
     pub async fn create_topic(
         &self,
         name: impl Into<String>,
         config: v1::TopicConfig,
     ) -> Result<TopicId, AdminError> {
-        self.check_topic_limit(config.retention_topic_bytes).await?;
-        let request = v1::CreateTopicRequest { name: name.into(), config: Some(config) };
+        self.check_topic_config(&config).await?;
+        let request =
+            v1::CreateTopicRequest { name: name.into(), config: Some(config), ..Default::default() };
         let mut unknown = false;
         let sent = request.clone();
         let created = self

@@ -18,9 +18,17 @@ impl Admin {
     /// # Errors
     /// `FEATURE_DISABLED`: upgrade every server, then call [`Admin::raise_feature_level`].
     pub async fn check_topic_limit(&self, bytes: u64) -> Result<(), AdminError> {
+        self.check_topic_config(&v1::TopicConfig { retention_topic_bytes: bytes, ..Default::default() }).await
+    }
+
+    /// As [`Admin::check_topic_limit`], for all settings that need a feature level: the limit, and the rules for timestamps.
+    ///
+    /// # Errors
+    /// `FEATURE_DISABLED`: upgrade every server, then call [`Admin::raise_feature_level`].
+    pub async fn check_topic_config(&self, config: &v1::TopicConfig) -> Result<(), AdminError> {
         let wait = RAISED_WITHIN.min(self.timeout);
-        self.client.wait_metadata(wait, |image| image.feature_level.allow_topic_limit(bytes).is_ok()).await;
-        let allowed = self.client.metadata().feature_level.allow_topic_limit(bytes);
+        self.client.wait_metadata(wait, |image| image.feature_level.allow_config(config).is_ok()).await;
+        let allowed = self.client.metadata().feature_level.allow_config(config);
         allowed.map_err(|detail| AdminError::Refused(Refusal::new(*detail)))
     }
 

@@ -13,9 +13,10 @@ impl Admin {
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC`, `INVALID_ARGUMENT`: correct the request. `CONTROLLER_DISK`, `NO_QUORUM`: retry later.
-    /// `FEATURE_DISABLED`: see [`Admin::check_topic_limit`].
+    /// `FEATURE_DISABLED`: see [`Admin::check_topic_config`].
     pub async fn alter_topic(&self, request: v1::AlterTopicRequest) -> Result<v1::TopicConfig, AdminError> {
-        self.check_topic_limit(request.retention_topic_bytes.unwrap_or(0)).await?;
+        self.check_topic_config(&plimsoll_proto::topic::with_request(&v1::TopicConfig::default(), &request))
+            .await?;
         let altered = self
             .call(&mut false, move |mut admin| {
                 let request = request.clone();
@@ -38,7 +39,7 @@ impl Admin {
         let name = name.into();
         let added = self
             .call(&mut false, move |mut admin| {
-                let request = v1::AddPartitionsRequest { name: name.clone(), total };
+                let request = v1::AddPartitionsRequest { name: name.clone(), total, ..Default::default() };
                 async move { admin.add_partitions(request).await }
             })
             .await?;

@@ -108,8 +108,13 @@ pub(crate) async fn begin(
         ApiKey::Fetch => later!(|broker, request| records::fetch::answer(broker, request, version)),
         ApiKey::ListOffsets => later!(|broker, request| records::ends::answer(broker, request, version)),
         ApiKey::DeleteRecords => later!(|broker, request| records::deletes::answer(broker, request)),
-        ApiKey::Metadata => later!(|broker, request| metadata::answer(broker, request, version)),
-        ApiKey::ApiVersions => Due::ready(wire::versions()),
+        ApiKey::Metadata => {
+            let sight = client.sight();
+            later!(|broker, request| metadata::answer(broker, request, version, sight))
+        }
+        ApiKey::ApiVersions => {
+            Due::ready(cluster::with_features(wire::versions(), broker.image().feature_level, version))
+        }
         ApiKey::SaslHandshake => {
             let request = read(body, version)?;
             Due::ready(client.handshake(&broker, &request, version)?)
@@ -144,7 +149,10 @@ pub(crate) async fn begin(
         }
         ApiKey::AlterConfigs => later!(|broker, request| configs::alter(broker, request)),
         ApiKey::IncrementalAlterConfigs => later!(|broker, request| configs::alter_some(broker, request)),
-        ApiKey::DescribeCluster => Due::ready(cluster::response(&broker.image(), broker.me())),
+        ApiKey::DescribeCluster => {
+            Due::ready(cluster::describe(&broker, &read(body, version)?, &client.sight()))
+        }
+        ApiKey::DescribeQuorum => later!(|broker, request| cluster::quorum(broker, request, version)),
         ApiKey::DescribeLogDirs => later!(|broker, request| disks::describe(broker, request, version)),
         ApiKey::AlterReplicaLogDirs => later!(|broker, request| disks::alter(broker, request)),
         ApiKey::ElectLeaders => later!(|broker, request| moves::elect(broker, request)),

@@ -218,6 +218,10 @@ pub(crate) struct Sight {
 
 impl Sight {
     pub(crate) fn has(&self, resource: Resource<'_>) -> bool {
-        self.access.allows(&self.caller, Operation::Describe, resource)
+        self.allows(Operation::Describe, resource)
+    }
+
+    pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.access.allows(&self.caller, operation, resource)
     }
 }

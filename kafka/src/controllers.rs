@@ -130,7 +130,16 @@ impl Controllers {
     /// # Errors
     /// As [`Controllers::call`].
     pub(crate) async fn create_topic(&self, name: &str, config: v1::TopicConfig) -> Result<(), ErrorDetail> {
-        let request = v1::CreateTopicRequest { name: name.to_owned(), config: Some(config) };
+        self.create(v1::CreateTopicRequest {
+            name: name.to_owned(),
+            config: Some(config),
+            ..Default::default()
+        })
+        .await
+    }
+
+    /// As [`Controllers::create_topic`], for any request.
+    pub(crate) async fn create(&self, request: v1::CreateTopicRequest) -> Result<(), ErrorDetail> {
         let created = self
             .call(|mut admin| {
                 let request = request.clone();

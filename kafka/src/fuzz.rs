@@ -103,6 +103,7 @@ fn is_request(input: &[u8]) -> bool {
         DescribeConfigs => DescribeConfigsRequest,
         AlterConfigs => AlterConfigsRequest,
         AlterReplicaLogDirs => AlterReplicaLogDirsRequest,
+        DescribeQuorum => DescribeQuorumRequest,
         DescribeLogDirs => DescribeLogDirsRequest,
         CreatePartitions => CreatePartitionsRequest,
         DeleteGroups => DeleteGroupsRequest,

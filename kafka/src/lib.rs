@@ -19,6 +19,7 @@ mod groups;
 mod guard;
 mod limits;
 mod metadata;
+mod operations;
 mod records;
 mod sasl;
 #[cfg(test)]

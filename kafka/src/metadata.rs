@@ -1,5 +1,6 @@
 //! Nodes and topics as Kafka clients see them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -16,36 +17,58 @@ use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, SpuState, TopicConfig};
 
 use crate::broker::Broker;
+use crate::client::Sight;
+use crate::operations;
 use crate::wire::text::{broker as id_of, signed, text, topic as name_of};
 
 /// First version that can ask for no topic at all. Before, an empty list stands for all topics.
 const NONE_IS_NONE: i16 = 1;
 /// First version with the ids of topics.
 const TOPIC_IDS: i16 = 10;
+/// First version in which a topic of the answer may have no name.
+const NULL_NAMES: i16 = 12;
 /// Longest wait for new topics.
 const CREATED_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Host and port at which Kafka clients reach a node. `None` if it does not speak their protocol.
 pub(crate) fn endpoint(spu: &v1::SpuInfo) -> Option<(StrBytes, i32)> {
-    let (host, port) = spu.kafka_address.rsplit_once(':')?;
+    host_and_port(&spu.kafka_address).map(|(host, port)| (host, port.into()))
+}
+
+/// Splits an address.
+pub(crate) fn host_and_port(address: &str) -> Option<(StrBytes, u16)> {
+    let (host, port) = address.rsplit_once(':')?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    Some((text(host), i32::from(port.parse::<u16>().ok()?)))
+    Some((text(host), port.parse().ok()?))
+}
+
+/// The name by which a client asks for a topic; `None` if it asks by the id. The Java client then sends an empty name.
+pub(crate) fn asked_name(topic: &MetadataRequestTopic) -> Option<&str> {
+    topic.name.as_ref().filter(|_| topic.topic_id.is_nil()).map(|name| name.as_str())
 }
 
 /// Answers with the metadata. Creates missing topics if the client and the settings want it.
-pub(crate) async fn answer(broker: &Broker, request: MetadataRequest, version: i16) -> MetadataResponse {
+pub(crate) async fn answer(
+    broker: &Broker,
+    mut request: MetadataRequest,
+    version: i16,
+    sight: Sight,
+) -> MetadataResponse {
     let all = request.topics.as_ref().is_none_or(|topics| topics.is_empty() && version < NONE_IS_NONE);
-    let wanted = request.topics.filter(|_| !all);
+    let (mut wanted, mut seen) = (request.topics.take().filter(|_| !all), BTreeSet::new());
+    if let Some(wanted) = &mut wanted {
+        wanted.retain(|topic| seen.insert((topic.name.clone(), topic.topic_id)));
+    }
     if broker.auto_create_topics && request.allow_auto_topic_creation {
         create_missing(broker, wanted.as_deref().unwrap_or_default()).await;
     }
-    response(&broker.image(), broker.me(), wanted.as_deref(), version)
+    operations::add_to(response(&broker.image(), broker.me(), wanted.as_deref(), version), &request, &sight)
 }
 
 async fn create_missing(broker: &Broker, wanted: &[MetadataRequestTopic]) {
     let image = broker.image();
-    let names = wanted.iter().filter_map(|topic| topic.name.as_deref());
-    let missing = names.filter(|name| is_valid(name) && image.topic_by_name(name).is_none());
+    let names = wanted.iter().filter_map(asked_name);
+    let missing = names.filter(|name| is_valid(&image, name) && image.topic_by_name(name).is_none());
     let config = TopicConfig { partitions: broker.default_partitions, ..TopicConfig::default() };
     let created = join_all(missing.map(|name| broker.controllers.create_topic(name, config)));
     // A topic that can't be created stays unknown in the answer. The controllers go on if this wait ends.
@@ -53,8 +76,8 @@ async fn create_missing(broker: &Broker, wanted: &[MetadataRequestTopic]) {
 }
 
 /// True if clients can create a topic with this name.
-fn is_valid(name: &str) -> bool {
-    !is_internal(name) && TopicName::new(name).is_ok()
+fn is_valid(image: &MetadataImage, name: &str) -> bool {
+    !is_internal(name) && TopicName::new(name).is_ok() && image.feature_level.allow_topic_name(name).is_ok()
 }
 
 /// The metadata for these topics; `None` stands for all.
@@ -94,22 +117,31 @@ pub(crate) fn is_up(spu: &v1::SpuInfo) -> bool {
 }
 
 fn one_topic(image: &MetadataImage, wanted: &MetadataRequestTopic, version: i16) -> MetadataResponseTopic {
-    let found = match &wanted.name {
+    let found = match asked_name(wanted) {
         Some(name) => image.topic_by_name(name),
         None => image.topics.get(&TopicId(*wanted.topic_id.as_bytes())),
     };
     if let Some(topic) = found.filter(|topic| !is_internal(&topic.name)) {
         return known_topic(image, topic, version);
     }
-    let code = match &wanted.name {
+    let code = match asked_name(wanted) {
         // Clients give up at once then, instead of waiting for the topic.
-        Some(name) if !is_valid(name) => Code::InvalidTopicException,
+        Some(name) if !is_valid(image, name) => Code::InvalidTopicException,
         Some(_) => Code::UnknownTopicOrPartition,
         None => Code::UnknownTopicId,
     };
-    let missing =
-        MetadataResponseTopic::default().with_error_code(code.code()).with_name(wanted.name.clone());
+    let missing = MetadataResponseTopic::default()
+        .with_error_code(code.code())
+        .with_name(answered_name(wanted, version));
     if version >= TOPIC_IDS { missing.with_topic_id(wanted.topic_id) } else { missing }
+}
+
+/// The name in the answer for a topic that was not found.
+pub(crate) fn answered_name(
+    wanted: &MetadataRequestTopic,
+    version: i16,
+) -> Option<kafka_protocol::messages::TopicName> {
+    asked_name(wanted).or((version < NULL_NAMES).then_some("")).map(name_of)
 }
 
 fn known_topic(image: &MetadataImage, topic: &v1::TopicInfo, version: i16) -> MetadataResponseTopic {

@@ -164,7 +164,7 @@ fn image(volume_id: &Bytes) -> MetadataImage {
                 name,
                 config: Some(config),
                 partitions: vec![partition],
-                was_not_synced: false,
+                ..v1::TopicInfo::default()
             },
         )
     };

@@ -38,9 +38,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_host::Peer;
 use plimsoll_proto::batch::{BatchBuilder, Compression, NewRecord};
-use plimsoll_proto::v1::InitProducerResponse;
+use plimsoll_proto::v1::{ClusterStatusResponse, ControllerStatus, InitProducerResponse};
 
-use crate::admin::{Refused, producers, topics};
+use crate::admin::{Refused, cluster, producers, topics};
 use crate::client::Client;
 use crate::testing::{TOPIC, TestBroker, frame};
 use crate::wire::text::{text, topic};
@@ -164,11 +164,7 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
         ApiKey::CreatePartitions => {
             let more =
                 CreatePartitionsTopic::default().with_name(topic(TOPIC)).with_count(2).with_assignments(None);
-            let fewer = more.clone().with_count(1);
-            m::CreatePartitionsRequest::default()
-                .with_topics(vec![more, fewer])
-                .with_validate_only(true)
-                .into()
+            m::CreatePartitionsRequest::default().with_topics(vec![more]).with_validate_only(true).into()
         }
         ApiKey::DescribeConfigs => {
             let of = |kind, name: &str| {
@@ -214,6 +210,7 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
             m::ListPartitionReassignmentsRequest::default().with_topics(None).into()
         }
         ApiKey::DescribeCluster => m::DescribeClusterRequest::default().into(),
+        ApiKey::DescribeQuorum => m::DescribeQuorumRequest::default().into(),
         ApiKey::DescribeLogDirs => m::DescribeLogDirsRequest::default().with_topics(None).into(),
         ApiKey::OffsetForLeaderEpoch => {
             let at = |epoch| OffsetForLeaderPartition::default().with_leader_epoch(epoch);
@@ -263,6 +260,12 @@ fn answers_of_controllers_can_be_written_at_every_version() {
                     [Ok(InitProducerResponse { producer_id: 5, producer_epoch: 1 }), Err(refused())]
                         .map(|given| producers::response(given).into())
                         .into()
+                }
+                ApiKey::DescribeQuorum => {
+                    let controller = ControllerStatus { address: "c:1".to_owned(), ..Default::default() };
+                    let status =
+                        ClusterStatusResponse { controllers: vec![controller], ..Default::default() };
+                    vec![cluster::quorum_response(Ok(status), version).into()]
                 }
                 _ => continue,
             };

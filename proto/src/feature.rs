@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::v1::{ErrorDetail, Reason};
+use crate::v1::{ErrorDetail, Reason, TopicConfig};
 
 /// The command that raises the level of a cluster.
 pub const RAISE_COMMAND: &str = "plimsoll cluster finalize";
@@ -63,6 +63,26 @@ impl FeatureLevel {
         if bytes == 0 { Ok(()) } else { self.require(Feature::TopicSizeLimit) }
     }
 
+    /// Checks that a topic may have this configuration.
+    ///
+    /// # Errors
+    /// As [`FeatureLevel::require`].
+    pub fn allow_config(self, config: &TopicConfig) -> Result<(), Box<ErrorDetail>> {
+        self.allow_topic_limit(config.retention_topic_bytes)?;
+        let limits = config.timestamp_before_ms_max > 0 || config.timestamp_after_ms_max > 0;
+        if config.log_append_time || limits { self.require(Feature::TimestampRules) } else { Ok(()) }
+    }
+
+    /// Checks that a new topic of a user may have this name. Servers of lower levels take such a name for damage, or for that
+    /// of an internal topic.
+    ///
+    /// # Errors
+    /// As [`FeatureLevel::require`].
+    pub fn allow_topic_name(self, name: &str) -> Result<(), Box<ErrorDetail>> {
+        let is_new = name.len() > 200 || name.starts_with("__") || name.contains("..");
+        if is_new { self.require(Feature::KafkaTopicNames) } else { Ok(()) }
+    }
+
     /// The features that this level lacks and `higher` has.
     pub fn gains(self, higher: Self) -> impl Iterator<Item = Feature> {
         Feature::ALL.iter().copied().filter(move |feature| !self.has(*feature) && higher.has(*feature))
@@ -118,6 +138,10 @@ features! {
     WaitingReplicas = 2, "a new replica on a node that is full or down";
     AddReplicas = 2, "raising the number of replicas of a topic";
     FormerMembers = 2, "waiting for former in-sync replicas after a power loss";
+    KafkaSettings = 3, "storing topic settings as Kafka clients give them";
+    TimestampRules = 3, "a rule for the timestamps of a topic";
+    KafkaTopicNames = 3, "a topic name that has over 200 characters, begins with '__' or contains '..'";
+    ChosenNodes = 3, "choosing the nodes of new partitions";
 }
 
 #[cfg(test)]
@@ -130,6 +154,25 @@ mod tests {
         assert_eq!(refusal.reason(), Reason::FeatureDisabled);
         assert!(refusal.message.contains("level 2") && refusal.message.contains(RAISE_COMMAND));
         assert_eq!(FeatureLevel::NEWEST.require(Feature::TopicSizeLimit), Ok(()));
+    }
+
+    #[test]
+    fn names_and_timestamps_that_earlier_servers_misread_wait_for_their_level() {
+        let (before, plain) = (FeatureLevel(2), TopicConfig::default());
+        for name in ["__a", "a..b", &"x".repeat(201)] {
+            assert!(before.allow_topic_name(name).is_err(), "{name}");
+            assert_eq!(FeatureLevel::NEWEST.allow_topic_name(name), Ok(()));
+        }
+        assert_eq!(before.allow_topic_name(&"_.".repeat(100)), Ok(()));
+        for config in [
+            TopicConfig { log_append_time: true, ..plain },
+            TopicConfig { timestamp_before_ms_max: 1, ..plain },
+            TopicConfig { timestamp_after_ms_max: 1, ..plain },
+        ] {
+            assert!(before.allow_config(&config).is_err(), "{config:?}");
+            assert_eq!(FeatureLevel::NEWEST.allow_config(&config), Ok(()));
+        }
+        assert_eq!(FeatureLevel::FIRST.allow_config(&plain), Ok(()));
     }
 
     #[test]

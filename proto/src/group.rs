@@ -4,8 +4,11 @@ use crate::invalid::Invalid;
 
 /// The internal topic for committed offsets. The leaders of its partitions coordinate the groups.
 pub const OFFSETS_TOPIC: &str = "__offsets";
-/// Topics whose names start with this prefix belong to the system.
-pub const INTERNAL_PREFIX: &str = "__";
+/// Names that start with this prefix are reserved for further internal topics.
+const RESERVED_PREFIX: &str = "__plimsoll";
+/// The internal topics of Apache Kafka. Its tools would misread a user's topic with such a name.
+const INTERNAL_IN_KAFKA: [&str; 4] =
+    ["__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"];
 /// Longest name of a group in bytes.
 pub const GROUP_BYTES_MAX: usize = 200;
 /// Longest text that a consumer can keep with an offset, in bytes.
@@ -13,7 +16,7 @@ pub const METADATA_BYTES_MAX: usize = 4096;
 
 /// True if the name of a topic is reserved for the system.
 pub fn is_internal(topic: &str) -> bool {
-    topic.starts_with(INTERNAL_PREFIX)
+    topic == OFFSETS_TOPIC || topic.starts_with(RESERVED_PREFIX) || INTERNAL_IN_KAFKA.contains(&topic)
 }
 
 /// Returns the partition of [`OFFSETS_TOPIC`] that is responsible for a group. `partitions` is the number of

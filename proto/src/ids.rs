@@ -181,14 +181,14 @@ impl fmt::Display for Offset {
     }
 }
 
-/// Name of a topic: 1 to 200 bytes of ASCII letters, digits, `.`, `_` and `-`. The name `.` and names with
+/// Name of a topic: 1 to 249 bytes of ASCII letters, digits, `.`, `_` and `-`, as in Apache Kafka. The names `.` and
 /// `..` are not allowed.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(String);
 
 impl TopicName {
     /// Longest name in bytes.
-    pub const BYTES_MAX: usize = 200;
+    pub const BYTES_MAX: usize = 249;
 
     /// Checks and creates a name.
     ///
@@ -201,10 +201,10 @@ impl TopicName {
             return wrong("is empty");
         }
         if name.len() > Self::BYTES_MAX {
-            return wrong("is longer than 200 bytes");
+            return wrong("is longer than 249 bytes");
         }
-        if name == "." || name.contains("..") {
-            return wrong("is '.' or contains '..'");
+        if name == "." || name == ".." {
+            return wrong("is '.' or '..'");
         }
         if !name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-')) {
             return wrong("has a character other than ASCII letters, digits, '.', '_' and '-'");
@@ -263,10 +263,10 @@ mod tests {
 
     #[test]
     fn topic_names_keep_to_the_rules() {
-        for good in ["a", "flights", "a.b-c_D9", &"x".repeat(200)] {
+        for good in ["a", "flights", "a.b-c_D9", "a..b", "__a", &"x".repeat(249)] {
             assert!(TopicName::new(good).is_ok(), "{good}");
         }
-        for bad in ["", ".", "..", "a..b", "a/b", "a\0b", "ü", "a b", &"x".repeat(201)] {
+        for bad in ["", ".", "..", "a/b", "a\0b", "ü", "a b", &"x".repeat(250)] {
             assert!(TopicName::new(bad).is_err(), "{bad}");
         }
     }

@@ -229,12 +229,16 @@ fn topic_in_0_1(topic: &v1::TopicInfo) -> Cow<'_, v1::TopicInfo> {
         fail_when_full: false,
         needs_keys: false,
         retention_topic_bytes: 0,
+        log_append_time: false,
+        timestamp_before_ms_max: 0,
+        timestamp_after_ms_max: 0,
         ..config
     });
-    if config == topic.config && topic.partitions.iter().all(|partition| partition.former.is_empty()) {
+    let no_former = topic.partitions.iter().all(|partition| partition.former.is_empty());
+    if config == topic.config && topic.kafka_settings.is_empty() && no_former {
         return Cow::Borrowed(topic);
     }
-    let mut known = v1::TopicInfo { config, ..topic.clone() };
+    let mut known = v1::TopicInfo { config, kafka_settings: BTreeMap::new(), ..topic.clone() };
     known.partitions.iter_mut().for_each(|partition| partition.former.clear());
     Cow::Owned(known)
 }
@@ -357,7 +361,9 @@ mod tests {
         let before = image.digest();
 
         let config = v1::TopicConfig { segment_ms: 1, fail_when_full: true, needs_keys: true, ..plain };
-        let config = v1::TopicConfig { retention_topic_bytes: 1, ..config };
+        let config = v1::TopicConfig { retention_topic_bytes: 1, log_append_time: true, ..config };
+        let config = v1::TopicConfig { timestamp_before_ms_max: 1, timestamp_after_ms_max: 1, ..config };
+        let known = v1::TopicInfo { kafka_settings: [("a".to_owned(), "b".to_owned())].into(), ..known };
         image.spus.insert(SpuId(1), v1::SpuInfo { kafka_address: "a:1".to_owned(), ..spu });
         image.topics.insert(TopicId([1; 16]), v1::TopicInfo { config: Some(config), ..known.clone() });
         assert_eq!(image.digest(), before, "these fields are later");

@@ -20,6 +20,7 @@ pub mod reasons;
 pub mod share;
 pub mod status;
 pub mod steady;
+pub mod topic;
 
 /// Messages and services of package `plimsoll.v1`.
 #[allow(

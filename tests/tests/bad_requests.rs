@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use plimsoll_chaos::hammer::batch_of;
-use plimsoll_client::{Client, Offset, Reason, Record, RetryAdvice, TopicConfig};
+use plimsoll_client::{Client, Offset, Reason, Record, RetryAdvice, StartAt, TopicConfig};
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::v1::spu_client::SpuClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Outcome, produce_response};
@@ -155,6 +155,31 @@ async fn a_topic_that_needs_keys_refuses_a_record_without_one_for_good() {
 }
 
 #[tokio::test]
+async fn a_topic_refuses_a_time_beyond_its_limit_or_replaces_it_with_that_of_the_append() {
+    let layout = Layout { controllers: 1, spus: 1, disk_bytes: None };
+    let (_cluster, client, _topic) = cluster_with_topic(layout).await;
+    let (clock, longest) = (Host::real().clock, "_".repeat(249));
+    let limited = TopicConfig { timestamp_before_ms_max: 3_600_000, ..TopicConfig::default() };
+    client.admin().create_topic("limited", limited).await.expect("created");
+    client
+        .admin()
+        .create_topic(&longest, TopicConfig { log_append_time: true, ..limited })
+        .await
+        .expect("created");
+    let send = async |topic: &str| {
+        let producer = client.producer(topic).build().await.expect("a producer");
+        producer.send(Record::new("old").timestamp_ms(5)).await.expect("room in the buffer").await
+    };
+    let error = send("limited").await.expect_err("it is too old");
+    assert_eq!((error.reason(), error.retry_advice()), (Some(Reason::InvalidArgument), RetryAdvice::Never));
+    let before = clock.wall_ms();
+    send(&longest).await.expect("its time does not count");
+    let mut consumer = client.consumer(&longest).start(StartAt::Earliest).build().await.expect("a consumer");
+    let record = consumer.next().await.expect("a record").expect("no error");
+    assert!((before..=clock.wall_ms()).contains(&record.timestamp_ms.unsigned_abs()), "{record:?}");
+}
+
+#[tokio::test]
 async fn bad_fetches_end_their_stream_with_a_reason() {
     let layout = Layout { controllers: 1, spus: 1, disk_bytes: None };
     let (mut cluster, _client, topic) = cluster_with_topic(layout).await;
@@ -191,8 +216,8 @@ async fn bad_topic_names_are_refused() {
     let layout = Layout { controllers: 1, spus: 1, disk_bytes: None };
     let (mut cluster, client, _topic) = cluster_with_topic(layout).await;
     let config = TopicConfig { partitions: 1, replicas: 1, min_in_sync: 1, ..TopicConfig::default() };
-    let long = "x".repeat(201);
-    for name in ["", ".", "..", "a..b", "a/b", "a\0b", "a b", &long] {
+    let long = "x".repeat(250);
+    for name in ["", ".", "..", "__plimsoll", "__consumer_offsets", "a/b", "a\0b", "a b", &long] {
         let error = client.admin().create_topic(name, config).await.expect_err(name);
         assert_eq!(error.reason(), Some(Reason::InvalidTopic), "{name}: {error}");
     }

@@ -132,7 +132,8 @@ async fn requests_compressed_by_grpc_are_read() {
     let admin = AdminClient::new(channel(&cluster.controller_addresses()[0]));
     let mut admin = admin.send_compressed(CompressionEncoding::Gzip);
     let config = TopicConfig { partitions: 1, replicas: 1, min_in_sync: 1, ..TopicConfig::default() };
-    let request = v1::CreateTopicRequest { name: "t".repeat(200), config: Some(config) };
+    let request =
+        v1::CreateTopicRequest { name: "t".repeat(200), config: Some(config), ..Default::default() };
     let created = admin.create_topic(request).await.expect("created").into_inner();
     let mut spu = SpuClient::new(channel(cluster.spu_address(1))).send_compressed(CompressionEncoding::Gzip);
     let request =
@@ -144,7 +145,8 @@ async fn requests_compressed_by_grpc_are_read() {
     }
 
     // Some kilobytes that grow beyond the limit are refused before they have taken the memory.
-    let long = v1::CreateTopicRequest { name: "t".repeat(OVER_LIMIT_BYTES), config: None };
+    let long =
+        v1::CreateTopicRequest { name: "t".repeat(OVER_LIMIT_BYTES), config: None, ..Default::default() };
     let refused = admin.create_topic(long).await.expect_err("it grows too much");
     assert_eq!(refused.code(), Code::ResourceExhausted, "{}", refused.message());
     let long = v1::ListOffsetsRequest { topic_id: vec![0; OVER_LIMIT_BYTES].into(), ..Default::default() };

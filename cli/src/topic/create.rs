@@ -6,6 +6,7 @@ use plimsoll_controller::cluster::{ConfigError, with_defaults};
 use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_proto::copies::DEFAULT_MAX;
+use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::TopicName;
 
 use super::{Many, One, Topic, after, copies};
@@ -23,7 +24,7 @@ const FLUSH_INTERVAL_DEFAULT: Span = Span(std::time::Duration::from_secs(1));
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
-    /// Name of 1 to 200 ASCII letters, digits, '.', '_' and '-'; several topics get the same settings
+    /// Name of 1 to 249 ASCII letters, digits, '.', '_' and '-'; several topics get the same settings
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
     /// Number of partitions
@@ -62,6 +63,15 @@ pub(crate) struct CreateArgs {
     /// Age below which a filling disk never deletes records, with --on-pressure trim
     #[arg(long)]
     min_retention: Option<Span>,
+    /// Time that records have
+    #[arg(long, value_enum, default_value_t)]
+    timestamps: Timestamps,
+    /// Refuses records whose time is more than this before the leader's clock; without it, there is no limit
+    #[arg(long, value_parser = given::time)]
+    timestamp_before_max: Option<Span>,
+    /// Refuses records whose time is more than this after the leader's clock; without it, there is no limit
+    #[arg(long, value_parser = given::time)]
+    timestamp_after_max: Option<Span>,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -88,6 +98,20 @@ pub(crate) enum Pressure {
     Trim,
     /// The oldest, even if groups have not read them yet
     TrimPastGroups,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Timestamps {
+    /// The time that their producer gives
+    #[default]
+    Create,
+    /// The time at which the leader appends them
+    Append,
+}
+
+/// Value of `--timestamps` for a topic.
+pub(crate) fn timestamps_name(config: &TopicConfig) -> &'static str {
+    if config.log_append_time { "append" } else { "create" }
 }
 
 /// Name of the value on the command line.
@@ -123,7 +147,7 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
     let config = config(&args)?;
     let client = args.connect.connect(host).await?;
     check_names(&client, &args.names)?;
-    client.admin().check_topic_limit(config.retention_topic_bytes).await?;
+    client.admin().check_topic_config(&config).await?;
     let configs: Vec<_> = args.names.iter().map(|name| (name.clone(), config)).collect();
     let image = client.metadata();
     let full = copies::planned(&image, config).ok().and_then(|replicas| with_defaults(config, replicas).ok());
@@ -202,6 +226,9 @@ fn config(args: &CreateArgs) -> Result<TopicConfig, Failure> {
         on_pressure: OnPressure::from(args.on_pressure).into(),
         min_retention_ms: args.min_retention.map_or(0, milliseconds),
         batch_bytes_max,
+        log_append_time: args.timestamps == Timestamps::Append,
+        timestamp_before_ms_max: args.timestamp_before_max.map_or(0, milliseconds),
+        timestamp_after_ms_max: args.timestamp_after_max.map_or(0, milliseconds),
         ..TopicConfig::default()
     };
     match with_defaults(config, DEFAULT_MAX) {
@@ -247,6 +274,15 @@ fn check_names(client: &Client, names: &[String]) -> Outcome {
     for (at, name) in names.iter().enumerate() {
         if let Err(invalid) = TopicName::new(name.clone()) {
             return Err(Failure::new(Code::Failed, format!("INVALID_TOPIC: {invalid}")));
+        }
+        if is_internal(name) && name != OFFSETS_TOPIC {
+            let why = format!("INVALID_TOPIC: the name {name} is reserved for an internal topic");
+            return Err(Failure::new(Code::Failed, why));
+        }
+        if let Err(refusal) = image.feature_level.allow_topic_name(name)
+            && name != OFFSETS_TOPIC
+        {
+            return Err(Failure::new(Code::Failed, format!("FEATURE_DISABLED: {}", refusal.message)));
         }
         if names[..at].contains(name) {
             return Err(Failure::new(Code::Usage, format!("{name} is given twice")));

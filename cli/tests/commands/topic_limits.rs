@@ -122,7 +122,9 @@ fn the_limit_of_a_topic_waits_for_its_feature_level() {
             Host::real().network.channel(&cluster.controller, &ChannelOptions::default()).unwrap(),
         );
         let config = Some(v1::TopicConfig { retention_topic_bytes: MIB, ..Default::default() });
-        let created = admin.create_topic(v1::CreateTopicRequest { name: "new".to_owned(), config }).await;
+        let created = admin
+            .create_topic(v1::CreateTopicRequest { name: "new".to_owned(), config, ..Default::default() })
+            .await;
         let change = v1::AlterTopicRequest {
             name: "old".to_owned(),
             retention_topic_bytes: Some(MIB),

@@ -18,6 +18,8 @@
 /// };
 /// assert_eq!(config.flush(), FlushPolicy::Ack);
 /// ```
+///
+/// With `log_append_time`, consumers get the time at which the leader appended a record instead of its producer's time.
 #[doc(inline)]
 pub use plimsoll_proto::v1::TopicConfig;
 

@@ -6,12 +6,12 @@ use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId, SpuId, TopicId, VolumeId};
 use plimsoll_proto::v1;
 
+use super::REPLICAS_MAX;
 use super::apply::{Applying, Effect, expect};
 use super::expectation::Mismatch;
 use super::node::Duty;
 use super::partition::{Partition, Replica};
 use super::state::ClusterState;
-use super::topic::REPLICAS_MAX;
 use crate::election;
 
 impl ClusterState {

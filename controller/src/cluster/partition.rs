@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, SpuId, TopicId, VolumeId};
+use plimsoll_proto::topic::KafkaSettings;
 use plimsoll_proto::v1;
 
 /// Position of the log of a replica that lost its page cache.
@@ -198,6 +199,8 @@ pub struct Topic {
     pub name: String,
     /// Configuration of the topic.
     pub config: v1::TopicConfig,
+    /// Settings as Kafka clients gave them. `config` has their effect.
+    pub kafka_settings: KafkaSettings,
     /// Partitions by index.
     pub partitions: Vec<Partition>,
     /// True if the topic ever had another setting than `flush = ack`. A lost page cache may then have cost
@@ -219,6 +222,7 @@ impl Topic {
             config: Some(self.config),
             partitions: (0u32..).zip(&self.partitions).map(|(index, p)| p.to_info(index)).collect(),
             was_not_synced: self.was_not_synced,
+            kafka_settings: self.kafka_settings.clone(),
         }
     }
 }

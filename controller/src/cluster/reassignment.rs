@@ -14,12 +14,12 @@ use std::collections::BTreeSet;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::v1;
 
+use super::REPLICAS_MAX;
 use super::apply::{Applying, Effect, expect, partition_id};
 use super::expectation::Mismatch;
 use super::node::{Duty, SpuState};
 use super::partition::{MoveCause, Partition, Reassignment, Replica};
 use super::state::ClusterState;
-use super::topic::REPLICAS_MAX;
 use crate::election;
 
 impl ClusterState {

@@ -340,10 +340,8 @@ impl ClusterState {
         }
         let config = info.config.ok_or(corrupt("a topic without configuration"))?;
         self.names.insert(info.name.clone(), id);
-        self.topics.insert(
-            id,
-            Arc::new(Topic { name: info.name, config, partitions, was_not_synced: info.was_not_synced }),
-        );
+        let v1::TopicInfo { name, kafka_settings, was_not_synced, .. } = info;
+        self.topics.insert(id, Arc::new(Topic { name, config, kafka_settings, partitions, was_not_synced }));
         Ok(())
     }
 }

@@ -208,5 +208,6 @@ pub(crate) fn topic(name: &str, id: TopicId, replicas: &[&[u32]], min_in_sync: u
         name: name.to_owned(),
         config: Some(super::with_defaults(config, 3).unwrap()),
         partitions: replicas.iter().map(place).collect(),
+        ..Default::default()
     })
 }

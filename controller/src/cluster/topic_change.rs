@@ -3,44 +3,11 @@
 use std::sync::Arc;
 
 use plimsoll_proto::ids::TopicId;
-use plimsoll_proto::v1::{self, FlushPolicy, OnPressure};
+use plimsoll_proto::topic::{self, PARTITIONS_MAX};
+use plimsoll_proto::v1::{self, FlushPolicy};
 
 use super::apply::{Applying, Effect, expect};
 use super::expectation::Mismatch;
-use super::topic::{self, ConfigError, PARTITIONS_MAX};
-
-/// Applies a request to a configuration. Settings that the request leaves out stay as they are.
-///
-/// # Errors
-/// [`ConfigError`] names the rule that the new configuration would break.
-pub fn altered(
-    config: &v1::TopicConfig,
-    request: &v1::AlterTopicRequest,
-) -> Result<v1::TopicConfig, ConfigError> {
-    let mut next = *config;
-    if let Some(flush) = request.flush {
-        let flush = FlushPolicy::try_from(flush).map_err(|_| ConfigError::UnknownPolicy)?;
-        if flush != FlushPolicy::Interval {
-            next.flush_interval_ms = 0;
-        }
-        next.set_flush(flush);
-    }
-    if let Some(on_pressure) = request.on_pressure {
-        next.set_on_pressure(OnPressure::try_from(on_pressure).map_err(|_| ConfigError::UnknownPolicy)?);
-    }
-    next.min_in_sync = request.min_in_sync.unwrap_or(next.min_in_sync);
-    next.retention_ms = request.retention_ms.unwrap_or(next.retention_ms);
-    next.retention_bytes = request.retention_bytes.unwrap_or(next.retention_bytes);
-    next.retention_topic_bytes = request.retention_topic_bytes.unwrap_or(next.retention_topic_bytes);
-    next.segment_bytes = request.segment_bytes.unwrap_or(next.segment_bytes);
-    next.flush_interval_ms = request.flush_interval_ms.unwrap_or(next.flush_interval_ms);
-    next.min_retention_ms = request.min_retention_ms.unwrap_or(next.min_retention_ms);
-    next.batch_bytes_max = request.batch_bytes_max.unwrap_or(next.batch_bytes_max);
-    next.segment_ms = request.segment_ms.unwrap_or(next.segment_ms);
-    next.fail_when_full = request.fail_when_full.unwrap_or(next.fail_when_full);
-    next.needs_keys = request.needs_keys.unwrap_or(next.needs_keys);
-    topic::with_defaults(next, next.replicas)
-}
 
 impl Applying<'_> {
     pub(super) fn alter_topic(&mut self, change: &v1::AlterTopicEntry) -> Result<Effect, Mismatch> {
@@ -48,13 +15,19 @@ impl Applying<'_> {
         let (expected, config) = change.expected.zip(change.config).ok_or(Mismatch::Malformed)?;
         let topic = self.state.topic(id).ok_or(Mismatch::UnknownPartition)?;
         expect(topic.config == expected, Mismatch::OtherConfig)?;
-        expect(config != expected, Mismatch::Unchanged)?;
+        let kafka = change.kafka_settings.as_ref();
+        expect(kafka.is_none_or(|kafka| kafka.expected == topic.kafka_settings), Mismatch::OtherConfig)?;
+        let kafka = kafka.filter(|kafka| kafka.wanted != kafka.expected);
+        expect(config != expected || kafka.is_some(), Mismatch::Unchanged)?;
         let same = config.partitions == expected.partitions && config.replicas == expected.replicas;
         expect(same && topic::check(&config).is_ok(), Mismatch::Malformed)?;
         let name = topic.name.clone();
         if let Some(topic) = self.state.topics.get_mut(&id) {
             let topic = Arc::make_mut(topic);
             topic.config = config;
+            if let Some(kafka) = kafka {
+                topic.kafka_settings.clone_from(&kafka.wanted);
+            }
             topic.was_not_synced |= config.flush() != FlushPolicy::Ack;
         }
         self.touched.topics.insert(id);
@@ -62,7 +35,11 @@ impl Applying<'_> {
             kind: "topic_altered".to_owned(),
             topic_id: id.to_bytes(),
             from: name,
-            to: differences(&expected, &config),
+            to: if config == expected {
+                "Kafka settings".to_owned()
+            } else {
+                differences(&expected, &config)
+            },
             ..Default::default()
         });
         // The in-sync sets depend on `min_in_sync`, which may have changed.
@@ -136,6 +113,9 @@ fn differences(from: &v1::TopicConfig, to: &v1::TopicConfig) -> String {
             ("segment_ms", config.segment_ms.to_string()),
             ("fail_when_full", config.fail_when_full.to_string()),
             ("needs_keys", config.needs_keys.to_string()),
+            ("log_append_time", config.log_append_time.to_string()),
+            ("timestamp_before_ms_max", config.timestamp_before_ms_max.to_string()),
+            ("timestamp_after_ms_max", config.timestamp_after_ms_max.to_string()),
         ]
     };
     let pairs = shown(from).into_iter().zip(shown(to));

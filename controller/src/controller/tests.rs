@@ -221,7 +221,7 @@ fn reason(status: &tonic::Status) -> (Reason, String) {
 }
 
 fn create(name: &str, config: v1::TopicConfig) -> v1::CreateTopicRequest {
-    v1::CreateTopicRequest { name: name.to_owned(), config: Some(config) }
+    v1::CreateTopicRequest { name: name.to_owned(), config: Some(config), ..Default::default() }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -334,7 +334,7 @@ async fn bad_input_gets_typed_errors_and_changes_nothing() {
     let mut control = ControlClient::new(channel(&host, &controllers[0]));
     let mut node = Node::start(&host, &controllers[0], 1).await;
 
-    for name in ["", "..", "a/b", "a\0b", &"x".repeat(201)] {
+    for name in ["", "..", "a/b", "a\0b", &"x".repeat(250)] {
         let refused = admin.create_topic(create(name, v1::TopicConfig::default())).await.unwrap_err();
         assert_eq!(reason(&refused).0, Reason::InvalidTopic, "{name:?}");
     }

@@ -45,6 +45,41 @@ pub fn assign(
     place(partitions, replicas, candidates, excluded)
 }
 
+/// Places new partitions on chosen nodes, each replica on the best volume of its node.
+///
+/// # Errors
+/// [`NoPlacement`] if a node may get no replica, or if no node of a partition takes writes, so that none could lead.
+pub fn assign_to(
+    state: &ClusterState,
+    facts: &Facts,
+    chosen: &[v1::PartitionNodes],
+) -> Result<Vec<v1::PartitionPlacement>, NoPlacement> {
+    let (mut candidates, excluded) = candidates(state, facts);
+    let all: BTreeSet<SpuId> = candidates.iter().map(|candidate| candidate.spu).collect();
+    let mut placed = Vec::with_capacity(chosen.len());
+    for v1::PartitionNodes { spu_ids } in chosen {
+        let (mut replicas, mut can_lead) = (Vec::new(), false);
+        for spu_id in spu_ids {
+            let others = all.iter().copied().filter(|spu| spu.0 != *spu_id).collect();
+            let Some(best) = pick(&candidates, &others, &BTreeSet::new()) else { continue };
+            let best = &mut candidates[best];
+            best.replicas += 1;
+            can_lead |= best.readiness <= Readiness::Tight;
+            replicas.push(v1::ReplicaAssignment { spu_id: *spu_id, volume_id: best.volume.to_bytes() });
+        }
+        if replicas.len() < spu_ids.len() || !can_lead {
+            let count = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
+            return Err(NoPlacement {
+                wanted: count(spu_ids.len()),
+                available: if can_lead { count(replicas.len()) } else { 0 },
+                excluded: excluded.into_iter().filter(|volume| spu_ids.contains(&volume.spu.0)).collect(),
+            });
+        }
+        placed.push(v1::PartitionPlacement { replicas });
+    }
+    Ok(placed)
+}
+
 /// Most replicas that a new partition can get now.
 pub fn assignable(state: &ClusterState, facts: &Facts) -> u32 {
     nodes(&candidates(state, facts).0)

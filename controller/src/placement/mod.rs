@@ -21,7 +21,7 @@ use plimsoll_proto::v1;
 
 use crate::cluster::{ClusterState, Duty, SpuState};
 
-pub use copies::{Readiness, additions, assign, assignable};
+pub use copies::{Readiness, additions, assign, assign_to, assignable};
 pub use moves::{Move, drains, is_short, reassign, relief};
 
 /// Latest reports of nodes about their volumes.

@@ -1,11 +1,11 @@
 //! Changes of topics that are in use.
 
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 
 use super::shared::Shared;
-use super::{answer, copies, topics};
+use super::{answer, kafka_settings, topics};
 use crate::cluster::{Mismatch, Outcome, altered};
-use crate::placement;
 
 /// Attempts to plan a change when other changes of the topic get in between.
 pub(super) const ATTEMPTS: u32 = 5;
@@ -21,12 +21,12 @@ pub(super) async fn alter(
     for _ in 0..ATTEMPTS {
         let view = shared.current().await?;
         let (id, topic) = view.state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
+        kafka_settings::expect(topic, &request)?;
         let config = altered(&topic.config, &request).map_err(|error| answer::invalid(error.to_string()))?;
-        view.state
-            .feature_level()
-            .allow_topic_limit(config.retention_topic_bytes)
-            .map_err(|detail| *detail)?;
-        if config == topic.config {
+        view.state.feature_level().allow_config(&config).map_err(|detail| *detail)?;
+        let wanted = kafka_settings::after(topic, &request, &config);
+        kafka_settings::check(&view.state, &wanted)?;
+        if config == topic.config && wanted == topic.kafka_settings {
             let version = view.state.version().0;
             return Ok(v1::AlterTopicResponse { config: Some(config), version });
         }
@@ -34,6 +34,9 @@ pub(super) async fn alter(
             topic_id: id.to_bytes(),
             expected: Some(topic.config),
             config: Some(config),
+            // Also if they stay the same: a setting that is added meanwhile may be one that this request overrides.
+            kafka_settings: (view.state.feature_level().has(Feature::KafkaSettings))
+                .then(|| v1::KafkaSettingsChange { expected: topic.kafka_settings.clone(), wanted }),
         };
         let proposed = shared.propose(Change::AlterTopic(entry)).await?;
         match proposed.applied {
@@ -71,8 +74,8 @@ pub(super) async fn add_partitions(
         }
         let since = shared.host.clock.now().saturating_sub(shared.settings.facts_fresh);
         let facts = shared.facts.volumes(since);
-        let placed = placement::assign(&view.state, &facts, request.total - there, topic.config.replicas)
-            .map_err(|error| copies::no_placement(shared, &view.state, &error))?;
+        let shape = (request.total - there, topic.config.replicas);
+        let placed = topics::place(shared, &view.state, &facts, shape, &request.nodes)?;
         let entry = v1::AddPartitionsEntry { topic_id: id.to_bytes(), expected: there, partitions: placed };
         let proposed = shared.propose(Change::AddPartitions(entry)).await?;
         match proposed.applied {

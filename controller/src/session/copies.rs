@@ -113,6 +113,7 @@ pub(super) fn offsets_minimum(state: &ClusterState) -> Option<Change> {
             topic_id: id.to_bytes(),
             expected: Some(topic.config),
             config: Some(v1::TopicConfig { min_in_sync, ..topic.config }),
+            kafka_settings: None,
         })
     })
 }

@@ -276,7 +276,7 @@ impl Turn {
         }
         let shared = self.shared.clone();
         self.beside("offsets topic", async move {
-            let request = v1::CreateTopicRequest { name: OFFSETS_TOPIC.to_owned(), config: None };
+            let request = v1::CreateTopicRequest { name: OFFSETS_TOPIC.to_owned(), ..Default::default() };
             if let Err(error) = topics::create(&shared, request).await {
                 tracing::debug!(reason = ?error.reason(), error.message, "the controller could not create the topic for consumer offsets");
             }

@@ -26,6 +26,7 @@ mod former;
 mod handover;
 mod heartbeat;
 mod holdings;
+mod kafka_settings;
 mod loans;
 mod maintenance;
 mod members;

@@ -1,19 +1,21 @@
 //! Creating and deleting topics.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::access::Scope;
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::group::{INTERNAL_PREFIX, OFFSETS_TOPIC, is_internal};
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::{SpuId, TopicId, TopicName, VolumeId};
 use plimsoll_proto::parts;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 use prost::Message as _;
 
 use super::shared::Shared;
-use super::{answer, copies, request};
+use super::{answer, copies, kafka_settings, request};
 use crate::cluster::{ClusterState, SpuState, with_defaults};
 use crate::placement;
 use crate::raft_runtime::View;
@@ -29,6 +31,8 @@ pub(super) async fn create(
     if internal && name.as_str() != OFFSETS_TOPIC {
         return Err(reserved(&name));
     }
+    // Every user may ask for the internal topic, so the controllers choose everything about it.
+    let request = if internal { v1::CreateTopicRequest::default() } else { request };
     let wanted = if internal { offsets_config(0) } else { request.config.unwrap_or_default() };
     if wanted.offsets_area_bytes > 0 && !internal {
         return Err(answer::invalid("only the internal topic can have offsets_area_bytes"));
@@ -40,15 +44,14 @@ pub(super) async fn create(
     let deadline = shared.host.clock.now().saturating_add(shared.settings.placement_wait);
     loop {
         let view = shared.current().await?;
-        view.state
-            .feature_level()
-            .allow_topic_limit(wanted.retention_topic_bytes)
-            .map_err(|detail| *detail)?;
+        if !internal {
+            check_level(&view.state, &request)?;
+        }
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));
         }
         let late = shared.host.clock.now() >= deadline;
-        match plan(shared, &view, wanted, internal, late) {
+        match plan(shared, &view, wanted, &request.nodes, internal, late) {
             Ok(Some((mut config, partitions))) => {
                 if internal {
                     config = offsets_config_for(shared, config, &partitions);
@@ -58,6 +61,7 @@ pub(super) async fn create(
                     name: name.as_str().to_owned(),
                     config: Some(config),
                     partitions,
+                    kafka_settings: request.kafka_settings.clone(),
                 };
                 match shared.change(Change::CreateTopic(entry)).await {
                     Ok((version, _)) => {
@@ -83,6 +87,14 @@ pub(super) async fn create(
     }
 }
 
+/// Checks that the feature level of the cluster allows a user's new topic.
+fn check_level(state: &ClusterState, request: &v1::CreateTopicRequest) -> Result<(), ErrorDetail> {
+    let level = state.feature_level();
+    level.allow_topic_name(&request.name).map_err(|detail| *detail)?;
+    level.allow_config(&request.config.unwrap_or_default()).map_err(|detail| *detail)?;
+    kafka_settings::check(state, &request.kafka_settings)
+}
+
 type Plan = (v1::TopicConfig, Vec<v1::PartitionPlacement>);
 
 /// Plans the topic from the present state; `None` while nodes that should take part are still joining.
@@ -90,6 +102,7 @@ fn plan(
     shared: &Shared,
     view: &Arc<View>,
     wanted: v1::TopicConfig,
+    chosen: &[v1::PartitionNodes],
     internal: bool,
     late: bool,
 ) -> Result<Option<Plan>, ErrorDetail> {
@@ -107,8 +120,31 @@ fn plan(
     // work, so it begins with fewer copies there, and health reports that.
     let nodes = if internal { placement::assignable(state, &facts) } else { state.members() };
     let config = with_defaults(wanted, nodes).map_err(|error| answer::invalid(error.to_string()))?;
-    let placed = placement::assign(state, &facts, config.partitions, config.replicas);
-    Ok(Some((config, placed.map_err(|error| copies::no_placement(shared, state, &error))?)))
+    Ok(Some((config, place(shared, state, &facts, (config.partitions, config.replicas), chosen)?)))
+}
+
+/// Places new partitions: on the nodes that the request has chosen, if it names any.
+pub(super) fn place(
+    shared: &Shared,
+    state: &ClusterState,
+    facts: &placement::Facts,
+    (partitions, replicas): (u32, u32),
+    chosen: &[v1::PartitionNodes],
+) -> Result<Vec<v1::PartitionPlacement>, ErrorDetail> {
+    if chosen.is_empty() {
+        let placed = placement::assign(state, facts, partitions, replicas);
+        return placed.map_err(|error| copies::no_placement(shared, state, &error));
+    }
+    state.feature_level().require(Feature::ChosenNodes).map_err(|detail| *detail)?;
+    let is_whole = |nodes: &v1::PartitionNodes| {
+        let different: BTreeSet<_> = nodes.spu_ids.iter().collect();
+        different.len() == nodes.spu_ids.len() && u32::try_from(different.len()) == Ok(replicas)
+    };
+    if u32::try_from(chosen.len()) != Ok(partitions) || !chosen.iter().all(is_whole) {
+        let why = format!("name {replicas} different storage nodes for each of {partitions} new partitions");
+        return Err(answer::invalid(why));
+    }
+    placement::assign_to(state, facts, chosen).map_err(|error| copies::no_placement(shared, state, &error))
 }
 
 /// True if more volumes may become available soon. That is so if nodes are joining, if fewer nodes than
@@ -187,10 +223,10 @@ pub(super) fn not_reserved(name: &TopicName) -> Result<(), ErrorDetail> {
 }
 
 fn reserved(name: &TopicName) -> ErrorDetail {
-    let message = format!(
-        "the name {name} is reserved; names that begin with {INTERNAL_PREFIX} belong to internal topics"
-    );
-    ErrorDetail::not_written(Reason::InvalidTopic, message)
+    ErrorDetail::not_written(
+        Reason::InvalidTopic,
+        format!("the name {name} is reserved for an internal topic"),
+    )
 }
 
 /// Lists the topics that the caller may see, or with `in_parts` the next part of them in order of ids.

@@ -1,6 +1,6 @@
 //! DescribeLogDirs: the disks of this node, with their sizes and the partitions on them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
@@ -34,7 +34,12 @@ pub(crate) async fn describe(
     for volume in broker.node.volume_facts() {
         let mut logs = logs(broker, &volume).await;
         if let Some(wanted) = &request.topics {
-            logs.retain(|name, _| wanted.iter().any(|topic| **topic.topic == **name));
+            logs.retain(|name, logs| {
+                let of_topic = wanted.iter().filter(|topic| **topic.topic == **name);
+                let indexes: BTreeSet<i32> = of_topic.flat_map(|topic| &topic.partitions).copied().collect();
+                logs.retain(|log| indexes.contains(&signed(log.partition)));
+                !logs.is_empty()
+            });
         }
         results.push(response(&volume, logs, version));
     }

@@ -11,7 +11,7 @@ use kafka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, BrokerId, ElectLeadersRequest,
+    AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse, ElectLeadersRequest,
     ElectLeadersResponse, ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse,
 };
 use plimsoll_proto::group::is_internal;
@@ -19,7 +19,7 @@ use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ReplicaAssignment};
 
-use super::Refused;
+use super::{Refused, assignment, code_and_message};
 use crate::broker::Broker;
 use crate::records::find;
 use crate::wire::text::{broker as id_of, signed, topic as name_of};
@@ -37,30 +37,52 @@ pub(crate) async fn alter(
         for partition in topic.partitions {
             let answer =
                 ReassignablePartitionResponse::default().with_partition_index(partition.partition_index);
-            partitions.push(match move_one(broker, &topic.name, partition).await {
-                Ok(()) => answer,
-                Err(refused) => answer.with_error_code(refused.code).with_error_message(refused.text()),
-            });
+            let moved = move_one(broker, &topic.name, partition, request.allow_replication_factor_change);
+            let (code, message) = code_and_message(moved.await);
+            partitions.push(answer.with_error_code(code).with_error_message(message));
         }
         topics.push(ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions));
     }
-    AlterPartitionReassignmentsResponse::default().with_responses(topics)
+    AlterPartitionReassignmentsResponse::default()
+        .with_allow_replication_factor_change(request.allow_replication_factor_change)
+        .with_error_message(None)
+        .with_responses(topics)
 }
 
 /// Moves a partition to these nodes. Without any, cancels the move in progress.
-async fn move_one(broker: &Broker, topic: &str, wanted: ReassignablePartition) -> Result<(), Refused> {
-    let (partition, _, info) = find(&broker.image(), topic, wanted.partition_index)
-        .map(|(partition, topic, info)| (partition, topic.name.clone(), info.clone()))?;
-    if wanted.replicas.is_none() && info.reassignment.is_none() {
-        return Err(Refused::new(Code::NoReassignmentInProgress, "the partition does not move"));
+async fn move_one(
+    broker: &Broker,
+    topic: &str,
+    wanted: ReassignablePartition,
+    may_change_count: bool,
+) -> Result<(), Refused> {
+    let image = broker.image();
+    let (partition, _, info) = find(&image, topic, wanted.partition_index)?;
+    let to = wanted.replicas.map(|chosen| assignment::nodes(&image, &chosen)).transpose()?;
+    match (&to, &info.reassignment) {
+        (None, None) => {
+            return Err(Refused::new(Code::NoReassignmentInProgress, "the partition does not move"));
+        }
+        // Kafka's tool repeats the request to change a throttle.
+        (Some(to), Some(moving)) if moving.to.iter().map(|replica| &replica.spu_id).eq(to) => return Ok(()),
+        (Some(_), Some(_)) => {
+            let why = "the partition moves to other nodes; wait for that, or cancel it";
+            return Err(Refused::new(Code::ReassignmentInProgress, why));
+        }
+        (Some(to), None) if !may_change_count && to.len() != info.replicas.len() => {
+            let why = format!(
+                "the partition has {} replicas, and the request forbids another number",
+                info.replicas.len()
+            );
+            return Err(Refused::new(Code::InvalidReplicationFactor, why));
+        }
+        (Some(_), None) | (None, Some(_)) => {}
     }
-    let node = |id: &BrokerId| u32::try_from(id.0).ok();
-    let to: Option<Vec<u32>> = wanted.replicas.iter().flatten().map(node).collect();
     let request = v1::ReassignRequest {
         topic: topic.to_owned(),
         partition: partition.index,
-        cancel: wanted.replicas.is_none(),
-        to: to.ok_or_else(|| Refused::new(Code::InvalidReplicaAssignment, "no node has a negative id"))?,
+        cancel: to.is_none(),
+        to: to.unwrap_or_default(),
         dry_run: false,
     };
     let moved = broker
@@ -69,7 +91,8 @@ async fn move_one(broker: &Broker, topic: &str, wanted: ReassignablePartition) -
             let request = request.clone();
             async move { admin.reassign(request).await }
         })
-        .await?;
+        .await
+        .map_err(assignment::refusal)?;
     broker.controllers.visible(moved.version).await;
     Ok(())
 }
@@ -110,7 +133,7 @@ pub(crate) fn list(
         (!partitions.is_empty()).then(|| answer.with_partitions(partitions))
     };
     let topics = image.topics.values().filter(|topic| !is_internal(&topic.name)).filter_map(topic);
-    ListPartitionReassignmentsResponse::default().with_topics(topics.collect())
+    ListPartitionReassignmentsResponse::default().with_error_message(None).with_topics(topics.collect())
 }
 
 pub(crate) async fn elect(broker: &Broker, request: ElectLeadersRequest) -> ElectLeadersResponse {
@@ -120,15 +143,17 @@ pub(crate) async fn elect(broker: &Broker, request: ElectLeadersRequest) -> Elec
         TopicPartitions::default().with_topic(name_of(topic.name.clone())).with_partitions(partitions)
     };
     let every_topic = || image.topics.values().filter(|topic| !is_internal(&topic.name)).map(all).collect();
-    let mut results = Vec::new();
+    let (mut results, is_for_all) = (Vec::new(), request.topic_partitions.is_none());
     for topic in request.topic_partitions.unwrap_or_else(every_topic) {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for index in topic.partitions {
             let answer = PartitionResult::default().with_partition_id(index);
-            partitions.push(match elect_one(broker, &topic.topic, index, request.election_type).await {
-                Ok(()) => answer,
-                Err(refused) => answer.with_error_code(refused.code).with_error_message(refused.text()),
-            });
+            let (code, message) =
+                code_and_message(elect_one(broker, &topic.topic, index, request.election_type).await);
+            // The answer for all partitions leaves out those that have their leader.
+            if !is_for_all || code != Code::ElectionNotNeeded.code() {
+                partitions.push(answer.with_error_code(code).with_error_message(message));
+            }
         }
         results
             .push(ReplicaElectionResult::default().with_topic(topic.topic).with_partition_result(partitions));

@@ -1,4 +1,4 @@
-//! CreateTopics and DeleteTopics.
+//! CreateTopics and DeleteTopics, and the search for a topic that a request names.
 
 use futures::future::join_all;
 use kafka_protocol::ResponseError as Code;
@@ -15,11 +15,12 @@ use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::ids::{TopicId, TopicName};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::v1::{self, AlterTopicRequest, TopicConfig};
+use plimsoll_proto::v1::{self, TopicInfo};
 use uuid::Uuid;
 
-use super::configs::source;
-use super::{Refused, settings};
+use super::settings::catalog::shown;
+use super::settings::{self, Settings};
+use super::{Refused, assignment, each_once};
 use crate::broker::Broker;
 use crate::metadata::is_up;
 use crate::wire::text::{signed, text};
@@ -33,76 +34,150 @@ const DELETE_BY_ID: i16 = 6;
 /// Message for an id that no topic has.
 pub(crate) const UNKNOWN_ID: &str = "there is no topic with this id";
 
+/// Checks that a topic can have this name.
+pub(super) fn check_name(name: &str) -> Result<(), Refused> {
+    TopicName::new(name)
+        .map(drop)
+        .map_err(|error| Refused::new(Code::InvalidTopicException, error.to_string()))
+}
+
+fn missing(name: &str) -> Refused {
+    Refused::new(Code::UnknownTopicOrPartition, format!("there is no topic {}", shown(name)))
+}
+
+/// Finds a topic in the metadata of this node. Kafka clients do not see internal topics.
+pub(super) fn find<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a TopicInfo, Refused> {
+    image.topic_by_name(name).filter(|topic| !is_internal(&topic.name)).ok_or_else(|| missing(name))
+}
+
+/// A topic as the controllers have it, because the client may just have changed it through another node. With `may_lag`, the
+/// metadata of this node suffices if it has the topic.
+pub(super) async fn current(broker: &Broker, name: &str, may_lag: bool) -> Result<TopicInfo, Refused> {
+    if is_internal(name) || check_name(name).is_err() {
+        return Err(missing(name));
+    }
+    if may_lag && let Ok(topic) = find(&broker.image(), name) {
+        return Ok(topic.clone());
+    }
+    let described = broker.controllers.call(|mut admin| {
+        let request = v1::DescribeTopicRequest { name: name.to_owned() };
+        async move { admin.describe_topic(request).await }
+    });
+    described.await?.topic.ok_or_else(|| missing(name))
+}
+
+/// Checks that the cluster has enough nodes for new partitions.
+pub(super) fn check_replicas(image: &MetadataImage, replicas: u32) -> Result<(), Refused> {
+    let may_wait = image.feature_level.has(Feature::WaitingReplicas);
+    let nodes = copies::members(image.spus.values().filter(|spu| may_wait || is_up(spu)));
+    if replicas > nodes {
+        let message = format!("{replicas} replicas need as many nodes; {nodes} are there");
+        return Err(Refused::new(Code::InvalidReplicationFactor, message));
+    }
+    Ok(())
+}
+
 pub(crate) async fn create(
     broker: &Broker,
     request: CreateTopicsRequest,
     version: i16,
 ) -> CreateTopicsResponse {
-    let only_check = request.validate_only;
-    let one = |topic: CreatableTopic| async move {
-        let created = create_one(broker, &topic, only_check).await;
-        created_response(topic.name.0, created, version)
-    };
-    CreateTopicsResponse::default().with_topics(join_all(request.topics.into_iter().map(one)).await)
+    let results =
+        each_once(request.topics, |topic| topic.name.clone()).into_iter().map(|(topic, once)| async move {
+            let created = match once {
+                Ok(()) => create_one(broker, &topic, request.validate_only).await,
+                Err(refused) => Err(refused),
+            };
+            created_response(topic.name.0, created, version)
+        });
+    CreateTopicsResponse::default().with_topics(join_all(results).await)
 }
 
-async fn create_one(
-    broker: &Broker,
-    topic: &CreatableTopic,
-    only_check: bool,
-) -> Result<v1::TopicInfo, Refused> {
-    let config = wanted(topic, broker.default_partitions)?;
+async fn create_one(broker: &Broker, topic: &CreatableTopic, only_check: bool) -> Result<TopicInfo, Refused> {
     let image = broker.image();
-    image.feature_level.allow_topic_limit(config.retention_topic_bytes).map_err(|detail| *detail)?;
-    if image.topic_by_name(&topic.name).is_some() {
-        return Err(Refused::new(Code::TopicAlreadyExists, format!("topic {} exists", &*topic.name)));
+    check_new_name(&image, &topic.name)?;
+    let Shape { partitions, replicas, nodes } = shape(&image, topic, broker.default_partitions)?;
+    let mut settings = Settings::default();
+    for config in &topic.configs {
+        let empty = || Refused::new(Code::InvalidConfig, format!("{} has no value", shown(&config.name)));
+        settings.set(&config.name, config.value.as_deref().ok_or_else(empty)?)?;
     }
+    let asked = settings.checked_effect(image.feature_level)?;
+    let likely = replicas.unwrap_or_else(|| copies::default_replicas(copies::members(image.spus.values())));
+    let planned = settings.new_topic(partitions, likely, image.feature_level)?;
     if only_check {
-        TopicName::new(topic.name.to_string())
-            .map_err(|error| Refused::new(Code::InvalidTopicException, error.to_string()))?;
-        let may_wait = image.feature_level.has(Feature::WaitingReplicas);
-        let nodes = copies::members(image.spus.values().filter(|spu| may_wait || is_up(spu)));
-        if config.replicas > nodes {
-            let message = format!("{} replicas need as many nodes; {nodes} are there", config.replicas);
-            return Err(Refused::new(Code::InvalidReplicationFactor, message));
-        }
-        return Ok(v1::TopicInfo { config: Some(config), ..v1::TopicInfo::default() });
+        // The controllers also wait for nodes that are just starting.
+        return check_replicas(&image, likely).map(|()| planned);
     }
-    broker.controllers.create_topic(&topic.name, config).await?;
-    let made = broker.image().topic_by_name(&topic.name).cloned();
-    Ok(made.unwrap_or_else(|| v1::TopicInfo { config: Some(config), ..v1::TopicInfo::default() }))
+    let refusal = if nodes.is_empty() { Refused::from } else { assignment::refusal };
+    // The controllers replace each 0 by their default.
+    let config = v1::TopicConfig { partitions, replicas: replicas.unwrap_or(0), ..asked };
+    let (name, kafka_settings) = (topic.name.to_string(), planned.kafka_settings.clone());
+    let request = v1::CreateTopicRequest { name, config: Some(config), nodes, kafka_settings };
+    broker.controllers.create(request).await.map_err(refusal)?;
+    Ok(broker.image().topic_by_name(&topic.name).cloned().unwrap_or(planned))
 }
 
-fn wanted(topic: &CreatableTopic, default_partitions: u32) -> Result<TopicConfig, Refused> {
-    if !topic.assignments.is_empty() {
-        let message =
-            "the controllers place the replicas; give the number of partitions and replicas instead";
-        return Err(Refused::new(Code::InvalidReplicaAssignment, message));
+fn check_new_name(image: &MetadataImage, name: &str) -> Result<(), Refused> {
+    check_name(name)?;
+    if is_internal(name) {
+        let why = format!("the name {name} is reserved for an internal topic");
+        return Err(Refused::new(Code::InvalidTopicException, why));
     }
-    let number = |number: i32, default, code, what| match number {
-        -1 => Ok(default),
-        number => match u32::try_from(number) {
-            Ok(number) if number > 0 => Ok(number),
-            Ok(_) | Err(_) => Err(Refused::new(code, format!("{number} is not a number of {what}"))),
-        },
+    let allowed = image.feature_level.allow_topic_name(name);
+    allowed.map_err(|detail| Refused::new(Code::InvalidTopicException, detail.message))?;
+    match image.topic_by_name(name) {
+        Some(_) => Err(Refused::new(Code::TopicAlreadyExists, format!("topic {name} exists"))),
+        None => Ok(()),
+    }
+}
+
+/// The partitions of a new topic.
+struct Shape {
+    partitions: u32,
+    /// `None` for the default of the cluster.
+    replicas: Option<u32>,
+    /// Empty if the controllers choose.
+    nodes: Vec<v1::PartitionNodes>,
+}
+
+fn shape(image: &MetadataImage, topic: &CreatableTopic, default_partitions: u32) -> Result<Shape, Refused> {
+    let number = |number: i32, code, what| match u32::try_from(number) {
+        _ if number == -1 => Ok(None),
+        Ok(number) if number > 0 => Ok(Some(number)),
+        Ok(_) | Err(_) => Err(Refused::new(code, format!("{number} is not a number of {what}"))),
     };
-    let partitions = number(topic.num_partitions, default_partitions, Code::InvalidPartitions, "partitions")?;
-    // The controllers replace 0 by their default.
-    let replicas = number(topic.replication_factor.into(), 0, Code::InvalidReplicationFactor, "replicas")?;
-    let mut change = AlterTopicRequest::default();
-    for config in &topic.configs {
-        settings::set(&mut change, &config.name, config.value.as_deref())?;
+    let partitions = number(topic.num_partitions, Code::InvalidPartitions, "partitions")?;
+    let replicas = number(topic.replication_factor.into(), Code::InvalidReplicationFactor, "replicas")?;
+    let Some(first) = topic.assignments.first() else {
+        return Ok(Shape {
+            partitions: partitions.unwrap_or(default_partitions),
+            replicas,
+            nodes: Vec::new(),
+        });
+    };
+    if partitions.or(replicas).is_some() {
+        let why = "give either the nodes of each partition, or the numbers of partitions and replicas";
+        return Err(Refused::new(Code::InvalidRequest, why));
     }
-    Ok(settings::new_topic(partitions, replicas, change))
+    let mut chosen: Vec<_> = topic.assignments.iter().collect();
+    chosen.sort_by_key(|one| one.partition_index);
+    if (0..).zip(&chosen).any(|(index, one)| one.partition_index != index) {
+        return Err(assignment::wrong("name each partition once, counting from 0"));
+    }
+    let count = |items: usize| u32::try_from(items).unwrap_or(u32::MAX);
+    let replicas = count(first.broker_ids.len());
+    let nodes = assignment::of_new_partitions(image, chosen.iter().map(|one| &one.broker_ids[..]), replicas)?;
+    Ok(Shape { partitions: count(nodes.len()), replicas: Some(replicas), nodes })
 }
 
 /// The answer for one topic.
 pub(crate) fn created_response(
     name: StrBytes,
-    created: Result<v1::TopicInfo, Refused>,
+    created: Result<TopicInfo, Refused>,
     version: i16,
 ) -> CreatableTopicResult {
-    let answer = CreatableTopicResult::default().with_name(name.into());
+    let answer = CreatableTopicResult::default().with_name(name.into()).with_error_message(None);
     let topic = match created {
         Ok(topic) => topic,
         Err(refused) => return answer.with_error_code(refused.code).with_error_message(refused.text()),
@@ -115,12 +190,12 @@ pub(crate) fn created_response(
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_static_str(setting.name))
             .with_value(Some(text(setting.value)))
-            .with_config_source(source(setting.is_default))
+            .with_config_source(setting.source as i8)
     };
     let answer = answer
         .with_num_partitions(signed(config.partitions))
         .with_replication_factor(i16::try_from(config.replicas).unwrap_or(i16::MAX))
-        .with_configs(Some(settings::describe(&config).into_iter().map(one).collect()));
+        .with_configs(Some(settings::describe(&topic).into_iter().map(one).collect()));
     match TopicId::from_slice(&topic.topic_id) {
         Ok(id) if version >= IDS => answer.with_topic_id(Uuid::from_bytes(id.0)),
         Ok(_) | Err(_) => answer,
@@ -138,12 +213,16 @@ pub(crate) async fn delete(
         let by_name = |name| DeleteTopicState::default().with_name(Some(name));
         request.topic_names.into_iter().map(by_name).collect()
     };
-    let one = |topic: DeleteTopicState| async move {
+    let topics = each_once(topics, |topic| (topic.name.clone(), topic.topic_id));
+    let results = topics.into_iter().map(|(topic, once)| async move {
+        if once.is_err() {
+            return deleted_response(topic, once, version);
+        }
         let topic = with_name_and_id(&broker.image(), topic);
         let deleted = delete_one(broker, &topic).await;
         deleted_response(topic, deleted, version)
-    };
-    DeleteTopicsResponse::default().with_responses(join_all(topics.into_iter().map(one)).await)
+    });
+    DeleteTopicsResponse::default().with_responses(join_all(results).await)
 }
 
 /// A client names a topic by its name or by its id. The answer has both.
@@ -158,9 +237,11 @@ fn with_name_and_id(image: &MetadataImage, topic: DeleteTopicState) -> DeleteTop
 }
 
 async fn delete_one(broker: &Broker, topic: &DeleteTopicState) -> Result<(), Refused> {
-    let name = topic.name.as_ref().map(|name| name.to_string()).filter(|name| !is_internal(name));
-    let name = name.ok_or_else(|| Refused::new(Code::UnknownTopicId, UNKNOWN_ID))?;
-    let request = v1::DeleteTopicRequest { name };
+    let name = topic.name.as_ref().ok_or_else(|| Refused::new(Code::UnknownTopicId, UNKNOWN_ID))?;
+    if is_internal(name) || check_name(name).is_err() {
+        return Err(missing(name));
+    }
+    let request = v1::DeleteTopicRequest { name: name.to_string() };
     let deleted = broker
         .controllers
         .call(|mut admin| {

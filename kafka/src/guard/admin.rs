@@ -17,7 +17,7 @@ use kafka_protocol::messages::{
     AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteTopicsRequest, DescribeConfigsRequest, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
+    DescribeQuorumRequest, ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, alter_configs_response,
     incremental_alter_configs_request, incremental_alter_configs_response,
 };
@@ -26,7 +26,7 @@ use plimsoll_proto::access::Resource;
 use plimsoll_proto::ids::TopicId;
 
 use super::{CLUSTER, Check, Guarded, TOPIC, Verdict, add, take};
-use crate::admin::{Refused, configs, topics};
+use crate::admin::{Refused, cluster, configs, topics};
 
 /// The kind of resource that is a topic. All others belong to the cluster.
 const OF_TOPIC: i8 = 2;
@@ -141,6 +141,15 @@ impl Guarded for DescribeLogDirsRequest {
             return Ok(None);
         }
         Err(DescribeLogDirsResponse::default().with_error_code(CLUSTER).into())
+    }
+}
+
+impl Guarded for DescribeQuorumRequest {
+    fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
+        if check.cluster() {
+            return Ok(None);
+        }
+        Err(cluster::quorum_response(Err(refusal(CLUSTER)), check.version).into())
     }
 }
 

@@ -10,7 +10,7 @@ use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::v1::Operation;
 
 use super::{Check, Guarded, TOPIC, Verdict, add, change, take};
-use crate::metadata;
+use crate::{metadata, operations};
 
 impl Guarded for MetadataRequest {
     fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
@@ -19,10 +19,11 @@ impl Guarded for MetadataRequest {
             return only_visible(check);
         };
         let refused = take(topics, |topic| may_ask_for(check, topic, creates));
-        let refused: Vec<_> = refused.into_iter().map(refused_topic).collect();
+        let refused: Vec<_> = refused.iter().map(|topic| refused_topic(topic, check.version)).collect();
         if topics.is_empty() {
             // In version 0, an empty list would stand for all topics.
             let nothing = metadata::response(&check.view.image, check.view.me, Some(&[]), check.version);
+            let nothing = operations::add_to(nothing, self, &check.client.sight());
             return Err(nothing.with_topics(refused).into());
         }
         add!(Metadata.topics, refused)
@@ -45,7 +46,7 @@ fn only_visible(check: &Check<'_>) -> Verdict {
 /// True if the client may see the topic, and also create it if that has to be done.
 fn may_ask_for(check: &mut Check<'_>, topic: &MetadataRequestTopic, creates: bool) -> bool {
     let image = check.view.image.clone();
-    let Some(name) = &topic.name else {
+    let Some(name) = metadata::asked_name(topic) else {
         let known = image.topics.get(&TopicId(*topic.topic_id.as_bytes()));
         return known.is_none_or(|known| check.sees(&known.name));
     };
@@ -54,7 +55,8 @@ fn may_ask_for(check: &mut Check<'_>, topic: &MetadataRequestTopic, creates: boo
 }
 
 /// A topic that the client names by its id looks like one that does not exist.
-fn refused_topic(topic: MetadataRequestTopic) -> MetadataResponseTopic {
-    let code = if topic.name.is_some() { TOPIC } else { Code::UnknownTopicId.code() };
-    MetadataResponseTopic::default().with_error_code(code).with_name(topic.name).with_topic_id(topic.topic_id)
+fn refused_topic(topic: &MetadataRequestTopic, version: i16) -> MetadataResponseTopic {
+    let code = if metadata::asked_name(topic).is_some() { TOPIC } else { Code::UnknownTopicId.code() };
+    let name = metadata::answered_name(topic, version);
+    MetadataResponseTopic::default().with_error_code(code).with_name(name).with_topic_id(topic.topic_id)
 }

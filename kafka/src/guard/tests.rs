@@ -83,6 +83,7 @@ const EXPECTED: &[(ApiKey, &str)] = &[
     (ApiKey::AlterPartitionReassignments, "x C C  C  C  C  C  C  C  C  C  C  C  -"),
     (ApiKey::ListPartitionReassignments,  "x C C  C  C  C  C  C  C  C  C  -  C  -"),
     (ApiKey::OffsetDelete,             "x  G  G  G  G  G  G  G  G  G  T  G  G  -"),
+    (ApiKey::DescribeQuorum,           "x  C  C  C  C  C  C  C  C  C  C  -  C  -"),
     (ApiKey::DescribeCluster,          "x  -  -  -  -  -  -  -  -  -  -  -  -  -"),
     (ApiKey::ConsumerGroupHeartbeat,   "x  G  G  G  G  G  G  G  T  G  G  G  -  -"),
 ];
@@ -250,6 +251,32 @@ async fn a_client_can_not_find_out_which_topics_there_are() {
         let Ok(Some(ResponseKind::Metadata(answer))) = answer else { panic!("another answer") };
         assert_eq!(answer.topics[0].error_code, Code::UnknownTopicId.code());
         assert_eq!((&answer.topics[0].name, answer.topics[0].partitions.len()), (&None, 0));
+    }
+}
+
+#[tokio::test]
+async fn metadata_tells_a_client_its_operations_and_finds_a_topic_by_an_id_with_an_empty_name() {
+    let broker = TestBroker::start().await;
+    let by_id = MetadataRequestTopic::default()
+        .with_name(Some(topic("")))
+        .with_topic_id(Uuid::from_bytes(TOPIC_ID.0));
+    let request = MetadataRequest::default()
+        .with_topics(Some(vec![by_id]))
+        .with_include_cluster_authorized_operations(true)
+        .with_include_topic_authorized_operations(true)
+        .into();
+    for (own, expected) in [
+        (rule("", "", &[Operation::Admin]), (OWN, 8096, 3576)),
+        (rule(OWN, "", &[Operation::Consume]), (OWN, 1 << 12, 1 << 3 | 1 << 8 | 1 << 10)),
+        (rule("elsewhere", "", &[Operation::Consume]), ("", 1 << 12, i32::MIN)),
+    ] {
+        let answer = ask(&broker, &mut app(vec![own]), 10, &request, ApiKey::Metadata).await;
+        let Ok(Some(ResponseKind::Metadata(answer))) = answer else { panic!("another answer") };
+        let (name, on_topic) = (answer.topics[0].name.as_ref(), answer.topics[0].topic_authorized_operations);
+        assert_eq!(
+            (name.expect("not null").as_str(), answer.cluster_authorized_operations, on_topic),
+            expected
+        );
     }
 }
 

@@ -20,6 +20,20 @@ use crate::wire::text::{signed, signed_long};
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const LARGEST_TIME: i64 = -3;
+/// All records are local here, and none is in tiered storage.
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+
+/// True if this version of the request knows the time.
+fn is_known(timestamp: i64, version: i16) -> bool {
+    match timestamp {
+        EARLIEST.. => true,
+        LARGEST_TIME => version >= 7,
+        EARLIEST_LOCAL => version >= 8,
+        LATEST_TIERED => version >= 9,
+        _ => false,
+    }
+}
 
 /// An offset with the time and epoch of its record, -1 where they are not known.
 #[derive(Clone, Copy, Debug)]
@@ -51,8 +65,7 @@ async fn one(
     let (index, me) = (asked.partition_index, broker.me());
     let image = broker.image();
     let found = match super::find_in_epoch(&image, me, topic, index, asked.current_leader_epoch) {
-        // Later versions of the request have further times with a meaning of their own.
-        Ok(_) if asked.timestamp < LARGEST_TIME => Err(Code::UnsupportedVersion.code()),
+        Ok(_) if !is_known(asked.timestamp, version) => Err(Code::UnsupportedVersion.code()),
         Ok((partition, _)) => {
             find(broker, partition, asked.timestamp).await.map_err(|detail| codes::data(&detail, me))
         }
@@ -79,7 +92,8 @@ async fn find(broker: &Broker, partition: PartitionId, timestamp: i64) -> Result
     let ends = broker.node.list_offsets(job).await?;
     let found = match timestamp {
         LATEST => Some((ends.high_watermark, -1)),
-        EARLIEST => Some((ends.log_start, -1)),
+        EARLIEST | EARLIEST_LOCAL => Some((ends.log_start, -1)),
+        LATEST_TIERED => None,
         LARGEST_TIME => times::newest(broker, partition).await?,
         _ => match ends.offset_at_timestamp {
             Some(offset) => Some((offset, times::of_record(broker, partition, offset).await?)),

@@ -14,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::batch::{self, BatchError, CheckedBatch, TopicRules};
 use plimsoll_proto::ids::{LeaderEpoch, SpuId};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::v1::{Acks, ErrorDetail, Reason, TopicConfig};
+use plimsoll_proto::v1::{Acks, ErrorDetail, ProduceAck, Reason, TopicConfig};
 use plimsoll_spu::runtime::{ProduceJob, ProduceResult};
 use tokio::sync::oneshot;
 
@@ -37,7 +37,7 @@ const RECORDS_NAMED_MAX: usize = 1000;
 const LEADERS: i16 = 10;
 
 /// The result for one partition.
-pub(crate) type Outcome = Result<u64, Refused>;
+pub(crate) type Outcome = Result<ProduceAck, Refused>;
 
 /// Topics with the results for their partitions.
 pub(crate) type Outcomes = Vec<(StrBytes, Vec<(i32, Outcome)>)>;
@@ -115,7 +115,7 @@ fn unanswered(outcomes: &Outcomes) -> Result<Answer, Broken> {
 }
 
 async fn queue(broker: &Broker, topic: &str, records: Records, acks: Acks, timeout: Duration) -> Begun {
-    match job(&broker.image(), topic, records, acks, timeout) {
+    match job(&broker.image(), topic, records, acks, timeout, broker.host.clock.wall_ms()) {
         Ok(job) => Begun::Waits(broker.node.produce(job).await),
         Err(refused) => Begun::Refused(refused),
     }
@@ -127,10 +127,11 @@ fn job(
     records: Records,
     acks: Acks,
     timeout: Duration,
+    now_ms: u64,
 ) -> Result<ProduceJob, Refused> {
     let (partition, topic, known) =
         super::find(image, topic, records.partition).map_err(|detail| Refused::ByNode(Box::new(detail)))?;
-    let rules = TopicRules::of(topic.config.as_ref());
+    let rules = TopicRules::of(topic.config.as_ref(), now_ms);
     let batch = CheckedBatch::for_topic(records.batch.clone(), rules)
         .map_err(|error| refused_batch(&error, &records.batch))?;
     Ok(ProduceJob { partition, leader_epoch: LeaderEpoch(known.leader_epoch), acks, timeout, batch })
@@ -147,6 +148,10 @@ fn refused_batch(error: &BatchError, batch: &Bytes) -> Refused {
     let reason = match error {
         BatchError::TooLarge { .. } => Reason::RecordTooLarge,
         BatchError::WithoutKey { .. } => return Refused::WithoutKeys(without_keys(batch)),
+        BatchError::Timestamp { .. } => {
+            let why = "the time of a record is beyond message.timestamp.before.max.ms or message.timestamp.after.max.ms";
+            return Refused::ByDoor(Code::InvalidTimestamp, why);
+        }
         BatchError::Magic { .. } => {
             let why = "only record batches of version 2 are accepted; use a client of Kafka 0.11 or later";
             return Refused::ByDoor(Code::UnsupportedForMessageFormat, why);
@@ -169,7 +174,7 @@ async fn outcome(begun: Begun) -> Outcome {
     match begun {
         Begun::Refused(refused) => Err(refused),
         Begun::Waits(answer) => match answer.await {
-            Ok(ProduceResult::Ack(ack)) => Ok(ack.base_offset),
+            Ok(ProduceResult::Ack(ack)) => Ok(ack),
             Ok(ProduceResult::Error(detail)) => Err(Refused::ByNode(Box::new(detail))),
             // The node dropped the batch and its answer. It may be in the log.
             Err(_) => {
@@ -211,7 +216,9 @@ pub(crate) fn response(
         let partitions = all.into_iter().map(|(index, outcome)| {
             let answer = PartitionProduceResponse::default().with_index(index);
             match outcome {
-                Ok(base_offset) => answer.with_base_offset(signed_long(base_offset)),
+                Ok(ack) => answer
+                    .with_base_offset(signed_long(ack.base_offset))
+                    .with_log_append_time_ms(ack.append_time_ms.unwrap_or(-1)),
                 Err(refused) => {
                     let answer = with_leader(answer, image, &name, &refused, me, &mut leaders, version);
                     with_refusal(answer, refused, me, &config, version)
@@ -306,12 +313,12 @@ mod tests {
 
     /// A topic with one setting under its Kafka name.
     fn image(name: &str, value: &str) -> MetadataImage {
-        let mut change = plimsoll_proto::v1::AlterTopicRequest::default();
-        settings::set(&mut change, name, Some(value)).expect("a good setting");
+        let mut settings = settings::Settings::default();
+        settings.set(name, value).expect("a good setting");
         let topic = TopicInfo {
             topic_id: TOPIC_ID.to_bytes(),
             name: TOPIC.to_owned(),
-            config: Some(settings::new_topic(1, 1, change)),
+            config: settings.new_topic(1, 1, Default::default()).expect("a good topic").config,
             partitions: vec![plimsoll_proto::v1::PartitionInfo { leader: 2, ..Default::default() }],
             ..TopicInfo::default()
         };
@@ -357,7 +364,7 @@ mod tests {
         let records = Records { partition: 0, batch };
         let job = |policy| {
             let image = image("cleanup.policy", policy);
-            job(&image, TOPIC, records.clone(), Acks::All, TIMEOUT_DEFAULT)
+            job(&image, TOPIC, records.clone(), Acks::All, TIMEOUT_DEFAULT, 0)
         };
         job("delete").expect("other topics need no keys");
         job("compact,delete").expect_err("two lack a key");

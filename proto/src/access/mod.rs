@@ -239,7 +239,7 @@ fn grants(rule: &v1::AccessRule, operation: Operation, resource: Resource<'_>) -
 
 /// The system's own topics have the offsets of all groups. So a rule for all topics leaves them out.
 fn covers(pattern: &str, topic: &str) -> bool {
-    matches(pattern, topic) && (is_internal(pattern) || !is_internal(topic))
+    matches(pattern, topic) && (pattern.starts_with("__") || !is_internal(topic))
 }
 
 fn matches(pattern: &str, name: &str) -> bool {

@@ -122,6 +122,7 @@ pub const KAFKA: &[(&str, Needs)] = &[
     ("AlterConfigs", Needs::On(Alter)),
     ("IncrementalAlterConfigs", Needs::On(Alter)),
     ("DescribeCluster", Needs::Login),
+    ("DescribeQuorum", Needs::Cluster(Describe)),
     ("DescribeLogDirs", Needs::Cluster(Describe)),
     ("ElectLeaders", Needs::Cluster(Admin)),
     ("AlterPartitionReassignments", Needs::Cluster(Admin)),

@@ -56,6 +56,8 @@ fn only_what_a_rule_allows_is_allowed() {
         (user("all"), Consume, Topic("orders"), true),
         (user("all"), Consume, Topic("__offsets"), false),
         (user("own"), Consume, Topic("__offsets"), true),
+        (user("all"), Consume, Topic("__debezium-heartbeat"), true),
+        (user("stranger"), Describe, Topic("__debezium-heartbeat"), false),
         (user("ops"), Consume, Topic("__offsets"), true),
         (Caller::Server("1".to_owned()), Delete, Topic("orders"), true),
         (Caller::Nobody, Consume, Topic("public"), false),

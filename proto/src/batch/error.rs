@@ -67,6 +67,16 @@ pub enum BatchError {
         /// Position of the first such record in the batch, from 0.
         index: u32,
     },
+    /// The timestamp of a record is further from the leader's clock than its topic allows.
+    #[error(
+        "record {index} has the timestamp {timestamp_ms}, which is further from the leader's clock than the topic allows"
+    )]
+    Timestamp {
+        /// Position of the first such record in the batch, from 0.
+        index: u32,
+        /// Its timestamp.
+        timestamp_ms: i64,
+    },
     /// The compressed records can't be decompressed.
     #[error("{codec} data can't be decompressed")]
     Decompress {

@@ -18,7 +18,7 @@ pub(super) const MAX_TIMESTAMP_AT: usize = 35;
 pub(super) const MAGIC: i8 = 2;
 
 const COMPRESSION_MASK: i16 = 0b111;
-const LOG_APPEND_TIME: i16 = 1 << 3;
+pub(super) const LOG_APPEND_TIME: i16 = 1 << 3;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
 
@@ -153,6 +153,11 @@ impl BatchHeader {
         self.base_offset
             .checked_add(u64::from(self.last_offset_delta))
             .expect("parse checked that the batch ends within the offsets")
+    }
+
+    /// Time that the leader gave to all records. `None` if they have the times of their producer.
+    pub fn append_time_ms(&self) -> Option<i64> {
+        self.log_append_time.then_some(self.max_timestamp_ms)
     }
 
     /// Offset after the last record.

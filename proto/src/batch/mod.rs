@@ -29,6 +29,7 @@ mod header;
 mod record;
 mod spares;
 mod split;
+mod timestamps;
 mod varint;
 mod verify;
 
@@ -39,4 +40,5 @@ pub use header::{BatchHeader, HEADER_BYTES, ProducerSequence, Sequence};
 pub use record::{Record, RecordHeader, Records, records};
 pub use spares::Spares;
 pub use split::{Batches, first_batch, iter_batches};
+pub use timestamps::Timestamps;
 pub use verify::{CheckedBatch, Limits, TopicRules, stamp, verify};

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::codec::{self, Compression};
 use super::error::BatchError;
 use super::header::{BatchHeader, HEADER_BYTES};
+use super::timestamps::Timestamps;
 use super::varint;
 use super::verify::Limits;
 use crate::ids::Offset;
@@ -14,7 +15,7 @@ use crate::ids::Offset;
 pub struct Record {
     /// Position of the record in its partition.
     pub offset: Offset,
-    /// Timestamp that the producer set, in milliseconds since 1970.
+    /// Timestamp that the producer or the leader set, in milliseconds since 1970.
     pub timestamp_ms: i64,
     /// Key of the record.
     pub key: Option<Bytes>,
@@ -98,9 +99,10 @@ impl Records {
             let value = sized(&mut fields).ok_or(bad("header value is cut off"))?;
             headers.push(RecordHeader { key: self.share(key), value: value.map(|v| self.share(v)) });
         }
+        let created_ms = self.header.base_timestamp_ms.saturating_add(span.timestamp_delta);
         Ok(Record {
             offset,
-            timestamp_ms: self.header.base_timestamp_ms.saturating_add(span.timestamp_delta),
+            timestamp_ms: self.header.append_time_ms().unwrap_or(created_ms),
             key: span.key.map(|k| self.share(k)),
             value: span.value.map(|v| self.share(v)),
             headers,
@@ -142,6 +144,7 @@ pub(super) fn check(
     body: &[u8],
     limits: &Limits,
     needs_keys: bool,
+    timestamps: Timestamps,
 ) -> Result<i64, BatchError> {
     let plain;
     let mut rest = match header.compression {
@@ -155,12 +158,16 @@ pub(super) fn check(
     let mut latest = i64::MIN;
     for index in 0..header.record_count {
         let span = walk(&mut rest, index)?;
-        latest = latest.max(header.base_timestamp_ms.saturating_add(span.timestamp_delta));
+        let timestamp_ms = header.base_timestamp_ms.saturating_add(span.timestamp_delta);
+        latest = latest.max(timestamp_ms);
         if span.offset_delta != index {
             return Err(BatchError::Record { index, why: NOT_IN_ORDER });
         }
         if needs_keys && span.key.is_none() {
             return Err(BatchError::WithoutKey { index });
+        }
+        if !timestamps.allow(timestamp_ms) {
+            return Err(BatchError::Timestamp { index, timestamp_ms });
         }
     }
     if rest.is_empty() {

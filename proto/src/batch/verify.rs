@@ -3,8 +3,12 @@
 use bytes::{Bytes, BytesMut};
 
 use super::error::BatchError;
-use super::header::{BatchHeader, CRC_AT, HEADER_BYTES, LEADER_EPOCH_AT, MAX_TIMESTAMP_AT, crc_of, put};
+use super::header::{
+    ATTRIBUTES_AT, BatchHeader, CRC_AT, HEADER_BYTES, LEADER_EPOCH_AT, LOG_APPEND_TIME, MAX_TIMESTAMP_AT,
+    crc_of, put,
+};
 use super::record;
+use super::timestamps::Timestamps;
 use crate::ids::{LeaderEpoch, Offset};
 use crate::v1::TopicConfig;
 
@@ -69,7 +73,7 @@ impl Default for Limits {
 pub fn verify(bytes: &[u8], limits: &Limits) -> Result<BatchHeader, BatchError> {
     let header = verify_header(bytes, limits)?;
     if limits.check_records {
-        record::check(&header, &bytes[HEADER_BYTES..], limits, false)?;
+        record::check(&header, &bytes[HEADER_BYTES..], limits, false, Timestamps::ANY)?;
     }
     Ok(header)
 }
@@ -81,16 +85,20 @@ pub struct TopicRules {
     pub batch_bytes_max: usize,
     /// True if every record must have a key. Default false.
     pub needs_keys: bool,
+    /// Default: any timestamp.
+    pub timestamps: Timestamps,
 }
 
 impl TopicRules {
-    /// Returns the rules in the configuration of a topic. Without a configuration, returns the defaults.
-    pub fn of(config: Option<&TopicConfig>) -> Self {
+    /// Returns the rules in the configuration of a topic. Without a configuration, returns the defaults. `now_ms` is
+    /// the wall clock.
+    pub fn of(config: Option<&TopicConfig>, now_ms: u64) -> Self {
         let configured = config.map(|config| config.batch_bytes_max).filter(|bytes| *bytes > 0);
         Self {
             batch_bytes_max: configured
                 .map_or(Limits::CLIENT.batch_bytes_max, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX)),
             needs_keys: config.is_some_and(|config| config.needs_keys),
+            timestamps: config.map_or(Timestamps::ANY, |config| Timestamps::of(config, now_ms)),
         }
     }
 }
@@ -100,6 +108,8 @@ impl TopicRules {
 pub struct CheckedBatch {
     bytes: Bytes,
     header: BatchHeader,
+    /// True if its topic gives records the time of their append.
+    wants_append_time: bool,
 }
 
 impl CheckedBatch {
@@ -111,26 +121,46 @@ impl CheckedBatch {
     /// # Errors
     /// As [`verify`] with the limits for clients, but with `batch_bytes_max` as the largest size.
     pub fn new(bytes: Bytes, batch_bytes_max: usize) -> Result<Self, BatchError> {
-        Self::for_topic(bytes, TopicRules { batch_bytes_max, needs_keys: false })
+        Self::for_topic(bytes, TopicRules { batch_bytes_max, needs_keys: false, timestamps: Timestamps::ANY })
     }
 
     /// As [`CheckedBatch::new`], with all rules of a topic.
     ///
     /// # Errors
     /// As [`CheckedBatch::new`]. [`BatchError::WithoutKey`] if the topic needs keys and a record has none.
+    /// [`BatchError::Timestamp`] if a timestamp is beyond the topic's limits.
     pub fn for_topic(bytes: Bytes, rules: TopicRules) -> Result<Self, BatchError> {
         let limits = Limits { batch_bytes_max: rules.batch_bytes_max, ..Limits::CLIENT };
-        let mut header = verify_header(&bytes, &limits)?;
-        let latest = record::check(&header, &bytes[HEADER_BYTES..], &limits, rules.needs_keys)?;
-        if latest == header.max_timestamp_ms {
-            return Ok(Self { bytes, header });
+        let header = verify_header(&bytes, &limits)?;
+        let latest =
+            record::check(&header, &bytes[HEADER_BYTES..], &limits, rules.needs_keys, rules.timestamps)?;
+        let mut batch = Self { bytes, header, wants_append_time: rules.timestamps == Timestamps::Appended };
+        if latest != header.max_timestamp_ms {
+            batch.set_max_timestamp(latest);
         }
-        let mut dated = BytesMut::from(&bytes[..]);
-        put(&mut dated, MAX_TIMESTAMP_AT, latest.to_be_bytes());
-        let crc = crc_of(&dated);
-        put(&mut dated, CRC_AT, crc.to_be_bytes());
-        (header.max_timestamp_ms, header.crc) = (latest, crc);
-        Ok(Self { bytes: dated.freeze(), header })
+        Ok(batch)
+    }
+
+    /// Gives all records this time, if their topic asks for the time of the append. Only the header changes.
+    pub fn set_append_time(&mut self, now_ms: u64) {
+        if self.wants_append_time {
+            self.header.log_append_time = true;
+            self.set_max_timestamp(i64::try_from(now_ms).unwrap_or(i64::MAX));
+        }
+    }
+
+    /// Writes the timestamp, its kind and a new CRC. Copies the batch if others share its bytes.
+    fn set_max_timestamp(&mut self, timestamp_ms: i64) {
+        let mut bytes = BytesMut::from(std::mem::take(&mut self.bytes));
+        if self.header.log_append_time {
+            let attributes = i16::from_be_bytes([bytes[ATTRIBUTES_AT], bytes[ATTRIBUTES_AT + 1]]);
+            put(&mut bytes, ATTRIBUTES_AT, (attributes | LOG_APPEND_TIME).to_be_bytes());
+        }
+        put(&mut bytes, MAX_TIMESTAMP_AT, timestamp_ms.to_be_bytes());
+        let crc = crc_of(&bytes);
+        put(&mut bytes, CRC_AT, crc.to_be_bytes());
+        (self.header.max_timestamp_ms, self.header.crc) = (timestamp_ms, crc);
+        self.bytes = bytes.freeze();
     }
 
     /// The whole batch.
@@ -182,7 +212,7 @@ fn check_fields(header: &BatchHeader, limits: &Limits) -> Result<(), BatchError>
     }
     if limits.from_client {
         if header.log_append_time {
-            return wrong("attributes", "ask for LogAppendTime, which is not supported");
+            return wrong("attributes", "ask for LogAppendTime, which only the leader may set");
         }
         if header.transactional {
             return wrong("attributes", "name a transaction, which is not supported");

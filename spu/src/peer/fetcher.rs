@@ -15,7 +15,7 @@ use plimsoll_proto::v1::peer_client::PeerClient;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::runtime::{Following, NodeHandle, POSITIONS_MAX};
+use crate::runtime::{Following, NodeHandle, POSITIONS_MAX, Side, Transfer};
 
 /// Longest time that a leader may hold a fetch without new records.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -185,10 +185,11 @@ impl Fetcher {
     async fn ask(
         &mut self,
         stream: &mut Stream,
-        positions: Vec<v1::ReplicaPosition>,
+        mut positions: Vec<v1::ReplicaPosition>,
         wait: Duration,
     ) -> Result<(), Ended> {
         let (spu, incarnation) = self.node.identity();
+        self.node.replication_throttle(Side::Follower).pause(&Transfer::now(&self.node, spu), &mut positions);
         stream.under_way.push_back(positions.clone());
         let request = v1::ReplicateRequest {
             cluster_id: self.node.cluster_id().to_bytes(),
@@ -232,6 +233,10 @@ impl Fetcher {
             if let Some(detail) = answer.error {
                 return Err(Ended::Refused(Box::new(detail)));
             }
+            let me = self.node.identity().0;
+            self.node
+                .replication_throttle(Side::Follower)
+                .count(&Transfer::now(&self.node, me), &answer.partitions);
             self.node.replicated(&self.following, asked, answer.partitions).await;
         }
         Ok(())

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::TryStreamExt as _;
 use plimsoll_host::net::framed::Messages;
 use plimsoll_host::{ChannelOptions, Host, Probe, Task};
-use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
+use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::peer_client::PeerClient;
 use plimsoll_proto::v1::{self, peer_server::Peer};
 use tokio::sync::{mpsc, watch};
@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::fetchers::keep_fetchers;
 use super::mender::mend_volume;
-use crate::runtime::NodeHandle;
+use crate::runtime::{NodeHandle, Side, Transfer};
 
 /// Timeout for probing another node.
 const PROBE_MAX: Duration = Duration::from_secs(1);
@@ -148,7 +148,10 @@ async fn serve_follower(
     });
     let mut stopping = node.stopping();
     let mut taken = 0;
-    while let Some(request) = queued.recv().await {
+    let throttle = node.replication_throttle(Side::Leader);
+    while let Some(mut request) = queued.recv().await {
+        let follower = SpuId(request.spu_id);
+        throttle.pause(&Transfer::now(&node, follower), &mut request.positions);
         taken += 1;
         let mut arrived = arrived.clone();
         let next_arrived = async move {
@@ -161,6 +164,7 @@ async fn serve_follower(
             () = responses.closed() => break,
             _ = stopping.wait_for(|stopping| *stopping) => break,
         };
+        throttle.count(&Transfer::now(&node, follower), &response.partitions);
         if responses.send(Ok(response)).await.is_err() {
             break;
         }

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::disk::missing::MissingVolume;
 use super::job::{ControlRequest, FetchJob, Fetched, ListOffsetsJob, ProduceJob, ProduceResult};
 use super::refusal;
+use super::replication_throttle::{ReplicationThrottle, Side};
 use super::work::{Deletion, Gate, Identity, QueuedProduce, Routes, Shared, VolumeDoor, Work, millis};
 
 /// If a worker has not finished a turn for this long, its volume is stuck. Callers then wait neither for its
@@ -40,6 +41,8 @@ struct Inner {
     requests: Mutex<Option<mpsc::Receiver<ControlRequest>>>,
     serving: watch::Sender<bool>,
     access: plimsoll_host::Gate,
+    /// One for each [`Side`].
+    throttles: [ReplicationThrottle; 2],
 }
 
 impl NodeHandle {
@@ -53,13 +56,20 @@ impl NodeHandle {
         let known = shared.clone();
         let access =
             plimsoll_host::Gate::new(&host, Arc::new(move || known.routes.borrow().image.access.clone()));
-        let handle = Self { inner: Arc::new(Inner { host, shared, doors, requests, serving, access }) };
+        let throttles = [Side::Leader, Side::Follower].map(ReplicationThrottle::new);
+        let handle =
+            Self { inner: Arc::new(Inner { host, shared, doors, requests, serving, access, throttles }) };
         let inner = handle.inner.clone();
         for door in inner.doors.values() {
             let watched = watch_serving(Arc::downgrade(&inner), door.view.clone());
             inner.host.tasks.spawn("produce serving", watched).detach();
         }
         handle
+    }
+
+    /// The limit for replicas that catch up from this node, or on it.
+    pub fn replication_throttle(&self, side: Side) -> &ReplicationThrottle {
+        &self.inner.throttles[side as usize]
     }
 
     pub(super) fn doors(&self) -> &BTreeMap<VolumeId, VolumeDoor> {

@@ -24,6 +24,7 @@ mod reconcile;
 mod records;
 mod refusal;
 mod replica;
+mod replication_throttle;
 mod runs;
 mod topic_limit;
 mod work;
@@ -88,3 +89,5 @@ pub use job::{
 };
 pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeOpened, VolumeTuning};
 pub use records::offsets::{GroupFloors, LedOffsets, OFFSETS_DELETED_AT_ONCE};
+pub(crate) use replication_throttle::Transfer;
+pub use replication_throttle::{ReplicationThrottle, Side};

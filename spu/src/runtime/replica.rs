@@ -63,6 +63,8 @@ pub(super) struct AckToken {
     pub(super) base: Offset,
     pub(super) end: Offset,
     pub(super) duplicate: bool,
+    /// Time that this append gave to the records, if their topic asks for that.
+    pub(super) append_time_ms: Option<i64>,
     /// `None` for the offsets of groups, which count as no produce.
     pub(super) stopwatch: Option<Stopwatch>,
     pub(super) reply: oneshot::Sender<ProduceResult>,

@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use futures::StreamExt as _;
 use futures::stream::{FuturesUnordered, Stream};
 use plimsoll_host::net::framed::Messages;
-use plimsoll_host::{Guest, Host, Task};
+use plimsoll_host::{Clock, Guest, Host, Task};
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1::produce_response::Result as Answer;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -44,8 +44,16 @@ pub(super) fn open(
     let (out, read) = mpsc::channel(waiting_max);
     let stream_budget = Budget::new(stream_limits);
     let slowed = Slowed::new(usize::try_from(stream_limits.bytes_max).unwrap_or(usize::MAX));
-    let reader =
-        Reader { guest: guest.clone(), node: node.clone(), allowed, node_budget, stream_budget, slowed, out };
+    let reader = Reader {
+        clock: host.clock.clone(),
+        guest: guest.clone(),
+        node: node.clone(),
+        allowed,
+        node_budget,
+        stream_budget,
+        slowed,
+        out,
+    };
     let task = host.tasks.spawn("produce reader", guest.run(reader.run(inbound, stopping)));
     Answers { node, read, waiting: FuturesUnordered::new(), end: None, closed: false, _reader: task }
 }
@@ -57,6 +65,7 @@ enum Read {
 }
 
 struct Reader {
+    clock: Clock,
     guest: Guest,
     node: NodeHandle,
     allowed: AllowedTopics,
@@ -123,7 +132,7 @@ impl Reader {
             waiting.answer = Due::Now(Some(Box::new(detail)));
             return waiting;
         }
-        let rules = request::rules(&self.node.metadata(), &request.topic_id);
+        let rules = request::rules(&self.node.metadata(), &request.topic_id, self.clock.wall_ms());
         let allowed = match TopicId::from_slice(&request.topic_id) {
             Ok(topic_id) => self.allowed.check(topic_id),
             // The next check refuses it.

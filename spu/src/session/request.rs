@@ -46,9 +46,9 @@ pub(super) fn produce(request: v1::ProduceRequest, rules: TopicRules) -> Result<
 }
 
 /// Rules of the topic for batches. The defaults if this node does not know the topic yet.
-pub(super) fn rules(image: &MetadataImage, topic_id: &[u8]) -> TopicRules {
+pub(super) fn rules(image: &MetadataImage, topic_id: &[u8], now_ms: u64) -> TopicRules {
     let topic = TopicId::from_slice(topic_id).ok().and_then(|id| image.topics.get(&id));
-    TopicRules::of(topic.and_then(|topic| topic.config.as_ref()))
+    TopicRules::of(topic.and_then(|topic| topic.config.as_ref()), now_ms)
 }
 
 /// A checked message that opens a fetch stream.
@@ -117,9 +117,10 @@ fn refused_batch(error: BatchError) -> ErrorDetail {
         | BatchError::Record { .. }
         | BatchError::Decompress { .. } => Reason::CorruptBatch,
         // The bytes arrived undamaged, but the producer built a batch that is not allowed.
-        BatchError::Header { .. } | BatchError::WithoutKey { .. } | BatchError::Encode { .. } => {
-            Reason::InvalidArgument
-        }
+        BatchError::Header { .. }
+        | BatchError::WithoutKey { .. }
+        | BatchError::Timestamp { .. }
+        | BatchError::Encode { .. } => Reason::InvalidArgument,
     };
     let mut detail = ErrorDetail::not_written(reason, error.to_string());
     if let BatchError::TooLarge { limit, .. } = error {
@@ -131,11 +132,12 @@ fn refused_batch(error: BatchError) -> ErrorDetail {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use plimsoll_proto::batch::{BatchBuilder, Compression, Limits, NewRecord, verify};
+    use plimsoll_proto::batch::{BatchBuilder, Compression, Limits, NewRecord, Timestamps, verify};
 
     use super::*;
 
-    const RULES: TopicRules = TopicRules { batch_bytes_max: 1 << 20, needs_keys: false };
+    const RULES: TopicRules =
+        TopicRules { batch_bytes_max: 1 << 20, needs_keys: false, timestamps: Timestamps::ANY };
 
     fn good_batch(value: &[u8]) -> Bytes {
         let mut builder = BatchBuilder::new(Compression::None);
@@ -298,7 +300,7 @@ mod tests {
             (&[3; 16], RULES),
             (&[3], RULES),
         ] {
-            assert_eq!(rules(&image, id), expected);
+            assert_eq!(rules(&image, id, 0), expected);
         }
     }
 }

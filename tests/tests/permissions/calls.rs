@@ -47,7 +47,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("grpc.reflection.v1.ServerReflection/ServerReflectionInfo", USERS, nothing),
     call("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", USERS, nothing),
     call("plimsoll.v1.Admin/CreateTopic", "create admin server", |_| {
-        v1::CreateTopicRequest { name: "t".to_owned(), config: None }.encode_to_vec()
+        v1::CreateTopicRequest { name: "t".to_owned(), config: None, ..Default::default() }.encode_to_vec()
     }),
     call("plimsoll.v1.Admin/DeleteTopic", "delete admin server", |_| {
         v1::DeleteTopicRequest { name: absent() }.encode_to_vec()
@@ -64,7 +64,7 @@ pub(crate) const CALLS: &[Call] = &[
         v1::AlterTopicRequest { name: absent(), ..Default::default() }.encode_to_vec()
     }),
     call("plimsoll.v1.Admin/AddPartitions", "alter admin server", |_| {
-        v1::AddPartitionsRequest { name: absent(), total: 2 }.encode_to_vec()
+        v1::AddPartitionsRequest { name: absent(), total: 2, ..Default::default() }.encode_to_vec()
     }),
     call("plimsoll.v1.Admin/AddReplicas", "alter admin server", |_| {
         v1::AddReplicasRequest { name: absent(), ..Default::default() }.encode_to_vec()

@@ -143,7 +143,8 @@ impl Cluster {
         let admin = self.admin(&self.server());
         let config = v1::TopicConfig { partitions: 1, replicas: 1, min_in_sync: 1, ..Default::default() };
         let created = eventually(PATIENCE, "a topic", || async {
-            let request = v1::CreateTopicRequest { name: name.to_owned(), config: Some(config) };
+            let request =
+                v1::CreateTopicRequest { name: name.to_owned(), config: Some(config), ..Default::default() };
             anyhow::Ok(admin.clone().create_topic(request).await?.into_inner().topic_id)
         });
         created.await.expect("created")

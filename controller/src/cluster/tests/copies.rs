@@ -37,12 +37,29 @@ fn create(cluster: &mut Cluster, facts: &Facts) -> Result<(), NoPlacement> {
         name,
         config: Some(config),
         partitions,
+        ..Default::default()
     }));
     Ok(())
 }
 
 fn nodes(partition: &Partition) -> Vec<u32> {
     partition.replicas.iter().map(|replica| replica.spu.0).collect()
+}
+
+#[test]
+fn chosen_nodes_get_the_replicas_in_their_order_if_one_can_lead() {
+    let (cluster, facts) = cluster("rrfdc");
+    let placed = |spu_ids: &[u32]| {
+        let placed =
+            placement::assign_to(&cluster.state, &facts, &[v1::PartitionNodes { spu_ids: spu_ids.to_vec() }]);
+        placed.ok().map(|placed| placed[0].replicas.iter().map(|replica| replica.spu_id).collect::<Vec<_>>())
+    };
+    for possible in [&[2, 1][..], &[4, 3, 2]] {
+        assert_eq!(placed(possible).as_deref(), Some(possible));
+    }
+    for impossible in [[3, 4], [1, 5], [1, 9]] {
+        assert_eq!(placed(&impossible), None, "{impossible:?}");
+    }
 }
 
 fn raise(cluster: &Cluster, facts: &Facts, total: u32) -> Change {

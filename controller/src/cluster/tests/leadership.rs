@@ -189,7 +189,7 @@ fn topics_come_and_go() {
     let (other, name_taken) = (TopicId([1; 16]), topic("t", TopicId([1; 16]), &[&[1]], 1));
     assert_eq!(cluster.refused(name_taken), Mismatch::TopicExists);
     assert_eq!(cluster.refused(topic("u", TOPIC, &[&[1]], 1)), Mismatch::TopicExists);
-    assert_eq!(cluster.refused(topic("a..b", other, &[&[1]], 1)), Mismatch::Malformed);
+    assert_eq!(cluster.refused(topic("a/b", other, &[&[1]], 1)), Mismatch::Malformed);
     assert_eq!(cluster.refused(topic("u", other, &[&[1, 1]], 1)), Mismatch::Malformed);
     assert_eq!(cluster.refused(topic("u", other, &[&[1, 9]], 1)), Mismatch::PlacementChanged);
     cluster.fill(2);

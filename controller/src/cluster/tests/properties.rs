@@ -158,6 +158,7 @@ fn change(cluster: &Cluster, step: &Step, last: Option<&Change>) -> Option<Chang
                 topic_id: TOPIC.to_bytes(),
                 expected: Some(expected),
                 config: Some(config),
+                kafka_settings: None,
             })
         }
         Step::Grow => {

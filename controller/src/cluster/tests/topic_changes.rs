@@ -4,7 +4,7 @@ use plimsoll_proto::ids::ControllerId;
 use plimsoll_proto::v1::{self, FlushPolicy, OnPressure, entry::Change};
 
 use crate::cluster::testing::{Cluster, TOPIC, volume};
-use crate::cluster::{ConfigError, Mismatch, altered};
+use crate::cluster::{ClusterState, ConfigError, Mismatch, altered};
 
 fn alter(cluster: &Cluster, request: &v1::AlterTopicRequest) -> Change {
     let config = cluster.state.topic(TOPIC).unwrap().config;
@@ -12,6 +12,7 @@ fn alter(cluster: &Cluster, request: &v1::AlterTopicRequest) -> Change {
         topic_id: TOPIC.to_bytes(),
         expected: Some(config),
         config: Some(altered(&config, request).unwrap()),
+        kafka_settings: None,
     })
 }
 
@@ -139,4 +140,25 @@ fn controllers_join_and_leave_one_at_a_time_and_never_come_back() {
     cluster.done(controllers(&[2, 3, 4], &[2, 3, 4, 5]));
     let stored = crate::cluster::ClusterState::decode_snapshot(&cluster.state.encode_snapshot()).unwrap();
     assert_eq!(stored, cluster.state);
+}
+
+#[test]
+fn kafka_settings_change_only_as_expected_and_are_stored() {
+    let mut cluster = Cluster::with_topic();
+    let config = Some(cluster.state.topic(TOPIC).unwrap().config);
+    let settings = |value: &str| [("delete.retention.ms".to_owned(), value.to_owned())].into();
+    let change = |expected, wanted| {
+        let kafka_settings = Some(v1::KafkaSettingsChange { expected, wanted });
+        Change::AlterTopic(v1::AlterTopicEntry {
+            topic_id: TOPIC.to_bytes(),
+            expected: config,
+            config,
+            kafka_settings,
+        })
+    };
+    cluster.done(change(Default::default(), settings("1")));
+    assert_eq!(cluster.refused(change(Default::default(), settings("2"))), Mismatch::OtherConfig);
+    assert_eq!(cluster.refused(change(settings("1"), settings("1"))), Mismatch::Unchanged);
+    let restored = ClusterState::decode_snapshot(&cluster.state.encode_snapshot()).unwrap();
+    assert_eq!(restored.topic(TOPIC).unwrap().to_info(TOPIC).kafka_settings, settings("1"));
 }

@@ -78,7 +78,7 @@ async fn topics_are_refused_while_everything_else_goes_on() {
     let alter =
         v1::AlterTopicRequest { name: "before".to_owned(), retention_ms: Some(1), ..Default::default() };
     assert!(is_refused(&admin.clone().alter_topic(alter).await));
-    let grow = v1::AddPartitionsRequest { name: "before".to_owned(), total: 2 };
+    let grow = v1::AddPartitionsRequest { name: "before".to_owned(), total: 2, ..Default::default() };
     assert!(is_refused(&admin.clone().add_partitions(grow).await));
 
     // Volume states, duties, registrations, producer ids and deletions still work.

@@ -53,7 +53,7 @@ impl Worker {
         }
         if !answer.ready {
             for (partition, position) in &positions {
-                // A paused follower has no room for new records.
+                // A paused follower has no room for new records, or is throttled.
                 if let Some(replica) = self.replicas.get_mut(partition).filter(|_| !position.paused) {
                     replica.waiting_followers.insert(spu, grown.clone());
                 }

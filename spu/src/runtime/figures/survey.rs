@@ -198,7 +198,8 @@ impl Worker {
         // A log that can't be read has no time. Consumers and the scrub report the damage.
         let batch = self.volume.read(&partition, log.log_start, log.high_watermark, 1).ok();
         let header = batch.and_then(|batch| BatchHeader::parse(&batch).ok());
-        let ms = header.and_then(|header| u64::try_from(header.base_timestamp_ms).ok());
+        let ms = header.map(|header| header.append_time_ms().unwrap_or(header.base_timestamp_ms));
+        let ms = ms.and_then(|ms| u64::try_from(ms).ok());
         if let Some(replica) = self.replicas.get_mut(&partition) {
             replica.tracked.oldest = Some((log.log_start, ms));
         }

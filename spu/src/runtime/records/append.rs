@@ -136,6 +136,7 @@ impl Worker {
             self.pending.held.until_errand_ends(queued);
             return None;
         }
+        queued.job.batch.set_append_time(self.host.clock.wall_ms());
         let outcome = match queued.refused.take() {
             Some(refused) => Err(NotAppended::Refused(refused)),
             None => self.append(&queued),
@@ -244,6 +245,7 @@ impl Worker {
             base: appended.base_offset,
             end: appended.end_offset,
             duplicate: appended.duplicate,
+            append_time_ms: job.batch.header().append_time_ms().filter(|_| !appended.duplicate),
             stopwatch: Some(Stopwatch { asked_at: deadline.saturating_sub(job.timeout), appended_at: now }),
             reply,
         };
@@ -314,6 +316,7 @@ impl Worker {
                 meaning: meaning.into(),
                 copies,
                 duplicate: token.duplicate,
+                append_time_ms: token.append_time_ms,
             })
         };
         // Sending fails if the session has ended. The records are in the log anyway.

@@ -109,7 +109,14 @@ impl Worker {
         };
         match stored {
             Ok(Appended { base_offset: base, end_offset: end, .. }) => {
-                let token = AckToken { base, end, duplicate: false, stopwatch: None, reply: work.reply };
+                let token = AckToken {
+                    base,
+                    end,
+                    duplicate: false,
+                    append_time_ms: None,
+                    stopwatch: None,
+                    reply: work.reply,
+                };
                 self.await_offsets(work.led.partition, work.deadline, token);
             }
             Err(OffsetsError::Busy) if self.pending.offsets.may_hold(&work, arrived, self.now()) => {
@@ -225,7 +232,14 @@ impl Worker {
         drop(reply.send(groups));
         // The answer counts once everything that was read is committed.
         let end = log.log_end;
-        let token = AckToken { base: end, end, duplicate: false, stopwatch: None, reply: committed };
+        let token = AckToken {
+            base: end,
+            end,
+            duplicate: false,
+            append_time_ms: None,
+            stopwatch: None,
+            reply: committed,
+        };
         let reached = match self.replicas.get(&led.partition).map(|replica| &replica.role) {
             Some(Role::Leads(leader)) => leader.high_watermark() >= end,
             Some(Role::Idle | Role::Follows(_)) | None => false,

@@ -1,0 +1,138 @@
+//! Keeps the Kafka settings of a topic true (`docs/rfcs/0031-topic-settings.md`). Pure.
+//!
+//! Storage nodes check these settings and translate them. The controllers only store them, and remove those that another client
+//! overrides.
+
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::topic::{KafkaSettings, keeps_everything};
+use plimsoll_proto::v1::{self, ErrorDetail, Reason};
+
+use super::answer;
+use crate::cluster::{ClusterState, Topic};
+
+/// Most Kafka settings of one topic.
+const SETTINGS_MAX: usize = 64;
+/// Largest size of their names and values together. The two lists of throttled replicas can have 32 KiB each.
+const BYTES_MAX: usize = 72 << 10;
+
+/// Checks that a topic may get these settings.
+pub(super) fn check(state: &ClusterState, settings: &KafkaSettings) -> Result<(), ErrorDetail> {
+    if !settings.is_empty() {
+        state.feature_level().require(Feature::KafkaSettings).map_err(|refusal| *refusal)?;
+    }
+    let bytes: usize = settings.iter().map(|(name, value)| name.len() + value.len()).sum();
+    // Kafka's protocol has no room for a longer text.
+    let fits = settings.values().all(|value| i16::try_from(value.len()).is_ok());
+    if settings.len() > SETTINGS_MAX || bytes > BYTES_MAX || !fits {
+        let why = format!(
+            "a topic has at most {SETTINGS_MAX} Kafka settings with {BYTES_MAX} bytes in all, each below 32 KiB"
+        );
+        return Err(answer::invalid(why));
+    }
+    Ok(())
+}
+
+/// Checks that the topic still is as the sender of the request saw it.
+pub(super) fn expect(topic: &Topic, request: &v1::AlterTopicRequest) -> Result<(), ErrorDetail> {
+    let same_config = request.expected.is_none_or(|expected| expected == topic.config);
+    let same_settings = request.kafka_settings.as_ref().is_none_or(|it| it.expected == topic.kafka_settings);
+    if same_config && same_settings {
+        return Ok(());
+    }
+    let why = "the topic does not have the expected settings; read them again";
+    Err(ErrorDetail::not_written(Reason::ExpectationFailed, why))
+}
+
+/// The Kafka settings of a topic after a request that gives it the configuration `after`.
+pub(super) fn after(
+    topic: &Topic,
+    request: &v1::AlterTopicRequest,
+    after: &v1::TopicConfig,
+) -> KafkaSettings {
+    if let Some(change) = &request.kafka_settings {
+        return change.wanted.clone();
+    }
+    let before = &topic.config;
+    // A policy without `delete` suspends the limits of retention. They must not read as active afterwards.
+    let policy = keeps_everything(before) != keeps_everything(after);
+    let flush = request.flush.is_some() || request.flush_interval_ms.is_some();
+    // A segment may have been raised to the size of the largest batch.
+    let segment =
+        request.batch_bytes_max.is_some() && before.segment_bytes == u64::from(before.batch_bytes_max);
+    let (past, future) =
+        (request.timestamp_before_ms_max.is_some(), request.timestamp_after_ms_max.is_some());
+    let is_overridden = |name: &str| match name {
+        "cleanup.policy" => policy || before.needs_keys != after.needs_keys,
+        "retention.ms" => policy || request.retention_ms.is_some(),
+        "retention.bytes" => policy || request.retention_bytes.is_some(),
+        "plimsoll.retention.topic.bytes" => policy || request.retention_topic_bytes.is_some(),
+        "plimsoll.disk.full.policy" => request.fail_when_full.is_some(),
+        "min.insync.replicas" => request.min_in_sync.is_some(),
+        "max.message.bytes" => request.batch_bytes_max.is_some(),
+        "segment.bytes" => segment || request.segment_bytes.is_some(),
+        "segment.ms" => request.segment_ms.is_some(),
+        "flush.messages" | "flush.ms" => flush,
+        "message.timestamp.type" => request.log_append_time.is_some(),
+        "message.timestamp.before.max.ms" => past,
+        "message.timestamp.after.max.ms" => future,
+        "message.timestamp.difference.max.ms" => past || future,
+        _ => false,
+    };
+    let mut settings = topic.kafka_settings.clone();
+    settings.retain(|name, _| !is_overridden(name));
+    settings
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::topic::{KEPT_FOR_EVER_MS, altered, with_defaults};
+
+    use super::*;
+
+    const NAMES: [&str; 5] =
+        ["cleanup.policy", "delete.retention.ms", "flush.messages", "retention.bytes", "retention.ms"];
+
+    fn compacted() -> Topic {
+        let config =
+            v1::TopicConfig { min_retention_ms: KEPT_FOR_EVER_MS, needs_keys: true, ..Default::default() };
+        Topic {
+            name: "t".to_owned(),
+            config: with_defaults(config, 3).unwrap(),
+            kafka_settings: NAMES.map(|name| (name.to_owned(), "1".to_owned())).into(),
+            partitions: Vec::new(),
+            was_not_synced: true,
+        }
+    }
+
+    #[test]
+    fn another_client_removes_the_settings_that_it_overrides() {
+        type Request = v1::AlterTopicRequest;
+        let policy = &["cleanup.policy", "retention.bytes", "retention.ms"][..];
+        for (request, removed) in [
+            (Request { min_in_sync: Some(1), ..Default::default() }, &[][..]),
+            (Request { flush: Some(v1::FlushPolicy::Os.into()), ..Default::default() }, &["flush.messages"]),
+            (Request { retention_ms: Some(0), ..Default::default() }, &["retention.ms"]),
+            (Request { retention_ms: Some(5000), ..Default::default() }, policy),
+            (Request { min_retention_ms: Some(0), ..Default::default() }, policy),
+            (Request { needs_keys: Some(false), ..Default::default() }, &["cleanup.policy"]),
+        ] {
+            let topic = compacted();
+            let left = after(&topic, &request, &altered(&topic.config, &request).unwrap());
+            let gone: Vec<&str> = NAMES.into_iter().filter(|name| !left.contains_key(*name)).collect();
+            assert_eq!(gone, removed, "{request:?}");
+        }
+    }
+
+    #[test]
+    fn a_change_that_was_made_from_older_settings_is_refused() {
+        let topic = compacted();
+        let request = |expected, settings| v1::AlterTopicRequest {
+            expected: Some(expected),
+            kafka_settings: Some(v1::KafkaSettingsChange { expected: settings, ..Default::default() }),
+            ..Default::default()
+        };
+        assert_eq!(expect(&topic, &request(topic.config, topic.kafka_settings.clone())), Ok(()));
+        assert!(expect(&topic, &request(topic.config, KafkaSettings::new())).is_err());
+        assert!(expect(&topic, &request(v1::TopicConfig::default(), topic.kafka_settings.clone())).is_err());
+    }
+}

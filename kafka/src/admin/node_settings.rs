@@ -1,0 +1,127 @@
+//! Settings of this node under their Kafka names. Only the throttles of replication can change while it runs.
+
+use kafka_protocol::ResponseError as Code;
+use plimsoll_proto::copies::{default_replicas, members};
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::topic::{BATCH_BYTES_DEFAULT, default_min_in_sync};
+use plimsoll_spu::runtime::Side;
+
+use super::Refused;
+use super::configs::{Change, Edit};
+use super::settings::catalog::{Kind, Values, shown};
+use super::settings::{Setting, Source};
+use crate::broker::Broker;
+
+const THROTTLES: [(&str, Side); 2] = [
+    ("follower.replication.throttled.rate", Side::Follower),
+    ("leader.replication.throttled.rate", Side::Leader),
+];
+
+/// True for the name of this node, false for the empty name, which stands for the defaults of all nodes.
+fn is_me(broker: &Broker, name: &str) -> Result<bool, Refused> {
+    if name.is_empty() || name == broker.me().to_string() {
+        return Ok(!name.is_empty());
+    }
+    Err(Refused::new(Code::InvalidRequest, format!("this is node {}, not {}", broker.me(), shown(name))))
+}
+
+/// The settings that Kafka's tools look at. Nodes have no defaults in common.
+pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Setting>, Refused> {
+    if !is_me(broker, name)? {
+        return Ok(Vec::new());
+    }
+    let image = broker.image();
+    let me = image.spus.get(&broker.me()).cloned().unwrap_or_default();
+    let protocol = if broker.host.network.tls().is_some() { "SSL" } else { "PLAINTEXT" };
+    let replicas = default_replicas(members(image.spus.values()));
+    let directories: Vec<&str> = me.volumes.iter().map(|volume| volume.path.as_str()).collect();
+    let fixed = [
+        ("advertised.listeners", format!("{protocol}://{}", me.kafka_address), Kind::Text),
+        ("auto.create.topics.enable", broker.auto_create_topics.to_string(), Kind::Boolean),
+        ("broker.id", broker.me().to_string(), Kind::Int),
+        ("broker.rack", me.rack.clone(), Kind::Text),
+        ("compression.type", "producer".to_owned(), Kind::Text),
+        ("default.replication.factor", replicas.to_string(), Kind::Int),
+        ("delete.topic.enable", "true".to_owned(), Kind::Boolean),
+        ("log.cleanup.policy", "delete".to_owned(), Kind::List),
+        ("log.dirs", directories.join(","), Kind::List),
+        ("log.message.timestamp.type", "CreateTime".to_owned(), Kind::Text),
+        ("log.retention.bytes", "-1".to_owned(), Kind::Long),
+        ("log.retention.ms", "-1".to_owned(), Kind::Long),
+        ("message.max.bytes", BATCH_BYTES_DEFAULT.to_string(), Kind::Int),
+        ("min.insync.replicas", default_min_in_sync(replicas).to_string(), Kind::Int),
+        ("node.id", broker.me().to_string(), Kind::Int),
+        ("num.partitions", broker.default_partitions.to_string(), Kind::Int),
+        ("unclean.leader.election.enable", "false".to_owned(), Kind::Boolean),
+    ];
+    let fixed = fixed.map(|(name, value, kind)| Setting { name, value, source: Source::StartOfNode, kind });
+    let throttles = THROTTLES.into_iter().filter_map(|(name, side)| {
+        let value = broker.node.replication_throttle(side).rate()?.to_string();
+        Some(Setting { name, value, source: Source::RunningNode, kind: Kind::Long })
+    });
+    Ok(fixed.into_iter().chain(throttles).collect())
+}
+
+/// Sets or removes throttles. Removing another setting succeeds, because no client can have set it.
+pub(super) fn alter(broker: &Broker, change: &Change, only_check: bool) -> Result<(), Refused> {
+    let is_me = is_me(broker, &change.name)?;
+    let mut rates = Vec::new();
+    if is_me && change.replaces_all {
+        rates.extend(THROTTLES.map(|(_, side)| (side, None)));
+    }
+    for (name, edit) in &change.edits {
+        let side =
+            THROTTLES.iter().find(|(known, _)| is_me && *known == name.as_str()).map(|(_, side)| *side);
+        match (side, edit) {
+            (None, Edit::Remove) => {}
+            (Some(side), Edit::Remove) => rates.push((side, None)),
+            (Some(side), Edit::Set(value)) => {
+                rates.push((side, Values::Long(0).check(name, value)?.parse().ok()))
+            }
+            (_, Edit::Set(_) | Edit::List { .. }) => {
+                let why = format!(
+                    "{} can't be changed: a running node takes only its own replication throttles; give settings to each topic, \
+                     or change the node's configuration and restart it",
+                    shown(name)
+                );
+                return Err(Refused::new(Code::InvalidRequest, why));
+            }
+        }
+    }
+    if rates.iter().any(|(_, rate)| rate.is_some()) {
+        // Without the stored lists of throttled replicas, a rate would have no effect.
+        broker.image().feature_level.require(Feature::KafkaSettings).map_err(|detail| *detail)?;
+    }
+    for (side, rate) in rates.into_iter().filter(|_| !only_check) {
+        broker.node.replication_throttle(side).set_rate(rate);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::feature::FeatureLevel;
+
+    use super::*;
+    use crate::testing::TestBroker;
+    use crate::wire::text::text;
+
+    #[tokio::test]
+    async fn a_throttle_is_set_only_if_it_will_act_and_the_whole_change_is_good() {
+        let test = TestBroker::start().await;
+        let (name, side) = THROTTLES[0];
+        let set = |names: &[&str], only_check| {
+            let edits = names.iter().map(|name| (text(*name), Edit::Set(text("9")))).collect();
+            let change = Change { name: text("1"), replaces_all: false, edits };
+            let code = alter(&test.broker, &change, only_check).err().map(|refused| refused.code);
+            (code, test.broker.node.replication_throttle(side).rate())
+        };
+        assert_eq!(set(&[name], false), (Some(Code::PolicyViolation.code()), None));
+        let mut image = (*test.broker.image()).clone();
+        (image.feature_level, image.version.0) = (FeatureLevel::NEWEST, image.version.0 + 1);
+        test.broker.node.apply_metadata(image.into());
+        assert_eq!(set(&[name, "log.retention.ms"], false), (Some(Code::InvalidRequest.code()), None));
+        assert_eq!(set(&[name], true), (None, None));
+        assert_eq!(set(&[name], false), (None, Some(9)));
+    }
+}

@@ -1,0 +1,214 @@
+use plimsoll_proto::feature::RAISE_COMMAND;
+
+use super::*;
+
+const NEWEST: FeatureLevel = FeatureLevel::NEWEST;
+
+fn created_at(level: FeatureLevel, given: &[(&str, &str)]) -> Result<TopicInfo, Refused> {
+    let mut settings = Settings::default();
+    given.iter().try_for_each(|(name, value)| settings.set(name, value))?;
+    settings.new_topic(1, 3, level)
+}
+
+fn created(given: &[(&str, &str)]) -> TopicInfo {
+    created_at(NEWEST, given).expect("good settings")
+}
+
+fn config(given: &[(&str, &str)]) -> TopicConfig {
+    created(given).config.expect("complete")
+}
+
+/// The topic after a change, as the controllers apply it. A setting without a value is removed.
+fn changed(topic: &TopicInfo, edits: &[(&str, Option<&str>)]) -> TopicInfo {
+    let mut settings = Settings::of(topic);
+    for (name, value) in edits {
+        match value {
+            Some(value) => settings.set(name, value).expect(name),
+            None => settings.remove(name),
+        }
+    }
+    let request = settings.change(topic, NEWEST).expect("a good change");
+    let config = topic::altered(&topic.config.expect("complete"), &request).expect("it was checked");
+    let kafka_settings = request.kafka_settings.expect("the level has them").wanted;
+    TopicInfo { config: Some(config), kafka_settings, ..topic.clone() }
+}
+
+/// A topic that the CLI or the SDK made.
+fn native(config: TopicConfig) -> TopicInfo {
+    TopicInfo { config: topic::with_defaults(config, 3).ok(), ..TopicInfo::default() }
+}
+
+fn own(topic: &TopicInfo) -> Vec<String> {
+    let own = describe(topic).into_iter().filter(|setting| setting.source == Source::Topic);
+    own.map(|setting| format!("{}={}", setting.name, setting.value)).collect()
+}
+
+#[test]
+fn every_default_can_be_set_and_changes_nothing() {
+    let plain = created(&[]);
+    assert_eq!(own(&plain), [""; 0]);
+    for Setting { name, value, .. } in describe(&plain) {
+        let topic = created(&[(name, &value)]);
+        assert_eq!(own(&topic), [format!("{name}={value}")]);
+        let config = topic.config.map(|config| TopicConfig { segment_bytes: 0, segment_ms: 0, ..config });
+        assert_eq!(config, plain.config, "{name}");
+    }
+}
+
+#[test]
+fn a_setting_reads_back_as_it_was_set_until_it_is_removed() {
+    let plain = created(&[]);
+    for (name, value) in [
+        ("cleanup.policy", ""),
+        ("cleanup.policy", "compact"),
+        ("cleanup.policy", "delete,compact"),
+        ("compression.type", "lz4"),
+        ("delete.retention.ms", "1000"),
+        ("flush.messages", "500"),
+        ("flush.ms", "0"),
+        ("flush.ms", "7200000"),
+        ("follower.replication.throttled.replicas", "0:1,1:2"),
+        ("max.message.bytes", "100"),
+        ("max.message.bytes", "2147483647"),
+        ("message.format.version", "3.0-IV1"),
+        ("message.timestamp.after.max.ms", "0"),
+        ("message.timestamp.difference.max.ms", "1000"),
+        ("message.timestamp.type", "LogAppendTime"),
+        ("min.cleanable.dirty.ratio", "0.01"),
+        ("min.insync.replicas", "1"),
+        ("plimsoll.disk.full.policy", "fail"),
+        ("plimsoll.retention.topic.bytes", "200000000000"),
+        ("retention.bytes", "0"),
+        ("retention.ms", "9223372036854775807"),
+        ("segment.bytes", "100000"),
+    ] {
+        let topic = created(&[(name, value)]);
+        assert_eq!(own(&topic), [format!("{name}={value}")]);
+        assert_eq!(changed(&plain, &[(name, Some(value))]), topic, "{name}");
+        assert_eq!(changed(&topic, &[(name, None)]), plain, "{name}");
+    }
+    assert_eq!(
+        own(&created(&[("retention.ms", " 1000 "), ("preallocate", "TRUE")])),
+        ["preallocate=true", "retention.ms=1000"]
+    );
+}
+
+#[test]
+fn wrong_values_are_refused() {
+    for given in [
+        &[("cleanup.policy", "compact,shrink")][..],
+        &[("compression.gzip.level", "0")],
+        &[("compression.type", "brotli")],
+        &[("flush.messages", "0")],
+        &[("leader.replication.throttled.replicas", "0:1,*")],
+        &[("leader.replication.throttled.replicas", &"0:1,".repeat(9000))],
+        &[("max.message.bytes", "2147483648")],
+        &[("min.cleanable.dirty.ratio", "NaN")],
+        &[("min.compaction.lag.ms", "2"), ("max.compaction.lag.ms", "1")],
+        &[("min.insync.replicas", "4")],
+        &[("no.such.setting", "1")],
+        &[("remote.storage.enable", "true")],
+        &[("retention.ms", "-5")],
+        &[("segment.bytes", "1000")],
+    ] {
+        let refused = created_at(NEWEST, given).expect_err(given[0].0);
+        assert_eq!(refused.code, Code::InvalidConfig.code());
+        assert!(refused.message.contains(given[0].0) && refused.message.len() < 300, "{refused:?}");
+    }
+}
+
+#[test]
+fn a_setting_for_durability_is_never_ignored() {
+    use FlushPolicy::{Ack, Interval, Os};
+    for (before, edits, after) in [
+        ((Os, 0), &[("flush.messages", Some("500"))][..], (Ack, 0)),
+        ((Os, 0), &[("flush.ms", Some("0"))], (Ack, 0)),
+        ((Os, 0), &[("flush.ms", Some("7200000"))], (Interval, 3_600_000)),
+        ((Os, 0), &[("flush.messages", Some("1")), ("flush.ms", Some("500"))], (Ack, 0)),
+        ((Ack, 0), &[("flush.ms", None)], (Ack, 0)),
+        ((Ack, 0), &[("flush.messages", None), ("flush.ms", Some("9"))], (Interval, 9)),
+        ((Interval, 7), &[("flush.messages", None)], (Interval, 7)),
+        ((Interval, 7), &[("flush.ms", Some("9223372036854775807"))], (Os, 0)),
+    ] {
+        let topic =
+            native(TopicConfig { flush: before.0.into(), flush_interval_ms: before.1, ..Default::default() });
+        let config = changed(&topic, edits).config.expect("complete");
+        assert_eq!((config.flush(), config.flush_interval_ms), after, "{before:?} {edits:?}");
+    }
+    let both = created(&[("flush.messages", "1"), ("flush.ms", "500")]);
+    assert_eq!(changed(&both, &[("flush.messages", None)]), created(&[("flush.ms", "500")]));
+}
+
+#[test]
+fn values_beyond_the_limits_of_a_topic_get_the_nearest_effect() {
+    assert_eq!(config(&[("retention.ms", "9223372036854775807")]).retention_ms, 0);
+    assert_eq!(config(&[("retention.ms", "0")]).retention_ms, 1);
+    let large = config(&[("max.message.bytes", "20971520"), ("segment.bytes", "1048576")]);
+    assert_eq!((large.batch_bytes_max, large.segment_bytes), (16 << 20, 16 << 20));
+    let skew =
+        config(&[("message.timestamp.difference.max.ms", "5"), ("message.timestamp.after.max.ms", "7")]);
+    assert_eq!((skew.timestamp_before_ms_max, skew.timestamp_after_ms_max), (5, 7));
+}
+
+#[test]
+fn a_compacted_topic_loses_nothing_until_its_policy_has_delete() {
+    let topic = created(&[("cleanup.policy", "compact"), ("retention.ms", "1000"), ("retention.bytes", "9")]);
+    let topic =
+        changed(&topic, &[("retention.ms", Some("2000")), ("plimsoll.retention.topic.bytes", Some("9"))]);
+    assert!(topic.config.as_ref().is_some_and(is_compacted));
+    assert!(own(&topic).contains(&"retention.ms=2000".to_owned()));
+    let both = changed(&topic, &[("cleanup.policy", Some("compact,delete"))]).config.expect("complete");
+    assert_eq!((both.needs_keys, both.min_retention_ms, both.retention_ms), (true, 0, 2000));
+}
+
+#[test]
+fn what_other_clients_configured_is_reported_and_stays() {
+    let on_pressure = OnPressure::Trim.into();
+    let topic = native(TopicConfig {
+        on_pressure,
+        min_retention_ms: 5,
+        retention_ms: 9,
+        min_in_sync: 3,
+        ..Default::default()
+    });
+    assert_eq!(own(&topic), ["min.insync.replicas=3", "retention.ms=9"]);
+    assert_eq!(changed(&topic, &[("cleanup.policy", Some("delete"))]).config, topic.config);
+    let limited =
+        TopicConfig { needs_keys: true, min_retention_ms: u64::MAX, retention_ms: 9, ..Default::default() };
+    assert_eq!(own(&native(limited)), ["cleanup.policy=compact,delete", "retention.ms=9"]);
+}
+
+#[test]
+fn lists_grow_and_shrink() {
+    let mut settings = Settings::default();
+    for (values, adds, expected) in [
+        ("compact", true, "delete,compact"),
+        ("delete", true, "delete,compact"),
+        ("compact, delete", false, ""),
+    ] {
+        settings.edit_list("cleanup.policy", values, adds).expect("a list");
+        assert_eq!(settings.get("cleanup.policy"), Some(expected));
+    }
+    assert!(settings.edit_list("retention.ms", "1", true).is_err());
+}
+
+#[test]
+fn below_their_level_settings_are_not_stored_and_read_back_as_they_act() {
+    let level = FeatureLevel::from_wire(2);
+    let given =
+        [("flush.messages", "5"), ("delete.retention.ms", "5"), ("message.timestamp.after.max.ms", "5")];
+    let topic = created_at(level, &given).expect("as in earlier versions");
+    assert_eq!((own(&topic), topic.kafka_settings.len()), (vec!["flush.messages=1".to_owned()], 0));
+    assert_eq!(Settings::default().change(&topic, level).expect("a good change").kafka_settings, None);
+    for (level, setting) in [
+        (level, ("message.timestamp.type", "LogAppendTime")),
+        (FeatureLevel::FIRST, ("plimsoll.retention.topic.bytes", "1000")),
+    ] {
+        let mut settings = Settings::default();
+        settings.set(setting.0, setting.1).expect("valid");
+        let refusals = [settings.change(&topic, level).map(drop), created_at(level, &[setting]).map(drop)];
+        for refused in refusals.map(|refused| refused.expect_err(setting.0)) {
+            assert!(refused.code == Code::PolicyViolation.code() && refused.message.contains(RAISE_COMMAND));
+        }
+    }
+}

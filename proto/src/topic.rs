@@ -1,0 +1,153 @@
+//! The configuration of a topic: its defaults, its limits, and how a request changes it.
+//!
+//! The controllers enforce these rules. Others use them to check a request without sending it.
+
+use std::collections::BTreeMap;
+
+use crate::copies;
+use crate::v1::{self, FlushPolicy, OnPressure};
+
+/// Settings of a topic by their Kafka names, with the values that Kafka clients gave.
+pub type KafkaSettings = BTreeMap<String, String>;
+
+/// `min_retention_ms` of a topic that never deletes records because its disk is short of space.
+pub const KEPT_FOR_EVER_MS: u64 = u64::MAX;
+/// Most partitions of one topic.
+pub const PARTITIONS_MAX: u32 = 4096;
+/// Most replicas of one partition.
+pub const REPLICAS_MAX: u32 = 16;
+/// Sizes that a segment can have.
+pub const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 64 * 1024..=2 * 1024 * 1024 * 1024 - 1;
+/// Limits that a topic can have for its batches.
+pub const BATCH_BYTES: std::ops::RangeInclusive<u32> = 1024..=16 * 1024 * 1024;
+/// Limit for batches if the topic gives none.
+pub const BATCH_BYTES_DEFAULT: u32 = 1024 * 1024;
+/// Pauses that a topic can have between two syncs.
+pub const FLUSH_INTERVAL_MS: std::ops::RangeInclusive<u64> = 1..=3_600_000;
+const FLUSH_INTERVAL_MS_DEFAULT: u64 = 1000;
+
+/// A topic's configuration breaks a rule. The caller must correct it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum ConfigError {
+    /// The number of partitions is 0 or too large.
+    #[error("partitions must be 1 to {PARTITIONS_MAX}")]
+    Partitions,
+    /// The number of replicas is 0 or too large.
+    #[error("replicas must be 1 to {REPLICAS_MAX}")]
+    Replicas,
+    /// `min_in_sync` is 0 or larger than the number of replicas.
+    #[error("min_in_sync must be at least 1 and at most the number of replicas")]
+    MinInSync,
+    /// `segment_bytes` is out of range.
+    #[error("segment_bytes must be 0 (the node's default) or 64KiB to 2GiB")]
+    SegmentBytes,
+    /// `batch_bytes_max` is out of range.
+    #[error("batch_bytes_max must be 0 (1MiB) or 1KiB to 16MiB")]
+    BatchBytes,
+    /// `flush_interval_ms` is out of range.
+    #[error("flush_interval_ms must be 1 to 3600000 with flush = interval, and 0 otherwise")]
+    FlushInterval,
+    /// The largest batch does not fit into a segment.
+    #[error("batch_bytes_max must not exceed segment_bytes")]
+    BatchExceedsSegment,
+    /// This build does not know the value of `flush` or `on_pressure`.
+    #[error("this controller does not know the value of flush or on_pressure")]
+    UnknownPolicy,
+}
+
+/// `min_in_sync` of a topic that gives none.
+pub fn default_min_in_sync(replicas: u32) -> u32 {
+    replicas.saturating_sub(1).max(1)
+}
+
+/// Fills in the defaults: 1 partition; one replica for each of `spus` nodes, at most 3; `min_in_sync` one
+/// less than the replicas, at least 1; flushed by the operating system; writes refused under pressure;
+/// batches up to 1 MiB.
+///
+/// # Errors
+/// [`ConfigError`] names the rule that is broken.
+pub fn with_defaults(config: v1::TopicConfig, spus: u32) -> Result<v1::TopicConfig, ConfigError> {
+    FlushPolicy::try_from(config.flush).map_err(|_| ConfigError::UnknownPolicy)?;
+    OnPressure::try_from(config.on_pressure).map_err(|_| ConfigError::UnknownPolicy)?;
+    let mut full = config;
+    let or = |value: u32, default: u32| if value == 0 { default } else { value };
+    full.partitions = or(config.partitions, 1);
+    full.replicas = or(config.replicas, copies::default_replicas(spus));
+    full.min_in_sync = or(config.min_in_sync, default_min_in_sync(full.replicas));
+    full.batch_bytes_max = or(config.batch_bytes_max, BATCH_BYTES_DEFAULT);
+    if config.flush() == FlushPolicy::Unspecified {
+        full.set_flush(FlushPolicy::Os);
+    }
+    if config.on_pressure() == OnPressure::Unspecified {
+        full.set_on_pressure(OnPressure::Refuse);
+    }
+    if full.flush() == FlushPolicy::Interval && full.flush_interval_ms == 0 {
+        full.flush_interval_ms = FLUSH_INTERVAL_MS_DEFAULT;
+    }
+    check(&full)?;
+    Ok(full)
+}
+
+/// Checks a configuration whose defaults are filled in.
+///
+/// # Errors
+/// [`ConfigError`] names the rule that is broken.
+pub fn check(config: &v1::TopicConfig) -> Result<(), ConfigError> {
+    let rule = |holds: bool, error: ConfigError| if holds { Ok(()) } else { Err(error) };
+    rule((1..=PARTITIONS_MAX).contains(&config.partitions), ConfigError::Partitions)?;
+    rule((1..=REPLICAS_MAX).contains(&config.replicas), ConfigError::Replicas)?;
+    rule((1..=config.replicas).contains(&config.min_in_sync), ConfigError::MinInSync)?;
+    let segment = config.segment_bytes;
+    rule(segment == 0 || SEGMENT_BYTES.contains(&segment), ConfigError::SegmentBytes)?;
+    rule(BATCH_BYTES.contains(&config.batch_bytes_max), ConfigError::BatchBytes)?;
+    rule(segment == 0 || u64::from(config.batch_bytes_max) <= segment, ConfigError::BatchExceedsSegment)?;
+    let interval = match config.flush() {
+        FlushPolicy::Interval => FLUSH_INTERVAL_MS.contains(&config.flush_interval_ms),
+        FlushPolicy::Os | FlushPolicy::Ack => config.flush_interval_ms == 0,
+        FlushPolicy::Unspecified => return Err(ConfigError::UnknownPolicy),
+    };
+    rule(interval, ConfigError::FlushInterval)?;
+    rule(config.on_pressure() != OnPressure::Unspecified, ConfigError::UnknownPolicy)
+}
+
+/// Applies a request to a configuration. Settings that the request leaves out stay as they are.
+///
+/// # Errors
+/// [`ConfigError`] names the rule that the new configuration would break.
+pub fn altered(
+    config: &v1::TopicConfig,
+    request: &v1::AlterTopicRequest,
+) -> Result<v1::TopicConfig, ConfigError> {
+    with_defaults(with_request(config, request), config.replicas)
+}
+
+/// As [`altered`], but neither fills in defaults nor checks the result.
+pub fn with_request(config: &v1::TopicConfig, request: &v1::AlterTopicRequest) -> v1::TopicConfig {
+    let mut next = *config;
+    if request.flush.is_some() && request.flush() != FlushPolicy::Interval {
+        next.flush_interval_ms = 0;
+    }
+    next.flush = request.flush.unwrap_or(next.flush);
+    next.on_pressure = request.on_pressure.unwrap_or(next.on_pressure);
+    next.min_in_sync = request.min_in_sync.unwrap_or(next.min_in_sync);
+    next.retention_ms = request.retention_ms.unwrap_or(next.retention_ms);
+    next.retention_bytes = request.retention_bytes.unwrap_or(next.retention_bytes);
+    next.retention_topic_bytes = request.retention_topic_bytes.unwrap_or(next.retention_topic_bytes);
+    next.segment_bytes = request.segment_bytes.unwrap_or(next.segment_bytes);
+    next.flush_interval_ms = request.flush_interval_ms.unwrap_or(next.flush_interval_ms);
+    next.min_retention_ms = request.min_retention_ms.unwrap_or(next.min_retention_ms);
+    next.batch_bytes_max = request.batch_bytes_max.unwrap_or(next.batch_bytes_max);
+    next.segment_ms = request.segment_ms.unwrap_or(next.segment_ms);
+    next.fail_when_full = request.fail_when_full.unwrap_or(next.fail_when_full);
+    next.needs_keys = request.needs_keys.unwrap_or(next.needs_keys);
+    next.log_append_time = request.log_append_time.unwrap_or(next.log_append_time);
+    next.timestamp_before_ms_max = request.timestamp_before_ms_max.unwrap_or(next.timestamp_before_ms_max);
+    next.timestamp_after_ms_max = request.timestamp_after_ms_max.unwrap_or(next.timestamp_after_ms_max);
+    next
+}
+
+/// True if neither retention nor a full disk deletes records. Kafka clients see this as a `cleanup.policy` without `delete`.
+pub fn keeps_everything(config: &v1::TopicConfig) -> bool {
+    let limits = [config.retention_ms, config.retention_bytes, config.retention_topic_bytes];
+    config.min_retention_ms == KEPT_FOR_EVER_MS && limits == [0; 3]
+}
