@@ -21,6 +21,7 @@ from libraries import connect
 from oracle.comparison import run_apache_kafka, run_oracle
 from secured import run_secured
 from suites import SUITES, run_suite
+from tools import run_tools
 
 CLIENTS = ("kcat", "confluent-kafka", "kafka-python", "confluent-kafka-rust")
 # The Rust client takes minutes to build.
@@ -28,6 +29,7 @@ QUICK_CLIENTS = CLIENTS[:3]
 
 # The comparison with the recorded answers of Apache Kafka, and the check of these answers, which needs Java.
 ORACLE, APACHE_KAFKA = "oracle", "apache-kafka"
+KAFKA_TOOLS = "kafka-tools"
 
 Case = Callable[[Given], None]
 
@@ -101,6 +103,8 @@ def run_suites(binary: Path, builds: Path, folder: Path, names: list[str]) -> Co
                 outcomes += run_oracle(binary, folder / name)
             elif name == APACHE_KAFKA:
                 outcomes += run_apache_kafka(binary, builds, folder / name)
+            elif name == KAFKA_TOOLS:
+                outcomes += run_tools(binary, builds, folder / name)
             else:
                 outcomes += run_suite(name, binary, builds, folder / name)
         except Missing as why:
@@ -109,7 +113,7 @@ def run_suites(binary: Path, builds: Path, folder: Path, names: list[str]) -> Co
 
 
 def read_arguments() -> argparse.Namespace:
-    names = (*CLIENTS, APACHE_KAFKA, ORACLE, *SUITES)
+    names = (*CLIENTS, APACHE_KAFKA, ORACLE, KAFKA_TOOLS, *SUITES)
     parser = argparse.ArgumentParser(description="Runs outside clients against clusters of real processes.")
     parser.add_argument("binary", type=Path, help="the program plimsoll")
     parser.add_argument("builds", type=Path, help="folder for what must be built, which later runs use again")

@@ -14,20 +14,21 @@ from cluster import free_ports
 VERSION = "4.4.0"
 START_MAX_S = 180
 CLUSTER_ID = "cGxpbXNvbGwtb3JhY2xlIQ"
-JARS = (("org.apache.kafka", "kafka_2.13", VERSION), ("org.slf4j", "slf4j-simple", "1.7.36"))
+LOGGER = ("org.slf4j", "slf4j-simple", "1.7.36")
 # A short run is over before the optimising compiler pays off.
 JAVA = ("java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 
 
-def class_path(builds: Path) -> str:
-    """Fetches the jars once."""
-    folder = builds / f"apache-kafka-{VERSION}"
+def class_path(builds: Path, program: str = "kafka_2.13") -> str:
+    """Fetches the jars of a part of Apache Kafka once."""
+    folder = builds / f"{program}-{VERSION}"
     if not (shutil.which("java") and shutil.which("mvn")):
         raise Missing("Apache Kafka needs Java 17 and Maven (packages default-jre-headless and maven)")
     if not (folder / "ready").exists():
         folder.mkdir(parents=True, exist_ok=True)
         names = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>"
-        jars = "".join(f"<dependency>{names.format(*jar)}</dependency>" for jar in JARS)
+        wanted = (("org.apache.kafka", program, VERSION), LOGGER)
+        jars = "".join(f"<dependency>{names.format(*jar)}</dependency>" for jar in wanted)
         project = f"<modelVersion>4.0.0</modelVersion>{names.format('plimsoll', 'oracle', 0)}"
         (folder / "pom.xml").write_text(f"<project>{project}<dependencies>{jars}</dependencies></project>")
         fetch = ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=lib"]

@@ -1,0 +1,167 @@
+"""Runs the command-line tools of Apache Kafka against a cluster of real processes."""
+
+import json
+import re
+import subprocess
+import time
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+
+from cluster import Cluster
+from oracle.apache import JAVA, class_path
+from oracle.session import until
+
+TOOL_MAX_S = 180
+CLASSES = {
+    "cluster": "org.apache.kafka.tools.ClusterTool",
+    "configs": "org.apache.kafka.tools.ConfigCommand",
+    "features": "org.apache.kafka.tools.FeatureCommand",
+    "get-offsets": "org.apache.kafka.tools.GetOffsetShell",
+    "leader-election": "org.apache.kafka.tools.LeaderElectionCommand",
+    "log-dirs": "org.apache.kafka.tools.LogDirsCommand",
+    "metadata-quorum": "org.apache.kafka.tools.MetadataQuorumCommand",
+    "reassign-partitions": "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",
+    "topics": "org.apache.kafka.tools.TopicCommand",
+}
+
+
+@dataclass(frozen=True)
+class Tools:
+    cluster: Cluster
+    jars: str
+
+    def run(self, line: str, *expected: str, fails: bool = False) -> str:
+        """Runs `kafka-LINE`, and checks that its output matches each pattern."""
+        tool, *words = line.split()
+        server = ["--bootstrap-server", self.cluster.kafka[0]]
+        # Only this tool wants its verb first.
+        words = [*words, *server] if tool == "cluster" else [*server, *words]
+        command = [
+            *JAVA,
+            "-Dorg.slf4j.simpleLogger.defaultLogLevel=error",
+            "-cp",
+            self.jars,
+            CLASSES[tool],
+            *words,
+        ]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=TOOL_MAX_S, check=False)
+        said = done.stdout + done.stderr
+        assert bool(done.returncode) == fails, f"kafka-{line} ended with {done.returncode}: {said}"
+        for pattern in expected:
+            assert re.search(pattern, said, re.MULTILINE), f"kafka-{line} does not say {pattern}: {said}"
+        return said
+
+    def replicas(self, topic: str) -> list[list[int]]:
+        described = json.loads(self.cluster.plimsoll("topic", "describe", topic, "-o", "json"))
+        return [partition["replicas"] for partition in described["topic"]["partitions"]]
+
+
+def topics(tools: Tools) -> None:
+    tools.run("topics --create --topic __placed --replica-assignment 3:1,2:3 --config compression.type=lz4")
+    tools.run("topics --alter --topic __placed --partitions 3 --replica-assignment 3:1,2:3,1:2")
+    assert tools.replicas("__placed") == [[3, 1], [2, 3], [1, 2]]
+    said = tools.run("topics --describe --topic __placed", "Configs: compression.type=lz4$")
+    [topic_id] = re.findall(r"TopicId: (\S+)", said)
+    tools.run(
+        f"topics --describe --topic-id={topic_id}", r"Topic: __placed\tPartition: 2\tLeader: 1\tReplicas: 1,2"
+    )
+    tools.run("topics --create --topic wrong --replica-assignment 1:9", "there is no node 9", fails=True)
+    tools.run("topics --delete --topic __placed")
+    assert "__" not in tools.run("topics --list")
+
+
+def topic_settings(tools: Tools) -> None:
+    tools.cluster.plimsoll("topic", "create", "settings", "--timestamps", "append")
+    topic = "configs --entity-type topics --entity-name settings"
+    tools.run(f"{topic} --alter --add-config flush.messages=5,retention.ms=0,delete.retention.ms=7")
+    tools.run(f"{topic} --describe", " flush.messages=5 ", " retention.ms=0 ", "type=LogAppendTime ")
+    assert "flush ack" in tools.cluster.plimsoll("topic", "describe", "settings")
+    # What Plimsoll's own command changes must not read back as it was set before.
+    tools.cluster.plimsoll(
+        "topic", "alter", "settings", "--flush", "os", "--retention", "1s", "--timestamps", "create"
+    )
+    tools.run(f"{topic} --alter --delete-config delete.retention.ms")
+    assert re.findall(r"^  (\S+)", tools.run(f"{topic} --describe"), re.MULTILINE) == ["retention.ms=1000"]
+
+
+def node_settings(tools: Tools) -> None:
+    nodes = "configs --entity-type brokers"
+    tools.run(f"{nodes} --describe --all --entity-name 2", " broker.rack=RACK2 ")
+    tools.run(f"{nodes} --describe --entity-default", "Default configs")
+    tools.run(f"{nodes} --alter --entity-name 3 --add-config leader.replication.throttled.rate=9")
+    tools.run(f"{nodes} --describe", r"broker 3 are:\n  leader.replication.throttled.rate=9 ")
+    tools.run(f"{nodes} --alter --entity-name 3 --delete-config leader.replication.throttled.rate")
+    tools.run(
+        f"{nodes} --alter --entity-default --add-config log.retention.ms=9",
+        "give settings to each topic",
+        fails=True,
+    )
+
+
+def reassignment(tools: Tools) -> None:
+    """One answer to a follower has at most 4 MiB, so a throttle of 1 kB/s holds this move for an hour."""
+    tools.run("topics --create --topic moved --replica-assignment 1")
+    tools.cluster.plimsoll("produce", "moved", "--compression", "none", stdin=("x" * 100_000 + "\n") * 100)
+    plan = tools.cluster.folder / "plan.json"
+    plan.write_text(
+        json.dumps({"version": 1, "partitions": [{"topic": "moved", "partition": 0, "replicas": [2, 3]}]})
+    )
+    move = f"reassign-partitions --reassignment-json-file {plan}"
+    tools.run(f"{move} --execute --throttle 1000", "Successfully started")
+    tools.run("reassign-partitions --list", "moved-0: replicas: 1,2,3. adding: 2,3. removing: 1.")
+    tools.run(f"{move} --verify", "moved-0 is still in progress")
+    tools.run(f"{move} --execute --additional --throttle 100000000")
+    until("the end of the move", lambda: tools.replicas("moved") == [[2, 3]])
+    tools.run(f"{move} --verify", "moved-0 is completed", "Clearing broker-level throttles")
+    assert "throttled" not in tools.run("configs --entity-type brokers --describe")
+    assert "throttled" not in tools.run("topics --describe --topic moved")
+    tools.run("leader-election --election-type preferred --all-topic-partitions")
+
+
+def offsets_and_logs(tools: Tools) -> None:
+    tools.cluster.plimsoll("topic", "create", "read")
+    tools.cluster.plimsoll("produce", "read", stdin="a\nb\nc\n")
+    for when, offset in [("latest", "3"), ("earliest-local", "0"), ("max-timestamp", "[0-2]")]:
+        tools.run(f"get-offsets --topic read --time {when}", f"^read:0:{offset}$")
+    assert "read:" not in tools.run("get-offsets --topic read --time latest-tiered")
+    tools.run("log-dirs --describe --topic-list read", r'"partition":"read-0","size":[1-9]')
+
+
+def the_cluster(tools: Tools) -> None:
+    tools.run("cluster cluster-id", "^Cluster ID: [0-9a-f]{32}$")
+    tools.run("cluster list-endpoints --include-fenced-brokers", r"^3 +127.0.0.1 +\d+ +RACK3 +unfenced")
+    tools.run(
+        "features describe", r"plimsoll.version.*SupportedMaxVersion: (\d+)\s+FinalizedVersionLevel: \1"
+    )
+    tools.run("metadata-quorum describe --status", r"^LeaderId: +1$", re.escape(tools.cluster.controller))
+    tools.run("metadata-quorum describe --replication", r"^1\s.*Leader")
+
+
+CASES: tuple[Callable[[Tools], None], ...] = (
+    topics,
+    topic_settings,
+    node_settings,
+    reassignment,
+    offsets_and_logs,
+    the_cluster,
+)
+
+
+def run_tools(binary: Path, builds: Path, folder: Path) -> Counter[str]:
+    outcomes: Counter[str] = Counter()
+    jars = class_path(builds, "kafka-tools")
+    with Cluster(binary, folder, nodes=3, auto_create=False) as cluster:
+        for case in CASES:
+            began, outcome, why = time.monotonic(), "passed", ""
+            try:
+                case(Tools(cluster, jars))
+            except Exception as error:
+                outcome, why = "failed", f"{type(error).__name__}: {error}"
+            outcomes[outcome] += 1
+            print(
+                f"{outcome:8}{time.monotonic() - began:6.1f} s  kafka-tools {case.__name__}  {why}".rstrip(),
+                flush=True,
+            )
+    return outcomes
