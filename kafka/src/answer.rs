@@ -124,8 +124,13 @@ pub(crate) async fn begin(
             later!(|broker, request| members::join(broker, caller, request, version))
         }
         ApiKey::ConsumerGroupHeartbeat => {
-            let name = call.client.clone();
-            later!(|broker, request| consumers::heartbeat(broker, name, request))
+            let caller = members::Caller { client: call.client.clone(), host: client.address.clone() };
+            let scope = client.scope();
+            later!(|broker, request| consumers::heartbeat(broker, caller, scope, request, version))
+        }
+        ApiKey::ConsumerGroupDescribe => {
+            let scope = client.scope();
+            later!(|broker, request| listing::describe_consumers(broker, &scope, request))
         }
         ApiKey::SyncGroup => later!(|broker, request| members::sync(broker, request, version)),
         ApiKey::Heartbeat => later!(|broker, request| members::heartbeat(broker, request)),
@@ -134,7 +139,10 @@ pub(crate) async fn begin(
         ApiKey::OffsetFetch => later!(|broker, request| offsets::fetch(broker, request, version)),
         ApiKey::OffsetDelete => later!(|broker, request| offsets::delete(broker, request)),
         ApiKey::ListGroups => later!(|broker, request| listing::list(broker, request, version)),
-        ApiKey::DescribeGroups => later!(|broker, request| listing::describe(broker, request, version)),
+        ApiKey::DescribeGroups => {
+            let scope = client.scope();
+            later!(|broker, request| listing::describe(broker, &scope, request, version))
+        }
         ApiKey::DeleteGroups => later!(|broker, request| listing::delete(broker, request)),
         ApiKey::CreateTopics => later!(|broker, request| topics::create(broker, request, version)),
         ApiKey::DeleteTopics => later!(|broker, request| topics::delete(broker, request, version)),

@@ -137,6 +137,11 @@ impl Client {
         true
     }
 
+    /// The permissions that the client has now. Questions to them are neither counted nor logged.
+    pub(crate) fn scope(&self) -> plimsoll_proto::access::Scope {
+        self.access.scope(&self.caller)
+    }
+
     /// The part of the cluster that the client may see now.
     pub(crate) fn sight(&self) -> Sight {
         Sight { access: self.access.clone(), caller: self.caller.clone() }

@@ -112,6 +112,7 @@ fn is_request(input: &[u8]) -> bool {
         ListPartitionReassignments => ListPartitionReassignmentsRequest,
         OffsetDelete => OffsetDeleteRequest,
         ConsumerGroupHeartbeat => ConsumerGroupHeartbeatRequest,
+        ConsumerGroupDescribe => ConsumerGroupDescribeRequest,
     }
 }
 

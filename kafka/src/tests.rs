@@ -122,9 +122,15 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
             let topics = Some(vec![topic(TOPIC)]);
             m::ConsumerGroupHeartbeatRequest::default()
                 .with_group_id(GroupId(text("new")))
+                .with_member_id(text("m"))
+                .with_rebalance_timeout_ms(60_000)
+                .with_topic_partitions(Some(Vec::new()))
                 .with_subscribed_topic_names(topics)
                 .into()
         }
+        ApiKey::ConsumerGroupDescribe => m::ConsumerGroupDescribeRequest::default()
+            .with_group_ids(vec![GroupId(text("new")), group()])
+            .into(),
         ApiKey::SyncGroup => m::SyncGroupRequest::default().with_group_id(group()).into(),
         ApiKey::Heartbeat => m::HeartbeatRequest::default().with_group_id(group()).into(),
         ApiKey::LeaveGroup if version >= 3 => {

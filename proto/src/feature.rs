@@ -118,6 +118,7 @@ features! {
     WaitingReplicas = 2, "a new replica on a node that is full or down";
     AddReplicas = 2, "raising the number of replicas of a topic";
     FormerMembers = 2, "waiting for former in-sync replicas after a power loss";
+    StoredMembers = 3, "storing the members of Kafka groups";
 }
 
 #[cfg(test)]

@@ -6,8 +6,8 @@ use crate::invalid::Invalid;
 pub const OFFSETS_TOPIC: &str = "__offsets";
 /// Topics whose names start with this prefix belong to the system.
 pub const INTERNAL_PREFIX: &str = "__";
-/// Longest name of a group in bytes.
-pub const GROUP_BYTES_MAX: usize = 200;
+/// Longest name of a group in bytes, as in Kafka's protocol.
+pub const GROUP_BYTES_MAX: usize = 32_767;
 /// Longest text that a consumer can keep with an offset, in bytes.
 pub const METADATA_BYTES_MAX: usize = 4096;
 
@@ -24,7 +24,7 @@ pub fn coordinator_partition(group: &str, partitions: u32) -> u32 {
     hash % partitions.max(1)
 }
 
-/// Checks the name of a group: 1 to 200 bytes without control characters.
+/// Checks the name of a group: 1 to 32,767 bytes without control characters.
 ///
 /// # Errors
 /// [`Invalid`] names the violated rule.
@@ -33,7 +33,7 @@ pub fn check_name(group: &str) -> Result<(), Invalid> {
         return Err(Invalid::new("group name", "is empty"));
     }
     if group.len() > GROUP_BYTES_MAX {
-        return Err(Invalid::new("group name", "is longer than 200 bytes"));
+        return Err(Invalid::new("group name", "is longer than 32767 bytes"));
     }
     if group.chars().any(char::is_control) {
         return Err(Invalid::new("group name", "has a control character"));
@@ -62,10 +62,10 @@ mod tests {
 
     #[test]
     fn names_keep_to_the_rules() {
-        for good in ["g", "a group", "gr\u{fc}n", &"x".repeat(200)] {
+        for good in ["g", "a group", "gr\u{fc}n", &"x".repeat(32_767)] {
             assert!(check_name(good).is_ok(), "{good}");
         }
-        for bad in ["", "a\nb", "a\0", &"x".repeat(201)] {
+        for bad in ["", "a\nb", "a\0", &"x".repeat(32_768)] {
             assert!(check_name(bad).is_err(), "{bad:?}");
         }
     }

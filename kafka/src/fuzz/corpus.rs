@@ -143,6 +143,9 @@ fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
             };
             m::DescribeConfigsRequest::default().with_resources(vec![of(2, OWN), of(4, "1")]).into()
         }
+        ApiKey::ConsumerGroupDescribe => {
+            m::ConsumerGroupDescribeRequest::default().with_group_ids(groups().to_vec()).into()
+        }
         ApiKey::ConsumerGroupHeartbeat => {
             let request = m::ConsumerGroupHeartbeatRequest::default().with_group_id(GroupId(text(OWN)));
             request.with_subscribed_topic_names(Some(NAMES.map(topic).to_vec())).into()

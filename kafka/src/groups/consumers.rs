@@ -1,6 +1,7 @@
 //! ConsumerGroupHeartbeat: members of the new group protocol, which get their partitions from the node.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
@@ -8,55 +9,81 @@ use kafka_protocol::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, consumer_group_heartbeat_request,
 };
 use kafka_protocol::protocol::StrBytes;
+use plimsoll_proto::access::Scope;
 use plimsoll_proto::ids::{PartitionId, TopicId};
-use plimsoll_spu::group::{ConsumerBeat, ConsumerTold, GroupError};
+use plimsoll_spu::group::{Assignor, ConsumerBeat, ConsumerTold, GroupError, Refusal};
 use uuid::Uuid;
 
 use super::coordinator::member_id;
-use super::with;
+use super::members::Caller;
 use crate::broker::Broker;
 use crate::wire::codes;
 use crate::wire::text::{signed, text};
 
 /// Pause between two heartbeats. A member learns of changes with them.
 const INTERVAL_MS: i32 = 1000;
+/// First version in which a new member chooses its id itself.
+const OWN_ID: i16 = 1;
 
 pub(crate) async fn heartbeat(
     broker: &Broker,
-    client: StrBytes,
+    caller: Caller,
+    scope: Scope,
     request: ConsumerGroupHeartbeatRequest,
+    version: i16,
 ) -> ConsumerGroupHeartbeatResponse {
-    if let Some((code, message)) = unsupported(&request) {
-        let refused = ConsumerGroupHeartbeatResponse::default().with_error_code(code.code());
-        return refused.with_error_message(Some(StrBytes::from_static_str(message)));
+    if let Some(why) = mistake(&request, version) {
+        return refusal(Code::InvalidRequest.code(), Some(why.to_owned()));
     }
-    let given =
-        if request.member_id.is_empty() { text(member_id(broker, &client)) } else { request.member_id };
+    let assignor = request.server_assignor.as_deref().map(Assignor::named);
+    if assignor == Some(None) {
+        let why = "set group.remote.assignor to uniform or range";
+        return refusal(Code::UnsupportedAssignor.code(), Some(why.to_owned()));
+    }
+    let given = if request.member_id.is_empty() {
+        text(member_id(broker, &caller.client))
+    } else {
+        request.member_id
+    };
     let topics = request.subscribed_topic_names;
     let beat = ConsumerBeat {
         member_id: given.to_string(),
         epoch: request.member_epoch,
+        instance_id: request.instance_id.map(|id| id.to_string()),
+        rack: request.rack_id.map(|rack| rack.to_string()),
+        rebalance: u64::try_from(request.rebalance_timeout_ms).ok().map(Duration::from_millis),
         topics: topics.map(|topics| topics.iter().map(|topic| topic.to_string()).collect()),
+        pattern: request.subscribed_topic_regex.map(|pattern| pattern.to_string()),
+        assignor: assignor.flatten(),
         owned: request.topic_partitions.map(|owned| partitions(&owned)),
-        client: client.to_string(),
+        client: caller.client.to_string(),
+        host: caller.host,
+        scope,
     };
-    let leaves = request.member_epoch < 0;
-    let now = broker.host.clock.now();
-    let told =
-        with(broker, |groups| async move { groups.consumer_beat(&request.group_id, beat, now).await }).await;
-    match told {
-        Ok(_) if leaves => response(given, None).with_member_epoch(request.member_epoch),
-        Ok(told) => response(given, Some(told)),
-        Err(error) => refused(&error),
+    match broker.groups.consumer_beat(&request.group_id, beat).await {
+        Ok(told) => response(given, told),
+        Err(error) => refusal(codes::group_error(&error), explain(error)),
     }
 }
 
-fn unsupported(request: &ConsumerGroupHeartbeatRequest) -> Option<(Code, &'static str)> {
-    if request.instance_id.is_some() {
-        return Some((Code::InvalidRequest, "group.instance.id needs group.protocol=classic"));
-    }
-    let pattern = request.subscribed_topic_regex.as_ref().is_some_and(|pattern| !pattern.is_empty());
-    pattern.then_some((Code::InvalidRegularExpression, "subscribe to the names of topics, not to a pattern"))
+/// The rule of the protocol that a request breaks.
+fn mistake(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Option<&'static str> {
+    let (epoch, joins) = (request.member_epoch, request.member_epoch == 0);
+    let has_topics = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+    let rules = [
+        (request.group_id.is_empty(), "the group id is empty"),
+        (request.member_id.is_empty() && (version >= OWN_ID || !joins), "the member id is empty"),
+        (request.instance_id.as_deref() == Some(""), "the instance id is empty"),
+        (epoch < ConsumerBeat::RESTARTS, "the member epoch is below -2"),
+        (epoch == ConsumerBeat::RESTARTS && request.instance_id.is_none(), "epoch -2 needs an instance id"),
+        (joins && request.rebalance_timeout_ms < 0, "a join needs a rebalance timeout"),
+        (joins && !has_topics, "a join needs topics or a pattern"),
+        (
+            joins && request.topic_partitions.as_deref() != Some(&[]),
+            "a join needs an empty list of partitions",
+        ),
+    ];
+    rules.into_iter().find_map(|(is_broken, rule)| is_broken.then_some(rule))
 }
 
 fn partitions(owned: &[consumer_group_heartbeat_request::TopicPartitions]) -> BTreeSet<PartitionId> {
@@ -68,21 +95,35 @@ fn partitions(owned: &[consumer_group_heartbeat_request::TopicPartitions]) -> BT
     owned.iter().flat_map(of_topic).collect()
 }
 
-fn refused(error: &GroupError) -> ConsumerGroupHeartbeatResponse {
-    let message = match error {
-        GroupError::Node(detail) => Some(text(detail.message.clone())),
+/// A sentence for errors whose code does not tell the user enough.
+fn explain(error: GroupError) -> Option<String> {
+    match error {
+        GroupError::Node(detail) => Some(detail.message),
+        GroupError::Refused(Refusal::InvalidPattern(why)) => Some(why),
+        GroupError::Refused(Refusal::NoConsumers) => Some(
+            "the classic members of this group need their own assignor; set group.protocol=classic"
+                .to_owned(),
+        ),
+        GroupError::Refused(Refusal::UnreleasedInstance) => Some(
+            "a running member has this group.instance.id; stop it, or wait until its session expires"
+                .to_owned(),
+        ),
         GroupError::Refused(_) => None,
-    };
-    let answer = ConsumerGroupHeartbeatResponse::default().with_error_code(codes::group_error(error));
-    answer.with_error_message(message)
+    }
 }
 
-/// The answer to a member; without an assignment if it leaves.
-pub(crate) fn response(member_id: StrBytes, told: Option<ConsumerTold>) -> ConsumerGroupHeartbeatResponse {
+fn refusal(code: i16, message: Option<String>) -> ConsumerGroupHeartbeatResponse {
+    ConsumerGroupHeartbeatResponse::default().with_error_code(code).with_error_message(message.map(text))
+}
+
+/// Each answer to a member has its whole assignment, so a lost answer does no harm.
+fn response(member_id: StrBytes, told: ConsumerTold) -> ConsumerGroupHeartbeatResponse {
     let answer = ConsumerGroupHeartbeatResponse::default()
         .with_member_id(Some(member_id))
-        .with_heartbeat_interval_ms(INTERVAL_MS);
-    let Some(told) = told else { return answer };
+        .with_member_epoch(told.epoch);
+    if told.epoch < 0 {
+        return answer;
+    }
     let mut topics: BTreeMap<TopicId, Vec<i32>> = BTreeMap::new();
     for partition in told.assigned {
         topics.entry(partition.topic_id).or_default().push(signed(partition.index));
@@ -91,5 +132,5 @@ pub(crate) fn response(member_id: StrBytes, told: Option<ConsumerTold>) -> Consu
         TopicPartitions::default().with_topic_id(Uuid::from_bytes(id.0)).with_partitions(partitions)
     };
     let assignment = Assignment::default().with_topic_partitions(topics.into_iter().map(topic).collect());
-    answer.with_member_epoch(told.epoch).with_assignment(Some(assignment))
+    answer.with_heartbeat_interval_ms(INTERVAL_MS).with_assignment(Some(assignment))
 }

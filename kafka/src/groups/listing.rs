@@ -1,135 +1,95 @@
-//! ListGroups, DescribeGroups and DeleteGroups. They show the groups of both doors.
+//! ListGroups, DescribeGroups, ConsumerGroupDescribe and DeleteGroups. They show the groups of both doors.
 
-use bytes::{Bytes, BytesMut};
+use std::collections::BTreeSet;
+
 use kafka_protocol::ResponseError as Code;
-use kafka_protocol::messages::consumer_protocol_assignment::TopicPartition;
+use kafka_protocol::messages::consumer_group_describe_response as consumers;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{
-    ConsumerProtocolAssignment, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
-    DescribeGroupsResponse, GroupId, ListGroupsRequest, ListGroupsResponse,
+    ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, DeleteGroupsRequest, DeleteGroupsResponse,
+    DescribeGroupsRequest, DescribeGroupsResponse, GroupId, ListGroupsRequest, ListGroupsResponse,
 };
-use kafka_protocol::protocol::{Encodable as _, StrBytes};
-use plimsoll_proto::ids::TopicId;
+use kafka_protocol::protocol::StrBytes;
+use plimsoll_proto::access::{Resource, Scope};
+use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::v1::{self, Reason};
-use plimsoll_spu::group::{ClassicGroup, ClassicGroupMember, GroupError};
+use plimsoll_proto::v1::Operation;
+use plimsoll_spu::group::{ClassicGroup, ClassicGroupMember, ConsumerGroup, ConsumerGroupMember, KafkaGroup};
+use uuid::Uuid;
 
 use super::with;
 use crate::broker::Broker;
 use crate::wire::codes;
 use crate::wire::text::{signed, text, topic as name_of};
 
-/// Kind of every group whose members read topics.
-const CONSUMER: &str = "consumer";
+/// Kafka's operations on a group, each by its number and with the permission that allows it here: read, delete, describe,
+/// describe its settings, and change them.
+const OPERATIONS: [(u8, Operation); 5] = [
+    (3, Operation::Group),
+    (6, Operation::Delete),
+    (8, Operation::Describe),
+    (10, Operation::Describe),
+    (11, Operation::Admin),
+];
+/// The authorized operations for a client that did not ask for them.
+const NOT_ASKED: i32 = i32::MIN;
 
 /// The groups that this node coordinates. Kafka's tools ask every node.
 pub(crate) async fn list(broker: &Broker, request: ListGroupsRequest, version: i16) -> ListGroupsResponse {
-    let listed = match with(broker, |groups| async move { groups.list().await }).await {
-        Ok(listed) => listed,
+    let groups = match with(broker, |groups| async move { groups.list_kafka().await }).await {
+        Ok(groups) => groups,
         Err(error) => return ListGroupsResponse::default().with_error_code(codes::group_error(&error)),
     };
-    let mut groups = Vec::with_capacity(listed.groups.len());
-    for group in listed.groups {
-        if let Ok(group) = described(broker, &group.group).await {
-            groups.push(group);
-        }
-    }
-    let wanted = |state: &str| {
-        let states = &request.states_filter;
-        states.is_empty() || states.iter().any(|wanted| wanted.eq_ignore_ascii_case(state))
+    let passes = |filter: &[StrBytes], value: &str| {
+        filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
     };
-    listed_response(groups.into_iter().filter(|(_, group)| wanted(group.state)).collect(), version)
-}
-
-/// The answer with these groups.
-pub(crate) fn listed_response(groups: Vec<(String, ClassicGroup)>, version: i16) -> ListGroupsResponse {
-    let one = |(name, group): (String, ClassicGroup)| {
-        let listed = ListedGroup::default()
-            .with_group_id(GroupId(text(name)))
-            .with_protocol_type(text(group.protocol_type));
-        let listed = if version >= 4 {
-            listed.with_group_state(StrBytes::from_static_str(group.state))
-        } else {
-            listed
+    let one = |(name, group): (String, KafkaGroup)| {
+        let (kind, state, protocol_type) = match group {
+            KafkaGroup::Classic(group) => ("classic", group.state, group.protocol_type),
+            KafkaGroup::Consumer(group) => ("consumer", group.state, "consumer".to_owned()),
         };
-        if version >= 5 { listed.with_group_type(StrBytes::from_static_str("classic")) } else { listed }
+        let listed =
+            ListedGroup::default().with_group_id(GroupId(text(name))).with_protocol_type(text(protocol_type));
+        let listed = if version >= 4 { listed.with_group_state(text(state)) } else { listed };
+        let listed = if version >= 5 { listed.with_group_type(text(kind)) } else { listed };
+        (passes(&request.states_filter, state) && passes(&request.types_filter, kind)).then_some(listed)
     };
-    ListGroupsResponse::default().with_groups(groups.into_iter().map(one).collect())
+    ListGroupsResponse::default().with_groups(groups.into_iter().filter_map(one).collect())
 }
 
-/// A group of either kind, as Kafka's tools show it.
-async fn described(broker: &Broker, group: &str) -> Result<(String, ClassicGroup), GroupError> {
-    let classic = with(broker, |groups| async move { groups.describe_classic(group).await }).await?;
-    if let Some(classic) = classic.filter(|group| !group.members.is_empty()) {
-        return Ok((group.to_owned(), classic));
-    }
-    let ours = with(broker, |groups| async move { groups.describe(group.to_owned()).await }).await?;
-    Ok((group.to_owned(), of_ours(&broker.image(), &ours.members)))
+/// The operations that a client may do with a group, as bits.
+fn authorized(is_asked: bool, scope: &Scope, group: &str) -> i32 {
+    let allowed = OPERATIONS.iter().filter(|(_, operation)| scope.allows(*operation, Resource::Group(group)));
+    if is_asked { allowed.map(|(number, _)| 1 << number).sum() } else { NOT_ASKED }
 }
 
-/// Describes members of our own protocol in Kafka's words.
-fn of_ours(image: &MetadataImage, members: &[v1::GroupMember]) -> ClassicGroup {
-    let member = |member: &v1::GroupMember| ClassicGroupMember {
-        member_id: member.member_id.clone(),
-        instance_id: None,
-        client: member.client.clone(),
-        host: String::new(),
-        metadata: Bytes::new(),
-        assignment: assignment(image, &member.assigned),
-    };
-    ClassicGroup {
-        state: if members.is_empty() { "Empty" } else { "Stable" },
-        protocol_type: CONSUMER.to_owned(),
-        protocol: String::new(),
-        members: members.iter().map(member).collect(),
-    }
-}
-
-/// Partitions as consumers of Kafka write them.
-fn assignment(image: &MetadataImage, assigned: &[v1::TopicPartitions]) -> Bytes {
-    let topic = |assigned: &v1::TopicPartitions| {
-        let topic = image.topics.get(&TopicId::from_slice(&assigned.topic_id).ok()?)?;
-        let partitions = assigned.partitions.iter().copied().map(signed).collect();
-        Some(TopicPartition::default().with_topic(name_of(topic.name.clone())).with_partitions(partitions))
-    };
-    let topics = assigned.iter().filter_map(topic).collect();
-    let mut bytes = BytesMut::from(&[0, 0][..]);
-    match ConsumerProtocolAssignment::default().with_assigned_partitions(topics).encode(&mut bytes, 0) {
-        Ok(()) => bytes.freeze(),
-        Err(_) => Bytes::new(),
-    }
-}
-
+/// Describes groups of any kind in the words of the classic protocol.
 pub(crate) async fn describe(
     broker: &Broker,
+    scope: &Scope,
     request: DescribeGroupsRequest,
     version: i16,
 ) -> DescribeGroupsResponse {
     let mut groups = Vec::with_capacity(request.groups.len());
     for name in request.groups {
-        let found = described(broker, &name).await.map(|(_, group)| group);
-        groups.push(described_response(name, found, version));
+        let answer = match broker.groups.describe_kafka(&name).await {
+            Ok(Some(group)) => classic_group(group.into_classic(&broker.image()), version),
+            Ok(None) => {
+                let code = if version >= 6 { Code::GroupIdNotFound.code() } else { 0 };
+                DescribedGroup::default().with_group_state(text("Dead")).with_error_code(code)
+            }
+            Err(error) => DescribedGroup::default().with_error_code(codes::group_error(&error)),
+        };
+        let operations =
+            authorized(request.include_authorized_operations && answer.error_code == 0, scope, &name);
+        groups.push(answer.with_group_id(name).with_authorized_operations(operations));
     }
     DescribeGroupsResponse::default().with_groups(groups)
 }
 
-/// The answer for one group.
-pub(crate) fn described_response(
-    name: GroupId,
-    found: Result<ClassicGroup, GroupError>,
-    version: i16,
-) -> DescribedGroup {
-    let answer = DescribedGroup::default().with_group_id(name);
-    let group = match found {
-        Ok(group) => group,
-        Err(GroupError::Node(detail)) if detail.reason() == Reason::UnknownGroup => {
-            let dead = answer.with_group_state(StrBytes::from_static_str("Dead"));
-            return if version >= 6 { dead.with_error_code(Code::GroupIdNotFound.code()) } else { dead };
-        }
-        Err(error) => return answer.with_error_code(codes::group_error(&error)),
-    };
+fn classic_group(group: ClassicGroup, version: i16) -> DescribedGroup {
     let member = |member: ClassicGroupMember| {
         let answer = DescribedGroupMember::default()
             .with_member_id(text(member.member_id))
@@ -139,10 +99,70 @@ pub(crate) fn described_response(
             .with_member_assignment(member.assignment);
         if version >= 4 { answer.with_group_instance_id(member.instance_id.map(text)) } else { answer }
     };
-    answer
+    DescribedGroup::default()
         .with_group_state(StrBytes::from_static_str(group.state))
         .with_protocol_type(text(group.protocol_type))
         .with_protocol_data(text(group.protocol))
+        .with_members(group.members.into_iter().map(member).collect())
+}
+
+/// Describes groups of the new protocol. For the others, clients go on with DescribeGroups.
+pub(crate) async fn describe_consumers(
+    broker: &Broker,
+    scope: &Scope,
+    request: ConsumerGroupDescribeRequest,
+) -> ConsumerGroupDescribeResponse {
+    let refused = |code| consumers::DescribedGroup::default().with_error_code(code);
+    let not_found = |why| refused(Code::GroupIdNotFound.code()).with_error_message(Some(text(why)));
+    let mut groups = Vec::with_capacity(request.group_ids.len());
+    for name in request.group_ids {
+        let answer = match broker.groups.describe_kafka(&name).await {
+            Ok(Some(KafkaGroup::Consumer(group))) => consumer_group(group, scope, &broker.image()),
+            Ok(Some(KafkaGroup::Classic(_))) => not_found("the group is a classic one"),
+            Ok(None) => not_found("the group does not exist"),
+            Err(error) => refused(codes::group_error(&error)),
+        };
+        let operations =
+            authorized(request.include_authorized_operations && answer.error_code == 0, scope, &name);
+        groups.push(answer.with_group_id(name).with_authorized_operations(operations));
+    }
+    ConsumerGroupDescribeResponse::default().with_groups(groups)
+}
+
+/// Leaves out the topics that the client may not see.
+fn consumer_group(group: ConsumerGroup, scope: &Scope, image: &MetadataImage) -> consumers::DescribedGroup {
+    let assignment = |partitions: BTreeSet<PartitionId>| {
+        let topic = |run: &[PartitionId]| {
+            let id = run.first()?.topic_id;
+            let name = &image.topics.get(&id).filter(|topic| scope.sees(&topic.name))?.name;
+            let topic = consumers::TopicPartitions::default().with_topic_id(Uuid::from_bytes(id.0));
+            let indexes = run.iter().map(|partition| signed(partition.index)).collect();
+            Some(topic.with_topic_name(name_of(name.clone())).with_partitions(indexes))
+        };
+        let partitions: Vec<PartitionId> = partitions.into_iter().collect();
+        let topics = partitions.chunk_by(|a, b| a.topic_id == b.topic_id).filter_map(topic);
+        consumers::Assignment::default().with_topic_partitions(topics.collect())
+    };
+    let member = |member: ConsumerGroupMember| {
+        let topics = member.topics.into_iter().filter(|topic| scope.sees(topic)).map(name_of);
+        consumers::Member::default()
+            .with_member_id(text(member.member_id))
+            .with_instance_id(member.instance_id.map(text))
+            .with_rack_id(member.rack.map(text))
+            .with_member_epoch(member.epoch)
+            .with_client_id(text(member.client))
+            .with_client_host(text(format!("/{}", member.host)))
+            .with_subscribed_topic_names(topics.collect())
+            .with_subscribed_topic_regex(Some(text(member.pattern)))
+            .with_assignment(assignment(member.assigned))
+            .with_target_assignment(assignment(member.target))
+            .with_member_type(i8::from(!member.is_classic))
+    };
+    consumers::DescribedGroup::default()
+        .with_group_state(text(group.state))
+        .with_group_epoch(group.epoch)
+        .with_assignment_epoch(group.epoch)
+        .with_assignor_name(text(group.assignor.name()))
         .with_members(group.members.into_iter().map(member).collect())
 }
 

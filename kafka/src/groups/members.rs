@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     LeaveGroupResponse, SyncGroupRequest, SyncGroupResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_spu::group::{ClassicMember, GroupError, JoinRequest, Joined, Peer, Refusal, SyncRequest};
+use plimsoll_spu::group::{GroupError, JoinRequest, Joined, KafkaMember, Peer, Refusal, SyncRequest};
 
 use super::coordinator::member_id;
 use super::with;
@@ -133,7 +133,7 @@ pub(crate) async fn sync(broker: &Broker, request: SyncGroupRequest, version: i1
 }
 
 pub(crate) async fn heartbeat(broker: &Broker, request: HeartbeatRequest) -> HeartbeatResponse {
-    let member = ClassicMember {
+    let member = KafkaMember {
         id: request.member_id.to_string(),
         instance_id: some(&request.group_instance_id),
         generation: request.generation_id,
@@ -167,7 +167,7 @@ pub(crate) async fn leave(broker: &Broker, request: LeaveGroupRequest, version: 
 }
 
 async fn leave_one(broker: &Broker, group: &str, member: &MemberIdentity) -> i16 {
-    let member = ClassicMember {
+    let member = KafkaMember {
         id: member.member_id.to_string(),
         instance_id: some(&member.group_instance_id),
         generation: -1,

@@ -10,6 +10,7 @@ use kafka_protocol::messages::offset_commit_response::{
 use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
@@ -23,7 +24,7 @@ use plimsoll_proto::group::METADATA_BYTES_MAX;
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
-use plimsoll_spu::group::{ClassicMember, GroupError};
+use plimsoll_spu::group::{GroupError, KafkaMember};
 
 use super::with;
 use crate::broker::Broker;
@@ -72,7 +73,7 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> Off
         }
         topics.push((topic.name, partitions));
     }
-    let member = ClassicMember {
+    let member = KafkaMember {
         id: request.member_id.to_string(),
         instance_id: request.group_instance_id.map(|instance| instance.to_string()),
         generation: request.generation_id_or_member_epoch,
@@ -81,7 +82,7 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> Off
         Ok(())
     } else {
         let group = request.group_id;
-        with(broker, |groups| async move { groups.commit_classic(&group, member, &offsets, &cleared).await })
+        with(broker, |groups| async move { groups.commit_kafka(&group, member, &offsets, &cleared).await })
             .await
     };
     committed_response(topics, codes::group_result(&committed))
@@ -127,15 +128,24 @@ type Topics = Vec<(TopicName, Offsets)>;
 type Asked = Option<Vec<(TopicName, Vec<i32>)>>;
 
 pub(crate) async fn fetch(broker: &Broker, request: OffsetFetchRequest, version: i16) -> OffsetFetchResponse {
-    let groups: Vec<(GroupId, Asked)> = if version >= SEVERAL {
+    let groups: Vec<(GroupId, KafkaMember, Asked)> = if version >= SEVERAL {
         let topics = |topics: Vec<_>| topics.into_iter().map(several_topic).collect();
-        request.groups.into_iter().map(|group| (group.group_id, group.topics.map(topics))).collect()
+        let one = |group: OffsetFetchRequestGroup| {
+            let id = group.member_id.unwrap_or_default().to_string();
+            let member = KafkaMember { id, instance_id: None, generation: group.member_epoch };
+            (group.group_id, member, group.topics.map(topics))
+        };
+        request.groups.into_iter().map(one).collect()
     } else {
         let topics = |topics: Vec<_>| topics.into_iter().map(only_topic).collect();
-        vec![(request.group_id, request.topics.map(topics))]
+        vec![(
+            request.group_id,
+            KafkaMember { generation: -1, ..KafkaMember::default() },
+            request.topics.map(topics),
+        )]
     };
-    let found = groups.into_iter().map(|(group, asked)| async move {
-        let found = of_group(broker, &group, asked.clone()).await;
+    let found = groups.into_iter().map(|(group, member, asked)| async move {
+        let found = of_group(broker, &group, member, asked.clone()).await;
         match found.map_err(|error| codes::group_error(&error)) {
             // An answer without partitions would tell the client that its group has committed nothing.
             Err(code) if version < ERROR_OF_THE_GROUP => (group, Ok(refused_each(asked, code))),
@@ -167,7 +177,15 @@ fn several_topic(
     (topic.name, topic.partition_indexes)
 }
 
-async fn of_group(broker: &Broker, group: &GroupId, asked: Asked) -> Result<Topics, GroupError> {
+async fn of_group(
+    broker: &Broker,
+    group: &GroupId,
+    member: KafkaMember,
+    asked: Asked,
+) -> Result<Topics, GroupError> {
+    if !member.is_outsider() {
+        broker.groups.may_fetch(group, member).await?;
+    }
     let request = v1::FetchOffsetsRequest { group: group.to_string(), partitions: Vec::new() };
     let fetched = with(broker, |groups| async move { groups.fetch(request).await }).await?;
     let known = by_name(&broker.image(), &fetched.offsets);
@@ -355,6 +373,20 @@ mod tests {
             assert_eq!(commit(&mut wire, 9, offset, "").await, 0);
             assert_eq!(committed(&mut wire, 9).await.0, -1);
         }
+    }
+
+    #[tokio::test]
+    async fn a_group_with_a_long_name_commits_and_is_deleted() {
+        let broker = TestBroker::start().await;
+        // The area of the test node can't grow, and takes batches of 32 KiB.
+        let (groups, name) = (&broker.broker.groups, "g".repeat(20_000));
+        let offset =
+            v1::CommittedOffset { topic_id: crate::testing::TOPIC_ID.to_bytes(), ..Default::default() };
+        let outsider = KafkaMember { generation: -1, ..KafkaMember::default() };
+        groups.commit_kafka(&name, outsider, &[offset], &[]).await.expect("it fits");
+        assert!(groups.list_kafka().await.expect("a list").contains_key(&name));
+        groups.delete(name.clone()).await.expect("the keys go one by one");
+        assert_eq!(groups.describe_kafka(&name).await, Ok(None));
     }
 
     async fn delete(wire: &mut Wire) -> i16 {

@@ -1,6 +1,7 @@
 //! Permissions for consumer groups and their offsets.
 
 use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::consumer_group_describe_response::DescribedGroup as DescribedConsumerGroup;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestTopic;
@@ -17,11 +18,11 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{
-    ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, DeleteGroupsRequest,
-    DescribeGroupsRequest, FindCoordinatorRequest, GroupId, HeartbeatRequest, HeartbeatResponse,
-    JoinGroupRequest, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest, OffsetCommitRequest,
-    OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest, OffsetFetchResponse,
-    ResponseKind, SyncGroupRequest, SyncGroupResponse,
+    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse,
+    DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, GroupId, HeartbeatRequest,
+    HeartbeatResponse, JoinGroupRequest, LeaveGroupRequest, LeaveGroupResponse, ListGroupsRequest,
+    OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse, OffsetFetchRequest,
+    OffsetFetchResponse, ResponseKind, SyncGroupRequest, SyncGroupResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::access::Resource;
@@ -123,6 +124,15 @@ impl Guarded for DescribeGroupsRequest {
         let refused = take(&mut self.groups, |group| check.group(group));
         let one = |group: GroupId| DescribedGroup::default().with_group_id(group).with_error_code(GROUP);
         add!(DescribeGroups.groups, refused.into_iter().map(one).collect())
+    }
+}
+
+impl Guarded for ConsumerGroupDescribeRequest {
+    fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
+        let refused = take(&mut self.group_ids, |group| check.group(group));
+        let one =
+            |group: GroupId| DescribedConsumerGroup::default().with_group_id(group).with_error_code(GROUP);
+        add!(ConsumerGroupDescribe.groups, refused.into_iter().map(one).collect())
     }
 }
 

@@ -85,6 +85,7 @@ const EXPECTED: &[(ApiKey, &str)] = &[
     (ApiKey::OffsetDelete,             "x  G  G  G  G  G  G  G  G  G  T  G  G  -"),
     (ApiKey::DescribeCluster,          "x  -  -  -  -  -  -  -  -  -  -  -  -  -"),
     (ApiKey::ConsumerGroupHeartbeat,   "x  G  G  G  G  G  G  G  T  G  G  G  -  -"),
+    (ApiKey::ConsumerGroupDescribe,    "x  G  G  G  G  G  G  G  -  -  -  G  -  -"),
 ];
 
 fn rule(topic: &str, group: &str, allow: &[Operation]) -> AccessRule {
@@ -281,6 +282,48 @@ async fn members_and_their_offsets_need_topics_that_they_may_read() {
             let answer = ask(&broker, &mut app(own()), version, &request_for(api, version), api).await;
             assert_eq!(refusals(&answer), expected, "{api:?} with {allow:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_consumer_group_shows_and_assigns_only_what_the_client_may_have() {
+    use kafka_protocol::messages::{ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, GroupId};
+    let broker = TestBroker::start().await;
+    // The first client may only see the topic, and the second one may read it.
+    for (name, allow, partitions) in [("sees", Operation::Describe, 0), ("reads", Operation::Consume, 1)] {
+        let mut member = app(vec![rule("*", "", &[allow]), rule("", "*", &[Operation::Group])]);
+        let join = ConsumerGroupHeartbeatRequest::default()
+            .with_group_id(GroupId(text(name)))
+            .with_member_id(text("m"))
+            .with_rebalance_timeout_ms(60_000)
+            .with_topic_partitions(Some(Vec::new()))
+            .with_subscribed_topic_regex(Some(text(".*")));
+        let told = ask(&broker, &mut member, 1, &join.into(), ApiKey::ConsumerGroupHeartbeat).await;
+        let Ok(Some(ResponseKind::ConsumerGroupHeartbeat(told))) = told else { panic!("{told:?}") };
+        assert_eq!(
+            told.assignment.map(|assigned| assigned.topic_partitions.len()),
+            Some(partitions),
+            "{name}"
+        );
+    }
+    let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(text("reads"))]);
+    let request = request.with_include_authorized_operations(true).into();
+    for (rules, topics, operations) in [
+        (vec![rule("", "*", &[Operation::Describe])], 0, 0b0101_0000_0000),
+        (
+            vec![rule("", "*", &[Operation::Group]), rule("*", "", &[Operation::Describe])],
+            1,
+            0b0101_0000_1000,
+        ),
+        (vec![rule("", "", &[Operation::Admin])], 1, 0b1101_0100_1000),
+    ] {
+        let found = ask(&broker, &mut app(rules), 1, &request, ApiKey::ConsumerGroupDescribe).await;
+        let Ok(Some(ResponseKind::ConsumerGroupDescribe(found))) = found else { panic!("{found:?}") };
+        let group = &found.groups[0];
+        assert_eq!(
+            (group.members[0].assignment.topic_partitions.len(), group.authorized_operations),
+            (topics, operations)
+        );
     }
 }
 

@@ -112,10 +112,6 @@ pub(crate) fn produce(detail: &ErrorDetail, me: SpuId, is_final: bool) -> i16 {
 /// Code for a refusal by the coordinator of a group.
 pub(crate) fn group_error(error: &GroupError) -> i16 {
     let code = match error {
-        // A new coordinator has not heard of the member yet. It soon will.
-        GroupError::Node(detail) if detail.reason() == Reason::UnknownMember && detail.retry_after_ms > 0 => {
-            Code::CoordinatorLoadInProgress
-        }
         GroupError::Node(detail) => codes(detail.reason()).group,
         GroupError::Refused(refusal) => match refusal {
             Refusal::UnknownMember => Code::UnknownMemberId,
@@ -126,6 +122,13 @@ pub(crate) fn group_error(error: &GroupError) -> i16 {
             Refusal::MemberIdRequired(_) => Code::MemberIdRequired,
             Refusal::Elsewhere => Code::NotCoordinator,
             Refusal::Full => Code::GroupMaxSizeReached,
+            Refusal::InvalidName => Code::InvalidGroupId,
+            Refusal::FencedEpoch => Code::FencedMemberEpoch,
+            Refusal::StaleEpoch => Code::StaleMemberEpoch,
+            Refusal::UnreleasedInstance => Code::UnreleasedInstanceId,
+            Refusal::InvalidPattern(_) => Code::InvalidRegularExpression,
+            Refusal::NoConsumers => Code::GroupIdNotFound,
+            Refusal::NotHeardYet => Code::CoordinatorLoadInProgress,
         },
     };
     code.code()

@@ -113,6 +113,7 @@ pub const KAFKA: &[(&str, Needs)] = &[
     ("OffsetDelete", Needs::On(Delete)),
     ("ListGroups", Needs::Login),
     ("DescribeGroups", Needs::On(Describe)),
+    ("ConsumerGroupDescribe", Needs::On(Describe)),
     ("DeleteGroups", Needs::On(Delete)),
     ("InitProducerId", Needs::Login),
     ("CreateTopics", Needs::On(Create)),

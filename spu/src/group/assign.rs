@@ -2,7 +2,32 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::ids::{PartitionId, TopicId};
+
+/// The rules by which a coordinator assigns partitions, by Kafka's names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Assignor {
+    /// Balanced over all topics, with as few moves as possible.
+    #[default]
+    Uniform,
+    /// A range of each topic. A member gets the same partitions of topics that have equally many, so it can join them.
+    Range,
+}
+
+impl Assignor {
+    /// Its value of `group.remote.assignor`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Uniform => "uniform",
+            Self::Range => "range",
+        }
+    }
+
+    /// The assignor with this name.
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Uniform, Self::Range].into_iter().find(|assignor| assignor.name() == name)
+    }
+}
 
 /// A member as the assignment sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,6 +78,24 @@ pub(super) fn assign(candidates: &BTreeMap<String, Candidate>) -> Assignment {
     assignment
 }
 
+/// Cuts each topic into one range for each member that wants it, in the order of `wanted`.
+pub(super) fn assign_ranges(wanted: &[(&String, &BTreeSet<PartitionId>)]) -> Assignment {
+    let mut assignment: Assignment = wanted.iter().map(|(id, _)| ((*id).clone(), BTreeSet::new())).collect();
+    let mut topics: BTreeMap<TopicId, BTreeSet<PartitionId>> = BTreeMap::new();
+    for partition in wanted.iter().flat_map(|(_, wanted)| *wanted) {
+        topics.entry(partition.topic_id).or_default().insert(*partition);
+    }
+    for partitions in topics.into_values() {
+        let readers: Vec<_> = wanted.iter().filter(|(_, wanted)| !wanted.is_disjoint(&partitions)).collect();
+        let mut rest = partitions.into_iter();
+        for (served, (id, _)) in readers.iter().enumerate() {
+            let share = rest.len().div_ceil(readers.len() - served);
+            rest.by_ref().take(share).for_each(|partition| give(&mut assignment, id, partition));
+        }
+    }
+    assignment
+}
+
 fn give(assignment: &mut Assignment, member: &str, partition: PartitionId) {
     if let Some(partitions) = assignment.get_mut(member) {
         partitions.insert(partition);
@@ -96,7 +139,6 @@ fn next_move(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use plimsoll_proto::ids::TopicId;
     use proptest::prelude::*;
 
     fn partition(topic: u8, index: u32) -> PartitionId {

@@ -3,22 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{GroupOffsets, GroupValue};
 
-use super::classic::{self, Classic};
+use super::classic::{self, Classic, Refusal};
+use super::consumer::Consumers;
 use super::expiry::{self, Reading};
 use super::group::{Answer, Group, Heartbeat, Refused, Ticket, Told};
+use super::membership::{Membership, State, from_ms, to_ms};
+use super::membership_log::{MembershipLog, Note, Written};
 
 /// If more time than this passes between two turns, the coordinator itself was paused. Members are then not
 /// counted as late.
 const OWN_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// Largest number of groups with members.
 pub(super) const GROUPS_MAX: usize = 10_000;
-/// Pause before a refused note is written again.
-const NOTE_AGAIN: Duration = Duration::from_millis(100);
 /// Pause after which an unknown member may try again while a new coordinator waits for former members.
 const COMES_BACK_WITHIN: Duration = Duration::from_millis(100);
 /// Largest number of members of a group.
@@ -29,10 +32,11 @@ pub(super) const MEMBERS_MAX: usize = 1000;
 pub(super) enum Command {
     /// Answer a held heartbeat.
     Answer(Ticket, Result<Told, Box<ErrorDetail>>),
-    /// Answer a member of a classic group.
-    Classic(classic::Answer),
-    /// Write to the log whether a group has members, and pass the result to [`Coordinator::noted`].
-    Note(String, GroupValue),
+    /// Answer a Kafka client.
+    Kafka(classic::Answer),
+    /// Write to the log whether a group has members, with these members if they find room. Pass the result to
+    /// [`Coordinator::noted`].
+    Note(String, GroupValue, Option<Bytes>),
 }
 
 /// The numbers by which the coordinator recognises a late commit. 0 stands for a number that the caller does not tell.
@@ -52,25 +56,31 @@ pub(super) struct Coordinator {
     pub(super) groups: BTreeMap<String, Group>,
     /// Groups of Kafka's classic protocol. No name is in both maps.
     pub(super) classic: BTreeMap<String, Classic>,
-    /// Groups whose note is being written, with the session timeout in that note.
-    noting: BTreeMap<String, Duration>,
-    /// Session timeouts in the notes that were written.
-    noted: BTreeMap<String, Duration>,
-    /// Groups whose note was refused, with the time of the next attempt.
-    again_at: BTreeMap<String, Duration>,
+    /// The Kafka clients in those of `groups` that have or had some.
+    pub(super) consumers: BTreeMap<String, Consumers>,
+    log: MembershipLog,
     turned_at: Option<Duration>,
 }
 
 impl Coordinator {
-    /// Takes over with the contents of the log. If a group had members, waits for them to come back.
+    /// Takes over with the contents of the log. If a group had members that the log does not list, waits for them to come back.
     pub(super) fn new(leader_epoch: u32, kept: &BTreeMap<String, GroupOffsets>, now: Duration) -> Self {
         let first_epoch = u64::from(leader_epoch) << 32;
         let mut this = Self { first_epoch, turned_at: Some(now), ..Self::default() };
         for (name, kept) in kept {
-            if let Some(value) = kept.group.filter(|value| value.has_members) {
-                let session = Duration::from_millis(u64::from(value.session_ms));
-                this.groups.insert(name.clone(), Group::new(first_epoch, Some(now + session), true));
-                this.noted.insert(name.clone(), session);
+            let Some(value) = kept.group.filter(|value| value.has_members) else { continue };
+            let (session, stored) = (from_ms(value.session_ms), Membership::read(kept.members.as_ref()));
+            this.log.found(name, Note { has_members: true, session, lists_members: kept.members.is_some() });
+            match stored {
+                Some(stored) if stored.state() == State::Consumer => {
+                    let mut group = Group::new(first_epoch, None, false);
+                    this.consumers.insert(name.clone(), Consumers::restore(stored, &mut group, now));
+                    this.groups.insert(name.clone(), group);
+                }
+                Some(stored) => drop(this.classic.insert(name.clone(), Classic::restore(stored, now))),
+                None => {
+                    drop(this.groups.insert(name.clone(), Group::new(first_epoch, Some(now + session), true)))
+                }
             }
         }
         this
@@ -91,8 +101,8 @@ impl Coordinator {
                 Err(Box::new(ErrorDetail::not_written(Reason::GroupActive, message))),
             )];
         }
-        if let Some(unused) = self.classic.remove(name) {
-            self.first_epoch = self.first_epoch.max(self.classic_epoch(&unused) + 1);
+        if self.classic.contains_key(name) {
+            self.remove(name);
         }
         let known = self.groups.get(name);
         let crowded = known.map_or(self.groups.len() >= GROUPS_MAX, |group| {
@@ -108,114 +118,116 @@ impl Coordinator {
         let first_epoch = self.first_epoch;
         let group =
             self.groups.entry(name.to_owned()).or_insert_with(|| Group::new(first_epoch, None, false));
+        // A list of members in the log would lack this one.
+        group.noted = self.log.makes_wait(name);
         let answers = group.heartbeat(beat, ticket, now, image);
         let mut commands = in_words(answers);
-        commands.extend(self.note(name, now));
+        commands.extend(self.settle(name, Vec::new(), now, image));
         commands
     }
 
-    /// Writes a note for a group if it got its first member, lost its last member, or has a member with a
-    /// longer session timeout.
-    pub(super) fn note(&mut self, name: &str, now: Duration) -> Option<Command> {
-        let Presence { has_members, waits, session, epoch } = self.presence(name, now)?;
-        if self.noting.contains_key(name) {
-            return None;
-        }
-        let noted = self.noted.get(name).copied();
-        let value = |has_members| GroupValue {
-            has_members,
-            changed_ms: 0,
-            session_ms: u32::try_from(session.as_millis()).unwrap_or(u32::MAX),
+    /// Ends each change of a group: writes its state if the log is behind, and sends the answers that need not wait for
+    /// that. Forgets a group that nobody uses.
+    pub(super) fn settle(
+        &mut self,
+        name: &str,
+        answers: Vec<classic::Answer>,
+        now: Duration,
+        image: &MetadataImage,
+    ) -> Vec<Command> {
+        let has_changed = self.follow_members(name, now, image);
+        let Some(mut wanted) = self.note(name) else {
+            return answers.into_iter().map(Command::Kafka).collect();
         };
-        if !has_members {
-            if waits {
-                return None;
-            }
-            if noted.is_none() {
-                // Members that join later must get a later epoch than all members before.
-                self.first_epoch = self.first_epoch.max(epoch + 1);
-                self.groups.remove(name);
-                self.classic.remove(name);
-                self.again_at.remove(name);
-                return None;
-            }
-        } else if noted.is_some_and(|noted| noted >= session) {
-            return None;
+        wanted.lists_members &= image.feature_level.has(Feature::StoredMembers);
+        let (answers, write) = self.log.update(name, wanted, has_changed, answers, now);
+        let write = write.map(|note| {
+            let value =
+                GroupValue { has_members: note.has_members, changed_ms: 0, session_ms: to_ms(note.session) };
+            Command::Note(name.to_owned(), value, note.lists_members.then(|| self.membership(name)).flatten())
+        });
+        if !self.log.knows(name) && !self.is_classic(name) {
+            self.remove(name);
         }
-        if self.again_at.get(name).is_some_and(|at| *at > now) {
-            return None;
-        }
-        self.again_at.remove(name);
-        self.noting.insert(name.to_owned(), session);
-        Some(Command::Note(name.to_owned(), value(has_members)))
+        answers.into_iter().map(Command::Kafka).chain(write).collect()
     }
 
-    /// Tells whether anybody uses a group of either kind.
-    fn presence(&self, name: &str, now: Duration) -> Option<Presence> {
-        if let Some(group) = self.groups.get(name) {
-            return Some(Presence {
-                has_members: !group.members.is_empty(),
-                waits: group.wait_until.is_some_and(|until| until > now),
-                session: group.session_max(),
-                epoch: group.epoch,
-            });
+    /// What the log should say about a group. `None` while it has no members but waits for some.
+    fn note(&self, name: &str) -> Option<Note> {
+        let (members, known, session, waits) = match self.groups.get(name) {
+            Some(group) => {
+                let known = self.consumers.get(name).map(Consumers::count);
+                (group.members.len(), known, group.session_max(), group.wait_until.is_some())
+            }
+            None => {
+                let group = self.classic.get(name)?;
+                let members = group.members.len();
+                (members, Some(members), group.session_max(), group.come_back_until().is_some())
+            }
+        };
+        let note =
+            Note { has_members: members > 0, session, lists_members: known == Some(members) && !waits };
+        (note.has_members || !waits).then_some(note)
+    }
+
+    fn membership(&self, name: &str) -> Option<Bytes> {
+        match (self.groups.get(name), self.consumers.get(name)) {
+            (Some(group), Some(consumers)) => consumers.membership(group).write(),
+            (_, _) => self.classic.get(name)?.membership().write(),
         }
-        let group = self.classic.get(name)?;
-        Some(Presence {
-            has_members: !group.members.is_empty(),
-            waits: group.members.is_empty() && !group.is_unused(),
-            session: group.session_max(),
-            epoch: self.classic_epoch(group),
-        })
+    }
+
+    /// Takes a group of either kind out of memory. Returns until when it waited for members of a former coordinator.
+    pub(super) fn remove(&mut self, name: &str) -> Option<Duration> {
+        self.consumers.remove(name);
+        let (epoch, wait_until) = match (self.groups.remove(name), self.classic.remove(name)) {
+            (Some(group), _) => (group.epoch, group.wait_until),
+            (None, Some(group)) => (self.classic_epoch(&group), group.come_back_until()),
+            (None, None) => return None,
+        };
+        // Members that join later must get a later epoch than all members before.
+        self.first_epoch = self.first_epoch.max(epoch + 1);
+        wait_until
     }
 
     /// Takes the result of a [`Command::Note`].
     pub(super) fn noted(
         &mut self,
         name: &str,
-        has_members: bool,
-        result: Result<(), ErrorDetail>,
+        result: Result<Written, ErrorDetail>,
         now: Duration,
         image: &MetadataImage,
     ) -> Vec<Command> {
-        let Some(session) = self.noting.remove(name) else { return Vec::new() };
-        let mut commands = Vec::new();
-        match (result, has_members) {
-            (Ok(()), true) => {
-                self.noted.insert(name.to_owned(), session);
-                if let Some(group) = self.groups.get_mut(name) {
-                    group.noted = true;
-                    commands.extend(in_words(group.answers(now, image)));
-                }
-            }
-            (Ok(()), false) => {
-                self.noted.remove(name);
-                if let Some(group) = self.groups.get_mut(name) {
-                    group.noted = false;
-                }
-            }
-            (Err(detail), _) => {
-                self.again_at.insert(name.to_owned(), now.saturating_add(NOTE_AGAIN));
+        let answers = self.log.written(name, &result, now).into_iter();
+        // A classic group that the log has no room for at all still works, but a new coordinator will not wait for it.
+        let is_full =
+            |detail: &ErrorDetail| detail.reason() == Reason::OffsetsFull && self.classic.contains_key(name);
+        let counts = result.as_ref().err().is_none_or(is_full);
+        let answer =
+            |answer: classic::Answer| if counts { answer } else { answer.refused(Refusal::Elsewhere) };
+        let mut commands: Vec<Command> = answers.map(answer).map(Command::Kafka).collect();
+        if let Some(group) = self.groups.get_mut(name) {
+            group.noted = self.log.makes_wait(name);
+            match result {
+                Ok(_) => commands.extend(in_words(group.answers(now, image))),
                 // Members that wait to join get the error, and try again.
-                if let Some(group) = self.groups.get_mut(name).filter(|group| !group.noted) {
-                    commands.extend(
-                        group
-                            .refuse_waiting()
-                            .into_iter()
-                            .map(|ticket| Command::Answer(ticket, Err(Box::new(detail.clone())))),
-                    );
+                Err(detail) if !group.noted => {
+                    let refuse = |ticket| Command::Answer(ticket, Err(Box::new(detail.clone())));
+                    commands.extend(group.refuse_waiting().into_iter().map(refuse));
                 }
-                return commands;
+                Err(_) => {}
             }
         }
-        commands.extend(self.note(name, now));
+        commands.extend(self.settle(name, Vec::new(), now, image));
         commands
     }
 
     /// Another node takes over. Returns the heartbeats that are held, and answers for waiting Kafka clients.
     pub(super) fn let_go(self) -> (Vec<Ticket>, Vec<classic::Answer>) {
         let held = self.groups.into_values().flat_map(|mut group| group.refuse_waiting()).collect();
-        (held, self.classic.into_values().flat_map(Classic::let_go).collect())
+        let waiting =
+            self.classic.into_values().flat_map(|mut group| group.refuse_waiting(&Refusal::Elsewhere));
+        (held, waiting.chain(self.log.let_go()).collect())
     }
 
     /// Time passes: expires sessions and answers held heartbeats.
@@ -228,13 +240,14 @@ impl Coordinator {
             if let Some(group) = self.groups.get_mut(&name) {
                 if gap > OWN_PAUSE_MIN {
                     group.credit(gap);
+                    self.consumers.get_mut(&name).into_iter().for_each(|consumers| consumers.credit(gap));
                 }
                 group.expire(now);
                 commands.extend(in_words(group.answers(now, image)));
             }
-            commands.extend(self.note(&name, now));
+            commands.extend(self.settle(&name, Vec::new(), now, image));
         }
-        commands.extend(self.tick_classic(now, gap.checked_sub(OWN_PAUSE_MIN).map(|_| gap)));
+        commands.extend(self.tick_classic(now, gap.checked_sub(OWN_PAUSE_MIN).map(|_| gap), image));
         commands
     }
 
@@ -315,7 +328,7 @@ impl Coordinator {
     /// The topics that a group reads.
     pub(super) fn reading(&self, name: &str) -> Reading {
         let topics = match (self.groups.get(name), self.classic.get(name)) {
-            (None, None) if !self.noting.contains_key(name) => return Reading::Nothing,
+            (None, None) if !self.log.knows(name) => return Reading::Nothing,
             (Some(group), _) if !group.members.is_empty() && group.wait_until.is_none() => {
                 // A member of a former coordinator may not have named its topics yet.
                 let is_known = group.members.values().all(|member| !member.topics.is_empty());
@@ -363,29 +376,6 @@ impl Coordinator {
         let classic = self.classic.values().filter_map(Classic::next_deadline);
         self.groups.values().filter_map(Group::next_deadline).chain(classic).min()
     }
-
-    /// Takes a group that only waits for members of a former coordinator out of the map, and returns until when
-    /// it waits. `None` if the group has members of our own protocol.
-    pub(super) fn take_waiting(&mut self, name: &str) -> Option<Option<Duration>> {
-        match self.groups.get(name) {
-            Some(group) if !group.members.is_empty() => None,
-            Some(_) => self.groups.remove(name).map(|group| {
-                // Its members had earlier epochs than all that come now.
-                self.first_epoch = self.first_epoch.max(group.epoch + 1);
-                group.wait_until
-            }),
-            None => Some(None),
-        }
-    }
-}
-
-/// Use of a group, whatever its protocol.
-struct Presence {
-    has_members: bool,
-    /// Members may still come.
-    waits: bool,
-    session: Duration,
-    epoch: u64,
 }
 
 fn in_words(answers: Vec<Answer>) -> Vec<Command> {

@@ -1,4 +1,5 @@
 use super::*;
+use crate::group::membership_log::WRITE_AGAIN;
 
 fn beat(member: &str, sequence: u64, leave: bool) -> Heartbeat {
     Heartbeat {
@@ -7,8 +8,8 @@ fn beat(member: &str, sequence: u64, leave: bool) -> Heartbeat {
         sequence,
         heard_sequence: None,
         leave,
-        topics: Some(BTreeSet::new()),
-        owned: Some(BTreeSet::new()),
+        topics: BTreeSet::new(),
+        owned: BTreeSet::new(),
         session: Duration::from_secs(5),
         wait_max: Duration::from_secs(1),
         client: String::new(),
@@ -27,13 +28,16 @@ fn a_group_is_noted_when_it_begins_and_when_it_ends() {
     let notes = |commands: &[Command]| {
         commands
             .iter()
-            .filter_map(|c| if let Command::Note(_, v) = c { Some(v.has_members) } else { None })
+            .filter_map(|c| if let Command::Note(_, v, _) = c { Some(v.has_members) } else { None })
             .collect::<Vec<_>>()
     };
     assert_eq!(notes(&coordinator.heartbeat("g", beat("a", 1, false), 1, s(0), &image)), [true]);
     assert_eq!(notes(&coordinator.heartbeat("g", beat("b", 1, false), 2, s(0), &image)), [false; 0]);
     assert!(
-        coordinator.noted("g", true, Ok(()), s(0), &image).iter().all(|c| matches!(c, Command::Answer(..)))
+        coordinator
+            .noted("g", Ok(Written::All), s(0), &image)
+            .iter()
+            .all(|c| matches!(c, Command::Answer(..)))
     );
     assert!(coordinator.check_idle("g").is_err());
     let none = BTreeSet::new();
@@ -58,7 +62,7 @@ fn a_group_is_noted_when_it_begins_and_when_it_ends() {
             let commands = coordinator.tick(s(second) + Duration::from_millis(half), &image);
             if notes(&commands) == [false] {
                 assert!(second >= 64, "{second}");
-                coordinator.noted("g", false, Ok(()), s(66), &image);
+                coordinator.noted("g", Ok(Written::All), s(66), &image);
                 assert!(coordinator.may_commit("g", "", order(0, 0), &foreign).is_ok());
                 assert!(coordinator.members().is_empty());
                 let mut again = |sequence, at| {
@@ -82,11 +86,11 @@ fn a_note_that_was_refused_is_tried_again_after_a_pause() {
     let is_note = |command: &Command| matches!(command, Command::Note(..));
     coordinator.heartbeat("g", beat("a", 1, false), 1, ms(0), &image);
     let refused = ErrorDetail::not_written(Reason::NotEnoughInSync, "one of three");
-    let told = coordinator.noted("g", true, Err(refused), ms(1), &image);
+    let told = coordinator.noted("g", Err(refused), ms(1), &image);
     assert!(!told.iter().any(is_note));
     assert!(!coordinator.tick(ms(1), &image).iter().any(is_note), "a lane that asks at once again spins");
     assert!(!coordinator.heartbeat("g", beat("a", 2, false), 2, ms(2), &image).iter().any(is_note));
-    assert!(coordinator.tick(ms(1) + NOTE_AGAIN, &image).iter().any(is_note));
+    assert!(coordinator.tick(ms(1) + WRITE_AGAIN, &image).iter().any(is_note));
 }
 
 #[test]
@@ -106,14 +110,14 @@ fn who_may_come_back_to_a_new_coordinator_is_told_to_try_again() {
     let s = Duration::from_secs;
     let had = GroupOffsets {
         group: Some(GroupValue { has_members: true, changed_ms: 50, session_ms: 5000 }),
-        offsets: BTreeMap::new(),
+        ..GroupOffsets::default()
     };
     let mut coordinator = Coordinator::new(3, &[("g".to_owned(), had)].into(), s(0));
     let partition = PartitionId { topic_id: plimsoll_proto::ids::TopicId([1; 16]), index: 0 };
     let mine = [partition].into();
     let early = coordinator.may_commit("g", "a", order(0, 1), &mine).expect_err("not heard of yet");
     assert_eq!((early.reason(), early.retry_after_ms > 0), (Reason::UnknownMember, true));
-    let back = Heartbeat { member_epoch: 2, owned: Some(mine.clone()), ..beat("a", 7, false) };
+    let back = Heartbeat { member_epoch: 2, owned: mine.clone(), ..beat("a", 7, false) };
     coordinator.heartbeat("g", back, 1, s(1), &image);
     assert_eq!(coordinator.may_commit("g", "a", order(0, 1), &mine), Ok([(partition, 2)].into()));
     // The time for former members to come back is over.
@@ -128,7 +132,7 @@ fn a_dead_group_is_one_that_nobody_uses() {
     let s = Duration::from_secs;
     let old = GroupOffsets {
         group: Some(GroupValue { has_members: false, changed_ms: 50, session_ms: 5000 }),
-        offsets: BTreeMap::new(),
+        ..GroupOffsets::default()
     };
     let kept: BTreeMap<String, GroupOffsets> = ["a", "b"].map(|name| (name.to_owned(), old.clone())).into();
     let mut coordinator = Coordinator::new(1, &kept, s(0));
@@ -163,12 +167,12 @@ fn a_commit_from_before_a_partition_was_lost_and_given_back_is_refused() {
     let (now, mine) = (Duration::ZERO, [PartitionId { topic_id, index: 0 }].into());
     let mut coordinator = Coordinator::new(1, &BTreeMap::new(), now);
     let hear = |coordinator: &mut Coordinator, member, sequence, leave| {
-        let reads = Heartbeat { topics: Some(["t".to_owned()].into()), ..beat(member, sequence, leave) };
+        let reads = Heartbeat { topics: ["t".to_owned()].into(), ..beat(member, sequence, leave) };
         coordinator.heartbeat("g", reads, sequence, now, &image);
         coordinator.describe("g", now, &image).map_or(0, |(epoch, _)| epoch)
     };
     hear(&mut coordinator, "a", 1, false);
-    coordinator.noted("g", true, Ok(()), now, &image);
+    coordinator.noted("g", Ok(Written::All), now, &image);
     let first = hear(&mut coordinator, "b", 2, false);
     assert!(coordinator.may_commit("g", "a", order(first, 1), &mine).is_ok());
     hear(&mut coordinator, "a", 3, true);

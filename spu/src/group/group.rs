@@ -12,7 +12,7 @@ use std::time::Duration;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 
-use super::assign::{Assignment, Candidate, assign};
+use super::assign::{Assignment, Assignor, Candidate, assign, assign_ranges};
 
 /// The shortest time that can pass.
 const INSTANT: Duration = Duration::from_nanos(1);
@@ -26,9 +26,8 @@ pub(super) struct Heartbeat {
     /// Sequence of the member's latest heartbeat whose answer has reached it, if the member names it.
     pub(super) heard_sequence: Option<u64>,
     pub(super) leave: bool,
-    /// `None` if they have not changed, as Kafka clients say it. The same applies to `owned`.
-    pub(super) topics: Option<BTreeSet<String>>,
-    pub(super) owned: Option<BTreeSet<PartitionId>>,
+    pub(super) topics: BTreeSet<String>,
+    pub(super) owned: BTreeSet<PartitionId>,
     pub(super) session: Duration,
     pub(super) wait_max: Duration,
     pub(super) client: String,
@@ -58,9 +57,11 @@ pub(super) enum Refused {
 /// A held heartbeat and its answer.
 pub(super) type Answer = (Ticket, Result<Told, Refused>);
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Member {
     pub(super) client: String,
+    /// Permanent name of a Kafka client. Ranges follow it, so that they stay when the member gets a new id.
+    instance_id: Option<String>,
     pub(super) topics: BTreeSet<String>,
     pub(super) session: Duration,
     pub(super) heard_at: Duration,
@@ -88,11 +89,12 @@ pub(super) struct Group {
     pub(super) members: BTreeMap<String, Member>,
     holders: BTreeMap<PartitionId, Holder>,
     target: Assignment,
+    assignor: Assignor,
     /// Wanted partitions of each member, from which `target` was computed.
     wanted: BTreeMap<String, BTreeSet<PartitionId>>,
     /// Until then members of a former coordinator may come back, and no partition is given away.
     pub(super) wait_until: Option<Duration>,
-    /// True once the log says that the group has members. Partitions are given only then.
+    /// True while the log makes a new coordinator wait for the members. Members of the SDK get partitions only then.
     pub(super) noted: bool,
 }
 
@@ -128,12 +130,8 @@ impl Group {
                 member.heard_at = member.heard_at.max(now);
                 member.sequence = beat.sequence;
                 member.session = beat.session;
-                if let Some(topics) = beat.topics {
-                    member.topics = topics;
-                }
-                if let Some(owned) = beat.owned {
-                    self.release(&id, &owned);
-                }
+                member.topics = beat.topics;
+                self.release(&id, &beat.owned);
             }
             None if beat.leave => {}
             None => {
@@ -145,13 +143,11 @@ impl Group {
                 }
                 let member = Member {
                     client: beat.client,
-                    topics: beat.topics.unwrap_or_default(),
+                    topics: beat.topics,
                     session: beat.session,
                     heard_at: now,
                     sequence: beat.sequence,
-                    waiting: None,
-                    told: None,
-                    told_sequence: 0,
+                    ..Member::default()
                 };
                 self.members.insert(id.clone(), member);
             }
@@ -175,7 +171,7 @@ impl Group {
     /// A member of a former coordinator names the partitions that it holds. If two members claim the same
     /// partition, the owner with the later epoch gets it.
     fn adopt(&mut self, id: &str, beat: &Heartbeat) {
-        for partition in beat.owned.iter().flatten() {
+        for partition in &beat.owned {
             let later = self.holders.get(partition).is_none_or(|holder| holder.since < beat.member_epoch);
             if later {
                 self.holders.insert(
@@ -186,8 +182,82 @@ impl Group {
         }
     }
 
+    /// Enters a Kafka client, or notes its heartbeat. Returns true if its topics or its session timeout have changed.
+    pub(super) fn admit(
+        &mut self,
+        id: &str,
+        client: &str,
+        instance_id: Option<String>,
+        topics: BTreeSet<String>,
+        session: Duration,
+        now: Duration,
+    ) -> bool {
+        let member = self.members.entry(id.to_owned()).or_default();
+        let has_changed = member.topics != topics || member.session != session;
+        client.clone_into(&mut member.client);
+        (member.instance_id, member.topics, member.session) = (instance_id, topics, session);
+        member.heard_at = member.heard_at.max(now);
+        has_changed
+    }
+
+    /// Notes a sign of life.
+    pub(super) fn hear(&mut self, id: &str, now: Duration) {
+        if let Some(member) = self.members.get_mut(id) {
+            member.heard_at = member.heard_at.max(now);
+        }
+    }
+
+    /// Gives the place and the partitions of a member to a new id. The epoch stays.
+    pub(super) fn rename(&mut self, old: &str, new: &str) {
+        fn rekey<T>(map: &mut BTreeMap<String, T>, old: &str, new: &str) {
+            if let Some(value) = map.remove(old) {
+                map.insert(new.to_owned(), value);
+            }
+        }
+        rekey(&mut self.members, old, new);
+        rekey(&mut self.wanted, old, new);
+        rekey(&mut self.target, old, new);
+        let held = self.holders.values_mut().filter(|holder| holder.member == old);
+        held.for_each(|holder| new.clone_into(&mut holder.member));
+    }
+
+    /// Notes that a member holds these partitions, unless another one does.
+    pub(super) fn hold(&mut self, id: &str, partitions: &BTreeSet<PartitionId>) {
+        for partition in partitions {
+            let holder = || Holder { member: id.to_owned(), since: self.epoch, committing: 0 };
+            self.holders.entry(*partition).or_insert_with(holder);
+        }
+    }
+
+    pub(super) fn holder(&self, partition: &PartitionId) -> Option<&str> {
+        self.holders.get(partition).map(|holder| holder.member.as_str())
+    }
+
+    /// Epoch for a commit of a Kafka client. It fences the former owners of the partition, but not the present one.
+    pub(super) fn owner_epoch(&self, partition: &PartitionId) -> u64 {
+        self.holders.get(partition).map_or(self.epoch, |holder| holder.since)
+    }
+
+    /// Partitions that the member shall read.
+    pub(super) fn target(&self, id: &str) -> BTreeSet<PartitionId> {
+        self.target.get(id).cloned().unwrap_or_default()
+    }
+
+    /// Gives a Kafka client the free partitions of its target. Its answer waits for the log, so `noted` does not matter.
+    pub(super) fn grant_to(&mut self, id: &str) {
+        if self.wait_until.is_none() {
+            self.hold(id, &self.target(id));
+        }
+    }
+
+    pub(super) fn set_assignor(&mut self, assignor: Assignor) {
+        if std::mem::replace(&mut self.assignor, assignor) != assignor {
+            self.wanted.clear();
+        }
+    }
+
     /// Takes those partitions from a member that it neither owns nor shall get.
-    fn release(&mut self, id: &str, owned: &BTreeSet<PartitionId>) {
+    pub(super) fn release(&mut self, id: &str, owned: &BTreeSet<PartitionId>) {
         let target = self.target.get(id);
         self.holders.retain(|partition, holder| {
             holder.member != id
@@ -196,7 +266,7 @@ impl Group {
         });
     }
 
-    fn remove(&mut self, id: &str) {
+    pub(super) fn remove(&mut self, id: &str) {
         self.members.remove(id);
         self.holders.retain(|_, holder| holder.member != id);
     }
@@ -230,10 +300,7 @@ impl Group {
 
     /// Brings target and holders up to date. Answers members with changed partitions or an expired wait.
     pub(super) fn answers(&mut self, now: Duration, image: &MetadataImage) -> Vec<Answer> {
-        if self.wait_until.is_some_and(|until| until <= now) {
-            self.wait_until = None;
-        }
-        self.retarget(image);
+        self.refresh(now, image);
         if self.wait_until.is_none() && self.noted {
             self.grant();
         }
@@ -266,6 +333,12 @@ impl Group {
         answers
     }
 
+    /// Brings the target up to date.
+    pub(super) fn refresh(&mut self, now: Duration, image: &MetadataImage) {
+        self.wait_until = self.wait_until.filter(|until| *until > now);
+        self.retarget(image);
+    }
+
     fn retarget(&mut self, image: &MetadataImage) {
         let wanted: BTreeMap<String, BTreeSet<PartitionId>> = self
             .members
@@ -277,6 +350,12 @@ impl Group {
         }
         self.wanted = wanted;
         self.epoch += 1;
+        if self.assignor == Assignor::Range {
+            let mut wanted: Vec<_> = self.wanted.iter().collect();
+            wanted.sort_by_key(|(id, _)| self.members.get(*id).map(|member| &member.instance_id));
+            self.target = assign_ranges(&wanted);
+            return;
+        }
         let mut candidates: BTreeMap<String, Candidate> = self
             .wanted
             .iter()

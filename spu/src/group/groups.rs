@@ -10,13 +10,14 @@ use plimsoll_storage::offsets::{Change, GroupOffsets, OffsetValue};
 use tokio::sync::{mpsc, oneshot};
 
 use super::classic::{JoinRequest, Joined, Refusal, SyncRequest};
-use super::classic_groups::{ClassicGroup, ClassicMember};
-use super::classic_lane::ClassicJob;
-use super::consumer::{ConsumerBeat, ConsumerTold};
+use super::consumer::{self, ConsumerBeat, ConsumerTold};
 use super::coordinator::CommitOrder;
-use super::lane::{Job, leader_epoch};
+use super::description::KafkaGroup;
+use super::kafka_groups::KafkaMember;
+use super::kafka_lane::KafkaJob;
+use super::lane::Job;
 use super::request;
-use crate::runtime::{LedOffsets, NodeHandle, OFFSETS_DELETED_AT_ONCE};
+use crate::runtime::{LedOffsets, NodeHandle, keys_deleted_at_once};
 
 /// Timeout for reading stored offsets.
 const READ_MAX: Duration = Duration::from_secs(10);
@@ -60,14 +61,14 @@ impl Groups {
         answer.await.map_err(|_| gone())
     }
 
-    async fn ask_classic<T>(
+    async fn ask_kafka<T>(
         &self,
         group: &str,
-        job: impl FnOnce(oneshot::Sender<Result<T, GroupError>>) -> ClassicJob,
+        job: impl FnOnce(oneshot::Sender<Result<T, GroupError>>) -> KafkaJob,
     ) -> Result<T, GroupError> {
-        request::name(group)?;
+        request::name(group).map_err(|_| Refusal::InvalidName)?;
         let (reply, answer) = oneshot::channel();
-        self.ask(Job::Classic { group: group.to_owned(), job: job(reply) }, answer).await?
+        self.ask(Job::Kafka { group: group.to_owned(), job: job(reply) }, answer).await?
     }
 
     /// A Kafka client joins a group. Returns when all members have joined. A cancelled call may still take
@@ -76,7 +77,7 @@ impl Groups {
     /// # Errors
     /// [`GroupError`].
     pub async fn join(&self, group: &str, asked: JoinRequest) -> Result<Joined, GroupError> {
-        self.ask_classic(group, |reply| ClassicJob::Join(asked, reply)).await
+        self.ask_kafka(group, |reply| KafkaJob::Join(asked, reply)).await
     }
 
     /// A Kafka client asks for its part of the assignment. Returns when the leader of the group has sent it.
@@ -84,68 +85,87 @@ impl Groups {
     /// # Errors
     /// [`GroupError`].
     pub async fn sync(&self, group: &str, asked: SyncRequest) -> Result<Bytes, GroupError> {
-        self.ask_classic(group, |reply| ClassicJob::Sync(asked, reply)).await
+        self.ask_kafka(group, |reply| KafkaJob::Sync(asked, reply)).await
     }
 
     /// A Kafka client sends a sign of life.
     ///
     /// # Errors
     /// [`GroupError`]. `RebalanceInProgress` asks it to join again.
-    pub async fn beat(&self, group: &str, member: ClassicMember) -> Result<(), GroupError> {
-        self.ask_classic(group, |reply| ClassicJob::Beat(member, reply)).await
+    pub async fn beat(&self, group: &str, member: KafkaMember) -> Result<(), GroupError> {
+        self.ask_kafka(group, |reply| KafkaJob::Beat(member, reply)).await
     }
 
     /// A Kafka client leaves a group.
     ///
     /// # Errors
     /// [`GroupError`].
-    pub async fn leave(&self, group: &str, member: ClassicMember) -> Result<(), GroupError> {
-        self.ask_classic(group, |reply| ClassicJob::Leave(member, reply)).await
+    pub async fn leave(&self, group: &str, member: KafkaMember) -> Result<(), GroupError> {
+        self.ask_kafka(group, |reply| KafkaJob::Leave(member, reply)).await
     }
 
-    /// A Kafka client of the new protocol joins, stays or leaves. Its group is one of our own. `received_at` is on
-    /// the clock of the host.
-    ///
-    /// # Errors
-    /// [`ErrorDetail`]. After UNKNOWN_MEMBER it joins again.
-    pub async fn consumer_beat(
-        &self,
-        group: &str,
-        beat: ConsumerBeat,
-        received_at: Duration,
-    ) -> Result<ConsumerTold, ErrorDetail> {
-        request::name(group)?;
-        let image = self.node.metadata();
-        let leader_epoch = leader_epoch(&image, group);
-        let beat = beat.into_heartbeat(leader_epoch, received_at);
-        let (reply, answer) = oneshot::channel();
-        let job = Job::Heartbeat { group: group.to_owned(), beat, received_at, reply };
-        Ok(ConsumerTold::of(self.ask(job, answer).await??))
-    }
-
-    /// Describes a group of Kafka clients. `None` if it has no members.
+    /// A Kafka client of the new protocol joins, stays or leaves.
     ///
     /// # Errors
     /// [`GroupError`].
-    pub async fn describe_classic(&self, group: &str) -> Result<Option<ClassicGroup>, GroupError> {
-        self.ask_classic(group, ClassicJob::Describe).await
+    pub async fn consumer_beat(&self, group: &str, beat: ConsumerBeat) -> Result<ConsumerTold, GroupError> {
+        beat.pattern.as_deref().map(consumer::compile).transpose().map_err(Refusal::InvalidPattern)?;
+        self.ask_kafka(group, |reply| KafkaJob::ConsumerBeat(Box::new(beat), reply)).await
+    }
+
+    /// Checks the epoch of a Kafka client that asks for committed offsets.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub async fn may_fetch(&self, group: &str, member: KafkaMember) -> Result<(), GroupError> {
+        self.ask_kafka(group, |reply| KafkaJob::MayFetch(member, reply)).await
+    }
+
+    /// Describes a group for Kafka's tools. `None` if it does not exist.
+    ///
+    /// # Errors
+    /// [`GroupError`].
+    pub async fn describe_kafka(&self, group: &str) -> Result<Option<KafkaGroup>, GroupError> {
+        if let Some(described) = self.ask_kafka(group, KafkaJob::Describe).await? {
+            return Ok(Some(described));
+        }
+        let (_, kept) = self.kept(group).await?;
+        Ok(kept.and_then(|kept| KafkaGroup::of_stored(&kept, self.node.noted_ms())))
+    }
+
+    /// Describes all groups that this node coordinates for Kafka's tools.
+    ///
+    /// # Errors
+    /// [`ErrorDetail`].
+    pub async fn list_kafka(&self) -> Result<BTreeMap<String, KafkaGroup>, ErrorDetail> {
+        let (reply, answer) = oneshot::channel();
+        let mut all = BTreeMap::new();
+        for (led, in_memory) in self.ask(Job::KafkaGroups { reply }, answer).await? {
+            let (kept, now_ms) = (self.node.read_offsets(led, None, READ_MAX).await?, self.node.noted_ms());
+            let stored = kept
+                .into_iter()
+                .filter_map(|(name, kept)| Some((name, KafkaGroup::of_stored(&kept, now_ms)?)));
+            all.extend(stored.chain(in_memory));
+        }
+        Ok(all)
     }
 
     /// Commits offsets of a Kafka client, and deletes those of the partitions in `cleared`. All changes are made or none.
     ///
     /// # Errors
     /// [`GroupError`].
-    pub async fn commit_classic(
+    pub async fn commit_kafka(
         &self,
         group: &str,
-        member: ClassicMember,
+        member: KafkaMember,
         offsets: &[v1::CommittedOffset],
         cleared: &[PartitionId],
     ) -> Result<(), GroupError> {
+        request::commit_size(group, offsets.len() + cleared.len())?;
         let only_clears = offsets.is_empty() && !cleared.is_empty();
         let commits = if only_clears { BTreeMap::new() } else { request::commits(offsets)? };
         let partitions = commits.keys().chain(cleared).copied().collect();
-        let may = self.ask_classic(group, |reply| ClassicJob::MayCommit(member, partitions, reply));
+        let may = self.ask_kafka(group, |reply| KafkaJob::MayCommit(member, partitions, reply));
         let (led, epochs) = may.await?;
         let mut changes =
             self.changes(group, &commits, |partition| epochs.get(partition).copied().unwrap_or(0));
@@ -181,7 +201,7 @@ impl Groups {
             partition: *partition,
             value: None,
         };
-        for part in partitions.chunks(OFFSETS_DELETED_AT_ONCE) {
+        for part in partitions.chunks(keys_deleted_at_once(group)) {
             self.node.store_offsets(led, part.iter().map(offset).collect(), request::timeout(0)).await?;
         }
         Ok(read.into_iter().collect())
@@ -217,6 +237,7 @@ impl Groups {
     /// Commits offsets of one of our own members.
     pub(super) async fn commit(&self, asked: v1::CommitOffsetsRequest) -> Result<(), ErrorDetail> {
         request::name(&asked.group)?;
+        request::commit_size(&asked.group, asked.offsets.len())?;
         let commits = request::commits(&asked.offsets)?;
         let (reply, answer) = oneshot::channel();
         let job = Job::MayCommit {
@@ -331,14 +352,14 @@ impl Groups {
             partition: *partition,
             value: None,
         };
-        let changes: Vec<Change> = kept
-            .offsets
-            .keys()
-            .map(offset)
-            .chain([Change::Group { group: group.clone(), value: None }])
-            .collect();
-        for part in changes.chunks(OFFSETS_DELETED_AT_ONCE) {
-            self.node.store_offsets(led, part.to_vec(), request::timeout(0)).await?;
+        let mut changes =
+            kept.offsets.keys().map(offset).chain([Change::Group { group: group.clone(), value: None }]);
+        loop {
+            let part: Vec<Change> = changes.by_ref().take(keys_deleted_at_once(&group)).collect();
+            if part.is_empty() {
+                break;
+            }
+            self.node.store_offsets(led, part, request::timeout(0)).await?;
         }
         Ok(())
     }

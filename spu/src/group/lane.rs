@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use plimsoll_host::Host;
@@ -15,10 +16,12 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{Change, GroupOffsets, GroupValue};
 use tokio::sync::{mpsc, oneshot};
 
-use super::classic_lane::{ClassicJob, Waiting};
 use super::coordinator::{Command, CommitOrder, Coordinator};
+use super::description::KafkaGroup;
 use super::expiry::{Expiry, Reading};
 use super::group::{Heartbeat, Ticket, Told};
+use super::kafka_lane::{KafkaJob, Waiting};
+use super::membership_log::Written;
 use crate::runtime::{LedOffsets, NodeHandle};
 
 /// Largest number of jobs that wait for the lane.
@@ -77,9 +80,13 @@ pub(super) enum Job {
         reply: Reply<(LedOffsets, Option<Described>)>,
     },
     /// A request of a Kafka client.
-    Classic {
+    Kafka {
         group: String,
-        job: ClassicJob,
+        job: KafkaJob,
+    },
+    /// Lists all partitions that are coordinated here, with the groups that are in memory.
+    KafkaGroups {
+        reply: oneshot::Sender<Vec<(LedOffsets, BTreeMap<String, KafkaGroup>)>>,
     },
 }
 
@@ -89,7 +96,7 @@ type Kept = BTreeMap<String, GroupOffsets>;
 /// Result of a task that ran beside the lane.
 enum Done {
     TookOver(LedOffsets, Result<Kept, ErrorDetail>),
-    Noted(LedOffsets, String, bool, Result<(), ErrorDetail>),
+    Noted(LedOffsets, String, Result<Written, ErrorDetail>),
     /// Stored offsets, and the time before which unused groups are dead.
     Looked(LedOffsets, u64, Result<Kept, ErrorDetail>),
     /// For each group that had offsets to delete, the result.
@@ -106,7 +113,7 @@ struct Led {
 
 pub(super) struct Lane {
     pub(super) host: Host,
-    node: NodeHandle,
+    pub(super) node: NodeHandle,
     led: BTreeMap<PartitionId, Led>,
     seen: Option<(u64, u64)>,
     /// The metadata of `seen`.
@@ -237,10 +244,10 @@ impl Lane {
                     }
                 }
             }
-            Done::Noted(led, group, has_members, result) => {
+            Done::Noted(led, group, result) => {
                 let here = self.led.get_mut(&led.partition).filter(|here| here.led == led);
                 let Some(coordinator) = here.and_then(|here| here.coordinator.as_mut()) else { return };
-                let commands = coordinator.noted(&group, has_members, result, now, &image);
+                let commands = coordinator.noted(&group, result, now, &image);
                 self.obey(led, commands);
             }
             Done::Looked(led, before_ms, Ok(kept)) => self.expire(led, before_ms, kept),
@@ -325,15 +332,13 @@ impl Lane {
                         drop(reply.send(answer.map_err(|detail| *detail)));
                     }
                 }
-                Command::Classic(answer) => self.waiting.answer(answer),
-                Command::Note(group, value) => {
+                Command::Kafka(answer) => self.waiting.answer(answer),
+                Command::Note(group, value, members) => {
                     let node = self.node.clone();
                     let value = GroupValue { changed_ms: self.node.noted_ms(), ..value };
-                    let has_members = value.has_members;
-                    let change = Change::Group { group: group.clone(), value: Some(value) };
                     self.under_way.push(Box::pin(async move {
-                        let result = node.store_offsets(led, vec![change], STORE_MAX).await;
-                        Done::Noted(led, group, has_members, result)
+                        let result = write_note(&node, led, &group, value, members).await;
+                        Done::Noted(led, group, result)
                     }));
                 }
             }
@@ -413,8 +418,44 @@ impl Lane {
                     .map(|(led, coordinator)| (led, coordinator.describe(&group, now, &image)));
                 drop(reply.send(described));
             }
-            Job::Classic { group, job } => self.take_classic(&group, job),
+            Job::Kafka { group, job } => self.take_kafka(&group, job),
+            Job::KafkaGroups { reply } => {
+                let groups = |here: &Led| {
+                    let coordinator = here.coordinator.as_ref()?;
+                    let one =
+                        |name: &str| Some((name.to_owned(), coordinator.describe_kafka(name, &self.image)?));
+                    Some((here.led, coordinator.members().into_keys().filter_map(one).collect()))
+                };
+                drop(reply.send(self.led.values().filter_map(groups).collect()));
+            }
         }
+    }
+}
+
+/// Writes the note of a group, with its members if there is room. A note alone deletes the stored members.
+async fn write_note(
+    node: &NodeHandle,
+    led: LedOffsets,
+    group: &str,
+    value: GroupValue,
+    members: Option<Bytes>,
+) -> Result<Written, ErrorDetail> {
+    let note = || Change::Group { group: group.to_owned(), value: Some(value) };
+    let Some(members) = members else {
+        return node.store_offsets(led, vec![note()], STORE_MAX).await.map(|()| Written::All);
+    };
+    let members = Change::Members { group: group.to_owned(), value: members };
+    match node.store_offsets(led, vec![note(), members], STORE_MAX).await {
+        Err(detail) if matches!(detail.reason(), Reason::OffsetsFull | Reason::RecordTooLarge) => {
+            node.store_offsets(led, vec![note()], STORE_MAX).await?;
+            tracing::warn!(
+                group,
+                why = detail.message,
+                "the store of offsets has no room for the members of a group; it will rebalance if its coordinator moves"
+            );
+            Ok(Written::WithoutMembers)
+        }
+        stored => stored.map(|()| Written::All),
     }
 }
 
@@ -427,12 +468,6 @@ fn partition_of(image: &MetadataImage, group: &str) -> Result<PartitionId, Error
     let topic_id = TopicId::from_slice(&topic.topic_id).map_err(|_| none())?;
     let partitions = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
     Ok(PartitionId { topic_id, index: coordinator_partition(group, partitions) })
-}
-
-/// Epoch of the node that coordinates the group; 0 if none does.
-pub(super) fn leader_epoch(image: &MetadataImage, group: &str) -> u32 {
-    let partition = partition_of(image, group).ok();
-    partition.and_then(|partition| image.partition(&partition)).map_or(0, |info| info.leader_epoch)
 }
 
 fn elsewhere(image: &MetadataImage, partition: &PartitionId, me: SpuId) -> ErrorDetail {

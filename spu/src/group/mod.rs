@@ -2,33 +2,40 @@
 //!
 //! ```text
 //!   assign (pure)  <-  group (pure: one group)  <-+
-//!                 classic (pure: one of Kafka's) <-+-  coordinator (pure: the groups of one led partition)
-//!                                                        ^ events and the time in, commands out
+//!       consumer (pure: Kafka's new protocol) <-+-+-  coordinator (pure: the groups of one led partition)
+//!    classic (pure: Kafka's classic protocol) <-+        ^ events and the time in, commands out
 //!   service, Groups --queue--> lane (own thread: sessions are judged by nothing that can starve) --> runtime: offsets
 //! ```
 //!
-//! This module reads no records. It keeps no offsets either: they are in the log of `__offsets`. A new
-//! coordinator learns almost all state from the heartbeats of the members. Only the fact that a group *has*
-//! members is written to the log. So a new coordinator waits for them before it gives their partitions to
-//! others.
+//! This module reads no records. It keeps no offsets either: they are in the log of `__offsets`. That log also has the
+//! members of Kafka groups (`membership`), so a new coordinator goes on where the former one stopped. Of other groups, it
+//! only says that they *have* members. A new coordinator learns these from their heartbeats, and waits for them before it
+//! gives their partitions to others.
 
 mod assign;
 mod classic;
-mod classic_groups;
-mod classic_lane;
 mod consumer;
 mod coordinator;
+mod description;
 mod expiry;
 mod floors;
 #[expect(clippy::module_inception, reason = "one group is the noun of this room")]
 mod group;
 mod groups;
+mod kafka_groups;
+mod kafka_lane;
+#[cfg(test)]
+mod kafka_tests;
 mod lane;
+mod membership;
+mod membership_log;
 mod request;
 mod service;
 
+pub use assign::Assignor;
 pub use classic::{JoinRequest, Joined, Peer, Refusal, SyncRequest};
-pub use classic_groups::{ClassicGroup, ClassicGroupMember, ClassicMember};
 pub use consumer::{ConsumerBeat, ConsumerTold};
+pub use description::{ClassicGroup, ClassicGroupMember, ConsumerGroup, ConsumerGroupMember, KafkaGroup};
 pub use groups::{GroupError, Groups};
+pub use kafka_groups::KafkaMember;
 pub use service::GroupService;

@@ -12,6 +12,8 @@ use super::group::Heartbeat;
 const TEXT_BYTES_MAX: usize = 256;
 const TOPICS_MAX: usize = 256;
 const PARTITIONS_MAX: usize = 16_384;
+/// Each offset of a commit has its own copy of the name of the group. This limits them together.
+const NAMES_BYTES_MAX: usize = 4 << 20;
 const SESSION_MS: std::ops::RangeInclusive<u32> = 1000..=300_000;
 const TIMEOUT_MS_DEFAULT: u32 = 10_000;
 const TIMEOUT_MS_MAX: u32 = 60_000;
@@ -58,13 +60,13 @@ pub(super) fn heartbeat(request: v1::GroupHeartbeatRequest) -> Result<(String, H
     }
     let session = Duration::from_millis(u64::from(request.session_timeout_ms));
     let beat = Heartbeat {
-        owned: Some(partitions(&request.owned)?),
+        owned: partitions(&request.owned)?,
         member_id: request.member_id,
         member_epoch: request.member_epoch,
         sequence: request.sequence,
         heard_sequence: request.heard_sequence,
         leave: request.leave,
-        topics: Some(request.topics.into_iter().collect()),
+        topics: request.topics.into_iter().collect(),
         session,
         // If a heartbeat were held for longer, the member would seem silent.
         wait_max: Duration::from_millis(u64::from(request.wait_ms_max)).min(session / 3),
@@ -93,6 +95,16 @@ pub(super) fn by_topic(partitions: &BTreeSet<PartitionId>) -> Vec<v1::TopicParti
     let topic =
         |(id, partitions): (TopicId, Vec<u32>)| v1::TopicPartitions { topic_id: id.to_bytes(), partitions };
     topics.into_iter().map(topic).collect()
+}
+
+/// Checks that the changes of a commit with this many offsets take no more memory than one request should.
+pub(super) fn commit_size(group: &str, offsets: usize) -> Result<(), ErrorDetail> {
+    let most = NAMES_BYTES_MAX / group.len().max(1);
+    if offsets <= most {
+        return Ok(());
+    }
+    let message = format!("a commit of a group with such a long name may have at most {most} offsets");
+    Err(ErrorDetail::not_written(Reason::RecordTooLarge, message))
 }
 
 pub(super) fn commits(listed: &[v1::CommittedOffset]) -> Result<BTreeMap<PartitionId, Commit>, ErrorDetail> {
@@ -149,6 +161,9 @@ mod tests {
             assert_eq!(refused.reason(), Reason::InvalidArgument, "{request:?}");
         }
         let commit = v1::CommittedOffset { topic_id: vec![1; 16].into(), ..Default::default() };
+        assert!(
+            commit_size(&"g".repeat(256), 16_384).is_ok() && commit_size(&"g".repeat(32_767), 129).is_err()
+        );
         assert!(commits(&[]).is_err() && commits(&[commit.clone(), commit.clone()]).is_err());
         assert!(commits(&[v1::CommittedOffset { offset: u64::MAX, ..commit.clone() }]).is_err());
         assert!(commits(&[v1::CommittedOffset { metadata: "m".repeat(4097), ..commit }]).is_err());

@@ -103,7 +103,7 @@ fn named(permit: &Permit, operation: Operation, group: &str) -> Result<(), Error
 /// Checks that the caller may read the topics for which a member joins. A topic with an impossible name does not exist.
 fn may_read(permit: &Permit, beat: &Heartbeat) -> Result<(), ErrorDetail> {
     // A member that lost its permission may still leave.
-    let topics = beat.topics.iter().flatten().filter(|_| !beat.leave);
+    let topics = beat.topics.iter().filter(|_| !beat.leave);
     let mut possible = topics.filter(|name| TopicName::new(name.as_str()).is_ok());
     possible.try_for_each(|name| permit.check(Operation::Consume, Resource::Topic(name)))
 }

@@ -87,4 +87,4 @@ pub use job::{
     ProduceResult,
 };
 pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeOpened, VolumeTuning};
-pub use records::offsets::{GroupFloors, LedOffsets, OFFSETS_DELETED_AT_ONCE};
+pub use records::offsets::{GroupFloors, LedOffsets, keys_deleted_at_once};

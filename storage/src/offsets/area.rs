@@ -284,6 +284,9 @@ impl AreaLog {
             self.table.bytes_after(changes)
         };
         let for_keys = if after > live_bytes { (after + OVERHEAD_BYTES) * SNAPSHOT_SHARE } else { 0 };
+        // Groups can work without stored members. So these leave a fifth of the room to offsets.
+        let has_members = changes.iter().any(|change| matches!(change, Change::Members { .. }));
+        let for_keys = if has_members { for_keys + for_keys / 4 } else { for_keys };
         let required = for_keys.max(need * SNAPSHOT_SHARE * 2);
         if required <= size {
             Ok(())

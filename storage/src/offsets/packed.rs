@@ -95,6 +95,7 @@ mod tests {
                 }
             ),
             1 => ("a{1,2}", proptest::option::of(note)).prop_map(|(group, value)| Change::Group { group, value }),
+            1 => ("a{1,2}", "m{0,70}").prop_map(|(group, text)| Change::Members { group, value: text.into() }),
         ]
     }
 

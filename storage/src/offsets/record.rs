@@ -5,11 +5,13 @@
 //!           kind u8 = 1 | topic id 16 | partition u32 | group name, UTF-8      an offset
 //!           kind u8 = 2 | group name, UTF-8                                    a group
 //!           kind u8 = 3 | group name, UTF-8                                    offsets of a group, see `packed`
+//!           kind u8 = 4 | group name, UTF-8                                    the members of a group
 //!   value:  absent                                                             the key is deleted
 //!           version u8 = 1 | agreed size of the area u64                       of a snapshot, if it is packed
 //!           version u8 = 1 | offset u64 | leader epoch u32 | owner epoch u64 | committed at u64
 //!                          | metadata, UTF-8; earlier builds neither write nor read it             of an offset
 //!           version u8 = 1 | has members u8 | changed at u64 | session timeout u32                 of a group
+//!           version u8 = 1 | bytes that only the coordinator reads                                 of members
 //! ```
 //!
 //! All integers are big-endian. Times are in milliseconds since 1970.
@@ -30,6 +32,7 @@ const KIND_SNAPSHOT: u8 = 0;
 const KIND_OFFSET: u8 = 1;
 const KIND_GROUP: u8 = 2;
 const KIND_PACKED: u8 = 3;
+const KIND_MEMBERS: u8 = 4;
 
 /// The newest committed offset of a group in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,12 +73,19 @@ pub enum Change {
         /// The new value.
         value: Option<OffsetValue>,
     },
-    /// Changes a group. `None` deletes it, but not its offsets.
+    /// Changes a group, and deletes its stored members. `None` deletes the group, but not its offsets.
     Group {
         /// The group.
         group: String,
         /// The new value.
         value: Option<GroupValue>,
+    },
+    /// Stores the members of a group, until the next [`Change::Group`]. Needs feature level 3.
+    Members {
+        /// The group.
+        group: String,
+        /// The members, as the coordinator encodes them.
+        value: Bytes,
     },
 }
 
@@ -106,7 +116,7 @@ impl Change {
     /// The group that this change belongs to.
     pub fn group(&self) -> &str {
         match self {
-            Self::Offset { group, .. } | Self::Group { group, .. } => group,
+            Self::Offset { group, .. } | Self::Group { group, .. } | Self::Members { group, .. } => group,
         }
     }
 
@@ -121,6 +131,10 @@ impl Change {
             }
             Self::Group { group, .. } => {
                 key.put_u8(KIND_GROUP);
+                key.put_slice(group.as_bytes());
+            }
+            Self::Members { group, .. } => {
+                key.put_u8(KIND_MEMBERS);
                 key.put_slice(group.as_bytes());
             }
         }
@@ -144,6 +158,7 @@ impl Change {
                 out.put_u64(value.changed_ms);
                 out.put_u32(value.session_ms);
             }
+            Self::Members { value, .. } => out.put_slice(value),
         }
         Some(out)
     }
@@ -199,6 +214,10 @@ pub(super) fn encode_packed_snapshot(
             let note = Change::Group { group: group.clone(), value: kept.group };
             batch.push(&note.key(), note.value().as_deref())?;
         }
+        if let Some(value) = &kept.members {
+            let members = Change::Members { group: group.clone(), value: value.clone() };
+            batch.push(&members.key(), members.value().as_deref())?;
+        }
         if !kept.offsets.is_empty() {
             batch.push_offsets(group, kept.offsets.iter())?;
         }
@@ -210,7 +229,7 @@ pub(super) fn encode_packed_snapshot(
 fn set_by(change: &Change) -> Option<(&PartitionId, &OffsetValue)> {
     match change {
         Change::Offset { partition, value, .. } => Some((partition, value.as_ref()?)),
-        Change::Group { .. } => None,
+        Change::Group { .. } | Change::Members { .. } => None,
     }
 }
 
@@ -285,6 +304,11 @@ fn entry(mut key: &[u8], value: Option<&[u8]>) -> Option<Entry> {
             };
             Some(Entry::Change(Change::Group { group, value }))
         }
+        KIND_MEMBERS => {
+            let group = std::str::from_utf8(key).ok()?.to_owned();
+            let value = Bytes::copy_from_slice(value?.strip_prefix(&[VERSION])?);
+            Some(Entry::Change(Change::Members { group, value }))
+        }
         _ => None,
     }
 }
@@ -336,6 +360,7 @@ mod tests {
             Change::Offset { group: "g-\u{fc}".to_owned(), partition, value: Some(value) },
             Change::Offset { group: String::new(), partition, value: None },
             Change::Group { group: "g".to_owned(), value: Some(group) },
+            Change::Members { group: "g".to_owned(), value: Bytes::from_static(b"members") },
             Change::Group { group: "g".to_owned(), value: None },
         ];
         let batch = encode(&changes, true, 99).unwrap().freeze();

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 
 use super::packed;
@@ -16,6 +17,8 @@ const METADATA_STEP: usize = 64;
 pub struct GroupOffsets {
     /// State of its members, if it was ever noted.
     pub group: Option<GroupValue>,
+    /// Its members, if they were stored after the last change of `group`.
+    pub members: Option<Bytes>,
     /// Its committed offsets.
     pub offsets: BTreeMap<PartitionId, OffsetValue>,
 }
@@ -68,8 +71,13 @@ impl OffsetsTable {
     /// metadata becomes much longer.
     pub(crate) fn bytes_after(&self, changes: &[Change]) -> u64 {
         let mut added: BTreeMap<(&str, Option<PartitionId>), u64> = BTreeMap::new();
+        let mut for_members = 0;
         for change in changes {
             let (key, bytes) = match change {
+                Change::Members { group, value } => {
+                    for_members += self.members_growth(group, value);
+                    continue;
+                }
                 Change::Offset { group, partition, value } => {
                     let bytes = value.as_ref().map(|value| match self.offset(group, partition) {
                         Some(kept) => metadata_bytes(value).saturating_sub(metadata_bytes(kept)),
@@ -86,7 +94,13 @@ impl OffsetsTable {
                 added.insert(key, bytes);
             }
         }
-        self.live_bytes.saturating_add(added.values().sum())
+        self.live_bytes.saturating_add(added.values().sum()).saturating_add(for_members)
+    }
+
+    /// Bytes that these members take beyond the stored ones of their group.
+    fn members_growth(&self, group: &str, members: &Bytes) -> u64 {
+        let kept = self.group(group).and_then(|kept| kept.members.as_ref());
+        members_bytes(group, members).saturating_sub(kept.map_or(0, |kept| members_bytes(group, kept)))
     }
 
     /// As [`Self::live_bytes`], in the packed format.
@@ -117,6 +131,7 @@ impl OffsetsTable {
                 Change::Group { group, value: Some(_) } if kept.is_none_or(|kept| kept.group.is_none()) => {
                     bytes += group_bytes(group);
                 }
+                Change::Members { group, value } => bytes += self.members_growth(group, value),
                 Change::Offset { .. } | Change::Group { .. } => {}
             }
         }
@@ -133,7 +148,11 @@ impl OffsetsTable {
             Entry::Change(Change::Offset { group, partition, value }) => {
                 self.change_offsets(group, [(partition, value)]);
             }
-            Entry::Change(Change::Group { group, value }) => self.change_group(group, value),
+            Entry::Change(Change::Group { group, value }) => {
+                self.change_members(group.clone(), None);
+                self.change_group(group, value);
+            }
+            Entry::Change(Change::Members { group, value }) => self.change_members(group, Some(value)),
             Entry::Packed { group, offsets } => {
                 self.change_offsets(group, offsets.into_iter().map(|(key, value)| (key, Some(value))));
             }
@@ -184,6 +203,18 @@ impl OffsetsTable {
         self.keep(group, shared);
     }
 
+    fn change_members(&mut self, group: String, value: Option<Bytes>) {
+        let mut shared = self.groups.remove(&group).unwrap_or_default();
+        let members = &mut Arc::make_mut(&mut shared).members;
+        let before = std::mem::replace(members, value);
+        let [added, removed] =
+            [&*members, &before].map(|value| value.as_ref().map_or(0, |value| members_bytes(&group, value)));
+        self.keys = self.keys + usize::from(members.is_some()) - usize::from(before.is_some());
+        self.live_bytes = self.live_bytes + added - removed;
+        self.packed_bytes = self.packed_bytes + added - removed;
+        self.keep(group, shared);
+    }
+
     fn keep(&mut self, group: String, kept: Arc<GroupOffsets>) {
         if *kept != GroupOffsets::default() {
             self.groups.insert(group, kept);
@@ -196,6 +227,9 @@ impl OffsetsTable {
         for (group, kept) in &self.groups {
             if let Some(value) = kept.group {
                 all.push(Change::Group { group: group.clone(), value: Some(value) });
+            }
+            if let Some(value) = &kept.members {
+                all.push(Change::Members { group: group.clone(), value: value.clone() });
             }
             for (partition, value) in &kept.offsets {
                 let value = Some(value.clone());
@@ -229,6 +263,12 @@ fn offset_bytes(group: &str) -> u64 {
 fn group_bytes(group: &str) -> u64 {
     let value = GroupValue { has_members: false, changed_ms: 0, session_ms: 0 };
     Change::Group { group: group.to_owned(), value: Some(value) }.bytes_max()
+}
+
+/// As with metadata, the count changes in steps.
+fn members_bytes(group: &str, members: &Bytes) -> u64 {
+    let record = Change::Members { group: group.to_owned(), value: Bytes::new() }.bytes_max();
+    record.saturating_add(u64::try_from(members.len().next_multiple_of(METADATA_STEP)).unwrap_or(u64::MAX))
 }
 
 #[cfg(test)]

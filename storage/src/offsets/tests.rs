@@ -160,6 +160,36 @@ fn a_key_beyond_the_area_is_refused_and_known_keys_go_on() {
 }
 
 #[test]
+fn members_leave_room_for_offsets_and_go_with_the_next_change_of_their_group() {
+    let memory = MemoryDisk::new(MemoryDiskSettings::plain(8 << 20));
+    let (mut volume, _) = open(Arc::new(memory));
+    create(&mut volume);
+    let mut commit = |changes: &[Change]| {
+        let done = volume.commit_offsets(&AREA, changes, LeaderEpoch(1), Duration::ZERO, 1);
+        let end = volume.sync(&AREA).unwrap();
+        volume.set_high_watermark(&AREA, end);
+        volume.settle_offsets(&AREA).unwrap();
+        done
+    };
+    let value = Some(GroupValue { has_members: true, changed_ms: 3, session_ms: 9 });
+    let note = |n: u8| Change::Group { group: format!("g{n}"), value };
+    let members =
+        |n, fill| [note(n), Change::Members { group: format!("g{n}"), value: vec![fill; 300].into() }];
+    let full = (0..200).find(|n| commit(&members(*n, 0)).is_err()).unwrap();
+    assert!(matches!(commit(&members(full, 0)), Err(OffsetsError::Full { .. })));
+    let offsets = (0..10_000).find(|index| commit(&[set("g", *index, 1)]).is_err()).unwrap();
+    assert!(offsets > 15, "{offsets} offsets");
+    // These fill the ring several times, so the other members have passed through snapshots.
+    (0..=255).for_each(|fill| drop(commit(&members(0, fill)).unwrap()));
+    commit(&[note(1)]).unwrap();
+    let stored = |group| volume.offsets(&AREA).unwrap().group(group).unwrap().members.clone();
+    assert_eq!(
+        ["g0", "g1", "g2"].map(stored),
+        [Some(vec![255; 300].into()), None, Some(vec![0; 300].into())]
+    );
+}
+
+#[test]
 fn a_former_owner_is_fenced_and_groups_are_kept() {
     let memory = MemoryDisk::new(MemoryDiskSettings::plain(8 << 20));
     let (mut volume, _) = open(Arc::new(memory));

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from cluster import Cluster
 
-from . import answers, differences, groups, records, topics
+from . import answers, consumers, coordinators, differences, groups, records, topics
 from .answers import Answers
 from .apache import VERSION, apache_kafka
 from .session import Session, Versions, until, versions_of
@@ -16,12 +16,16 @@ RECORDED = Path(__file__).with_name("answers.txt")
 WRITE_ANSWERS, WRITE_PAGE = "PLIMSOLL_WRITE_EXPECTED", "PLIMSOLL_WRITE_DOCS"
 
 
-def probe(addresses: list[str], versions: Versions) -> Answers:
+def probe(addresses: list[str], versions: Versions, cluster: Cluster | None = None) -> Answers:
     session = Session(addresses, versions)
     try:
         until("both nodes", lambda: len(session.ask("Metadata", {"topics": []})["brokers"]) == len(addresses))
         for run in (*topics.PROBES, *records.PROBES, *groups.PROBES):
             run(session)
+        for run in consumers.PROBES:
+            run(session)
+        # These come last, because they leave all groups on one node.
+        coordinators.probe_moves(session, cluster)
     finally:
         session.close()
     return session.answers
@@ -36,7 +40,7 @@ def judge(name: str, complaints: list[str]) -> Counter[str]:
 def run_oracle(binary: Path, folder: Path) -> Counter[str]:
     """Compares Plimsoll with the recorded answers of Apache Kafka."""
     with Cluster(binary, folder, nodes=2, auto_create=False) as cluster:
-        ours = probe(cluster.kafka, versions_of(cluster.kafka[0]))
+        ours = probe(cluster.kafka, versions_of(cluster.kafka[0]), cluster)
     theirs, known = answers.read(RECORDED), differences.listed()
     alike = sum(theirs.get(key) == fields for key, fields in ours.items())
     found = differences.complaints(differences.compare(theirs, ours), known)

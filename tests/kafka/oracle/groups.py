@@ -170,4 +170,49 @@ def static_member(session: Session) -> None:
     )
 
 
-PROBES = (offsets, joining, life_of_a_group, static_member)
+def other_kinds(session: Session) -> None:
+    """A group whose members are no consumers, from its first member until after its last one."""
+    group = "workers"
+    node = session.coordinator(group)
+    joined = session.ask("JoinGroup", join(group, protocol_type="connect"), node, version=3)
+    asked = {"groups": [group], "include_authorized_operations": True}
+    session.probe_once("before the assignment", "DescribeGroups", asked, node)
+    synced = sync(group, joined) | {"protocol_type": "connect"}
+    changes: list[tuple[str, Fields]] = [
+        ("other protocol type", {"protocol_type": "consumer"}),
+        ("other protocol", {"protocol_name": "sticky"}),
+        ("worker", {}),
+        ("again, without names", {"protocol_type": None, "protocol_name": None}),
+    ]
+    for name, changed in changes:
+        session.probe_once(name, "SyncGroup", synced | changed, node)
+    session.ask("LeaveGroup", {"group_id": group, "member_id": joined["member_id"]}, node, version=0)
+    session.probe_once("no members and no offsets", "DescribeGroups", asked, node)
+    session.probe_once("no members and no offsets", "DeleteGroups", {"groups_names": [group]}, node)
+
+
+def unusual_requests(session: Session) -> None:
+    both = [{"name": TOPIC, "partition_indexes": [0, 1]}]
+    for name, group in [("empty id", ""), ("id of 255 bytes", "x" * 255), ("id of 5000 bytes", "x" * 5000)]:
+        node = session.ask("FindCoordinator", {"key": group}, version=2)["node_id"]
+        session.probe_once(name, "OffsetCommit", commit(group, 9), node)
+        session.probe(name, "OffsetFetch", committed(group, both), node, [7])
+        session.probe_once(name, "JoinGroup", join(group), node)
+        deleted = session.ask("DeleteGroups", {"groups_names": [group]}, node)["results"][0]
+        session.note(f"DeleteGroups: {name}", 2, {"error_code": deleted["error_code"]})
+    node = session.coordinator("absent")
+    stranger = commit("absent", 1, generation_id_or_member_epoch=4, member_id="nobody")
+    session.probe("member of an unknown group", "OffsetCommit", stranger, node, [8, 9])
+    session.probe_once("session of 1 s", "JoinGroup", join("absent", session_timeout_ms=1000), node)
+
+    session.create("unread")
+    node = session.coordinator("reader")
+    session.ask("OffsetCommit", commit("reader", 1, topic="unread"), node)
+    session.ask("SyncGroup", sync("reader", first_member(session, "reader", node)), node)
+    topics = [{"name": "unread", "partitions": [{"partition_index": 0}]}]
+    session.probe(
+        "topic that no member reads", "OffsetDelete", {"group_id": "reader", "topics": topics}, node
+    )
+
+
+PROBES = (offsets, joining, life_of_a_group, static_member, other_kinds, unusual_requests)

@@ -8,6 +8,8 @@ from kafka.protocol import admin, consumer, metadata, producer
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from kafka.record.memory_records import MemoryRecords
 
+from . import schemas
+
 Fields = dict[str, Any]
 
 ANSWER_MAX_S = 30
@@ -17,7 +19,9 @@ TIME_MS = 1_700_000_000_000
 
 def message_class(name: str) -> Any:  # noqa: ANN401
     return next(
-        getattr(module, name) for module in (admin, consumer, metadata, producer) if hasattr(module, name)
+        getattr(module, name)
+        for module in (admin, consumer, metadata, producer, schemas)
+        if hasattr(module, name)
     )
 
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::group::consumer::ConsumerTold;
 use crate::group::group::Ticket;
 
 /// The shortest time that can pass.
@@ -99,6 +100,20 @@ pub enum Refusal {
     Elsewhere,
     /// The node coordinates too many groups, or the group has too many members.
     Full,
+    /// The name of the group is empty, too long, or has a control character.
+    InvalidName,
+    /// The heartbeat has an epoch that the member does not have. The member gives up its partitions and joins again.
+    FencedEpoch,
+    /// The request has an epoch that the member does not have. The member repeats it after its next heartbeat.
+    StaleEpoch,
+    /// A running member has this permanent name.
+    UnreleasedInstance,
+    /// The pattern of a subscription is refused for this reason.
+    InvalidPattern(String),
+    /// The classic group can't take members of the new protocol, because its members are no plain consumers.
+    NoConsumers,
+    /// A new coordinator has not heard of the member yet. The member tries again.
+    NotHeardYet,
 }
 
 /// An answer to a member that waits.
@@ -106,6 +121,27 @@ pub enum Refusal {
 pub(crate) enum Answer {
     Joined(Ticket, Result<Joined, Refusal>),
     Synced(Ticket, Result<Bytes, Refusal>),
+    Left(Ticket, Result<(), Refusal>),
+    Told(Ticket, Result<ConsumerTold, Refusal>),
+}
+
+impl Answer {
+    pub(crate) fn is_ok(&self) -> bool {
+        matches!(
+            self,
+            Self::Joined(_, Ok(_)) | Self::Synced(_, Ok(_)) | Self::Left(_, Ok(())) | Self::Told(_, Ok(_))
+        )
+    }
+
+    /// Answers the same request with a refusal instead.
+    pub(crate) fn refused(self, refusal: Refusal) -> Self {
+        match self {
+            Self::Joined(ticket, _) => Self::Joined(ticket, Err(refusal)),
+            Self::Synced(ticket, _) => Self::Synced(ticket, Err(refusal)),
+            Self::Left(ticket, _) => Self::Left(ticket, Err(refusal)),
+            Self::Told(ticket, _) => Self::Told(ticket, Err(refusal)),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default)]
@@ -117,6 +153,8 @@ pub(crate) struct Member {
     pub(super) rebalance: Duration,
     pub(super) protocols: Vec<(String, Bytes)>,
     pub(super) assignment: Bytes,
+    /// Its epoch from a consumer group that became this one. It counts as its generation until the first rebalance ends.
+    pub(super) generation: Option<i32>,
     pub(crate) heard_at: Duration,
     /// Its held request to join.
     pub(super) joining: Option<Ticket>,

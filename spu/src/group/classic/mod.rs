@@ -10,6 +10,7 @@
 //! The coordinator passes subscriptions and assignments on as bytes.
 
 mod member;
+mod stored;
 mod subscription;
 
 use std::collections::BTreeMap;
@@ -19,7 +20,7 @@ use bytes::Bytes;
 
 pub(super) use member::{Answer, Member};
 pub use member::{JoinRequest, Joined, Peer, Refusal, SyncRequest};
-pub(super) use subscription::assigned;
+pub(super) use subscription::{Subscription, assigned, read_assignment, write_assignment};
 
 use super::group::Ticket;
 
@@ -51,6 +52,8 @@ pub(super) struct Classic {
     phase: Phase,
     /// Counts the assignments.
     generation: i32,
+    /// Counts the assignments under this coordinator.
+    rebalances: u64,
     pub(super) protocol_type: String,
     protocol: String,
     leader: String,
@@ -59,6 +62,8 @@ pub(super) struct Classic {
     expected: BTreeMap<String, Duration>,
     /// Until then members of a former coordinator may come back.
     come_back_until: Option<Duration>,
+    /// True if a new coordinator should know of a change.
+    has_changed: bool,
 }
 
 impl Classic {
@@ -67,12 +72,14 @@ impl Classic {
         Self {
             phase: Phase::Stable,
             generation: 0,
+            rebalances: 0,
             protocol_type: String::new(),
             protocol: String::new(),
             leader: String::new(),
             members: BTreeMap::new(),
             expected: BTreeMap::new(),
             come_back_until,
+            has_changed: false,
         }
     }
 
@@ -86,8 +93,17 @@ impl Classic {
         self.members.is_empty() && self.come_back_until.is_none()
     }
 
-    pub(super) fn generation(&self) -> i32 {
-        self.generation
+    pub(super) fn rebalances(&self) -> u64 {
+        self.rebalances
+    }
+
+    pub(super) fn come_back_until(&self) -> Option<Duration> {
+        self.come_back_until
+    }
+
+    /// True if the stored form must be written again since the last call.
+    pub(super) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
     }
 
     /// Name of the state, as Kafka's tools show it.
@@ -196,6 +212,7 @@ impl Classic {
     /// Gives the place of a member to a new id. Whoever still uses the old one is fenced.
     fn rename(&mut self, old: &str, new: &str) -> Vec<Answer> {
         let Some(mut member) = self.members.remove(old) else { return Vec::new() };
+        self.has_changed = true;
         let fenced = member.give_up(&Refusal::Fenced);
         self.members.insert(new.to_owned(), member);
         if self.leader == old {
@@ -214,6 +231,7 @@ impl Classic {
             (None, 0 | 1) if self.leader.is_empty() => FIRST_WAIT,
             (None, _) => Duration::ZERO,
         };
+        self.has_changed = true;
         self.phase = Phase::Joining { not_before: now + wait, until: now + wait + self.rebalance_max() };
         let syncing = self.members.values_mut().filter_map(|member| member.syncing.take());
         syncing.map(|ticket| Answer::Synced(ticket, Err(Refusal::RebalanceInProgress))).collect()
@@ -234,6 +252,8 @@ impl Classic {
         // A member with an instance id may be starting again. It keeps its place until its session ends.
         self.members.retain(|_, member| member.joining.is_some() || member.instance_id.is_some());
         self.generation = self.generation.checked_add(1).unwrap_or(1);
+        self.members.values_mut().for_each(|member| member.generation = None);
+        (self.rebalances, self.has_changed) = (self.rebalances + 1, true);
         self.phase = Phase::Syncing { until: now + self.rebalance_max() };
         self.protocol = self.elect_protocol();
         let is_here = |id: &String| self.members.get(id).is_some_and(|member| member.joining.is_some());
@@ -314,7 +334,7 @@ impl Classic {
             for (id, member) in &mut self.members {
                 member.assignment = assignments.remove(id).unwrap_or_default();
             }
-            self.phase = Phase::Stable;
+            (self.phase, self.has_changed) = (Phase::Stable, true);
         }
         if self.phase != Phase::Stable {
             return answers;
@@ -380,7 +400,7 @@ impl Classic {
             return Err(Refusal::Fenced);
         }
         if let Some(member) = self.members.get_mut(id) {
-            if generation != self.generation {
+            if generation != member.generation.unwrap_or(self.generation) {
                 return Err(Refusal::IllegalGeneration);
             }
             member.heard_at = member.heard_at.max(now);
@@ -421,6 +441,7 @@ impl Classic {
     }
 
     fn after_loss(&mut self, now: Duration) -> Vec<Answer> {
+        self.has_changed = true;
         if self.members.is_empty() {
             self.phase = Phase::Stable;
             self.leader.clear();
@@ -453,9 +474,9 @@ impl Classic {
         self.come_back_until = self.come_back_until.map(|until| until + pause);
     }
 
-    /// Another node coordinates the group. Returns the tickets of the members that wait here.
-    pub(super) fn let_go(mut self) -> Vec<Answer> {
-        self.members.values_mut().flat_map(|member| member.give_up(&Refusal::Elsewhere)).collect()
+    /// Refuses all requests that wait for other members.
+    pub(super) fn refuse_waiting(&mut self, refusal: &Refusal) -> Vec<Answer> {
+        self.members.values_mut().flat_map(|member| member.give_up(refusal)).collect()
     }
 
     /// Time of the next [`Classic::tick`] that has something to do.

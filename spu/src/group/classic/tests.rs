@@ -36,14 +36,14 @@ fn sync(member_id: &str, generation: i32, assignments: &[(&str, &'static str)]) 
 fn joined(answers: &[Answer]) -> Vec<(Ticket, &Joined)> {
     let one = |answer: &'_ Answer| match answer {
         Answer::Joined(ticket, Ok(joined)) => Some((*ticket, joined.clone())),
-        Answer::Joined(..) | Answer::Synced(..) => None,
+        _ => None,
     };
     assert_eq!(answers.iter().filter_map(one).count(), answers.len(), "{answers:?}");
     answers
         .iter()
         .filter_map(|answer| match answer {
             Answer::Joined(ticket, Ok(joined)) => Some((*ticket, joined)),
-            Answer::Joined(..) | Answer::Synced(..) => None,
+            _ => None,
         })
         .collect()
 }
@@ -230,7 +230,7 @@ fn every_held_request_is_answered_in_the_end() {
         for _ in 0..300 {
             now += ms(below(3000));
             let id = ["a", "b", "c", "d"][usize::try_from(below(4)).expect("small")];
-            let generation = group.generation();
+            let generation = group.generation;
             let is_known = group.members.contains_key(id);
             let answers = match below(6) {
                 0 | 1 => {

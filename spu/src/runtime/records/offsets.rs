@@ -20,8 +20,11 @@ use crate::runtime::replica::{AckToken, Role};
 use crate::runtime::work::{Shared, Work};
 use crate::runtime::worker::Worker;
 
-/// Largest number of keys that one log entry deletes.
-pub const OFFSETS_DELETED_AT_ONCE: usize = 32;
+/// Largest number of keys of a group that one log entry deletes. Each key has the name of the group, and the entry must fit
+/// an area that can't grow.
+pub fn keys_deleted_at_once(group: &str) -> usize {
+    (6400 / group.len().max(200)).max(1)
+}
 
 /// Largest number of changes that wait for the in-sync set.
 const WAITING_MAX: usize = 16_384;
@@ -291,19 +294,21 @@ impl NodeHandle {
         timeout: Duration,
     ) -> Result<(), ErrorDetail> {
         loop {
-            let part = std::iter::from_fn(|| seen.offsets.pop_first()).take(OFFSETS_DELETED_AT_ONCE);
-            let part = GroupOffsets { group: seen.group, offsets: part.collect() };
+            let part = std::iter::from_fn(|| seen.offsets.pop_first()).take(keys_deleted_at_once(&group));
+            let part = GroupOffsets { group: seen.group, members: None, offsets: part.collect() };
             let offset = |partition: &PartitionId| Change::Offset {
                 group: group.clone(),
                 partition: *partition,
                 value: None,
             };
             let mut changes: Vec<Change> = part.offsets.keys().map(offset).collect();
-            if ends_group && seen.offsets.is_empty() {
+            let has_room = changes.len() < keys_deleted_at_once(&group);
+            let is_last = seen.offsets.is_empty() && (has_room || !ends_group);
+            if ends_group && is_last {
                 changes.push(Change::Group { group: group.clone(), value: None });
             }
             self.store_if(led, changes, Some((group.clone(), part)), timeout).await?;
-            if seen.offsets.is_empty() {
+            if is_last {
                 return Ok(());
             }
         }

@@ -1,0 +1,18 @@
+"""Messages that kafka-python does not have. Each class gets its fields from the JSON file of its name."""
+
+# kafka-python has no types for its classes.
+# mypy: disable-error-code="misc, call-arg"
+
+from kafka.protocol.api_message import ApiMessage
+
+
+class ConsumerGroupHeartbeatRequest(ApiMessage, load_json=__name__): ...
+
+
+class ConsumerGroupHeartbeatResponse(ApiMessage, load_json=__name__): ...
+
+
+class ConsumerGroupDescribeRequest(ApiMessage, load_json=__name__): ...
+
+
+class ConsumerGroupDescribeResponse(ApiMessage, load_json=__name__): ...
