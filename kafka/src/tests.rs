@@ -1,6 +1,7 @@
 //! Every request at every version that clients are told, and bytes that are no requests at all.
 
 mod fetching;
+mod groups;
 mod new_leader;
 mod tools;
 

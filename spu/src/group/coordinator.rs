@@ -77,7 +77,9 @@ impl Coordinator {
                     this.consumers.insert(name.clone(), Consumers::restore(stored, &mut group, now));
                     this.groups.insert(name.clone(), group);
                 }
-                Some(stored) => drop(this.classic.insert(name.clone(), Classic::restore(stored, now))),
+                Some(stored) => {
+                    this.classic.insert(name.clone(), Classic::restore(stored, now));
+                }
                 None => {
                     drop(this.groups.insert(name.clone(), Group::new(first_epoch, Some(now + session), true)))
                 }
@@ -160,7 +162,7 @@ impl Coordinator {
                 (group.members.len(), known, group.session_max(), group.wait_until.is_some())
             }
             None => {
-                let group = self.classic.get(name)?;
+                let Some(group) = self.classic.get(name) else { return Some(Note::default()) };
                 let members = group.members.len();
                 (members, Some(members), group.session_max(), group.come_back_until().is_some())
             }

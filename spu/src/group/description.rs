@@ -86,7 +86,7 @@ pub struct ConsumerGroupMember {
     pub topics: BTreeSet<String>,
     /// Its regular expression; empty if it has none.
     pub pattern: String,
-    /// Partitions that it may read now.
+    /// Partitions that it has, including those that it is giving up.
     pub assigned: BTreeSet<PartitionId>,
     /// Partitions that it shall read.
     pub target: BTreeSet<PartitionId>,

@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use bytes::Bytes;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 
@@ -90,8 +91,8 @@ pub(super) struct Group {
     holders: BTreeMap<PartitionId, Holder>,
     target: Assignment,
     assignor: Assignor,
-    /// Wanted partitions of each member, from which `target` was computed.
-    wanted: BTreeMap<String, BTreeSet<PartitionId>>,
+    /// Topics of each member with their numbers of partitions, from which `target` was computed.
+    wanted: BTreeMap<String, Vec<(Bytes, usize)>>,
     /// Until then members of a former coordinator may come back, and no partition is given away.
     pub(super) wait_until: Option<Duration>,
     /// True while the log makes a new coordinator wait for the members. Members of the SDK get partitions only then.
@@ -305,7 +306,8 @@ impl Group {
             self.grant();
         }
         let mut answers = Vec::new();
-        let ids: Vec<String> = self.members.keys().cloned().collect();
+        let waiting = self.members.iter().filter(|(_, member)| member.waiting.is_some());
+        let ids: Vec<String> = waiting.map(|(id, _)| id.clone()).collect();
         for id in ids {
             let assigned = self.assigned(&id);
             let incomplete = self.target.get(&id).is_some_and(|target| target.len() > assigned.len());
@@ -340,27 +342,31 @@ impl Group {
     }
 
     fn retarget(&mut self, image: &MetadataImage) {
-        let wanted: BTreeMap<String, BTreeSet<PartitionId>> = self
-            .members
-            .iter()
-            .map(|(id, member)| (id.clone(), partitions_of(&member.topics, image)))
-            .collect();
+        // This runs with every request, so it does not look at single partitions unless something has changed.
+        let sizes = |member: &Member| -> Vec<(Bytes, usize)> {
+            let topics = member.topics.iter().filter_map(|name| image.topic_by_name(name));
+            topics.map(|topic| (topic.topic_id.clone(), topic.partitions.len())).collect()
+        };
+        let wanted: BTreeMap<_, _> =
+            self.members.iter().map(|(id, member)| (id.clone(), sizes(member))).collect();
         if wanted == self.wanted {
             return;
         }
         self.wanted = wanted;
         self.epoch += 1;
+        let candidate = |member: &Member| Candidate {
+            wanted: partitions_of(&member.topics, image),
+            owned: BTreeSet::new(),
+        };
+        let mut candidates: BTreeMap<String, Candidate> =
+            self.members.iter().map(|(id, member)| (id.clone(), candidate(member))).collect();
         if self.assignor == Assignor::Range {
-            let mut wanted: Vec<_> = self.wanted.iter().collect();
+            let mut wanted: Vec<_> =
+                candidates.iter().map(|(id, candidate)| (id, &candidate.wanted)).collect();
             wanted.sort_by_key(|(id, _)| self.members.get(*id).map(|member| &member.instance_id));
             self.target = assign_ranges(&wanted);
             return;
         }
-        let mut candidates: BTreeMap<String, Candidate> = self
-            .wanted
-            .iter()
-            .map(|(id, wanted)| (id.clone(), Candidate { wanted: wanted.clone(), owned: BTreeSet::new() }))
-            .collect();
         for (partition, holder) in &self.holders {
             if let Some(candidate) = candidates.get_mut(&holder.member) {
                 candidate.owned.insert(*partition);

@@ -173,14 +173,17 @@ fn members_leave_room_for_offsets_and_go_with_the_next_change_of_their_group() {
     };
     let value = Some(GroupValue { has_members: true, changed_ms: 3, session_ms: 9 });
     let note = |n: u8| Change::Group { group: format!("g{n}"), value };
-    let members =
-        |n, fill| [note(n), Change::Members { group: format!("g{n}"), value: vec![fill; 300].into() }];
+    let members = |n: u8, fill: u8| {
+        [note(n), Change::Members { group: format!("g{n}"), value: vec![fill; 300].into() }]
+    };
     let full = (0..200).find(|n| commit(&members(*n, 0)).is_err()).unwrap();
     assert!(matches!(commit(&members(full, 0)), Err(OffsetsError::Full { .. })));
     let offsets = (0..10_000).find(|index| commit(&[set("g", *index, 1)]).is_err()).unwrap();
     assert!(offsets > 15, "{offsets} offsets");
     // These fill the ring several times, so the other members have passed through snapshots.
-    (0..=255).for_each(|fill| drop(commit(&members(0, fill)).unwrap()));
+    for fill in 0..=255 {
+        commit(&members(0, fill)).unwrap();
+    }
     commit(&[note(1)]).unwrap();
     let stored = |group| volume.offsets(&AREA).unwrap().group(group).unwrap().members.clone();
     assert_eq!(

@@ -176,6 +176,7 @@ def other_kinds(session: Session) -> None:
     node = session.coordinator(group)
     joined = session.ask("JoinGroup", join(group, protocol_type="connect"), node, version=3)
     asked = {"groups": [group], "include_authorized_operations": True}
+    until("the group", lambda: session.ask("DescribeGroups", asked, node)["groups"][0]["members"])
     session.probe_once("before the assignment", "DescribeGroups", asked, node)
     synced = sync(group, joined) | {"protocol_type": "connect"}
     changes: list[tuple[str, Fields]] = [

@@ -97,15 +97,6 @@ impl Classic {
         self.rebalances
     }
 
-    pub(super) fn come_back_until(&self) -> Option<Duration> {
-        self.come_back_until
-    }
-
-    /// True if the stored form must be written again since the last call.
-    pub(super) fn take_changed(&mut self) -> bool {
-        std::mem::take(&mut self.has_changed)
-    }
-
     /// Name of the state, as Kafka's tools show it.
     pub(super) fn state(&self) -> &'static str {
         match self.phase {

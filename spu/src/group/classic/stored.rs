@@ -8,6 +8,16 @@ use crate::group::membership::{
 };
 
 impl Classic {
+    /// Until then the members are not all known, and must not be stored.
+    pub(crate) fn come_back_until(&self) -> Option<Duration> {
+        self.come_back_until
+    }
+
+    /// True if the stored form has changed since the last call.
+    pub(crate) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
     pub(crate) fn membership(&self) -> Membership {
         let member = |(id, member): (&String, &Member)| StoredMember {
             id: id.clone(),

@@ -33,6 +33,7 @@ use super::coordinator::MEMBERS_MAX;
 use super::description::{ConsumerGroup, ConsumerGroupMember};
 use super::group::Group;
 use super::kafka_groups::KafkaMember;
+use super::membership::Owned;
 
 /// Silence after which the group removes a member, as in Apache Kafka.
 const SESSION: Duration = Duration::from_secs(45);
@@ -190,7 +191,7 @@ impl Consumers {
         let mut fenced = BTreeSet::new();
         for (partition, holder) in owned.iter().filter_map(|one| Some((one, group.holder(one)?))) {
             let since = self.members.get(holder).and_then(|holder| holder.since(partition));
-            if holder != id && since.is_none_or(|since| since >= epoch) {
+            if since.is_none_or(|since| since >= epoch) {
                 return Err(Refusal::FencedEpoch);
             }
             fenced.insert(holder.to_owned());
@@ -261,9 +262,11 @@ impl Consumers {
         // While members may come back, the target is only a guess.
         if group.wait_until.is_none() {
             let target = group.target(id);
-            member
-                .revoking
-                .extend(member.assigned.extract_if(.., |partition, _| !target.contains(partition)));
+            let (stay, go): (Owned, Owned) = std::mem::take(&mut member.assigned)
+                .into_iter()
+                .partition(|(partition, _)| target.contains(partition));
+            member.assigned = stay;
+            member.revoking.extend(go);
         }
         if let Some(owned) = owned {
             member.revoking.retain(|partition, _| owned.contains(partition));
@@ -368,6 +371,7 @@ impl Consumers {
             ConsumerGroupMember {
                 member_id: id.clone(),
                 is_classic: member.is_classic(),
+                assigned: member.held(),
                 instance_id: member.instance_id,
                 rack: member.rack,
                 epoch: member.epoch,
@@ -375,7 +379,6 @@ impl Consumers {
                 host: member.host,
                 topics: member.names,
                 pattern: member.pattern,
-                assigned: member.assigned.into_keys().collect(),
                 target: group.target(id),
             }
         };
