@@ -142,6 +142,7 @@ features! {
     TimestampRules = 3, "a rule for the timestamps of a topic";
     KafkaTopicNames = 3, "a topic name that has over 200 characters, begins with '__' or contains '..'";
     ChosenNodes = 3, "choosing the nodes of new partitions";
+    StoredMembers = 3, "storing the members of Kafka groups";
 }
 
 #[cfg(test)]
