@@ -216,6 +216,7 @@ impl ConnectArgs {
             .map_err(|why| Failure::new(Code::Usage, format!("{why} ({})", controllers.origin)))?;
         let settings = Client::builder()
             .controllers(controllers.value)
+            .client_id(std::env::var("PLIMSOLL_CLIENT_ID").unwrap_or_default())
             .connect_timeout(timeout.value.0.min(CONNECT_MAX))
             .refused_timeout(REFUSED_MAX)
             .no_quorum_timeout(NO_QUORUM_MAX)

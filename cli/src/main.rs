@@ -38,6 +38,7 @@ mod password;
 mod place;
 mod produce;
 mod profile;
+mod quota;
 mod retention;
 mod server;
 mod sizes;
@@ -133,6 +134,9 @@ enum Command {
     /// Shows and changes what users may do
     #[command(subcommand)]
     Acl(acl::AclCommand),
+    /// Limits the bytes per second of users and client ids
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
     /// Explains and mutes the findings of `cluster health`
     #[command(subcommand)]
     Health(health::HealthCommand),
@@ -234,6 +238,7 @@ async fn once(command: Command, host: &Host) -> Outcome {
         Command::Maintenance(command) => maintenance::run(command, host).await,
         Command::User(command) => user::run(command, host).await,
         Command::Acl(command) => acl::run(command, host).await,
+        Command::Quota(command) => quota::run(command, host).await,
         Command::Health(command) => health::run(command, host),
         Command::Profile(command) => profile::run(command),
         Command::Certs(command) => certs::run(command, host),
@@ -305,7 +310,7 @@ mod tests {
     }
 
     /// Required arguments of each command, so that a test can add a single wrong value.
-    const NEEDED: [(&str, &[&str]); 49] = [
+    const NEEDED: [(&str, &[&str]); 51] = [
         ("plimsoll topic create", &["t"]),
         ("plimsoll topic describe", &["t"]),
         ("plimsoll topic delete", &["t"]),
@@ -345,6 +350,8 @@ mod tests {
         ("plimsoll user delete", &["u"]),
         ("plimsoll acl add", &["--user=u", "--topic=t", "--allow=produce"]),
         ("plimsoll acl remove", &["--user=u", "--topic=t", "--allow=produce"]),
+        ("plimsoll quota set", &["--user=u", "--produce=1MiB"]),
+        ("plimsoll quota delete", &["--user=u"]),
         ("plimsoll health mute", &["DISK_FULL"]),
         ("plimsoll health unmute", &["DISK_FULL"]),
         ("plimsoll profile set", &["p", "--controller=h:7001"]),
@@ -358,11 +365,12 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 33] = [
+    const FREE_TEXT: [&str; 34] = [
         "advertise",
         "bundle",
         "ca",
         "cert",
+        "client-id",
         "config",
         "controller",
         "data-dir",

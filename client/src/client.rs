@@ -52,6 +52,7 @@ pub(crate) struct Shared {
     pub(crate) host: Host,
     pub(crate) connections: Connections,
     configured: Vec<String>,
+    pub(crate) client_id: String,
     pub(crate) images: watch::Receiver<Arc<MetadataImage>>,
     pub(crate) call_timeout: Duration,
     pub(crate) no_quorum_timeout: Duration,
@@ -89,6 +90,7 @@ pub struct ClientBuilder {
     credentials: Option<(String, Secret)>,
     controllers: Vec<String>,
     cluster_id: Option<ClusterId>,
+    client_id: String,
     connect_timeout: Duration,
     refused_timeout: Duration,
     call_timeout: Duration,
@@ -106,6 +108,7 @@ impl Client {
             credentials: None,
             controllers: Vec::new(),
             cluster_id: None,
+            client_id: String::new(),
             connect_timeout: Duration::from_secs(10),
             refused_timeout: Duration::MAX,
             call_timeout: Duration::from_secs(30),
@@ -210,6 +213,12 @@ impl ClientBuilder {
     /// Accepts only this cluster. By default the client accepts any.
     pub fn cluster_id(mut self, cluster_id: ClusterId) -> Self {
         self.cluster_id = Some(cluster_id);
+        self
+    }
+
+    /// Sets the name by which a [quota](crate::Quota) can select the producers and consumers of this client. Default empty.
+    pub fn client_id(mut self, client_id: impl Into<String>) -> Self {
+        self.client_id = client_id.into();
         self
     }
 
@@ -362,6 +371,7 @@ impl ClientBuilder {
                 host,
                 connections,
                 configured: self.controllers,
+                client_id: self.client_id,
                 images,
                 call_timeout: self.call_timeout,
                 no_quorum_timeout: self.no_quorum_timeout,

@@ -59,6 +59,7 @@ mod online;
 mod operations;
 mod producer;
 mod quorum;
+mod quotas;
 mod raw;
 mod record;
 mod refusal;
@@ -110,6 +111,7 @@ pub use words::ids::{
     ClusterId, Compression, ControllerId, Host, Invalid, LeaderEpoch, MetadataVersion, Offset, PartitionId,
     SpuId, TlsFiles, TopicId, VolumeId,
 };
+pub use words::quotas::Quota;
 pub use words::topics::{
     AddReplicasResponse, AlterTopicRequest, ElectLeaderResponse, ElectionCandidate, FlushPolicy,
     ListOffsetsResponse, MoveCause, OnPressure, PartitionInfo, PartitionMove, Reassignment,

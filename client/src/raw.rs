@@ -163,6 +163,8 @@ impl RawProducer {
                 acks: self.acks.wire().into(),
                 timeout_ms: 10_000,
                 batch: batch.clone(),
+                maybe_written: false,
+                client_id: self.client.shared.client_id.clone(),
             };
             if requests.try_send(request).is_err() {
                 return;

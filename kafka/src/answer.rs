@@ -8,8 +8,10 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use kafka_protocol::messages::{ApiKey, ResponseKind};
+use plimsoll_proto::quota::Direction;
+use plimsoll_spu::runtime::Allowance;
 
-use crate::admin::{cluster, configs, disks, moves, partitions, producers, topics};
+use crate::admin::{cluster, configs, disks, moves, partitions, producers, quotas, topics};
 use crate::broker::Broker;
 use crate::client::Client;
 use crate::groups::{consumers, coordinator, listing, members, offsets};
@@ -17,6 +19,7 @@ use crate::guard::{self, Change, View};
 use crate::limits::Share;
 use crate::metadata;
 use crate::records;
+use crate::throttle;
 use crate::wire::{self, Broken, Call, read};
 
 /// The answer to a request.
@@ -99,13 +102,24 @@ pub(crate) async fn begin(
     }
     Ok(match call.api {
         ApiKey::Produce => {
+            let bytes = body.len();
             let mut request = wire::produce(body, version)?;
             match guard::screen(client, needs, version, || View::of(&broker), &mut request) {
                 Err(refused) => Due::ready(refused),
-                Ok(change) => records::produce::begin(broker, request, version).await.then(change),
+                Ok(change) => {
+                    let debt = client.throttle.produce(&broker, &client.caller, &call.client, bytes).await;
+                    let begun =
+                        records::produce::begin(broker.clone(), client.sequences.clone(), request, version);
+                    throttle::tell(&broker, begun.await.then(change), debt)
+                }
             }
         }
-        ApiKey::Fetch => later!(|broker, request| records::fetch::answer(broker, request, version)),
+        ApiKey::Fetch => {
+            let allowance = Allowance::of(&broker.node, Direction::Fetch, &client.caller, &call.client);
+            later!(|broker, request| throttle::fetch(broker, allowance, request, |request| {
+                records::fetch::answer(broker, request, version)
+            }))
+        }
         ApiKey::ListOffsets => later!(|broker, request| records::ends::answer(broker, request, version)),
         ApiKey::DeleteRecords => later!(|broker, request| records::deletes::answer(broker, request)),
         ApiKey::Metadata => later!(|broker, request| metadata::answer(broker, request, version)),
@@ -153,6 +167,10 @@ pub(crate) async fn begin(
             later!(|broker, request| ready(moves::list(&broker.image(), &request)))
         }
         ApiKey::InitProducerId => later!(|broker, request| producers::init(broker, request)),
+        ApiKey::DescribeClientQuotas => {
+            later!(|broker, request| ready(quotas::describe(&broker.image(), &request)))
+        }
+        ApiKey::AlterClientQuotas => later!(|broker, request| quotas::alter(broker, request)),
         ApiKey::OffsetForLeaderEpoch => later!(|broker, request| records::epochs::answer(broker, request)),
         other => return Err(Broken::NotOffered { api: other as i16, version }),
     })

@@ -12,6 +12,7 @@ use plimsoll_spu::runtime::NodeHandle;
 use crate::controllers::Controllers;
 use crate::frames::Frames;
 use crate::limits::{Budget, Intake};
+use crate::missing_topics::MissingTopics;
 use crate::wire;
 
 /// Bytes of requests in memory, on all connections.
@@ -27,6 +28,7 @@ pub(crate) struct Broker {
     pub(crate) controllers: Controllers,
     /// Creates topics that clients ask for.
     pub(crate) auto_create_topics: bool,
+    pub(crate) missing_topics: MissingTopics,
     /// Partitions of a new topic if the client gives no number.
     pub(crate) default_partitions: u32,
     pub(crate) requests: Intake,
@@ -44,6 +46,7 @@ impl Broker {
             node,
             groups,
             auto_create_topics: false,
+            missing_topics: MissingTopics::default(),
             default_partitions: 1,
             requests: Intake::new(REQUEST_BYTES_MAX, wire::BYTES_MAX),
             frames: Frames::default(),

@@ -16,7 +16,9 @@ use plimsoll_proto::v1::Operation;
 
 use crate::answer::Answer;
 use crate::broker::Broker;
+use crate::records::sequences::Sequences;
 use crate::sasl::{Login, MECHANISMS, Step, Wrong};
+use crate::throttle::Throttle;
 use crate::wire::{self, Broken, Call};
 
 /// Topics that are remembered for each operation.
@@ -31,9 +33,11 @@ const REFUSED_AFTER: Duration = Duration::from_millis(500);
 pub(crate) struct Client {
     /// Its address, for messages.
     pub(crate) address: String,
+    pub(crate) sequences: Sequences,
+    pub(crate) throttle: Throttle,
     peer: Peer,
     gate: Gate,
-    caller: Caller,
+    pub(crate) caller: Caller,
     login: Login,
     /// Verifier of the password with which the client logged in. `None` without a password.
     password: Option<Verifier>,
@@ -47,6 +51,8 @@ impl Client {
     pub(crate) fn new(gate: Gate, peer: &Peer) -> Self {
         Self {
             address: peer.address.map_or_else(|| "unknown".to_owned(), |address| address.ip().to_string()),
+            sequences: Sequences::default(),
+            throttle: Throttle::default(),
             peer: peer.clone(),
             caller: gate.caller(peer),
             login: Login::default(),
@@ -59,7 +65,7 @@ impl Client {
 
     /// Largest request that the client may send now, in bytes.
     pub(crate) fn request_bytes_max(&self) -> u32 {
-        if self.caller == Caller::Nobody { STRANGER_BYTES_MAX } else { wire::BYTES_MAX }
+        if self.caller == Caller::Nobody { STRANGER_BYTES_MAX } else { crate::oversized::BYTES_MAX }
     }
 
     /// Splits a frame into the header and the body of a request.

@@ -21,12 +21,13 @@ use crate::broker::Broker;
 use crate::client::Client;
 use crate::frames::Frames;
 use crate::limits::{Budget, Intake, Share, Taken};
+use crate::oversized;
 use crate::wire::{self, Broken, Call};
 
 /// Time without a request after which a connection is closed. Clients open it again when they need it.
 pub(crate) const IDLE_MAX: Duration = Duration::from_secs(600);
 /// Time for the rest of a request once its length has arrived, and for the client to take an answer.
-const TRANSFER_MAX: Duration = Duration::from_secs(60);
+pub(crate) const TRANSFER_MAX: Duration = Duration::from_secs(60);
 /// Time for the last answers of a connection that reads no more.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 /// Requests of one connection that wait for their answers.
@@ -35,13 +36,13 @@ const WAITING_MAX: usize = 64;
 const WAITING_BYTES_MAX: u32 = 32 << 20;
 /// A request takes its memory in steps of this size. A client that announces a large request and sends little
 /// keeps little memory from others.
-const STEP: usize = 64 << 10;
+pub(crate) const STEP: usize = 64 << 10;
 /// Time for each step to arrive.
-const STEP_MAX: Duration = Duration::from_secs(10);
+pub(crate) const STEP_MAX: Duration = Duration::from_secs(10);
 
 /// Reason for which a connection ends early.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+pub(crate) enum Ended {
     #[error(transparent)]
     Broken(#[from] Broken),
     #[error("a request of {0} bytes")]
@@ -113,6 +114,7 @@ impl Reader {
         queue: mpsc::Sender<Waiting>,
     ) -> Result<(), Ended> {
         loop {
+            self.client.throttle.wait(&self.broker).await;
             let (frame, memory) = self.frame(&mut read).await?;
             let (call, due) = match self.client.parse(frame.clone()) {
                 Ok((call, body)) => {
@@ -138,10 +140,15 @@ impl Reader {
         let clock = &self.broker.host.clock;
         let length = clock.timeout(IDLE_MAX, read.read_i32()).await.map_err(|_| Ended::Closed)??;
         let bytes = u32::try_from(length).ok().filter(|bytes| *bytes <= self.client.request_bytes_max());
+        let is_oversized = bytes.is_some_and(|bytes| bytes > wire::BYTES_MAX);
         let bytes = bytes.and_then(|bytes| usize::try_from(bytes).ok()).ok_or(Ended::Length(length))?;
         let own = self.own.take(bytes.saturating_mul(self.broker.node.memory_weight())).await;
         let broker = &self.broker;
-        let (frame, taken) = arrive(clock, read, bytes, &broker.requests, &broker.frames).await?;
+        let (frame, taken) = if is_oversized {
+            oversized::arrive(clock, read, bytes, &broker.requests).await?
+        } else {
+            arrive(clock, read, bytes, &broker.requests, &broker.frames).await?
+        };
         Ok((frame, (own, taken)))
     }
 }

@@ -111,6 +111,8 @@ fn is_request(input: &[u8]) -> bool {
         AlterPartitionReassignments => AlterPartitionReassignmentsRequest,
         ListPartitionReassignments => ListPartitionReassignmentsRequest,
         OffsetDelete => OffsetDeleteRequest,
+        DescribeClientQuotas => DescribeClientQuotasRequest,
+        AlterClientQuotas => AlterClientQuotasRequest,
         ConsumerGroupHeartbeat => ConsumerGroupHeartbeatRequest,
     }
 }

@@ -19,12 +19,15 @@ mod groups;
 mod guard;
 mod limits;
 mod metadata;
+mod missing_topics;
+mod oversized;
 mod records;
 mod sasl;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod wire;
 
 pub use door::{Door, DoorError, DoorSettings, Serving};

@@ -36,7 +36,7 @@ pub(crate) fn endpoint(spu: &v1::SpuInfo) -> Option<(StrBytes, i32)> {
 pub(crate) async fn answer(broker: &Broker, request: MetadataRequest, version: i16) -> MetadataResponse {
     let all = request.topics.as_ref().is_none_or(|topics| topics.is_empty() && version < NONE_IS_NONE);
     let wanted = request.topics.filter(|_| !all);
-    if broker.auto_create_topics && request.allow_auto_topic_creation {
+    if request.allow_auto_topic_creation {
         create_missing(broker, wanted.as_deref().unwrap_or_default()).await;
     }
     response(&broker.image(), broker.me(), wanted.as_deref(), version)
@@ -46,6 +46,10 @@ async fn create_missing(broker: &Broker, wanted: &[MetadataRequestTopic]) {
     let image = broker.image();
     let names = wanted.iter().filter_map(|topic| topic.name.as_deref());
     let missing = names.filter(|name| is_valid(name) && image.topic_by_name(name).is_none());
+    if !broker.auto_create_topics {
+        // A node that has just started knows no topic yet.
+        return missing.filter(|_| image.version.0 > 0).for_each(|name| broker.missing_topics.report(name));
+    }
     let config = TopicConfig { partitions: broker.default_partitions, ..TopicConfig::default() };
     let created = join_all(missing.map(|name| broker.controllers.create_topic(name, config)));
     // A topic that can't be created stays unknown in the answer. The controllers go on if this wait ends.

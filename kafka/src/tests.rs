@@ -2,6 +2,7 @@
 
 mod fetching;
 mod new_leader;
+pub(crate) mod producing;
 mod tools;
 
 use bytes::Bytes;
@@ -215,6 +216,11 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
         }
         ApiKey::DescribeCluster => m::DescribeClusterRequest::default().into(),
         ApiKey::DescribeLogDirs => m::DescribeLogDirsRequest::default().with_topics(None).into(),
+        ApiKey::DescribeClientQuotas => m::DescribeClientQuotasRequest::default().into(),
+        ApiKey::AlterClientQuotas => {
+            let without_names = m::alter_client_quotas_request::EntryData::default();
+            m::AlterClientQuotasRequest::default().with_entries(vec![without_names]).into()
+        }
         ApiKey::OffsetForLeaderEpoch => {
             let at = |epoch| OffsetForLeaderPartition::default().with_leader_epoch(epoch);
             let topic =

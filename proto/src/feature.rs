@@ -118,6 +118,8 @@ features! {
     WaitingReplicas = 2, "a new replica on a node that is full or down";
     AddReplicas = 2, "raising the number of replicas of a topic";
     FormerMembers = 2, "waiting for former in-sync replicas after a power loss";
+    Quotas = 3, "a quota for users and clients";
+    AnyCompressionRatio = 3, "a batch that is compressed more than 1,024 times";
 }
 
 #[cfg(test)]

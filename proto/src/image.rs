@@ -12,6 +12,7 @@ pub use topics::Topics;
 use crate::access::Access;
 use crate::feature::FeatureLevel;
 use crate::ids::{ClusterId, ControllerId, MetadataVersion, PartitionId, SpuId, TopicId, VolumeId};
+use crate::quota::Quotas;
 use crate::v1;
 
 /// Number of deleted topics that controllers and copies of the metadata remember. The oldest are forgotten
@@ -42,6 +43,8 @@ pub struct MetadataImage {
     pub access: Arc<Access>,
     /// Feature level of the cluster. Not part of the digest.
     pub feature_level: FeatureLevel,
+    /// Limits for the traffic of clients. Only servers get them. Not part of the digest.
+    pub quotas: Arc<Quotas>,
 }
 
 /// An update can't be applied to this image. Subscribe again and start with a full update.
@@ -91,6 +94,7 @@ impl MetadataImage {
             controllers: BTreeMap::new(),
             access: Arc::new(Access::pending()),
             feature_level: FeatureLevel::FIRST,
+            quotas: Arc::default(),
         }
     }
 
@@ -112,6 +116,8 @@ impl MetadataImage {
         }
         let removed = ids(&update.removed_topic_ids)?;
         let deleted = ids(&update.deleted_topic_ids)?;
+        let quotas = update.quotas.as_ref().map(Quotas::from_wire).transpose();
+        let quotas = quotas.map_err(|_| crate::invalid::Invalid::new("quotas", "they break a limit"))?;
         let topics = update
             .topics
             .into_iter()
@@ -138,6 +144,11 @@ impl MetadataImage {
             .then_some((ControllerId(update.controller_leader), update.controller_leader_address));
         let mut controllers_changed = leader != self.controller_leader;
         self.controller_leader = leader;
+        let quotas = quotas.filter(|quotas| *quotas != *self.quotas);
+        let nothing = nothing && quotas.is_none();
+        if let Some(quotas) = quotas {
+            self.quotas = Arc::new(quotas);
+        }
         if !update.controllers.is_empty() {
             let told = update.controllers.into_iter().map(|c| (ControllerId(c.controller_id), c.address));
             let told: BTreeMap<_, _> = told.filter(|(_, address)| !address.is_empty()).collect();

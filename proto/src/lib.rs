@@ -16,6 +16,7 @@ pub mod image;
 pub mod invalid;
 pub mod methods;
 pub mod parts;
+pub mod quota;
 pub mod reasons;
 pub mod share;
 pub mod status;

@@ -73,7 +73,7 @@ pub fn meaning(reason: Reason) -> Meaning {
             Time,
             1,
             "waits",
-            "find the disk that is nearly full with `plimsoll disk`",
+            "look for a nearly full disk with `plimsoll disk`, or for a quota with `plimsoll quota list`",
         ),
         Reason::VolumeFailed => (
             Code::Unavailable,

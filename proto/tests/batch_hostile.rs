@@ -141,6 +141,23 @@ fn decompression_bombs_are_bounded() {
 }
 
 #[test]
+fn a_well_compressed_batch_is_accepted_once_every_server_can_read_it() {
+    use plimsoll_proto::batch::{CheckedBatch, TopicRules};
+    use plimsoll_proto::feature::FeatureLevel;
+    let zeros = |bytes| {
+        let mut builder = BatchBuilder::new(Compression::Zstd);
+        builder.push(&NewRecord { value: Some(&vec![0; bytes]), ..NewRecord::default() }).unwrap();
+        builder.build_shared().unwrap()
+    };
+    let check = |bytes, level| CheckedBatch::for_topic(zeros(bytes), TopicRules::of(None).at(level));
+    let accepted = check(20 << 20, FeatureLevel::NEWEST).unwrap();
+    assert_eq!(plimsoll_proto::batch::records(accepted.bytes(), &Limits::REPLICA).unwrap().count(), 1);
+    for (bytes, level) in [(20 << 20, FeatureLevel::from_wire(2)), (64 << 20, FeatureLevel::NEWEST)] {
+        assert!(matches!(check(bytes, level), Err(BatchError::TooLarge { .. })), "{bytes}");
+    }
+}
+
+#[test]
 fn raw_snappy_is_read_too() {
     let plain = good(Compression::None, 5);
     let packed = snap::raw::Encoder::new().compress_vec(&plain[HEADER_BYTES..]).unwrap();

@@ -194,6 +194,7 @@ impl Reader {
             offset: offset.get(),
             credit_bytes,
             any_replica: self.source.settings.replica.is_some(),
+            client_id: self.source.client.shared.client_id.clone(),
         };
         FetchRequest { request: Some(fetch_request::Request::Open(open)) }
     }

@@ -152,11 +152,10 @@ impl Worker {
     }
 
     fn wake_at(&self) -> Option<Duration> {
-        let settings = &self.core.settings;
         let accumulator = self.queue.lock();
         let lingered =
             if self.window.wants_batch() { accumulator.ready_at(self.linger(&accumulator)) } else { None };
-        let expired = accumulator.oldest().map(|since| since.saturating_add(settings.deadline));
+        let expired = accumulator.oldest().map(|since| self.window.deadline(since));
         [self.window.wake_at(), lingered, expired].into_iter().flatten().min()
     }
 
@@ -175,8 +174,7 @@ impl Worker {
         loop {
             let sealed = {
                 let mut accumulator = self.queue.lock();
-                let expired =
-                    accumulator.oldest().is_some_and(|since| now >= since.saturating_add(settings.deadline));
+                let expired = accumulator.oldest().is_some_and(|since| now >= self.window.deadline(since));
                 if !expired && !self.window.wants_batch() {
                     return;
                 }
@@ -192,7 +190,7 @@ impl Worker {
             };
             let Some(sealed) = sealed else { return };
             self.leaves_at = None;
-            let deadline = sealed.since.saturating_add(settings.deadline);
+            let deadline = self.window.deadline(sealed.since);
             let records = sealed.builder.len();
             // The window may ask to send the batch at once, so the payload must be there first.
             self.held.insert(self.popped, hold(sealed));
@@ -230,6 +228,9 @@ impl Worker {
 
     fn answer(&mut self, answer: ProduceResponse, now: Duration) {
         let spu = SpuId(answer.spu_id);
+        if answer.throttle_ms > 0 {
+            self.window.throttled(Duration::from_millis(answer.throttle_ms.into()), now);
+        }
         match answer.result {
             Some(produce_response::Result::Ack(ack)) => {
                 let stored = ack.meaning() != v1::AckMeaning::None;
@@ -352,6 +353,8 @@ impl Worker {
             acks: self.core.settings.acks.wire().into(),
             timeout_ms: u32::try_from(SERVER_WAIT_MAX.as_millis()).unwrap_or(u32::MAX),
             batch: bytes,
+            maybe_written: self.window.is_maybe_written(request),
+            client_id: self.core.client.shared.client_id.clone(),
         };
         if let Some(open) = &self.connection {
             open.send(request);

@@ -10,4 +10,5 @@ pub(crate) mod disks;
 pub(crate) mod errors;
 pub(crate) mod groups;
 pub(crate) mod ids;
+pub(crate) mod quotas;
 pub(crate) mod topics;

@@ -10,6 +10,7 @@ mod full_disks;
 mod handovers;
 mod producing;
 mod python;
+mod quotas;
 mod servers;
 mod spans;
 mod users;

@@ -74,6 +74,8 @@ pub struct Touched {
     pub spus: BTreeSet<SpuId>,
     /// Topics, deleted ones included.
     pub topics: BTreeSet<TopicId>,
+    /// True if quotas changed.
+    pub quotas: bool,
     /// Events added, as (index, ordinal).
     pub events_added: BTreeSet<(u64, u32)>,
     /// Old events that were dropped to make room.
@@ -90,6 +92,7 @@ impl Touched {
     pub fn merge(&mut self, later: Self) {
         self.spus.extend(later.spus);
         self.topics.extend(later.topics);
+        self.quotas |= later.quotas;
         self.events_added.extend(later.events_added);
         self.events_dropped.extend(later.events_dropped);
         self.deletions.extend(later.deletions);
@@ -180,6 +183,7 @@ impl Applying<'_> {
             Change::NoteHoldings(change) => self.note_holdings(change),
             Change::RemoveSpu(change) => self.remove_spu(change),
             Change::SetMaintenance(change) => self.set_maintenance(change),
+            Change::ChangeQuotas(change) => self.change_quotas(change),
             Change::NoteNotified(change) => self.note_notified(change),
             Change::SetAccess(change) => self.set_access(change),
             Change::RaiseFeatureLevel(change) => self.raise_feature_level(change),

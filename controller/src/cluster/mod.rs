@@ -25,6 +25,7 @@ mod node;
 mod notified;
 mod partition;
 mod planned_moves;
+mod quotas;
 mod reassignment;
 mod records;
 mod registration;

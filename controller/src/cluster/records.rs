@@ -6,6 +6,7 @@
 //! 'a'                                    users and permissions
 //! 'c'                                    counters
 //! 'd' index:u64be                        topic that the entry at `index` deleted: its id
+//! 'q'                                    quotas, if there are any
 //! 's' spu_id:u32be                       node
 //! 't' topic_id:[u8;16]                   topic with its partitions
 //! 'e' index:u64be ordinal:u32be          event
@@ -20,6 +21,7 @@ use plimsoll_proto::access::Access;
 use plimsoll_proto::ids::{
     ClusterId, ControllerId, Incarnation, LeaderEpoch, PartitionEpoch, SpuId, TopicId, TopicName, VolumeId,
 };
+use plimsoll_proto::quota::Quotas;
 use plimsoll_proto::v1;
 use prost::Message;
 
@@ -134,6 +136,7 @@ impl ClusterState {
         records.push((counters_key(), self.counters_value()));
         records.extend(self.deleted.iter().map(|(index, id)| (deletion_key(*index), deletion_value(*id))));
         records.extend(self.events.iter().map(|e| (event_key(e.index, e.ordinal), value(e.as_ref()))));
+        records.extend(self.quotas_value().map(|value| (quotas_key(), value)));
         records.extend(self.spus.iter().map(|(id, spu)| (spu_key(*id), spu_value(*id, spu))));
         records.extend(self.topics.iter().map(|(id, topic)| (topic_key(*id), topic_value(*id, topic))));
         debug_assert!(records.is_sorted_by(|a, b| a.0 < b.0));
@@ -149,6 +152,9 @@ impl ClusterState {
         }
         for id in &touched.spus {
             records.push((spu_key(*id), self.spu(*id).map(|spu| spu_value(*id, spu))));
+        }
+        if touched.quotas {
+            records.push((quotas_key(), self.quotas_value()));
         }
         for id in &touched.topics {
             records.push((topic_key(*id), self.topic(*id).map(|topic| topic_value(*id, topic))));
@@ -189,6 +195,7 @@ impl ClusterState {
             match kind {
                 b'a' => state.take_access(decode(value.as_ref())?)?,
                 b'c' => state.take_counters(decode(value.as_ref())?)?,
+                b'q' => state.take_quotas(&decode(value.as_ref())?)?,
                 b's' => state.take_spu(decode(value.as_ref())?)?,
                 b't' => state.take_topic(decode(value.as_ref())?)?,
                 b'd' => {
@@ -286,6 +293,15 @@ impl ClusterState {
         self.no_ops = record.no_ops;
         self.maintenance = Maintenance::from_wire(record.maintenance);
         self.event_counts = record.event_counts.into_iter().map(|count| (count.kind, count.total)).collect();
+        Ok(())
+    }
+
+    fn quotas_value(&self) -> Option<Vec<u8>> {
+        (!self.quotas.all().is_empty()).then(|| value(&self.quotas.to_wire()))
+    }
+
+    fn take_quotas(&mut self, record: &v1::QuotaList) -> Result<(), CorruptState> {
+        self.quotas = Arc::new(Quotas::from_wire(record).map_err(|_| corrupt("invalid quotas"))?);
         Ok(())
     }
 
@@ -416,6 +432,10 @@ fn access_key() -> Vec<u8> {
 
 fn counters_key() -> Vec<u8> {
     b"c".to_vec()
+}
+
+fn quotas_key() -> Vec<u8> {
+    b"q".to_vec()
 }
 
 fn spu_key(id: SpuId) -> Vec<u8> {

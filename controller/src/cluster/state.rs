@@ -6,6 +6,7 @@ use std::sync::Arc;
 use plimsoll_proto::access::Access;
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, Incarnation, MetadataVersion, PartitionId, SpuId, TopicId, VolumeId};
+use plimsoll_proto::quota::Quotas;
 use plimsoll_proto::v1;
 
 use super::controllers::Controllers;
@@ -40,6 +41,7 @@ pub struct ClusterState {
     /// of a missing topic only if this list names it.
     pub(super) deleted: VecDeque<(u64, TopicId)>,
     pub(super) maintenance: Maintenance,
+    pub(super) quotas: Arc<Quotas>,
     pub(super) access: Arc<Access>,
 }
 

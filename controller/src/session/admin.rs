@@ -228,6 +228,20 @@ impl Admin for AdminService {
         Ok(Response::new(notify::test(&self.shared).await?))
     }
 
+    async fn list_quotas(
+        &self,
+        _request: Request<v1::ListQuotasRequest>,
+    ) -> Result<Response<v1::ListQuotasResponse>, Status> {
+        Ok(Response::new(super::quotas::list(&self.shared).await?))
+    }
+
+    async fn change_quotas(
+        &self,
+        request: Request<v1::ChangeQuotasRequest>,
+    ) -> Result<Response<v1::ChangeQuotasResponse>, Status> {
+        Ok(Response::new(super::quotas::change(&self.shared, request.into_inner()).await?))
+    }
+
     async fn change_maintenance(
         &self,
         request: Request<v1::ChangeMaintenanceRequest>,

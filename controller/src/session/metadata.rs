@@ -160,6 +160,8 @@ impl Watcher {
             Some(sent) => Arc::clone(&sent.scope),
             None => Arc::new(access.scope(&self.permit.caller)),
         };
+        let quotas = view.state.quotas();
+        let same_quotas = self.sent.as_ref().is_some_and(|sent| Arc::ptr_eq(sent.state.quotas(), quotas));
         let mut update = match &self.sent {
             None => full(&view.state, &scope),
             Some(sent) if sent.is_no_base_for(&view.state, &scope) => full(&view.state, &scope),
@@ -169,7 +171,7 @@ impl Watcher {
                     delta.spus.is_empty() && delta.topics.is_empty() && delta.removed_topic_ids.is_empty();
                 let same_level = sent.state.feature_level() == view.state.feature_level();
                 let same = nothing && same_level && sent.controllers == controllers && !new_access;
-                if same && now < self.bookmark_at {
+                if same && same_quotas && now < self.bookmark_at {
                     return None;
                 }
                 delta
@@ -179,6 +181,9 @@ impl Watcher {
         let is_server = matches!(self.permit.caller, Caller::Server(_) | Caller::Trusted);
         if is_server && (update.full || new_access) {
             update.access = Some(access.to_wire());
+        }
+        if is_server && (update.full || !same_quotas) {
+            update.quotas = Some(quotas.to_wire());
         }
         if update.full || now >= self.digest_at {
             update.digest = digest(&view.state, &scope);

@@ -36,6 +36,7 @@ mod notify;
 mod offsets_topic;
 mod probe;
 mod producer_ids;
+mod quotas;
 mod removal;
 mod replan;
 mod request;

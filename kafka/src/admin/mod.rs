@@ -6,6 +6,7 @@ pub(crate) mod disks;
 pub(crate) mod moves;
 pub(crate) mod partitions;
 pub(crate) mod producers;
+pub(crate) mod quotas;
 pub(crate) mod settings;
 pub(crate) mod topics;
 

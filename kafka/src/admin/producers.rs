@@ -8,6 +8,9 @@ use super::Refused;
 use crate::broker::Broker;
 
 pub(crate) async fn init(broker: &Broker, request: InitProducerIdRequest) -> InitProducerIdResponse {
+    if request.transactional_id.as_ref().is_some_and(|id| id.is_empty()) {
+        return response(Err(Refused::new(Code::InvalidRequest, "transactional.id is empty")));
+    }
     if request.transactional_id.is_some() {
         // Clients take this code for final, and tell the name of the producer.
         let message = "transactions are not supported; leave out transactional.id";

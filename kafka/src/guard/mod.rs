@@ -7,6 +7,7 @@
 mod admin;
 mod groups;
 mod metadata;
+mod quotas;
 mod records;
 #[cfg(test)]
 mod tests;

@@ -70,6 +70,8 @@ const EXPECTED: &[(ApiKey, &str)] = &[
     (ApiKey::DeleteTopics,             "x  T  T  T  T  T  T  -  T  T  T  T  T  -"),
     (ApiKey::DeleteRecords,            "x  T  T  T  T  T  T  -  T  T  T  T  T  -"),
     (ApiKey::InitProducerId,           "x  -  -  -  -  -  -  -  -  -  -  -  -  -"),
+    (ApiKey::DescribeClientQuotas,     "x  C  C  C  C  C  C  C  C  C  C  -  C  -"),
+    (ApiKey::AlterClientQuotas,        "x  C  C  C  C  C  C  C  C  C  C  C  C  -"),
     (ApiKey::OffsetForLeaderEpoch,     "x  T  -  -  -  -  -  -  T  T  T  T  -  -"),
     (ApiKey::DescribeConfigs,          "x  TC C  C  C  C  C  C  TC TC TC T  C  -"),
     (ApiKey::AlterConfigs,             "x  TC TC TC TC TC C  TC TC TC TC TC TC -"),

@@ -9,6 +9,7 @@ pub(crate) mod fetch;
 mod outlook;
 pub(crate) mod produce;
 mod reading;
+pub(crate) mod sequences;
 mod times;
 
 use std::cmp::Ordering;

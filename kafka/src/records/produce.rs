@@ -11,14 +11,15 @@ use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_proto::batch::{self, BatchError, CheckedBatch, TopicRules};
+use plimsoll_proto::batch::{self, BatchError, CheckedBatch, IfUnknown, TopicRules};
 use plimsoll_proto::ids::{LeaderEpoch, SpuId};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::v1::{Acks, ErrorDetail, Reason, TopicConfig};
+use plimsoll_proto::v1::{Acks, ErrorDetail, ProduceAck, Reason, TopicConfig};
 use plimsoll_spu::runtime::{ProduceJob, ProduceResult};
 use tokio::sync::oneshot;
 
 use super::outlook::{self, Outlook};
+use super::sequences::{Place, Sequences};
 use crate::answer::{Answer, Due};
 use crate::broker::Broker;
 use crate::metadata::endpoint;
@@ -29,6 +30,8 @@ use crate::wire::{Broken, Produce, Records, codes};
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// Time of a client that gives none.
 const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+/// Time for which the checks of one request may keep their thread. A small batch can take long to decompress.
+const CHECKS_MAX: Duration = Duration::from_millis(10);
 /// First version with a message for each refused partition.
 const MESSAGES: i16 = 8;
 /// Most records that an answer names for one batch.
@@ -37,7 +40,7 @@ const RECORDS_NAMED_MAX: usize = 1000;
 const LEADERS: i16 = 10;
 
 /// The result for one partition.
-pub(crate) type Outcome = Result<u64, Refused>;
+pub(crate) type Outcome = Result<ProduceAck, Refused>;
 
 /// Topics with the results for their partitions.
 pub(crate) type Outcomes = Vec<(StrBytes, Vec<(i32, Outcome)>)>;
@@ -54,13 +57,16 @@ pub(crate) enum Refused {
 /// Message for a batch that has [records without keys](Refused::WithoutKeys).
 const KEYS_NEEDED: &str = "a topic with cleanup.policy=compact needs records with keys";
 
+/// The one code after which every client sends a batch again.
+const RETRY: Code = Code::NotLeaderOrFollower;
+
 enum Begun {
-    Waits(oneshot::Receiver<ProduceResult>),
+    Waits(oneshot::Receiver<ProduceResult>, Option<Place>),
     Refused(Refused),
 }
 
 /// Puts the batches in the order of their partitions. The answer then waits for the acknowledgements.
-pub(crate) async fn begin(broker: Arc<Broker>, request: Produce, version: i16) -> Due {
+pub(crate) async fn begin(broker: Arc<Broker>, sequences: Sequences, request: Produce, version: i16) -> Due {
     let Produce { transactional, acks, timeout_ms, topics } = request;
     let timeout = match u64::try_from(timeout_ms) {
         Ok(ms) if ms > 0 => Duration::from_millis(ms).min(TIMEOUT_MAX),
@@ -76,23 +82,29 @@ pub(crate) async fn begin(broker: Arc<Broker>, request: Produce, version: i16) -
         1 => Ok(Acks::Leader),
         _ => Err(Refused::ByDoor(Code::InvalidRequiredAcks, "acks must be 0, 1 or -1")),
     };
+    let mut yield_at = broker.host.clock.now() + CHECKS_MAX;
     let mut begun = Vec::with_capacity(topics.len());
     for (name, partitions) in topics {
         let mut all = Vec::with_capacity(partitions.len());
         for records in partitions {
             let index = records.partition;
             let one = match &asked {
-                Ok(acks) => queue(&broker, &name, records, *acks, timeout).await,
+                Ok(acks) => queue(&broker, &sequences, &name, records, *acks, timeout).await,
                 Err(refused) => Begun::Refused(refused.clone()),
             };
             all.push((index, one));
+            if broker.host.clock.now() >= yield_at {
+                tokio::task::yield_now().await;
+                yield_at = broker.host.clock.now() + CHECKS_MAX;
+            }
         }
         begun.push((name, all));
     }
     Due::perhaps(async move {
-        let mut outcomes = Vec::with_capacity(begun.len());
+        let (mut outcomes, sequences) = (Vec::with_capacity(begun.len()), &sequences);
         for (name, all) in begun {
-            let all = all.into_iter().map(|(index, begun)| async move { (index, outcome(begun).await) });
+            let all =
+                all.into_iter().map(|(index, begun)| async move { (index, outcome(begun, sequences).await) });
             outcomes.push((name, join_all(all).await));
         }
         if acks == 0 {
@@ -114,9 +126,20 @@ fn unanswered(outcomes: &Outcomes) -> Result<Answer, Broken> {
     }
 }
 
-async fn queue(broker: &Broker, topic: &str, records: Records, acks: Acks, timeout: Duration) -> Begun {
+async fn queue(
+    broker: &Broker,
+    sequences: &Sequences,
+    topic: &str,
+    records: Records,
+    acks: Acks,
+    timeout: Duration,
+) -> Begun {
+    let place = sequences.begin(topic, records.partition, &records.batch);
     match job(&broker.image(), topic, records, acks, timeout) {
-        Ok(job) => Begun::Waits(broker.node.produce(job).await),
+        Ok(mut job) => {
+            job.batch = job.batch.with_if_unknown(place.map(|place| place.if_unknown).unwrap_or_default());
+            Begun::Waits(broker.node.produce(job).await, place)
+        }
         Err(refused) => Begun::Refused(refused),
     }
 }
@@ -130,7 +153,7 @@ fn job(
 ) -> Result<ProduceJob, Refused> {
     let (partition, topic, known) =
         super::find(image, topic, records.partition).map_err(|detail| Refused::ByNode(Box::new(detail)))?;
-    let rules = TopicRules::of(topic.config.as_ref());
+    let rules = TopicRules::of(topic.config.as_ref()).at(image.feature_level);
     let batch = CheckedBatch::for_topic(records.batch.clone(), rules)
         .map_err(|error| refused_batch(&error, &records.batch))?;
     Ok(ProduceJob { partition, leader_epoch: LeaderEpoch(known.leader_epoch), acks, timeout, batch })
@@ -151,11 +174,13 @@ fn refused_batch(error: &BatchError, batch: &Bytes) -> Refused {
             let why = "only record batches of version 2 are accepted; use a client of Kafka 0.11 or later";
             return Refused::ByDoor(Code::UnsupportedForMessageFormat, why);
         }
-        // Clients retry after CORRUPT_MESSAGE, and would send no batch or two batches again.
-        BatchError::TrailingBytes { .. } => Reason::InvalidArgument,
-        BatchError::Truncated { .. } if batch.is_empty() => Reason::InvalidArgument,
-        BatchError::Truncated { .. }
-        | BatchError::Length { .. }
+        // Only the header is left of a batch that did not fit into memory with the rest of its request.
+        BatchError::Truncated { have: batch::HEADER_BYTES, .. } => {
+            return Refused::ByDoor(RETRY, "the request is too large as a whole; send this batch again");
+        }
+        // Clients retry after CORRUPT_MESSAGE, and would send the same bytes again.
+        BatchError::TrailingBytes { .. } | BatchError::Truncated { .. } => Reason::InvalidArgument,
+        BatchError::Length { .. }
         | BatchError::Checksum { .. }
         | BatchError::Record { .. }
         | BatchError::Decompress { .. } => Reason::CorruptBatch,
@@ -165,11 +190,27 @@ fn refused_batch(error: &BatchError, batch: &Bytes) -> Refused {
     Refused::ByNode(Box::new(ErrorDetail::not_written(reason, error.to_string())))
 }
 
-async fn outcome(begun: Begun) -> Outcome {
+/// True if the log does not know the producer, and the batch before this one was refused.
+fn came_too_early(detail: &ErrorDetail, place: Option<Place>) -> bool {
+    let is_unknown = match detail.reason() {
+        Reason::OutOfOrderSequence => detail.expected_sequence == 0,
+        reason => reason == Reason::UnknownProducer,
+    };
+    is_unknown && place.is_some_and(|place| place.if_unknown != IfUnknown::AcceptAny)
+}
+
+async fn outcome(begun: Begun, sequences: &Sequences) -> Outcome {
     match begun {
         Begun::Refused(refused) => Err(refused),
-        Begun::Waits(answer) => match answer.await {
-            Ok(ProduceResult::Ack(ack)) => Ok(ack.base_offset),
+        Begun::Waits(answer, place) => match answer.await {
+            Ok(ProduceResult::Ack(ack)) => {
+                place.into_iter().for_each(|place| sequences.acknowledged(place));
+                Ok(ack)
+            }
+            // The batch before may be written at another node by now. Then the code for a gap would end the producer.
+            Ok(ProduceResult::Error(detail)) if came_too_early(&detail, place) => {
+                Err(Refused::ByDoor(RETRY, "the batch before this one was refused; send both again in order"))
+            }
             Ok(ProduceResult::Error(detail)) => Err(Refused::ByNode(Box::new(detail))),
             // The node dropped the batch and its answer. It may be in the log.
             Err(_) => {
@@ -211,7 +252,9 @@ pub(crate) fn response(
         let partitions = all.into_iter().map(|(index, outcome)| {
             let answer = PartitionProduceResponse::default().with_index(index);
             match outcome {
-                Ok(base_offset) => answer.with_base_offset(signed_long(base_offset)),
+                Ok(ack) => answer
+                    .with_base_offset(signed_long(ack.base_offset))
+                    .with_log_start_offset(signed_long(ack.log_start)),
                 Err(refused) => {
                     let answer = with_leader(answer, image, &name, &refused, me, &mut leaders, version);
                     with_refusal(answer, refused, me, &config, version)
@@ -233,6 +276,14 @@ fn with_refusal(
     config: &TopicConfig,
     version: i16,
 ) -> PartitionProduceResponse {
+    let answer = match &refused {
+        Refused::ByNode(detail)
+            if matches!(detail.reason(), Reason::OutOfOrderSequence | Reason::ProducerFenced) =>
+        {
+            answer.with_log_start_offset(signed_long(detail.log_start))
+        }
+        Refused::ByNode(_) | Refused::ByDoor(..) | Refused::WithoutKeys(_) => answer,
+    };
     let (code, message, records) = match refused {
         Refused::ByNode(detail) => {
             (codes::produce(&detail, me, config.fail_when_full), text(detail.message), Vec::new())

@@ -19,7 +19,7 @@
 //! consumers.
 //!
 //! The functions in this module accept malicious input: they never panic, they check a length before they
-//! allocate memory for it, and decompression is limited in size and ratio.
+//! allocate memory for it, and decompression is limited in size.
 
 mod build;
 mod codec;
@@ -39,4 +39,4 @@ pub use header::{BatchHeader, HEADER_BYTES, ProducerSequence, Sequence};
 pub use record::{Record, RecordHeader, Records, records};
 pub use spares::Spares;
 pub use split::{Batches, first_batch, iter_batches};
-pub use verify::{CheckedBatch, Limits, TopicRules, stamp, verify};
+pub use verify::{CheckedBatch, IfUnknown, Limits, TopicRules, stamp, verify};

@@ -5,6 +5,7 @@ use bytes::{Bytes, BytesMut};
 use super::error::BatchError;
 use super::header::{BatchHeader, CRC_AT, HEADER_BYTES, LEADER_EPOCH_AT, MAX_TIMESTAMP_AT, crc_of, put};
 use super::record;
+use crate::feature::{Feature, FeatureLevel};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::v1::TopicConfig;
 
@@ -16,7 +17,7 @@ pub struct Limits {
     /// Largest size of the decompressed records in bytes. Default 64 MiB.
     pub plain_bytes_max: usize,
     /// Largest ratio of decompressed to compressed size. Does not apply to the first MiB of decompressed
-    /// records. Default 1,024.
+    /// records. By default there is none.
     pub ratio_max: usize,
     /// True if the batch comes from a client. Then LogAppendTime, transactions, control batches and empty
     /// batches are refused.
@@ -29,12 +30,14 @@ pub struct Limits {
 impl Limits {
     /// Decompressed size in bytes that is allowed at any ratio.
     const FREE_PLAIN_BYTES: usize = 1 << 20;
+    /// Largest ratio that servers below [`Feature::AnyCompressionRatio`] can read.
+    const EARLIER_RATIO_MAX: usize = 1024;
 
     /// Limits for batches from producers.
     pub const CLIENT: Self = Self {
         batch_bytes_max: 1 << 20,
         plain_bytes_max: 64 << 20,
-        ratio_max: 1024,
+        ratio_max: usize::MAX,
         from_client: true,
         check_records: true,
     };
@@ -44,7 +47,7 @@ impl Limits {
     pub const REPLICA: Self = Self {
         batch_bytes_max: 1 << 30,
         plain_bytes_max: 64 << 20,
-        ratio_max: 1024,
+        ratio_max: usize::MAX,
         from_client: false,
         check_records: false,
     };
@@ -81,6 +84,8 @@ pub struct TopicRules {
     pub batch_bytes_max: usize,
     /// True if every record must have a key. Default false.
     pub needs_keys: bool,
+    /// As [`Limits::ratio_max`].
+    pub ratio_max: usize,
 }
 
 impl TopicRules {
@@ -91,8 +96,30 @@ impl TopicRules {
             batch_bytes_max: configured
                 .map_or(Limits::CLIENT.batch_bytes_max, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX)),
             needs_keys: config.is_some_and(|config| config.needs_keys),
+            ratio_max: Limits::CLIENT.ratio_max,
         }
     }
+
+    /// Narrows the rules to batches that every server of this level can read.
+    #[must_use]
+    pub fn at(self, level: FeatureLevel) -> Self {
+        if level.has(Feature::AnyCompressionRatio) {
+            return self;
+        }
+        Self { ratio_max: Limits::EARLIER_RATIO_MAX, ..self }
+    }
+}
+
+/// Tells a log what to do with a batch whose producer it does not know (`docs/rfcs/0032-unknown-producers.md`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum IfUnknown {
+    /// Accept only sequence 0. So no batch overtakes an earlier one.
+    #[default]
+    AcceptFirst,
+    /// As `AcceptFirst`, but only if the log can't have forgotten the producer. An earlier attempt may have written the batch.
+    AcceptFirstOfNew,
+    /// Accept any sequence. The caller knows of no earlier batch that is still to be written.
+    AcceptAny,
 }
 
 /// A batch from a producer whose records were all verified. It does not need another check.
@@ -100,6 +127,7 @@ impl TopicRules {
 pub struct CheckedBatch {
     bytes: Bytes,
     header: BatchHeader,
+    if_unknown: IfUnknown,
 }
 
 impl CheckedBatch {
@@ -111,7 +139,7 @@ impl CheckedBatch {
     /// # Errors
     /// As [`verify`] with the limits for clients, but with `batch_bytes_max` as the largest size.
     pub fn new(bytes: Bytes, batch_bytes_max: usize) -> Result<Self, BatchError> {
-        Self::for_topic(bytes, TopicRules { batch_bytes_max, needs_keys: false })
+        Self::for_topic(bytes, TopicRules { batch_bytes_max, ..TopicRules::of(None) })
     }
 
     /// As [`CheckedBatch::new`], with all rules of a topic.
@@ -119,18 +147,19 @@ impl CheckedBatch {
     /// # Errors
     /// As [`CheckedBatch::new`]. [`BatchError::WithoutKey`] if the topic needs keys and a record has none.
     pub fn for_topic(bytes: Bytes, rules: TopicRules) -> Result<Self, BatchError> {
-        let limits = Limits { batch_bytes_max: rules.batch_bytes_max, ..Limits::CLIENT };
+        let limits =
+            Limits { batch_bytes_max: rules.batch_bytes_max, ratio_max: rules.ratio_max, ..Limits::CLIENT };
         let mut header = verify_header(&bytes, &limits)?;
         let latest = record::check(&header, &bytes[HEADER_BYTES..], &limits, rules.needs_keys)?;
         if latest == header.max_timestamp_ms {
-            return Ok(Self { bytes, header });
+            return Ok(Self { bytes, header, if_unknown: IfUnknown::default() });
         }
         let mut dated = BytesMut::from(&bytes[..]);
         put(&mut dated, MAX_TIMESTAMP_AT, latest.to_be_bytes());
         let crc = crc_of(&dated);
         put(&mut dated, CRC_AT, crc.to_be_bytes());
         (header.max_timestamp_ms, header.crc) = (latest, crc);
-        Ok(Self { bytes: dated.freeze(), header })
+        Ok(Self { bytes: dated.freeze(), header, if_unknown: IfUnknown::default() })
     }
 
     /// The whole batch.
@@ -141,6 +170,17 @@ impl CheckedBatch {
     /// The header of the batch.
     pub fn header(&self) -> &BatchHeader {
         &self.header
+    }
+
+    /// Sets the rule for a log that does not know the producer of the batch.
+    #[must_use]
+    pub fn with_if_unknown(self, if_unknown: IfUnknown) -> Self {
+        Self { if_unknown, ..self }
+    }
+
+    /// The rule for a log that does not know the producer of the batch.
+    pub fn if_unknown(&self) -> IfUnknown {
+        self.if_unknown
     }
 
     /// Size of the whole batch in bytes.

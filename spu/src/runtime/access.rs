@@ -62,6 +62,11 @@ impl AllowedTopics {
         Self { node, permit, operation, access, topics: BTreeSet::new() }
     }
 
+    /// The caller of the stream.
+    pub(crate) fn caller(&self) -> &plimsoll_proto::access::Caller {
+        &self.permit.caller
+    }
+
     /// As [`NodeHandle::check_topic`], for each message of the stream.
     ///
     /// # Errors

@@ -20,6 +20,7 @@ mod memory;
 mod node;
 mod postponed;
 mod process;
+mod quotas;
 mod reconcile;
 mod records;
 mod refusal;
@@ -87,4 +88,5 @@ pub use job::{
     ProduceResult,
 };
 pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeOpened, VolumeTuning};
+pub use quotas::Allowance;
 pub use records::offsets::{GroupFloors, LedOffsets, OFFSETS_DELETED_AT_ONCE};

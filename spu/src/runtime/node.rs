@@ -199,6 +199,7 @@ impl Node {
             memory: watch::Sender::new(Assessment::default()),
             open_files: watch::Sender::new(OpenFiles::default()),
             meter: NodeMeter::default(),
+            quotas: super::quotas::QuotaUse::default(),
             topic_sizes: SizeExchange::default(),
         });
         let (control, requests) = mpsc::channel(CONTROL_QUEUE);

@@ -180,6 +180,7 @@ pub(super) struct Shared {
     /// Zeros while they are not known.
     pub(super) open_files: watch::Sender<OpenFiles>,
     pub(super) meter: NodeMeter,
+    pub(super) quotas: super::quotas::QuotaUse,
     pub(super) topic_sizes: SizeExchange,
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::stream::{self, Stream, TryStreamExt as _};
 use plimsoll_host::net::framed::Messages;
 use plimsoll_host::{Guest, Host};
+use plimsoll_proto::quota::Direction;
 use plimsoll_proto::v1::fetch_request::Request;
 use plimsoll_proto::v1::fetch_response::Result as Answer;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -17,7 +18,7 @@ use tonic::Status;
 use super::credit::Credit;
 use super::request::{self, Opening};
 use super::visit;
-use crate::runtime::{AllowedTopics, FetchFrom, FetchJob, Fetched, NodeHandle};
+use crate::runtime::{Allowance, AllowedTopics, FetchFrom, FetchJob, Fetched, NodeHandle};
 
 /// Timeout for the message with which a client opens its stream.
 const OPEN_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -35,7 +36,18 @@ pub(super) fn open(
     inbound: Messages<v1::FetchRequest>,
 ) -> impl Stream<Item = Result<v1::FetchResponse, Status>> {
     let input = Input::Open;
-    let session = Session { host, guest, node, allowed, bytes_max, heartbeat, stopping, inbound, input };
+    let session = Session {
+        host,
+        guest,
+        node,
+        allowed,
+        bytes_max,
+        heartbeat,
+        stopping,
+        inbound,
+        input,
+        client_id: String::new(),
+    };
     stream::unfold(State::Opening(Box::new(session)), |state| async move {
         match state {
             State::Opening(session) => session.first().await,
@@ -78,6 +90,7 @@ struct Session {
     stopping: watch::Receiver<bool>,
     inbound: Messages<v1::FetchRequest>,
     input: Input,
+    client_id: String,
 }
 
 /// The event that came first.
@@ -91,7 +104,12 @@ impl Session {
     async fn first(mut self: Box<Self>) -> Step {
         let message = self.host.clock.timeout(OPEN_WAIT_MAX, self.inbound.try_next()).await;
         let opening = match message {
-            Ok(Ok(Some(message))) => request::opening(message),
+            Ok(Ok(Some(mut message))) => {
+                if let Some(Request::Open(open)) = &mut message.request {
+                    self.client_id = std::mem::take(&mut open.client_id);
+                }
+                request::opening(message)
+            }
             Ok(Ok(None)) => return None,
             Ok(Err(status)) => return Some((Err(status), State::Ended)),
             Err(_) => {
@@ -156,14 +174,17 @@ impl Session {
         }
     }
 
-    /// Waits for records, for a message of the client or for the stop. Without credit, it asks only for the
+    /// Waits for records, for a message of the client or for the stop. Without credit, or over the quota, it asks only for the
     /// ends of the partition, once per heartbeat. More credit does not interrupt a fetch, because the volume would
     /// read the same records twice. After any other message the fetch is repeated; it has no side effect.
     async fn event(&mut self, position: &mut Position) -> Event {
+        let allowance = self.allowance();
         let Self { host, node, inbound, stopping, input, .. } = self;
         let heartbeat = self.heartbeat;
         let to_read = position.credit.to_read();
         let bytes_max = self.bytes_max / node.memory_weight();
+        let bytes_max = allowance.as_ref().map_or(bytes_max, |limit| limit.bytes_per_s().min(bytes_max));
+        let debt = allowance.map_or(Duration::ZERO, |limit| limit.debt());
         let job = FetchJob {
             partition: position.opening.partition,
             from: position.from,
@@ -174,7 +195,10 @@ impl Session {
         };
         let asked = *position;
         let mut fetched = pin!(async {
-            if to_read.is_some() {
+            if to_read.is_some() && debt <= heartbeat {
+                if !debt.is_zero() {
+                    host.clock.sleep(debt).await;
+                }
                 return node.fetch(job).await;
             }
             host.clock.sleep(heartbeat).await;
@@ -198,7 +222,14 @@ impl Session {
         }
     }
 
+    fn allowance(&self) -> Option<Allowance> {
+        Allowance::of(&self.node, Direction::Fetch, self.allowed.caller(), &self.client_id)
+    }
+
     fn serve(self: Box<Self>, mut position: Position, fetched: Fetched) -> Step {
+        if let Some(allowance) = self.allowance().filter(|_| !fetched.batches.is_empty()) {
+            allowance.charge(fetched.batches.len());
+        }
         position.credit.sent(size_of_batches(&fetched));
         position.from = FetchFrom::Offset(fetched.next_offset);
         let batches = v1::FetchBatches {

@@ -13,6 +13,7 @@ mod produce;
 mod request;
 mod service;
 mod slowed;
+mod throttle;
 mod visit;
 mod volumes;
 

@@ -13,8 +13,9 @@ use std::task::{Context, Poll};
 use futures::StreamExt as _;
 use futures::stream::{FuturesUnordered, Stream};
 use plimsoll_host::net::framed::Messages;
-use plimsoll_host::{Guest, Host, Task};
+use plimsoll_host::{Clock, Guest, Host, Task};
 use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::quota::Direction;
 use plimsoll_proto::v1::produce_response::Result as Answer;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use std::time::Duration;
@@ -23,8 +24,9 @@ use tonic::Status;
 
 use super::budget::{Budget, BudgetLimits, Share};
 use super::slowed::{Slowed, named};
+use super::throttle::{PAUSE_MAX, Throttle};
 use super::{request, visit};
-use crate::runtime::{AllowedTopics, NodeHandle, ProduceResult};
+use crate::runtime::{Allowance, AllowedTopics, NodeHandle, ProduceResult};
 
 /// Pause after which a producer may retry a batch for which the node had no memory.
 const MEMORY_RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -44,8 +46,17 @@ pub(super) fn open(
     let (out, read) = mpsc::channel(waiting_max);
     let stream_budget = Budget::new(stream_limits);
     let slowed = Slowed::new(usize::try_from(stream_limits.bytes_max).unwrap_or(usize::MAX));
-    let reader =
-        Reader { guest: guest.clone(), node: node.clone(), allowed, node_budget, stream_budget, slowed, out };
+    let reader = Reader {
+        guest: guest.clone(),
+        clock: host.clock.clone(),
+        node: node.clone(),
+        allowed,
+        node_budget,
+        stream_budget,
+        slowed,
+        throttle: Throttle::default(),
+        out,
+    };
     let task = host.tasks.spawn("produce reader", guest.run(reader.run(inbound, stopping)));
     Answers { node, read, waiting: FuturesUnordered::new(), end: None, closed: false, _reader: task }
 }
@@ -58,11 +69,13 @@ enum Read {
 
 struct Reader {
     guest: Guest,
+    clock: Clock,
     node: NodeHandle,
     allowed: AllowedTopics,
     node_budget: Budget,
     stream_budget: Budget,
     slowed: Slowed,
+    throttle: Throttle,
     out: mpsc::Sender<Read>,
 }
 
@@ -109,6 +122,7 @@ impl Reader {
             request_id: request.request_id,
             leader_epoch: request.leader_epoch,
             partition: None,
+            pause: Duration::ZERO,
             answer: Due::Now(None),
             _stream_share: stream_share,
             _node_share: self.node_budget.try_take(bytes),
@@ -130,6 +144,7 @@ impl Reader {
             Err(_) => Ok(()),
         };
         let partition = named(&request);
+        let allowed = allowed.and_then(|()| self.charge(&request, &mut waiting.pause));
         match allowed.and_then(|()| request::produce(request, rules)) {
             Ok(job) => {
                 waiting.partition = Some(job.partition);
@@ -149,6 +164,20 @@ impl Reader {
         }
         waiting
     }
+
+    /// Counts a batch against the quota of its client, or refuses it. Either way, sets the pause for the client.
+    fn charge(&mut self, request: &v1::ProduceRequest, pause: &mut Duration) -> Result<(), ErrorDetail> {
+        let allowance =
+            Allowance::of(&self.node, Direction::Produce, self.allowed.caller(), &request.client_id);
+        let Some(allowance) = allowance else { return Ok(()) };
+        if self.throttle.admits(allowance.debt(), self.clock.now()) {
+            *pause = allowance.charge(request.batch.len()).min(PAUSE_MAX);
+            return Ok(());
+        }
+        *pause = PAUSE_MAX;
+        let why = format!("the client is over its quota of {} bytes per second", allowance.bytes_per_s());
+        Err(ErrorDetail::not_written(Reason::Throttled, why).retry_after(PAUSE_MAX))
+    }
 }
 
 /// A request that waits for its answer, with its share of the budgets.
@@ -156,6 +185,8 @@ struct Waiting {
     request_id: u64,
     leader_epoch: u32,
     partition: Option<PartitionId>,
+    /// Time for which the quota pauses the client.
+    pause: Duration,
     answer: Due,
     _stream_share: Share,
     _node_share: Option<Share>,
@@ -170,6 +201,7 @@ struct Answered {
     request_id: u64,
     leader_epoch: u32,
     partition: Option<PartitionId>,
+    pause: Duration,
     answer: ProduceResult,
 }
 
@@ -189,6 +221,7 @@ impl Future for Waiting {
             request_id: self.request_id,
             leader_epoch: self.leader_epoch,
             partition: self.partition,
+            pause: self.pause,
             answer: answer.unwrap_or_else(gone),
         })
     }
@@ -228,6 +261,11 @@ impl Answers {
                 .map_or(answered.leader_epoch, |known| known.leader_epoch),
             (Answer::Error(_), None) | (Answer::Ack(_), _) => answered.leader_epoch,
         };
+        // Another refusal tells by itself when to try again.
+        let pause = match &answered.answer {
+            Answer::Error(detail) if detail.reason() != Reason::Throttled => Duration::ZERO,
+            Answer::Error(_) | Answer::Ack(_) => answered.pause,
+        };
         v1::ProduceResponse {
             request_id: answered.request_id,
             result: Some(answered.answer),
@@ -235,6 +273,7 @@ impl Answers {
             incarnation: incarnation.0,
             leader_epoch,
             level: level.map_or(v1::DiskLevel::Unspecified, v1::DiskLevel::from).into(),
+            throttle_ms: u32::try_from(pause.as_millis()).unwrap_or(u32::MAX),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::batch::{BatchError, CheckedBatch, TopicRules};
+use plimsoll_proto::batch::{BatchError, CheckedBatch, IfUnknown, TopicRules};
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -36,6 +36,8 @@ pub(super) fn produce(request: v1::ProduceRequest, rules: TopicRules) -> Result<
         return Err(invalid("the batch is empty"));
     }
     let batch = CheckedBatch::for_topic(request.batch, rules).map_err(refused_batch)?;
+    let batch =
+        if request.maybe_written { batch.with_if_unknown(IfUnknown::AcceptFirstOfNew) } else { batch };
     Ok(ProduceJob {
         partition,
         leader_epoch: LeaderEpoch(request.leader_epoch),
@@ -48,7 +50,7 @@ pub(super) fn produce(request: v1::ProduceRequest, rules: TopicRules) -> Result<
 /// Rules of the topic for batches. The defaults if this node does not know the topic yet.
 pub(super) fn rules(image: &MetadataImage, topic_id: &[u8]) -> TopicRules {
     let topic = TopicId::from_slice(topic_id).ok().and_then(|id| image.topics.get(&id));
-    TopicRules::of(topic.and_then(|topic| topic.config.as_ref()))
+    TopicRules::of(topic.and_then(|topic| topic.config.as_ref())).at(image.feature_level)
 }
 
 /// A checked message that opens a fetch stream.
@@ -135,7 +137,7 @@ mod tests {
 
     use super::*;
 
-    const RULES: TopicRules = TopicRules { batch_bytes_max: 1 << 20, needs_keys: false };
+    const RULES: TopicRules = TopicRules { batch_bytes_max: 1 << 20, needs_keys: false, ratio_max: 1024 };
 
     fn good_batch(value: &[u8]) -> Bytes {
         let mut builder = BatchBuilder::new(Compression::None);
@@ -152,6 +154,7 @@ mod tests {
             acks: v1::Acks::All.into(),
             timeout_ms: 1000,
             batch,
+            ..Default::default()
         }
     }
 
@@ -172,6 +175,9 @@ mod tests {
         let job = produce(with(|r| r.acks = 0), RULES).expect("good");
         assert_eq!((job.acks, job.leader_epoch), (v1::Acks::All, LeaderEpoch(3)));
         assert_eq!(job.timeout, Duration::from_secs(1));
+        assert_eq!(job.batch.if_unknown(), IfUnknown::AcceptFirst);
+        let retry = produce(with(|r| r.maybe_written = true), RULES).expect("good");
+        assert_eq!(retry.batch.if_unknown(), IfUnknown::AcceptFirstOfNew);
         let job = produce(with(|r| r.timeout_ms = 0), RULES).expect("good");
         assert_eq!(job.timeout, Duration::from_millis(u64::from(TIMEOUT_MS_DEFAULT)));
     }

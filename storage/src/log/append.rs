@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::batch::{self, BatchHeader, CheckedBatch, HEADER_BYTES};
+use plimsoll_proto::batch::{self, BatchHeader, CheckedBatch, HEADER_BYTES, IfUnknown};
 use plimsoll_proto::ids::LeaderEpoch;
 
 use super::producers::{KeptBatch, SequenceCheck};
@@ -49,7 +49,7 @@ impl PartitionLog {
             return Err(AppendError::StaleEpoch { given: epoch, current }.into());
         }
         if let Some(sequence) = &header.producer {
-            match self.producers.check(sequence, header.record_count)? {
+            match self.producers.check(sequence, header.record_count, batch.if_unknown())? {
                 SequenceCheck::Next => {}
                 SequenceCheck::Duplicate(kept) => return Ok(self.repeated(&kept)),
             }
@@ -68,7 +68,7 @@ impl PartitionLog {
 
     /// Returns the position of this header's batch, if the log already has the batch and still remembers it.
     pub(crate) fn appended_before(&self, header: &BatchHeader) -> Option<Appended> {
-        match self.producers.check(header.producer.as_ref()?, header.record_count) {
+        match self.producers.check(header.producer.as_ref()?, header.record_count, IfUnknown::default()) {
             Ok(SequenceCheck::Duplicate(kept)) => Some(self.repeated(&kept)),
             Ok(SequenceCheck::Next) | Err(_) => None,
         }
@@ -159,6 +159,7 @@ impl PartitionLog {
         }
         self.changed = true;
         let log_end = self.offsets().log_end();
+        self.producers.expire(log_end, wall_ms);
         Ok(Appended { base_offset, end_offset: log_end, log_end, duplicate: false })
     }
 

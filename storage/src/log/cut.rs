@@ -100,6 +100,8 @@ impl PartitionLog {
     /// Restarts the log, empty, at an offset beyond its end.
     fn restart_at(&mut self, env: &mut Env<'_>, to: Offset, by: TrimmedBy) -> Result<u64, DiskError> {
         let freed = self.trim_head(env, self.log_end(), by)?;
+        // Each producer may have written to the offsets that the log skips.
+        self.producers.distrust();
         // The checkpoint is written first. After a crash behind it, recovery finds a log that ends before its
         // start and completes the restart.
         self.move_empty_log(env, to)?;

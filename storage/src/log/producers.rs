@@ -3,13 +3,23 @@
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 
-use plimsoll_proto::batch::{BatchHeader, ProducerSequence, Sequence};
+use plimsoll_proto::batch::{BatchHeader, IfUnknown, ProducerSequence, Sequence};
 use plimsoll_proto::ids::{Offset, ProducerEpoch, ProducerId};
 
 use super::AppendError;
+use super::times::{UNKNOWN, since};
 
 /// Number of batches remembered for each producer, to detect duplicates.
 pub(crate) const BATCHES_KEPT: usize = 5;
+/// Time after its last batch for which a producer is remembered. It may stay up to two steps longer.
+const REMEMBERED_MS: u64 = 24 * STEP_MS;
+const STEP_MS: u64 = 3_600_000;
+/// Size to which the state shrinks when it is too large, in bytes of a checkpoint. That is 2,500 producers with five
+/// batches each. A sixteenth more still fits into the largest checkpoint, beside all leader epochs.
+const STATE_BYTES_KEPT: usize = 225 << 10;
+/// Bytes of a producer and of a batch in a checkpoint.
+const PRODUCER_BYTES: usize = 12;
+const BATCH_BYTES: usize = 16;
 
 /// A batch that was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +49,17 @@ pub(crate) struct Producer {
     pub(crate) batches: VecDeque<KeptBatch>,
 }
 
+impl Producer {
+    fn state_bytes(&self) -> usize {
+        PRODUCER_BYTES + self.batches.len() * BATCH_BYTES
+    }
+
+    /// End of its last batch.
+    fn end_offset(&self) -> Offset {
+        self.batches.back().map_or(Offset::ZERO, KeptBatch::end_offset)
+    }
+}
+
 /// Result of checking the sequence of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SequenceCheck {
@@ -48,12 +69,17 @@ pub(crate) enum SequenceCheck {
     Duplicate(KeptBatch),
 }
 
-/// All producers of a log. Their number is limited: beyond the limit, the producer with the oldest last batch
-/// is forgotten.
+/// All producers of a log. A producer is forgotten a day after its last batch. If there are too many, those with the
+/// oldest last batches are forgotten earlier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Producers {
     known: BTreeMap<ProducerId, Producer>,
     producers_max: usize,
+    /// Sum of [`Producer::state_bytes`].
+    state_bytes: usize,
+    /// Cluster times, a step apart, each with the end of the log at that time. They tell the age of a batch. They are not
+    /// stored, so the day begins again when the log is opened.
+    ends: VecDeque<(u64, Offset)>,
     /// Highest id of a forgotten producer. Ids are assigned in ascending blocks. So a producer with a higher
     /// id and without state has never written here.
     forgotten_to: Option<ProducerId>,
@@ -61,7 +87,13 @@ pub(crate) struct Producers {
 
 impl Producers {
     pub(crate) fn new(producers_max: usize) -> Self {
-        Self { known: BTreeMap::new(), producers_max: producers_max.max(1), forgotten_to: None }
+        Self {
+            known: BTreeMap::new(),
+            producers_max: producers_max.max(1),
+            state_bytes: 0,
+            ends: VecDeque::new(),
+            forgotten_to: None,
+        }
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (ProducerId, &Producer)> {
@@ -73,7 +105,8 @@ impl Producers {
     }
 
     pub(crate) fn insert(&mut self, id: ProducerId, producer: Producer) {
-        self.known.insert(id, producer);
+        self.state_bytes += producer.state_bytes();
+        self.state_bytes -= self.known.insert(id, producer).map_or(0, |replaced| replaced.state_bytes());
         self.bound();
     }
 
@@ -85,11 +118,7 @@ impl Producers {
     /// `trimmed`, all known producers count as forgotten, because their records may be gone from the log.
     pub(crate) fn to_be_read(&self, trimmed: bool) -> Self {
         let last = self.known.last_key_value().map(|(id, _)| *id).filter(|_| trimmed);
-        Self {
-            known: BTreeMap::new(),
-            producers_max: self.producers_max,
-            forgotten_to: self.forgotten_to.max(last),
-        }
+        Self { forgotten_to: self.forgotten_to.max(last), ..Self::new(self.producers_max) }
     }
 
     /// Copies the producers of `other` that are unknown here.
@@ -97,15 +126,25 @@ impl Producers {
         for (id, producer) in &other.known {
             self.known.entry(*id).or_insert_with(|| producer.clone());
         }
+        self.count_bytes();
         self.bound();
     }
 
     /// Checks the sequence of a producer's batch. Changes nothing.
-    pub(crate) fn check(&self, batch: &ProducerSequence, records: u32) -> Result<SequenceCheck, AppendError> {
+    pub(crate) fn check(
+        &self,
+        batch: &ProducerSequence,
+        records: u32,
+        if_unknown: IfUnknown,
+    ) -> Result<SequenceCheck, AppendError> {
         let Some(known) = self.known.get(&batch.id) else {
-            return match batch.base {
-                Sequence::ZERO => Ok(SequenceCheck::Next),
-                _ if self.forgotten_to.is_some_and(|to| batch.id <= to) => Err(AppendError::UnknownProducer),
+            let may_be_forgotten = self.forgotten_to.is_some_and(|to| batch.id <= to);
+            return match (if_unknown, batch.base) {
+                (IfUnknown::AcceptAny, _) | (IfUnknown::AcceptFirst, Sequence::ZERO) => {
+                    Ok(SequenceCheck::Next)
+                }
+                _ if may_be_forgotten => Err(AppendError::UnknownProducer),
+                (IfUnknown::AcceptFirstOfNew, Sequence::ZERO) => Ok(SequenceCheck::Next),
                 _ => Err(AppendError::OutOfOrderSequence { expected: Sequence::ZERO }),
             };
         };
@@ -133,7 +172,8 @@ impl Producers {
     pub(crate) fn record(&mut self, header: &BatchHeader) {
         let Some(batch) = header.producer else { return };
         let fresh = || Producer { epoch: batch.epoch, has_older: false, batches: VecDeque::new() };
-        let known = self.known.entry(batch.id).or_insert_with(fresh);
+        let known = self.known.entry(batch.id).and_modify(|known| self.state_bytes -= known.state_bytes());
+        let known = known.or_insert_with(fresh);
         if known.epoch != batch.epoch {
             *known = fresh();
         }
@@ -146,17 +186,45 @@ impl Producers {
             records: header.record_count,
             base_offset: header.base_offset,
         });
+        self.state_bytes += known.state_bytes();
         self.bound();
     }
 
+    /// Called after an append at cluster time `now_ms`. Forgets the producers that wrote nothing for a day.
+    pub(crate) fn expire(&mut self, log_end: Offset, now_ms: u64) {
+        if now_ms == UNKNOWN || self.ends.back().is_some_and(|(at, _)| since(*at, now_ms) < STEP_MS) {
+            return;
+        }
+        self.ends.push_back((now_ms, log_end));
+        while let Some(&(_, end)) = self.ends.front().filter(|(at, _)| since(*at, now_ms) >= REMEMBERED_MS) {
+            self.ends.pop_front();
+            let expired = self.known.extract_if(.., |_, producer| producer.end_offset() <= end);
+            self.forgotten_to = self.forgotten_to.max(expired.map(|(id, _)| id).max());
+            self.count_bytes();
+        }
+    }
+
+    /// Lets the state exceed its limits by a sixteenth. So one search for the oldest producers serves many appends.
     fn bound(&mut self) {
-        while self.known.len() > self.producers_max {
-            let last_offset = |p: &Producer| p.batches.back().map(|b| b.base_offset);
-            let oldest = self.known.iter().min_by_key(|(_, p)| last_offset(p)).map(|(id, _)| *id);
-            let Some(id) = oldest else { return };
-            self.known.remove(&id);
+        let is_far_over = |size: usize, limit: usize| size > limit.saturating_add(limit / 16);
+        if !is_far_over(self.known.len(), self.producers_max)
+            && !is_far_over(self.state_bytes, STATE_BYTES_KEPT)
+        {
+            return;
+        }
+        let mut by_age: Vec<_> = self.iter().map(|(id, producer)| (producer.end_offset(), id)).collect();
+        by_age.sort_unstable();
+        for (_, id) in by_age {
+            if self.known.len() <= self.producers_max && self.state_bytes <= STATE_BYTES_KEPT {
+                break;
+            }
+            self.state_bytes -= self.known.remove(&id).map_or(0, |forgotten| forgotten.state_bytes());
             self.forgotten_to = self.forgotten_to.max(Some(id));
         }
+    }
+
+    fn count_bytes(&mut self) {
+        self.state_bytes = self.known.values().map(Producer::state_bytes).sum();
     }
 
     /// Forgets batches that end beyond `to`. Returns the producers that have no known batch left. Older
@@ -171,6 +239,8 @@ impl Producers {
             }
             !producer.batches.is_empty()
         });
+        self.count_bytes();
+        self.ends.iter_mut().for_each(|(_, end)| *end = to.min(*end));
         lost
     }
 
@@ -190,6 +260,8 @@ impl Producers {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const FIRST: IfUnknown = IfUnknown::AcceptFirst;
 
     fn batch(id: i64, epoch: i16, base: i32) -> ProducerSequence {
         ProducerSequence {
@@ -245,7 +317,7 @@ mod tests {
             ("unknown from 0", batch(9, 0, 0), 2, Ok(SequenceCheck::Next)),
             ("unknown in the middle", batch(9, 0, 5), 2, expected(0)),
         ] {
-            assert_eq!(producers.check(&given, records), wanted, "{name}");
+            assert_eq!(producers.check(&given, records, FIRST), wanted, "{name}");
         }
     }
 
@@ -254,8 +326,11 @@ mod tests {
         let mut producers = Producers::new(1);
         producers.record(&header(batch(1, 0, 0), 0, 1));
         producers.record(&header(batch(2, 0, 0), 1, 1));
-        assert_eq!(producers.check(&batch(1, 0, 1), 1), Err(AppendError::UnknownProducer));
-        assert!(matches!(producers.check(&batch(3, 0, 1), 1), Err(AppendError::OutOfOrderSequence { .. })));
+        assert_eq!(producers.check(&batch(1, 0, 1), 1, FIRST), Err(AppendError::UnknownProducer));
+        assert!(matches!(
+            producers.check(&batch(3, 0, 1), 1, FIRST),
+            Err(AppendError::OutOfOrderSequence { .. })
+        ));
     }
 
     #[test]
@@ -265,9 +340,62 @@ mod tests {
             producers.record(&header(batch(1, 0, i), u64::try_from(i).unwrap(), 1));
         }
         assert!(producers.truncate_tail(Offset::new(2).unwrap()).is_empty());
-        assert_eq!(producers.check(&batch(1, 0, 2), 1), Ok(SequenceCheck::Next));
+        assert_eq!(producers.check(&batch(1, 0, 2), 1, FIRST), Ok(SequenceCheck::Next));
         assert_eq!(producers.truncate_tail(Offset::ZERO), [ProducerId(1)]);
         producers.forget(&[ProducerId(1)]);
-        assert_eq!(producers.check(&batch(1, 0, 1), 1), Err(AppendError::UnknownProducer));
+        assert_eq!(producers.check(&batch(1, 0, 1), 1, FIRST), Err(AppendError::UnknownProducer));
+    }
+
+    #[test]
+    fn the_caller_chooses_what_an_unknown_producer_may_write() {
+        let mut producers = Producers::new(1);
+        producers.record(&header(batch(1, 0, 0), 0, 1));
+        producers.record(&header(batch(2, 0, 0), 1, 1));
+        let (next, unknown) = (Ok(SequenceCheck::Next), Err(AppendError::UnknownProducer));
+        let expected = |n| Err(AppendError::OutOfOrderSequence { expected: Sequence::ZERO.advance(n) });
+        for (name, given, rule, wanted) in [
+            ("retry of a forgotten one", batch(1, 0, 0), IfUnknown::AcceptFirstOfNew, &unknown),
+            ("first attempt with an old id", batch(1, 0, 0), FIRST, &next),
+            ("retry of a new one", batch(3, 0, 0), IfUnknown::AcceptFirstOfNew, &next),
+            ("retry in the middle", batch(3, 0, 5), IfUnknown::AcceptFirstOfNew, &expected(0)),
+            ("a forgotten one returns", batch(1, 0, 1), IfUnknown::AcceptAny, &next),
+            ("a new one in the middle", batch(3, 0, 5), IfUnknown::AcceptAny, &next),
+            ("a known one with a gap", batch(2, 0, 5), IfUnknown::AcceptAny, &expected(1)),
+        ] {
+            assert_eq!(&producers.check(&given, 1, rule), wanted, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_producer_is_remembered_for_a_day() {
+        let mut producers = Producers::new(10);
+        producers.record(&header(batch(1, 0, 0), 0, 1));
+        producers.expire(Offset::new(1).unwrap(), UNKNOWN);
+        for hour in 0..=24 {
+            assert_eq!(producers.iter().next().unwrap().0, ProducerId(1), "before hour {hour}");
+            let busy = header(batch(2, 0, hour), u64::try_from(hour).unwrap() + 1, 1);
+            producers.record(&busy);
+            producers.expire(busy.end_offset(), u64::try_from(hour).unwrap() * STEP_MS);
+        }
+        assert_eq!(producers.check(&batch(1, 0, 1), 1, FIRST), Err(AppendError::UnknownProducer));
+        assert_eq!(producers.check(&batch(2, 0, 25), 1, FIRST), Ok(SequenceCheck::Next));
+    }
+
+    #[test]
+    fn the_latest_producers_stay_and_fit_into_a_checkpoint() {
+        const BESIDE_PRODUCERS: usize = 200 + 1024 * 12;
+        for (batches, promised) in [(1, 8000), (5, 2500)] {
+            let (mut producers, mut offsets) = (Producers::new(8000), 0..);
+            for id in 1..=10_000 {
+                for sequence in 0..batches {
+                    producers.record(&header(batch(id, 0, sequence), offsets.next().unwrap(), 1));
+                }
+                assert!(producers.known.contains_key(&ProducerId((id - promised + 1).max(1))), "{id}");
+                assert!(producers.state_bytes + BESIDE_PRODUCERS <= crate::slots::PAYLOAD_BYTES_MAX);
+            }
+            let counted = producers.state_bytes;
+            producers.count_bytes();
+            assert_eq!(producers.state_bytes, counted);
+        }
     }
 }

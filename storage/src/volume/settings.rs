@@ -42,7 +42,7 @@ pub struct VolumeSettings {
     pub open_logs_max: usize,
     /// Number of open files for reading sealed segments. Default 128, which the volumes share likewise.
     pub read_handles_max: usize,
-    /// Idempotent producers remembered in each log. Default 1,000.
+    /// Idempotent producers remembered in each log, as far as they fit into its checkpoint. Default 8,000.
     pub producers_max: usize,
 }
 
@@ -62,7 +62,7 @@ impl VolumeSettings {
             dirty_bytes_max: 64 << 20,
             open_logs_max: 256,
             read_handles_max: 128,
-            producers_max: 1000,
+            producers_max: 8000,
         }
     }
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from cluster import Cluster
 
-from . import answers, differences, groups, records, topics
+from . import answers, differences, groups, producers, records, topics
 from .answers import Answers
 from .apache import VERSION, apache_kafka
 from .session import Session, Versions, until, versions_of
@@ -20,7 +20,7 @@ def probe(addresses: list[str], versions: Versions) -> Answers:
     session = Session(addresses, versions)
     try:
         until("both nodes", lambda: len(session.ask("Metadata", {"topics": []})["brokers"]) == len(addresses))
-        for run in (*topics.PROBES, *records.PROBES, *groups.PROBES):
+        for run in (*topics.PROBES, *records.PROBES, *producers.PROBES, *groups.PROBES):
             run(session)
     finally:
         session.close()

@@ -83,6 +83,8 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Admin/ListAlerts", WATCHERS, nothing),
     call("plimsoll.v1.Admin/TestAlert", ADMINS, nothing),
     call("plimsoll.v1.Admin/ChangeMaintenance", ADMINS, nothing),
+    call("plimsoll.v1.Admin/ListQuotas", WATCHERS, nothing),
+    call("plimsoll.v1.Admin/ChangeQuotas", ADMINS, nothing),
     call("plimsoll.v1.Admin/ChangeAccess", ADMINS, nothing),
     call("plimsoll.v1.Metadata/Watch", USERS, nothing),
     call("plimsoll.v1.Control/Register", SERVERS, nothing),

@@ -57,6 +57,8 @@ pub(crate) struct Window {
     /// True if this producer may probe without asking for the turn ([`Command::AskTurn`]), for example
     /// because news ended the pause.
     called: bool,
+    /// End of the last pause that a quota asked for. Deadlines count from then on.
+    throttled_until: Duration,
     /// Number of times in a row that the oldest batch was refused as out of order, and when that began.
     disorder: (u32, Duration),
     next_batch: BatchNo,
@@ -92,6 +94,7 @@ impl Window {
             probing: false,
             no_room: 0,
             called: false,
+            throttled_until: Duration::ZERO,
             disorder: (0, Duration::ZERO),
             next_batch: 0,
             next_request: 1,
@@ -138,6 +141,16 @@ impl Window {
         let deadline = self.queue.front().map(|entry| entry.deadline);
         let answer = self.oldest_sent().map(|at| at.saturating_add(self.settings.answer_max));
         [phase, deadline, answer].into_iter().flatten().min()
+    }
+
+    /// Deadline of a batch whose first record was accepted at `since`.
+    pub(crate) fn deadline(&self, since: Duration) -> Duration {
+        since.max(self.throttled_until).saturating_add(self.settings.deadline)
+    }
+
+    /// True if an earlier attempt of this request's batch has an unknown result.
+    pub(crate) fn is_maybe_written(&self, request: u64) -> bool {
+        self.position(request).is_some_and(|at| self.queue[at].maybe_written)
     }
 
     /// Adds a batch to the queue. Returns its number, counted from 0.

@@ -76,6 +76,17 @@ impl Window {
         self.pump(now, out);
     }
 
+    /// Pauses because the client is over its quota. A quota fails no record, so all deadlines begin again after the pause.
+    pub(crate) fn throttled(&mut self, pause: Duration, now: Duration) {
+        self.pause(pause, Cause::Leader, now);
+        // Probes of a full disk use up the quota, too. They must not put off the deadlines for ever.
+        if self.no_room == 0 {
+            self.throttled_until = self.throttled_until.max(now.saturating_add(pause));
+            let deadline = self.deadline(now);
+            self.queue.iter_mut().for_each(|entry| entry.deadline = deadline);
+        }
+    }
+
     /// Stops sending until every batch in flight is answered and `pause` has passed. A running pause is never
     /// shortened.
     pub(super) fn pause(&mut self, pause: Duration, cause: Cause, now: Duration) {

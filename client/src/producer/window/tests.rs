@@ -171,6 +171,35 @@ fn batches_are_pipelined_in_order() {
 }
 
 #[test]
+fn a_quota_pauses_the_window_and_fails_nothing() {
+    let (mut driver, pause) = (Driver::new(true, 5, false), DEADLINE / 4);
+    driver.enqueue(1);
+    for _ in 0..10 {
+        let request = driver.look().1[0];
+        driver.with(|window, now, _| window.throttled(pause, now));
+        driver.refuse(request, ErrorDetail::not_written(Reason::Throttled, "over the quota"));
+        driver.advance(pause - Duration::from_millis(1));
+        assert!(driver.sent.is_empty());
+        driver.advance(Duration::from_millis(1));
+    }
+    assert!(driver.failed.is_empty(), "{:?}", driver.failed);
+    driver.advance(DEADLINE);
+    assert_eq!(driver.failed.len(), 1, "the deadline counts from the end of the last pause");
+}
+
+#[test]
+fn a_leader_is_told_of_an_attempt_without_an_answer() {
+    let mut driver = Driver::new(true, 5, false);
+    driver.enqueue(1);
+    let first = driver.look().1[0];
+    assert!(!driver.window.is_maybe_written(first));
+    driver.refuse(first, ErrorDetail::unknown(Reason::TimedOut, "no answer of the followers"));
+    driver.advance_to_wake();
+    let second = driver.look().1[0];
+    assert!(driver.window.is_maybe_written(second));
+}
+
+#[test]
 fn a_refused_batch_is_sent_again_before_those_behind_it() {
     let mut d = Driver::new(true, 3, false);
     d.enqueue(3);

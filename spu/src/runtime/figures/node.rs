@@ -183,6 +183,7 @@ impl Source for NodeFigures {
         write_traffic(sheet, &self.node, &image);
         write_replication(sheet, &seen);
         write_requests(sheet, &self.node, &seen);
+        self.node.shared().quotas.write(sheet);
         super::memory::write(sheet, &self.node, &spu);
         sheet.family(&READY, |rows| rows.add(&[&spu], self.node.not_ready().is_empty()));
     }

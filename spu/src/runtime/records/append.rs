@@ -225,7 +225,11 @@ impl Worker {
                 let elsewhere = hint().filter(|leader| leader.spu_id != self.shared.spu.0);
                 self.refused(Refusal::Full(shortage)).led_by(elsewhere).into()
             }
-            other => self.place.append_error(&other, &self.volume.facts()).into(),
+            other => {
+                let log_start =
+                    self.volume.log(&job.partition).map_or(0, |log| log.log_start.get());
+                ErrorDetail { log_start, ..self.place.append_error(&other, &self.volume.facts()) }.into()
+            }
         })
     }
 
@@ -313,6 +317,7 @@ impl Worker {
                 base_offset: token.base.get(),
                 meaning: meaning.into(),
                 copies,
+                log_start: self.volume.log(partition).map_or(0, |log| log.log_start.get()),
                 duplicate: token.duplicate,
             })
         };

@@ -1,0 +1,24 @@
+//! Requests to list and change quotas.
+
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
+
+use super::shared::Shared;
+
+pub(super) async fn list(shared: &Shared) -> Result<v1::ListQuotasResponse, ErrorDetail> {
+    Ok(v1::ListQuotasResponse { quotas: shared.read().await?.state.quotas().all().to_vec() })
+}
+
+pub(super) async fn change(
+    shared: &Shared,
+    request: v1::ChangeQuotasRequest,
+) -> Result<v1::ChangeQuotasResponse, ErrorDetail> {
+    let state = &shared.current().await?.state;
+    state.feature_level().require(Feature::Quotas).map_err(|refusal| *refusal)?;
+    let changed = state.quotas().changed(&request.changes)?;
+    if request.dry_run || changed == **state.quotas() {
+        return Ok(v1::ChangeQuotasResponse { version: state.version().0 });
+    }
+    let (version, _) = shared.change(Change::ChangeQuotas(v1::QuotaList { quotas: request.changes })).await?;
+    Ok(v1::ChangeQuotasResponse { version })
+}
