@@ -11,9 +11,10 @@ impl Admin {
     /// # Errors
     /// [`AdminError`]; nothing was changed.
     pub async fn quotas(&self) -> Result<Vec<v1::Quota>, AdminError> {
-        let listed = self
-            .call(&mut false, |mut admin| async move { admin.list_quotas(v1::ListQuotasRequest {}).await });
-        Ok(listed.await?.quotas)
+        Ok(self
+            .call(&mut false, |mut admin| async move { admin.list_quotas(v1::ListQuotasRequest {}).await })
+            .await?
+            .quotas)
     }
 
     /// Applies up to 100 changes, all or none. A limit of `None` stays as it is, and `Some(0)` removes it. A quota without
@@ -23,10 +24,11 @@ impl Admin {
     /// `INVALID_ARGUMENT`: a name is missing or not allowed, or there are too many quotas. `FEATURE_DISABLED`: upgrade every
     /// server, then call [`Admin::raise_feature_level`].
     pub async fn change_quotas(&self, changes: Vec<v1::Quota>, dry_run: bool) -> Result<(), AdminError> {
-        let changed = self.call(&mut false, move |mut admin| {
+        self.call(&mut false, move |mut admin| {
             let request = v1::ChangeQuotasRequest { changes: changes.clone(), dry_run };
             async move { admin.change_quotas(request).await }
-        });
-        changed.await.map(drop)
+        })
+        .await
+        .map(drop)
     }
 }

@@ -118,6 +118,7 @@ impl Producer {
             acks: v1::Acks::All.into(),
             timeout_ms: 5000,
             batch,
+            ..Default::default()
         }
     }
 

@@ -52,6 +52,7 @@ fn request(topic: &v1::TopicInfo, batch: Bytes) -> v1::ProduceRequest {
         acks: v1::Acks::All.into(),
         timeout_ms: 5000,
         batch,
+        ..Default::default()
     }
 }
 

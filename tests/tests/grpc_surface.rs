@@ -170,6 +170,7 @@ async fn a_message_over_the_limit_ends_its_own_stream_only() {
         acks: v1::Acks::All.into(),
         timeout_ms: 5000,
         batch,
+        ..Default::default()
     };
     let good = || request(batch_of(b"value", 1).expect("a batch"));
 

@@ -198,8 +198,11 @@ impl Producers {
         self.ends.push_back((now_ms, log_end));
         while let Some(&(_, end)) = self.ends.front().filter(|(at, _)| since(*at, now_ms) >= REMEMBERED_MS) {
             self.ends.pop_front();
-            let expired = self.known.extract_if(.., |_, producer| producer.end_offset() <= end);
-            self.forgotten_to = self.forgotten_to.max(expired.map(|(id, _)| id).max());
+            self.known.retain(|id, producer| {
+                let stays = producer.end_offset() > end;
+                self.forgotten_to = self.forgotten_to.max((!stays).then_some(*id));
+                stays
+            });
             self.count_bytes();
         }
     }

@@ -142,7 +142,9 @@ def changing_quotas(session: Session) -> None:
     version = session.versions("DescribeClientQuotas")[-1]
     for name, parts in filters:
         session.note(f"DescribeClientQuotas: {name}", version, described(session, *parts))
-        session.note(f"DescribeClientQuotas: {name}, strict", version, described(session, *parts, strict=True))
+        session.note(
+            f"DescribeClientQuotas: {name}, strict", version, described(session, *parts, strict=True)
+        )
     for entity in entities:
         change(session, entity, producer_byte_rate=None, consumer_byte_rate=None)
     await_quotas(session, 0)
