@@ -226,8 +226,7 @@ impl Worker {
                 self.refused(Refusal::Full(shortage)).led_by(elsewhere).into()
             }
             other => {
-                let log_start =
-                    self.volume.log(&job.partition).map_or(0, |log| log.log_start.get());
+                let log_start = self.volume.log(&job.partition).map_or(0, |log| log.log_start.get());
                 ErrorDetail { log_start, ..self.place.append_error(&other, &self.volume.facts()) }.into()
             }
         })

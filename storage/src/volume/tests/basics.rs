@@ -68,6 +68,29 @@ fn a_read_never_cuts_a_batch_and_gives_one_that_is_larger_whole() {
 }
 
 #[test]
+fn a_log_forgets_a_producer_after_a_day_and_when_it_skips_offsets() {
+    let (_disk, mut volume) = fresh();
+    let send = |volume: &mut Volume, id, sequence, hours: u32| {
+        let (batch, later) = (batch(&[b"v"], Some((id, 0, sequence))), Duration::from_secs(3600) * hours);
+        let wall_ms = WALL_MS + u64::from(hours) * 3_600_000;
+        let appended = volume.append_as_leader(&partition(0), batch, LeaderEpoch(1), NOW + later, wall_ms);
+        appended.map(|appended| appended.duplicate)
+    };
+    for (id, sequence, hours, expected) in [
+        (5, 0, 0, Ok(false)),
+        (6, 0, 23, Ok(false)),
+        (5, 0, 23, Ok(true)),
+        (6, 1, 25, Ok(false)),
+        (5, 1, 25, Err(AppendError::UnknownProducer)),
+    ] {
+        assert_eq!(send(&mut volume, id, sequence, hours), expected, "producer {id} after {hours} h");
+    }
+    // The leader had further batches of this producer, and has deleted them.
+    volume.trim_head(&partition(0), offset(1000)).unwrap();
+    assert_eq!(send(&mut volume, 6, 50, 25), Err(AppendError::UnknownProducer));
+}
+
+#[test]
 fn a_duplicate_gets_its_offset_and_a_gap_is_refused_also_after_reopening() {
     let (disk, mut volume) = fresh();
     for i in 0..4 {
