@@ -20,12 +20,15 @@ mod guard;
 mod limits;
 mod metadata;
 mod operations;
+mod missing_topics;
+mod oversized;
 mod records;
 mod sasl;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod wire;
 
 pub use door::{Door, DoorError, DoorSettings, Serving};

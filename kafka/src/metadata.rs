@@ -59,7 +59,7 @@ pub(crate) async fn answer(
     if let Some(wanted) = &mut wanted {
         wanted.retain(|topic| seen.insert((topic.name.clone(), topic.topic_id)));
     }
-    if broker.auto_create_topics && request.allow_auto_topic_creation {
+    if request.allow_auto_topic_creation {
         create_missing(broker, wanted.as_deref().unwrap_or_default()).await;
     }
     operations::add_to(response(&broker.image(), broker.me(), wanted.as_deref(), version), &request, &sight)
@@ -69,6 +69,10 @@ async fn create_missing(broker: &Broker, wanted: &[MetadataRequestTopic]) {
     let image = broker.image();
     let names = wanted.iter().filter_map(asked_name);
     let missing = names.filter(|name| is_valid(&image, name) && image.topic_by_name(name).is_none());
+    if !broker.auto_create_topics {
+        // A node that has just started knows no topic yet.
+        return missing.filter(|_| image.version.0 > 0).for_each(|name| broker.missing_topics.report(name));
+    }
     let config = TopicConfig { partitions: broker.default_partitions, ..TopicConfig::default() };
     let created = join_all(missing.map(|name| broker.controllers.create_topic(name, config)));
     // A topic that can't be created stays unknown in the answer. The controllers go on if this wait ends.

@@ -3,6 +3,7 @@
 mod fetching;
 mod groups;
 mod new_leader;
+pub(crate) mod producing;
 mod tools;
 
 use bytes::Bytes;
@@ -219,6 +220,11 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
         ApiKey::DescribeCluster => m::DescribeClusterRequest::default().into(),
         ApiKey::DescribeQuorum => m::DescribeQuorumRequest::default().into(),
         ApiKey::DescribeLogDirs => m::DescribeLogDirsRequest::default().with_topics(None).into(),
+        ApiKey::DescribeClientQuotas => m::DescribeClientQuotasRequest::default().into(),
+        ApiKey::AlterClientQuotas => {
+            let without_names = m::alter_client_quotas_request::EntryData::default();
+            m::AlterClientQuotasRequest::default().with_entries(vec![without_names]).into()
+        }
         ApiKey::OffsetForLeaderEpoch => {
             let at = |epoch| OffsetForLeaderPartition::default().with_leader_epoch(epoch);
             let topic =

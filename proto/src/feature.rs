@@ -143,6 +143,8 @@ features! {
     KafkaTopicNames = 3, "a topic name that has over 200 characters, begins with '__' or contains '..'";
     ChosenNodes = 3, "choosing the nodes of new partitions";
     StoredMembers = 3, "storing the members of Kafka groups";
+    Quotas = 3, "a quota for users and clients";
+    AnyCompressionRatio = 3, "a batch that is compressed more than 1,024 times";
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ pub(crate) mod moves;
 mod node_settings;
 pub(crate) mod partitions;
 pub(crate) mod producers;
+pub(crate) mod quotas;
 pub(crate) mod settings;
 pub(crate) mod topics;
 

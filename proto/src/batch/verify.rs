@@ -9,6 +9,7 @@ use super::header::{
 };
 use super::record;
 use super::timestamps::Timestamps;
+use crate::feature::{Feature, FeatureLevel};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::v1::TopicConfig;
 
@@ -20,7 +21,7 @@ pub struct Limits {
     /// Largest size of the decompressed records in bytes. Default 64 MiB.
     pub plain_bytes_max: usize,
     /// Largest ratio of decompressed to compressed size. Does not apply to the first MiB of decompressed
-    /// records. Default 1,024.
+    /// records. By default there is none.
     pub ratio_max: usize,
     /// True if the batch comes from a client. Then LogAppendTime, transactions, control batches and empty
     /// batches are refused.
@@ -33,12 +34,14 @@ pub struct Limits {
 impl Limits {
     /// Decompressed size in bytes that is allowed at any ratio.
     const FREE_PLAIN_BYTES: usize = 1 << 20;
+    /// Largest ratio that servers below [`Feature::AnyCompressionRatio`] can read.
+    const EARLIER_RATIO_MAX: usize = 1024;
 
     /// Limits for batches from producers.
     pub const CLIENT: Self = Self {
         batch_bytes_max: 1 << 20,
         plain_bytes_max: 64 << 20,
-        ratio_max: 1024,
+        ratio_max: usize::MAX,
         from_client: true,
         check_records: true,
     };
@@ -48,7 +51,7 @@ impl Limits {
     pub const REPLICA: Self = Self {
         batch_bytes_max: 1 << 30,
         plain_bytes_max: 64 << 20,
-        ratio_max: 1024,
+        ratio_max: usize::MAX,
         from_client: false,
         check_records: false,
     };
@@ -87,6 +90,8 @@ pub struct TopicRules {
     pub needs_keys: bool,
     /// Default: any timestamp.
     pub timestamps: Timestamps,
+    /// As [`Limits::ratio_max`].
+    pub ratio_max: usize,
 }
 
 impl TopicRules {
@@ -99,8 +104,30 @@ impl TopicRules {
                 .map_or(Limits::CLIENT.batch_bytes_max, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX)),
             needs_keys: config.is_some_and(|config| config.needs_keys),
             timestamps: config.map_or(Timestamps::ANY, |config| Timestamps::of(config, now_ms)),
+            ratio_max: Limits::CLIENT.ratio_max,
         }
     }
+
+    /// Narrows the rules to batches that every server of this level can read.
+    #[must_use]
+    pub fn at(self, level: FeatureLevel) -> Self {
+        if level.has(Feature::AnyCompressionRatio) {
+            return self;
+        }
+        Self { ratio_max: Limits::EARLIER_RATIO_MAX, ..self }
+    }
+}
+
+/// Tells a log what to do with a batch whose producer it does not know (`docs/rfcs/0032-unknown-producers.md`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub enum IfUnknown {
+    /// Accept only sequence 0. So no batch overtakes an earlier one.
+    #[default]
+    AcceptFirst,
+    /// As `AcceptFirst`, but only if the log can't have forgotten the producer. An earlier attempt may have written the batch.
+    AcceptFirstOfNew,
+    /// Accept any sequence. The caller knows of no earlier batch that is still to be written.
+    AcceptAny,
 }
 
 /// A batch from a producer whose records were all verified. It does not need another check.
@@ -110,6 +137,7 @@ pub struct CheckedBatch {
     header: BatchHeader,
     /// True if its topic gives records the time of their append.
     wants_append_time: bool,
+    if_unknown: IfUnknown,
 }
 
 impl CheckedBatch {
@@ -121,7 +149,7 @@ impl CheckedBatch {
     /// # Errors
     /// As [`verify`] with the limits for clients, but with `batch_bytes_max` as the largest size.
     pub fn new(bytes: Bytes, batch_bytes_max: usize) -> Result<Self, BatchError> {
-        Self::for_topic(bytes, TopicRules { batch_bytes_max, needs_keys: false, timestamps: Timestamps::ANY })
+        Self::for_topic(bytes, TopicRules { batch_bytes_max, ..TopicRules::of(None, 0) })
     }
 
     /// As [`CheckedBatch::new`], with all rules of a topic.
@@ -130,11 +158,11 @@ impl CheckedBatch {
     /// As [`CheckedBatch::new`]. [`BatchError::WithoutKey`] if the topic needs keys and a record has none.
     /// [`BatchError::Timestamp`] if a timestamp is beyond the topic's limits.
     pub fn for_topic(bytes: Bytes, rules: TopicRules) -> Result<Self, BatchError> {
-        let limits = Limits { batch_bytes_max: rules.batch_bytes_max, ..Limits::CLIENT };
+        let limits = Limits { batch_bytes_max: rules.batch_bytes_max, ratio_max: rules.ratio_max, ..Limits::CLIENT };
         let header = verify_header(&bytes, &limits)?;
         let latest =
             record::check(&header, &bytes[HEADER_BYTES..], &limits, rules.needs_keys, rules.timestamps)?;
-        let mut batch = Self { bytes, header, wants_append_time: rules.timestamps == Timestamps::Appended };
+        let mut batch = Self { bytes, header, wants_append_time: rules.timestamps == Timestamps::Appended, if_unknown: IfUnknown::default() };
         if latest != header.max_timestamp_ms {
             batch.set_max_timestamp(latest);
         }
@@ -171,6 +199,17 @@ impl CheckedBatch {
     /// The header of the batch.
     pub fn header(&self) -> &BatchHeader {
         &self.header
+    }
+
+    /// Sets the rule for a log that does not know the producer of the batch.
+    #[must_use]
+    pub fn with_if_unknown(self, if_unknown: IfUnknown) -> Self {
+        Self { if_unknown, ..self }
+    }
+
+    /// The rule for a log that does not know the producer of the batch.
+    pub fn if_unknown(&self) -> IfUnknown {
+        self.if_unknown
     }
 
     /// Size of the whole batch in bytes.

@@ -20,6 +20,7 @@ mod memory;
 mod node;
 mod postponed;
 mod process;
+mod quotas;
 mod reconcile;
 mod records;
 mod refusal;
@@ -88,6 +89,7 @@ pub use job::{
     ProduceResult,
 };
 pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeOpened, VolumeTuning};
+pub use quotas::Allowance;
 pub use records::offsets::{GroupFloors, LedOffsets, keys_deleted_at_once};
 pub(crate) use replication_throttle::Transfer;
 pub use replication_throttle::{ReplicationThrottle, Side};

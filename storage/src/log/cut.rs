@@ -73,6 +73,8 @@ impl PartitionLog {
     /// Restarts the log, empty, at an offset beyond its end.
     fn restart_at(&mut self, env: &mut Env<'_>, to: Offset, by: TrimmedBy) -> Result<u64, DiskError> {
         let freed = self.trim_head(env, self.log_end(), by)?;
+        // Each producer may have written to the offsets that the log skips.
+        self.producers.distrust();
         self.segments.move_end(to);
         self.move_start(to);
         self.begin_again(env)?;

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from cluster import Cluster
 
-from . import admin, answers, consumers, coordinators, differences, groups, records, topics
+from . import admin, answers, consumers, coordinators, differences, groups, producers, records, topics
 from .answers import Answers
 from .apache import VERSION, apache_kafka
 from .session import Session, Versions, until, versions_of
@@ -20,7 +20,7 @@ def probe(addresses: list[str], versions: Versions, cluster: Cluster | None = No
     session = Session(addresses, versions)
     try:
         until("both nodes", lambda: len(session.ask("Metadata", {"topics": []})["brokers"]) == len(addresses))
-        for run in (*topics.PROBES, *admin.PROBES, *records.PROBES, *groups.PROBES):
+        for run in (*topics.PROBES, *admin.PROBES, *records.PROBES, *producers.PROBES, *groups.PROBES):
             run(session)
         for run in consumers.PROBES:
             run(session)
