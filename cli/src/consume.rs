@@ -91,6 +91,14 @@ pub(crate) async fn run(mut args: ConsumeArgs, host: &Host) -> Outcome {
     args.topics.sort_unstable();
     args.topics.dedup();
     let client = args.connect.connect_for_records(host).await?;
+    let topics = args.topics.clone();
+    match read(args, client.clone(), host).await {
+        Ok(()) => Ok(()),
+        Err(failure) => Err(known::or_denial(&client, &topics, failure).await),
+    }
+}
+
+async fn read(args: ConsumeArgs, client: Client, host: &Host) -> Outcome {
     let format = args.format.clone().unwrap_or_else(|| args.output.output.into());
     let printer = Printer::new(format, args.separator.clone());
     if let Some(group) = args.group.clone().filter(|_| !args.dry_run) {

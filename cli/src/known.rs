@@ -1,9 +1,14 @@
 //! Topics as the controllers have them. If no controller leads, the last known state of one controller.
 
+use std::time::Duration;
+
 use plimsoll_client::{AdminError, Client, Reason, TopicInfo};
 use plimsoll_proto::group::{INTERNAL_PREFIX, is_internal};
 
 use crate::exit::{Code, Failure, Outcome};
+
+/// Timeout for a question that only improves an error message.
+const HINT_MAX: Duration = Duration::from_secs(2);
 
 /// Known topics.
 pub(crate) struct Known {
@@ -52,6 +57,22 @@ pub(crate) fn check_writable(topic: &str) -> Outcome {
         "INVALID_TOPIC: {topic} is an internal topic: only Plimsoll writes to names that begin with {INTERNAL_PREFIX}"
     );
     Err(Failure::new(Code::Failed, why))
+}
+
+/// The refusal of the controllers, if the user may not see this topic. To the SDK such a topic seems not to exist.
+pub(crate) async fn denial(client: &Client, name: &str) -> Option<Failure> {
+    let error = client.admin().timeout_at_most(HINT_MAX).describe_topic(name).await.err()?;
+    (error.reason() == Some(Reason::PermissionDenied)).then(|| error.into())
+}
+
+/// Replaces "not found" by the missing permission, if the user may not see one of these topics.
+pub(crate) async fn or_denial(client: &Client, names: &[String], failure: Failure) -> Failure {
+    let image = client.metadata();
+    let unseen = names.iter().find(|name| image.topic_by_name(name).is_none());
+    match unseen.filter(|_| failure.code == Code::NotFound as u8) {
+        Some(name) => denial(client, name).await.unwrap_or(failure),
+        None => failure,
+    }
 }
 
 /// Adds a similar topic name to an error, if the topic was not found.

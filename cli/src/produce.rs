@@ -227,7 +227,12 @@ pub(crate) async fn run(args: ProduceArgs, host: &Host) -> Outcome {
     }
     let client = args.connect.connect_for_records(host).await?;
     let built = args.settings.build(&client, &args.topic).await;
-    let producer = built.map_err(|error| known::suggest(&client, &args.topic, error.into()))?;
+    let producer = match built.map_err(|error| known::suggest(&client, &args.topic, error.into())) {
+        Ok(producer) => producer,
+        Err(failure) => {
+            return Err(known::or_denial(&client, std::slice::from_ref(&args.topic), failure).await);
+        }
+    };
     let started = host.clock.now();
     let deliveries = Deliveries::start(host, "line");
     let refusals = watch_refusals(&producer, &deliveries, host);
@@ -259,9 +264,11 @@ pub(crate) async fn run(args: ProduceArgs, host: &Host) -> Outcome {
     }
     match (end, first_error) {
         (End::Asked, error) => Err(interrupts::failure(&interrupts, error)),
-        (End::Over(why), _) => Err(over(&args.topic, &why, summary.first_failed)),
+        (End::Over(why), _) => Err(over(&client, &args.topic, &why, summary.first_failed).await),
         (End::Read(Err(failure)), _) => Err(failure),
-        (End::Read(Ok(())), Some(error)) => Err(error.into()),
+        (End::Read(Ok(())), Some(error)) => {
+            Err(known::or_denial(&client, std::slice::from_ref(&args.topic), error.into()).await)
+        }
         (End::Read(Ok(())), None) => Ok(()),
     }
 }
@@ -278,11 +285,17 @@ async fn gone(client: &Client, topic: &str) {
 }
 
 /// Error for a run that stopped reading before the end of its input.
-fn over(topic: &str, why: &ProduceErrorKind, first_failed: Option<u64>) -> Failure {
+async fn over(client: &Client, topic: &str, why: &ProduceErrorKind, first_failed: Option<u64>) -> Failure {
     let line =
         first_failed.map_or_else(String::new, |line| format!("; line {line} is the first that failed"));
     match why {
         ProduceErrorKind::UnknownTopic(_) => {
+            if let Some(denied) = known::denial(client, topic).await {
+                return Failure {
+                    message: format!("{}\nno more lines were read{line}", denied.message),
+                    ..denied
+                };
+            }
             let why = format!(
                 "topic {topic} was deleted, so no more lines were read{line}\n\
                  if it was created again, restart the command to write to the new topic"

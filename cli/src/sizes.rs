@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_client::{Client, LogSize, LogsOfTopic, PartitionId, SpuId, TopicId};
+use plimsoll_client::{Client, LogSize, LogsOfTopic, NodeError, PartitionId, SpuId, TopicId};
 use plimsoll_host::Host;
 use plimsoll_proto::v1::SpuState;
 
@@ -25,6 +25,8 @@ pub(crate) struct Sizes {
     copies: BTreeMap<PartitionId, Vec<Copy>>,
     /// Nodes that did not answer.
     silent: BTreeSet<SpuId>,
+    /// Nodes that refused, each with its reason.
+    refused: BTreeMap<SpuId, String>,
 }
 
 /// Size and offsets of one partition.
@@ -66,15 +68,18 @@ pub(crate) async fn ask(client: &Client, host: &Host, topic: Option<TopicId>) ->
         let logs = async {
             let node = client.node(spu);
             let asked = node.logs(volume_id.clone(), topic);
-            if lives { host.clock.timeout(ANSWER_MAX, asked).await.ok()?.ok() } else { None }
+            if lives { host.clock.timeout(ANSWER_MAX, asked).await.ok() } else { None }
         };
         (spu, logs.await, volume_id)
     });
     let mut sizes = Sizes::default();
     for (spu, logs, volume_id) in futures::future::join_all(asked).await {
         match logs {
-            Some(logs) => sizes.add(spu, &volume_id, logs),
-            None => drop(sizes.silent.insert(spu)),
+            Some(Ok(logs)) => sizes.add(spu, &volume_id, logs),
+            Some(Err(NodeError::Refused { refusal, .. })) => {
+                drop(sizes.refused.insert(spu, refusal.to_string()))
+            }
+            Some(Err(_)) | None => drop(sizes.silent.insert(spu)),
         }
     }
     sizes
@@ -112,15 +117,20 @@ impl Sizes {
         self.copies.iter().flat_map(|(partition, copies)| copies.iter().map(|copy| (*partition, copy)))
     }
 
-    /// Names the `concerned` nodes whose copies are not counted, in one line. Empty if all are counted.
+    /// Names the `concerned` nodes whose copies are not counted. Empty if all are counted.
     pub(crate) fn missing(&self, concerned: impl Fn(SpuId) -> bool) -> String {
         let silent: Vec<String> =
             self.silent.iter().filter(|spu| concerned(**spu)).map(ToString::to_string).collect();
-        match silent.as_slice() {
-            [] => String::new(),
-            [one] => format!("spu {one} does not answer: its replicas are not counted\n"),
-            many => format!("spus {} do not answer: their replicas are not counted\n", many.join(", ")),
-        }
+        let refused = self.refused.iter().filter(|(spu, _)| concerned(**spu));
+        let refused: String = refused
+            .map(|(spu, why)| format!("spu {spu} does not tell the sizes of all its replicas: {why}\n"))
+            .collect();
+        refused
+            + &match silent.as_slice() {
+                [] => String::new(),
+                [one] => format!("spu {one} does not answer: its replicas are not counted\n"),
+                many => format!("spus {} do not answer: their replicas are not counted\n", many.join(", ")),
+            }
     }
 }
 
@@ -154,6 +164,9 @@ mod tests {
         sizes.silent.extend([SpuId(3), SpuId(4)]);
         assert!(sizes.missing(|_| true).starts_with("spus 3, 4 do not answer"));
         assert!(sizes.missing(|spu| spu == SpuId(4)).starts_with("spu 4 does not answer"));
+        sizes.refused.insert(SpuId(5), "no permission".to_owned());
+        let refused = sizes.missing(|spu| spu == SpuId(5));
+        assert_eq!(refused, "spu 5 does not tell the sizes of all its replicas: no permission\n");
         assert_eq!(sizes.missing(|_| false), "");
     }
 }

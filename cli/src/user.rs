@@ -6,10 +6,10 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 use plimsoll_client::{ChangeAccessResponse, Operation};
 use plimsoll_host::Host;
-use plimsoll_proto::access::check_name;
+use plimsoll_proto::access::{Verifier, check_login_name};
 use serde::Serialize;
 
-use crate::acl::changeable;
+use crate::acl::{changeable, enforcement};
 use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
@@ -64,6 +64,8 @@ pub(crate) struct DeleteArgs {
 
 #[derive(Serialize)]
 struct Users {
+    /// `off`, `audit` or `on`.
+    enforcement: &'static str,
     users: Vec<User>,
 }
 
@@ -76,7 +78,7 @@ struct User {
 }
 
 fn name(text: &str) -> Result<String, String> {
-    check_name(text).map(|()| text.to_owned()).map_err(|invalid| invalid.to_string())
+    check_login_name(text).map(|()| text.to_owned()).map_err(|invalid| invalid.to_string())
 }
 
 fn users(access: &ChangeAccessResponse) -> Vec<User> {
@@ -97,7 +99,8 @@ pub(crate) async fn run(command: UserCommand, host: &Host) -> Outcome {
         UserCommand::Create(args) => create(args, host).await,
         UserCommand::List(args) => {
             let access = args.connect.connect(host).await?.admin().access().await?;
-            print(args.show, &Users { users: users(&access) }, text)
+            let listed = Users { enforcement: enforcement::name(&access), users: users(&access) };
+            print(args.show, &listed, |listed| text(listed) + enforcement::note(&access))
         }
         UserCommand::Delete(args) => delete(args, host).await,
     }
@@ -109,12 +112,18 @@ async fn create(args: CreateArgs, host: &Host) -> Outcome {
     let admin = args.connect.connect(host).await?.admin();
     let access = changeable(&admin).await?;
     let is_new = !access.users.contains(&args.name);
-    if !args.change.dry_run {
+    if args.change.dry_run {
+        enforcement::tell_plan(&access, args.admin);
+    } else {
         let password = match filed {
             Some(password) => password,
             None => password::from_input().await?,
         };
-        admin.set_user(&args.name, &password, args.admin).await?;
+        // A bad password must not begin the audit mode.
+        Verifier::new(&password, [0; 16])
+            .map_err(|invalid| Failure::new(Code::Failed, invalid.to_string()))?;
+        enforcement::prepare(&admin, &access, args.admin).await?;
+        enforcement::tell(&access, &admin.set_user(&args.name, &password, args.admin).await?);
     }
     let kind = if args.admin { "administrator" } else { "user" };
     let (would, done) = if is_new {
@@ -136,7 +145,7 @@ async fn delete(args: DeleteArgs, host: &Host) -> Outcome {
         return Err(Failure::new(Code::NotFound, why));
     }
     if !args.change.dry_run {
-        admin.delete_user(&args.name).await?;
+        enforcement::tell(&access, &admin.delete_user(&args.name).await?);
     }
     let what = format!("user {} and its permissions", args.name);
     Change::new(args.change, format!("delete {what}"), format!("deleted {what}")).print(args.change)

@@ -2,7 +2,7 @@
 
 use plimsoll_proto::access::{Verifier, secret_bytes};
 use plimsoll_proto::v1::change_access_request::Change;
-use plimsoll_proto::v1::{self, ErrorDetail, Reason};
+use plimsoll_proto::v1::{self, Enforcement, ErrorDetail, Reason};
 
 use crate::admin::Admin;
 use crate::error::AdminError;
@@ -20,7 +20,8 @@ impl Admin {
     /// Creates a user, or gives an existing one another password. `admin` also allows the user everything. Only a
     /// verifier leaves this process, from which nobody can compute the password.
     ///
-    /// The first user turns permissions on. From then on the cluster serves only users who log in.
+    /// Outside the [audit mode](Admin::audit_permissions), the first user turns permissions on. From then on the cluster serves
+    /// only users who log in.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT`: the name or the password breaks a rule, the connection is not encrypted, or the caller would
@@ -64,6 +65,54 @@ impl Admin {
         rule: v1::AccessRule,
     ) -> Result<v1::ChangeAccessResponse, AdminError> {
         self.take_away(Change::RemoveRule(rule)).await
+    }
+
+    /// Begins the audit mode: servers serve every client that they let in, and note the requests that no permission allows.
+    /// Until [`Admin::enforce_permissions`], permissions protect nothing.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`: this connection or a server does not use TLS. `FEATURE_DISABLED`: the feature level is below 3.
+    pub async fn audit_permissions(&self) -> Result<v1::ChangeAccessResponse, AdminError> {
+        self.change_mode(Change::SetAudit(true)).await
+    }
+
+    /// Begins the audit mode if the cluster has neither users nor permissions. Otherwise changes nothing.
+    ///
+    /// # Errors
+    /// As [`Admin::audit_permissions`].
+    pub async fn prepare_permissions(&self) -> Result<v1::ChangeAccessResponse, AdminError> {
+        self.change_mode(Change::AuditIfOff(true)).await
+    }
+
+    /// Ends the audit mode: servers refuse everything that no permission allows.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`: the caller is no administrator yet, or a server does not use TLS.
+    pub async fn enforce_permissions(&self) -> Result<v1::ChangeAccessResponse, AdminError> {
+        self.change_mode(Change::SetAudit(false)).await
+    }
+
+    /// Returns the requests to one controller that no permission allows. Storage nodes have lists of their own:
+    /// [`Node::denials`](crate::Node::denials).
+    ///
+    /// # Errors
+    /// `NoController` when it does not answer within the deadline.
+    pub async fn denials_of_controller(&self, address: &str) -> Result<v1::ListDenialsResponse, AdminError> {
+        self.ask_only(address, |mut admin| async move { admin.list_denials(v1::ListDenialsRequest {}).await })
+            .await
+    }
+
+    async fn change_mode(&self, change: Change) -> Result<v1::ChangeAccessResponse, AdminError> {
+        let answer = self.change_access(&mut false, Some(change)).await?;
+        // An older controller takes the request for one that only lists.
+        if answer.enforcement() == Enforcement::Unspecified {
+            let why = "the leading controller is older and has no audit mode; upgrade it";
+            return Err(AdminError::Refused(Refusal::new(ErrorDetail::not_written(
+                Reason::UnsupportedProtocol,
+                why,
+            ))));
+        }
+        Ok(answer)
     }
 
     /// A change that is refused if it was made before.

@@ -215,8 +215,17 @@ impl Admin {
         let ask = |mut admin: AdminClient<Channel>| async move {
             admin.cluster_status(v1::ClusterStatusRequest { stale: true }).await
         };
+        self.ask_only(address, ask).await
+    }
+
+    /// Asks one controller once, whether or not it leads.
+    pub(crate) async fn ask_only<T, F, A>(&self, address: &str, ask: F) -> Result<T, AdminError>
+    where
+        F: Fn(AdminClient<Channel>) -> A,
+        A: Future<Output = Result<Response<T>, Status>>,
+    {
         match self.ask(address.to_owned(), self.timeout.min(ATTEMPT_MAX), &ask).await {
-            (_, Answer::Done(status)) => Ok(status),
+            (_, Answer::Done(answer)) => Ok(answer),
             (_, Answer::Final(refusal)) => Err(AdminError::Refused(refusal)),
             (address, Answer::Again { failure, .. }) => {
                 let attempts = vec![ControllerAttempt { address, failure }];
@@ -431,7 +440,7 @@ impl Admin {
 /// may have been made. Only a read is repeated then: no majority confirmed it, so its leader may have been replaced.
 fn passes(refusal: &Refusal) -> bool {
     let is_unsure = refusal.reason() == Reason::TimedOut && refusal.outcome() != Outcome::NotWritten;
-    passes_at_controllers(refusal.reason()) && !is_unsure
+    (passes_at_controllers(refusal.reason()) && !is_unsure) || refusal.is_login_delayed()
 }
 
 /// Address of the leader that a refusal names, unless that is the controller that refused.

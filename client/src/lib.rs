@@ -87,7 +87,10 @@ pub use refusal::{Outcome, Refusal};
 pub use retry::{RetryAdvice, Space};
 pub use trace::{InvalidTraceContext, TraceContext};
 
-pub use words::access::{AccessRule, ChangeAccessResponse, Operation};
+pub use words::access::{
+    AccessRule, ChangeAccessResponse, Denial, Enforcement, ListDenialsResponse, Operation, ScramMechanism,
+    UserMechanism,
+};
 pub use words::alerts::{
     AddMaintenance, AlertReceiver, AlertSent, AlertState, AlertStatus, ListAlertsResponse, MaintenanceWindow,
     TestAnswer,

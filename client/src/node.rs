@@ -127,6 +127,15 @@ impl Node {
         Ok(answer.lags)
     }
 
+    /// Returns the requests to this node that no permission allows. Controllers have lists of their own:
+    /// [`Admin::denials_of_controller`](crate::Admin::denials_of_controller).
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn denials(&self) -> Result<v1::ListDenialsResponse, NodeError> {
+        self.ask(async |mut volumes| volumes.list_denials(v1::ListDenialsRequest {}).await).await
+    }
+
     /// Deletes what [`Node::plan_reclaim`] returns. The node starts at once. The deletion cannot be undone.
     ///
     /// # Errors

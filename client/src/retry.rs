@@ -94,12 +94,18 @@ impl Refusal {
             _ => RetryAdvice::ElsewhereAfter(wait),
         };
         match meaning(self.reason()).help {
+            Help::Correction if self.is_login_delayed() => RetryAdvice::SameAfter(wait),
             Help::Correction => RetryAdvice::Never,
             Help::Time => RetryAdvice::SameAfter(wait),
             Help::Leader => elsewhere,
             Help::Controller if !self.detail().controller_address.is_empty() => RetryAdvice::ElsewhereNow,
             Help::Controller => RetryAdvice::ElsewhereAfter(wait),
         }
+    }
+
+    /// True if the server did not check the password, because too many wrong ones came before. It may be right.
+    pub(crate) fn is_login_delayed(&self) -> bool {
+        self.reason() == crate::Reason::NotLoggedIn && self.retry_after().is_some()
     }
 
     /// True if the same request can succeed later or at another node.
@@ -139,6 +145,8 @@ mod tests {
             (detail(Reason::Throttled).retry_after(second), RetryAdvice::SameAfter(second)),
             (detail(Reason::NotEnoughInSync), RetryAdvice::SameAfter(PAUSE)),
             (detail(Reason::NoQuorum), RetryAdvice::ElsewhereAfter(PAUSE)),
+            (detail(Reason::NotLoggedIn), RetryAdvice::Never),
+            (detail(Reason::NotLoggedIn).retry_after(second), RetryAdvice::SameAfter(second)),
             (detail(Reason::RecordTooLarge), RetryAdvice::Never),
             (detail(Reason::ProducerFenced), RetryAdvice::Never),
             (detail(Reason::UnknownPartition), RetryAdvice::Never),

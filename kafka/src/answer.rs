@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use kafka_protocol::messages::{ApiKey, ResponseKind};
 
+use crate::access::{acls, credentials};
 use crate::admin::{cluster, configs, disks, moves, partitions, producers, topics};
 use crate::broker::Broker;
 use crate::client::Client;
@@ -117,6 +118,24 @@ pub(crate) async fn begin(
         ApiKey::SaslAuthenticate => {
             let message = wire::bare::message(body, version)?;
             Due::later(ready(client.authenticate(&broker, &message).await))
+        }
+        ApiKey::DescribeAcls => {
+            later!(|broker, request| ready(acls::describe(&broker.image().access, &request)))
+        }
+        ApiKey::CreateAcls => {
+            let permit = client.permit();
+            later!(|broker, request| acls::create(broker, &permit, request))
+        }
+        ApiKey::DeleteAcls => {
+            let permit = client.permit();
+            later!(|broker, request| acls::delete(broker, &permit, request))
+        }
+        ApiKey::DescribeUserScramCredentials => {
+            later!(|broker, request| ready(credentials::describe(&broker.image().access, &request)))
+        }
+        ApiKey::AlterUserScramCredentials => {
+            let permit = client.permit();
+            later!(|broker, request| credentials::alter(broker, &permit, request))
         }
         ApiKey::FindCoordinator => later!(|broker, request| coordinator::answer(broker, request, version)),
         ApiKey::JoinGroup => {

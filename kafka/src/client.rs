@@ -8,10 +8,10 @@ use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse};
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_host::Peer;
 use plimsoll_host::gate::Gate;
+use plimsoll_host::{Peer, Permit};
 use plimsoll_proto::access::table::{self, Needs};
-use plimsoll_proto::access::{Access, Caller, Denied, Resource, Verifier};
+use plimsoll_proto::access::{Access, Caller, Credential, Denied, Resource};
 use plimsoll_proto::v1::Operation;
 
 use crate::answer::Answer;
@@ -35,8 +35,8 @@ pub(crate) struct Client {
     gate: Gate,
     caller: Caller,
     login: Login,
-    /// Verifier of the password with which the client logged in. `None` without a password.
-    password: Option<Verifier>,
+    /// Credential of the password with which the client logged in. `None` without a password.
+    password: Option<Credential>,
     /// Users and rules at the last request.
     access: Arc<Access>,
     /// Topics on which these rules allow an operation.
@@ -80,11 +80,31 @@ impl Client {
         let unknown = Broken::NotOffered { api: call.api as i16, version: call.version };
         match table::kafka(&format!("{:?}", call.api)) {
             Some(Needs::Nothing) => Ok(Needs::Nothing),
-            _ if !matches!(self.caller, Caller::User(_)) => Err(Denied::NotLoggedIn.into()),
-            _ if !self.access.is_on() => Err(Broken::NoUsers),
+            _ if !self.is_let_in() => Err(Denied::NotLoggedIn.into()),
+            _ if self.access.is_off() => Err(Broken::NoUsers),
             Some(Needs::Server) | None => Err(unknown),
             Some(needs) => Ok(needs),
         }
+    }
+
+    /// True for a user. The audit mode also lets a client without TLS in, and notes that.
+    fn is_let_in(&self) -> bool {
+        match self.caller {
+            Caller::User(_) | Caller::Server(_) => true,
+            Caller::Trusted => self.access.is_audit() && self.check(Operation::Describe, Resource::Cluster),
+            Caller::Nobody => false,
+        }
+    }
+
+    fn check(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.gate.check(self.peer.address, &self.caller, operation, resource).is_ok()
+    }
+
+    /// The caller and its connection, for a request that changes users or permissions.
+    pub(crate) fn permit(&self) -> Permit {
+        let mut permit = self.gate.permit(&self.peer);
+        permit.caller = self.caller.clone();
+        permit
     }
 
     /// Forgets permissions if users or rules have changed.
@@ -95,8 +115,7 @@ impl Client {
             return;
         }
         if let Caller::User(name) = &self.caller
-            && self.login.is_done()
-            && access.users().get(name).is_none_or(|now| self.password.as_ref() != Some(now))
+            && self.password.as_ref().is_some_and(|password| !access.has_credential(name, password))
         {
             // The user was deleted, or has another password.
             self.caller = Caller::Nobody;
@@ -112,7 +131,7 @@ impl Client {
             Caller::Nobody => false,
             Caller::User(_) | Caller::Trusted => {
                 // A node that does not know its users yet has no rules either, but allows nothing.
-                !self.access.is_on()
+                self.access.is_off()
                     && self.access.allows(&self.caller, Operation::Describe, Resource::Cluster)
             }
         }
@@ -120,13 +139,14 @@ impl Client {
 
     /// True if the client has this permission. A refusal is counted and logged.
     pub(crate) fn may(&mut self, operation: Operation, resource: Resource<'_>) -> bool {
-        let Resource::Topic(name) = resource else {
-            return self.gate.check(&self.caller, operation, resource).is_ok();
+        // The audit mode notes each request, so that its list of denials is up to date.
+        let (Resource::Topic(name), false) = (resource, self.access.is_audit()) else {
+            return self.check(operation, resource);
         };
         if self.allowed.get(&operation).is_some_and(|topics| topics.contains(name)) {
             return true;
         }
-        if self.gate.check(&self.caller, operation, resource).is_err() {
+        if !self.check(operation, resource) {
             return false;
         }
         let topics = self.allowed.entry(operation).or_default();
@@ -159,7 +179,7 @@ impl Client {
             let code = Code::UnsupportedSaslMechanism.code();
             return Ok(SaslHandshakeResponse::default().with_error_code(code));
         }
-        if !self.access.is_on() {
+        if self.access.is_off() {
             return Err(Broken::NoUsers);
         }
         let chosen = self.login.choose(&request.mechanism, version);
@@ -179,9 +199,9 @@ impl Client {
         };
         match self.login.take(&self.gate, &self.peer, message) {
             Step::Next(message) => answer.with_auth_bytes(message).into(),
-            Step::Done(name, message) => {
-                self.password = self.gate.access().users().get(&name).cloned();
-                self.caller = Caller::User(name);
+            Step::Done(user, message) => {
+                self.password = Some(user.credential);
+                self.caller = Caller::User(user.name);
                 self.allowed.clear();
                 answer.with_auth_bytes(message).into()
             }
@@ -189,8 +209,8 @@ impl Client {
                 refused(Code::IllegalSaslState, "SaslHandshake comes first, and only one login").into()
             }
             Step::Failed(why) => {
-                // The gate has logged wrong passwords.
-                if !matches!(why, Wrong::Password(_)) {
+                // The gate has logged these two.
+                if !matches!(why, Wrong::Password | Wrong::TooOften) {
                     broker.complain(&self.address, "refused a login", &why);
                 }
                 clock.sleep_until(began + REFUSED_AFTER).await;

@@ -13,8 +13,8 @@ use kafka_protocol::messages::{self as m, ApiKey, ResponseKind};
 use kafka_protocol::protocol::Request;
 use plimsoll_host::gate::Gate;
 use plimsoll_host::{Certificate, Host, Peer};
-use plimsoll_proto::access::Access;
 use plimsoll_proto::access::table::Needs;
+use plimsoll_proto::access::{Access, Mechanism};
 use plimsoll_proto::ids::{SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{AccessRule, Operation, TopicInfo};
@@ -100,6 +100,11 @@ fn is_request(input: &[u8]) -> bool {
         DeleteRecords => DeleteRecordsRequest,
         InitProducerId => InitProducerIdRequest,
         OffsetForLeaderEpoch => OffsetForLeaderEpochRequest,
+        DescribeAcls => DescribeAclsRequest,
+        CreateAcls => CreateAclsRequest,
+        DeleteAcls => DeleteAclsRequest,
+        DescribeUserScramCredentials => DescribeUserScramCredentialsRequest,
+        AlterUserScramCredentials => AlterUserScramCredentialsRequest,
         DescribeConfigs => DescribeConfigsRequest,
         AlterConfigs => AlterConfigsRequest,
         AlterReplicaLogDirs => AlterReplicaLogDirsRequest,
@@ -154,10 +159,12 @@ fn is_login(input: &[u8]) -> bool {
         return plain(text) == Ok((USER, PASSWORD));
     }
     let (first, last) = text.split_once('\n').unwrap_or((text, ""));
-    let Ok((challenge, _)) = scram::challenge(&ACCESS, first, "ours") else { return false };
+    let Ok((challenge, _)) = scram::challenge(&ACCESS, Mechanism::Sha256, first, "ours") else {
+        return false;
+    };
     match challenge.check(&ACCESS, last) {
-        Ok((name, _)) => {
-            assert_eq!(name, USER, "there is no other user");
+        Ok((user, _)) => {
+            assert_eq!(user.name, USER, "there is no other user");
             true
         }
         Err(_) => false,

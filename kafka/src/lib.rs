@@ -5,6 +5,7 @@
 //!
 //! Start at [`Door`].
 
+mod access;
 mod admin;
 mod answer;
 mod broker;

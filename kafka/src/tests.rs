@@ -221,7 +221,7 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
                 OffsetForLeaderTopic::default().with_topic(topic(TOPIC)).with_partitions(vec![at(0), at(1)]);
             m::OffsetForLeaderEpochRequest::default().with_topics(vec![topic]).into()
         }
-        _ => return None,
+        _ => return crate::access::tests::sample(api),
     })
 }
 

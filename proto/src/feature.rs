@@ -118,6 +118,9 @@ features! {
     WaitingReplicas = 2, "a new replica on a node that is full or down";
     AddReplicas = 2, "raising the number of replicas of a topic";
     FormerMembers = 2, "waiting for former in-sync replicas after a power loss";
+    AuditMode = 3, "the audit mode for permissions";
+    KafkaAccess = 3, "using Kafka's ACLs and SCRAM credentials";
+    FreeUserNames = 3, "a user name with any characters";
 }
 
 #[cfg(test)]

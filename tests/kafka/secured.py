@@ -3,6 +3,7 @@
 `run.py` runs these cases after the others. Alone: secured.py BINARY [CLIENT...]
 """
 
+import contextlib
 import shutil
 import subprocess
 import sys
@@ -21,6 +22,7 @@ WAIT_S = 60
 REFUSED_MAX = {"message.timeout.ms": "3000"}
 ADMIN = "admin"
 PASSWORD = "correct horse"
+ZOE, PASSWORD_OF_ZOE = "Doe, Zoë", "Grüße 🔑!"
 # Begins the names of all topics here.
 TOPICS = "secured"
 
@@ -30,8 +32,8 @@ Settings = dict[str, str]
 class SecuredCluster(Cluster):
     """A cluster with certificates, whose administrator logs in with one."""
 
-    def __init__(self, binary: Path, folder: Path) -> None:
-        super().__init__(binary, folder, nodes=1)
+    def __init__(self, binary: Path, folder: Path, *, auto_create: bool = True) -> None:
+        super().__init__(binary, folder, nodes=1, auto_create=auto_create)
         self.certs = folder / "certs"
         for args in (["init"], ["server", "servers"], ["client", ADMIN]):
             self.run("certs", *args, "--dir", str(self.certs))
@@ -61,10 +63,14 @@ class SecuredCluster(Cluster):
         ).stdout
 
     def add_users(self) -> None:
-        """Turns permissions on. The user `writer` may write and read, and the user `reader` may only read."""
+        """Turns permissions on. The user `reader` may only read, and the others may write, too."""
         self.plimsoll("acl", "add", "--user", ADMIN, "--allow", "admin")
-        for user, operations in (("writer", "produce,consume"), ("reader", "consume")):
-            self.plimsoll("user", "create", user, stdin=f"{PASSWORD}\n")
+        for user, password, operations in (
+            (ZOE, PASSWORD_OF_ZOE, "produce,consume"),
+            ("reader", PASSWORD, "consume"),
+            ("writer", PASSWORD, "produce,consume"),
+        ):
+            self.plimsoll("user", "create", user, stdin=f"{password}\n")
             self.plimsoll("acl", "add", "--user", user, "--topic", f"{TOPICS}*", "--allow", operations)
             self.plimsoll("acl", "add", "--user", user, "--group", "*", "--allow", "group")
 
@@ -175,6 +181,12 @@ def login_by_scram(given: Given) -> None:
     write_and_read(given, given.cluster.login("writer"))
 
 
+def any_name_and_password(given: Given) -> None:
+    """Names and passwords need not be ASCII, whatever the mechanism is."""
+    for mechanism in ("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"):
+        write_and_read(given, given.cluster.login(ZOE, password=PASSWORD_OF_ZOE, mechanism=mechanism))
+
+
 def login_by_plain(given: Given) -> None:
     """A user logs in with PLAIN."""
     write_and_read(given, given.cluster.login("writer", mechanism="PLAIN"))
@@ -188,11 +200,36 @@ def wrong_password(given: Given) -> None:
 
 
 def no_permission(given: Given) -> None:
-    """A user who may only read can't write."""
+    """A user who may only read can't write. The log of the node tells where the client is."""
     expect_refusal(given, given.cluster.login("reader"), "topic authorization failed")
+    log = (given.cluster.folder / "spu-1.log").read_text().splitlines()
+    refusals = [line for line in log if "refused: " in line]
+    if not any("'reader' may not" in line for line in refusals) or any(
+        "127.0.0.1:" not in line for line in refusals
+    ):
+        raise AssertionError(f"the log has {refusals}")
 
 
-CASES = (login_by_scram, login_by_plain, wrong_password, no_permission)
+def audit_mode(given: Given) -> None:
+    """The audit mode serves a user without the permission, and lists the request."""
+
+    def denials() -> str:
+        with contextlib.suppress(Refused):
+            write_and_read(given, given.cluster.login("reader"))
+            return given.cluster.plimsoll("acl", "denials")
+        return ""
+
+    given.cluster.plimsoll("acl", "audit")
+    try:
+        ends = time.monotonic() + WAIT_S
+        while f"--user reader --topic {given.topic} --allow produce" not in (listed := denials()):
+            if time.monotonic() > ends:
+                raise AssertionError(f"the denials are {listed!r}")
+    finally:
+        given.cluster.plimsoll("acl", "enforce", "--force")
+
+
+CASES = (login_by_scram, login_by_plain, any_name_and_password, wrong_password, no_permission, audit_mode)
 
 
 def until_users_are_known(client: Kcat | Confluent, cluster: SecuredCluster) -> None:

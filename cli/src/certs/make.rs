@@ -64,7 +64,7 @@ struct Pair {
 impl Pair {
     /// Files that are called after a name. Characters that mean something to a shell or in a path are replaced.
     fn named(folder: &Path, name: &str) -> Self {
-        let plain = |c: char| if c.is_ascii_alphanumeric() || ".-_@".contains(c) { c } else { '_' };
+        let plain = |c: char| if c.is_alphanumeric() || ".-_@".contains(c) { c } else { '_' };
         let name: String = name.chars().map(plain).collect();
         Self { cert: folder.join(format!("{name}.pem")), key: folder.join(format!("{name}-key.pem")) }
     }

@@ -257,6 +257,11 @@ codes! {
         effect "The machine writes wrong dates. Records still expire at the right time. But if half of the clocks or more are wrong when all nodes start, no records expire until the clocks agree."
         remedy "Set the clock of that machine, and keep it synchronised (`timedatectl set-ntp true`). No restart is needed."
         next "plimsoll cluster health";
+    NotEnforced "PERMISSIONS_NOT_ENFORCED" Note
+        cause "The cluster is in the audit mode: servers note the requests that no permission allows, and serve them."
+        effect "Everyone who can connect may do everything."
+        remedy "Add the permissions that clients lack, then type `plimsoll acl enforce`."
+        next "plimsoll acl denials";
     Plaintext "PLAINTEXT" Note
         cause "Other machines can reach the servers, and connections to them are not encrypted."
         effect "Everyone on the network can read, write and delete all records."

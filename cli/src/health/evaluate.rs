@@ -101,6 +101,7 @@ pub(crate) fn verdict(findings: &[Finding]) -> Verdict {
 pub(crate) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
     let mut found = Found::default();
     plaintext::look(picture, &mut found);
+    super::audit::look(picture, &mut found);
     controllers(picture, &mut found);
     for spu in &picture.status.spus {
         node(picture, spu, &mut found);

@@ -1,5 +1,6 @@
 //! Health of a cluster: first a verdict, then each problem with its members, its start and a remedy.
 
+mod audit;
 mod codes;
 mod copies;
 mod evaluate;

@@ -14,6 +14,7 @@ mod members;
 mod mistaken;
 mod open_files;
 mod operators;
+mod permissions;
 mod process;
 mod reading;
 mod records;

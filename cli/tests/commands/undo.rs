@@ -105,7 +105,8 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
     // It needs a receiver of alerts: `tests/tests/alerts` has some.
     assert!(all.remove("alert test"));
     // They need connections with TLS, also for a dry run.
-    for changes_access in ["user create", "user delete", "acl add", "acl remove"] {
+    for changes_access in ["user create", "user delete", "acl add", "acl remove", "acl audit", "acl enforce"]
+    {
         assert!(all.remove(changes_access), "{changes_access}");
         let (code, _, err) = local.run(&needs_tls(changes_access, at));
         assert!(code == 1 && err.contains("TLS"), "{changes_access}: {err}");
@@ -150,6 +151,7 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
 fn needs_tls<'a>(name: &'a str, at: &'a str) -> Vec<&'a str> {
     let arguments: &[&str] = match name {
         "user create" | "user delete" => &["app"],
+        "acl audit" | "acl enforce" => &[],
         _ => &["--user", "app", "--topic", "t", "--allow", "produce"],
     };
     let command = name.split(' ').chain(arguments.iter().copied());

@@ -50,8 +50,8 @@ pub enum ConsumeError {
         /// A description of the damage.
         why: String,
     },
-    /// The topic does not exist, or was deleted.
-    #[error("topic '{0}' does not exist")]
+    /// The topic does not exist, or was deleted. To a user without a permission on it, a topic looks the same.
+    #[error("topic '{0}' does not exist, or this client may not see it")]
     UnknownTopic(String),
     /// The topic has no such partition.
     #[error("partition {partition} does not exist; the topic has {partitions}")]

@@ -107,9 +107,10 @@ impl ControllerFailure {
         self.refusal().is_some_and(|refusal| refusal.reason() == Reason::UnsupportedProtocol)
     }
 
-    /// True if the controller refused the login of the client.
+    /// True if the controller refused the login of the client, and will do so again.
     pub(crate) fn is_no_login(&self) -> bool {
-        self.refusal().is_some_and(|refusal| refusal.reason() == Reason::NotLoggedIn)
+        self.refusal()
+            .is_some_and(|refusal| refusal.reason() == Reason::NotLoggedIn && !refusal.is_login_delayed())
     }
 
     /// Converts the status of a failed call.

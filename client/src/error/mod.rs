@@ -43,8 +43,8 @@ pub enum ConnectError {
     /// The settings are invalid. The client has not tried to connect.
     #[error("{0}")]
     Settings(String),
-    /// None of the controllers answered in time.
-    #[error("no controller answered within {} ms: {}", waited.as_millis(), listed(attempts))]
+    /// None of the controllers answered in time, or they refused the login.
+    #[error("{}: {}", summary(*waited, attempts), listed(attempts))]
     NoController {
         /// Time until the client gave up.
         waited: Duration,
@@ -52,4 +52,13 @@ pub enum ConnectError {
         /// failure.
         attempts: Vec<ControllerAttempt>,
     },
+}
+
+/// A controller that refuses a login has answered.
+fn summary(waited: Duration, attempts: &[ControllerAttempt]) -> String {
+    let mut refusals = attempts.iter().filter_map(|attempt| attempt.failure.refusal());
+    if refusals.any(|refusal| refusal.reason() == crate::Reason::NotLoggedIn) {
+        return "the login was refused".to_owned();
+    }
+    format!("no controller answered within {} ms", waited.as_millis())
 }

@@ -51,10 +51,11 @@ pub(super) async fn ensure_topic(client: &Client) -> Result<(), GroupError> {
 
 /// Returns whether the same call may succeed at the coordinator of the group's partition, which may be another node by
 /// then. A node may not have heard yet of the topic that holds the offsets. An overtaken call is never repeated.
-pub(super) fn passes(reason: Reason) -> bool {
-    match reason {
+pub(super) fn passes(refusal: &Refusal) -> bool {
+    match refusal.reason() {
         Reason::UnknownTopic | Reason::UnknownPartition => true,
         Reason::ExpectationFailed => false,
+        Reason::NotLoggedIn => refusal.is_login_delayed(),
         other => meaning(other).help != Help::Correction,
     }
 }
@@ -90,7 +91,7 @@ where
             match clock.timeout(limit, ask(groups)).await {
                 Ok(Ok(response)) => return Ok(response.into_inner()),
                 Ok(Err(status)) => match refusal_of(&status) {
-                    Some(refusal) if passes(refusal.reason()) || is_expected(&refusal) => {
+                    Some(refusal) if passes(&refusal) || is_expected(&refusal) => {
                         if refusal.outcome() == Outcome::Unknown {
                             outcome = Outcome::Unknown;
                         }

@@ -246,7 +246,7 @@ impl Keeper {
             }
             // A later heartbeat of this member has arrived at the coordinator.
             Reason::ExpectationFailed => true,
-            reason if calls::passes(reason) => {
+            _ if calls::passes(&refusal) => {
                 self.hint = refusal.leader().map(|(spu, address)| (spu, address.to_owned()));
                 self.hint.is_none()
             }

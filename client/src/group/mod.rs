@@ -142,7 +142,7 @@ impl Client {
                         groups.extend(answer.groups.into_iter().map(|info| (info.group.clone(), info)));
                     }
                     Ok(Err(status)) => match calls::refusal_of(&status) {
-                        Some(refusal) if !calls::passes(refusal.reason()) => {
+                        Some(refusal) if !calls::passes(&refusal) => {
                             return Err(GroupError::Refused(refusal));
                         }
                         Some(refusal) => last = Some(LastCause::Refused(refusal)),

@@ -38,3 +38,59 @@ pub use plimsoll_proto::v1::AccessRule;
 /// ```
 #[doc(inline)]
 pub use plimsoll_proto::v1::Operation;
+
+/// The effect that permissions have: none, only notes, or refusals.
+///
+/// ```
+/// use plimsoll_client::{ChangeAccessResponse, Enforcement};
+///
+/// let is_protected = |access: &ChangeAccessResponse| access.enforcement() == Enforcement::On;
+/// assert!(!is_protected(&ChangeAccessResponse::default()));
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::Enforcement;
+
+/// The requests to one server that no permission allows, returned by [`Node::denials`](crate::Node::denials).
+///
+/// ```
+/// use plimsoll_client::ListDenialsResponse;
+///
+/// let is_quiet = |listed: &ListDenialsResponse| listed.denials.is_empty() && !listed.full;
+/// assert!(is_quiet(&ListDenialsResponse::default()));
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::ListDenialsResponse;
+
+/// Requests of one kind that no permission allows. Part of a [`ListDenialsResponse`](crate::ListDenialsResponse).
+///
+/// ```
+/// use plimsoll_client::{AccessRule, Denial};
+///
+/// fn allowing(denial: Denial) -> AccessRule {
+///     AccessRule { user: denial.user, topic: denial.topic, group: denial.group, allow: vec![denial.operation] }
+/// }
+/// assert_eq!(allowing(Denial { user: "app".to_owned(), ..Denial::default() }).user, "app");
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::Denial;
+
+/// A user, and a mechanism by which it can log in. Part of a [`ChangeAccessResponse`](crate::ChangeAccessResponse).
+///
+/// ```
+/// use plimsoll_client::{ScramMechanism, UserMechanism};
+///
+/// let has = UserMechanism { user: "app".to_owned(), mechanism: ScramMechanism::Sha512.into() };
+/// assert_eq!(has.mechanism(), ScramMechanism::Sha512);
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::UserMechanism;
+
+/// A mechanism by which Kafka clients prove that they know a password.
+///
+/// ```
+/// use plimsoll_client::ScramMechanism;
+///
+/// assert_eq!(ScramMechanism::try_from(1), Ok(ScramMechanism::Sha256));
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::ScramMechanism;

@@ -25,6 +25,10 @@ impl Applying<'_> {
         expect(change.since_index >= self.state.access.since_index(), Mismatch::OtherState)?;
         let wire = v1::Access { since_index: self.index, ..change.clone() };
         let access = Access::from_wire(wire).map_err(|_| Mismatch::Malformed)?;
+        expect(
+            access.features().all(|feature| self.state.feature_level.has(feature)),
+            Mismatch::UnknownRules,
+        )?;
         self.state.access = Arc::new(access);
         self.touched.access = true;
         Ok(Effect::Done)

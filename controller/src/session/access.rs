@@ -3,9 +3,15 @@
 use std::time::Duration;
 
 use plimsoll_host::{ChannelOptions, Permit};
-use plimsoll_proto::access::{Access, Caller, Resource, check_rule, operation_name, secret_bytes};
+use plimsoll_proto::access::{
+    Access, Caller, Credential, Mechanism, Resource, Verifier, check_rule, operation_name, secret_bytes,
+    spelled_out,
+};
+use plimsoll_proto::feature::{Feature, FeatureLevel};
+use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::change_access_request::Change as Asked;
+use plimsoll_proto::v1::credential_edit::Edit;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, Reason, entry::Change};
 use prost::Message as _;
 
@@ -39,12 +45,12 @@ pub(super) async fn change(
     for _ in 0..ATTEMPTS {
         let view = shared.current().await?;
         let before = view.state.access();
-        let after = changed(before, &asked)?;
+        let after = changed_at(view.state.feature_level(), before, asked.clone())?;
         if after == **before {
             return Ok(listed(&view.state, permit));
         }
         keeps_an_administrator(before, &after, &permit.caller)?;
-        if !before.is_on() {
+        if !before.is_on() && !after.is_off() && after.enforcement() != before.enforcement() {
             servers_use_tls(shared, &view).await?;
         }
         let proposed = shared.propose(Change::SetAccess(entry(&after)?)).await?;
@@ -68,7 +74,7 @@ pub(super) async fn change(
 fn entry(after: &Access) -> Result<v1::Access, ErrorDetail> {
     let mut wire = after.to_wire();
     if wire.decoy_secret.is_empty() {
-        let secret: [u8; 32] = secret_bytes().map_err(|invalid| answer::invalid(invalid.to_string()))?;
+        let secret: [u8; 32] = secret_bytes().map_err(refused)?;
         wire.decoy_secret = secret.to_vec().into();
     }
     Ok(wire)
@@ -76,7 +82,13 @@ fn entry(after: &Access) -> Result<v1::Access, ErrorDetail> {
 
 fn listed(state: &ClusterState, permit: &Permit) -> v1::ChangeAccessResponse {
     let access = state.access();
+    let mechanisms = access.users().iter().flat_map(|(user, verifier)| {
+        let mechanisms = verifier.credentials().iter().map(Credential::mechanism);
+        mechanisms.map(|mechanism| v1::UserMechanism { user: user.clone(), mechanism: mechanism.to_wire() })
+    });
     v1::ChangeAccessResponse {
+        enforcement: access.enforcement().into(),
+        mechanisms: mechanisms.collect(),
         users: access.users().keys().cloned().collect(),
         rules: access.rules().to_vec(),
         version: state.version().0,
@@ -99,7 +111,36 @@ fn done(asked: &Asked) -> String {
         Asked::DeleteUser(name) => format!("deleted user '{name}'"),
         Asked::AddRule(added) => format!("gave a permission to {}", rule(added)),
         Asked::RemoveRule(removed) => format!("took a permission from {}", rule(removed)),
+        Asked::SetAudit(true) | Asked::AuditIfOff(_) => {
+            "began the audit mode: permissions are not enforced".to_owned()
+        }
+        Asked::SetAudit(false) => "enforced the permissions".to_owned(),
+        // The node that passes them on logs each edit with its user.
+        Asked::Edits(v1::AccessEdits { grant, revoke, credentials }) => {
+            format!(
+                "gave {} permissions, took {}, and changed {} passwords",
+                grant.len(),
+                revoke.len(),
+                credentials.len()
+            )
+        }
     }
+}
+
+fn refused(invalid: Invalid) -> ErrorDetail {
+    answer::invalid(invalid.to_string())
+}
+
+/// As [`changed`], with only what every server of this level can read.
+fn changed_at(level: FeatureLevel, before: &Access, mut asked: Asked) -> Result<Access, ErrorDetail> {
+    if let Asked::SetUser(v1::SetUser { user: Some(user), .. }) = &mut asked
+        && !level.has(Feature::KafkaAccess)
+    {
+        user.sha512 = None;
+    }
+    let after = changed(before, &asked)?;
+    after.features().try_for_each(|feature| level.require(feature)).map_err(|detail| *detail)?;
+    Ok(after)
 }
 
 /// Returns users and permissions after a change.
@@ -125,17 +166,67 @@ fn changed(before: &Access, asked: &Asked) -> Result<Access, ErrorDetail> {
             }
         }
         Asked::AddRule(rule) => {
-            check_rule(rule).map_err(|invalid| answer::invalid(invalid.to_string()))?;
+            check_rule(rule).map_err(refused)?;
             add(&mut wire.rules, rule);
         }
         Asked::RemoveRule(rule) => remove(&mut wire.rules, rule)?,
+        Asked::SetAudit(false) if wire.users.is_empty() && wire.rules.is_empty() => {
+            return Err(answer::invalid(
+                "there are no permissions to enforce; add some with `plimsoll acl add`",
+            ));
+        }
+        Asked::SetAudit(audit) => wire.audit = *audit,
+        Asked::AuditIfOff(audit) => wire.audit |= *audit && before.is_off(),
+        Asked::Edits(_) if before.is_off() => return Err(answer::invalid("permissions are off")),
+        Asked::Edits(edits) => edit(&mut wire, before, edits)?,
+    }
+    if matches!(asked, Asked::DeleteUser(_) | Asked::RemoveRule(_))
+        && wire.users.is_empty()
+        && wire.rules.is_empty()
+    {
+        wire.audit = false;
     }
     if wire.encoded_len() > BYTES_MAX {
         let text =
             "more than 256 KiB of users and permissions; name topics by their beginning, as in 'orders*'";
         return Err(answer::invalid(text));
     }
-    Access::from_wire(wire).map_err(|invalid| answer::invalid(invalid.to_string()))
+    Access::from_wire(wire).map_err(refused)
+}
+
+fn edit(wire: &mut v1::Access, before: &Access, edits: &v1::AccessEdits) -> Result<(), ErrorDetail> {
+    for rule in edits.grant.iter().chain(&edits.revoke) {
+        check_rule(rule).map_err(refused)?;
+        if rule.allow().any(|operation| operation == Operation::Admin) {
+            return Err(answer::invalid("edits do not change the administrators"));
+        }
+    }
+    edits.grant.iter().for_each(|rule| add(&mut wire.rules, rule));
+    edits.revoke.iter().for_each(|rule| revoke(&mut wire.rules, rule));
+    let mut users = before.users().clone();
+    for v1::CredentialEdit { user, edit } in &edits.credentials {
+        let (mechanism, new) = match edit.clone().ok_or_else(|| answer::invalid("an edit is empty"))? {
+            Edit::Set(set) => (set.mechanism, Some(Credential::from_wire(set).map_err(refused)?)),
+            Edit::Delete(mechanism) => (mechanism, None),
+        };
+        let old = users.remove(user).map(|verifier| verifier.credentials().to_vec()).unwrap_or_default();
+        let kept = old.into_iter().filter(|old| Some(old.mechanism()) != Mechanism::from_wire(mechanism));
+        users.extend(Verifier::of(kept.chain(new)).map(|verifier| (user.clone(), verifier)));
+    }
+    wire.users = users.iter().map(|(name, verifier)| verifier.to_wire(name)).collect();
+    Ok(())
+}
+
+/// Takes away those of the operations that the user has. If one is a part of `alter`, the other part stays.
+fn revoke(rules: &mut Vec<v1::AccessRule>, revoked: &v1::AccessRule) {
+    let taken = spelled_out(revoked);
+    let Some(rule) = rules.iter_mut().find(|rule| same_object(rule, revoked)) else { return };
+    let parts = [Operation::AddPartitions, Operation::AlterConfigs];
+    if parts.iter().any(|part| taken.contains(part)) {
+        rule.allow = spelled_out(rule).into_iter().map(i32::from).collect();
+    }
+    rule.allow.retain(|held| !taken.iter().any(|taken| i32::from(*taken) == *held));
+    rules.retain(|rule| !rule.allow.is_empty());
 }
 
 fn administrator(user: &str) -> v1::AccessRule {
@@ -189,8 +280,10 @@ fn keeps_an_administrator(before: &Access, after: &Access, caller: &Caller) -> R
     }
     Err(answer::invalid(match caller {
         Caller::User(name) if !before.is_on() => format!(
-            "from the first user or permission on, only what is permitted is allowed: {name} would lock itself \
-             out; first type `plimsoll acl add --user {name} --allow admin`"
+            "this would enforce the permissions, and {name} would lock itself out; first type `plimsoll acl add \
+             --user {} --allow admin`{}",
+            one_word(name),
+            if before.is_off() { ", or prepare them after `plimsoll acl audit`" } else { "" }
         ),
         _ if !some_admin && before.is_on() => "this is the last administrator; make another one first, with \
              `plimsoll acl add --user NAME --allow admin`"
@@ -199,15 +292,22 @@ fn keeps_an_administrator(before: &Access, after: &Access, caller: &Caller) -> R
             format!("user '{name}' would no longer be an administrator; let another administrator do this")
         }
         Caller::Server(_) => {
-            "from the first user on, only what is permitted is allowed, so the first one must be an \
-             administrator: `plimsoll user create NAME --admin`"
+            "this would enforce the permissions, so there must be an administrator: `plimsoll user create NAME --admin`"
                 .to_owned()
         }
         Caller::Trusted | Caller::Nobody => NEEDS_TLS.to_owned(),
     }))
 }
 
-/// Checks that every server uses TLS, before the first user or permission. From then on no server is let in without a
+/// A name as a shell needs it.
+fn one_word(name: &str) -> String {
+    if name.chars().all(|letter| letter.is_alphanumeric() || "._-@".contains(letter)) {
+        return name.to_owned();
+    }
+    format!("'{}'", name.replace('\'', r"'\''"))
+}
+
+/// Checks that every server uses TLS, before the audit mode or the enforcement begins. From then on no server is let in without a
 /// certificate. Controllers that are too old to know permissions do not pass either.
 async fn servers_use_tls(shared: &Shared, view: &View) -> Result<(), ErrorDetail> {
     const REMEDY: &str = "restart it with tls_ca, tls_cert and tls_key, and try again";
@@ -237,8 +337,6 @@ async fn uses_tls(shared: &Shared, address: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_proto::access::Verifier;
-
     use super::*;
 
     fn rule(user: &str, topic: &str, allow: &[Operation]) -> v1::AccessRule {
@@ -275,7 +373,7 @@ mod tests {
             (Asked::RemoveRule(rule("b", "t", &[Produce])), "this permission does not exist"),
             (Asked::DeleteUser("b".to_owned()), "user 'b' does not exist"),
             (Asked::AddRule(rule("a", "", &[Produce])), "on topics"),
-            (user("a b", false), "a user name"),
+            (user("a\nb", false), "a user name"),
             (Asked::SetUser(v1::SetUser::default()), "no user"),
         ] {
             let refused = changed(&access, &asked).expect_err(named);
@@ -311,6 +409,88 @@ mod tests {
         assert!(!later.is_on());
         let other = after(&with(Vec::new()), user("a", true));
         assert_ne!(other.decoy_salt("nobody"), salt, "each cluster has its own secret");
+    }
+
+    fn edits(grant: Vec<v1::AccessRule>, revoke: Vec<v1::AccessRule>) -> Asked {
+        Asked::Edits(v1::AccessEdits { grant, revoke, credentials: Vec::new() })
+    }
+
+    #[test]
+    fn permissions_are_prepared_in_the_audit_mode_and_enforced_with_an_administrator() {
+        use v1::Enforcement::{Audit, Off, On};
+        let jane = Caller::User("Jane Doe".to_owned());
+        let (app, admin) = (rule("app", "t", &[Operation::Produce]), administrator("Jane Doe"));
+        let mut access = with(Vec::new());
+        for (asked, expected) in [
+            (Asked::SetAudit(false), Err("no permissions to enforce")),
+            (edits(vec![app.clone()], Vec::new()), Err("permissions are off")),
+            (Asked::AuditIfOff(true), Ok(Audit)),
+            (edits(vec![app.clone()], Vec::new()), Ok(Audit)),
+            (edits(Vec::new(), vec![app.clone()]), Ok(Audit)),
+            (Asked::AddRule(app.clone()), Ok(Audit)),
+            (Asked::SetAudit(false), Err("--user 'Jane Doe' --allow admin")),
+            (Asked::AddRule(admin.clone()), Ok(Audit)),
+            (Asked::SetAudit(false), Ok(On)),
+            (Asked::AuditIfOff(true), Ok(On)),
+            (edits(Vec::new(), vec![admin.clone()]), Err("administrators")),
+            (Asked::SetAudit(true), Ok(Audit)),
+            (Asked::RemoveRule(admin), Ok(Audit)),
+            (Asked::RemoveRule(app), Ok(Off)),
+        ] {
+            let after = changed(&access, &asked)
+                .and_then(|after| keeps_an_administrator(&access, &after, &jane).map(|()| after));
+            match (after, expected) {
+                (Ok(after), Ok(expected)) if after.enforcement() == expected => access = after,
+                (Err(refused), Err(words)) if refused.message.contains(words) => {}
+                (found, _) => panic!("{}: {found:?}", done(&asked)),
+            }
+        }
+    }
+
+    #[test]
+    fn an_edit_may_be_repeated_and_takes_only_what_it_names() {
+        use Operation::{AddPartitions, Alter, AlterConfigs, Consume, Produce};
+        let mut access = with(vec![administrator("ops"), rule("a", "t", &[Produce, Alter])]);
+        for (asked, left) in [
+            (
+                edits(vec![rule("a", "t", &[Consume])], vec![rule("a", "t", &[Produce])]),
+                &[Consume, Alter][..],
+            ),
+            (edits(Vec::new(), vec![rule("a", "t", &[AlterConfigs])]), &[Consume, AddPartitions]),
+        ] {
+            for _ in 0..2 {
+                access = changed(&access, &asked).expect("good");
+                assert_eq!(access.rules()[1], rule("a", "t", left));
+            }
+        }
+        access = changed(&access, &user("a", false)).expect("a user");
+        for (mechanism, left) in
+            [(Mechanism::Sha256, Some(1)), (Mechanism::Sha256, Some(1)), (Mechanism::Sha512, None)]
+        {
+            let edit =
+                v1::CredentialEdit { user: "a".to_owned(), edit: Some(Edit::Delete(mechanism.to_wire())) };
+            let asked =
+                Asked::Edits(v1::AccessEdits { credentials: vec![edit], ..v1::AccessEdits::default() });
+            access = changed(&access, &asked).expect("good");
+            assert_eq!(access.users().get("a").map(|verifier| verifier.credentials().len()), left);
+            assert_eq!(access.rules().len(), 2, "its permissions stay");
+        }
+    }
+
+    #[test]
+    fn below_the_feature_level_users_are_stored_as_earlier_versions_do() {
+        let (level, access) = (FeatureLevel::from_wire(2), with(vec![administrator("ops")]));
+        let after = changed_at(level, &access, user("app", false)).expect("as before");
+        assert!(after.is_on() && after.to_wire().users[0].sha512.is_none());
+        for asked in [
+            Asked::SetAudit(true),
+            user("Jane Doe", false),
+            Asked::AddRule(rule("a", "t", &[Operation::All])),
+        ] {
+            let refused = changed_at(level, &access, asked.clone()).expect_err("level 3");
+            assert_eq!(refused.reason(), Reason::FeatureDisabled);
+            assert!(changed_at(FeatureLevel::NEWEST, &access, asked).is_ok());
+        }
     }
 
     #[test]

@@ -235,6 +235,13 @@ impl Admin for AdminService {
         Ok(Response::new(maintenance::change(&self.shared, request.into_inner()).await?))
     }
 
+    async fn list_denials(
+        &self,
+        request: Request<v1::ListDenialsRequest>,
+    ) -> Result<Response<v1::ListDenialsResponse>, Status> {
+        Ok(Response::new(Permit::of(&request)?.denials()))
+    }
+
     async fn change_access(
         &self,
         request: Request<v1::ChangeAccessRequest>,

@@ -176,7 +176,9 @@ impl Watcher {
             }
         };
         // Without encryption there are no users, and nodes have to know that.
-        let is_server = matches!(self.permit.caller, Caller::Server(_) | Caller::Trusted);
+        let caller = &self.permit.caller;
+        let is_server =
+            matches!(caller, Caller::Server(_)) || (*caller == Caller::Trusted && access.is_off());
         if is_server && (update.full || new_access) {
             update.access = Some(access.to_wire());
         }

@@ -28,6 +28,7 @@ pub(super) fn status(shared: &Shared, view: &View) -> v1::ClusterStatusResponse 
         partitions_below_min_in_sync: counts.below_min_in_sync,
         stale: false,
         no_quorum: false,
+        enforcement: state.access().enforcement().into(),
         answered_by: shared.id.0,
         clock_ahead_ms: cluster_time::ahead_ms(shared, shared.host.clock.wall_ms()),
         feature_level: state.feature_level().to_wire(),

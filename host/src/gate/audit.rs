@@ -15,7 +15,7 @@ static NOT_LOGGED_IN: AtomicU64 = AtomicU64::new(0);
 static PERMISSION_DENIED: AtomicU64 = AtomicU64::new(0);
 
 /// Longest text of others in a line of the log, in characters.
-const CHARACTERS_MAX: usize = 300;
+const CHARACTERS_MAX: usize = 600;
 
 /// Requests that gates of this process refused, by the reason that clients get.
 pub fn refusals() -> [(&'static str, u64); 2] {
@@ -40,17 +40,36 @@ impl Audit {
     ) {
         let count = if reason == Reason::NotLoggedIn { &NOT_LOGGED_IN } else { &PERMISSION_DENIED };
         count.fetch_add(1, Ordering::Relaxed);
-        // A stranger can choose any name, but not any address. So the number of lines stays small.
-        let subject = match caller {
-            Caller::Nobody | Caller::Trusted => network(address.map(|address| address.ip())).to_string(),
-            Caller::Server(_) | Caller::User(_) => one_line(&caller.to_string()),
-        };
-        let key = Key::new("access", subject, reason_name(reason));
-        if let Some(suppressed) = self.budget.report(key, now) {
+        if let Some(suppressed) = self.budget.report(key(caller, address, reason_name(reason)), now) {
             let text = one_line(&format!("{caller} may not {what}"));
             tracing::warn!(address = shown(address), suppressed, "refused: {text}");
         }
     }
+
+    /// Logs a request that is served only because of the audit mode.
+    pub(super) fn let_through(
+        &self,
+        caller: &Caller,
+        address: Option<SocketAddr>,
+        what: &str,
+        now: Duration,
+    ) {
+        if let Some(suppressed) = self.budget.report(key(caller, address, "audit"), now) {
+            let text = one_line(&format!("{caller} may not {what}"));
+            tracing::warn!(
+                address = shown(address),
+                suppressed,
+                "permissions are not enforced; would refuse: {text}"
+            );
+        }
+    }
+}
+
+/// Each caller gets lines for each of its addresses. A stranger can choose any name, but not any address. So the number of
+/// lines stays small.
+fn key(caller: &Caller, address: Option<SocketAddr>, kind: &'static str) -> Key {
+    let network = network(address.map(|address| address.ip()));
+    Key::new("access", one_line(&format!("{network} {caller}")), kind)
 }
 
 /// Writes a line about a change that a caller made.
@@ -59,7 +78,7 @@ pub(super) fn changed(caller: &Caller, address: Option<SocketAddr>, what: &str) 
     tracing::info!(address = shown(address), "access changed: {text}");
 }
 
-fn shown(address: Option<SocketAddr>) -> String {
+pub(super) fn shown(address: Option<SocketAddr>) -> String {
     address.map_or_else(|| "unknown".to_owned(), |address| address.to_string())
 }
 
@@ -69,6 +88,7 @@ fn one_line(text: &str) -> String {
     for letter in text.chars().take(CHARACTERS_MAX) {
         match letter {
             ' '..='~' => line.push(letter),
+            _ if letter.is_alphanumeric() => line.push(letter),
             other => line.extend(other.escape_default()),
         }
     }
@@ -82,6 +102,7 @@ mod tests {
     #[test]
     fn names_forge_no_line() {
         assert_eq!(one_line("user 'a\n2026 INFO b\u{1b}[2K'"), "user 'a\\n2026 INFO b\\u{1b}[2K'");
+        assert_eq!(one_line("Zo\u{eb}"), "Zo\u{eb}");
         assert_eq!(one_line("\u{202e}x"), "\\u{202e}x");
         assert_eq!(one_line(&"x".repeat(10_000)).len(), CHARACTERS_MAX);
     }

@@ -9,12 +9,12 @@ use futures::future::Either;
 use http::{Request, Response};
 use plimsoll_proto::access::table::{self, Needs};
 use plimsoll_proto::access::{Caller, Denied, Resource};
-use plimsoll_proto::v1::{ErrorDetail, Reason};
+use plimsoll_proto::v1::{ErrorDetail, Operation, Reason};
 use tonic::Status;
 use tonic::body::Body;
 
 use super::basic::credentials;
-use super::{Gate, Permit};
+use super::{Gate, LoginError, Permit, attempts};
 use crate::net::Peer;
 
 /// Pause after which a server that has just started probably knows the users.
@@ -103,33 +103,32 @@ impl Gate {
 
 impl Permit {
     fn log_in(&mut self, name: &str, password: &str) -> Result<(), ErrorDetail> {
-        let wrong = |_| {
-            let why = if self.peer.encrypted {
-                "the user name or the password is wrong, or there were too many attempts"
-            } else {
-                "passwords are accepted only on encrypted connections: connect with TLS"
-            };
-            ErrorDetail::not_written(Reason::NotLoggedIn, why)
+        let refusal = |why: LoginError| {
+            let detail = ErrorDetail::not_written(Reason::NotLoggedIn, why.to_string());
+            if why == LoginError::TooOften { detail.retry_after(attempts::PAUSE) } else { detail }
         };
-        let verifier = self.gate.verify(&self.peer, name, password).map_err(wrong)?;
-        self.password = Some(verifier);
+        self.password = Some(self.gate.log_in(&self.peer, name, password).map_err(refusal)?);
         self.caller = Caller::User(name.to_owned());
         Ok(())
     }
 
     fn meets(&self, needs: Needs, path: &str) -> Result<(), ErrorDetail> {
-        let is_server = matches!(self.caller, Caller::Server(_) | Caller::Trusted);
-        match needs {
-            Needs::Nothing => Ok(()),
-            Needs::Cluster(operation) => self.check(operation, Resource::Cluster),
-            Needs::Server if is_server => Ok(()),
-            Needs::Login | Needs::On(_) if self.caller != Caller::Nobody => Ok(()),
-            Needs::Server if self.caller != Caller::Nobody => {
+        match (needs, &self.caller) {
+            (Needs::Nothing, _) => Ok(()),
+            (Needs::Cluster(operation), _) => self.check(operation, Resource::Cluster),
+            (_, Caller::Server(_)) | (Needs::Login | Needs::On(_), Caller::User(_)) => Ok(()),
+            // The audit mode notes clients without TLS.
+            (Needs::Login | Needs::On(_), Caller::Trusted) => {
+                self.check(Operation::Describe, Resource::Cluster)
+            }
+            // Calls of servers can carry the verifiers of users.
+            (Needs::Server, Caller::Trusted) if self.access().is_off() => Ok(()),
+            (Needs::Server, Caller::User(_)) => {
                 self.refused(Reason::PermissionDenied, &format!("call {path}"));
                 let text = format!("{} may not call {path}: only servers of the cluster may", self.caller);
                 Err(ErrorDetail::not_written(Reason::PermissionDenied, text))
             }
-            Needs::Server | Needs::Login | Needs::On(_) => {
+            (_, Caller::Nobody | Caller::Trusted) => {
                 self.refused(Reason::NotLoggedIn, &format!("call {path}"));
                 Err(Denied::NotLoggedIn.into())
             }

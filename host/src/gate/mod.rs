@@ -10,6 +10,7 @@
 mod attempts;
 mod audit;
 mod basic;
+mod denials;
 mod layer;
 mod open_calls;
 mod passwords;
@@ -19,19 +20,21 @@ mod tests;
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
-use plimsoll_proto::access::{Access, Caller, Denied, Resource, Verifier, operation_name};
+use plimsoll_proto::access::{Access, Caller, Credential, Denied, Resource, operation_name};
 use plimsoll_proto::v1::{Operation, Reason};
 
 use crate::Host;
 use crate::net::{Certificate, Peer};
 use audit::Audit;
+use denials::Denials;
 use open_calls::OpenCalls;
-use passwords::Passwords;
+use passwords::{Passwords, lock};
 
 pub use audit::refusals;
 pub use layer::{GateLayer, Guarded};
+pub use passwords::LoginError;
 pub use permit::Permit;
 
 /// Returns the users and permissions as the server knows them now.
@@ -48,6 +51,7 @@ struct Inner {
     access: AccessNow,
     passwords: Passwords,
     audit: Audit,
+    denials: Mutex<Denials>,
     open_calls: OpenCalls,
 }
 
@@ -65,6 +69,7 @@ impl Gate {
             access,
             passwords: Passwords::default(),
             audit: Audit::default(),
+            denials: Mutex::default(),
             open_calls: OpenCalls::default(),
         };
         Self { inner: Arc::new(inner) }
@@ -93,54 +98,46 @@ impl Gate {
         }
     }
 
-    /// Checks a name and password. Takes about a millisecond of processor time for a password that was not right
-    /// before, and the same for a user that does not exist. Each address has few such attempts at once.
+    /// Checks a name and password, and returns the credential that has this password. Takes some milliseconds of
+    /// processor time for a password that was not right before, and the same for a user that does not exist.
     ///
     /// # Errors
-    /// `NotLoggedIn`. The connection is not encrypted, the name or the password is wrong, or there were too many
-    /// attempts.
-    pub fn log_in(&self, peer: &Peer, name: &str, password: &str) -> Result<Caller, Denied> {
-        self.verify(peer, name, password).map(|_| Caller::User(name.to_owned()))
+    /// [`LoginError`]. The refusal is counted, and appears in the log.
+    pub fn log_in(&self, peer: &Peer, name: &str, password: &str) -> Result<Credential, LoginError> {
+        let access = self.access();
+        let Inner { host, passwords, .. } = &*self.inner;
+        let checked = if peer.encrypted {
+            passwords.check(host, access.users().get(name), name, password, peer.address)
+        } else {
+            Err(LoginError::NotEncrypted)
+        };
+        checked.inspect_err(|why| self.refused_login(peer, name, *why))
     }
 
     /// Begins an attempt to log in with a proof of the password, as SCRAM does. Call [`Gate::end_proof`] after the proof
     /// was checked. Attempts count together with those of [`Gate::log_in`].
     ///
-    /// Returns false if there were too many from this address. Then the proof must not be checked.
-    pub fn begin_proof(&self, peer: &Peer) -> bool {
-        let Inner { host, passwords, .. } = &*self.inner;
-        passwords.begin_proof(host, peer.address.map(|address| address.ip()))
+    /// Returns false if there were too many. Then the proof must not be checked.
+    pub fn begin_proof(&self, peer: &Peer, name: &str) -> bool {
+        let may = self.inner.passwords.begin(&self.inner.host, name, peer.address);
+        if !may {
+            self.refused_login(peer, name, LoginError::TooOften);
+        }
+        may
     }
 
     /// Ends an attempt. A wrong proof is counted and appears in the log like a wrong password.
     pub fn end_proof(&self, peer: &Peer, name: &str, is_right: bool) {
         if is_right {
-            self.inner.passwords.proved(peer.address.map(|address| address.ip()));
+            self.inner.passwords.succeeded(name, peer.address);
         } else {
-            self.wrong_login(peer, name);
+            self.refused_login(peer, name, LoginError::Wrong);
         }
     }
 
-    fn wrong_login(&self, peer: &Peer, name: &str) {
-        let what = format!("log in as '{name}'");
+    fn refused_login(&self, peer: &Peer, name: &str, why: LoginError) {
+        let what = format!("log in as '{name}': {why}");
         self.refused(Reason::NotLoggedIn, &Caller::Nobody, peer.address, &what);
-    }
-
-    /// As [`Gate::log_in`]. Returns the verifier of the password.
-    fn verify(&self, peer: &Peer, name: &str, password: &str) -> Result<Verifier, Denied> {
-        let access = self.access();
-        let Inner { host, passwords, .. } = &*self.inner;
-        // A server that does not know its users yet can't tell a wrong password.
-        if peer.encrypted && !access.is_pending() {
-            let address = peer.address.map(|address| address.ip());
-            let verifier = access.users().get(name);
-            let is_right = passwords.check(host, verifier, name, password, address);
-            if let Some(verifier) = verifier.filter(|_| is_right) {
-                return Ok(verifier.clone());
-            }
-        }
-        self.wrong_login(peer, name);
-        Err(Denied::NotLoggedIn)
     }
 
     /// The users and permissions now.
@@ -148,28 +145,30 @@ impl Gate {
         (self.inner.access)()
     }
 
-    /// Checks a permission.
+    /// Checks a permission of the caller at an address.
     ///
     /// # Errors
-    /// [`Denied`]. The refusal is counted, and appears in the log.
-    pub fn check(&self, caller: &Caller, operation: Operation, resource: Resource<'_>) -> Result<(), Denied> {
-        self.check_from(None, caller, operation, resource)
-    }
-
-    fn check_from(
+    /// [`Denied`]. The refusal is counted, and appears in the log. In the audit mode it only appears in the log.
+    pub fn check(
         &self,
         address: Option<SocketAddr>,
         caller: &Caller,
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), Denied> {
-        self.access().check(caller, operation, resource).inspect_err(|denied| {
-            let reason = match denied {
-                Denied::NotLoggedIn => Reason::NotLoggedIn,
-                Denied::NotAllowed { .. } => Reason::PermissionDenied,
-            };
-            self.refused(reason, caller, address, &format!("{} {resource}", operation_name(operation)));
-        })
+        let access = self.access();
+        let checked = access.check(caller, operation, resource);
+        if checked.is_ok() && (!access.is_audit() || access.would_allow(caller, operation, resource)) {
+            return checked;
+        }
+        let (what, now) = (format!("{} {resource}", operation_name(operation)), self.inner.host.clock.now());
+        lock(&self.inner.denials).note(caller, address, operation, resource, now);
+        match &checked {
+            Ok(()) => self.inner.audit.let_through(caller, address, &what, now),
+            Err(Denied::NotLoggedIn) => self.refused(Reason::NotLoggedIn, caller, address, &what),
+            Err(Denied::NotAllowed { .. }) => self.refused(Reason::PermissionDenied, caller, address, &what),
+        }
+        checked
     }
 
     /// Counts a refusal, and writes it to the log within the log budget. `what` was refused, such as "delete topic

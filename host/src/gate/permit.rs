@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use plimsoll_proto::access::{Access, Caller, Denied, Resource, Scope, Verifier};
-use plimsoll_proto::v1::{ErrorDetail, Operation, Reason};
+use plimsoll_proto::access::{Access, Caller, Credential, Denied, Resource, Scope};
+use plimsoll_proto::v1::{self, ErrorDetail, Operation, Reason};
 
 use super::open_calls::Place;
-use super::{Gate, audit};
+use super::{Gate, audit, lock};
 use crate::net::Peer;
 
 /// The caller of one gRPC request. Handlers find it in the extensions of the request, see [`Permit::of`].
@@ -17,8 +17,8 @@ pub struct Permit {
     pub caller: Caller,
     pub(super) gate: Gate,
     pub(super) peer: Peer,
-    /// The verifier of the password with which the user logged in. `None` without a password.
-    pub(super) password: Option<Verifier>,
+    /// The credential of the password with which the user logged in. `None` without a password.
+    pub(super) password: Option<Credential>,
     /// Set on calls that need no login. The call counts as open while somebody has its permit.
     pub(super) _place: Option<Arc<Place>>,
 }
@@ -39,7 +39,7 @@ impl Permit {
     /// `PERMISSION_DENIED` or `NOT_LOGGED_IN`. The refusal is counted, and appears in the log.
     pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), ErrorDetail> {
         self.holds()?;
-        self.gate.check_from(self.peer.address, &self.caller, operation, resource)?;
+        self.gate.check(self.peer.address, &self.caller, operation, resource)?;
         Ok(())
     }
 
@@ -50,7 +50,7 @@ impl Permit {
     pub fn holds(&self) -> Result<(), ErrorDetail> {
         let access = self.access();
         let valid = match (&self.caller, &self.password) {
-            (Caller::User(name), Some(password)) => access.users().get(name) == Some(password),
+            (Caller::User(name), Some(password)) => access.has_credential(name, password),
             (Caller::Trusted, _) => !access.is_on(),
             (Caller::Server(_) | Caller::User(_) | Caller::Nobody, _) => true,
         };
@@ -65,6 +65,12 @@ impl Permit {
     /// The permissions of the caller now, to filter lists.
     pub fn scope(&self) -> Scope {
         self.access().scope(&self.caller)
+    }
+
+    /// The requests to this server that no permission allows. They are for administrators only.
+    pub fn denials(&self) -> v1::ListDenialsResponse {
+        let inner = &self.gate.inner;
+        lock(&inner.denials).list(&self.access(), inner.host.clock.now())
     }
 
     /// True if the connection is encrypted.

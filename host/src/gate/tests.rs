@@ -137,39 +137,85 @@ fn a_permit_ends_with_the_password_and_follows_the_rules() {
     assert!(by_certificate.check(Operation::Consume, topic).is_err());
 }
 
-#[test]
-fn guessing_is_bounded_and_does_not_hold_up_those_who_are_known() {
-    let (gate, _) = gate(some_users(PASSWORD));
-    let peer = encrypted(None);
-    assert!(gate.log_in(&peer, "app", PASSWORD).is_ok());
-    for guess in 0..50 {
-        assert!(gate.log_in(&peer, "app", &format!("guess number {guess}")).is_err());
-        assert!(gate.log_in(&peer, "nobody", PASSWORD).is_err());
+/// Another connection from the same address.
+fn from_port(port: u16) -> Peer {
+    Peer { address: Some(SocketAddr::from(([10, 0, 0, 1], port))), ..encrypted(None) }
+}
+
+/// A gate whose time stands still.
+fn stopped(access: Access) -> Gate {
+    let access = Arc::new(access);
+    Gate::new(
+        &Host { clock: crate::Clock::simulated(0), ..Host::real() },
+        Arc::new(move || Arc::clone(&access)),
+    )
+}
+
+#[tokio::test(start_paused = true)]
+async fn beyond_the_limit_no_answer_tells_a_right_password_from_a_wrong_one() {
+    let gate = stopped(some_users(PASSWORD));
+    let (running, guessing) = (from_port(1), from_port(2));
+    assert!(gate.log_in(&running, "app", PASSWORD).is_ok());
+    for guess in 0..20 {
+        let expected = if guess < 10 { LoginError::Wrong } else { LoginError::TooOften };
+        assert_eq!(gate.log_in(&guessing, "app", "a wrong one"), Err(expected));
     }
-    assert!(gate.log_in(&peer, "app", PASSWORD).is_ok(), "it was right before");
-    let (other, _) = self::gate(some_users(PASSWORD));
-    for _ in 0..20 {
-        drop(other.log_in(&peer, "app", "a wrong one"));
+    assert_eq!(gate.log_in(&guessing, "app", PASSWORD), Err(LoginError::TooOften), "although it is known");
+    let answers = [RIGHT, WRONG].map(|header| {
+        let refused = call(&gate, &guessing, "plimsoll.v1.Spu/Fetch", Some(header)).expect_err("not checked");
+        ErrorDetail::from_status(&refused).expect("typed")
+    });
+    assert!(answers[0] == answers[1] && answers[0].retry_after_ms > 0, "{answers:?}");
+
+    assert!(gate.log_in(&running, "app", PASSWORD).is_ok(), "a connection that is in goes on");
+    for password in ["a wrong one", PASSWORD] {
+        assert_eq!(gate.log_in(&running, "app", password), Err(LoginError::TooOften), "until it guesses");
     }
-    assert!(other.log_in(&peer, "app", PASSWORD).is_err(), "this address has to wait");
-    let elsewhere = Peer { address: Some("10.0.0.2:5".parse().expect("an address")), ..peer };
-    assert!(other.log_in(&elsewhere, "app", PASSWORD).is_ok());
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_outdated_password_delays_no_other_user_and_no_other_address() {
+    let gate = stopped(some_users(PASSWORD));
+    for port in 0..1000 {
+        if gate.begin_proof(&from_port(port), "old") {
+            gate.end_proof(&from_port(port), "old", false);
+        }
+    }
+    assert_eq!(gate.log_in(&from_port(1), "old", PASSWORD), Err(LoginError::TooOften), "proofs count, too");
+    assert!(gate.log_in(&from_port(1), "app", PASSWORD).is_ok());
+    let elsewhere = Peer { address: Some("10.0.0.2:5".parse().expect("an address")), ..encrypted(None) };
+    for _ in 0..50 {
+        assert!(gate.begin_proof(&elsewhere, "old"), "right ones do not count");
+        gate.end_proof(&elsewhere, "old", true);
+    }
 }
 
 #[test]
-fn proofs_of_passwords_count_like_passwords() {
-    let (gate, _) = gate(some_users(PASSWORD));
-    let peer = encrypted(None);
-    for _ in 0..50 {
-        assert!(gate.begin_proof(&peer), "right ones do not count");
-        gate.end_proof(&peer, "app", true);
+fn the_audit_mode_serves_every_client_and_lists_what_no_rule_allows() {
+    let audit = |wire| Access::from_wire(v1::Access { audit: true, ..wire }).expect("sound");
+    let mut wire = some_users(PASSWORD).to_wire();
+    let (gate, now) = gate(audit(wire.clone()));
+    let app =
+        call(&gate, &encrypted(None), "plimsoll.v1.Spu/Fetch", Some(RIGHT)).expect("the right password");
+    for operation in [Operation::Consume, Operation::Produce, Operation::Produce] {
+        assert_eq!(app.check(operation, Resource::Topic("t")), Ok(()));
     }
-    for _ in 0..5 {
-        assert!(gate.log_in(&peer, "app", "a wrong one").is_err());
-    }
-    let checked = (0..50).filter(|_| gate.begin_proof(&peer)).count();
-    assert!((5..10).contains(&checked), "{checked}");
-    assert!(gate.log_in(&peer, "app", PASSWORD).is_err(), "this address has to wait");
+    assert!(call(&gate, &plain(), "plimsoll.v1.Metadata/Watch", None).is_ok());
+    assert!(
+        call(&gate, &plain(), "plimsoll.v1.Control/Register", None).is_err(),
+        "servers need certificates"
+    );
+    assert!(call(&gate, &encrypted(None), "plimsoll.v1.Spu/Fetch", Some(WRONG)).is_err());
+    let listed = || {
+        let line = |one: v1::Denial| {
+            format!("{} {:?} {} {} {}", one.user, one.operation(), one.topic, one.count, one.address)
+        };
+        app.denials().denials.into_iter().map(line).collect::<Vec<_>>()
+    };
+    assert_eq!(listed(), ["app Produce t 2 10.0.0.1:5", " Unspecified  1 10.0.0.1:5"]);
+    wire.rules.push(rule("app", "t", Operation::Produce));
+    *now.lock().expect("nobody panicked") = Arc::new(audit(wire));
+    assert_eq!(listed(), [" Unspecified  1 10.0.0.1:5"], "a permission has settled the other one");
 }
 
 #[test]

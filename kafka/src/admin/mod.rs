@@ -24,11 +24,11 @@ pub(crate) struct Refused {
 }
 
 impl Refused {
-    fn new(code: Code, message: impl Into<String>) -> Self {
+    pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
         Self { code: code.code(), message: message.into() }
     }
 
-    fn text(self) -> Option<StrBytes> {
+    pub(crate) fn text(self) -> Option<StrBytes> {
         Some(text(self.message))
     }
 }

@@ -16,6 +16,7 @@ use kafka_protocol::messages::offset_fetch_request::{
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{self as m, ApiKey, GroupId, RequestHeader, RequestKind};
 use kafka_protocol::protocol::{StrBytes, encode_request_header_into_buffer};
+use plimsoll_proto::access::Mechanism;
 
 use super::{ACCESS, OWN, PASSWORD, USER};
 use crate::sasl::scram;
@@ -37,7 +38,7 @@ pub fn corpus(target: &str) -> Vec<Vec<u8>> {
 
 fn logins() -> Vec<Vec<u8>> {
     let first = format!("n,,n={USER},r=theirs");
-    let (_, answer) = scram::challenge(&ACCESS, &first, "ours").expect("a good message");
+    let (_, answer) = scram::challenge(&ACCESS, Mechanism::Sha256, &first, "ours").expect("a good message");
     let scram = format!("{first}\n{}", prove(&first, &answer, PASSWORD));
     vec![format!("\0\0{USER}\0{PASSWORD}").into_bytes(), [b"\x01", scram.as_bytes()].concat()]
 }

@@ -32,7 +32,7 @@ use crate::admin::{Refused, configs, topics};
 const OF_TOPIC: i8 = 2;
 const WHY: &str = "the user may not do this; an admin can allow it with `plimsoll acl add`";
 
-fn refusal(code: i16) -> Refused {
+pub(super) fn refusal(code: i16) -> Refused {
     Refused { code, message: WHY.to_owned() }
 }
 

@@ -4,6 +4,7 @@
 //! with a group must be one that the client may see, and one that it may read if it joins or commits offsets. Nothing is
 //! looked up for a refused part, so a client can't find out which topics and groups there are.
 
+mod access;
 mod admin;
 mod groups;
 mod metadata;

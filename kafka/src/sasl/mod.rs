@@ -1,4 +1,4 @@
-//! Logging in with a name and a password (SASL), by SCRAM-SHA-256 or PLAIN.
+//! Logging in with a name and a password (SASL), by SCRAM or PLAIN.
 
 pub(crate) mod scram;
 #[cfg(any(test, feature = "fuzz"))]
@@ -10,15 +10,15 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
 use plimsoll_host::Peer;
-use plimsoll_host::gate::Gate;
+use plimsoll_host::gate::{Gate, LoginError};
+use plimsoll_proto::access::{Credential, Mechanism};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-const SCRAM: &str = "SCRAM-SHA-256";
 const PLAIN: &str = "PLAIN";
 /// Mechanisms that clients may choose.
-pub(crate) const MECHANISMS: [&str; 2] = [SCRAM, PLAIN];
+pub(crate) const MECHANISMS: [&str; 3] = [Mechanism::Sha256.name(), Mechanism::Sha512.name(), PLAIN];
 /// Largest message of a client, in bytes.
-const MESSAGE_BYTES_MAX: usize = 1024;
+const MESSAGE_BYTES_MAX: usize = 2048;
 
 /// The login of one connection.
 #[derive(Debug, Default)]
@@ -34,10 +34,18 @@ enum Stage {
     #[default]
     New,
     Plain,
-    Scram,
+    Scram(Mechanism),
     Challenged(Box<scram::Challenge>),
     Done,
     Failed,
+}
+
+/// A user who has logged in.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct User {
+    pub(crate) name: String,
+    /// The login holds while the user has this credential.
+    pub(crate) credential: Credential,
 }
 
 /// Result of a message.
@@ -45,8 +53,8 @@ enum Stage {
 pub(crate) enum Step {
     /// The client has to answer this.
     Next(Bytes),
-    /// The client has logged in as the user with this name, and gets this.
-    Done(String, Bytes),
+    /// The client has logged in as this user, and gets this.
+    Done(User, Bytes),
     /// The client has to send SaslHandshake first, or has logged in already.
     OutOfOrder,
     /// The connection has to end.
@@ -61,8 +69,8 @@ pub(crate) enum Wrong {
     #[error("the client wants to act for another user, or to bind the login to the encrypted connection")]
     Binding,
     /// The password is wrong, or there is no user with this name.
-    #[error("wrong name or password of '{0}'")]
-    Password(String),
+    #[error("wrong name or password")]
+    Password,
     /// The proof was not checked, so it may be right.
     #[error("too many wrong passwords came from its address")]
     TooOften,
@@ -79,10 +87,10 @@ impl Login {
         if !matches!(self.stage, Stage::New) {
             return Err(Code::IllegalSaslState);
         }
-        self.stage = match mechanism {
-            SCRAM => Stage::Scram,
-            PLAIN => Stage::Plain,
-            _ => return Err(Code::UnsupportedSaslMechanism),
+        self.stage = match Mechanism::ALL.into_iter().find(|scram| scram.name() == mechanism) {
+            Some(scram) => Stage::Scram(scram),
+            None if mechanism == PLAIN => Stage::Plain,
+            None => return Err(Code::UnsupportedSaslMechanism),
         };
         self.bare = version == 0;
         Ok(())
@@ -90,12 +98,7 @@ impl Login {
 
     /// True if the next message comes without the header of a request.
     pub(crate) fn is_bare(&self) -> bool {
-        self.bare && matches!(self.stage, Stage::Plain | Stage::Scram | Stage::Challenged(_))
-    }
-
-    /// True if the client has logged in.
-    pub(crate) fn is_done(&self) -> bool {
-        matches!(self.stage, Stage::Done)
+        self.bare && matches!(self.stage, Stage::Plain | Stage::Scram(_) | Stage::Challenged(_))
     }
 
     /// True if the connection has to end.
@@ -120,25 +123,26 @@ impl Login {
         let (next, step) = match stage {
             Stage::Plain => {
                 let (name, password) = plain(text)?;
-                gate.log_in(peer, name, password).map_err(|_| Wrong::Password(name.to_owned()))?;
-                (Stage::Done, Step::Done(name.to_owned(), Bytes::new()))
+                let credential = gate.log_in(peer, name, password).map_err(|why| match why {
+                    LoginError::TooOften => Wrong::TooOften,
+                    LoginError::Wrong | LoginError::NotEncrypted => Wrong::Password,
+                })?;
+                (Stage::Done, Step::Done(User { name: name.to_owned(), credential }, Bytes::new()))
             }
-            Stage::Scram => {
-                let (challenge, answer) = scram::challenge(&gate.access(), text, &nonce()?)?;
+            Stage::Scram(mechanism) => {
+                let (challenge, answer) = scram::challenge(&gate.access(), mechanism, text, &nonce()?)?;
                 (Stage::Challenged(Box::new(challenge)), Step::Next(answer.into()))
             }
             Stage::Challenged(challenge) => {
-                if !gate.begin_proof(peer) {
+                if !gate.begin_proof(peer, challenge.name()) {
                     return Err(Wrong::TooOften);
                 }
                 let checked = challenge.check(&gate.access(), text);
-                match &checked {
-                    Ok((name, _)) => gate.end_proof(peer, name, true),
-                    Err(Wrong::Password(name)) => gate.end_proof(peer, name, false),
-                    Err(_) => {}
+                if matches!(checked, Ok(_) | Err(Wrong::Password)) {
+                    gate.end_proof(peer, challenge.name(), checked.is_ok());
                 }
-                let (name, answer) = checked?;
-                (Stage::Done, Step::Done(name, answer.into()))
+                let (user, answer) = checked?;
+                (Stage::Done, Step::Done(user, answer.into()))
             }
             Stage::New | Stage::Done | Stage::Failed => (stage, Step::OutOfOrder),
         };

@@ -17,6 +17,7 @@ use crate::wire::text::text;
 use crate::wire::{Broken, encode};
 
 const PASSWORD: &str = "correct horse";
+const SCRAM: &str = Mechanism::Sha256.name();
 const FIRST: &str = "n,,n=app,r=theirs";
 
 fn users(password: &str) -> Arc<Access> {
@@ -100,12 +101,12 @@ async fn the_right_password_opens_the_door_by_each_mechanism() {
     for version in [0, 1] {
         let mut talk = Talk::new(&broker, true, version);
         assert!(!talk.is_in().await);
-        assert_eq!(talk.shake_hands(PLAIN).await, (0, 2));
+        assert_eq!(talk.shake_hands(PLAIN).await, (0, 3));
         assert_eq!(talk.say(&format!("\0app\0{PASSWORD}")).await, Some((0, String::new())));
         assert!(talk.is_in().await, "PLAIN {version}");
 
         let mut talk = Talk::new(&broker, true, version);
-        assert_eq!(talk.shake_hands(SCRAM).await, (0, 2));
+        assert_eq!(talk.shake_hands(SCRAM).await, (0, 3));
         let (code, challenge) = talk.say(FIRST).await.expect("an answer");
         assert!(code == 0 && challenge.starts_with("r=theirs"), "{challenge}");
         let (code, last) = talk.say(&prove(FIRST, &challenge, PASSWORD)).await.expect("an answer");
@@ -138,16 +139,20 @@ async fn a_wrong_password_ends_the_connection_after_a_while() {
 }
 
 #[tokio::test]
-async fn guesses_by_scram_are_bounded_and_then_end_without_an_answer() {
+async fn guesses_are_bounded_and_then_end_without_an_answer() {
     let broker = TestBroker::start().await;
-    let mut talk = Talk::new(&broker, true, 1);
-    talk.shake_hands(SCRAM).await;
-    let (_, challenge) = talk.say(FIRST).await.expect("an answer");
-    let proof = prove(FIRST, &challenge, PASSWORD);
-    // Guesses on other connections from the same address.
-    while talk.gate.begin_proof(&Peer::default()) {}
-    assert_eq!(talk.say(&proof).await, None, "not even a right one is checked");
-    assert!(talk.client.has_failed() && !talk.is_in().await);
+    for mechanism in [SCRAM, PLAIN] {
+        let mut talk = Talk::new(&broker, true, 1);
+        talk.shake_hands(mechanism).await;
+        let mut last = format!("\0app\0{PASSWORD}");
+        if mechanism == SCRAM {
+            last = prove(FIRST, &talk.say(FIRST).await.expect("an answer").1, PASSWORD);
+        }
+        // Guesses on other connections from the same address.
+        while talk.gate.begin_proof(&Peer::default(), "app") {}
+        assert_eq!(talk.say(&last).await, None, "not even a right one is checked");
+        assert!(talk.client.has_failed() && !talk.is_in().await);
+    }
 }
 
 #[tokio::test]
@@ -160,9 +165,9 @@ async fn passwords_are_taken_only_on_encrypted_connections_and_in_order() {
 
     let mut talk = Talk::new(&broker, true, 1);
     assert_eq!(talk.say("\0app\0correct horse").await, Some((34, String::new())));
-    assert_eq!(talk.shake_hands("GSSAPI").await, (33, 2));
-    assert_eq!(talk.shake_hands(PLAIN).await, (0, 2));
-    assert_eq!(talk.shake_hands(SCRAM).await, (34, 2));
+    assert_eq!(talk.shake_hands("GSSAPI").await, (33, 3));
+    assert_eq!(talk.shake_hands(PLAIN).await, (0, 3));
+    assert_eq!(talk.shake_hands(SCRAM).await, (34, 3));
     assert_eq!(talk.say("\0app\0correct horse").await, Some((0, String::new())));
     assert_eq!(talk.say("\0app\0correct horse").await, Some((34, String::new())));
     assert!(talk.is_in().await && !talk.client.has_failed());

@@ -3,27 +3,32 @@
 //! The controllers keep users and rules, and every server has a copy. [`table`] names the permission that each
 //! call needs, [`Access`] tells whether a caller has it.
 
+mod names;
 mod password;
+mod rules;
 mod scope;
+mod scram;
 pub mod table;
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::group::is_internal;
+use crate::feature::Feature;
 use crate::invalid::Invalid;
-use crate::v1::{self, ErrorDetail, Operation, Reason};
+use crate::v1::{self, Enforcement, ErrorDetail, Operation, Reason};
 
+pub use names::{NAME_BYTES_MAX, check_login_name, check_name};
 use password::Decoys;
-pub use password::{PASSWORD_BYTES, Verifier, client_proof, keyed_hash, salted_password, secret_bytes};
+pub use password::{Verifier, keyed_hash, secret_bytes};
+pub use rules::{OPERATIONS, check_rule, operation_name, spelled_out};
+use rules::{concerns, grants, is_public};
 pub use scope::Scope;
+pub use scram::{Credential, ITERATIONS, Mechanism};
 
 /// Most users with a password.
 pub const USERS_MAX: usize = 500;
 /// Most rules.
 pub const RULES_MAX: usize = 1000;
-const NAME_BYTES_MAX: usize = 64;
-const PATTERN_BYTES_MAX: usize = 256;
 
 /// The one who calls.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,8 +37,8 @@ pub enum Caller {
     Server(String),
     /// A user who logged in with a certificate or a password.
     User(String),
-    /// Anyone, on a network that the operator trusts: the connection is not encrypted, and the cluster has
-    /// neither users nor rules. It may do everything.
+    /// Anyone, on a network that the operator trusts: the connection is not encrypted, and the cluster
+    /// enforces no permissions. It may do everything.
     Trusted,
     /// Someone who did not log in.
     Nobody,
@@ -44,7 +49,7 @@ impl fmt::Display for Caller {
         match self {
             Self::Server(name) => write!(f, "server '{name}'"),
             Self::User(name) => write!(f, "user '{name}'"),
-            Self::Trusted => f.write_str("anyone"),
+            Self::Trusted => f.write_str("a client without TLS"),
             Self::Nobody => f.write_str("a client that did not log in"),
         }
     }
@@ -109,6 +114,8 @@ pub struct Access {
     rules: Vec<v1::AccessRule>,
     /// `None` before the first change.
     decoys: Option<Decoys>,
+    /// True if the rules are not enforced.
+    audit: bool,
 }
 
 impl Access {
@@ -126,12 +133,13 @@ impl Access {
         wire.rules.iter().try_for_each(check_rule)?;
         let mut users = BTreeMap::new();
         for user in wire.users {
-            check_name(&user.name)?;
+            check_login_name(&user.name)?;
             let name = user.name.clone();
             users.insert(name, Verifier::from_wire(user)?);
         }
         let decoys = Decoys::from_wire(&wire.decoy_secret)?;
-        Ok(Self { pending: false, since_index: wire.since_index, users, rules: wire.rules, decoys })
+        let (since_index, rules, audit) = (wire.since_index, wire.rules, wire.audit);
+        Ok(Self { pending: false, since_index, users, rules, decoys, audit })
     }
 
     /// The state of a server that has just started. It knows no users, but there may be some. So it serves only
@@ -152,6 +160,7 @@ impl Access {
             users: self.users.iter().map(|(name, verifier)| verifier.to_wire(name)).collect(),
             rules: self.rules.clone(),
             decoy_secret: self.decoys.as_ref().map(Decoys::to_wire).unwrap_or_default(),
+            audit: self.audit,
         }
     }
 
@@ -160,9 +169,43 @@ impl Access {
         self.since_index
     }
 
-    /// True if permissions count: there is a user or a rule. Without any, everyone who is let in may do everything.
+    /// The effect of the rules. Outside the audit mode, they are enforced as soon as there is a user or a rule.
+    pub fn enforcement(&self) -> Enforcement {
+        if self.audit {
+            Enforcement::Audit
+        } else if self.users.is_empty() && self.rules.is_empty() {
+            Enforcement::Off
+        } else {
+            Enforcement::On
+        }
+    }
+
+    /// True if permissions are enforced. Otherwise everyone who is let in may do everything.
     pub fn is_on(&self) -> bool {
-        !self.users.is_empty() || !self.rules.is_empty()
+        self.enforcement() == Enforcement::On
+    }
+
+    /// True if servers note the requests that no rule allows, and serve them.
+    pub fn is_audit(&self) -> bool {
+        self.audit
+    }
+
+    /// True if the cluster makes no use of permissions, or the server has yet to hear of them.
+    pub fn is_off(&self) -> bool {
+        self.enforcement() == Enforcement::Off
+    }
+
+    /// The features that a server must know to read these users and rules.
+    pub fn features(&self) -> impl Iterator<Item = Feature> {
+        let mut names = self.users.keys().chain(self.rules.iter().map(|rule| &rule.user));
+        let is_of_kafka = !(self.rules.iter().all(rules::is_of_first_level)
+            && self.users.values().all(Verifier::is_of_first_level));
+        let used = [
+            (self.audit, Feature::AuditMode),
+            (is_of_kafka, Feature::KafkaAccess),
+            (names.any(|name| name != "*" && !names::is_of_first_level(name)), Feature::FreeUserNames),
+        ];
+        used.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature))
     }
 
     /// Users with a password, by name.
@@ -176,6 +219,11 @@ impl Access {
         self.decoys.as_ref().map_or([0; 16], |decoys| decoys.salt(name))
     }
 
+    /// True if a client that logged in with this credential is still the user: the user has it.
+    pub fn has_credential(&self, name: &str, credential: &Credential) -> bool {
+        self.users.get(name).is_some_and(|verifier| verifier.credentials().contains(credential))
+    }
+
     /// All rules.
     pub fn rules(&self) -> &[v1::AccessRule] {
         &self.rules
@@ -184,10 +232,17 @@ impl Access {
     /// True if the caller may do this.
     pub fn allows(&self, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
         match caller {
-            Caller::Server(_) => true,
-            Caller::Trusted => !self.is_on(),
-            Caller::Nobody => false,
+            Caller::Trusted if !self.is_on() => true,
             Caller::User(_) if !self.is_on() => !self.pending,
+            _ => self.would_allow(caller, operation, resource),
+        }
+    }
+
+    /// True if the caller may do this while the rules are enforced.
+    pub fn would_allow(&self, caller: &Caller, operation: Operation, resource: Resource<'_>) -> bool {
+        match caller {
+            Caller::Server(_) => true,
+            Caller::Trusted | Caller::Nobody => false,
             Caller::User(name) => {
                 let mut rules = self.rules.iter().filter(|rule| concerns(rule, name));
                 is_public(operation, resource) || rules.any(|rule| grants(rule, operation, resource))
@@ -212,112 +267,6 @@ impl Access {
             resource: resource.to_string(),
         })
     }
-}
-
-fn concerns(rule: &v1::AccessRule, user: &str) -> bool {
-    rule.user == "*" || rule.user == user
-}
-
-/// Every user may see the system's own topics: their leaders coordinate the consumer groups.
-fn is_public(operation: Operation, resource: Resource<'_>) -> bool {
-    operation == Operation::Describe && matches!(resource, Resource::Topic(name) if is_internal(name))
-}
-
-fn grants(rule: &v1::AccessRule, operation: Operation, resource: Resource<'_>) -> bool {
-    let allow = || rule.allow.iter().filter_map(|allowed| Operation::try_from(*allowed).ok());
-    if allow().any(|allowed| allowed == Operation::Admin) {
-        return true;
-    }
-    let named = match resource {
-        Resource::Topic(name) => !rule.topic.is_empty() && covers(&rule.topic, name),
-        Resource::Group(name) => !rule.group.is_empty() && matches(&rule.group, name),
-        Resource::Cluster => rule.topic.is_empty() && rule.group.is_empty(),
-    };
-    // A user who may do anything with a topic or a group may see it.
-    named && allow().any(|allowed| allowed == operation || operation == Operation::Describe)
-}
-
-/// The system's own topics have the offsets of all groups. So a rule for all topics leaves them out.
-fn covers(pattern: &str, topic: &str) -> bool {
-    matches(pattern, topic) && (is_internal(pattern) || !is_internal(topic))
-}
-
-fn matches(pattern: &str, name: &str) -> bool {
-    match pattern.strip_suffix('*') {
-        Some(beginning) => name.starts_with(beginning),
-        None => pattern == name,
-    }
-}
-
-/// Checks the name of a user.
-///
-/// # Errors
-/// [`Invalid`] unless it has 1 to 64 letters, digits, '.', '_', '-' and '@', and begins with none of the last two.
-pub fn check_name(name: &str) -> Result<(), Invalid> {
-    let good = (1..=NAME_BYTES_MAX).contains(&name.len())
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-' | '@'))
-        && !name.starts_with(['-', '@']);
-    let why = "must have 1 to 64 letters, digits, '.', '_', '-' and '@', and begin with none of the last two";
-    if good { Ok(()) } else { Err(Invalid::new("a user name", why)) }
-}
-
-/// Checks a rule.
-///
-/// # Errors
-/// [`Invalid`] if the user, a pattern or an operation is not valid, or does not fit the others.
-pub fn check_rule(rule: &v1::AccessRule) -> Result<(), Invalid> {
-    let wrong = |why| Err(Invalid::new("a permission", why));
-    if rule.user != "*" {
-        check_name(&rule.user)?;
-    }
-    if !rule.topic.is_empty() && !rule.group.is_empty() {
-        return wrong("is for topics or for groups, not for both");
-    }
-    for pattern in [&rule.topic, &rule.group] {
-        let name = pattern.strip_suffix('*').unwrap_or(pattern);
-        if pattern.len() > PATTERN_BYTES_MAX || name.contains('*') || name.contains(char::is_control) {
-            return wrong("names a topic or group by at most 256 characters, with '*' only at the end");
-        }
-    }
-    let operations: Option<Vec<_>> =
-        rule.allow.iter().map(|operation| Operation::try_from(*operation).ok()).collect();
-    let Some(operations) = operations.filter(|all| !all.is_empty() && all.len() <= 8) else {
-        return wrong("must name at least one known operation");
-    };
-    let fits = |operation: &Operation| match operation {
-        Operation::Unspecified => false,
-        Operation::Admin => rule.topic.is_empty() && rule.group.is_empty() && rule.user != "*",
-        Operation::Group => !rule.group.is_empty(),
-        Operation::Describe => true,
-        Operation::Delete => !rule.topic.is_empty() || !rule.group.is_empty(),
-        Operation::Produce | Operation::Consume | Operation::Create | Operation::Alter => {
-            !rule.topic.is_empty()
-        }
-    };
-    if operations.iter().all(fits) {
-        return Ok(());
-    }
-    wrong(
-        "allows produce, consume, create and alter on topics, group on groups, describe and delete on both, \
-         and admin on neither and not to everyone",
-    )
-}
-
-/// All operations and their names on the command line.
-pub const OPERATIONS: [(&str, Operation); 8] = [
-    ("produce", Operation::Produce),
-    ("consume", Operation::Consume),
-    ("describe", Operation::Describe),
-    ("create", Operation::Create),
-    ("alter", Operation::Alter),
-    ("delete", Operation::Delete),
-    ("group", Operation::Group),
-    ("admin", Operation::Admin),
-];
-
-/// Name of an operation on the command line.
-pub fn operation_name(operation: Operation) -> &'static str {
-    OPERATIONS.iter().find(|(_, known)| *known == operation).map_or("do this with", |(name, _)| name)
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The permission that each call needs. A call that is not here is refused, and a test fails.
 
 use crate::v1::Operation::{self, Admin, Alter, Consume, Create, Delete, Describe, Group, Produce};
+use crate::v1::Operation::{AddPartitions, AlterConfigs, DescribeConfigs};
 
 /// Condition of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +57,7 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Admin/TestAlert", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/ChangeMaintenance", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/ChangeAccess", Needs::Cluster(Admin)),
+    ("plimsoll.v1.Admin/ListDenials", Needs::Cluster(Admin)),
     ("plimsoll.v1.Metadata/Watch", Needs::Login),
     ("plimsoll.v1.Control/Register", Needs::Server),
     ("plimsoll.v1.Control/Heartbeat", Needs::Server),
@@ -80,7 +82,8 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Volumes/Drill", Needs::Cluster(Admin)),
     ("plimsoll.v1.Volumes/Replace", Needs::Cluster(Admin)),
     ("plimsoll.v1.Volumes/Scrub", Needs::Cluster(Admin)),
-    ("plimsoll.v1.Volumes/ListLogs", Needs::Cluster(Describe)),
+    ("plimsoll.v1.Volumes/ListLogs", Needs::Login),
+    ("plimsoll.v1.Volumes/ListDenials", Needs::Cluster(Admin)),
     ("plimsoll.v1.Volumes/ListGroupLags", Needs::Cluster(Describe)),
     ("plimsoll.v1.Group/GroupHeartbeat", Needs::On(Group)),
     ("plimsoll.v1.Group/CommitOffsets", Needs::On(Group)),
@@ -117,14 +120,19 @@ pub const KAFKA: &[(&str, Needs)] = &[
     ("InitProducerId", Needs::Login),
     ("CreateTopics", Needs::On(Create)),
     ("DeleteTopics", Needs::On(Delete)),
-    ("CreatePartitions", Needs::On(Alter)),
-    ("DescribeConfigs", Needs::On(Describe)),
-    ("AlterConfigs", Needs::On(Alter)),
-    ("IncrementalAlterConfigs", Needs::On(Alter)),
+    ("CreatePartitions", Needs::On(AddPartitions)),
+    ("DescribeConfigs", Needs::On(DescribeConfigs)),
+    ("AlterConfigs", Needs::On(AlterConfigs)),
+    ("IncrementalAlterConfigs", Needs::On(AlterConfigs)),
     ("DescribeCluster", Needs::Login),
     ("DescribeLogDirs", Needs::Cluster(Describe)),
-    ("ElectLeaders", Needs::Cluster(Admin)),
-    ("AlterPartitionReassignments", Needs::Cluster(Admin)),
-    ("AlterReplicaLogDirs", Needs::Cluster(Admin)),
+    ("DescribeAcls", Needs::Cluster(Describe)),
+    ("CreateAcls", Needs::Cluster(Alter)),
+    ("DeleteAcls", Needs::Cluster(Alter)),
+    ("DescribeUserScramCredentials", Needs::Cluster(Describe)),
+    ("AlterUserScramCredentials", Needs::Cluster(Alter)),
+    ("ElectLeaders", Needs::Cluster(Alter)),
+    ("AlterPartitionReassignments", Needs::Cluster(Alter)),
+    ("AlterReplicaLogDirs", Needs::Cluster(Alter)),
     ("ListPartitionReassignments", Needs::Cluster(Describe)),
 ];

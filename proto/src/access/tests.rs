@@ -70,6 +70,81 @@ fn only_what_a_rule_allows_is_allowed() {
 }
 
 #[test]
+fn the_operations_of_kafka_allow_no_more_than_their_names_say() {
+    use Operation::{AddPartitions, All, Alter, AlterConfigs, Create, DescribeConfigs, IdempotentWrite};
+    let on_topic =
+        "produce consume describe create alter delete add-partitions describe-configs alter-configs";
+    let on_cluster = "describe alter admin describe-configs alter-configs";
+    for (topic, held, of_topic, of_cluster) in [
+        ("t", All, on_topic, ""),
+        ("t", Alter, "describe alter add-partitions describe-configs alter-configs", ""),
+        ("t", AddPartitions, "describe add-partitions describe-configs", ""),
+        ("t", AlterConfigs, "describe-configs alter-configs", ""),
+        ("t", DescribeConfigs, "describe-configs", ""),
+        ("", All, "create", "describe alter describe-configs alter-configs"),
+        ("", Create, "create", ""),
+        ("", Alter, "", "describe alter describe-configs"),
+        ("", AlterConfigs, "", "describe-configs alter-configs"),
+        ("", IdempotentWrite, "", ""),
+    ] {
+        let access = with(vec![rule("app", topic, "", &[held])]);
+        let allowed = |asked: &str, resource| {
+            let asked = OPERATIONS.iter().filter(|(name, _)| asked.split(' ').any(|word| word == *name));
+            let allowed = asked.filter(|(_, operation)| access.allows(&user("app"), *operation, resource));
+            allowed.map(|(name, _)| *name).collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(allowed(on_topic, Resource::Topic("t")), of_topic, "{held:?} on '{topic}'");
+        assert_eq!(allowed(on_cluster, Resource::Cluster), of_cluster, "{held:?} on '{topic}'");
+        assert_eq!(allowed("create consume", Resource::Topic("__offsets")), "", "{held:?} on '{topic}'");
+        assert_eq!(allowed("describe group delete", Resource::Group("t")), "", "{held:?} on '{topic}'");
+    }
+}
+
+#[test]
+fn only_the_audit_mode_keeps_rules_from_being_enforced() {
+    let enforced = with(vec![rule("app", "t", "", &[Operation::Consume])]);
+    assert_eq!(enforced.enforcement(), Enforcement::On, "as earlier versions have stored it");
+    let audit = Access::from_wire(v1::Access { audit: true, ..enforced.to_wire() }).expect("sound");
+    assert_eq!(
+        (audit.enforcement(), Access::default().enforcement()),
+        (Enforcement::Audit, Enforcement::Off)
+    );
+    for (caller, allowed, would) in [
+        (user("app"), true, true),
+        (user("x"), true, false),
+        (Caller::Trusted, true, false),
+        (Caller::Nobody, false, false),
+    ] {
+        let (consume, topic) = (Operation::Consume, Resource::Topic("t"));
+        assert_eq!(audit.allows(&caller, consume, topic), allowed, "{caller}");
+        assert_eq!(audit.scope(&caller).allows(consume, topic), allowed, "{caller}");
+        assert_eq!(audit.would_allow(&caller, consume, topic), would, "{caller}");
+        assert_eq!(enforced.allows(&caller, consume, topic), would, "{caller}");
+    }
+}
+
+#[test]
+fn all_that_earlier_servers_would_misread_needs_a_feature() {
+    let both = Verifier::new("correct horse", [1; 16]).expect("a good password").to_wire("app");
+    let old = v1::User { sha512: None, ..both.clone() };
+    let of_user = |user| v1::Access { users: vec![user], ..v1::Access::default() };
+    let of_rule = |name, topic, held| with(vec![rule(name, topic, "", &[held])]).to_wire();
+    for (wire, needed) in [
+        (of_user(old.clone()), None),
+        (of_rule("*", "t", Operation::Alter), None),
+        (v1::Access { audit: true, ..v1::Access::default() }, Some(Feature::AuditMode)),
+        (of_user(both), Some(Feature::KafkaAccess)),
+        (of_user(v1::User { salt: vec![1; 65].into(), ..old.clone() }), Some(Feature::KafkaAccess)),
+        (of_rule("app", "", Operation::Alter), Some(Feature::KafkaAccess)),
+        (of_rule("app", "t", Operation::All), Some(Feature::KafkaAccess)),
+        (of_rule("Jane Doe", "t", Operation::Alter), Some(Feature::FreeUserNames)),
+        (of_user(v1::User { name: "Jane Doe".to_owned(), ..old }), Some(Feature::FreeUserNames)),
+    ] {
+        assert_eq!(Access::from_wire(wire.clone()).expect("sound").features().next(), needed, "{wire:?}");
+    }
+}
+
+#[test]
 fn without_users_and_rules_whoever_is_let_in_may_do_everything() {
     let access = Access::default();
     for (caller, allowed) in [(user("x"), true), (Caller::Trusted, true), (Caller::Nobody, false)] {
@@ -108,7 +183,7 @@ fn a_change_of_rules_concerns_those_whom_they_name() {
 fn rules_that_could_mean_something_else_are_refused() {
     use Operation::{Admin, Group, Produce};
     for bad in [
-        rule("a b", "t", "", &[Produce]),
+        rule("a\nb", "t", "", &[Produce]),
         rule("a", "t*x", "", &[Produce]),
         rule("a", "t", "g", &[Produce]),
         rule("a", "", "", &[Produce]),
@@ -130,9 +205,10 @@ fn users_and_rules_survive_the_wire() {
         users: vec![verifier.to_wire("app")],
         rules: vec![rule("app", "t", "", &[Operation::Produce])],
         decoy_secret: vec![b'Z'; 32].into(),
+        audit: false,
     };
     let access = Access::from_wire(wire.clone()).expect("sound");
-    assert!(access.is_on() && access.users()["app"].is("correct horse"));
+    assert!(access.is_on() && access.users()["app"].find("correct horse").is_some());
     assert_eq!(access.to_wire(), wire);
     assert!(format!("{wire:?}").contains(r#"User { name: "app", .. }"#), "no key is shown: {wire:?}");
     let shown = format!("{wire:?} {access:?}");

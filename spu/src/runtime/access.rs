@@ -27,12 +27,14 @@ impl NodeHandle {
     ) -> Result<(), ErrorDetail> {
         permit.holds()?;
         let scope = permit.scope();
-        if scope.is_everything() {
+        if scope.is_everything() && !permit.access().is_audit() {
             return Ok(());
         }
         let image = self.metadata();
         let unknown = || refusal::unknown(&PartitionId { topic_id, index: 0 }, false);
-        let topic = image.topics.get(&topic_id).ok_or_else(unknown)?;
+        let Some(topic) = image.topics.get(&topic_id) else {
+            return if scope.is_everything() { Ok(()) } else { Err(unknown()) };
+        };
         let checked = permit.check(operation, Resource::Topic(&topic.name));
         checked.map_err(|refused| if scope.sees(&topic.name) { refused } else { unknown() })
     }
@@ -46,7 +48,7 @@ impl NodeHandle {
 }
 
 /// Topics that the caller of a stream was allowed to use. As long as users and permissions stay the same, no rule is
-/// read again.
+/// read again. The audit mode checks each message, so that its list of denials is up to date.
 pub struct AllowedTopics {
     node: NodeHandle,
     permit: Permit,
@@ -74,7 +76,9 @@ impl AllowedTopics {
         }
         if !self.topics.contains(&topic_id) {
             self.node.check_topic(&self.permit, self.operation, topic_id)?;
-            self.topics.insert(topic_id);
+            if !self.access.is_audit() {
+                self.topics.insert(topic_id);
+            }
         }
         Ok(())
     }

@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use plimsoll_host::Permit;
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{PartitionId, TopicId};
-use plimsoll_proto::v1::{self, ErrorDetail};
+use plimsoll_proto::v1::{self, ErrorDetail, Operation};
 use tonic::{Request, Response, Status};
 
 use super::request::invalid;
@@ -105,9 +107,26 @@ impl v1::volumes_server::Volumes for VolumesService {
         &self,
         request: Request<v1::ListLogsRequest>,
     ) -> Result<Response<v1::ListLogsResponse>, Status> {
+        let scope = Permit::of(&request)?.scope();
+        let sees_all = scope.allows(Operation::Describe, Resource::Cluster);
         let request = request.into_inner();
-        let (topic, after) = wanted(&request)?;
-        Ok(Response::new(self.node.logs(&request.volume_id, topic, after).await?))
+        let (topic, mut after) = wanted(&request)?;
+        loop {
+            let mut page = self.node.logs(&request.volume_id, topic, after).await?;
+            after = last_of(&page);
+            page.topics.retain(|logs| sees_all || self.node.is_seen(&scope, &logs.topic_id));
+            // Clients go on behind the last log that they get, so a page that is not the last one needs a log.
+            if !page.topics.is_empty() || !page.more || after.is_none() {
+                return Ok(Response::new(page));
+            }
+        }
+    }
+
+    async fn list_denials(
+        &self,
+        request: Request<v1::ListDenialsRequest>,
+    ) -> Result<Response<v1::ListDenialsResponse>, Status> {
+        Ok(Response::new(Permit::of(&request)?.denials()))
     }
 
     async fn list_group_lags(
@@ -116,6 +135,14 @@ impl v1::volumes_server::Volumes for VolumesService {
     ) -> Result<Response<v1::ListGroupLagsResponse>, Status> {
         Ok(Response::new(self.node.group_lags(&request.into_inner().volume_id)?))
     }
+}
+
+fn last_of(page: &v1::ListLogsResponse) -> Option<PartitionId> {
+    let topic = page.topics.last()?;
+    Some(PartitionId {
+        topic_id: TopicId::from_slice(&topic.topic_id).ok()?,
+        index: topic.logs.last()?.partition,
+    })
 }
 
 /// Returns the requested topic, and the log after which the answer begins.

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from cluster import Cluster
 
-from . import answers, differences, groups, records, topics
+from . import access, answers, differences, groups, records, topics
 from .answers import Answers
 from .apache import VERSION, apache_kafka
 from .session import Session, Versions, until, versions_of
@@ -37,7 +37,9 @@ def run_oracle(binary: Path, folder: Path) -> Counter[str]:
     """Compares Plimsoll with the recorded answers of Apache Kafka."""
     with Cluster(binary, folder, nodes=2, auto_create=False) as cluster:
         ours = probe(cluster.kafka, versions_of(cluster.kafka[0]))
-    theirs, known = answers.read(RECORDED), differences.listed()
+        with access.plimsoll(binary, folder / "access") as secured:
+            ours |= access.probe(secured, versions_of(cluster.kafka[0]))
+    theirs, known = answers.read(RECORDED) | answers.read(access.RECORDED), differences.listed()
     alike = sum(theirs.get(key) == fields for key, fields in ours.items())
     found = differences.complaints(differences.compare(theirs, ours), known)
     outcomes = judge(f"{alike} of {len(ours)} answers are Apache Kafka's; the others are listed", found)
@@ -55,9 +57,13 @@ def run_apache_kafka(binary: Path, builds: Path, folder: Path) -> Counter[str]:
         versions = versions_of(cluster.kafka[0])
     with apache_kafka(builds, folder / "apache") as addresses:
         live = probe(addresses, versions)
+    with access.apache_kafka(builds, folder / "access") as secured:
+        of_access = access.probe(secured, versions)
     if os.environ.get(WRITE_ANSWERS) == "1":
         command = f"{WRITE_ANSWERS}=1 scripts/kafka-clients apache-kafka"
         head = f"Answers of Apache Kafka {VERSION}. `{command}` records them."
         answers.write(RECORDED, head, live)
-    changed = [f"live / recorded: {one}" for one in differences.compare(live, answers.read(RECORDED))]
+        answers.write(access.RECORDED, head, of_access)
+    recorded = answers.read(RECORDED) | answers.read(access.RECORDED)
+    changed = [f"live / recorded: {one}" for one in differences.compare(live | of_access, recorded)]
     return judge(f"the recorded answers are those of Apache Kafka {VERSION}", changed)

@@ -84,6 +84,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Admin/TestAlert", ADMINS, nothing),
     call("plimsoll.v1.Admin/ChangeMaintenance", ADMINS, nothing),
     call("plimsoll.v1.Admin/ChangeAccess", ADMINS, nothing),
+    call("plimsoll.v1.Admin/ListDenials", ADMINS, nothing),
     call("plimsoll.v1.Metadata/Watch", USERS, nothing),
     call("plimsoll.v1.Control/Register", SERVERS, nothing),
     call("plimsoll.v1.Control/Heartbeat", SERVERS, nothing),
@@ -122,7 +123,8 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Volumes/Drill", ADMINS, nothing),
     call("plimsoll.v1.Volumes/Replace", ADMINS, nothing),
     call("plimsoll.v1.Volumes/Scrub", ADMINS, nothing),
-    call("plimsoll.v1.Volumes/ListLogs", WATCHERS, nothing),
+    call("plimsoll.v1.Volumes/ListLogs", USERS, nothing),
+    call("plimsoll.v1.Volumes/ListDenials", ADMINS, nothing),
     call("plimsoll.v1.Volumes/ListGroupLags", WATCHERS, nothing),
     call("plimsoll.v1.Group/GroupHeartbeat", "group admin server", |_| {
         v1::GroupHeartbeatRequest {

@@ -20,7 +20,13 @@ fn rule(user: &str, topic: &str) -> v1::AccessRule {
 fn set(since_index: u64, rules: Vec<v1::AccessRule>) -> Change {
     let verifier = Verifier::new("correct horse", [5; 16]).unwrap();
     let users = vec![verifier.to_wire("app")];
-    Change::SetAccess(v1::Access { since_index, users, rules, decoy_secret: vec![6; 32].into() })
+    Change::SetAccess(v1::Access {
+        since_index,
+        users,
+        rules,
+        decoy_secret: vec![6; 32].into(),
+        audit: false,
+    })
 }
 
 #[test]
@@ -37,7 +43,7 @@ fn users_and_permissions_survive_snapshots_and_restarts() {
     }
     let restarted = ClusterState::from_records(stored).unwrap();
     assert_eq!(restarted, cluster.state);
-    assert!(restarted.access().users()["app"].is("correct horse"));
+    assert!(restarted.access().users()["app"].find("correct horse").is_some());
     assert_eq!(restarted.access().since_index(), cluster.index);
     assert_ne!(restarted.access().decoy_salt("nobody"), [0; 16], "its secret is kept, too");
     let user = plimsoll_proto::access::Caller::User("app".to_owned());

@@ -1,5 +1,8 @@
 //! `plimsoll acl`: permissions of users.
 
+mod denials;
+pub(crate) mod enforcement;
+
 use clap::{Args, Subcommand, ValueEnum};
 use plimsoll_client::{AccessRule, Admin, ChangeAccessResponse, Operation};
 use plimsoll_host::Host;
@@ -20,6 +23,12 @@ pub(crate) enum AclCommand {
     List(ListArgs),
     /// Takes operations from a user
     Remove(RuleArgs),
+    /// Lets every request pass, and notes those that no permission allows
+    Audit(enforcement::AuditArgs),
+    /// Lists the requests that no permission allows
+    Denials(denials::DenialsArgs),
+    /// Ends the audit mode: servers refuse what no permission allows
+    Enforce(enforcement::EnforceArgs),
 }
 
 #[derive(Debug, Args)]
@@ -59,9 +68,9 @@ enum Allow {
     Consume,
     /// See topics, groups, or the state of the cluster
     Describe,
-    /// Create topics
+    /// Create topics; on the cluster, any topic
     Create,
-    /// Change topics and add partitions
+    /// Change topics and add partitions; on the cluster, what Kafka's Alter allows there
     Alter,
     /// Delete topics, their records, or groups
     Delete,
@@ -69,6 +78,16 @@ enum Allow {
     Group,
     /// Everything
     Admin,
+    /// Every operation on these topics or groups, or on the cluster; less than admin
+    All,
+    /// Add partitions with Kafka's tools; a part of alter
+    AddPartitions,
+    /// Read settings with Kafka's tools; a part of describe
+    DescribeConfigs,
+    /// Change settings with Kafka's tools; on topics, a part of alter
+    AlterConfigs,
+    /// Get a producer id, which every user may do anyway
+    IdempotentWrite,
 }
 
 impl From<Allow> for Operation {
@@ -82,12 +101,19 @@ impl From<Allow> for Operation {
             Allow::Delete => Self::Delete,
             Allow::Group => Self::Group,
             Allow::Admin => Self::Admin,
+            Allow::All => Self::All,
+            Allow::AddPartitions => Self::AddPartitions,
+            Allow::DescribeConfigs => Self::DescribeConfigs,
+            Allow::AlterConfigs => Self::AlterConfigs,
+            Allow::IdempotentWrite => Self::IdempotentWrite,
         }
     }
 }
 
 #[derive(Serialize)]
 struct Permissions {
+    /// `off`, `audit` or `on`.
+    enforcement: &'static str,
     permissions: Vec<Permission>,
 }
 
@@ -143,9 +169,13 @@ pub(crate) async fn run(command: AclCommand, host: &Host) -> Outcome {
         AclCommand::List(args) => {
             let access = args.connect.connect(host).await?.admin().access().await?;
             let permissions = access.rules.iter().map(Permission::from).collect();
-            print(args.show, &Permissions { permissions }, text)
+            let listed = Permissions { enforcement: enforcement::name(&access), permissions };
+            print(args.show, &listed, |listed| text(listed) + enforcement::note(&access))
         }
         AclCommand::Remove(args) => remove(args, host).await,
+        AclCommand::Audit(args) => enforcement::audit(args, host).await,
+        AclCommand::Denials(args) => denials::list(args, host).await,
+        AclCommand::Enforce(args) => enforcement::enforce(args, host).await,
     }
 }
 
@@ -189,8 +219,12 @@ async fn add(args: RuleArgs, host: &Host) -> Outcome {
     let access = changeable(&admin).await?;
     let has = |operation: &i32| known(&access, &rule).is_some_and(|known| known.allow.contains(operation));
     let new: Vec<i32> = rule.allow.iter().copied().filter(|operation| !has(operation)).collect();
-    if !args.change.dry_run {
-        admin.add_permission(rule.clone()).await?;
+    let makes_admin = args.allow.contains(&Allow::Admin);
+    if args.change.dry_run {
+        enforcement::tell_plan(&access, makes_admin);
+    } else {
+        enforcement::prepare(&admin, &access, makes_admin).await?;
+        enforcement::tell(&access, &admin.add_permission(rule.clone()).await?);
     }
     let what = format!("user {}: {}", rule.user, Permission::from(&rule).text());
     // Only what is new is taken back.
@@ -211,7 +245,7 @@ async fn remove(args: RuleArgs, host: &Host) -> Outcome {
         return Err(Failure::new(Code::NotFound, why));
     }
     if !args.change.dry_run {
-        admin.remove_permission(rule.clone()).await?;
+        enforcement::tell(&access, &admin.remove_permission(rule.clone()).await?);
     }
     let permission = Permission::from(&rule);
     let what = format!("from user {}: {}", rule.user, permission.text());

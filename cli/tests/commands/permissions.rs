@@ -1,0 +1,137 @@
+//! Permissions come to a cluster whose clients are running.
+
+use std::io::{Read as _, Write as _};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use plimsoll_host::Host;
+
+use crate::process::{Folder, Running, WAIT_MAX, block_on, command, free_addresses, plimsoll, terminate};
+
+/// A user with a certificate, and one with a password.
+const JANE: &str = "Jane Doe";
+const ZOE: &str = "Zo\u{eb}";
+
+struct Secured {
+    folder: Folder,
+    controller: String,
+}
+
+impl Secured {
+    /// A command of the user with this certificate, or of [`ZOE`] with the password in this file.
+    fn command(&self, login: &str, arguments: &[&str]) -> Command {
+        let mut command = command(arguments);
+        let file = |name: &str| self.folder.path(name);
+        command.env("PLIMSOLL_CONTROLLER", &self.controller).env("PLIMSOLL_CA", file("ca.pem"));
+        if login.ends_with(".txt") {
+            command.env("PLIMSOLL_USER", ZOE).env("PLIMSOLL_PASSWORD_FILE", file(login));
+        } else {
+            command.env("PLIMSOLL_CERT", file(&format!("{login}.pem")));
+            command.env("PLIMSOLL_KEY", file(&format!("{login}-key.pem")));
+        }
+        command
+    }
+
+    /// Runs a command that must end with this code. Returns all that it prints.
+    fn ends(&self, code: i32, login: &str, arguments: &[&str]) -> String {
+        let (found, text) = self.run(login, arguments);
+        assert_eq!(found, Some(code), "{arguments:?}: {text}");
+        text
+    }
+
+    fn run(&self, login: &str, arguments: &[&str]) -> (Option<i32>, String) {
+        let done = self.command(login, arguments).output().expect("the binary runs");
+        (done.status.code(), String::from_utf8([done.stdout, done.stderr].concat()).expect("UTF-8"))
+    }
+
+    /// Repeats a command until it succeeds and prints these words.
+    fn until(&self, login: &str, arguments: &[&str], words: &str) -> String {
+        let clock = Host::real().clock;
+        let ends = clock.now() + WAIT_MAX;
+        loop {
+            let (code, text) = self.run(login, arguments);
+            if code == Some(0) && text.contains(words) {
+                return text;
+            }
+            assert!(clock.now() < ends, "{arguments:?} does not print {words}: {text}");
+            block_on(async { clock.sleep(Duration::from_millis(50)).await });
+        }
+    }
+
+    fn start(&self, arguments: &[&str]) -> Running {
+        let mut command = self.command("Jane_Doe", arguments);
+        Running(
+            command
+                .stdin(Stdio::piped())
+                .stdout(Stdio::null())
+                .stderr(Stdio::piped())
+                .spawn()
+                .expect("it runs"),
+        )
+    }
+}
+
+fn ended(running: &mut Running) -> (Option<i32>, String) {
+    let mut said = String::new();
+    running.0.stderr.take().expect("a pipe").read_to_string(&mut said).expect("text");
+    (running.0.wait().expect("it ends").code(), said)
+}
+
+#[test]
+fn running_clients_go_on_through_audit_and_enforcement_and_learn_why_they_end() {
+    let folder = Folder::new("permissions");
+    for what in [&["init"][..], &["server", "node", "127.0.0.1"], &["client", "admin"], &["client", JANE]] {
+        assert_eq!(plimsoll(&[&["certs"][..], what, &["--dir", &folder.path("")]].concat()).0, 0, "{what:?}");
+    }
+    let [controller, spu, kafka, http] = free_addresses();
+    let [data, ca, cert, key] = ["data", "ca.pem", "node.pem", "node-key.pem"].map(|name| folder.path(name));
+    let listen =
+        ["--listen", &controller, "--spu-listen", &spu, "--kafka-listen", &kafka, "--http-listen", &http];
+    let files = ["--data-dir", &data, "--tls-ca", &ca, "--tls-cert", &cert, "--tls-key", &key];
+    let mut server = folder.serve(&[&["standalone", "--byte-limit", "128MiB"][..], &listen, &files].concat());
+    let password = folder.file("right.txt", "Gr\u{fc}\u{df}e \u{1f511}!\n");
+    folder.file("wrong.txt", "Gr\u{f6}\u{df}e \u{1f511}!\n");
+    let cluster = Secured { folder, controller };
+    for topic in ["orders", "secrets"] {
+        cluster.until("admin", &["topic", "create", topic], "");
+    }
+    let mut clients = [cluster.start(&["produce", "orders"]), cluster.start(&["consume", "orders"])];
+    let mut input = clients[0].0.stdin.take().expect("a pipe");
+    let mut write = |value: &str| {
+        writeln!(input, "{value}").expect("the producer runs");
+        cluster.until("admin", &["consume", "orders", "--from", "earliest", "--until-end"], value);
+    };
+    write("before");
+
+    // The first entry makes no administrator, so it begins the audit mode. Every list says so.
+    for arguments in
+        [&["user", "create", ZOE, "--password-file", &password][..], &["user", "list"], &["acl", "list"]]
+    {
+        assert!(cluster.ends(0, "admin", arguments).contains("NOT enforced"), "{arguments:?}");
+    }
+    assert!(cluster.run("admin", &["cluster", "health"]).1.contains("PERMISSIONS_NOT_ENFORCED"));
+    cluster.ends(0, "admin", &["acl", "add", "--user", "admin", "--allow", "admin"]);
+    cluster.until("admin", &["acl", "denials"], "");
+    write("in the audit mode");
+    cluster.until("admin", &["acl", "denials"], "acl add --user 'Jane Doe' --topic orders --allow produce");
+    assert!(cluster.ends(1, "admin", &["acl", "enforce"]).contains("could end running clients"));
+    let rule = ["--user", JANE, "--topic", "orders", "--allow", "produce,consume"];
+    cluster.ends(0, "admin", &[&["acl", "add"][..], &rule].concat());
+    cluster.until("admin", &["acl", "enforce"], "permissions are enforced");
+    write("enforced");
+    assert!(clients.iter_mut().all(|client| client.0.try_wait().expect("a child").is_none()));
+
+    // Messages blame the login or the permission, and no server.
+    let listed = cluster.ends(0, "Jane_Doe", &["topic", "list", "-o", "json"]);
+    assert!(listed.contains("\"records\": 3") && !listed.contains("secrets"), "{listed}");
+    assert!(!cluster.ends(0, "Jane_Doe", &["topic", "describe", "orders"]).contains("spu 1 does not"));
+    cluster.ends(0, "right.txt", &["topic", "list"]);
+    let refused = cluster.ends(8, "wrong.txt", &["topic", "list"]);
+    assert!(refused.starts_with("plimsoll: the login was refused"), "{refused}");
+    cluster.ends(0, "admin", &[&["acl", "remove"][..], &rule].concat());
+    for client in &mut clients {
+        let (code, said) = ended(client);
+        assert!(code == Some(8) && said.contains("'Jane Doe' lacks the permission"), "{code:?}: {said}");
+    }
+    terminate(&mut server);
+}

@@ -1,0 +1,240 @@
+//! Translates between Kafka's ACLs and our rules. Pure.
+//!
+//! An ACL is one operation of one rule. The translation works in both directions, so an ACL reads back as it was created.
+
+use std::fmt;
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::protocol::StrBytes;
+use plimsoll_proto::access::{check_rule, operation_name, spelled_out};
+use plimsoll_proto::v1::{AccessRule, Operation};
+
+use crate::admin::Refused;
+
+/// In a filter, this number stands for every resource type, pattern type, operation or permission type.
+pub(super) const ANY: i8 = 1;
+// Resource types.
+pub(super) const TOPIC: i8 = 2;
+pub(super) const GROUP: i8 = 3;
+pub(super) const CLUSTER: i8 = 4;
+// Pattern types. `MATCH` is for filters: it finds the patterns that cover a name.
+pub(super) const MATCH: i8 = 2;
+pub(super) const LITERAL: i8 = 3;
+pub(super) const PREFIXED: i8 = 4;
+// Permission types.
+pub(super) const DENY: i8 = 2;
+pub(super) const ALLOW: i8 = 3;
+/// The host of every ACL here.
+pub(super) const ALL_HOSTS: &str = "*";
+const CLUSTER_NAME: &str = "kafka-cluster";
+
+/// The number of each operation of Kafka, with ours on topics, on groups and on the cluster.
+const OPERATIONS: [(i8, [Option<Operation>; 3]); 10] = {
+    use Operation::{
+        AddPartitions, All, Alter, AlterConfigs, Consume, Create, Delete, Describe, DescribeConfigs, Group,
+        IdempotentWrite, Produce,
+    };
+    [
+        (2, [Some(All), Some(All), Some(All)]),
+        // Read
+        (3, [Some(Consume), Some(Group), None]),
+        // Write
+        (4, [Some(Produce), None, None]),
+        (5, [Some(Create), None, Some(Create)]),
+        (6, [Some(Delete), Some(Delete), None]),
+        // Alter
+        (7, [Some(AddPartitions), None, Some(Alter)]),
+        (8, [Some(Describe), Some(Describe), Some(Describe)]),
+        (10, [Some(DescribeConfigs), None, Some(DescribeConfigs)]),
+        (11, [Some(AlterConfigs), None, Some(AlterConfigs)]),
+        (12, [None, None, Some(IdempotentWrite)]),
+    ]
+};
+
+/// The operations on a type of resource, each with its number in Kafka.
+fn operations(resource_type: i8) -> impl Iterator<Item = (i8, Operation)> {
+    let column = [TOPIC, GROUP, CLUSTER].iter().position(|known| *known == resource_type);
+    OPERATIONS.into_iter().filter_map(move |(number, ours)| Some((number, ours[column?]?)))
+}
+
+/// The topics, the groups or the cluster of an ACL.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Pattern {
+    pub(super) resource_type: i8,
+    pub(super) name: String,
+    pub(super) pattern_type: i8,
+}
+
+/// An ACL that allows one operation from all hosts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Binding {
+    pub(super) pattern: Pattern,
+    /// `User:NAME`.
+    pub(super) principal: String,
+    pub(super) operation: i8,
+    ours: Operation,
+}
+
+fn invalid(why: impl Into<String>) -> Refused {
+    Refused::new(Code::InvalidRequest, why)
+}
+
+impl Binding {
+    /// Reads an ACL that a client wants to create.
+    ///
+    /// # Errors
+    /// The ACL is not valid, or no rule has its meaning.
+    pub(super) fn of_creation(acl: &AclCreation) -> Result<Self, Refused> {
+        if acl.permission_type != ALLOW {
+            return Err(invalid("Plimsoll has only ACLs that allow; it refuses everything else anyway"));
+        }
+        if acl.host.as_str() != ALL_HOSTS {
+            return Err(invalid("Plimsoll has no ACLs for single hosts; the host must be '*'"));
+        }
+        let Some(user) = acl.principal.strip_prefix("User:") else {
+            return Err(invalid("the principal must be 'User:NAME' or 'User:*'"));
+        };
+        if user.split(',').any(|part| part.trim_start().starts_with("CN=")) {
+            return Err(invalid(
+                "the user of a certificate is its common name alone: write 'User:app' for 'User:CN=app'",
+            ));
+        }
+        let pattern = Pattern {
+            resource_type: acl.resource_type,
+            name: acl.resource_name.to_string(),
+            pattern_type: acl.resource_pattern_type,
+        };
+        pattern.check().map_err(invalid)?;
+        let ours = operations(acl.resource_type).find(|(number, _)| *number == acl.operation);
+        let (operation, ours) =
+            ours.ok_or_else(|| invalid("Plimsoll has no such operation on this type of resource"))?;
+        let binding = Self { pattern, principal: acl.principal.to_string(), operation, ours };
+        check_rule(&binding.rule()).map_err(|why| invalid(why.to_string()))?;
+        Ok(binding)
+    }
+
+    /// The ACLs of these rules, in order. `admin` has none.
+    pub(super) fn of_rules(rules: &[AccessRule]) -> Vec<Self> {
+        let mut all = Vec::new();
+        for rule in rules {
+            let (pattern, held) = (Pattern::of_rule(rule), spelled_out(rule));
+            for (operation, ours) in operations(pattern.resource_type).filter(|(_, ours)| held.contains(ours))
+            {
+                all.push(Self {
+                    pattern: pattern.clone(),
+                    principal: format!("User:{}", rule.user),
+                    operation,
+                    ours,
+                });
+            }
+        }
+        all.sort();
+        all
+    }
+
+    /// The rule with the same meaning.
+    pub(super) fn rule(&self) -> AccessRule {
+        let Pattern { resource_type, name, pattern_type } = &self.pattern;
+        let names = |kind| match (*resource_type == kind, *pattern_type) {
+            (false, _) => String::new(),
+            (true, PREFIXED) => format!("{name}*"),
+            (true, _) => name.clone(),
+        };
+        let user = self.principal.strip_prefix("User:").unwrap_or_default().to_owned();
+        AccessRule { user, topic: names(TOPIC), group: names(GROUP), allow: vec![self.ours.into()] }
+    }
+}
+
+/// For the log.
+impl fmt::Display for Binding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let AccessRule { user, topic, group, .. } = self.rule();
+        write!(f, "'{user}': topic '{topic}', group '{group}', {}", operation_name(self.ours))
+    }
+}
+
+impl Pattern {
+    fn of_rule(rule: &AccessRule) -> Self {
+        let (resource_type, names) = match (rule.topic.as_str(), rule.group.as_str()) {
+            ("", "") => (CLUSTER, CLUSTER_NAME),
+            ("", groups) => (GROUP, groups),
+            (topics, _) => (TOPIC, topics),
+        };
+        match names.strip_suffix('*').filter(|beginning| !beginning.is_empty()) {
+            Some(beginning) => Self { resource_type, name: beginning.to_owned(), pattern_type: PREFIXED },
+            None => Self { resource_type, name: names.to_owned(), pattern_type: LITERAL },
+        }
+    }
+
+    /// In a rule, an empty name would mean the cluster, and a '*' at the end would mean any characters.
+    fn check(&self) -> Result<(), &'static str> {
+        let Self { resource_type, name, pattern_type } = self;
+        match (*resource_type, *pattern_type) {
+            (CLUSTER, LITERAL) if name == CLUSTER_NAME => Ok(()),
+            (CLUSTER, _) => Err("the cluster has the literal name 'kafka-cluster'"),
+            (TOPIC | GROUP, LITERAL) if name == "*" => Ok(()),
+            (TOPIC | GROUP, LITERAL | PREFIXED) if !name.is_empty() && !name.contains('*') => Ok(()),
+            (TOPIC | GROUP, LITERAL | PREFIXED) => Err(
+                "a name must not be empty, and '*' may only stand alone; use a prefixed pattern for the beginning of names",
+            ),
+            (TOPIC | GROUP, _) => Err("the pattern type must be literal or prefixed"),
+            _ => Err("Plimsoll has ACLs only for topics, groups and the cluster"),
+        }
+    }
+
+    fn covers(&self, name: &str) -> bool {
+        if self.pattern_type == PREFIXED {
+            name.starts_with(&self.name)
+        } else {
+            self.name == name || self.name == "*"
+        }
+    }
+}
+
+/// Chooses ACLs to describe or to delete. `None` and [`ANY`] match everything.
+pub(super) struct Filter<'a> {
+    pub(super) resource_type: i8,
+    pub(super) name: Option<&'a StrBytes>,
+    pub(super) pattern_type: i8,
+    pub(super) principal: Option<&'a StrBytes>,
+    pub(super) host: Option<&'a StrBytes>,
+    pub(super) operation: i8,
+    pub(super) permission_type: i8,
+}
+
+impl Filter<'_> {
+    /// Returns the ACLs that match.
+    ///
+    /// # Errors
+    /// The filter has a number that Kafka does not define.
+    pub(super) fn choose(&self, all: &[Binding]) -> Result<Vec<Binding>, Refused> {
+        let ranges = [
+            (self.resource_type, 7),
+            (self.pattern_type, PREFIXED),
+            (self.operation, 15),
+            (self.permission_type, ALLOW),
+        ];
+        if !ranges.iter().all(|(number, highest)| (ANY..=*highest).contains(number)) {
+            return Err(invalid("the filter has an unknown type or operation"));
+        }
+        Ok(all.iter().filter(|binding| self.matches(binding)).cloned().collect())
+    }
+
+    fn matches(&self, binding: &Binding) -> bool {
+        let number = |wanted: i8, found: i8| wanted == ANY || wanted == found;
+        let text =
+            |wanted: Option<&StrBytes>, found: &str| wanted.is_none_or(|wanted| wanted.as_str() == found);
+        let pattern = &binding.pattern;
+        let named = match self.pattern_type {
+            MATCH => self.name.is_none_or(|name| pattern.covers(name)),
+            wanted => number(wanted, pattern.pattern_type) && text(self.name, &pattern.name),
+        };
+        named
+            && number(self.resource_type, pattern.resource_type)
+            && text(self.principal, &binding.principal)
+            && text(self.host, ALL_HOSTS)
+            && number(self.operation, binding.operation)
+            && number(self.permission_type, ALLOW)
+    }
+}

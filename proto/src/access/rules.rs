@@ -1,0 +1,157 @@
+//! The meaning of one rule.
+
+use super::{Resource, check_name};
+use crate::group::is_internal;
+use crate::invalid::Invalid;
+use crate::v1::AccessRule;
+use crate::v1::Operation::{
+    self, AddPartitions, Admin, All, Alter, AlterConfigs, Consume, Create, Delete, Describe, DescribeConfigs,
+    Group, IdempotentWrite, Produce, Unspecified,
+};
+
+const PATTERN_BYTES_MAX: usize = 256;
+
+/// All operations and their names on the command line.
+pub const OPERATIONS: [(&str, Operation); 13] = [
+    ("produce", Produce),
+    ("consume", Consume),
+    ("describe", Describe),
+    ("create", Create),
+    ("alter", Alter),
+    ("delete", Delete),
+    ("group", Group),
+    ("admin", Admin),
+    ("all", All),
+    ("add-partitions", AddPartitions),
+    ("describe-configs", DescribeConfigs),
+    ("alter-configs", AlterConfigs),
+    ("idempotent-write", IdempotentWrite),
+];
+
+/// Name of an operation on the command line.
+pub fn operation_name(operation: Operation) -> &'static str {
+    OPERATIONS.iter().find(|(_, known)| *known == operation).map_or("do this with", |(name, _)| name)
+}
+
+fn is_on_cluster(rule: &AccessRule) -> bool {
+    rule.topic.is_empty() && rule.group.is_empty()
+}
+
+pub(super) fn concerns(rule: &AccessRule, user: &str) -> bool {
+    rule.user == "*" || rule.user == user
+}
+
+/// Every user may see the system's own topics: their leaders coordinate the consumer groups.
+pub(super) fn is_public(operation: Operation, resource: Resource<'_>) -> bool {
+    matches!(operation, Describe | DescribeConfigs)
+        && matches!(resource, Resource::Topic(name) if is_internal(name))
+}
+
+pub(super) fn grants(rule: &AccessRule, wanted: Operation, resource: Resource<'_>) -> bool {
+    if rule.allow().any(|held| held == Admin) {
+        return true;
+    }
+    let named = match resource {
+        Resource::Topic(name) if is_on_cluster(rule) => wanted == Create && !is_internal(name),
+        Resource::Topic(name) => !rule.topic.is_empty() && covers(&rule.topic, name),
+        Resource::Group(name) => !rule.group.is_empty() && matches(&rule.group, name),
+        Resource::Cluster => is_on_cluster(rule),
+    };
+    named && rule.allow().any(|held| includes(held, wanted, is_on_cluster(rule)))
+}
+
+/// True if one operation allows another one on the same object.
+fn includes(held: Operation, wanted: Operation, on_cluster: bool) -> bool {
+    let sees = matches!(wanted, Describe | DescribeConfigs);
+    held == wanted
+        || match held {
+            All | Admin => wanted != Admin,
+            Alter if !on_cluster => sees || matches!(wanted, AddPartitions | AlterConfigs),
+            Create if on_cluster => false,
+            AlterConfigs => wanted == DescribeConfigs,
+            Produce | Consume | Describe | Create | Alter | Delete | Group | AddPartitions => sees,
+            DescribeConfigs | IdempotentWrite | Unspecified => false,
+        }
+}
+
+/// The system's own topics have the offsets of all groups. So a rule for all topics leaves them out.
+fn covers(pattern: &str, topic: &str) -> bool {
+    matches(pattern, topic) && (is_internal(pattern) || !is_internal(topic))
+}
+
+fn matches(pattern: &str, name: &str) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(beginning) => name.starts_with(beginning),
+        None => pattern == name,
+    }
+}
+
+/// The operations of a rule in order, with `alter` on topics as the two operations that Kafka has for it.
+pub fn spelled_out(rule: &AccessRule) -> Vec<Operation> {
+    let mut operations = Vec::new();
+    for operation in rule.allow() {
+        match operation {
+            Alter if !rule.topic.is_empty() => operations.extend([AddPartitions, AlterConfigs]),
+            other => operations.push(other),
+        }
+    }
+    operations.sort_unstable();
+    operations.dedup();
+    operations
+}
+
+/// Checks a rule.
+///
+/// # Errors
+/// [`Invalid`] if the user, a pattern or an operation is not valid, or does not fit the others.
+pub fn check_rule(rule: &AccessRule) -> Result<(), Invalid> {
+    let wrong = |why| Err(Invalid::new("a permission", why));
+    if rule.user != "*" {
+        check_name(&rule.user)?;
+    }
+    if !rule.topic.is_empty() && !rule.group.is_empty() {
+        return wrong("is for topics or for groups, not for both");
+    }
+    for pattern in [&rule.topic, &rule.group] {
+        let name = pattern.strip_suffix('*').unwrap_or(pattern);
+        if pattern.len() > PATTERN_BYTES_MAX || name.contains('*') || name.contains(char::is_control) {
+            return wrong("names a topic or group by at most 256 characters, with '*' only at the end");
+        }
+    }
+    if !(1..=OPERATIONS.len()).contains(&rule.allow.len()) || rule.allow().count() < rule.allow.len() {
+        return wrong("must name at least one known operation");
+    }
+    rule.allow().find_map(|operation| misfit(rule, operation)).map_or(Ok(()), wrong)
+}
+
+/// Says why the rule can't have this operation.
+fn misfit(rule: &AccessRule, operation: Operation) -> Option<&'static str> {
+    let (on_topics, on_groups) = (!rule.topic.is_empty(), !rule.group.is_empty());
+    let (fits, why) = match operation {
+        Unspecified => (false, "must name at least one known operation"),
+        Describe | All => return None,
+        Admin => {
+            (is_on_cluster(rule) && rule.user != "*", "allows admin only on the cluster, and not to everyone")
+        }
+        IdempotentWrite => (is_on_cluster(rule), "allows idempotent-write only on the cluster"),
+        Group => (on_groups, "allows group only on groups"),
+        Delete => (on_topics || on_groups, "allows delete only on topics and on groups"),
+        Produce | Consume | AddPartitions => {
+            (on_topics, "allows produce, consume and add-partitions only on topics")
+        }
+        Create | Alter | DescribeConfigs | AlterConfigs => (
+            !on_groups,
+            "allows create, alter, describe-configs and alter-configs only on topics and on the cluster",
+        ),
+    };
+    (!fits).then_some(why)
+}
+
+/// True if servers of every feature level accept the operations of this sound rule.
+pub(super) fn is_of_first_level(rule: &AccessRule) -> bool {
+    rule.allow().all(|operation| match operation {
+        Produce | Consume | Describe | Delete | Group | Admin => true,
+        Create | Alter => !is_on_cluster(rule),
+        All | AddPartitions | DescribeConfigs | AlterConfigs | IdempotentWrite | Unspecified => false,
+    })
+}
