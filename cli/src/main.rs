@@ -203,9 +203,9 @@ fn runtime(command: &Command) -> Result<tokio::runtime::Runtime, Failure> {
 async fn run(command: Command, matches: &ArgMatches) -> Outcome {
     let host = Host::real();
     match watching::asked(matches) {
-        None => once(command, &host).await,
+        None => Box::pin(once(command, &host)).await,
         Some(pause) => {
-            let again = async || once(parse(matches)?.command, &host).await;
+            let again = async || Box::pin(once(parse(matches)?.command, &host)).await;
             Box::pin(watching::run(pause, &host, again)).await
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Mutex;
 
 use http::Request;
+use plimsoll_proto::access::Verifier;
 use plimsoll_proto::v1::{self, ErrorDetail};
 use tonic::Status;
 
