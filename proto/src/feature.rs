@@ -145,6 +145,9 @@ features! {
     StoredMembers = 3, "storing the members of Kafka groups";
     Quotas = 3, "a quota for users and clients";
     AnyCompressionRatio = 3, "a batch that is compressed more than 1,024 times";
+    AuditMode = 3, "the audit mode for permissions";
+    KafkaAccess = 3, "using Kafka's ACLs and SCRAM credentials";
+    FreeUserNames = 3, "a user name with any characters";
 }
 
 #[cfg(test)]

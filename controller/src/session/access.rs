@@ -3,9 +3,15 @@
 use std::time::Duration;
 
 use plimsoll_host::{ChannelOptions, Permit};
-use plimsoll_proto::access::{Access, Caller, Resource, check_rule, operation_name, secret_bytes};
+use plimsoll_proto::access::{
+    Access, Caller, Credential, Mechanism, Resource, Verifier, check_rule, operation_name, secret_bytes,
+    spelled_out,
+};
+use plimsoll_proto::feature::{Feature, FeatureLevel};
+use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::change_access_request::Change as Asked;
+use plimsoll_proto::v1::credential_edit::Edit;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, Reason, entry::Change};
 use prost::Message as _;
 
@@ -39,12 +45,12 @@ pub(super) async fn change(
     for _ in 0..ATTEMPTS {
         let view = shared.current().await?;
         let before = view.state.access();
-        let after = changed(before, &asked)?;
+        let after = changed_at(view.state.feature_level(), before, asked.clone())?;
         if after == **before {
             return Ok(listed(&view.state, permit));
         }
         keeps_an_administrator(before, &after, &permit.caller)?;
-        if !before.is_on() {
+        if !before.is_on() && !after.is_off() && after.enforcement() != before.enforcement() {
             servers_use_tls(shared, &view).await?;
         }
         let proposed = shared.propose(Change::SetAccess(entry(&after)?)).await?;
@@ -68,7 +74,7 @@ pub(super) async fn change(
 fn entry(after: &Access) -> Result<v1::Access, ErrorDetail> {
     let mut wire = after.to_wire();
     if wire.decoy_secret.is_empty() {
-        let secret: [u8; 32] = secret_bytes().map_err(|invalid| answer::invalid(invalid.to_string()))?;
+        let secret: [u8; 32] = secret_bytes().map_err(refused)?;
         wire.decoy_secret = secret.to_vec().into();
     }
     Ok(wire)
@@ -76,7 +82,13 @@ fn entry(after: &Access) -> Result<v1::Access, ErrorDetail> {
 
 fn listed(state: &ClusterState, permit: &Permit) -> v1::ChangeAccessResponse {
     let access = state.access();
+    let mechanisms = access.users().iter().flat_map(|(user, verifier)| {
+        let mechanisms = verifier.credentials().iter().map(Credential::mechanism);
+        mechanisms.map(|mechanism| v1::UserMechanism { user: user.clone(), mechanism: mechanism.to_wire() })
+    });
     v1::ChangeAccessResponse {
+        enforcement: access.enforcement().into(),
+        mechanisms: mechanisms.collect(),
         users: access.users().keys().cloned().collect(),
         rules: access.rules().to_vec(),
         version: state.version().0,
@@ -99,7 +111,36 @@ fn done(asked: &Asked) -> String {
         Asked::DeleteUser(name) => format!("deleted user '{name}'"),
         Asked::AddRule(added) => format!("gave a permission to {}", rule(added)),
         Asked::RemoveRule(removed) => format!("took a permission from {}", rule(removed)),
+        Asked::SetAudit(true) | Asked::AuditIfOff(_) => {
+            "began the audit mode: permissions are not enforced".to_owned()
+        }
+        Asked::SetAudit(false) => "enforced the permissions".to_owned(),
+        // The node that passes them on logs each edit with its user.
+        Asked::Edits(v1::AccessEdits { grant, revoke, credentials }) => {
+            format!(
+                "gave {} permissions, took {}, and changed {} passwords",
+                grant.len(),
+                revoke.len(),
+                credentials.len()
+            )
+        }
     }
+}
+
+fn refused(invalid: Invalid) -> ErrorDetail {
+    answer::invalid(invalid.to_string())
+}
+
+/// As [`changed`], with only what every server of this level can read.
+fn changed_at(level: FeatureLevel, before: &Access, mut asked: Asked) -> Result<Access, ErrorDetail> {
+    if let Asked::SetUser(v1::SetUser { user: Some(user), .. }) = &mut asked
+        && !level.has(Feature::KafkaAccess)
+    {
+        user.sha512 = None;
+    }
+    let after = changed(before, &asked)?;
+    after.features().try_for_each(|feature| level.require(feature)).map_err(|detail| *detail)?;
+    Ok(after)
 }
 
 /// Returns users and permissions after a change.
@@ -125,17 +166,67 @@ fn changed(before: &Access, asked: &Asked) -> Result<Access, ErrorDetail> {
             }
         }
         Asked::AddRule(rule) => {
-            check_rule(rule).map_err(|invalid| answer::invalid(invalid.to_string()))?;
+            check_rule(rule).map_err(refused)?;
             add(&mut wire.rules, rule);
         }
         Asked::RemoveRule(rule) => remove(&mut wire.rules, rule)?,
+        Asked::SetAudit(false) if wire.users.is_empty() && wire.rules.is_empty() => {
+            return Err(answer::invalid(
+                "there are no permissions to enforce; add some with `plimsoll acl add`",
+            ));
+        }
+        Asked::SetAudit(audit) => wire.audit = *audit,
+        Asked::AuditIfOff(audit) => wire.audit |= *audit && before.is_off(),
+        Asked::Edits(_) if before.is_off() => return Err(answer::invalid("permissions are off")),
+        Asked::Edits(edits) => edit(&mut wire, before, edits)?,
+    }
+    if matches!(asked, Asked::DeleteUser(_) | Asked::RemoveRule(_))
+        && wire.users.is_empty()
+        && wire.rules.is_empty()
+    {
+        wire.audit = false;
     }
     if wire.encoded_len() > BYTES_MAX {
         let text =
             "more than 256 KiB of users and permissions; name topics by their beginning, as in 'orders*'";
         return Err(answer::invalid(text));
     }
-    Access::from_wire(wire).map_err(|invalid| answer::invalid(invalid.to_string()))
+    Access::from_wire(wire).map_err(refused)
+}
+
+fn edit(wire: &mut v1::Access, before: &Access, edits: &v1::AccessEdits) -> Result<(), ErrorDetail> {
+    for rule in edits.grant.iter().chain(&edits.revoke) {
+        check_rule(rule).map_err(refused)?;
+        if rule.allow().any(|operation| operation == Operation::Admin) {
+            return Err(answer::invalid("edits do not change the administrators"));
+        }
+    }
+    edits.grant.iter().for_each(|rule| add(&mut wire.rules, rule));
+    edits.revoke.iter().for_each(|rule| revoke(&mut wire.rules, rule));
+    let mut users = before.users().clone();
+    for v1::CredentialEdit { user, edit } in &edits.credentials {
+        let (mechanism, new) = match edit.clone().ok_or_else(|| answer::invalid("an edit is empty"))? {
+            Edit::Set(set) => (set.mechanism, Some(Credential::from_wire(set).map_err(refused)?)),
+            Edit::Delete(mechanism) => (mechanism, None),
+        };
+        let old = users.remove(user).map(|verifier| verifier.credentials().to_vec()).unwrap_or_default();
+        let kept = old.into_iter().filter(|old| Some(old.mechanism()) != Mechanism::from_wire(mechanism));
+        users.extend(Verifier::of(kept.chain(new)).map(|verifier| (user.clone(), verifier)));
+    }
+    wire.users = users.iter().map(|(name, verifier)| verifier.to_wire(name)).collect();
+    Ok(())
+}
+
+/// Takes away those of the operations that the user has. If one is a part of `alter`, the other part stays.
+fn revoke(rules: &mut Vec<v1::AccessRule>, revoked: &v1::AccessRule) {
+    let taken = spelled_out(revoked);
+    let Some(rule) = rules.iter_mut().find(|rule| same_object(rule, revoked)) else { return };
+    let parts = [Operation::AddPartitions, Operation::AlterConfigs];
+    if parts.iter().any(|part| taken.contains(part)) {
+        rule.allow = spelled_out(rule).into_iter().map(i32::from).collect();
+    }
+    rule.allow.retain(|held| !taken.iter().any(|taken| i32::from(*taken) == *held));
+    rules.retain(|rule| !rule.allow.is_empty());
 }
 
 fn administrator(user: &str) -> v1::AccessRule {
@@ -189,8 +280,10 @@ fn keeps_an_administrator(before: &Access, after: &Access, caller: &Caller) -> R
     }
     Err(answer::invalid(match caller {
         Caller::User(name) if !before.is_on() => format!(
-            "from the first user or permission on, only what is permitted is allowed: {name} would lock itself \
-             out; first type `plimsoll acl add --user {name} --allow admin`"
+            "this would enforce the permissions, and {name} would lock itself out; first type `plimsoll acl add \
+             --user {} --allow admin`{}",
+            one_word(name),
+            if before.is_off() { ", or prepare them after `plimsoll acl audit`" } else { "" }
         ),
         _ if !some_admin && before.is_on() => "this is the last administrator; make another one first, with \
              `plimsoll acl add --user NAME --allow admin`"
@@ -199,15 +292,22 @@ fn keeps_an_administrator(before: &Access, after: &Access, caller: &Caller) -> R
             format!("user '{name}' would no longer be an administrator; let another administrator do this")
         }
         Caller::Server(_) => {
-            "from the first user on, only what is permitted is allowed, so the first one must be an \
-             administrator: `plimsoll user create NAME --admin`"
+            "this would enforce the permissions, so there must be an administrator: `plimsoll user create NAME --admin`"
                 .to_owned()
         }
         Caller::Trusted | Caller::Nobody => NEEDS_TLS.to_owned(),
     }))
 }
 
-/// Checks that every server uses TLS, before the first user or permission. From then on no server is let in without a
+/// A name as a shell needs it.
+fn one_word(name: &str) -> String {
+    if name.chars().all(|letter| letter.is_alphanumeric() || "._-@".contains(letter)) {
+        return name.to_owned();
+    }
+    format!("'{}'", name.replace('\'', r"'\''"))
+}
+
+/// Checks that every server uses TLS, before the audit mode or the enforcement begins. From then on no server is let in without a
 /// certificate. Controllers that are too old to know permissions do not pass either.
 async fn servers_use_tls(shared: &Shared, view: &View) -> Result<(), ErrorDetail> {
     const REMEDY: &str = "restart it with tls_ca, tls_cert and tls_key, and try again";
@@ -236,118 +336,5 @@ async fn uses_tls(shared: &Shared, address: &str) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use plimsoll_proto::access::Verifier;
-
-    use super::*;
-
-    fn rule(user: &str, topic: &str, allow: &[Operation]) -> v1::AccessRule {
-        let allow = allow.iter().map(|operation| i32::from(*operation)).collect();
-        v1::AccessRule { user: user.to_owned(), topic: topic.to_owned(), group: String::new(), allow }
-    }
-
-    fn with(rules: Vec<v1::AccessRule>) -> Access {
-        Access::from_wire(v1::Access { rules, ..v1::Access::default() }).expect("sound")
-    }
-
-    fn user(name: &str, admin: bool) -> Asked {
-        let verifier = Verifier::new("correct horse", [1; 16]).expect("a good password");
-        Asked::SetUser(v1::SetUser { user: Some(verifier.to_wire(name)), admin })
-    }
-
-    #[test]
-    fn permissions_on_the_same_names_are_one_rule() {
-        use Operation::{Consume, Produce};
-        let mut access = with(Vec::new());
-        for (asked, rules) in [
-            (Asked::AddRule(rule("a", "t", &[Produce])), vec![rule("a", "t", &[Produce])]),
-            (Asked::AddRule(rule("a", "t", &[Consume, Produce])), vec![rule("a", "t", &[Produce, Consume])]),
-            (Asked::RemoveRule(rule("a", "t", &[Produce])), vec![rule("a", "t", &[Consume])]),
-            (Asked::RemoveRule(rule("a", "t", &[Consume])), vec![]),
-        ] {
-            access = changed(&access, &asked).expect("good");
-            assert_eq!(access.rules(), rules, "{}", done(&asked));
-        }
-        let access = with(vec![rule("a", "t", &[Produce])]);
-        for (asked, named) in [
-            (Asked::RemoveRule(rule("a", "t", &[Consume])), "this permission does not exist"),
-            (Asked::RemoveRule(rule("a", "t", &[])), "this permission does not exist"),
-            (Asked::RemoveRule(rule("b", "t", &[Produce])), "this permission does not exist"),
-            (Asked::DeleteUser("b".to_owned()), "user 'b' does not exist"),
-            (Asked::AddRule(rule("a", "", &[Produce])), "on topics"),
-            (user("a b", false), "a user name"),
-            (Asked::SetUser(v1::SetUser::default()), "no user"),
-        ] {
-            let refused = changed(&access, &asked).expect_err(named);
-            assert!(refused.message.contains(named), "{}", refused.message);
-        }
-    }
-
-    #[test]
-    fn a_deleted_user_leaves_no_permission() {
-        let access = changed(&with(vec![rule("b", "t", &[Operation::Produce])]), &user("a", true));
-        let access = access.expect("a new user");
-        assert!(access.users().contains_key("a") && access.rules().len() == 2);
-        let access = changed(&access, &Asked::DeleteUser("a".to_owned())).expect("it is there");
-        assert!(access.users().is_empty());
-        assert_eq!(access.rules(), [rule("b", "t", &[Operation::Produce])]);
-    }
-
-    #[test]
-    fn the_salts_of_unknown_names_outlast_all_changes() {
-        let after = |before: &Access, asked: Asked| {
-            let access = changed(before, &asked).expect("a change");
-            Access::from_wire(entry(&access).expect("random numbers")).expect("sound")
-        };
-        let first = after(&with(Vec::new()), user("a", true));
-        let salt = first.decoy_salt("nobody");
-        assert_ne!(salt, first.decoy_salt("nobody2"));
-        let mut later = first;
-        for asked in [user("b", false), Asked::DeleteUser("b".to_owned()), Asked::DeleteUser("a".to_owned())]
-        {
-            later = after(&later, asked);
-            assert_eq!(later.decoy_salt("nobody"), salt);
-        }
-        assert!(!later.is_on());
-        let other = after(&with(Vec::new()), user("a", true));
-        assert_ne!(other.decoy_salt("nobody"), salt, "each cluster has its own secret");
-    }
-
-    #[test]
-    fn nobody_locks_the_cluster_or_himself_out() {
-        let admin = |name: &str| rule(name, "", &[Operation::Admin]);
-        let (none, alice) = (with(Vec::new()), with(vec![admin("alice")]));
-        let two = with(vec![admin("alice"), admin("bob")]);
-        let app = || rule("app", "t", &[Operation::Produce]);
-        let with_app = with(vec![admin("alice"), app()]);
-        let by = |name: &str| Caller::User(name.to_owned());
-        let server = Caller::Server("c1".to_owned());
-        let gone = |name: &str| Asked::DeleteUser(name.to_owned());
-        for (before, asked, caller, refused) in [
-            (&none, Asked::AddRule(app()), by("alice"), Some("--user alice --allow admin")),
-            (&none, user("app", false), by("alice"), Some("--user alice --allow admin")),
-            (&none, Asked::AddRule(admin("bob")), by("alice"), Some("--user alice --allow admin")),
-            (&none, Asked::AddRule(admin("alice")), by("alice"), None),
-            (&none, Asked::AddRule(admin("bob")), server.clone(), None),
-            // The certificate of alice would be worth nothing for the next command.
-            (&none, user("bob", true), by("alice"), Some("--user alice --allow admin")),
-            (&none, user("alice", true), by("alice"), None),
-            (&none, user("bob", true), server.clone(), None),
-            (&none, user("bob", false), server.clone(), Some("--admin")),
-            (&alice, user("bob", true), by("alice"), None),
-            (&alice, Asked::AddRule(app()), by("alice"), None),
-            (&with_app, gone("alice"), by("alice"), Some("last administrator")),
-            (&with_app, gone("alice"), server, Some("last administrator")),
-            (&two, gone("alice"), by("alice"), Some("another administrator")),
-            (&two, gone("bob"), by("alice"), None),
-            // Without any user or rule, permissions are off.
-            (&alice, gone("alice"), by("alice"), None),
-        ] {
-            let after = changed(before, &asked).expect("a change");
-            let found = keeps_an_administrator(before, &after, &caller).err();
-            let text = found.map(|detail| detail.message);
-            assert_eq!(text.is_some(), refused.is_some(), "{caller} {}: {text:?}", done(&asked));
-            assert!(text.unwrap_or_default().contains(refused.unwrap_or_default()));
-        }
-    }
-}
+#[path = "access_tests.rs"]
+mod tests;
