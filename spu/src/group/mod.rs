@@ -23,6 +23,7 @@ mod floors;
 #[expect(clippy::module_inception, reason = "one group is the noun of this room")]
 mod group;
 mod groups;
+mod lag;
 mod lane;
 mod request;
 mod service;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use plimsoll_host::{Host, Permit, Task};
 use plimsoll_proto::access::{Resource, Scope};
-use plimsoll_proto::ids::{Offset, PartitionId, TopicId, TopicName};
+use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId, TopicName};
 use plimsoll_proto::v1::group_server::Group;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation};
 use tokio::sync::{mpsc, oneshot};
@@ -15,7 +15,7 @@ use tonic::{Request, Response, Status};
 use super::group::Heartbeat;
 use super::groups::{Coordinated, Groups};
 use super::lane::{self, Job};
-use super::{floors, request};
+use super::{floors, lag, request};
 use crate::runtime::NodeHandle;
 
 /// Serves `plimsoll.v1.Group`. While it lives, it coordinates groups: those whose partition of the offsets
@@ -28,6 +28,7 @@ pub struct GroupService {
     /// The lane runs as long as the service.
     _lane: mpsc::Sender<Job>,
     _floors: Arc<Task>,
+    _lag: Arc<Task>,
 }
 
 impl GroupService {
@@ -36,8 +37,9 @@ impl GroupService {
     pub fn new(host: Host, node: NodeHandle, offsets_retention: Duration) -> Self {
         let lane = lane::start(&host, &node, offsets_retention);
         let floors = host.tasks.spawn("group floors", floors::keep(host.clone(), node.clone()));
+        let lag = host.tasks.spawn("group lag", lag::follow(host.clone(), node.clone()));
         let groups = Groups::new(node.clone(), &lane);
-        Self { host, node, groups, _lane: lane, _floors: Arc::new(floors) }
+        Self { host, node, groups, _lane: lane, _floors: Arc::new(floors), _lag: Arc::new(lag) }
     }
 
     /// Checks that the caller may read the topics for which it commits offsets. Offsets of deleted topics are taken.
@@ -185,6 +187,16 @@ impl Group for GroupService {
         named(&permit, Operation::Delete, &group)?;
         self.groups.delete(group).await?;
         Ok(Response::new(v1::DeleteGroupResponse {}))
+    }
+
+    async fn group_commits(
+        &self,
+        request: Request<v1::GroupCommitsRequest>,
+    ) -> Result<Response<v1::GroupCommitsResponse>, Status> {
+        let (node, asked) = (&self.node, request.into_inner());
+        node.check_cluster(&asked.cluster_id)?;
+        let commits = node.commits().for_node(&node.metadata(), node.identity().0, SpuId(asked.spu_id));
+        Ok(Response::new(v1::GroupCommitsResponse { commits }))
     }
 
     async fn group_floors(

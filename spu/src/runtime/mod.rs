@@ -80,7 +80,7 @@ pub use copies::exchange::{Following, POSITIONS_MAX};
 pub use copies::mending::{Found, Lacking};
 pub use copies::scrub::ScrubSettings;
 pub use disk::missing::MissingVolume;
-pub use figures::{Next, NodeFigures, Step, VolumeFigures, upcoming};
+pub use figures::{Commits, Next, NodeFigures, Step, VolumeFigures, lag_counter, upcoming};
 pub use handle::NodeHandle;
 pub use job::{
     ChangeInSync, ChangeVolume, ControlRequest, FetchFrom, FetchJob, Fetched, ListOffsetsJob, ProduceJob,

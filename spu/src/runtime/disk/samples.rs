@@ -101,7 +101,8 @@ impl Worker {
                 VolumeEvent::Reclaimed { partition, from, to, bytes, reason } => {
                     self.disk.levels.reclaimed(bytes);
                     self.pulse.meter().reclaimed(reason, bytes);
-                    self.shared.meter.commits.deleted(&partition, from, to);
+                    let (image, me) = (self.shared.image(), self.shared.spu);
+                    self.shared.meter.commits.deleted(&image, me, &partition, (from, to));
                     tracing::debug!(%partition, %from, %to, bytes, ?reason, "the node deleted records");
                 }
                 VolumeEvent::TrimWanted { partition, to } => self.ask_for_trim(&partition, to),

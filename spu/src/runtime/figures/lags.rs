@@ -4,14 +4,20 @@ use std::cmp::Reverse;
 
 use plimsoll_proto::v1::{self, ErrorDetail};
 
+use super::Commits;
 use crate::runtime::NodeHandle;
 
 /// Most lags in one answer.
 const LAGS_MAX: usize = 1000;
 
 impl NodeHandle {
-    /// Returns the groups that this node coordinates and that have not read everything on the volume. Does not wait
-    /// for the volume.
+    /// The offsets from which this node computes lags.
+    pub fn commits(&self) -> &Commits {
+        &self.shared().meter.commits
+    }
+
+    /// Returns the groups that have not read everything in the partitions of the volume that this node counts. Does not
+    /// wait for the volume.
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if this node has no such volume.

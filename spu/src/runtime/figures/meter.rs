@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use plimsoll_host::figures::Histogram;
+use plimsoll_host::figures::{HeartbeatGaps, Histogram};
 use plimsoll_proto::status::reason_name;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
 use plimsoll_storage::space::ReclaimReason;
@@ -118,7 +118,7 @@ pub(in crate::runtime) struct NodeMeter {
     /// Time of the last heartbeat on the host's clock, in microseconds; 0 before the first.
     heartbeat_at_us: AtomicU64,
     /// From one heartbeat to the next, as sent.
-    pub(super) heartbeat_gap: Histogram,
+    pub(super) heartbeat_gap: HeartbeatGaps,
     /// From a heartbeat to its answer.
     pub(super) heartbeat_answer: Histogram,
 }
@@ -135,7 +135,7 @@ impl super::super::NodeHandle {
         let now_us = u64::try_from(now.as_micros()).unwrap_or(u64::MAX);
         let last_us = meter.heartbeat_at_us.swap(now_us, Ordering::Relaxed);
         if last_us > 0 {
-            meter.heartbeat_gap.observe(Duration::from_micros(now_us.saturating_sub(last_us)));
+            meter.heartbeat_gap.0.observe(Duration::from_micros(now_us.saturating_sub(last_us)));
         }
     }
 

@@ -22,11 +22,11 @@ mod tests;
 mod topics;
 mod volumes;
 
-pub(super) use commits::Commits;
 pub(super) use meter::{Meter, NodeMeter, Stopwatch};
 pub(super) use survey::{Survey, Surveyor, Tracked};
 pub(super) use topics::{Topics, Traffic};
 
+pub use commits::{Commits, lag_counter};
 pub use next::{Next, Step, upcoming};
 pub use node::NodeFigures;
 pub use volumes::VolumeFigures;

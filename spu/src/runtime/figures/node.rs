@@ -41,12 +41,12 @@ const READABLE: Family = gauge(
 const GROUP_LAG: Family = gauge(
     "plimsoll_group_lag_seconds",
     GROUP,
-    "Least age of the oldest record that a group has not read. The coordinator of the group only counts partitions of which it has a replica.",
+    "Least age of the oldest record that a group has not read. Take the `max` of all nodes.",
 );
 const GROUP_RECORDS: Family = gauge(
     "plimsoll_group_lag_records",
     GROUP,
-    "Records that a group has not read, in partitions of which its coordinator has a replica.",
+    "Records that a group has not read. Each partition is counted by one node, so take the `sum` of all nodes.",
 );
 const UNREAD: Family = counter(
     "plimsoll_unread_records_deleted",
@@ -350,7 +350,7 @@ fn write_requests(sheet: &mut Sheet<'_>, node: &NodeHandle, seen: &[Seen<'_>]) {
         produce.iter().for_each(|(reason, count)| rows.add(&["produce", reason], *count));
         meter.fetch_refused.by_reason().for_each(|(reason, count)| rows.add(&["fetch", reason], count));
     });
-    sheet.family(&HEARTBEAT_GAP, |rows| rows.histogram(&[], &meter.heartbeat_gap));
+    sheet.family(&HEARTBEAT_GAP, |rows| rows.histogram(&[], &meter.heartbeat_gap.0));
     sheet.family(&HEARTBEAT_ANSWER, |rows| rows.histogram(&[], &meter.heartbeat_answer));
 }
 

@@ -142,18 +142,18 @@ impl Worker {
         survey
     }
 
-    /// Lag of the groups that this node coordinates, in the partitions of this volume.
+    /// Lag of groups in the partitions of this volume that this node counts.
     fn lags(&self, now: Duration) -> BTreeMap<(Arc<str>, TopicId), GroupLag> {
         let mut groups: BTreeMap<(Arc<str>, TopicId), GroupLag> = BTreeMap::new();
-        for commit in self.shared.meter.commits.all().iter().flat_map(|kept| kept.iter()) {
-            let Some(replica) = self.replicas.get(&commit.partition) else { continue };
-            let Some(log) = self.volume.log(&commit.partition) else { continue };
+        self.shared.meter.commits.each(&self.shared.image(), self.shared.spu, |commit| {
+            let Some(replica) = self.replicas.get(&commit.partition) else { return };
+            let Some(log) = self.volume.log(&commit.partition) else { return };
             let lag = groups.entry((commit.group.clone(), commit.partition.topic_id)).or_default();
             let unread = log.high_watermark.get().saturating_sub(commit.offset.get());
             lag.time = lag.time.max(replica.tracked.history.age(now, commit.offset));
             lag.records += unread;
             lag.next_to_go |= unread > 0 && commit.offset <= log.log_start;
-        }
+        });
         groups
     }
 

@@ -104,6 +104,15 @@ const ROWS: &[Row] = &[
     }),
     of("plimsoll_replicas_damaged", "Replicas that lack records.", |volume| Some(damaged(volume).into())),
     of(
+        "plimsoll_replicas_with_lost_records",
+        "Damaged replicas that lack records which no replica has.",
+        |volume| {
+            let lost =
+                volume.damaged_replicas.iter().filter(|replica| replica.lost && replica.from < replica.to);
+            Some(lost.count().into())
+        },
+    ),
+    of(
         "plimsoll_records_set_aside",
         "Records that may have been acknowledged, and that replicas have moved out of their logs.",
         |volume| Some(volume.records_set_aside.into()),
