@@ -10,7 +10,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     tonic_prost_build::configure()
         .bytes(".")
         // `access::password` has their `Debug`, which shows no secrets.
-        .skip_debug([".plimsoll.v1.Access", ".plimsoll.v1.User"])
+        .skip_debug([".plimsoll.v1.Access", ".plimsoll.v1.User", ".plimsoll.v1.RegisterRequest"])
         .file_descriptor_set_path(descriptor)
         .compile_protos(&files, &["proto".to_owned()])?;
     Ok(())

@@ -1,4 +1,4 @@
-//! Lags of consumer groups, as the nodes that coordinate the groups know them.
+//! Lags of consumer groups, as the storage nodes count them.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -40,7 +40,7 @@ pub(crate) async fn ask(client: &Client, host: &Host) -> Vec<Lag> {
     summed(answers.into_iter().flatten().flatten(), &image)
 }
 
-/// Adds up what a node knows from its volumes.
+/// Adds up the answers of all volumes.
 fn summed(lags: impl Iterator<Item = GroupLag>, image: &MetadataImage) -> Vec<Lag> {
     let mut sums: BTreeMap<(String, TopicId), Lag> = BTreeMap::new();
     for lag in lags {

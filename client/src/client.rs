@@ -261,7 +261,7 @@ impl ClientBuilder {
     /// Logs in with a name and a password. They go only over encrypted connections, so [`ClientBuilder::tls`] is needed,
     /// too.
     pub fn credentials(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
-        self.credentials = Some((name.into(), Secret(password.into())));
+        self.credentials = Some((name.into(), Secret::new(password)));
         self
     }
 

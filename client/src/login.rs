@@ -21,7 +21,7 @@ pub(crate) struct Login {
 impl Login {
     /// Basic authentication (RFC 7617).
     pub(crate) fn new(name: &str, password: &Secret) -> Self {
-        let value = format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{}", password.0)));
+        let value = format!("Basic {}", BASE64_STANDARD.encode(format!("{name}:{}", password.expose())));
         // Base64 has only letters that a header may have.
         let mut authorization: Option<MetadataValue<Ascii>> = value.parse().ok();
         authorization.iter_mut().for_each(|value| value.set_sensitive(true));
@@ -56,7 +56,7 @@ mod tests {
     #[test]
     fn a_request_has_name_and_password_and_nobody_prints_them() {
         // The example of RFC 7617.
-        let mut login = Login::new("Aladdin", &Secret("open sesame".to_owned()));
+        let mut login = Login::new("Aladdin", &Secret::new("open sesame"));
         let request = login.call(Request::new(())).expect("it goes on");
         let header = request.metadata().get("authorization").and_then(|value| value.to_str().ok());
         assert_eq!(header, Some("Basic QWxhZGRpbjpvcGVuIHNlc2FtZQ=="));

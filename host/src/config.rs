@@ -1,6 +1,7 @@
 //! Reads configuration: sizes, durations, addresses, and TOML files in which unknown keys are errors.
 
 mod address;
+mod secret;
 
 use std::fmt;
 use std::path::Path;
@@ -10,6 +11,7 @@ use std::time::Duration;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::DeserializeOwned};
 
 pub use address::Address;
+pub use secret::{HIDDEN, Secret};
 
 /// A size in bytes, written "64MiB", "10GB" or "512".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -18,27 +20,6 @@ pub struct ByteSize(pub u64);
 /// A length of time, written "500ms", "10s", "5min", "1h" or "7d".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Span(pub Duration);
-
-/// A shared secret, such as a join token. `Debug` never shows its value.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(transparent)]
-pub struct Secret(pub String);
-
-impl Secret {
-    /// Returns whether `given` is the secret. The time that this takes depends only on the lengths.
-    pub fn matches(&self, given: &[u8]) -> bool {
-        let own = self.0.as_bytes();
-        let pairs = own.iter().zip(given.iter().chain(std::iter::repeat(&0)));
-        let different = pairs.fold(0u8, |different, (own, given)| different | (own ^ given));
-        std::hint::black_box(different) == 0 && own.len() == given.len()
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret(..)")
-    }
-}
 
 /// Reason for which a configuration can't be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -186,7 +167,19 @@ pub fn load_toml<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
         Ok(text) => text,
         Err(wrong) => return Err(malformed(wrong.to_string())),
     };
-    toml::from_str(&text).map_err(|error| malformed(error.to_string()))
+    toml::from_str(&text).map_err(|error| malformed(mistake(&text, &error)))
+}
+
+/// Names the line and its key. The parser's own message quotes the whole line, which may hold a secret.
+fn mistake(text: &str, error: &toml::de::Error) -> String {
+    let Some(before) = error.span().and_then(|span| text.get(..span.start)) else {
+        return error.message().to_owned();
+    };
+    let above = before.matches('\n').count();
+    let key = text.lines().nth(above).and_then(|line| line.split_once('=')).map(|(key, _)| key.trim());
+    let key = key.filter(|key| key.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-')));
+    let key = key.map_or_else(String::new, |key| format!(" ({key})"));
+    format!("line {}{key}: {}", above + 1, error.message())
 }
 
 #[cfg(test)]
@@ -194,13 +187,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_matches_itself_only_and_is_not_shown() {
-        let secret = Secret("tok\u{e9}n".to_owned());
-        assert!(secret.matches("tok\u{e9}n".as_bytes()));
-        for other in ["", "tok", "tok\u{e9}n ", "tok\u{e9}n\0", "TOK\u{e9}N"] {
-            assert!(!secret.matches(other.as_bytes()), "{other:?}");
+    fn a_mistake_in_a_file_names_line_and_key_but_not_the_value() {
+        #[derive(Debug, Deserialize)]
+        #[serde(deny_unknown_fields)]
+        struct Settings {
+            #[serde(rename = "token")]
+            _token: Secret,
         }
-        assert!(!format!("{secret:?}").contains("tok"));
+        for (text, named) in [
+            ("\ntoken = \"4711", "line 2 (token): "),
+            ("token = 4711", "line 1 (token): "),
+            ("token = [\"4711\"]", "line 1 (token): "),
+            ("tokn = \"4711\"", "line 1 (tokn): unknown field `tokn`"),
+            ("token = [\n\"http://a/4711?b=c\" x]", "line 2: "),
+        ] {
+            let said = mistake(text, &toml::from_str::<Settings>(text).expect_err(text));
+            assert!(said.starts_with(named) && !said.contains("4711"), "{text}: {said}");
+        }
     }
 
     #[test]

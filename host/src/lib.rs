@@ -69,8 +69,13 @@ impl Host {
     /// # Errors
     /// [`TlsError`] names the file and the remedy.
     pub fn with_tls(self, files: TlsFiles) -> Result<Self, TlsError> {
-        let tls = Tls::load(files)?;
+        Ok(self.with_loaded_tls(Tls::load(files)?))
+    }
+
+    /// As [`Host::with_tls`], with files that were read already.
+    #[must_use]
+    pub fn with_loaded_tls(self, tls: Tls) -> Self {
         tls.follow(&self.clock, &self.tasks);
-        Ok(Self { network: self.network.with_tls(tls), ..self })
+        Self { network: self.network.with_tls(tls), ..self }
     }
 }

@@ -153,7 +153,7 @@ async fn run_controller(n: u64, peers: BTreeMap<ControllerId, String>, views: Vi
     };
     let listener = host.network.bind("0.0.0.0:7001").await?;
     let mut raft = RaftSettings::new(ControllerId(n), peers);
-    raft.peer_token = Some(Secret("known to controllers only".to_owned()));
+    raft.peer_token = Some(Secret::new("known to controllers only"));
     let running = Controller::start_with(host, raft, SessionSettings::default(), parts, listener).await?;
     views.borrow_mut().insert(n, running.raft().watch());
     std::future::pending::<()>().await;

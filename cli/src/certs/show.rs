@@ -71,6 +71,8 @@ fn row(path: &Path, facts: CertificateFacts, now: u64) -> Row {
     let kind = match &facts.owner {
         _ if facts.is_authority => "authority",
         Certificate::Server(_) => "server",
+        // The settings of the servers decide whether it is one of them.
+        Certificate::Client(_) if facts.may_serve && !facts.names.is_empty() => "server",
         Certificate::Client(_) => "client",
     };
     Row {

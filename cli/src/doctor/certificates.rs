@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use plimsoll_client::{MetadataImage, SpuState};
+use plimsoll_host::tls::CertificateFacts;
 use plimsoll_host::{HandshakeError, Host, Network, Tls};
 
 use super::Check;
@@ -27,7 +28,7 @@ pub(super) async fn checks(connect: &ConnectArgs, host: &Host) -> Vec<Check> {
         }
     };
     let now = host.clock.wall_ms();
-    let own = tls.expires_ms().map(|expires| judged("certificate of this user".to_owned(), expires, now));
+    let own = tls.certificate().map(|own| judged_chain("certificate of this user".to_owned(), &own, now));
     // Other checks tell why the cluster can't be reached.
     let servers = match connect.connect_within(host, LOOK_MAX).await {
         Ok(client) => servers(&client.metadata()),
@@ -50,7 +51,7 @@ fn servers(image: &MetadataImage) -> Vec<(String, String)> {
 
 async fn look(network: &Network, name: String, address: String, now: u64) -> Check {
     match network.certificate(&address, LOOK_MAX).await {
-        Ok(facts) => judged(name, facts.expires_ms, now),
+        Ok(facts) => judged_chain(name, &facts, now),
         Err(error) => {
             let why = HandshakeError::within(&error).map_or_else(|| error.to_string(), ToString::to_string);
             Check::fail(name, why, "make a new one with `plimsoll certs server`, for all names of the server")
@@ -58,11 +59,25 @@ async fn look(network: &Network, name: String, address: String, now: u64) -> Che
     }
 }
 
+/// Judges the certificate or the authority above it, whichever expires first.
+fn judged_chain(name: String, facts: &CertificateFacts, now: u64) -> Check {
+    let check = judged(name, facts.valid_until_ms(), now);
+    let Some(authority) = &facts.earlier_authority else { return check };
+    let remedy = "renew the certificate of that authority in all files that have it; no restart is needed";
+    Check {
+        found: format!("its authority '{}' {}", authority.owner.name().escape_debug(), check.found),
+        remedy: check.remedy.map(|_| remedy.to_owned()),
+        check: check.check,
+        result: check.result,
+    }
+}
+
 fn judged(name: String, expires_ms: u64, now: u64) -> Check {
     let left = expires_ms.saturating_sub(now);
     let found = format!("expires in {}", words::span(left));
     if left < SOON_MS {
-        let remedy = "make a new one with `plimsoll certs` and --force; servers take it without a restart";
+        let remedy =
+            "renew it, for example with `plimsoll certs` and --force; servers take it without a restart";
         Check::warn(name, found, remedy)
     } else {
         Check::pass(name, found)

@@ -10,14 +10,14 @@ use plimsoll_controller::raft_runtime::StartError;
 use plimsoll_controller::raft_runtime::journal::JournalSettings;
 use plimsoll_controller::{Controller, ControllerError, ControllerSettings};
 use plimsoll_host::config::{Address, ByteSize, Secret, Span};
-use plimsoll_host::{BindError, Host, TlsFiles, WebAuthorities};
+use plimsoll_host::{BindError, Host, HttpUrl, TlsFiles, WebAuthorities};
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ControllerId, SpuId};
 use serde::{Deserialize, Serialize};
 
 use super::http::Endpoint;
 use super::keys::{Key, KeyArgs, Keys, Kind, key, notify, tls};
-use super::secured::secured;
+use super::secured::{named, secured};
 use super::signals::Signals;
 use super::store_process::store_program;
 use super::{KILLED_WAIT_MAX, LogArgs};
@@ -72,8 +72,10 @@ pub(crate) struct ControllerFile {
     pub(super) stall_hold: Span,
     pub(super) stall_hold_max: Span,
     pub(super) http_listen: Option<String>,
-    pub(super) alertmanager: Vec<String>,
-    pub(super) webhook: Vec<String>,
+    #[serde(deserialize_with = "HttpUrl::list")]
+    pub(super) alertmanager: Vec<HttpUrl>,
+    #[serde(deserialize_with = "HttpUrl::list")]
+    pub(super) webhook: Vec<HttpUrl>,
     pub(super) pending_for: Span,
     pub(super) resend_every: Span,
     pub(super) notify_timeout: Span,
@@ -81,6 +83,7 @@ pub(crate) struct ControllerFile {
     pub(super) tls_ca: Option<PathBuf>,
     pub(super) tls_cert: Option<PathBuf>,
     pub(super) tls_key: Option<PathBuf>,
+    pub(super) tls_server_names: Vec<String>,
     pub(super) tls_optional: bool,
 }
 
@@ -112,7 +115,7 @@ const KEYS: &[Key] = &[
         "Lets a controller with an empty data directory join a cluster by `controller add`; ignored later",
     ),
     key("feature_level", Kind::Number, "1", "Feature level of a new cluster; ignored later"),
-    key("join_token", Kind::Text, "", "Shared secret that storage nodes need to register")
+    key("join_token", Kind::Secret, "", "Shared secret that storage nodes need to register")
         .absent("none: every node may register"),
     key(
         "spus",
@@ -124,7 +127,7 @@ const KEYS: &[Key] = &[
     .absent("none: every node may register"),
     key(
         "peer_token",
-        Kind::Text,
+        Kind::Secret,
         "",
         "Shared secret with which controllers authenticate each other; the same on each",
     )
@@ -220,6 +223,7 @@ const KEYS: &[Key] = &[
     tls::CA,
     tls::CERT,
     tls::KEY,
+    tls::SERVER_NAMES,
     tls::OPTIONAL,
 ];
 
@@ -274,6 +278,7 @@ impl Default for ControllerFile {
             tls_ca: None,
             tls_cert: None,
             tls_key: None,
+            tls_server_names: Vec::new(),
             tls_optional: false,
         }
     }
@@ -371,7 +376,7 @@ impl ControllerFile {
     /// Authorities of `https` receivers. They are read now only if they are given or needed.
     fn web_authorities(&self, notify: &NotifySettings) -> Result<WebAuthorities, Failure> {
         let web = self.notify_ca.clone().map_or_else(WebAuthorities::default, WebAuthorities::of);
-        let receivers = notify.receivers().unwrap_or_default();
+        let receivers = notify.receivers();
         if self.notify_ca.is_some() || receivers.iter().any(|receiver| receiver.url.is_https()) {
             web.check()?;
         }
@@ -452,7 +457,7 @@ pub(crate) async fn run(args: ControllerRunArgs, host: &Host) -> Outcome {
     let file: ControllerFile = args.keys.settings()?;
     let plan = file.plan()?;
     let listens: Vec<String> = [&plan.listen].into_iter().chain(&file.http_listen).cloned().collect();
-    let host = &secured(host, file.tls(), &listens)?;
+    let host = &secured(host, file.tls(), named(&file.tls_server_names)?, &listens)?;
     let endpoint = Endpoint::open(host, file.http_listen.as_deref()).await?;
     endpoint.controller(None);
     let controller = start(plan, host).await?;

@@ -5,14 +5,17 @@
 //! `docs/configuration.md` follow from it. A test compares the table with the settings.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::marker::PhantomData;
 use std::path::PathBuf;
 
-use clap::builder::ValueParser;
+use clap::builder::{TypedValueParser, ValueParser};
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use plimsoll_host::HttpUrl;
 use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_host::tls::ServerName;
 use serde::de::DeserializeOwned;
 use toml::Value;
 
@@ -24,6 +27,8 @@ use crate::exit::Failure;
 pub(crate) enum Kind {
     /// Text of any kind.
     Text,
+    /// Text that is never shown.
+    Secret,
     /// A file.
     File,
     /// A folder.
@@ -34,8 +39,10 @@ pub(crate) enum Kind {
     Address,
     /// Several `[ID@]HOST:PORT`, repeated or separated by commas.
     Controllers,
-    /// Several `http://HOST:PORT/PATH` or `https://HOST/PATH`, repeated or separated by commas.
+    /// Several URLs, repeated or separated by commas. They may contain secrets.
     Urls,
+    /// Several names in certificates, repeated or separated by commas.
+    ServerNames,
     /// A whole number.
     Number,
     /// Several whole numbers, repeated or separated by commas.
@@ -104,12 +111,14 @@ impl Key {
         let list = |shown| value(shown, value_parser!(String)).action(ArgAction::Append).value_delimiter(',');
         match self.kind {
             Kind::Text => value("TEXT", value_parser!(String)),
+            Kind::Secret => value("TEXT", value_parser!(String)).hide_env_values(true),
             Kind::File => value("FILE", value_parser!(String)),
             Kind::Dir => value("DIR", value_parser!(String)),
             Kind::Dirs => value("DIR", value_parser!(String)).action(ArgAction::Append),
             Kind::Address => value("HOST:PORT", value_parser!(String)),
             Kind::Controllers => list("[ID@]HOST:PORT"),
-            Kind::Urls => list("URL").value_parser(url),
+            Kind::Urls => list("URL").value_parser(Url).hide_env_values(true),
+            Kind::ServerNames => list("NAME").value_parser(checked::<ServerName>),
             Kind::Number => value("NUMBER", value_parser!(u32).into()),
             Kind::Numbers => {
                 value("NUMBER", value_parser!(u32).into()).action(ArgAction::Append).value_delimiter(',')
@@ -123,7 +132,7 @@ impl Key {
 
     fn value(&self, matches: &ArgMatches) -> Option<Value> {
         match self.kind {
-            Kind::Text | Kind::File | Kind::Dir | Kind::Address | Kind::Size | Kind::Span => {
+            Kind::Text | Kind::Secret | Kind::File | Kind::Dir | Kind::Address | Kind::Size | Kind::Span => {
                 matches.get_one::<String>(self.name).cloned().map(Value::String)
             }
             Kind::Dirs => {
@@ -132,7 +141,7 @@ impl Key {
                 let folders = values.flat_map(|text| folders(text, from_variable));
                 Some(Value::Array(folders.map(|folder| Value::String(folder.to_owned())).collect()))
             }
-            Kind::Controllers | Kind::Urls => {
+            Kind::Controllers | Kind::Urls | Kind::ServerNames => {
                 let values = matches.get_many::<String>(self.name)?;
                 Some(Value::Array(values.cloned().map(Value::String).collect()))
             }
@@ -171,9 +180,21 @@ fn checked<T: std::str::FromStr<Err = String>>(text: &str) -> Result<String, Str
     text.parse::<T>().map(|_| text.to_owned())
 }
 
-/// As [`checked`], for the URL of a receiver.
-fn url(text: &str) -> Result<String, String> {
-    text.parse::<HttpUrl>().map(|_| text.to_owned()).map_err(|why| format!("'{text}' {why}"))
+/// As [`checked`], for the URL of a receiver. The usual error would repeat the URL with its secrets.
+#[derive(Clone)]
+struct Url;
+
+impl TypedValueParser for Url {
+    type Value = String;
+
+    fn parse_ref(&self, command: &Command, flag: Option<&Arg>, text: &OsStr) -> Result<String, clap::Error> {
+        let text = text.to_str().ok_or("is not UTF-8");
+        text.and_then(|text| text.parse::<HttpUrl>().map(|_| text.to_owned())).map_err(|why| {
+            let flag = flag.and_then(Arg::get_long).unwrap_or_default();
+            clap::Error::raw(ErrorKind::ValueValidation, format!("the URL of --{flag} {why}\n"))
+                .with_cmd(command)
+        })
+    }
 }
 
 /// Settings of a server, with the table of their keys.

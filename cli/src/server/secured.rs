@@ -1,7 +1,8 @@
 //! TLS of a server, from its settings.
 
 use plimsoll_host::config::Address;
-use plimsoll_host::{Certificate, Host, Tls, TlsFiles};
+use plimsoll_host::tls::Servers;
+use plimsoll_host::{Host, Tls, TlsFiles};
 
 use crate::exit::{Code, Failure, Outcome};
 
@@ -12,28 +13,28 @@ fn files(given: Given) -> Result<Option<TlsFiles>, Failure> {
     given.map_err(|why| Failure::new(Code::Configuration, format!("configuration: {why}")))
 }
 
-/// Makes the same checks as a start.
-pub(super) fn check(given: Given) -> Outcome {
-    match files(given)? {
-        Some(files) => is_of_server(&Tls::load(files)?),
-        None => Ok(()),
-    }
+/// The servers that `tls_server_names` lists.
+pub(super) fn named(names: &[String]) -> Result<Servers, Failure> {
+    let names: Result<_, String> = names.iter().map(|name| name.parse()).collect();
+    let wrong = |why| Failure::new(Code::Configuration, format!("configuration: tls_server_names: {why}"));
+    names.map(Servers::Named).map_err(wrong)
 }
 
-/// The other servers trust only a certificate that says that it is one of a server.
-fn is_of_server(tls: &Tls) -> Outcome {
-    match tls.certificate().map(|own| own.owner) {
-        Some(Certificate::Client(name)) => {
-            let why = format!("tls_cert is the certificate of the client '{name}'");
-            let remedy = "make one for this server with `plimsoll certs server`";
-            Err(Failure::new(Code::Configuration, format!("configuration: {why}\n{remedy}")))
-        }
-        Some(Certificate::Server(_)) | None => Ok(()),
+/// Makes the same checks as a start.
+pub(super) fn check(given: Given, servers: Servers) -> Outcome {
+    if let Some(files) = files(given)? {
+        Tls::load_for_server(files, servers)?;
     }
+    Ok(())
 }
 
 /// The host with the certificates of the server. Without any, warns if the server can be reached from other machines.
-pub(super) fn secured(host: &Host, given: Given, listens: &[String]) -> Result<Host, Failure> {
+pub(super) fn secured(
+    host: &Host,
+    given: Given,
+    servers: Servers,
+    listens: &[String],
+) -> Result<Host, Failure> {
     let Some(files) = files(given)? else {
         if let Some(warning) = warning(listens) {
             tracing::warn!("{warning}");
@@ -45,9 +46,7 @@ pub(super) fn secured(host: &Host, given: Given, listens: &[String]) -> Result<H
             "tls_optional is on: connections may be unencrypted; remove it when every server has TLS"
         );
     }
-    let host = host.clone().with_tls(files)?;
-    host.network.tls().map_or(Ok(()), is_of_server)?;
-    Ok(host)
+    Ok(host.clone().with_loaded_tls(Tls::load_for_server(files, servers)?))
 }
 
 fn warning(listens: &[String]) -> Option<String> {

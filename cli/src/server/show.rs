@@ -85,11 +85,11 @@ pub(crate) fn run(command: ConfigCommand) -> Outcome {
     match *subject {
         Subject::Controller(args) => server(check, "controller", args, |file: &ControllerFile| {
             file.plan()?;
-            secured::check(file.tls())
+            secured::check(file.tls(), secured::named(&file.tls_server_names)?)
         }),
         Subject::Spu(args) => server(check, "spu", args, |settings: &SpuSettings| {
             settings.validate()?;
-            secured::check(settings.tls())
+            secured::check(settings.tls(), secured::named(&settings.tls_server_names)?)
         }),
         Subject::Standalone(args) => server(check, "standalone", args, StandaloneFile::check),
         Subject::Client(args) => {

@@ -11,7 +11,7 @@ use plimsoll_spu::{Spu, SpuSettings, StartError};
 
 use super::http::Endpoint;
 use super::keys::{Key, KeyArgs, Keys, Kind, key, tls};
-use super::secured::secured;
+use super::secured::{named, secured};
 use super::signals::Signals;
 use super::{KILLED_WAIT_MAX, LogArgs, code};
 use crate::exit::{Code, Failure, Outcome};
@@ -62,8 +62,13 @@ const KEYS: &[Key] = &[
         "Failure domain, such as a rack; the replicas of a partition go to different ones if possible",
     )
     .absent("none"),
-    key("join_token", Kind::Text, "", "Shared secret that this node needs to register with the controllers")
-        .absent("none"),
+    key(
+        "join_token",
+        Kind::Secret,
+        "",
+        "Shared secret that this node needs to register with the controllers",
+    )
+    .absent("none"),
     key(
         "byte_limit",
         Kind::Size,
@@ -193,6 +198,7 @@ const KEYS: &[Key] = &[
     tls::CA,
     tls::CERT,
     tls::KEY,
+    tls::SERVER_NAMES,
     tls::OPTIONAL,
 ];
 
@@ -213,7 +219,7 @@ pub(crate) async fn run(args: SpuRunArgs, host: &Host) -> Outcome {
     settings.validate()?;
     let memory = settings.doubt_about_memory(&limits(&host.memory.read()));
     settings.doubt().into_iter().chain(memory).for_each(|doubt| tracing::warn!("{doubt}"));
-    let host = &secured(host, settings.tls(), &listens(&settings))?;
+    let host = &secured(host, settings.tls(), named(&settings.tls_server_names)?, &listens(&settings))?;
     let endpoint = Endpoint::open(host, settings.http_listen.as_deref()).await?;
     serve(settings, host, &mut signals, &endpoint).await
 }

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_host::tls::Servers;
+use plimsoll_host::{Host, HttpUrl};
 use plimsoll_spu::SpuSettings;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +35,7 @@ pub(crate) struct StandaloneArgs {
 pub(crate) struct StandaloneFile {
     data_dir: PathBuf,
     listen: String,
+    advertise: Option<String>,
     spu_listen: String,
     spu_advertise: Option<String>,
     byte_limit: Option<ByteSize>,
@@ -45,8 +47,10 @@ pub(crate) struct StandaloneFile {
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
     tls_optional: bool,
-    alertmanager: Vec<String>,
-    webhook: Vec<String>,
+    #[serde(deserialize_with = "HttpUrl::list")]
+    alertmanager: Vec<HttpUrl>,
+    #[serde(deserialize_with = "HttpUrl::list")]
+    webhook: Vec<HttpUrl>,
     pending_for: Span,
     resend_every: Span,
     notify_timeout: Span,
@@ -61,7 +65,8 @@ const KEYS: &[Key] = &[
         "Data directory, with one folder for the controller and one for the storage node",
     )
     .absent("~/.plimsoll/standalone"),
-    key("listen", Kind::Address, "", "Address at which the controller listens and is reached"),
+    key("listen", Kind::Address, "", "Address on which the controller listens"),
+    key("advertise", Kind::Address, "", "Address at which clients reach the controller").absent("listen"),
     key("spu_listen", Kind::Address, "", "Address on which the storage node listens"),
     key("spu_advertise", Kind::Address, "", "Address at which clients reach the storage node")
         .absent("spu_listen"),
@@ -100,6 +105,7 @@ impl Default for StandaloneFile {
         Self {
             data_dir: home.join(".plimsoll").join("standalone"),
             listen: "127.0.0.1:7001".to_owned(),
+            advertise: None,
             spu_listen: "127.0.0.1:7011".to_owned(),
             spu_advertise: None,
             byte_limit: None,
@@ -125,7 +131,7 @@ impl StandaloneFile {
     /// Makes the same checks as a start, but changes nothing.
     pub(super) fn check(&self) -> Outcome {
         let (_, settings) = self.parts()?;
-        secured::check(settings.tls())
+        secured::check(settings.tls(), Servers::Own)
     }
 
     fn parts(&self) -> Result<(Plan, SpuSettings), Failure> {
@@ -139,6 +145,7 @@ impl StandaloneFile {
             id: 1,
             data_dir: self.data_dir.join("controller"),
             listen: Some(self.listen.clone()),
+            advertise: self.advertise.clone(),
             bootstrap: true,
             // The only node is in this process, so it need not prove that it stays up.
             join_age: Span(Duration::ZERO),
@@ -156,7 +163,7 @@ impl StandaloneFile {
             data_dirs: vec![self.data_dir.join("spu")],
             listen: self.spu_listen.clone(),
             advertise: self.spu_advertise.clone(),
-            controllers: vec![self.listen.clone()],
+            controllers: vec![self.advertise.clone().unwrap_or_else(|| self.listen.clone())],
             byte_limit: self.byte_limit,
             scrub_rate: self.scrub_rate,
             kafka_listen: Some(self.kafka_listen.clone()),
@@ -183,7 +190,7 @@ pub(crate) async fn run(args: StandaloneArgs, host: &Host) -> Outcome {
         make_data_dir(&file.data_dir.join(folder))?;
     }
     let listens = [vec![plan.listen.clone()], listens(&settings)].concat();
-    let host = &secured(host, settings.tls(), &listens)?;
+    let host = &secured(host, settings.tls(), Servers::Own, &listens)?;
     let endpoint = Endpoint::open(host, settings.http_listen.as_deref()).await?;
     endpoint.controller(None);
     let controller = start(plan, host).await?;
@@ -196,13 +203,29 @@ pub(crate) async fn run(args: StandaloneArgs, host: &Host) -> Outcome {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
+
+    #[test]
+    fn the_container_listens_on_all_addresses_at_the_ports_that_it_exposes() {
+        let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../deploy/container");
+        let file: StandaloneFile =
+            plimsoll_host::config::load_toml(&folder.join("standalone.toml")).expect("settings");
+        let (plan, settings) = file.parts().map_err(|failure| failure.message).expect("good settings");
+        let listening: BTreeSet<String> = listens(&settings).into_iter().chain([plan.listen]).collect();
+        let image = std::fs::read_to_string(folder.join("Containerfile")).expect("the file is there");
+        let ports =
+            image.lines().filter_map(|line| line.strip_prefix("EXPOSE ")).flat_map(|ports| ports.split(' '));
+        assert_eq!(listening, ports.map(|port| format!("0.0.0.0:{port}")).collect());
+        assert!(image.contains(r#"CMD ["standalone", "--config", "/etc/plimsoll/standalone.toml"]"#));
+    }
 
     #[test]
     fn notifications_are_set_and_checked_as_for_a_controller() {
         let file = StandaloneFile {
             data_dir: "/d".into(),
-            webhook: vec!["http://a:1/hook".to_owned()],
+            webhook: vec!["http://a:1/hook".parse().expect("a URL")],
             pending_for: Span(Duration::from_secs(7)),
             ..StandaloneFile::default()
         };

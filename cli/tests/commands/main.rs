@@ -19,6 +19,7 @@ mod reading;
 mod records;
 mod relief;
 mod script;
+mod secrets;
 mod surroundings;
 mod taken_at_its_word;
 mod terminal;

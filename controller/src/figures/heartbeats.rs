@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use plimsoll_host::figures::{Family, Histogram, Sheet, counter, histogram};
+use plimsoll_host::figures::{Family, HeartbeatGaps, Sheet, counter, histogram};
 
 const HEARD: Family = histogram(
     "plimsoll_heartbeat_heard_seconds",
@@ -21,11 +21,11 @@ const PAUSES: Family = counter(
 static STOOD_STILL: AtomicU64 = AtomicU64::new(0);
 
 /// One for the process: the sessions that count here know nothing of scrapes.
-static GAPS: LazyLock<Histogram> = LazyLock::new(Histogram::default);
+static GAPS: LazyLock<HeartbeatGaps> = LazyLock::new(HeartbeatGaps::default);
 
 /// Counts a heartbeat that came `gap` after the last one of the same node.
 pub fn heard_after(gap: Duration) {
-    GAPS.observe(gap);
+    GAPS.0.observe(gap);
 }
 
 /// Counts pauses of the judge.
@@ -34,6 +34,6 @@ pub fn stood_still(times: u64) {
 }
 
 pub(super) fn write_heard(sheet: &mut Sheet<'_>) {
-    sheet.family(&HEARD, |rows| rows.histogram(&[], &GAPS));
+    sheet.family(&HEARD, |rows| rows.histogram(&[], &GAPS.0));
     sheet.one(&PAUSES, STOOD_STILL.load(Ordering::Relaxed));
 }

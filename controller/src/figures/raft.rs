@@ -24,6 +24,16 @@ const REACHABLE: Family = gauge(
 const JOURNAL: Family = gauge("plimsoll_raft_journal_healthy", &[], "1 if the journal accepts entries.");
 const ROOM: Family = gauge("plimsoll_controller_disk_room", &[], "1 if the disk has room for more topics.");
 const SPUS: Family = gauge("plimsoll_spus", &["state"], "Storage nodes, by committed state.");
+const ONLINE: Family = gauge(
+    "plimsoll_spu_online",
+    &["spu"],
+    "For each storage node of the cluster: 0 if it is offline, else 1.",
+);
+const CLUSTER: Family = gauge(
+    "plimsoll_cluster_info",
+    &["cluster_id"],
+    "Always 1. The id is the label `cluster` of the alerts that the controllers send.",
+);
 
 const STATES: [SpuState; 5] =
     [SpuState::Joining, SpuState::Online, SpuState::Suspect, SpuState::Draining, SpuState::Offline];
@@ -43,6 +53,14 @@ pub(super) fn write_raft(view: Option<&View>, sheet: &mut Sheet<'_>) {
     sheet.family(&REACHABLE, |rows| {
         for peer in view.iter().flat_map(|view| &view.peers) {
             rows.add(&[&peer.id.to_string()], peer.reachable);
+        }
+    });
+    sheet.family(&CLUSTER, |rows| {
+        view.and_then(|view| view.cluster_id).into_iter().for_each(|id| rows.add(&[&id.to_string()], 1_u32));
+    });
+    sheet.family(&ONLINE, |rows| {
+        for (id, spu) in view.iter().flat_map(|view| view.state.spus()) {
+            rows.add(&[&id.to_string()], spu.state != SpuState::Offline);
         }
     });
     sheet.family(&SPUS, |rows| {

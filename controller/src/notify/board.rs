@@ -140,7 +140,7 @@ impl Board {
         if note.resolved_ms > 0 {
             tracked.phase = phase;
         }
-        if let Some(line) = self.lines.iter_mut().find(|line| line.receiver.name == note.receiver) {
+        if let Some(line) = self.lines.iter_mut().find(|line| line.receiver.key() == note.receiver) {
             line.recall(&alert.id, note);
         }
     }

@@ -300,7 +300,7 @@ impl Line {
 
     /// Returns what the state of the cluster does not say yet, at most one batch.
     pub(super) fn notes(&self, alerts: &BTreeMap<String, Tracked>) -> Option<v1::NoteNotified> {
-        let receiver = self.receiver.name.clone();
+        let receiver = self.receiver.key().to_owned();
         let mut note = v1::NoteNotified { receiver, firing: Vec::new(), resolved: Vec::new() };
         let new = self.told.iter().filter(|(_, told)| !told.noted && told.last.is_some());
         // The watchdog belongs to no node, so there is no place for a note.

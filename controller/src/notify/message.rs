@@ -9,11 +9,17 @@ use serde_json::{Value, json};
 use super::line::{Batch, Item};
 use super::{FLAPPING, Severity, WATCHDOG};
 
-/// The body of a request that is sent at `date_ms`. A receiver that hears no more of a firing alert takes it
-/// for resolved after `validity`.
+const TEST: &str = "TEST";
+/// A fault lasts until the controllers tell its end. Controllers that are dead or cut off must not resolve it.
+const FAULT_VALIDITY: Duration = Duration::from_secs(365 * 86_400);
+
+/// The body of a request that is sent at `date_ms`. A receiver that hears no more of the watchdog or of a test takes
+/// it for resolved after `validity`.
 pub fn body(cluster: &str, batch: &Batch, date_ms: u64, validity: Duration) -> String {
-    let valid_ms = date_ms.saturating_add(u64::try_from(validity.as_millis()).unwrap_or(u64::MAX));
     let alert = |item: &Item| {
+        let is_fault = ![WATCHDOG, TEST].contains(&item.alert.code.as_str());
+        let validity = if is_fault { FAULT_VALIDITY } else { validity };
+        let valid_ms = date_ms.saturating_add(u64::try_from(validity.as_millis()).unwrap_or(u64::MAX));
         let ends_ms = item.ended_ms.map_or(valid_ms, |ended_ms| ended_ms.min(date_ms));
         let state = if item.ended_ms.is_some() { "resolved" } else { "firing" };
         message(cluster, &item.alert, state, ends_ms)
@@ -25,7 +31,7 @@ pub fn body(cluster: &str, batch: &Batch, date_ms: u64, validity: Duration) -> S
 pub fn test_body(cluster: &str, id: u64, date_ms: u64, validity: Duration) -> String {
     let alert = v1::Alert {
         id: format!("TEST/{id:016x}"),
-        code: "TEST".to_owned(),
+        code: TEST.to_owned(),
         subject: "notifications".to_owned(),
         since_ms: date_ms,
         reason: "an operator sent this with `plimsoll alert test`".to_owned(),
@@ -51,7 +57,7 @@ fn message(cluster: &str, alert: &v1::Alert, state: &str, ends_ms: u64) -> Value
         "summary": format!("{} {}{why}", alert.subject, alert.code),
         "state": state,
     });
-    if ![FLAPPING, WATCHDOG, "TEST"].contains(&alert.code.as_str()) {
+    if ![FLAPPING, WATCHDOG, TEST].contains(&alert.code.as_str()) {
         annotations["remedy"] = format!("plimsoll health explain {}", alert.code).into();
     }
     json!({
@@ -89,7 +95,9 @@ mod tests {
         };
         let (firing, resolved) = (sent(None), sent(Some(1_700_000_050_000)));
         assert_eq!(firing["startsAt"], "2023-11-14T22:13:20.000Z");
-        assert_eq!(firing["endsAt"], "2023-11-14T22:19:00.000Z", "when it is sent, plus its validity");
+        assert_eq!(firing["endsAt"], "2024-11-13T22:15:00.000Z", "silence does not resolve a fault");
+        let test = test_body("c1", 1, 1_700_000_100_000, Duration::from_secs(240));
+        assert!(test.contains("2023-11-14T22:19:00.000Z"), "a test ends by itself: {test}");
         assert_eq!(resolved["endsAt"], "2023-11-14T22:14:10.000Z", "when the fault ended");
         assert_eq!(firing["labels"], resolved["labels"]);
         assert_eq!(firing["labels"]["severity"], "critical");

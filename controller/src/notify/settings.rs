@@ -1,6 +1,5 @@
 //! Settings of notifications, with their defaults and checks.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use plimsoll_host::HttpUrl;
@@ -17,9 +16,9 @@ pub(crate) const EVALUATION: Duration = Duration::from_secs(1);
 pub struct NotifySettings {
     /// URLs of Alertmanagers, such as `http://HOST:9093`. Default none. The authorities of `https` receivers are those of
     /// the controller's [`Network`](plimsoll_host::Network).
-    pub alertmanager: Vec<String>,
+    pub alertmanager: Vec<HttpUrl>,
     /// URLs that get the same JSON, but each change only once. Default none.
-    pub webhook: Vec<String>,
+    pub webhook: Vec<HttpUrl>,
     /// A fault that passes within this time is never sent. Default 30 s.
     pub pending_for: Duration,
     /// Pause between two notifications of the same state. Default 60 s.
@@ -31,12 +30,19 @@ pub struct NotifySettings {
 /// A receiver of notifications.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receiver {
-    /// The URL as configured. It identifies the receiver.
+    /// Name for people: the URL without its secrets, and a number if an earlier receiver looks the same.
     pub name: String,
     /// URL of the requests.
     pub url: HttpUrl,
     /// True if the receiver forgets an alert that is not repeated, as Alertmanager does.
     pub repeats: bool,
+}
+
+impl Receiver {
+    /// Identifies the receiver in the state of the cluster. Never show it: it has the path.
+    pub(super) fn key(&self) -> &str {
+        self.url.without_login().expose()
+    }
 }
 
 impl Default for NotifySettings {
@@ -52,30 +58,24 @@ impl Default for NotifySettings {
 }
 
 impl NotifySettings {
-    /// Time after which a receiver takes an alert for resolved if it hears no more of it.
+    /// Time after which a receiver takes the watchdog for resolved if it hears no more of it.
     pub fn validity(&self) -> Duration {
         self.resend_every.max(EVALUATION) * 4
     }
 
     /// All receivers.
-    ///
-    /// # Errors
-    /// A message that names the setting and the URL that can't be used.
-    pub fn receivers(&self) -> Result<Vec<Receiver>, String> {
-        let mut receivers = Vec::new();
-        let mut names = BTreeSet::new();
-        let both = [("alertmanager", &self.alertmanager, true), ("webhook", &self.webhook, false)];
-        for (key, urls, repeats) in both {
-            for name in urls {
-                let url: HttpUrl = name.parse().map_err(|why| format!("{key}: '{name}' {why}"))?;
-                if !names.insert(name) {
-                    return Err(format!("{key}: '{name}' is given twice"));
-                }
-                let url = if repeats { url.join("/api/v2/alerts") } else { url };
-                receivers.push(Receiver { name: name.clone(), url, repeats });
-            }
+    pub fn receivers(&self) -> Vec<Receiver> {
+        let managers = self.alertmanager.iter().map(|url| (url.join("/api/v2/alerts"), true));
+        let mut receivers: Vec<Receiver> = Vec::new();
+        for (url, repeats) in managers.chain(self.webhook.iter().map(|url| (url.clone(), false))) {
+            let shown = url.to_string();
+            let name = match receivers.iter().filter(|earlier| earlier.url.to_string() == shown).count() {
+                0 => shown,
+                earlier => format!("{shown} ({})", earlier + 1),
+            };
+            receivers.push(Receiver { name, url, repeats });
         }
-        Ok(receivers)
+        receivers
     }
 
     /// Checks the settings, also those that depend on each other.
@@ -83,7 +83,13 @@ impl NotifySettings {
     /// # Errors
     /// A message for people that names the settings and their values.
     pub fn check(&self) -> Result<(), String> {
-        self.receivers()?;
+        let urls: Vec<&HttpUrl> = self.alertmanager.iter().chain(&self.webhook).collect();
+        for (at, url) in urls.iter().enumerate() {
+            if urls.iter().take(at).any(|earlier| earlier.without_login() == url.without_login()) {
+                let key = if at < self.alertmanager.len() { "alertmanager" } else { "webhook" };
+                return Err(format!("{key}: {url} is given twice"));
+            }
+        }
         let (second, day) = (Duration::from_secs(1), Duration::from_secs(86_400));
         for (key, given, min) in [
             ("pending_for", self.pending_for, Duration::ZERO),
@@ -102,7 +108,7 @@ impl NotifySettings {
         self.check_round()
     }
 
-    /// While every request takes as long as it may, each alert must still be repeated before its validity ends.
+    /// While every request takes as long as it may, the watchdog must still be repeated before its validity ends.
     fn check_round(&self) -> Result<(), String> {
         let batches = u32::try_from(ALERTS_MAX.div_ceil(BATCH_MAX)).unwrap_or(u32::MAX);
         let round = self.timeout.saturating_mul(batches);
@@ -112,7 +118,7 @@ impl NotifySettings {
         }
         Err(format!(
             "notify_timeout {} and resend_every {} do not fit together: {ALERTS_MAX} alerts may take {batches} \
-             requests and {}, but a receiver waits only {} for the next one before it takes a firing alert for \
+             requests and {}, but a receiver waits only {} for the next one before it takes the watchdog for \
              resolved; lower notify_timeout or raise resend_every",
             Span(self.timeout),
             Span(self.resend_every),
@@ -133,15 +139,15 @@ mod tests {
     }
 
     #[test]
-    fn a_url_that_cannot_be_used_is_refused_by_name() {
-        assert_eq!(with(|_| ()), Ok(()));
-        for good in ["http://a:9093", "https://a:9093"] {
-            assert_eq!(with(|of| of.alertmanager = vec![good.to_owned()]), Ok(()));
-        }
-        let why = with(|of| of.alertmanager = vec!["a:9093".to_owned()]).expect_err("no URL");
-        assert!(why.starts_with("alertmanager: 'a:9093'"), "{why}");
-        let why = with(|of| of.webhook = vec!["http://a:1".to_owned(); 2]).expect_err("twice");
-        assert!(why.contains("webhook") && why.contains("twice"), "{why}");
+    fn receivers_differ_and_their_names_have_no_secrets() {
+        let urls = |texts: &[&str]| texts.iter().map(|text| text.parse().expect("a URL")).collect::<Vec<_>>();
+        let webhook = urls(&["https://a/first", "https://a/second"]);
+        let settings = NotifySettings { alertmanager: urls(&["http://a:1"]), webhook, ..Default::default() };
+        assert_eq!(settings.check(), Ok(()));
+        let names: Vec<String> = settings.receivers().into_iter().map(|receiver| receiver.name).collect();
+        assert_eq!(names, ["http://a:1", "https://a/(hidden)", "https://a/(hidden) (2)"]);
+        let why = with(|of| of.webhook = urls(&["http://a/first", "http://me:x@a/first"]));
+        assert_eq!(why, Err("webhook: http://(hidden)@a/(hidden) is given twice".to_owned()));
     }
 
     #[test]

@@ -36,14 +36,14 @@ struct World {
 
 fn settings() -> NotifySettings {
     NotifySettings {
-        alertmanager: vec!["http://a:1".to_owned()],
-        webhook: vec!["http://b:1".to_owned()],
+        alertmanager: vec!["http://a:1".parse().unwrap()],
+        webhook: vec!["http://b:1/hook".parse().unwrap()],
         ..NotifySettings::default()
     }
 }
 
 fn board(state: &ClusterState, now: Now, random: &Random) -> Board {
-    let receivers = settings().receivers().unwrap();
+    let receivers = settings().receivers();
     Board::new(settings(), receivers, random, now, state.notified())
 }
 

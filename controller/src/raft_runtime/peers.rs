@@ -171,7 +171,9 @@ impl PeerSender {
 pub(super) fn with_token<S>(asked: S, token: Option<&Secret>) -> tonic::Request<S> {
     let mut request = tonic::Request::new(asked);
     if let Some(token) = token {
-        request.metadata_mut().insert_bin(TOKEN_KEY, MetadataValue::from_bytes(token.0.as_bytes()));
+        let mut value = MetadataValue::from_bytes(token.expose().as_bytes());
+        value.set_sensitive(true);
+        request.metadata_mut().insert_bin(TOKEN_KEY, value);
     }
     request
 }

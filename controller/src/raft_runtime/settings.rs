@@ -111,7 +111,7 @@ impl RaftSettings {
         if !self.feature_level.is_supported() {
             return Err(format!("feature_level must be from 1 to {}", FeatureLevel::NEWEST));
         }
-        if self.peer_token.as_ref().is_some_and(|token| token.0.is_empty()) {
+        if self.peer_token.as_ref().is_some_and(Secret::is_empty) {
             return Err("peer_token must not be empty; to use no token, leave it out".to_owned());
         }
         if self.entry_bytes_max > 8 * 1024 * 1024 {
@@ -141,7 +141,7 @@ mod tests {
             (|of| of.compact_fill_percent = 0, &["compact_fill_percent"]),
             (|of| of.compact_fill_percent = 91, &["compact_fill_percent"]),
             (|of| of.compact_entries = 0, &["compact_entries"]),
-            (|of| of.peer_token = Some(Secret(String::new())), &["peer_token"]),
+            (|of| of.peer_token = Some(Secret::new("")), &["peer_token"]),
             (|of| of.entry_bytes_max += 1, &["entry_bytes_max"]),
         ];
         for (set, named) in rules {

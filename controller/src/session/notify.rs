@@ -81,8 +81,7 @@ fn leads(view: &View, term: u64) -> bool {
 
 async fn lead(shared: &Shared, term: u64) {
     let settings = &shared.settings.notify;
-    // The settings were checked when the controller started.
-    let receivers = settings.receivers().unwrap_or_default();
+    let receivers = settings.receivers();
     let state = &shared.raft.view().state;
     let random = &shared.host.random;
     let board = Board::new(settings.clone(), receivers.clone(), random, now(shared), state.notified());
@@ -254,7 +253,7 @@ pub(super) fn list(shared: &Shared) -> Result<v1::ListAlertsResponse, ErrorDetai
 pub(super) async fn test(shared: &Shared) -> Result<v1::TestAlertResponse, ErrorDetail> {
     shared.leading()?;
     let settings = &shared.settings.notify;
-    let receivers = settings.receivers().unwrap_or_default();
+    let receivers = settings.receivers();
     let id = shared.host.random.next_u64();
     let body = notify::test_body(&cluster(shared), id, cluster_time::date_ms(shared), settings.validity());
     let answers = receivers.iter().map(|receiver| test_one(shared, receiver, body.clone()));

@@ -110,7 +110,7 @@ impl SessionSettings {
         if self.spus.contains(&SpuId(0)) {
             return Err("spus must not contain 0; the ids of storage nodes start at 1".to_owned());
         }
-        if self.join_token.as_ref().is_some_and(|token| token.0.is_empty()) {
+        if self.join_token.as_ref().is_some_and(Secret::is_empty) {
             return Err(
                 "join_token must not be empty; to let every storage node join, leave it out".to_owned()
             );
@@ -311,7 +311,7 @@ mod tests {
             (|of| of.tick = of.liveness.pause_after, &["tick", "pause_after"]),
             (|of| of.tick = Duration::ZERO, &["tick"]),
             (|of| of.bookmark_interval = Duration::ZERO, &["bookmark_interval"]),
-            (|of| of.join_token = Some(Secret(String::new())), &["join_token"]),
+            (|of| of.join_token = Some(Secret::new("")), &["join_token"]),
             (|of| of.spus = [SpuId(0)].into(), &["spus"]),
             (|of| of.liveness.confirm = of.liveness.probe_interval, &["probe_interval", "confirm"]),
         ];

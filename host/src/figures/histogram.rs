@@ -9,20 +9,45 @@ const ENDS_US: [u64; 16] = [
     2_500_000, 5_000_000, 10_000_000,
 ];
 
+/// Ends for the time between two heartbeats. A quantile is only as exact as its bucket, and a punctual heartbeat comes
+/// just after its interval, which is 500 ms by default.
+const GAP_ENDS_US: [u64; ENDS_US.len()] = [
+    50_000, 100_000, 110_000, 250_000, 275_000, 500_000, 510_000, 550_000, 750_000, 1_000_000, 1_100_000,
+    1_500_000, 1_650_000, 2_500_000, 5_000_000, 10_000_000,
+];
+
 /// A histogram of durations. Reading it while it is written may miss the last observations.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Histogram {
+    ends_us: &'static [u64; ENDS_US.len()],
     buckets: [AtomicU64; ENDS_US.len()],
     /// Observations beyond the last bucket.
     longer: AtomicU64,
     sum_us: AtomicU64,
 }
 
+/// A histogram of the time between two heartbeats.
+#[derive(Debug)]
+pub struct HeartbeatGaps(pub Histogram);
+
+impl Default for HeartbeatGaps {
+    fn default() -> Self {
+        Self(Histogram { ends_us: &GAP_ENDS_US, ..Histogram::default() })
+    }
+}
+
+impl Default for Histogram {
+    fn default() -> Self {
+        let zero = AtomicU64::default;
+        Self { ends_us: &ENDS_US, buckets: Default::default(), longer: zero(), sum_us: zero() }
+    }
+}
+
 impl Histogram {
     /// Counts a duration.
     pub fn observe(&self, took: Duration) {
         let us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        let at = ENDS_US.partition_point(|end| *end < us);
+        let at = self.ends_us.partition_point(|end| *end < us);
         self.buckets.get(at).unwrap_or(&self.longer).fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(us, Ordering::Relaxed);
     }
@@ -31,7 +56,7 @@ impl Histogram {
     pub(super) fn read(&self) -> (f64, u64, Vec<(f64, u64)>) {
         let seconds = |us: u64| Duration::from_micros(us).as_secs_f64();
         let counts = self.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed));
-        let mut buckets: Vec<(f64, u64)> = ENDS_US.iter().map(|end| seconds(*end)).zip(counts).collect();
+        let mut buckets: Vec<(f64, u64)> = self.ends_us.iter().map(|end| seconds(*end)).zip(counts).collect();
         buckets.push((f64::INFINITY, self.longer.load(Ordering::Relaxed)));
         let count = buckets.iter().map(|(_, count)| count).sum();
         (seconds(self.sum_us.load(Ordering::Relaxed)), count, buckets)
@@ -41,6 +66,13 @@ impl Histogram {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_punctual_heartbeat_does_not_look_late() {
+        let HeartbeatGaps(gaps) = HeartbeatGaps::default();
+        gaps.observe(Duration::from_millis(502));
+        assert_eq!(gaps.read().2.into_iter().find(|(_, count)| *count > 0), Some((0.51, 1)));
+    }
 
     #[test]
     fn each_duration_is_in_one_bucket() {

@@ -12,7 +12,7 @@ mod page;
 mod process;
 mod sheet;
 
-pub use histogram::Histogram;
+pub use histogram::{HeartbeatGaps, Histogram};
 pub use page::{Format, Page};
 pub use process::Process;
 pub use sheet::{Family, Kind, Rows, Sheet, Value, counter, gauge, histogram};

@@ -23,7 +23,7 @@ const REFUSED: Family = counter(
 const CERTIFICATE: Family = gauge(
     "plimsoll_certificate_expires_seconds",
     &[],
-    "Time until the certificate of this process expires; absent without one.",
+    "Time until the certificate of this process expires, or that of an authority above it; absent without one.",
 );
 const LOG_LINES: Family = counter(
     "plimsoll_log_lines_suppressed",

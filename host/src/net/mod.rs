@@ -20,6 +20,7 @@ mod real;
 mod socket;
 mod stall;
 mod transport;
+mod url;
 
 use std::fmt;
 use std::future::Future;
@@ -42,8 +43,9 @@ pub use listener::{Incoming, Listener, Protocol};
 pub use offered::{Health, with_reflection};
 pub(crate) use peer::network;
 pub use peer::{Certificate, Peer};
-pub use post::{HttpUrl, PostError, Posting};
+pub use post::{PostError, Posting};
 pub use transport::{ChannelOptions, STREAMS_PER_CHANNEL_MAX, ServerOptions, server};
+pub use url::HttpUrl;
 
 /// A boxed future of the network.
 pub type NetFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -1,83 +1,16 @@
 //! HTTP/1.1 requests with a JSON body, to receivers of notifications.
 
-use std::fmt;
-use std::str::FromStr;
-
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 
-use super::{Io, Network, transport};
-use crate::config::Address;
+use super::{HttpUrl, Io, Network, transport};
 
 /// Most bytes of an answer that are read.
 const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Most characters of an answer in a message for people.
 const SHOWN_MAX: usize = 200;
-
-/// Port of `https` if a URL has none.
-const HTTPS_PORT: u16 = 443;
-
-/// A URL `http://HOST:PORT/PATH` or `https://HOST/PATH` to which requests can be sent.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HttpUrl {
-    is_https: bool,
-    authority: String,
-    /// Begins with a slash.
-    path: String,
-}
-
-impl FromStr for HttpUrl {
-    type Err = &'static str;
-
-    /// The error is the end of a sentence that begins with the text.
-    fn from_str(text: &str) -> Result<Self, &'static str> {
-        let (scheme, rest) = text.split_once("://").unwrap_or_default();
-        let is_https = scheme == "https";
-        if !is_https && scheme != "http" {
-            return Err("is not a URL like http://HOST:PORT/PATH");
-        }
-        let (authority, path) = rest.find('/').map_or((rest, "/"), |at| rest.split_at(at));
-        let authority = match authority.rsplit_once(':') {
-            // The last colon may belong to an IPv6 address in brackets.
-            Some((_, port)) if !port.ends_with(']') => authority.to_owned(),
-            _ if is_https => format!("{authority}:{HTTPS_PORT}"),
-            _ => authority.to_owned(),
-        };
-        Address::parse_reachable(&authority)?;
-        if !path.bytes().all(|byte| byte.is_ascii_graphic()) || path.contains('#') {
-            return Err("has a path with characters that must be escaped");
-        }
-        Ok(Self { is_https, authority, path: path.to_owned() })
-    }
-}
-
-impl HttpUrl {
-    /// The URL with more path behind its own. `more` begins with a slash.
-    #[must_use]
-    pub fn join(&self, more: &str) -> Self {
-        let path = format!("{}{more}", self.path.trim_end_matches('/'));
-        Self { path, ..self.clone() }
-    }
-
-    /// True if requests are encrypted.
-    pub fn is_https(&self) -> bool {
-        self.is_https
-    }
-
-    /// `HOST:PORT`. It has no secret, while the path may have one.
-    pub fn authority(&self) -> &str {
-        &self.authority
-    }
-}
-
-impl fmt::Display for HttpUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.is_https { "https" } else { "http" };
-        write!(f, "{scheme}://{}{}", self.authority, self.path)
-    }
-}
 
 /// A request failed. The receiver may have taken it, unless `unsent` is set.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -103,13 +36,13 @@ impl Network {
     /// [`PostError`] with `unsent`.
     pub async fn open_post(&self, url: &HttpUrl) -> Result<Posting, PostError> {
         let unsent = |why: String| PostError { unsent: true, why };
-        let (host, port) = transport::split_authority(&url.authority)
-            .ok_or_else(|| unsent(format!("{} is not HOST:PORT", url.authority)))?;
+        let (host, port) = transport::split_authority(url.authority())
+            .ok_or_else(|| unsent(format!("{} is not HOST:PORT", url.authority())))?;
         let io = self.provider.connect(host.clone(), port).await;
-        let mut io = io.map_err(|error| unsent(format!("{} does not answer: {error}", url.authority)))?;
-        if url.is_https {
+        let mut io = io.map_err(|error| unsent(format!("{} does not answer: {error}", url.authority())))?;
+        if url.is_https() {
             let encrypted = self.web.connect(io, &host).await;
-            io = encrypted.map_err(|error| unsent(format!("{}: {error}", url.authority)))?;
+            io = encrypted.map_err(|error| unsent(format!("{}: {error}", url.authority())))?;
         }
         Ok(Posting { io, url: url.clone() })
     }
@@ -123,8 +56,13 @@ impl Posting {
     /// [`PostError`], also for an answer that is not 2xx.
     pub async fn json(self, body: String) -> Result<String, PostError> {
         let unsure = |why: String| PostError { unsent: false, why };
-        let request = http::Request::post(&self.url.path)
-            .header(http::header::HOST, &self.url.authority)
+        let url = self.url;
+        let mut request = http::Request::post(url.target().expose());
+        if let Some(login) = url.basic() {
+            request = request.header(http::header::AUTHORIZATION, format!("Basic {}", login.expose()));
+        }
+        let request = request
+            .header(http::header::HOST, url.host())
             .header(http::header::CONTENT_TYPE, "application/json")
             .header(http::header::USER_AGENT, concat!("plimsoll/", env!("CARGO_PKG_VERSION")))
             .header(http::header::CONNECTION, "close")
@@ -137,7 +75,8 @@ impl Posting {
             let answer = sender.send_request(request).await.map_err(|error| unsure(error.to_string()))?;
             let status = answer.status();
             let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
-            let text = shown(&body.map(|body| body.to_bytes()).unwrap_or_default());
+            let body = body.map(|body| body.to_bytes()).unwrap_or_default();
+            let text = shown(&url.hide_in(&String::from_utf8_lossy(&body)));
             let said = format!("{status} {text}").trim_end().to_owned();
             if status.is_success() { Ok(said) } else { Err(unsure(said)) }
         };
@@ -151,8 +90,7 @@ impl Posting {
 }
 
 /// The beginning of an answer on one line.
-fn shown(body: &[u8]) -> String {
-    let text = String::from_utf8_lossy(body);
+fn shown(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(SHOWN_MAX).collect()
 }
 
@@ -166,35 +104,6 @@ mod tests {
     use crate::net::Listener;
     use crate::tls::WebAuthorities;
     use crate::tls::testing::{Authority, Certificates, Wanted};
-
-    #[test]
-    fn only_urls_of_one_machine_are_taken() {
-        for (text, shown) in [
-            ("http://a:9093", "http://a:9093/"),
-            ("http://[::1]:9093/x/y?z=1", "http://[::1]:9093/x/y?z=1"),
-            ("https://a:9093/x", "https://a:9093/x"),
-            ("https://hooks.example/x", "https://hooks.example:443/x"),
-            ("https://[::1]", "https://[::1]:443/"),
-        ] {
-            assert_eq!(text.parse::<HttpUrl>().map(|url| url.to_string()), Ok(shown.to_owned()), "{text}");
-        }
-        for (text, why) in [
-            ("ftp://a:1", "http://HOST:PORT"),
-            ("https://", "not HOST:PORT"),
-            ("a:9093", "http://HOST:PORT"),
-            ("http://a", "no port"),
-            ("http://u:p@a:1", "not HOST:PORT"),
-            ("http://0.0.0.0:1", "all addresses"),
-            ("http://a:1/a b", "escaped"),
-            ("http://a:1/\r\nHost:b", "escaped"),
-            ("", "http://HOST:PORT"),
-        ] {
-            let said = text.parse::<HttpUrl>().expect_err(text);
-            assert!(said.contains(why), "{text} {said}");
-        }
-        let url: HttpUrl = "http://a:1/prefix/".parse().expect("a URL");
-        assert_eq!(url.join("/api").to_string(), "http://a:1/prefix/api");
-    }
 
     /// Answers one connection with `answer`, and returns what it read.
     async fn serve_one(listener: Listener, answer: &'static str) -> String {
@@ -212,7 +121,7 @@ mod tests {
         let host = Host::real();
         let listener = host.network.bind("127.0.0.1:0").await.expect("a free port");
         let url: HttpUrl =
-            format!("http://{}/x", listener.local_addr().expect("bound")).parse().expect("a URL");
+            format!("http://me:sesame@{}/x", listener.local_addr().expect("bound")).parse().expect("a URL");
         let client =
             async { host.network.open_post(&url).await.expect("it listens").json("[1]".to_owned()).await };
         tokio::join!(client, serve_one(listener, answer))
@@ -223,6 +132,9 @@ mod tests {
         let (taken, read) = exchange("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await;
         assert_eq!(taken, Ok("200 OK ok".to_owned()));
         assert!(read.starts_with("POST /x HTTP/1.1\r\n"), "{read}");
+        assert!(read.contains("\r\nauthorization: Basic bWU6c2VzYW1l\r\n"), "{read}");
+        let (repeated, _) = exchange("HTTP/1.1 404 Not Found\r\nconnection: close\r\n\r\nno /x").await;
+        assert_eq!(repeated.expect_err("not taken").why, "404 Not Found no /(hidden)");
         let (refused, _) =
             exchange("HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\nwrong\nlabel").await;
         let refused = refused.expect_err("not taken");

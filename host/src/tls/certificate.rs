@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
+use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::X509Name;
 
@@ -12,6 +13,9 @@ use crate::net::Certificate;
 /// URI name in the certificate of a server of the cluster.
 pub const SERVER_URI: &str = "plimsoll:server";
 
+/// Most authorities above a certificate that are looked at. Two of them may have signed each other.
+const CHAIN_MAX: usize = 8;
+
 /// Contents of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateFacts {
@@ -19,12 +23,20 @@ pub struct CertificateFacts {
     pub owner: Certificate,
     /// DNS names and IP addresses of the owner.
     pub names: Vec<String>,
+    /// URIs of the owner, such as a SPIFFE id.
+    pub uris: Vec<String>,
+    /// True unless its extended key usage leaves out `serverAuth`.
+    pub may_serve: bool,
+    /// True unless its extended key usage leaves out `clientAuth`.
+    pub may_connect: bool,
     /// Name of the authority that signed it.
     pub issuer: String,
     /// True for the certificate of an authority.
     pub is_authority: bool,
     /// End of its validity, in milliseconds since 1970.
     pub expires_ms: u64,
+    /// The authority above it that expires first, if that is before its own end. Only known for a certificate in use.
+    pub earlier_authority: Option<Box<CertificateFacts>>,
 }
 
 impl CertificateFacts {
@@ -33,36 +45,81 @@ impl CertificateFacts {
         CertificateDer::pem_slice_iter(file).filter_map(|der| Self::of_der(&der.ok()?)).collect()
     }
 
+    /// Time from which others refuse it, in milliseconds since 1970.
+    pub fn valid_until_ms(&self) -> u64 {
+        self.earlier_authority.as_ref().map_or(self.expires_ms, |authority| authority.expires_ms)
+    }
+
+    /// Reads the first certificate of a chain. The authorities above it are in the chain or among the `trusted` ones.
+    pub(super) fn of_chain(chain: &[CertificateDer<'_>], trusted: &[CertificateDer<'_>]) -> Option<Self> {
+        let (leaf, between) = chain.split_first()?;
+        let facts = Self::of_der(leaf)?;
+        let known: Vec<_> =
+            between.iter().chain(trusted).filter_map(|der| Some((der, parsed(der)?))).collect();
+        let (mut above, mut below) = (Vec::new(), &parsed(leaf)?);
+        while above.len() < CHAIN_MAX && below.subject() != below.issuer() {
+            // An authority that was renewed has several certificates, and the newest counts.
+            let signers = known.iter().filter(|(_, authority)| has_signed(authority, below));
+            let Some((der, signer)) = signers.max_by_key(|(_, signer)| signer.validity().not_after) else {
+                break;
+            };
+            above.extend(Self::of_der(der));
+            below = signer;
+        }
+        let first = above.into_iter().min_by_key(|authority| authority.expires_ms);
+        let earlier_authority =
+            first.filter(|authority| authority.expires_ms < facts.expires_ms).map(Box::new);
+        Some(Self { earlier_authority, ..facts })
+    }
+
+    /// The owner if it is a server. cert-manager issues certificates without a common name.
+    pub(super) fn as_server(&self) -> Certificate {
+        let mut names = [self.owner.name()].into_iter().chain(self.names.iter().map(String::as_str));
+        Certificate::Server(names.find(|name| !name.is_empty()).unwrap_or_default().to_owned())
+    }
+
     /// Returns `None` if these bytes are no certificate.
     pub(super) fn of_der(der: &[u8]) -> Option<Self> {
-        let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+        let certificate = parsed(der)?;
         // More than one such extension is forbidden (RFC 5280, section 4.2).
         let extension = certificate.subject_alternative_name().ok()?;
         let general = extension.iter().flat_map(|extension| &extension.value.general_names);
-        let (mut names, mut is_server) = (Vec::new(), false);
+        let (mut names, mut uris) = (Vec::new(), Vec::new());
         for name in general {
             match name {
                 GeneralName::DNSName(name) => names.push((*name).to_owned()),
                 GeneralName::IPAddress(bytes) => names.extend(address(bytes).map(|ip| ip.to_string())),
-                GeneralName::URI(uri) => is_server |= *uri == SERVER_URI,
+                GeneralName::URI(uri) => uris.push((*uri).to_owned()),
                 _ => {}
             }
         }
-        let name = common_name(certificate.subject());
-        let owner = if is_server {
-            Certificate::Server(name.or_else(|| names.first().cloned()).unwrap_or_default())
-        } else {
-            Certificate::Client(name.unwrap_or_default())
-        };
+        let usage = certificate.extended_key_usage().ok()?.map(|usage| usage.value);
         let expires_s = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
-        Some(Self {
-            owner,
+        let mut facts = Self {
+            owner: Certificate::Client(common_name(certificate.subject()).unwrap_or_default()),
             names,
+            uris,
+            may_serve: usage.is_none_or(|usage| usage.server_auth),
+            may_connect: usage.is_none_or(|usage| usage.client_auth),
             issuer: common_name(certificate.issuer()).unwrap_or_default(),
             is_authority: certificate.is_ca(),
             expires_ms: expires_s.saturating_mul(1000),
-        })
+            earlier_authority: None,
+        };
+        if facts.may_serve && facts.uris.iter().any(|uri| uri == SERVER_URI) {
+            facts.owner = facts.as_server();
+        }
+        Some(facts)
     }
+}
+
+fn parsed(der: &[u8]) -> Option<X509Certificate<'_>> {
+    x509_parser::parse_x509_certificate(der).ok().map(|(_, certificate)| certificate)
+}
+
+fn has_signed(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
+    authority.subject() == certificate.issuer()
+        && certificate.verify_signature(Some(authority.public_key())).is_ok()
 }
 
 fn common_name(name: &X509Name<'_>) -> Option<String> {
@@ -89,6 +146,10 @@ mod tests {
         let expected = CertificateFacts {
             owner: Certificate::Server("node-1".to_owned()),
             names: ["node-1", "10.0.0.7", "::1"].map(str::to_owned).to_vec(),
+            uris: vec![SERVER_URI.to_owned()],
+            may_serve: true,
+            may_connect: true,
+            earlier_authority: None,
             issuer: "authority a".to_owned(),
             is_authority: false,
             // 2999-01-01.

@@ -39,17 +39,19 @@ pub enum TlsError {
     )]
     NoAuthorities,
     /// The certificate has expired.
-    #[error("the certificate in {path} has expired; make a new one with `plimsoll certs`")]
+    #[error(
+        "the certificate in {path} has expired; make a new one with `plimsoll certs`, or ask your authority"
+    )]
     Expired {
         /// The file.
         path: String,
     },
     /// Others would refuse the certificate.
-    #[error("the certificate in {path} {why}; make a new one with `plimsoll certs`")]
+    #[error("the certificate in {path} {why}")]
     Refused {
         /// The file.
         path: String,
-        /// The flaw, as the end of a sentence.
+        /// The flaw and its remedy, as the end of a sentence.
         why: String,
     },
 }

@@ -153,10 +153,10 @@ pub(super) fn flaw_of(flaw: &CertificateError) -> String {
             format!("is for {}, not for '{}'", names.join(", "), expected.to_str())
         }
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "is for another purpose: clients can't use one of a server, nor servers one of a client"
+            "is for another purpose: a server needs the extended key usage serverAuth, and a client clientAuth"
                 .to_owned()
         }
-        _ => "can't be verified".to_owned(),
+        other => format!("can't be verified: {other}"),
     }
 }
 

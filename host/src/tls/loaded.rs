@@ -15,6 +15,7 @@ use super::TlsFiles;
 use super::certificate::CertificateFacts;
 use super::error::TlsError;
 use super::handshake::flaw_of;
+use super::servers::Servers;
 
 /// The bytes of the files, in the order of [`TlsFiles::paths`].
 pub(super) type Contents = Vec<Vec<u8>>;
@@ -27,6 +28,10 @@ pub(super) struct Loaded {
     pub(super) server: Option<Arc<ServerConfig>>,
     /// Contents of the own certificate.
     pub(super) own: Option<CertificateFacts>,
+    /// The own certificate, and the one that it replaced: a handshake may have begun with that one.
+    pub(super) leaves: Vec<CertificateDer<'static>>,
+    /// Certificates of the authorities.
+    pub(super) trusted: Vec<CertificateDer<'static>>,
 }
 
 /// Reads the files. Blocks.
@@ -52,17 +57,27 @@ struct Own {
 }
 
 impl Loaded {
-    /// Checks the certificates at this time, and prepares handshakes with them.
-    pub(super) fn new(files: &TlsFiles, contents: Contents, wall_ms: u64) -> Result<Self, TlsError> {
+    /// Checks the certificates at this time, and prepares handshakes with them. Only a server has `servers`.
+    pub(super) fn new(
+        files: &TlsFiles,
+        servers: Option<&Servers>,
+        contents: Contents,
+        wall_ms: u64,
+    ) -> Result<Self, TlsError> {
         let provider = provider();
-        let (ca, own) = match (contents.as_slice(), &files.cert, &files.key) {
-            ([ca], None, None) => (ca, None),
-            ([ca, cert, key], Some(cert_path), Some(key_path)) => {
-                (ca, Some(Own::parse((cert_path, cert), (key_path, key))?))
+        let trusted = certificates(&files.ca, contents.first().map_or(&[], Vec::as_slice))?;
+        let own = match (contents.as_slice(), &files.cert, &files.key) {
+            ([_], None, None) => None,
+            ([_, cert, key], Some(cert_path), Some(key_path)) => {
+                let own = Own::parse((cert_path, cert), (key_path, key), &trusted)?;
+                if let Some(why) = lack(&own.facts, servers) {
+                    return Err(refused(cert_path, why));
+                }
+                Some(own)
             }
             _ => return Err(TlsError::Half),
         };
-        let authorities = Arc::new(authorities(&files.ca, ca)?);
+        let authorities = Arc::new(authorities(&files.ca, &trusted)?);
         let server = match (&own, &files.cert, &files.key) {
             (Some(own), Some(cert), Some(key)) => {
                 Some(server(provider.clone(), authorities.clone(), own, (cert, key), wall_ms)?)
@@ -70,9 +85,26 @@ impl Loaded {
             _ => None,
         };
         let facts = own.as_ref().map(|own| own.facts.clone());
+        let leaves = own.iter().filter_map(|own| own.chain.first().cloned()).collect();
         let client = client(provider, authorities, own, files)?;
-        Ok(Self { contents, client, server, own: facts })
+        Ok(Self { contents, client, server, own: facts, leaves, trusted })
     }
+}
+
+/// What the own certificate lacks, as the end of a sentence that begins with "the certificate".
+fn lack(own: &CertificateFacts, servers: Option<&Servers>) -> Option<String> {
+    if own.is_authority {
+        return Some(format!(
+            "is that of the authority '{}' (CA:TRUE); the file must begin with the certificate of this process, and \
+             intermediate authorities follow",
+            own.owner.name().escape_debug()
+        ));
+    }
+    if !own.may_connect {
+        let why = if servers.is_some() { ", which servers need to connect to each other" } else { "" };
+        return Some(format!("lacks the extended key usage clientAuth{why}; ask your authority for it"));
+    }
+    servers?.lack(own)
 }
 
 /// The cryptography of all handshakes.
@@ -87,21 +119,25 @@ pub(super) fn certificates(path: &Path, pem: &[u8]) -> Result<Vec<CertificateDer
     found.ok().filter(|found| !found.is_empty()).ok_or_else(|| TlsError::not_pem(path, "certificate"))
 }
 
-fn authorities(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
+fn authorities(path: &Path, trusted: &[CertificateDer<'static>]) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in certificates(path, pem)? {
-        roots.add(certificate).map_err(|_| TlsError::not_pem(path, "valid certificate"))?;
+    for certificate in trusted {
+        roots.add(certificate.clone()).map_err(|_| TlsError::not_pem(path, "valid certificate"))?;
     }
     Ok(roots)
 }
 
 impl Own {
-    fn parse(cert: (&Path, &[u8]), key: (&Path, &[u8])) -> Result<Self, TlsError> {
+    fn parse(
+        cert: (&Path, &[u8]),
+        key: (&Path, &[u8]),
+        trusted: &[CertificateDer<'_>],
+    ) -> Result<Self, TlsError> {
         let chain = certificates(cert.0, cert.1)?;
-        let facts = chain.first().and_then(|certificate| CertificateFacts::of_der(certificate));
+        let facts = CertificateFacts::of_chain(&chain, trusted);
         let facts = facts.ok_or_else(|| TlsError::not_pem(cert.0, "valid certificate"))?;
-        let key =
-            PrivateKeyDer::from_pem_slice(key.1).map_err(|_| TlsError::not_pem(key.0, "private key"))?;
+        let key = PrivateKeyDer::from_pem_slice(key.1)
+            .map_err(|_| TlsError::not_pem(key.0, "private key without a passphrase"))?;
         Ok(Self { chain, key, facts })
     }
 }
@@ -122,13 +158,7 @@ fn server(
     if let Some((certificate, between)) = own.chain.split_first()
         && let Err(error) = verifier.verify_client_cert(certificate, between, now)
     {
-        return Err(match &error {
-            rustls::Error::InvalidCertificate(
-                CertificateError::Expired | CertificateError::ExpiredContext { .. },
-            ) => TlsError::Expired { path: cert.display().to_string() },
-            rustls::Error::InvalidCertificate(flaw) => refused(cert, flaw_of(flaw)),
-            _ => refused(cert, format!("can't be verified: {error}")),
-        });
+        return Err(unverified(cert, own, &error, wall_ms));
     }
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
@@ -140,6 +170,34 @@ fn server(
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(Arc::new(config))
+}
+
+/// Explains why others would refuse the own certificate.
+fn unverified(cert: &Path, own: &Own, error: &rustls::Error, wall_ms: u64) -> TlsError {
+    use CertificateError::{Expired, ExpiredContext, UnknownIssuer};
+    let rustls::Error::InvalidCertificate(flaw) = error else {
+        return refused(cert, format!("can't be verified: {error}"));
+    };
+    let expired = own.facts.earlier_authority.as_ref().filter(|authority| authority.expires_ms <= wall_ms);
+    let why = match (flaw, expired) {
+        (Expired | ExpiredContext { .. }, Some(authority)) => format!(
+            "depends on the authority '{}', whose certificate has expired; replace that one",
+            authority.owner.name().escape_debug()
+        ),
+        (Expired | ExpiredContext { .. }, None) => {
+            return TlsError::Expired { path: cert.display().to_string() };
+        }
+        (UnknownIssuer, _) => {
+            let top = own.chain.last().and_then(|top| CertificateFacts::of_der(top));
+            format!(
+                "{}: the CA file lacks '{}'; if that is an intermediate authority, append its certificate to this file",
+                flaw_of(flaw),
+                top.map(|top| top.issuer).unwrap_or_default().escape_debug()
+            )
+        }
+        _ => flaw_of(flaw),
+    };
+    refused(cert, why)
 }
 
 /// Handshakes with servers, which get the own certificate if there is one.

@@ -10,6 +10,7 @@ mod certificate;
 mod error;
 mod handshake;
 mod loaded;
+mod servers;
 #[cfg(test)]
 pub(crate) mod testing;
 mod web;
@@ -22,7 +23,6 @@ use std::time::Duration;
 
 use rustls::CommonState;
 use rustls::client::ClientConfig;
-use rustls::pki_types::ServerName;
 use tokio::io::AsyncWriteExt as _;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
@@ -37,6 +37,7 @@ use crate::tasks::Tasks;
 pub use certificate::{CertificateFacts, SERVER_URI};
 pub use error::TlsError;
 pub use handshake::{HandshakeError, HandshakeFailure};
+pub use servers::{ServerName, Servers};
 pub use web::WebAuthorities;
 
 /// Pause between two looks at the files.
@@ -112,6 +113,8 @@ pub struct Tls {
 
 struct Shared {
     files: TlsFiles,
+    /// `None` in a client.
+    servers: Option<Servers>,
     now: RwLock<Arc<Loaded>>,
 }
 
@@ -140,10 +143,22 @@ impl Tls {
         Self::load_at(files, Clock::real().wall_ms())
     }
 
+    /// Reads the files of a server. Its own certificate must be one of the `servers`, also after a renewal.
+    ///
+    /// # Errors
+    /// [`TlsError`] names the file and the remedy.
+    pub fn load_for_server(files: TlsFiles, servers: Servers) -> Result<Self, TlsError> {
+        Self::read(files, Some(servers), Clock::real().wall_ms())
+    }
+
     /// As [`Tls::load`], at another time.
     pub(crate) fn load_at(files: TlsFiles, wall_ms: u64) -> Result<Self, TlsError> {
-        let loaded = Loaded::new(&files, loaded::read(&files)?, wall_ms)?;
-        Ok(Self { shared: Arc::new(Shared { files, now: RwLock::new(Arc::new(loaded)) }) })
+        Self::read(files, None, wall_ms)
+    }
+
+    fn read(files: TlsFiles, servers: Option<Servers>, wall_ms: u64) -> Result<Self, TlsError> {
+        let loaded = Loaded::new(&files, servers.as_ref(), loaded::read(&files)?, wall_ms)?;
+        Ok(Self { shared: Arc::new(Shared { files, servers, now: RwLock::new(Arc::new(loaded)) }) })
     }
 
     /// Contents of the own certificate. `None` without one.
@@ -151,9 +166,9 @@ impl Tls {
         self.shared.now().own.clone()
     }
 
-    /// End of the own certificate, in milliseconds since 1970. `None` without one.
+    /// End of the own certificate or of an authority above it, in milliseconds since 1970. `None` without one.
     pub fn expires_ms(&self) -> Option<u64> {
-        self.certificate().map(|own| own.expires_ms)
+        self.certificate().map(|own| own.valid_until_ms())
     }
 
     /// True if connections may also be unencrypted.
@@ -196,7 +211,7 @@ impl Tls {
         config.alpn_protocols = protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         let address = io.peer();
         match TlsAcceptor::from(Arc::new(config)).accept(io).into_fallible().await {
-            Ok(stream) => match peer(stream.get_ref().1, address) {
+            Ok(stream) => match self.shared.peer(stream.get_ref().1, address) {
                 Some(peer) => Accepted::Open(Io::encrypted(stream, peer)),
                 None => {
                     let error = HandshakeError::new(
@@ -217,8 +232,11 @@ impl Tls {
     pub(crate) async fn connect(&self, io: Io, host: &str) -> Result<Io, HandshakeError> {
         let address = io.peer();
         let stream = shake_hands(self.shared.now().client.clone(), io, host).await?;
-        let peer =
-            peer(stream.get_ref().1, address).unwrap_or(Peer { address, encrypted: true, certificate: None });
+        let peer = self.shared.peer(stream.get_ref().1, address).unwrap_or(Peer {
+            address,
+            encrypted: true,
+            certificate: None,
+        });
         Ok(Io::encrypted(stream, peer))
     }
 
@@ -227,8 +245,10 @@ impl Tls {
     /// # Errors
     /// [`HandshakeError`], also for an expired certificate.
     pub(crate) async fn look(&self, io: Io, host: &str) -> Result<CertificateFacts, HandshakeError> {
-        let stream = shake_hands(self.shared.now().client.clone(), io, host).await?;
-        let facts = facts(stream.get_ref().1).flatten();
+        let loaded = self.shared.now();
+        let stream = shake_hands(loaded.client.clone(), io, host).await?;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let facts = CertificateFacts::of_chain(chain, &loaded.trusted);
         facts.ok_or_else(|| {
             HandshakeError::new(HandshakeFailure::Certificate, "the server's certificate can't be read")
         })
@@ -239,29 +259,27 @@ impl Tls {
 async fn shake_hands(client: Arc<ClientConfig>, io: Io, host: &str) -> Result<TlsStream<Io>, HandshakeError> {
     // A link-local address may name its interface, which no certificate does.
     let host = host.split_once('%').map_or(host, |(address, _)| address);
-    let name = ServerName::try_from(host.to_owned()).map_err(|_| {
+    let name = rustls::pki_types::ServerName::try_from(host.to_owned()).map_err(|_| {
         HandshakeError::new(HandshakeFailure::Other, format!("no certificate can be for '{host}'"))
     })?;
     let connected = TlsConnector::from(client).connect(name, io).await;
     connected.map_err(|error| HandshakeError::of(&error, Other::Server))
 }
 
-/// The certificate of the other end. `None` without one; `Some(None)` if it can't be read.
-fn facts(session: &CommonState) -> Option<Option<CertificateFacts>> {
-    let certificate = session.peer_certificates()?.first()?;
-    Some(CertificateFacts::of_der(certificate))
-}
-
-/// The other end of an encrypted connection. `None` if its certificate names nobody.
-fn peer(session: &CommonState, address: Option<SocketAddr>) -> Option<Peer> {
-    let certificate = match facts(session) {
-        Some(facts) => Some(facts?.owner).filter(|owner| !owner.name().is_empty()),
-        None => return Some(Peer { address, encrypted: true, certificate: None }),
-    };
-    certificate.map(|owner| Peer { address, encrypted: true, certificate: Some(owner) })
-}
-
 impl Shared {
+    /// The other end of an encrypted connection. `None` if its certificate names nobody.
+    fn peer(&self, session: &CommonState, address: Option<SocketAddr>) -> Option<Peer> {
+        let Some(leaf) = session.peer_certificates().and_then(<[_]>::first) else {
+            return Some(Peer { address, encrypted: true, certificate: None });
+        };
+        let facts = CertificateFacts::of_der(leaf)?;
+        let owner = match &self.servers {
+            Some(servers) => servers.owner(&facts, self.now().leaves.contains(leaf)),
+            None => facts.owner,
+        };
+        (!owner.name().is_empty()).then_some(Peer { address, encrypted: true, certificate: Some(owner) })
+    }
+
     fn now(&self) -> Arc<Loaded> {
         self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -280,8 +298,11 @@ impl Shared {
             *seen = Some(found);
             return;
         }
-        match found.and_then(|contents| Loaded::new(&self.files, contents, clock.wall_ms())) {
-            Ok(loaded) => {
+        match found
+            .and_then(|contents| Loaded::new(&self.files, self.servers.as_ref(), contents, clock.wall_ms()))
+        {
+            Ok(mut loaded) => {
+                loaded.leaves.extend(self.now().leaves.first().cloned());
                 *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
                 tracing::info!("new certificates are in use");
             }

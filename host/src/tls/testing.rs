@@ -16,23 +16,45 @@ pub(crate) struct Issued {
     pub(crate) key: String,
 }
 
+impl Issued {
+    /// Appends the certificate of an intermediate authority.
+    pub(crate) fn with(self, authority: &Authority) -> Self {
+        Self { cert: self.cert + &authority.pem, ..self }
+    }
+}
+
 /// Contents of a certificate.
 pub(crate) struct Wanted {
     name: String,
     names: Vec<String>,
-    is_server: bool,
+    uri: Option<&'static str>,
+    usages: Vec<ExtendedKeyUsagePurpose>,
     /// The last year of its validity.
     year: i32,
 }
 
 impl Wanted {
     pub(crate) fn server(name: &str, names: &[&str]) -> Self {
+        Self::ordinary(name, names).with_uri(SERVER_URI)
+    }
+
+    /// The certificate of a server as a company's authority issues it. An empty `name` leaves out the common name.
+    pub(crate) fn ordinary(name: &str, names: &[&str]) -> Self {
         let names = names.iter().map(|name| (*name).to_owned()).collect();
-        Self { name: name.to_owned(), names, is_server: true, year: 2999 }
+        let usages = vec![ExtendedKeyUsagePurpose::ClientAuth, ExtendedKeyUsagePurpose::ServerAuth];
+        Self { name: name.to_owned(), names, uri: None, usages, year: 2999 }
     }
 
     pub(crate) fn client(name: &str) -> Self {
-        Self { name: name.to_owned(), names: Vec::new(), is_server: false, year: 2999 }
+        Self::ordinary(name, &[]).used_for(&[ExtendedKeyUsagePurpose::ClientAuth])
+    }
+
+    pub(crate) fn with_uri(self, uri: &'static str) -> Self {
+        Self { uri: Some(uri), ..self }
+    }
+
+    pub(crate) fn used_for(self, usages: &[ExtendedKeyUsagePurpose]) -> Self {
+        Self { usages: usages.to_vec(), ..self }
     }
 
     /// Ends the validity long ago. [`Tls::load_at`] takes it at [`BEFORE_MS`].
@@ -52,12 +74,20 @@ pub(crate) struct Authority {
 
 impl Authority {
     pub(crate) fn new(name: &str) -> Self {
+        Self::until(name, 4000, None)
+    }
+
+    /// An authority that is valid until this year. With a `signer` it is an intermediate one.
+    pub(crate) fn until(name: &str, year: i32, signer: Option<&Self>) -> Self {
         let mut params = CertificateParams::default();
+        params.not_after = date_time_ymd(year, 1, 1);
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         let key = KeyPair::generate().expect("a key");
-        let pem = params.self_signed(&key).expect("a certificate").pem();
+        let signed =
+            signer.map_or_else(|| params.self_signed(&key), |signer| params.signed_by(&key, &signer.issuer));
+        let pem = signed.expect("a certificate").pem();
         Self { pem, issuer: Issuer::new(params, key) }
     }
 
@@ -67,13 +97,13 @@ impl Authority {
 
     pub(crate) fn issue(&self, wanted: &Wanted) -> Issued {
         let mut params = CertificateParams::new(wanted.names.clone()).expect("good names");
-        params.distinguished_name.push(DnType::CommonName, wanted.name.as_str());
-        params.not_after = date_time_ymd(wanted.year, 1, 1);
-        params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
-        if wanted.is_server {
-            params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
-            params.subject_alt_names.push(SanType::URI(SERVER_URI.try_into().expect("a URI")));
+        params.distinguished_name = rcgen::DistinguishedName::new();
+        if !wanted.name.is_empty() {
+            params.distinguished_name.push(DnType::CommonName, wanted.name.as_str());
         }
+        params.not_after = date_time_ymd(wanted.year, 1, 1);
+        params.extended_key_usages.clone_from(&wanted.usages);
+        params.subject_alt_names.extend(wanted.uri.map(|uri| SanType::URI(uri.try_into().expect("a URI"))));
         let key = KeyPair::generate().expect("a key");
         let cert = params.signed_by(&key, &self.issuer).expect("a certificate").pem();
         Issued { cert, key: key.serialize_pem() }

@@ -1,6 +1,6 @@
 //! Reading certificates, at the start and again.
 
-use super::testing::{Authority, BEFORE_MS, Certificates, Wanted};
+use super::testing::{Authority, BEFORE_MS, Certificates, Issued, Wanted};
 use super::*;
 use crate::Host;
 
@@ -33,6 +33,69 @@ fn each_mistake_names_the_file_and_the_remedy() {
     ] {
         let said = refusal(files);
         assert!(said.contains(named), "{named}: {said}");
+    }
+}
+
+#[test]
+fn a_server_takes_an_ordinary_certificate_or_names_what_it_lacks() {
+    use rcgen::ExtendedKeyUsagePurpose::ServerAuth;
+    let (folder, root) = (Certificates::new(), Authority::new("root"));
+    let (middle, old) =
+        (Authority::until("middle", 3000, Some(&root)), Authority::until("old", 2001, Some(&root)));
+    let listed = Servers::Named(vec!["*.log.example".parse().expect("a name")]);
+    let load = |issued: &Issued, servers: &Servers| {
+        Tls::load_for_server(folder.files("own", issued, &[&root]), servers.clone())
+    };
+    let usual = || Wanted::ordinary("", &["n1.log.example"]);
+    let chain = |wanted: Wanted| middle.issue(&wanted).with(&middle);
+    for servers in [&listed, &Servers::Own] {
+        load(&chain(usual()), servers).expect("as cert-manager issues it");
+    }
+    let leaf = middle.issue(&usual());
+    for (issued, named) in [
+        (chain(Wanted::ordinary("a", &["www.example"])), "is for www.example, but nothing marks it"),
+        (chain(usual().used_for(&[ServerAuth])), "lacks the extended key usage clientAuth"),
+        (chain(Wanted::client("app")), "lacks the extended key usage serverAuth"),
+        (chain(Wanted::ordinary("n1.log.example", &[])), "no DNS name and no IP address"),
+        (
+            Issued { cert: middle.pem() + &leaf.cert, key: leaf.key.clone() },
+            "is that of the authority 'middle'",
+        ),
+        (leaf, "the CA file lacks 'middle'"),
+        (old.issue(&usual()).with(&old), "the authority 'old', whose certificate has expired"),
+    ] {
+        let said = load(&issued, &listed).expect_err(named).to_string();
+        assert!(said.contains(named), "{named}: {said}");
+    }
+}
+
+#[test]
+fn a_certificate_ends_with_the_first_authority_above_it() {
+    let folder = Certificates::new();
+    let ends = |authority: &Authority| CertificateFacts::of_pem(authority.pem().as_bytes())[0].expires_ms;
+    // It has signed nothing, although it has the name of the root.
+    let unrelated = Authority::until("root", 3500, None);
+    for (root_year, middle_year) in [(2900, 2800), (2800, 2900)] {
+        let root = Authority::until("root", root_year, None);
+        let middle = Authority::until("middle", middle_year, Some(&root));
+        let issued = middle.issue(&Wanted::client("a")).with(&middle);
+        let tls = folder.load("own", &issued, &[&unrelated, &root]);
+        assert_eq!(tls.expires_ms(), Some(ends(&root).min(ends(&middle))));
+    }
+}
+
+#[tokio::test]
+async fn a_renewal_that_is_no_certificate_of_a_server_is_not_taken() {
+    let (folder, authority) = (Certificates::new(), Authority::new("root"));
+    let files = folder.files("own", &authority.issue(&Wanted::server("a", &["a"])), &[&authority]);
+    let tls = Tls::load_for_server(files, Servers::Named(Vec::new())).expect("it has the URI");
+    let (clock, log) = (Clock::real(), LogBudget::new());
+    for (wanted, in_use) in [(Wanted::ordinary("b", &["a"]), "a"), (Wanted::server("c", &["a"]), "c")] {
+        folder.files("own", &authority.issue(&wanted), &[&authority]);
+        let mut seen = None;
+        tls.shared.look(&mut seen, &clock, &log).await;
+        tls.shared.look(&mut seen, &clock, &log).await;
+        assert_eq!(tls.certificate().expect("one is in use").owner.name(), in_use);
     }
 }
 

@@ -41,6 +41,17 @@ impl fmt::Debug for v1::User {
     }
 }
 
+/// Does not show the join token.
+impl fmt::Debug for v1::RegisterRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RegisterRequest")
+            .field("spu_id", &self.spu_id)
+            .field("address", &self.address)
+            .field("volumes", &self.volumes)
+            .finish_non_exhaustive()
+    }
+}
+
 /// Shows no secret.
 impl fmt::Debug for v1::Access {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

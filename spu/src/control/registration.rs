@@ -111,7 +111,7 @@ async fn register(
         replicas: node.replica_reports(),
         protocol_min: FeatureLevel::FIRST.to_wire(),
         protocol_max: FeatureLevel::NEWEST.to_wire(),
-        join_token: settings.join_token.as_ref().map_or_else(String::new, |token| token.0.clone()),
+        join_token: settings.join_token.as_ref().map_or_else(String::new, |token| token.expose().to_owned()),
         former_incarnation: former.0,
     };
     let parts = cut_registration(request);

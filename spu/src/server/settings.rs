@@ -122,6 +122,8 @@ pub struct SpuSettings {
     pub tls_cert: Option<PathBuf>,
     /// The key of the certificate. Default none.
     pub tls_key: Option<PathBuf>,
+    /// Names that mark a certificate of another authority as that of a server. Default none.
+    pub tls_server_names: Vec<String>,
     /// Also takes and makes connections without encryption, while a running cluster changes to TLS. Default no.
     pub tls_optional: bool,
 }
@@ -166,6 +168,7 @@ impl Default for SpuSettings {
             tls_ca: None,
             tls_cert: None,
             tls_key: None,
+            tls_server_names: Vec::new(),
             tls_optional: false,
         }
     }

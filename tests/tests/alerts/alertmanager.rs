@@ -87,17 +87,6 @@ impl Alertmanager {
         Ok(alerts)
     }
 
-    /// Alerts with this name that another one holds back.
-    pub(crate) async fn inhibited(&self, name: &str) -> anyhow::Result<usize> {
-        let query = ["query", "--inhibited", "-o", "json", &format!("alertname={name}")];
-        Ok(serde_json::from_slice::<Vec<Value>>(&self.control(&query).await?)?.len())
-    }
-
-    /// Raises an alert with these labels.
-    pub(crate) async fn raise(&self, labels: &[&str]) -> anyhow::Result<()> {
-        self.control(&[&["add"], labels].concat()).await.map(drop)
-    }
-
     async fn control(&self, arguments: &[&str]) -> anyhow::Result<Vec<u8>> {
         let url = format!("--alertmanager.url={}", self.url);
         let mut command = tokio::process::Command::new(CONTROL);

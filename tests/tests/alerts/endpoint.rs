@@ -14,13 +14,19 @@ use super::{PATIENCE, prove, proves};
 
 /// Flags of a server that answers at a free port.
 pub(crate) const ANY_PORT: [&str; 2] = ["--http-listen", "127.0.0.1:0"];
-const SAID: &str = "metrics and health are at http://";
+const SAID: &str = "metrics and health are at http";
 
 /// The address that a server has written into its log.
 pub(crate) fn address(log: &Path) -> anyhow::Result<SocketAddr> {
     let text = std::fs::read_to_string(log)?;
     let said = text.split(SAID).nth(1).context("no endpoint yet")?;
-    Ok(said.split_whitespace().next().unwrap_or_default().parse()?)
+    let url = said.split_whitespace().next().unwrap_or_default();
+    Ok(url.rsplit('/').next().unwrap_or_default().parse()?)
+}
+
+/// Waits until a server has written its address into its log.
+pub(crate) async fn endpoint(log: &Path) -> anyhow::Result<SocketAddr> {
+    eventually(PATIENCE, "the endpoint", || async { address(log) }).await
 }
 
 /// The endpoints of all servers.
@@ -31,14 +37,19 @@ pub(crate) async fn addresses(cluster: &mut LocalCluster, layout: Layout) -> any
     eventually(PATIENCE, "the endpoints", all).await
 }
 
-async fn scrape(address: SocketAddr) -> anyhow::Result<String> {
+/// The body of a page. With HTTP/1.0 it comes in one piece.
+pub(crate) async fn get(address: SocketAddr, path: &str) -> anyhow::Result<String> {
     let mut io = TcpSocket::new_v4()?.connect(address).await?;
-    let request = format!("GET /metrics HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n");
-    io.write_all(request.as_bytes()).await?;
+    io.write_all(format!("GET {path} HTTP/1.0\r\nhost: {address}\r\n\r\n").as_bytes()).await?;
     let mut answer = String::new();
     io.read_to_string(&mut answer).await?;
-    ensure!(answer.starts_with("HTTP/1.1 200 "), "{}", answer.lines().next().unwrap_or_default());
-    Ok(answer)
+    let (head, body) = answer.split_once("\r\n\r\n").context("no answer")?;
+    ensure!(head.split(' ').nth(1) == Some("200"), "{}", head.lines().next().unwrap_or_default());
+    Ok(body.to_owned())
+}
+
+async fn scrape(address: SocketAddr) -> anyhow::Result<String> {
+    get(address, "/metrics").await
 }
 
 fn sample(page: &str, name: &str) -> anyhow::Result<f64> {

@@ -7,6 +7,8 @@ mod endpoint;
 mod fake_nodes;
 mod flood;
 mod https;
+mod lag;
+mod monitoring;
 mod new_address;
 mod one_page;
 mod recorder;
@@ -21,7 +23,7 @@ use fake_nodes::{FakeNodes, PATIENT, VOLUMES};
 use plimsoll_client::{AddMaintenance, Client, Record, TopicConfig};
 use plimsoll_host::{Host, Task};
 use plimsoll_tests::{Layout, LocalCluster, Scratch, eventually, skip};
-use recorder::{Arrival, Recorder};
+use recorder::Recorder;
 use tokio::sync::RwLock;
 
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -183,10 +185,9 @@ async fn all_active(manager: &Alertmanager, count: u32) -> anyhow::Result<()> {
     .await
 }
 
-/// Shortest time that was left when an alert was repeated. After it Alertmanager takes the alert for resolved.
-fn margin_ms(arrivals: &BTreeMap<String, Vec<Arrival>>) -> Option<u64> {
-    let left = |pair: &[Arrival]| pair[0].1.saturating_sub(pair[1].0);
-    arrivals.values().flat_map(|of_one| of_one.windows(2).map(left)).min()
+/// Longest time until an alert was repeated. An Alertmanager that has restarted lacks the alert for so long.
+fn pause_ms(arrivals: &BTreeMap<String, Vec<u64>>) -> Option<u64> {
+    arrivals.values().flat_map(|of_one| of_one.windows(2).map(|pair| pair[1].saturating_sub(pair[0]))).max()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -196,7 +197,7 @@ async fn ten_thousand_alerts_reach_a_slow_receiver_in_time() {
         let manager = Alertmanager::start(&scratch.folder("am")?, None).await?;
         let behind = format!("{}/api/v2/alerts", manager.url).parse().map_err(anyhow::Error::msg)?;
         let slow = Recorder::start(&host, Duration::from_millis(500), Some(behind)).await;
-        // The other settings are the defaults, because the margin follows from them.
+        // The other settings are the defaults, because the pauses follow from them.
         let flags = [&PATIENT[..], &["--pending-for", "0s", "--alertmanager", &slow.url]].concat();
         let (_cluster, client) = started(scratch, (1, 0), &flags).await?;
         let nodes = FakeNodes::register(&host, &client, COUNT.div_ceil(VOLUMES)).await?;
@@ -207,14 +208,14 @@ async fn ten_thousand_alerts_reach_a_slow_receiver_in_time() {
         let arrivals = slow.arrivals();
         let repeated = arrivals.values().filter(|of_one| of_one.len() > 1).count();
         ensure!(repeated == wanted, "{} arrived, {repeated} of them again", arrivals.len());
-        let last_ms = arrivals.values().filter_map(|of_one| of_one.first()).map(|(at, _)| *at).max();
+        let last_ms = arrivals.values().filter_map(|of_one| of_one.first()).copied().max();
         let took_ms = last_ms.unwrap_or(0).saturating_sub(began_ms);
-        let margin_ms = margin_ms(&arrivals).context("no alert was repeated")?;
+        let pause_ms = pause_ms(&arrivals).context("no alert was repeated")?;
         let (active, left_out) =
             (manager.active().await?.len(), client.admin().list_alerts().await?.left_out);
         let figures =
-            format!("active={active} all_active_ms={took_ms} margin_ms={margin_ms} left_out={left_out}");
-        ensure!(took_ms <= 25_000 && margin_ms >= 150_000, "{figures}");
+            format!("active={active} all_active_ms={took_ms} pause_ms={pause_ms} left_out={left_out}");
+        ensure!(took_ms <= 25_000 && pause_ms <= 90_000, "{figures}");
         ensure!(active == wanted && left_out == 0, "{figures}");
         ensure!(slow.told().iter().all(|(_, state)| state == "firing"), "resolved while it fires: {figures}");
         Ok(figures)

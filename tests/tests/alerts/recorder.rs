@@ -23,9 +23,6 @@ pub(crate) struct Recorder {
     _serving: Task,
 }
 
-/// One notification of an alert: time of its arrival and end of its validity, in milliseconds since 1970.
-pub(crate) type Arrival = (u64, u64);
-
 impl Recorder {
     /// Waits for `delay` before each answer. With `behind`, every request goes on to that URL.
     pub(crate) async fn start(host: &Host, delay: Duration, behind: Option<HttpUrl>) -> Self {
@@ -60,33 +57,20 @@ impl Recorder {
         told.filter(|(code, _)| code != "WATCHDOG").collect()
     }
 
-    /// Number of requests with firing alerts other than the watchdog.
-    pub(crate) fn pages(&self) -> usize {
-        let taken = self.taken.lock().expect("nobody panicked");
-        taken.iter().filter(|(_, body)| body["status"] == "firing" && !tells(body, "Watchdog")).count()
-    }
-
-    /// True if nothing has arrived.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.taken.lock().expect("nobody panicked").is_empty()
-    }
-
     /// Number of requests with the watchdog.
     pub(crate) fn beats(&self) -> usize {
         self.taken.lock().expect("nobody panicked").iter().filter(|(_, body)| tells(body, "WATCHDOG")).count()
     }
 
-    /// All notifications of each alert, without the watchdog.
-    pub(crate) fn arrivals(&self) -> BTreeMap<String, Vec<Arrival>> {
+    /// Times of all notifications of each alert in milliseconds since 1970, without the watchdog.
+    pub(crate) fn arrivals(&self) -> BTreeMap<String, Vec<u64>> {
         let taken = self.taken.lock().expect("nobody panicked");
-        let mut arrivals: BTreeMap<String, Vec<Arrival>> = BTreeMap::new();
+        let mut arrivals: BTreeMap<String, Vec<u64>> = BTreeMap::new();
         for (at, body) in taken.iter() {
             for alert in body.as_array().into_iter().flatten() {
                 let id = alert["labels"]["id"].as_str().unwrap_or_default();
-                let ends = chrono::DateTime::parse_from_rfc3339(alert["endsAt"].as_str().unwrap_or_default());
-                let ends = ends.ok().and_then(|ends| u64::try_from(ends.timestamp_millis()).ok());
                 if id != "WATCHDOG" {
-                    arrivals.entry(id.to_owned()).or_default().push((*at, ends.unwrap_or(0)));
+                    arrivals.entry(id.to_owned()).or_default().push(*at);
                 }
             }
         }

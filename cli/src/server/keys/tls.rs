@@ -17,6 +17,15 @@ pub(in crate::server) const CERT: Key =
 pub(in crate::server) const KEY: Key =
     key("tls_key", Kind::File, "", "File with the key of the certificate").absent("none");
 
+pub(in crate::server) const SERVER_NAMES: Key = key(
+    "tls_server_names",
+    Kind::ServerNames,
+    "",
+    "Name that marks a certificate of your own authority as that of a server: a DNS name, `*.DOMAIN`, an IP address or a URI; give every server the same list",
+)
+.flag("tls-server-name")
+.absent("none");
+
 pub(in crate::server) const OPTIONAL: Key = key(
     "tls_optional",
     Kind::Switch,

@@ -10,7 +10,7 @@ async fn only_named_nodes_register_and_the_token_is_asked_for_beside() {
     let host = Host::real();
     let session = SessionSettings { spus: [SpuId(1), SpuId(3)].into(), ..Default::default() };
     for token in [None, Some("secret")] {
-        let join_token = token.map(|token| Secret(token.to_owned()));
+        let join_token = token.map(Secret::new);
         let session = SessionSettings { join_token, ..session.clone() };
         let controllers = controllers_with(&host, 1, session).await;
         leader(&host, &controllers).await;

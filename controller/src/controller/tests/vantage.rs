@@ -80,7 +80,7 @@ async fn who_does_not_know_the_token_of_controllers_is_not_looked_for() {
     let listener = host.network.bind("127.0.0.1:0").await.unwrap();
     let id = ControllerId(1);
     let mut raft = RaftSettings::new(id, BTreeMap::from([(id, listener.local_addr().unwrap().to_string())]));
-    raft.peer_token = Some(Secret("known to controllers only".to_owned()));
+    raft.peer_token = Some(Secret::new("known to controllers only"));
     let parts = Stores {
         identity: Box::new(MemoryIdentity::default()),
         journal: Box::new(MemoryJournal::new(Recovered::fresh([1]), 64 << 20)),

@@ -71,6 +71,26 @@ impl Port {
 }
 
 #[tokio::test]
+async fn an_ordinary_certificate_is_that_of_a_server_only_if_it_is_listed_or_the_own() {
+    use crate::tls::Servers;
+    let (folder, company) = (Certificates::new(), Authority::new("company"));
+    let files = |name: &str, names: &[&str]| {
+        folder.files(name, &company.issue(&Wanted::ordinary(name, names)), &[&company])
+    };
+    let own = files("own", &["n1.log", "127.0.0.1"]);
+    let callers = [own.clone(), files("other", &["n2.log"]), files("web", &["www", "127.0.0.1"])];
+    let listed = Servers::Named(vec!["*.log".parse().expect("a name")]);
+    for (servers, expected) in [(listed, [true, true, false]), (Servers::Own, [true, false, false])] {
+        let mut port = Port::with(Tls::load_for_server(own.clone(), servers).expect("it is a server")).await;
+        for (caller, is_server) in callers.iter().zip(expected) {
+            let network = Network::real().with_tls(Tls::load(caller.clone()).expect("good files"));
+            let peer = port.ask(&network, "127.0.0.1").await.expect("it is served");
+            assert_eq!(matches!(peer.certificate, Some(Certificate::Server(_))), is_server, "{peer:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_port_serves_those_whom_the_authority_vouches_for() {
     let folder = Certificates::new();
     let (ours, other) = (Authority::new("ours"), Authority::new("other"));
