@@ -26,6 +26,7 @@ mod kafka_groups;
 mod kafka_lane;
 #[cfg(test)]
 mod kafka_tests;
+mod lag;
 mod lane;
 mod membership;
 mod membership_log;
