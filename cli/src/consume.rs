@@ -1,7 +1,7 @@
 //! `plimsoll consume`: records to standard output.
 
 mod format;
-mod gaps;
+pub(crate) mod gaps;
 mod group;
 mod many;
 mod start;
@@ -171,7 +171,7 @@ async fn print(mut consumers: Consumers, mut printer: Printer, count: Option<u64
 }
 
 /// Reports on standard error why a consumer waits.
-fn tell_events(consumer: &Consumer, topic: Option<String>, host: &Host) {
+pub(crate) fn tell_events(consumer: &Consumer, topic: Option<String>, host: &Host) {
     let mut events = consumer.events();
     let clock = host.clock.clone();
     let tell = async move {

@@ -21,7 +21,8 @@ const FOLLOW_PAUSE: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1000;
 
 /// Kinds of events, as the controllers name them.
-const KINDS: [&str; 19] = [
+const KINDS: [&str; 20] = [
+    "cluster_restored",
     "controllers_changed",
     "feature_level_raised",
     "in_sync_changed",

@@ -1,4 +1,4 @@
-//! Files of the command line that hold no records: profiles, muted codes, process ids. Also makes data directories.
+//! Files of the command line outside of data directories: profiles, muted codes, process ids, exports. Also makes data directories.
 
 use std::fs::{DirBuilder, OpenOptions};
 use std::io::{self, Write};
@@ -56,6 +56,42 @@ pub(crate) fn write_secret(path: &Path, text: &str, force: bool) -> io::Result<(
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&next)?;
     file.write_all(text.as_bytes())?;
     if force { std::fs::rename(&next, path) } else { Ok(()) }
+}
+
+/// A file that gets its name only when it is complete. Dropping this before then removes the file.
+pub(crate) struct Unfinished {
+    path: PathBuf,
+    partial: PathBuf,
+}
+
+impl Unfinished {
+    /// Creates the file beside `path`, for its owner only.
+    #[expect(clippy::disallowed_methods, reason = "output that somebody names; not a data directory")]
+    pub(crate) fn create(path: &Path) -> io::Result<(Self, std::fs::File)> {
+        let mut partial = path.as_os_str().to_owned();
+        partial.push(format!(".{}.partial", std::process::id()));
+        // In a container, a process that was killed may have had the same id.
+        remove(partial.as_ref())?;
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial)?;
+        Ok((Self { path: path.to_owned(), partial: partial.into() }, file))
+    }
+
+    /// Gives the file its name, durably. The caller has synced its content.
+    #[expect(clippy::disallowed_methods, reason = "output that somebody names; not a data directory")]
+    pub(crate) fn finish(self) -> io::Result<()> {
+        if self.path.symlink_metadata().is_ok() {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        std::fs::rename(&self.partial, &self.path)?;
+        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
+        open(folder.unwrap_or(Path::new(".")))?.sync_all()
+    }
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        drop(remove(&self.partial));
+    }
 }
 
 /// Makes the data directory of a server, which only its owner may read. An existing one stays as it is.

@@ -1,10 +1,11 @@
-//! `plimsoll log`: reads the files of logs offline. It never writes, and needs no running cluster.
+//! `plimsoll log`: reads the files of logs offline. It never changes them, and needs no running cluster.
 
 use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_spu::offline::{
@@ -13,6 +14,7 @@ use plimsoll_spu::offline::{
 use serde::Serialize;
 
 use crate::exit::{Code, Failure, Outcome};
+use crate::export;
 use crate::output::{OutputArgs, ShowArgs, one_line, print, quiet_pipe, table};
 
 /// Number of characters of a key or value that a table shows.
@@ -24,12 +26,14 @@ pub(crate) enum LogCommand {
     Dump(DumpArgs),
     /// Checks every byte of the logs in a directory; exit code 1 if there is damage
     Verify(VerifyArgs),
+    /// Writes the records of one log byte for byte to a file or a pipe, for `topic import`
+    Export(export::log::ExportArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct WhereArgs {
     /// A data directory, or the directory of one partition in it
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
     /// Only this partition, named like its directory: TOPIC_ID-INDEX
     #[arg(long)]
     partition: Option<PartitionId>,
@@ -70,14 +74,15 @@ impl From<OfflineError> for Failure {
     }
 }
 
-pub(crate) fn run(command: LogCommand) -> Outcome {
+pub(crate) fn run(command: LogCommand, host: &Host) -> Outcome {
     match command {
         LogCommand::Dump(args) => dump(&args),
         LogCommand::Verify(args) => verify(&args),
+        LogCommand::Export(args) => export::log::run(&args, host),
     }
 }
 
-fn open(place: &WhereArgs) -> Result<(OfflineLogs, Vec<LogFiles>), Failure> {
+pub(crate) fn open(place: &WhereArgs) -> Result<(OfflineLogs, Vec<LogFiles>), Failure> {
     if place.directory.exists() && !place.directory.is_dir() {
         let why = format!(
             "{} is not a directory; give a data directory, or the directory of one partition in it",
@@ -182,7 +187,7 @@ fn record_lines(batch: &SeenBatch) -> Vec<Line<'static>> {
         Ok(records) => records,
         Err(error) => return vec![damage(error.to_string())],
     };
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let text = |bytes: &[u8]| export::as_text(bytes, "log export");
     records
         .map(|record| match record {
             Ok(record) => Line::Record {

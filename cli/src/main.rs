@@ -18,6 +18,7 @@ mod doctor;
 mod elect;
 mod events;
 mod exit;
+mod export;
 mod files;
 mod given;
 mod group;
@@ -229,7 +230,7 @@ async fn once(command: Command, host: &Host) -> Outcome {
         Command::Doctor(args) => doctor::run(args, host).await,
         Command::Top(args) => top::run(args, host).await,
         Command::Config(command) => server::run_config(command),
-        Command::Log(command) => log::run(command),
+        Command::Log(command) => log::run(command, host),
         Command::Alert(command) => alerts::run(command, host).await,
         Command::Maintenance(command) => maintenance::run(command, host).await,
         Command::User(command) => user::run(command, host).await,
@@ -305,10 +306,12 @@ mod tests {
     }
 
     /// Required arguments of each command, so that a test can add a single wrong value.
-    const NEEDED: [(&str, &[&str]); 49] = [
+    const NEEDED: [(&str, &[&str]); 53] = [
         ("plimsoll topic create", &["t"]),
         ("plimsoll topic describe", &["t"]),
         ("plimsoll topic delete", &["t"]),
+        ("plimsoll topic export", &["t"]),
+        ("plimsoll topic import", &["t"]),
         ("plimsoll topic alter", &["t"]),
         ("plimsoll topic add-partitions", &["t", "--to=2"]),
         ("plimsoll topic add-replicas", &["t"]),
@@ -337,6 +340,8 @@ mod tests {
         ("plimsoll controller transfer", &["4"]),
         ("plimsoll cluster start", &["--local"]),
         ("plimsoll cluster upgrade", &["--check"]),
+        ("plimsoll cluster restore", &["/d"]),
+        ("plimsoll log export", &["/d"]),
         ("plimsoll log dump", &["/d"]),
         ("plimsoll log verify", &["/d"]),
         ("plimsoll maintenance add", &["--all", "--for=1h"]),
@@ -358,7 +363,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 33] = [
+    const FREE_TEXT: [&str; 34] = [
         "advertise",
         "bundle",
         "ca",
@@ -377,6 +382,7 @@ mod tests {
         "key-separator",
         "listen",
         "log",
+        "moved-from",
         "notify-ca",
         "password-file",
         "peer-token",

@@ -4,7 +4,7 @@ mod check;
 mod deliveries;
 mod failures;
 mod input;
-mod interrupts;
+pub(crate) mod interrupts;
 mod json;
 
 use std::io::IsTerminal as _;

@@ -191,7 +191,8 @@ impl Profiles {
             let known: Vec<&str> = self.profiles.keys().map(String::as_str).collect();
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             let text = format!(
-                "profile '{name}' does not exist; existing profiles: {known}\ncreate it with `plimsoll profile set {name} --controller HOST:PORT`"
+                "profile '{name}' does not exist; existing profiles: {known}\ncreate it with `{}`",
+                Typed::new("profile set", &[name]).flag("--controller", "HOST:PORT")
             );
             Failure::new(Code::Configuration, text)
         })

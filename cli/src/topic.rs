@@ -36,6 +36,10 @@ pub(crate) enum TopicCommand {
     AddReplicas(copies::AddReplicasArgs),
     /// Shows topics with their partitions
     Describe(DescribeArgs),
+    /// Writes the records of a topic byte for byte to a file or a pipe
+    Export(crate::export::topic::ExportArgs),
+    /// Appends the records of an export to a topic
+    Import(crate::export::import::ImportArgs),
     /// Deletes topics with all their records; their space is free at once
     Delete(DeleteArgs),
 }
@@ -150,6 +154,8 @@ pub(crate) async fn run(command: TopicCommand, host: &Host) -> Outcome {
             known.end()
         }
         TopicCommand::Describe(args) => describe(args, host).await,
+        TopicCommand::Export(args) => crate::export::topic::run(args, host).await,
+        TopicCommand::Import(args) => crate::export::import::run(args, host).await,
         TopicCommand::Delete(args) => delete(args, host).await,
         TopicCommand::Alter(args) => topic_change::alter(args, host).await,
         TopicCommand::AddReplicas(args) => copies::add(args, host).await,

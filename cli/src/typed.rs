@@ -1,6 +1,7 @@
 //! Commands as users type them into a shell. An undo command must work exactly as it is printed.
 
 use std::fmt;
+use std::path::Path;
 
 use serde::{Serialize, Serializer};
 
@@ -71,6 +72,24 @@ pub(crate) fn quoted(text: &str) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
+/// Replaces words of a command by quoted names. A name that begins with a dash moves to the end, after `--`.
+pub(crate) fn filled(command: &str, names: &[(&str, String)]) -> String {
+    let (mut words, mut last) = (Vec::new(), Vec::new());
+    for word in command.split(' ') {
+        match names.iter().find(|(placeholder, _)| *placeholder == word) {
+            Some((_, name)) if name.starts_with('-') => last.extend(["--".to_owned(), quoted(name)]),
+            Some((_, name)) => words.push(quoted(name)),
+            None => words.push(word.to_owned()),
+        }
+    }
+    [words, last].concat().join(" ")
+}
+
+/// Quotes a path so that shells treat it as one word.
+pub(crate) fn quoted_path(path: &Path) -> String {
+    quoted(&path.display().to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -87,6 +106,18 @@ mod tests {
             ("a;b", "'a;b'"),
         ] {
             assert_eq!(quoted(text), expected);
+        }
+    }
+
+    #[test]
+    fn a_name_in_a_next_command_stays_one_word() {
+        for (name, expected) in [
+            ("SPU", "plimsoll show SPU --spu 2"),
+            ("night shift; rm x", "plimsoll show 'night shift; rm x' --spu 2"),
+            ("-g", "plimsoll show --spu 2 -- -g"),
+        ] {
+            let names = [("GROUP", name.to_owned()), ("SPU", "2".to_owned())];
+            assert_eq!(filled("plimsoll show GROUP --spu SPU", &names), expected);
         }
     }
 

@@ -3,6 +3,8 @@
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 
+use crate::Host;
+
 /// Number of open files and connections, and the limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OpenFiles {
@@ -10,9 +12,17 @@ pub struct OpenFiles {
     pub open: u64,
     /// Most that may be open. `None` without a limit.
     pub most: Option<u64>,
+    /// True if a port refuses connections because of that limit. Each port has only a share of it.
+    pub refuses_connections: bool,
 }
 
 impl OpenFiles {
+    /// Counts those of the process of this host. `None` if the machine is simulated, or the kernel does not tell them.
+    pub fn of(host: &Host) -> Option<Self> {
+        let refuses_connections = host.network.connections().lack_descriptors();
+        Some(Self { refuses_connections, ..host.memory.open_files()? })
+    }
+
     /// Counts those of this process. `None` if the kernel does not tell them.
     ///
     /// Linux before 6.2 takes milliseconds if there are thousands, because it does not tell the number as the size of
@@ -22,7 +32,7 @@ impl OpenFiles {
         let most = getrlimit(Resource::Nofile).current;
         let told = std::fs::metadata(folder).ok()?.len();
         if told > 0 {
-            return Some(Self { open: told, most });
+            return Some(Self { open: told, most, refuses_connections: false });
         }
         let open = match std::fs::read_dir(folder) {
             Ok(entries) => u64::try_from(entries.count()).ok()?,
@@ -30,7 +40,7 @@ impl OpenFiles {
             Err(error) if Errno::from_io_error(&error) == Some(Errno::MFILE) => most?,
             Err(_) => return None,
         };
-        Some(Self { open, most })
+        Some(Self { open, most, refuses_connections: false })
     }
 }
 

@@ -19,4 +19,4 @@ pub mod runtime;
 pub mod server;
 pub mod session;
 
-pub use server::{Spu, SpuSettings, StartError};
+pub use server::{Spu, SpuSettings, StartError, StoppedVolume};

@@ -3,6 +3,8 @@
 mod finalize;
 mod local;
 mod metrics;
+mod node_restart;
+mod restore;
 mod start;
 mod status;
 mod stop;
@@ -32,6 +34,8 @@ pub(crate) enum ClusterCommand {
     Upgrade(upgrade::UpgradeArgs),
     /// Ends an upgrade: raises the feature level, which enables new features and ends the way back
     Finalize(finalize::FinalizeArgs),
+    /// Makes restored data directories a cluster of their own; run it on each machine before its servers start
+    Restore(restore::RestoreArgs),
 }
 
 pub(crate) async fn run(command: ClusterCommand, host: &Host) -> Outcome {
@@ -43,5 +47,6 @@ pub(crate) async fn run(command: ClusterCommand, host: &Host) -> Outcome {
         ClusterCommand::Status(args) => status::run(args, host).await,
         ClusterCommand::Upgrade(args) => upgrade::run(args, host).await,
         ClusterCommand::Finalize(args) => finalize::run(args, host).await,
+        ClusterCommand::Restore(args) => restore::run(&args, host),
     }
 }

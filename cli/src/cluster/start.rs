@@ -12,12 +12,13 @@ use plimsoll_spu::SpuSettings;
 use serde::Serialize;
 
 use super::local::{DirArgs, Local, Member, Process};
-use crate::change::{Change, ChangeArgs, quoted};
+use crate::change::{Change, ChangeArgs};
 use crate::connect::CONTROLLERS_DEFAULT;
 use crate::exit::{Code, Failure, Outcome};
 use crate::files::make_data_dir;
 use crate::output::{say, write_document};
 use crate::server::{HTTP_LISTEN, KAFKA_LISTEN};
+use crate::typed::quoted_path;
 
 const PORT_DEFAULT: u16 = 7001;
 /// Folder of the certificates, within that of the cluster.
@@ -152,7 +153,7 @@ fn told(
     }
     let controllers = local.of(Role::Controller).map(|member| member.address.clone()).collect();
     let started = Started { dir: dir.display().to_string(), controllers, kafka, processes };
-    let undo = format!("plimsoll cluster stop --dir {}", quoted(&dir.display().to_string()));
+    let undo = format!("plimsoll cluster stop --dir {}", quoted_path(dir));
     Change::with(args.change, would, done, started).undo(undo).print(args.change)
 }
 
@@ -296,7 +297,7 @@ async fn wait_online(
         addresses.filter(|address| !address.is_empty()).collect()
     };
     online.map(addresses).ok_or_else(|| {
-        let dir = dir.display();
+        let dir = quoted_path(dir);
         let message = format!(
             "not every storage node is online after {}; see the logs in {dir}, and run `plimsoll cluster status --local --dir {dir}`",
             args.timeout
@@ -315,7 +316,7 @@ fn check_alive(member: &Member, child: &mut Child, dir: &Path) -> Outcome {
         member.name(),
         log.display(),
         process::last_lines(&log, 10),
-        dir.display()
+        quoted_path(dir)
     );
     Err(Failure { code: code.unwrap_or(Code::Failed as u8), message })
 }
@@ -334,7 +335,7 @@ fn how_to_go_on(local: &Local, dir: &Path, kafka: &[String]) -> Outcome {
     }
     let certificates = Certificates::find(&dir.join(CERTIFICATES));
     for (name, path) in certificates.iter().flat_map(Certificates::variables) {
-        text.push_str(&format!("  export {name}={}\n", quoted(&path.display().to_string())));
+        text.push_str(&format!("  export {name}={}\n", quoted_path(&path)));
     }
     let replicas = local.of(Role::Spu).count().min(3);
     text.push_str(&format!(
@@ -343,7 +344,7 @@ fn how_to_go_on(local: &Local, dir: &Path, kafka: &[String]) -> Outcome {
            plimsoll consume hello --from earliest --until-end\n  \
            plimsoll disk\n  \
            plimsoll cluster stop --dir {}\n",
-        dir.display()
+        quoted_path(dir)
     ));
     write_document(&text)
 }

@@ -89,7 +89,7 @@ pub(crate) async fn run(args: StatusArgs, host: &Host) -> Outcome {
             let why = format!(
                 "{} has no cluster; start one with `plimsoll cluster start --local --dir {}`",
                 dir.display(),
-                dir.display()
+                crate::typed::quoted_path(&dir)
             );
             return Err(Failure::new(Code::NotFound, why));
         };

@@ -9,6 +9,7 @@ use plimsoll_host::config::Span;
 use plimsoll_proto::v1::SpuState;
 use serde::Serialize;
 
+use super::node_restart::Obstacles;
 use super::{Levels, ask_each_controller, status_of};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
@@ -23,6 +24,9 @@ pub(crate) struct UpgradeArgs {
     /// Shows whether you may restart the next server, or the reasons against it; changes nothing
     #[arg(long, required = true)]
     check: bool,
+    /// Asks about this storage node only; replicas on full disks are then no reason to wait
+    #[arg(long, value_name = "ID")]
+    spu: Option<u32>,
     /// Waits until you may restart the next server, at most for this time
     #[arg(long, value_name = "TIME")]
     wait: Option<Span>,
@@ -37,6 +41,11 @@ struct Check {
     may_restart: bool,
     /// Each names a condition that must end before the next restart.
     reasons: Vec<String>,
+    /// The node that was asked about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    spu: Option<u32>,
+    /// Effects of its restart that no waiting avoids.
+    warnings: Vec<String>,
     #[serde(flatten)]
     levels: Levels,
 }
@@ -46,7 +55,7 @@ pub(crate) async fn run(args: UpgradeArgs, host: &Host) -> Outcome {
     let wait = args.wait.map_or(Duration::ZERO, |wait| wait.0);
     let until = host.clock.now().saturating_add(wait);
     let check = loop {
-        let check = look(&client).await?;
+        let check = look(&client, args.spu).await?;
         if check.may_restart || host.clock.now() >= until {
             break check;
         }
@@ -60,17 +69,31 @@ pub(crate) async fn run(args: UpgradeArgs, host: &Host) -> Outcome {
     }
 }
 
-async fn look(client: &Client) -> Result<Check, Failure> {
+async fn look(client: &Client, spu: Option<u32>) -> Result<Check, Failure> {
     let mut status = status_of(client).await?;
     ask_each_controller(client, &mut status).await;
-    let reasons = reasons(&status);
-    Ok(Check { may_restart: reasons.is_empty(), reasons, levels: Levels::of(&status) })
+    let Obstacles { reasons, warnings } = match spu {
+        Some(spu) if !has_no_leader(&status) => {
+            Obstacles::of_node(spu, &status, &client.admin().list_topics().await?).ok_or_else(|| {
+                let why = format!(
+                    "storage node {spu} does not exist\nlist the storage nodes with `plimsoll spu list`"
+                );
+                Failure::new(Code::NotFound, why)
+            })?
+        }
+        Some(_) | None => Obstacles { reasons: reasons(&status), warnings: Vec::new() },
+    };
+    Ok(Check { may_restart: reasons.is_empty(), reasons, spu, warnings, levels: Levels::of(&status) })
+}
+
+fn has_no_leader(status: &ClusterStatusResponse) -> bool {
+    status.leader == 0 || status.no_quorum || status.stale
 }
 
 /// The reasons not to stop one more server now.
 fn reasons(status: &ClusterStatusResponse) -> Vec<String> {
     let mut reasons = Vec::new();
-    if status.leader == 0 || status.no_quorum || status.stale {
+    if has_no_leader(status) {
         reasons.push("no controller leads".to_owned());
     }
     for controller in status.controllers.iter().filter(|controller| !controller.reachable) {
@@ -100,6 +123,11 @@ fn text(check: &Check) -> String {
         .advice()
         .map(|advice| format!("{}: {advice}\n", check.levels.found()))
         .unwrap_or_default();
+    if let Some(spu) = check.spu.filter(|_| check.may_restart) {
+        let warnings: String =
+            check.warnings.iter().map(|warning| format!("  warning: {warning}\n")).collect();
+        return format!("yes: you may restart spu {spu}\n{warnings}{level}");
+    }
     if check.may_restart {
         return format!(
             "yes: every server answers and every replica is in sync; restart one server, then run this command again\n{level}"

@@ -224,7 +224,7 @@ impl Way {
 }
 
 fn line<'a>(topic: &'a str, record: &ConsumedRecord) -> Line<'a> {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let text = |bytes: &[u8]| crate::export::as_text(bytes, "topic export");
     Line {
         topic,
         partition: record.partition,

@@ -12,19 +12,19 @@ use crate::exit::{Code, Failure, Outcome};
 use crate::output::say;
 
 /// Listens for the gaps of consumers.
-pub(super) struct Gaps {
+pub(crate) struct Gaps {
     of: Vec<Receiver<Gap>>,
     /// True if there are several topics, so that messages must name them.
     name_topics: bool,
 }
 
 impl Gaps {
-    pub(super) fn new(of: impl IntoIterator<Item = Receiver<Gap>>, name_topics: bool) -> Self {
+    pub(crate) fn new(of: impl IntoIterator<Item = Receiver<Gap>>, name_topics: bool) -> Self {
         Self { of: of.into_iter().collect(), name_topics }
     }
 
     /// Waits for the next record. Reports the gaps before it at once, even while no record comes.
-    pub(super) async fn before<T>(&mut self, next: impl Future<Output = T>) -> T {
+    pub(crate) async fn before<T>(&mut self, next: impl Future<Output = T>) -> T {
         let mut next = pin!(next);
         poll_fn(|context| {
             let polled = next.as_mut().poll(context);
@@ -70,7 +70,7 @@ fn missing(from: Offset, to: Offset, lost: u64) -> String {
 }
 
 /// Result of a run that has read everything except `lost` records.
-pub(super) fn ended(lost: u64) -> Outcome {
+pub(crate) fn ended(lost: u64) -> Outcome {
     let (records, them) = match lost {
         0 => return Ok(()),
         1 => ("1 record is".to_owned(), "it"),

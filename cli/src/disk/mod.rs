@@ -87,7 +87,7 @@ impl VolumeArgs {
         if found.len() == 1 {
             return Ok(found.remove(0));
         }
-        let paths: Vec<&str> = found.iter().map(|chosen| chosen.path.as_str()).collect();
+        let paths: Vec<String> = found.iter().map(|chosen| quoted(&chosen.path)).collect();
         let why =
             format!("spu {} has several volumes; choose one with --volume: {}", self.spu, paths.join(", "));
         Err(Failure::new(Code::Usage, why))

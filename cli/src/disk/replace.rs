@@ -8,7 +8,7 @@ use plimsoll_proto::v1::{ReplaceRequest, ReplaceResponse};
 use serde::Serialize;
 
 use super::{Chosen, chosen};
-use crate::change::{Change, ChangeArgs};
+use crate::change::{Change, ChangeArgs, quoted};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
 
@@ -96,7 +96,7 @@ async fn missing(client: &Client, volumes: Vec<Chosen>) -> Result<(Chosen, Repla
         }
     }
     if found.len() > 1 {
-        let paths: Vec<&str> = found.iter().map(|(volume, _)| volume.path.as_str()).collect();
+        let paths: Vec<String> = found.iter().map(|(volume, _)| quoted(&volume.path)).collect();
         let why = format!(
             "several volumes of spu {spu} are missing; choose one with --volume: {}",
             paths.join(", ")

@@ -118,7 +118,7 @@ codes! {
         remedy "Raise the limit, or stop other programs on the machine. The node takes records again automatically."
         next "plimsoll doctor";
     OpenFiles "OPEN_FILES" Critical
-        cause "A server has nearly all files and connections open that its process may open."
+        cause "A server has nearly all files and connections open that its process may open, or one of its ports has used up its share of them."
         effect "When none is left, it accepts no connections, and a storage node can't begin new segments or replicas."
         remedy "Raise the limit (LimitNOFILE in its unit, or `ulimit -Hn`) and start the server again. Find out which clients open so many connections."
         next "plimsoll doctor";
@@ -220,7 +220,7 @@ codes! {
     RecordsSetAside "RECORDS_SET_ASIDE" Degraded
         cause "A replica had records that its leader lacks. They may have been acknowledged, because they are older than a restart of a leader or an unclean election. The replica has moved them from its log into a directory of their own."
         effect "Consumers do not get these records. The partition is served as usual."
-        remedy "On that node, read them with `plimsoll log dump DIRECTORY --records`, and produce those again that the topic lacks. Then delete the directory, which ends the finding. If no node has lost data or got an old copy of it, and no election was unclean, they were never acknowledged with acks=all."
+        remedy "On that node, read them with `plimsoll log dump DIRECTORY --records`, and put those back that the topic lacks (`plimsoll log export` and `plimsoll topic import`). Then delete the directory, which ends the finding. If no node has lost data or got an old copy of it, and no election was unclean, they were never acknowledged with acks=all."
         next "plimsoll log dump DIRECTORY --records";
     ReplicaDamaged "REPLICA_DAMAGED" Degraded
         cause "A replica lacks records, because its disk lost a file or changed bytes, and the other replicas can't supply them at the moment."

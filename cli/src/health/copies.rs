@@ -7,7 +7,6 @@ use plimsoll_proto::v1::{DamagedReplica, MendingStop, SpuState};
 
 use super::codes::Code;
 use super::evaluate::{Found, Member, Picture};
-use crate::typed::quoted;
 
 /// A follower that has more than its restarted leader normally leads within this time. That is no fault.
 const TAKEOVER_MS: u64 = 5_000;
@@ -66,7 +65,7 @@ pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, fo
         found.add(
             Code::RecordsSetAside,
             Member { name, detail, since_ms: None },
-            vec![("DIRECTORY", quoted(&directory))],
+            vec![("DIRECTORY", directory)],
         );
     }
     if unnamed > 0 {

@@ -130,7 +130,7 @@ pub(crate) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
 fn finding(code: Code, members: Vec<(Member, Names)>) -> Finding {
     let page = code.page();
     let names = members.first().map(|(_, names)| names.clone()).unwrap_or_default();
-    let next = names.iter().fold(page.next.to_owned(), |next, (word, name)| next.replace(word, name));
+    let next = crate::typed::filled(page.next, &names);
     let members: Vec<Member> = members.into_iter().map(|(member, _)| member).collect();
     let summary = match members.as_slice() {
         [one] => format!("{}: {}", one.name, one.detail),

@@ -24,6 +24,8 @@ pub(super) fn look(name: &str, process: Option<&ProcessFacts>, found: &mut Found
     let (open, most) = (process.open_files, process.open_files_max);
     if most > 0 && open >= most.saturating_mul(FILES_PERCENT) / 100 {
         add(Code::OpenFiles, format!("{open} of {most} files and connections are open"));
+    } else if process.refuses_connections {
+        add(Code::OpenFiles, format!("it refuses connections, because it may open only {most} files"));
     }
 }
 
@@ -63,6 +65,18 @@ mod tests {
         };
         let summary = "spu 1: 20MiB of 512MiB left on the machine".to_owned();
         assert_eq!(told(&process), [("MEMORY_LOW", summary)]);
+    }
+
+    #[test]
+    fn a_port_may_be_out_of_files_before_its_process_is() {
+        let process = ProcessFacts {
+            open_files: 120,
+            open_files_max: 256,
+            refuses_connections: true,
+            ..Default::default()
+        };
+        let summary = "spu 1: it refuses connections, because it may open only 256 files".to_owned();
+        assert_eq!(told(&process), [("OPEN_FILES", summary)]);
     }
 
     #[test]

@@ -23,8 +23,8 @@ const DELIVERIES_MAX: usize = 100_000;
 /// Results of all records that were sent.
 #[derive(Serialize)]
 pub(crate) struct Summary {
-    acked: u64,
-    failed: u64,
+    pub(crate) acked: u64,
+    pub(crate) failed: u64,
     refused: u64,
     refused_by_reason: BTreeMap<&'static str, u64>,
     rerouted: u64,
@@ -136,10 +136,19 @@ impl Deliveries {
     ///
     /// Cancel safe: if the future is dropped before it is ready, the record was neither sent nor counted.
     pub(crate) async fn send(&self, producer: &Producer, number: u64, record: Record) {
+        self.follow(number, producer.send(record)).await;
+    }
+
+    /// As [`Deliveries::send`], with any call that hands a record to a producer.
+    pub(crate) async fn follow(
+        &self,
+        number: u64,
+        send: impl Future<Output = Result<Delivery, ProduceError>>,
+    ) {
         // Reserve first. Then nothing waits between sending a record and counting it.
         let place = self.sent.reserve().await;
         let at = self.host.clock.now();
-        let sent = producer.send(record).await;
+        let sent = send.await;
         lock(&self.book.tally).sent += 1;
         match sent {
             Ok(delivery) => {
@@ -163,7 +172,7 @@ impl Deliveries {
     }
 
     /// The running counts. They stay valid while [`finish`] waits for the rest.
-    pub(super) fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> Counts {
         Counts(Arc::clone(&self.book))
     }
 
@@ -180,7 +189,7 @@ fn lock(tally: &Mutex<Tally>) -> MutexGuard<'_, Tally> {
 }
 
 /// Reads a [`Tally`] while it grows.
-pub(super) struct Counts(Arc<Book>);
+pub(crate) struct Counts(Arc<Book>);
 
 impl Counts {
     /// Number of records that are neither acknowledged nor failed yet.
@@ -190,7 +199,7 @@ impl Counts {
     }
 
     /// Numbers of records that were sent, acknowledged and failed so far.
-    pub(super) fn now(&self) -> (u64, u64, u64) {
+    pub(crate) fn now(&self) -> (u64, u64, u64) {
         let tally = lock(&self.0.tally);
         (tally.sent, tally.acked, tally.failed)
     }

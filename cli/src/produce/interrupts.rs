@@ -11,7 +11,7 @@ use crate::interrupts::Interrupts;
 use crate::output::say;
 
 /// Reports how many records it still waits for.
-pub(super) fn tell(counts: &Counts) {
+pub(crate) fn tell(counts: &Counts) {
     let (sent, acked, failed) = counts.now();
     let left = sent.saturating_sub(acked + failed);
     say(format!("stopping; waiting for {left} records in flight (a second signal stops at once)"));
@@ -21,7 +21,7 @@ pub(super) fn tell(counts: &Counts) {
 ///
 /// # Errors
 /// A second signal came. It is not known whether the records in flight were written.
-pub(super) async fn wait_out<T>(
+pub(crate) async fn wait_out<T>(
     interrupts: &mut Interrupts,
     rest: impl Future<Output = T>,
     counts: &Counts,

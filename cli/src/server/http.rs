@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `/metrics` | all metrics, in the text format that the client asks for |
 //! | `/livez` | 200 while the process runs |
-//! | `/readyz` | 200 if clients can be sent here, else 503 with the reasons |
+//! | `/readyz` | 200 if clients can be served here and the next server may stop, else 503 with the reasons |
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

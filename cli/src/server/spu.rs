@@ -49,6 +49,13 @@ const KEYS: &[Key] = &[
     key("advertise", Kind::Address, "", "Address at which clients and other nodes reach this node")
         .absent("listen"),
     key(
+        "moved_from",
+        Kind::Address,
+        "",
+        "Former address of this node; confirms a move with data directories that lack the latest records",
+    )
+    .absent("none"),
+    key(
         "controllers",
         Kind::Controllers,
         "one; required",

@@ -80,3 +80,17 @@ fn programs_learn_what_was_started_and_stopped() {
     let again = document(&stop);
     assert_eq!((&again["undo"], pids(&again)), (&Value::Null, vec![None, None]), "{again:#}");
 }
+
+#[test]
+fn printed_commands_work_with_a_space_in_the_folder() {
+    let folder = Folder::new("local-space");
+    let (dir, port) = (folder.path("my cluster"), free_cluster_port().to_string());
+    let (code, _, err) = plimsoll(&["cluster", "status", "--dir", &dir]);
+    assert!(code == 4 && err.contains(&format!("--dir '{dir}'`")), "{err}");
+    let _stop = Stop(dir.clone());
+    let start = ["cluster", "start", "--local", "--dir", &dir, "--port", &port, "--byte-limit", "64MiB"];
+    let (code, out, err) = plimsoll(&[&start[..], &["--controllers", "1", "--spus", "1"]].concat());
+    assert_eq!(code, 0, "{out}{err}");
+    let stops: Vec<&str> = out.lines().filter(|line| line.contains("--dir")).collect();
+    assert!(!stops.is_empty() && stops.iter().all(|line| line.ends_with(&format!("--dir '{dir}'"))), "{out}");
+}

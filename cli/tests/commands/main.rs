@@ -5,6 +5,7 @@ mod command_line;
 mod disks;
 mod documents;
 mod dry_runs;
+mod exports;
 mod feature_level;
 mod interrupted;
 mod local_cluster;

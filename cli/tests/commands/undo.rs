@@ -35,6 +35,8 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
     let (at, records) = (&local.controllers, local.folder.file("records", "one\ntwo\n"));
     local.must(&format!("topic create t --replicas 2 --controller {at}"));
     local.must(&format!("produce t --file {records} --controller {at}"));
+    let export = local.folder.path("export");
+    local.must(&format!("topic export t --file {export} --controller {at}"));
     local.must(&format!("consume t --group g --count 1 --controller {at}"));
     local.must(&format!("health mute DISK_FULL --controller {at}"));
     local.must("profile set a --controller c1:7001");
@@ -65,6 +67,8 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
         ("topic alter t --retention 1h".to_owned(), true),
         ("topic add-partitions t --to 4".to_owned(), false),
         ("topic add-replicas t".to_owned(), false),
+        (format!("topic export t --file {export}.new"), true),
+        (format!("topic import t --file {export}"), false),
         ("topic delete t".to_owned(), false),
         (format!("partition reassign t/0 --to {leader}"), true),
         // If the node leads already, there is nothing to undo.
@@ -102,6 +106,8 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
     assert!(all.len() > 20, "the help is read wrongly: {all:?}");
     // It needs a node that has lost a disk: `tests/tests/operating/missing_disks.rs` has one.
     assert!(all.remove("disk replace"));
+    // They need the files of a stopped server: `tests/tests/operating/restores.rs` and `exports.rs` have some.
+    assert!(all.remove("cluster restore") && all.remove("log export"));
     // It needs a receiver of alerts: `tests/tests/alerts` has some.
     assert!(all.remove("alert test"));
     // They need connections with TLS, also for a dry run.
@@ -183,7 +189,8 @@ enum Told {
 }
 
 /// Records, pages and findings are no documents of a change. New files are removed without this program.
-const PLAIN: [(&str, Told); 6] = [
+const PLAIN: [(&str, Told); 7] = [
+    ("topic export", Told::Output),
     ("consume", Told::Error),
     ("man", Told::Output),
     ("doctor", Told::Error),

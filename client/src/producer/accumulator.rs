@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_proto::batch::{BatchBuilder, BatchError, Compression, NewRecord, Spares};
+use plimsoll_proto::batch::{BatchBuilder, BatchError, Compression, RecordParts, Spares};
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::delivery::{Completion, Delivery};
@@ -71,7 +71,7 @@ impl Accumulator {
     /// Adds one record. `now` reads the clock, which only the first record of a batch needs.
     pub(crate) fn push(
         &mut self,
-        record: &NewRecord<'_>,
+        record: &RecordParts<'_, impl AsRef<[u8]>>,
         permit: Option<OwnedSemaphorePermit>,
         now: impl FnOnce() -> Duration,
     ) -> Result<Pushed, NotTaken> {
@@ -80,7 +80,8 @@ impl Accumulator {
         }
         let mut sealed = false;
         let full = |open: &SealedBatch| {
-            !open.builder.is_empty() && open.builder.plain_bytes() + record.bytes_max() > self.batch_bytes
+            let fits = open.builder.plain_bytes() + record.bytes_max() <= self.batch_bytes;
+            !(open.builder.is_empty() || fits && open.builder.takes_timestamp(record.timestamp_ms))
         };
         if let Some(open) = self.open.take_if(|open| full(open)) {
             self.likely_bytes = likely_after(&open.builder);
@@ -175,6 +176,8 @@ fn likely_after(full: &BatchBuilder) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use plimsoll_proto::batch::NewRecord;
+
     use super::*;
 
     const LINGER: Duration = Duration::from_millis(5);
@@ -185,6 +188,16 @@ mod tests {
 
     fn record(value: &[u8]) -> NewRecord<'_> {
         NewRecord { value: Some(value), ..Default::default() }
+    }
+
+    #[test]
+    fn timestamps_that_are_too_far_apart_go_into_different_batches() {
+        let mut accumulator = Accumulator::new(0, Compression::None, 1 << 20, Spares::default());
+        for timestamp_ms in [i64::MIN, -1, 0] {
+            let record = NewRecord { timestamp_ms, ..NewRecord::default() };
+            accumulator.push(&record, None, || Duration::ZERO).expect("taken");
+        }
+        assert_eq!(accumulator.batches(), 2);
     }
 
     #[test]

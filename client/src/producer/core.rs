@@ -199,7 +199,9 @@ mod tests {
         assert!(Arc::ptr_eq(&before[1], &queues[1]), "those that are there stay");
         core.close();
         assert_eq!(added(9), [0; 0]);
-        let late = queues[4].lock().push(&Default::default(), None, || std::time::Duration::ZERO);
+        let late = queues[4]
+            .lock()
+            .push(&plimsoll_proto::batch::NewRecord::default(), None, || std::time::Duration::ZERO);
         assert!(late.is_err(), "closed");
     }
 }

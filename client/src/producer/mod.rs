@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use plimsoll_host::Task;
-use plimsoll_proto::batch::{HEADER_BYTES, NewRecord};
+use plimsoll_proto::batch::{HEADER_BYTES, NewRecord, RecordParts};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast};
 
 use self::accumulator::NotTaken;
@@ -29,7 +29,7 @@ use self::core::{Core, PartitionQueue, Queues, count};
 use self::partitioner::Partitioner;
 use self::settings::Hook;
 use crate::error::{ProduceError, ProduceErrorKind};
-use crate::record::Record;
+use crate::record::{ConsumedRecord, Record};
 use crate::trace::TRACEPARENT;
 
 pub use self::builder::ProducerBuilder;
@@ -118,25 +118,66 @@ impl Producer {
             headers: &headers,
             timestamp_ms: record.timestamp_ms.unwrap_or_else(now_ms),
         };
+        let accepted = self.accept(&new, |queues| self.choose(&record, queues)).await;
+        accepted.map_err(|kind| ProduceError::with_record(kind, record))
+    }
+
+    /// Like [`Producer::send`], for an exact copy of a record that was read. The copy goes to the partition with the same
+    /// number, and has the same key, value, headers and timestamp. It gets a new offset.
+    ///
+    /// ```
+    /// use plimsoll_client::{Client, Record, StartAt};
+    ///
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/doc/cluster.rs"));
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// #     with_cluster(1, |cluster| example(cluster.client))
+    /// # }
+    /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// let producer = client.producer("flights").build().await?;
+    /// producer.send(Record::new("EWR-IAH")).await?.await?;
+    /// let mut consumer = client.consumer("flights").start(StartAt::Earliest).until_end().build().await?;
+    /// if let Some(record) = consumer.next().await {
+    ///     producer.send_copy(&record?).await?.await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`Producer::send`], but the error holds no record.
+    pub async fn send_copy(&self, record: &ConsumedRecord) -> Result<Delivery, ProduceError> {
+        let headers: Vec<_> =
+            record.headers.iter().map(|(key, value)| (&key[..], value.as_deref())).collect();
+        let (key, value) = (record.key.as_deref(), record.value.as_deref());
+        let new = RecordParts { key, value, headers: &headers, timestamp_ms: record.timestamp_ms };
+        let same = |queues: &Queues| match (record.partition, u32::try_from(queues.len()).unwrap_or(u32::MAX))
+        {
+            (partition, partitions) if partition < partitions => Ok(partition),
+            (partition, partitions) => Err(ProduceErrorKind::UnknownPartition { partition, partitions }),
+        };
+        self.accept(&new, same).await.map_err(ProduceError::new)
+    }
+
+    /// Waits for room, and adds a record to a batch of the partition that `choose` returns.
+    async fn accept(
+        &self,
+        new: &RecordParts<'_, impl AsRef<[u8]>>,
+        choose: impl FnOnce(&Queues) -> Result<u32, ProduceErrorKind>,
+    ) -> Result<Delivery, ProduceErrorKind> {
+        let core = &self.inner.core;
         let bytes = new.bytes_max().saturating_add(HEADER_BYTES);
         if bytes > core.batch_bytes_max {
-            let limit = core.batch_bytes_max;
-            return Err(ProduceError::with_record(ProduceErrorKind::RecordTooLarge { bytes, limit }, record));
+            return Err(ProduceErrorKind::RecordTooLarge { bytes, limit: core.batch_bytes_max });
         }
         // The conversion always fits: a record is at most one batch, a batch fits the buffer, and the buffer
         // is below 4 GiB.
         let permits = u32::try_from(bytes).unwrap_or(u32::MAX);
-        let Some(permit) = self.room(permits).await else {
-            return Err(ProduceError::with_record(ProduceErrorKind::Closed, record));
-        };
+        let permit = self.room(permits).await.ok_or(ProduceErrorKind::Closed)?;
         let queues = core.queues();
-        let partition = match self.choose(&record, &queues) {
-            Ok(partition) => partition,
-            Err(kind) => return Err(ProduceError::with_record(kind, record)),
-        };
+        let partition = choose(&queues)?;
         let queue = &queues[usize::try_from(partition).expect("a u32 fits into usize")];
         let now = || core.client.shared.host.clock.now();
-        let pushed = queue.lock().push(&new, Some(permit), now);
+        let pushed = queue.lock().push(new, Some(permit), now);
         match pushed {
             Ok(pushed) => {
                 count(&core.counters.accepted_records, 1);
@@ -148,10 +189,8 @@ impl Producer {
                 }
                 Ok(pushed.delivery)
             }
-            Err(NotTaken::Closed) => Err(ProduceError::with_record(ProduceErrorKind::Closed, record)),
-            Err(NotTaken::Encode(error)) => {
-                Err(ProduceError::with_record(ProduceErrorKind::Invalid(error.to_string()), record))
-            }
+            Err(NotTaken::Closed) => Err(ProduceErrorKind::Closed),
+            Err(NotTaken::Encode(error)) => Err(ProduceErrorKind::Invalid(error.to_string())),
         }
     }
 

@@ -158,6 +158,7 @@ impl Applying<'_> {
         expect(self.state.cluster_id.is_some(), Mismatch::NotBootstrapped)?;
         match change {
             Change::Bootstrap(_) => Err(Mismatch::AlreadyBootstrapped),
+            Change::Restore(change) => self.restore(change),
             Change::RegisterSpu(change) => self.register(change),
             Change::SetSpuState(change) => self.set_spu_state(change),
             Change::SetVolumeState(change) => self.set_volume_state(change),

@@ -29,6 +29,7 @@ mod reassignment;
 mod records;
 mod registration;
 mod removal;
+mod restore;
 mod state;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -79,6 +79,8 @@ pub fn not_ready(view: &View) -> Vec<String> {
     }
     if view.leader.is_none() {
         reasons.push("no controller leads, because no majority of controllers reach each other".to_owned());
+    } else if view.state.cluster_id().is_none() {
+        reasons.push("the controller has no metadata yet".to_owned());
     }
     reasons
 }

@@ -3,7 +3,7 @@
 //! ```text
 //! controller.id: two slots as in `storage::slots`. Each change writes both, one after the other, and needs no space.
 //! Content of a slot, little endian, with its position in the slot:
-//! 24  state                   u32   1 being made, 2 ready
+//! 24  state                   u32   1 being made, 2 ready, 3 ready and restored
 //! 28  cluster id is known     u32   0 or 1
 //! 32  controller id           u64
 //! 40  cluster id              16 bytes
@@ -18,7 +18,8 @@
 //! slots are `ready` before the first vote: if one slot rots, the other one still prevents a new journal.
 //!
 //! The cluster id is not known at bootstrap. The first leader proposes it, and each controller stores it when
-//! the proposal is applied.
+//! the proposal is applied. In the state `restored` the journal may still have the id of the original cluster; see
+//! `restore.rs`.
 
 use plimsoll_proto::ids::{ClusterId, ControllerId};
 use plimsoll_storage::fs::{DiskError, DiskFile, LockGuard, OpenMode, SharedDisk};
@@ -117,7 +118,11 @@ pub enum DataDirError {
 pub trait Identity: Send {
     /// Id of the cluster. `None` until it is known.
     fn cluster_id(&self) -> Option<ClusterId>;
-    /// Stores the id of the cluster durably. Needs no space.
+    /// True if a restore has changed the id of the cluster, and the journal may still have the former one.
+    fn is_restored(&self) -> bool {
+        false
+    }
+    /// Stores the id of the cluster durably, which also ends a restore. Needs no space.
     ///
     /// # Errors
     /// `Disk`: try again later. The id is not needed before the next start.
@@ -203,6 +208,7 @@ pub struct DataDir {
 struct Slot {
     sequence: u64,
     ready: bool,
+    restored: bool,
     controller: u64,
     cluster: Option<ClusterId>,
     heard: u64,
@@ -319,8 +325,12 @@ impl Identity for DataDir {
         self.slot.cluster
     }
 
+    fn is_restored(&self) -> bool {
+        self.slot.restored
+    }
+
     fn set_cluster_id(&mut self, id: ClusterId) -> Result<(), DataDirError> {
-        self.write(Slot { cluster: Some(id), ..self.slot })
+        self.write(Slot { cluster: Some(id), restored: false, ..self.slot })
     }
 
     fn heard(&self) -> u64 {
@@ -376,7 +386,7 @@ fn create_file(disk: &SharedDisk, id: ControllerId) -> Result<Box<dyn DiskFile>,
     }
     let file = disk.open(NEW_FILE, OpenMode::CreateNew)?;
     let mut contents = vec![0u8; PAIR_BYTES];
-    let slot = Slot { sequence: 0, ready: false, controller: id.0, cluster: None, heard: 0 };
+    let slot = Slot { sequence: 0, ready: false, restored: false, controller: id.0, cluster: None, heard: 0 };
     contents[..SLOT_BYTES].copy_from_slice(&slot.encode());
     file.write_at(&contents, 0)?;
     file.sync_data()?;
@@ -407,7 +417,7 @@ impl Slot {
 
     fn encode(self) -> Vec<u8> {
         let mut facts = [0u8; 40];
-        facts[..4].copy_from_slice(&u32::to_le_bytes(if self.ready { 2 } else { 1 }));
+        facts[..4].copy_from_slice(&u32::to_le_bytes(1 + u32::from(self.ready) + u32::from(self.restored)));
         facts[4..8].copy_from_slice(&u32::from(self.cluster.is_some()).to_le_bytes());
         facts[8..16].copy_from_slice(&self.controller.to_le_bytes());
         facts[16..32].copy_from_slice(&self.cluster.map_or([0; 16], |cluster| cluster.0));
@@ -418,15 +428,17 @@ impl Slot {
     fn decode((sequence, facts): (u64, &[u8])) -> Option<Self> {
         let u32_at = |at: usize| Some(u32::from_le_bytes(facts.get(at..at + 4)?.try_into().ok()?));
         let u64_at = |at: usize| Some(u64::from_le_bytes(facts.get(at..at + 8)?.try_into().ok()?));
-        let ready = match u32_at(0)? {
-            1 => false,
-            2 => true,
+        let (ready, restored) = match u32_at(0)? {
+            1 => (false, false),
+            2 => (true, false),
+            3 => (true, true),
             _ => return None,
         };
         let cluster = ClusterId::from_slice(facts.get(16..32)?).ok()?;
         Some(Self {
             sequence,
             ready,
+            restored,
             controller: u64_at(8)?,
             cluster: (u32_at(4)? == 1).then_some(cluster),
             heard: u64_at(32)?,
@@ -434,5 +446,8 @@ impl Slot {
     }
 }
 
+mod stopped;
 #[cfg(test)]
 mod tests;
+
+pub use stopped::StoppedController;

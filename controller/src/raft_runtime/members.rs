@@ -22,6 +22,8 @@ use crate::cluster::ClusterState;
 
 /// Most senders that wait to be started: more than a cluster has controllers.
 const STARTING_MAX: usize = 64;
+/// No machine has a name in this domain (RFC 6761).
+const NO_ADDRESS: &str = "unknown.invalid:1";
 
 /// Creates the connections to peers. Their senders do not run on the Raft lane, because that may block.
 pub(super) struct Linker {
@@ -80,20 +82,25 @@ impl Linker {
     }
 }
 
-/// Returns the agreed members. Addresses in this controller's own settings take precedence.
-pub(super) fn members(settings: &RaftSettings, state: &ClusterState) -> BTreeMap<ControllerId, String> {
+/// Returns the agreed members. Addresses in this controller's own settings take precedence. With `is_copy`, the
+/// agreed addresses are those of another cluster, and are not used.
+fn members(settings: &RaftSettings, state: &ClusterState, is_copy: bool) -> BTreeMap<ControllerId, String> {
     let agreed = state.controllers();
     if agreed.since_index == 0 {
         return settings.peers.clone();
     }
-    let address = |id, address: &String| settings.peers.get(id).unwrap_or(address).clone();
+    let address = |id, agreed: &str| match settings.peers.get(id) {
+        Some(configured) => configured.clone(),
+        None if is_copy => NO_ADDRESS.to_owned(),
+        None => agreed.to_owned(),
+    };
     agreed.members.iter().map(|(id, agreed)| (*id, address(id, agreed))).collect()
 }
 
 impl Node {
     /// Updates the connections, so that there is one to each member and no other.
     pub(super) fn relink(&mut self) {
-        let members = members(&self.settings, &self.state);
+        let members = members(&self.settings, &self.state, self.awaits_restore());
         if self.peers.len() == members.len() && self.peers.keys().eq(members.keys()) {
             return;
         }

@@ -37,6 +37,7 @@ mod pending;
 mod propose;
 mod publish;
 mod recall;
+mod restore;
 mod service;
 mod settings;
 mod standings;
@@ -52,7 +53,7 @@ pub use disk_room::DiskRoom;
 pub use handle::{JournalState, PeerStatus, ProposeError, Proposed, RaftHandle, View};
 #[cfg(any(test, feature = "memory-metadata"))]
 pub use identity::MemoryIdentity;
-pub use identity::{DataDir, DataDirError, Identity};
+pub use identity::{DataDir, DataDirError, Identity, StoppedController};
 pub use recall::Standing;
 pub(crate) use recall::recall;
 pub use service::PeerService;

@@ -73,7 +73,10 @@ impl Node {
                 known.map_or(ProposeError::NoQuorum, |known| ProposeError::NotLeader { leader: Some(known) })
             );
         }
-        if self.state.cluster_id().is_none() || self.raw.raft.lead_transferee.is_some() {
+        if self.state.cluster_id().is_none()
+            || self.awaits_restore()
+            || self.raw.raft.lead_transferee.is_some()
+        {
             return Err(ProposeError::NoQuorum);
         }
         if !self.pending.has_room() {
@@ -140,38 +143,50 @@ impl Node {
         }
     }
 
-    /// The first leader proposes the identity of the cluster. If two leaders do, the entry that is applied
+    /// The first leader of a new or restored cluster proposes its identity. If two leaders do, the entry that is applied
     /// first wins.
     pub(super) fn propose_bootstrap(&mut self) -> bool {
         let term = self.raw.raft.term;
         let due = self.leads()
             && matches!(self.health, Health::Healthy)
             && self.applied.1 == term
-            && self.state.cluster_id().is_none()
+            && (self.state.cluster_id().is_none() || self.awaits_restore())
             && self.bootstrap_proposed_in != term;
         if !due {
             return false;
         }
         self.bootstrap_proposed_in = term;
-        let cluster_id = self.identity.cluster_id().unwrap_or_else(|| ClusterId(self.host.random.id16()));
+        let (level, change) = match self.restore_change() {
+            Some(change) => (self.state.feature_level(), change),
+            None => (self.settings.feature_level, self.bootstrap_change()),
+        };
         let entry = v1::Entry {
-            rules: rules_of(self.settings.feature_level),
+            rules: rules_of(level),
             proposal_id: self.host.random.id16().to_vec().into(),
             time_ms: self.host.clock.wall_ms(),
-            change: Some(Change::Bootstrap(v1::BootstrapCluster {
-                cluster_id: cluster_id.to_bytes(),
-                controllers: Controllers { members: self.settings.peers.clone(), ..Controllers::default() }
-                    .to_wire(),
-            })),
+            change: Some(change),
         };
         self.raw.propose(Vec::new(), entry.encode_to_vec()).is_ok()
+    }
+
+    fn bootstrap_change(&self) -> Change {
+        let cluster_id = self.identity.cluster_id().unwrap_or_else(|| ClusterId(self.host.random.id16()));
+        let controllers = Controllers { members: self.settings.peers.clone(), ..Controllers::default() };
+        Change::Bootstrap(v1::BootstrapCluster {
+            cluster_id: cluster_id.to_bytes(),
+            controllers: controllers.to_wire(),
+        })
     }
 
     /// Writes the id of the cluster to the data directory once it is applied. If the disk refuses, the next
     /// tick tries again.
     pub(super) fn note_cluster_id(&mut self) {
         let Some(applied) = self.state.cluster_id() else { return };
-        match self.identity.cluster_id() {
+        let is_restored = self.identity.is_restored();
+        if is_restored && !self.is_restore_stored() {
+            return;
+        }
+        match self.identity.cluster_id().filter(|_| !is_restored) {
             Some(noted) if noted == applied => {}
             Some(noted) => self.fail(format!(
                 "the data directory belongs to cluster {noted}, but the journal in it to cluster {applied}"

@@ -8,6 +8,7 @@ use plimsoll_proto::ids::ControllerId;
 use super::disk_room::DiskRoom;
 use super::handle::{PeerStatus, View};
 use super::node::{Health, Node};
+use crate::cluster::ClusterState;
 
 /// A peer is reachable if a message came from it within this time.
 const REACHABLE_WITHIN: Duration = Duration::from_secs(2);
@@ -29,16 +30,20 @@ impl Node {
     fn picture(&mut self, now: Duration) -> View {
         let raft = &self.raw.raft;
         let healthy = matches!(self.health, Health::Healthy);
+        let state = match (self.state_changed, self.awaits_restore()) {
+            (false, _) => self.view.borrow().state.clone(),
+            // The state still names the storage nodes of the original cluster.
+            (true, true) => Arc::new(ClusterState::empty()),
+            (true, false) => Arc::new(self.state.clone()),
+        };
         // All entries of former terms are applied as soon as one of this term is.
         let is_leader =
-            healthy && self.leads() && self.applied.1 == raft.term && self.state.cluster_id().is_some();
+            healthy && self.leads() && self.applied.1 == raft.term && state.cluster_id().is_some();
         self.leader_since = is_leader.then(|| self.leader_since.unwrap_or(now));
         let leader = Some(raft.leader_id).filter(|id| *id != 0).map(ControllerId);
-        let state =
-            if self.state_changed { Arc::new(self.state.clone()) } else { self.view.borrow().state.clone() };
         View {
+            cluster_id: state.cluster_id().or_else(|| self.identity.cluster_id()),
             state,
-            cluster_id: self.state.cluster_id().or_else(|| self.identity.cluster_id()),
             applied_index: self.applied.0,
             term: raft.term,
             // An unhealthy controller does not hear of new leaders and entries. Without a leader in the view,

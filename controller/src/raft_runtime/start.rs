@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use plimsoll_host::Host;
 use plimsoll_proto::feature::FeatureLevel;
-use plimsoll_proto::ids::ClusterId;
+use plimsoll_proto::ids::{ClusterId, ControllerId};
 use plimsoll_storage::fs::SharedDisk;
 use raft::{Config, RawNode, ReadOnlyOption};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -29,7 +29,7 @@ use super::pending::Pending;
 use super::recall::{Memory, Standing};
 use super::service::{self, PeerService};
 use super::settings::RaftSettings;
-use crate::cluster::ClusterState;
+use crate::cluster::{ClusterState, Controllers};
 
 /// Most commands that wait for the lane. Further ones are refused.
 const COMMANDS: usize = 1024;
@@ -212,6 +212,8 @@ fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
     let mut recovered = journal.load()?;
     check_standing(&recovered, identity.standing(), &journal.label())?;
     let loaded = load_state(&recovered, store.as_mut(), &journal.label())?;
+    let is_copy = identity.is_restored() && loaded.state.cluster_id() != identity.cluster_id();
+    check_addresses(loaded.state.controllers(), &settings.peers, is_copy)?;
     let voters = check_voters(&recovered, &loaded.state, &settings)?;
     recovered.hard_state.commit = recovered.hard_state.commit.max(loaded.applied.0);
     let config = config(&settings, loaded.applied.0);
@@ -308,6 +310,24 @@ fn check_voters(
     }
 }
 
+/// Checks that a controller at another place has the new address of each member. With a stored address, a copy of a
+/// cluster would send its votes and entries to the original.
+fn check_addresses(
+    agreed: &Controllers,
+    configured: &BTreeMap<ControllerId, String>,
+    is_copy: bool,
+) -> Result<(), StartError> {
+    let is_known = |address: &String| agreed.members.values().any(|agreed| agreed == address);
+    let is_elsewhere = is_copy || !configured.values().any(is_known);
+    let unnamed = agreed.members.keys().find(|id| !configured.contains_key(id));
+    match unnamed.filter(|_| is_elsewhere && agreed.since_index > 0) {
+        Some(id) => Err(StartError::Settings(format!(
+            "this controller was restored or has moved, but its list of controllers lacks controller {id}; add --controller {id}@HOST:PORT with the new address"
+        ))),
+        None => Ok(()),
+    }
+}
+
 struct Loaded {
     state: ClusterState,
     applied: (u64, u64),
@@ -391,5 +411,30 @@ fn blank_view(cluster_id: Option<ClusterId>) -> View {
         peers: Vec::new(),
         journal: JournalState::Healthy,
         disk: DiskRoom::Ample,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_controller_elsewhere_needs_the_address_of_every_member() {
+        let list = |addresses: &[&str]| -> BTreeMap<_, _> {
+            (1..).map(ControllerId).zip(addresses.iter().map(|address| (*address).to_owned())).collect()
+        };
+        let agreed =
+            Controllers { members: list(&["a:1", "b:1", "c:1"]), since_index: 9, ..Default::default() };
+        for (configured, is_copy, starts) in [
+            (&["a:1"][..], false, true),
+            (&["x:1", "b:1"], false, true),
+            (&["x:1", "y:1"], false, false),
+            (&["x:1", "y:1", "z:1"], false, true),
+            (&["a:1", "b:1"], true, false),
+            (&["x:1", "y:1", "z:1"], true, true),
+        ] {
+            let checked = check_addresses(&agreed, &list(configured), is_copy);
+            assert_eq!(checked.is_ok(), starts, "{configured:?}, {is_copy}: {checked:?}");
+        }
     }
 }

@@ -13,7 +13,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::heartbeat::HeartbeatStream;
 use super::shared::Shared;
-use super::{answer, feature_level, holdings, missing, request, returning};
+use super::{answer, duplicates, feature_level, holdings, missing, request, returning};
 use crate::cluster::{ClusterState, Effect, Mismatch, Outcome, VolumeState};
 
 /// Service `plimsoll.v1.Control`.
@@ -34,6 +34,9 @@ impl ControlService {
         request::registration(&request)?;
         feature_level::admit_node(view.state.feature_level(), &request)?;
         self.refuse_unknown(&request)?;
+        duplicates::refuse_beside_live_run(&self.shared, &view.state, &request).await?;
+        // That check may have taken a second.
+        let view = self.shared.leading()?;
         let missing = missing::taken_out(&mut request);
         self.refuse_rival(&view.state, &request)?;
         if request.volumes.is_empty() {
@@ -42,6 +45,7 @@ impl ControlService {
         refuse_stuck(&view.state, &request, self.shared.settings.liveness.volume_stalled_after)?;
         let spu = SpuId(request.spu_id);
         let doubts = returning::doubts(&view.state, &request, self.shared.facts.get(spu).as_ref());
+        duplicates::refuse_old_copy(&view.state, &request, &doubts)?;
         if !doubts.replicas.is_empty() {
             tracing::info!(
                 %spu, replicas = doubts.replicas.len(), old_directories = doubts.old_volumes.len(),

@@ -18,6 +18,7 @@ mod cluster_time;
 mod control;
 mod copies;
 mod decisions;
+mod duplicates;
 mod duty;
 mod elect;
 mod facts;

@@ -27,6 +27,8 @@ pub(super) struct Doubts {
     pub(super) replicas: Vec<v1::ReplicaReport>,
     /// Volumes whose directories are older copies of themselves.
     pub(super) old_volumes: Vec<VolumeId>,
+    /// True if one of these does not even know the last run of its node.
+    pub(super) missed_a_run: bool,
     /// True if some of these replicas are of topics that sync every record before its acknowledgement. The
     /// registration entry alone would take such replicas for complete.
     pub(super) synced: bool,
@@ -55,6 +57,7 @@ pub(super) fn doubts(state: &ClusterState, request: &v1::RegisterRequest, heard:
         .collect();
     let mut doubts = Doubts {
         old_volumes: declared.iter().filter(|(_, age)| **age != Age::Present).map(|(id, _)| *id).collect(),
+        missed_a_run: declared.values().any(|age| *age == Age::FormerRun),
         ..Doubts::default()
     };
     for (id, topic, partition) in state.partitions() {

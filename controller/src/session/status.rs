@@ -62,10 +62,16 @@ fn controller(shared: &Shared, view: &View, peer: &crate::raft_runtime::PeerStat
 
 /// Files that this controller has open. `None` if it does not know them.
 fn own_files(shared: &Shared) -> Option<v1::ProcessFacts> {
-    let files = shared.host.memory.open_files()?;
+    let files = plimsoll_host::OpenFiles::of(&shared.host)?;
     let open_files_max = files.most.unwrap_or(0);
     let feature_level_max = FeatureLevel::NEWEST.to_wire();
-    Some(v1::ProcessFacts { open_files: files.open, open_files_max, feature_level_max, ..Default::default() })
+    Some(v1::ProcessFacts {
+        open_files: files.open,
+        open_files_max,
+        refuses_connections: files.refuses_connections,
+        feature_level_max,
+        ..Default::default()
+    })
 }
 
 fn spus(shared: &Shared, view: &View) -> Vec<v1::SpuStatus> {

@@ -66,7 +66,7 @@ impl Memory {
 
     /// Files and connections that this process has open. `None` if the machine is simulated, because their number
     /// differs from run to run.
-    pub fn open_files(&self) -> Option<OpenFiles> {
+    pub(crate) fn open_files(&self) -> Option<OpenFiles> {
         match self.0 {
             Files::Kernel { .. } => OpenFiles::count(),
             Files::None | Files::Simulated(_) => None,

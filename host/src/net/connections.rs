@@ -6,6 +6,7 @@ use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 
@@ -22,6 +23,8 @@ const ADDRESS_MAX: u64 = 1024;
 const PORTS: u64 = 4;
 /// Descriptors that connections leave for files; at most half of all.
 const FILES: u64 = 256;
+/// A connection that found no descriptor counts as a shortage for this time.
+const SHORTAGE_TOLD: Duration = Duration::from_secs(10);
 
 /// Counts of accepted connections. Clones share them.
 #[derive(Clone, Debug)]
@@ -35,6 +38,10 @@ struct Counts {
     closed: AtomicU64,
     /// By [`Refusal`].
     refused: [AtomicU64; 3],
+    /// Ports that have used up their share of the descriptors, for one address or for all.
+    ports_short: AtomicU64,
+    /// Last time at which a connection found no descriptor.
+    short_at: Mutex<Option<Duration>>,
     log: LogBudget,
     clock: Clock,
 }
@@ -70,6 +77,8 @@ impl Default for Connections {
             accepted: AtomicU64::new(0),
             closed: AtomicU64::new(0),
             refused: Default::default(),
+            ports_short: AtomicU64::new(0),
+            short_at: Mutex::new(None),
             log: LogBudget::new(),
             clock: Clock::real(),
         };
@@ -93,6 +102,18 @@ impl Connections {
     /// Connections so far that were closed for this reason.
     pub fn refused(&self, why: Refusal) -> u64 {
         self.counts.refused[why.index()].load(Ordering::Relaxed)
+    }
+
+    /// True if a port takes no more connections, or refused one lately, because the process may open too few files.
+    pub fn lack_descriptors(&self) -> bool {
+        let short_at = *self.counts.short_at.lock().unwrap_or_else(PoisonError::into_inner);
+        self.counts.ports_short.load(Ordering::Acquire) > 0
+            || short_at.is_some_and(|at| self.counts.clock.now().saturating_sub(at) < SHORTAGE_TOLD)
+    }
+
+    /// Notes that a connection found no descriptor.
+    pub(super) fn note_shortage(&self) {
+        *self.counts.short_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(self.counts.clock.now());
     }
 
     /// Counts a refused connection, and logs it within the budget. Events of the same `kind` share a line.
@@ -129,6 +150,12 @@ impl Limits {
         let all = files.map_or(u64::MAX, |files| files - FILES.min(files / 2));
         let port = PORT_MAX.min(all / PORTS);
         Self { all, port, address: ADDRESS_MAX.min(port / 2), newcomers: port / 8 }
+    }
+
+    /// True if these connections of a port reach a limit that more descriptors would raise.
+    fn lack_descriptors(self, open: &BTreeMap<Option<IpAddr>, u64>) -> bool {
+        (self.port < PORT_MAX && open.values().sum::<u64>() >= self.port)
+            || (self.address < ADDRESS_MAX && open.values().any(|same| *same >= self.address))
     }
 }
 
@@ -179,11 +206,31 @@ impl Places {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let same = open.get(&from).copied().unwrap_or(0);
         if same >= address || open.values().sum::<u64>() >= port || self.connections.open() >= all {
+            if self.limits.lack_descriptors(&open) {
+                self.connections.note_shortage();
+            }
             return None;
         }
-        open.insert(from, same + 1);
+        self.change(&mut open, |open| *open.entry(from).or_default() += 1);
         self.connections.counts.accepted.fetch_add(1, Ordering::AcqRel);
         Some(Place { places: self.clone(), from })
+    }
+
+    /// Changes the open connections, and counts this port as short of descriptors while it is.
+    fn change(
+        &self,
+        open: &mut BTreeMap<Option<IpAddr>, u64>,
+        change: impl FnOnce(&mut BTreeMap<Option<IpAddr>, u64>),
+    ) {
+        let was_short = self.limits.lack_descriptors(open);
+        change(open);
+        let ports_short = &self.connections.counts.ports_short;
+        let is_short = self.limits.lack_descriptors(open);
+        if is_short && !was_short {
+            ports_short.fetch_add(1, Ordering::AcqRel);
+        } else if was_short && !is_short {
+            ports_short.fetch_sub(1, Ordering::AcqRel);
+        }
     }
 }
 
@@ -200,16 +247,34 @@ impl Drop for Place {
     fn drop(&mut self) {
         self.places.connections.counts.closed.fetch_add(1, Ordering::AcqRel);
         let mut open = self.places.open.lock().unwrap_or_else(PoisonError::into_inner);
-        match open.get_mut(&self.from) {
+        self.places.change(&mut open, |open| match open.get_mut(&self.from) {
             Some(same) if *same > 1 => *same -= 1,
             Some(_) | None => drop(open.remove(&self.from)),
-        }
+        });
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_full_port_lacks_descriptors_only_if_more_of_them_would_help() {
+        for (files, addresses, is_short) in [(256, 1, true), (256, 4, true), (1 << 20, 1, false)] {
+            let (connections, limits) = (Connections::default(), Limits::of(Some(files)));
+            let places = Places { connections: connections.clone(), limits, open: Arc::default() };
+            let from = |at: u64| Some(IpAddr::from([10, 0, 0, u8::try_from(at % addresses).unwrap()]));
+            let most = if addresses == 1 { limits.address } else { limits.port };
+            let mut open: Vec<_> = (0..most).map(|at| places.enter(from(at)).unwrap()).collect();
+            assert_eq!(connections.lack_descriptors(), is_short, "{files} files, {addresses} addresses");
+            open.pop();
+            assert!(!connections.lack_descriptors());
+            open.extend(places.enter(from(most - 1)));
+            assert!(places.enter(from(0)).is_none());
+            drop(open);
+            assert_eq!(connections.lack_descriptors(), is_short, "a refusal is told for a while");
+        }
+    }
 
     #[test]
     fn a_dropped_connection_is_no_longer_open() {

@@ -13,6 +13,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use rustix::io::Errno;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::connections::{Connections, Places, Refusal};
@@ -127,6 +128,9 @@ impl futures::Stream for Incoming {
                 Ok(io) => this.listener.enter(io, &mut this.newcomers),
                 Err(error) if is_of_one_client(error.kind()) => {}
                 Err(error) => {
+                    if matches!(Errno::from_io_error(&error), Some(Errno::MFILE | Errno::NFILE)) {
+                        this.listener.places.connections().note_shortage();
+                    }
                     this.failures += 1;
                     // Log the 1st, 2nd, 4th failure and so on. Otherwise it could log ten lines a second.
                     if this.failures.is_power_of_two() {

@@ -10,27 +10,30 @@ use super::spares::Spares;
 use super::varint;
 use crate::ids::Offset;
 
-/// A record for a new batch. All parts are borrowed.
+/// A record for a new batch. The keys of its headers are text.
+pub type NewRecord<'a> = RecordParts<'a, &'a str>;
+
+/// The borrowed parts of a record. `K` is the type of the keys of its headers.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NewRecord<'a> {
+pub struct RecordParts<'a, K> {
     /// Key of the record.
     pub key: Option<&'a [u8]>,
     /// Value of the record.
     pub value: Option<&'a [u8]>,
-    /// Headers in order, each with a UTF-8 key and an optional value.
-    pub headers: &'a [(&'a str, Option<&'a [u8]>)],
+    /// Headers in order, each with a key and an optional value.
+    pub headers: &'a [(K, Option<&'a [u8]>)],
     /// Timestamp in milliseconds since 1970.
     pub timestamp_ms: i64,
 }
 
-impl NewRecord<'_> {
+impl<K: AsRef<[u8]>> RecordParts<'_, K> {
     /// Returns the largest number of bytes that the record adds to a batch, before compression.
     #[inline]
     pub fn bytes_max(&self) -> usize {
         // Length, attributes, timestamp delta, offset delta and header count: 5 + 1 + 10 + 5 + 5.
         26 + part_bytes(self.key)
             + part_bytes(self.value)
-            + self.headers.iter().map(|(k, v)| part_bytes(Some(k.as_bytes())) + part_bytes(*v)).sum::<usize>()
+            + self.headers.iter().map(|(k, v)| part_bytes(Some(k.as_ref())) + part_bytes(*v)).sum::<usize>()
     }
 }
 
@@ -100,12 +103,18 @@ impl BatchBuilder {
         self.out.len()
     }
 
+    /// True if a record of this time can be added. The batch stores its distance from the first timestamp in 64 bits.
+    #[inline]
+    pub fn takes_timestamp(&self, timestamp_ms: i64) -> bool {
+        self.count == 0 || timestamp_ms.checked_sub(self.base_timestamp_ms).is_some()
+    }
+
     /// Adds a record.
     ///
     /// # Errors
     /// [`BatchError::Encode`] if the batch would become larger than 2 GiB or have too many records, or if its
     /// timestamps are too far apart. The record is not added then.
-    pub fn push(&mut self, record: &NewRecord<'_>) -> Result<(), BatchError> {
+    pub fn push<K: AsRef<[u8]>>(&mut self, record: &RecordParts<'_, K>) -> Result<(), BatchError> {
         let bytes = self.out.len().saturating_add(record.bytes_max());
         if i32::try_from(bytes).is_err() || i32::try_from(self.count + 1).is_err() {
             return Err(BatchError::Encode { why: "the batch is over 2 GiB" });
@@ -127,11 +136,7 @@ impl BatchBuilder {
             + sized_len(record.key)
             + sized_len(record.value)
             + varint::len(header_count)
-            + record
-                .headers
-                .iter()
-                .map(|(k, v)| sized_len(Some(k.as_bytes())) + sized_len(*v))
-                .sum::<usize>();
+            + record.headers.iter().map(|(k, v)| sized_len(Some(k.as_ref())) + sized_len(*v)).sum::<usize>();
         varint::put(&mut self.out, signed(length));
         self.out.push(0);
         varint::put(&mut self.out, timestamp_delta);
@@ -140,7 +145,7 @@ impl BatchBuilder {
         put_sized(&mut self.out, record.value);
         varint::put(&mut self.out, header_count);
         for (key, value) in record.headers {
-            put_sized(&mut self.out, Some(key.as_bytes()));
+            put_sized(&mut self.out, Some(key.as_ref()));
             put_sized(&mut self.out, *value);
         }
         self.count += 1;

@@ -32,7 +32,7 @@ mod split;
 mod varint;
 mod verify;
 
-pub use build::{BatchBuilder, NewRecord};
+pub use build::{BatchBuilder, NewRecord, RecordParts};
 pub use codec::Compression;
 pub use error::BatchError;
 pub use header::{BatchHeader, HEADER_BYTES, ProducerSequence, Sequence};

@@ -25,6 +25,8 @@ pub struct ControlSettings {
     pub spu_id: SpuId,
     /// Address at which clients and other nodes reach this node, `HOST:PORT`.
     pub advertise: String,
+    /// Former address of the node, if an operator has confirmed the move; else empty.
+    pub moved_from: String,
     /// Failure domain; may be empty.
     pub rack: String,
     /// Address at which Kafka clients reach this node, `HOST:PORT`; empty if there is none.

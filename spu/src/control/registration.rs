@@ -105,6 +105,7 @@ async fn register(
         spu_id: settings.spu_id.0,
         start_nonce: bytes::Bytes::copy_from_slice(&nonce),
         address: settings.advertise.clone(),
+        moved_from: settings.moved_from.clone(),
         rack: settings.rack.clone(),
         kafka_address: settings.kafka_address.clone(),
         volumes: node.volume_facts(),

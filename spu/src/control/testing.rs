@@ -14,6 +14,7 @@ pub(super) fn settings() -> ControlSettings {
         cluster_id: CLUSTER,
         spu_id: SpuId(1),
         advertise: "node-1:1".to_owned(),
+        moved_from: String::new(),
         rack: String::new(),
         kafka_address: String::new(),
         join_token: None,

@@ -198,6 +198,7 @@ impl Node {
             stopping: watch::Sender::new(false),
             memory: watch::Sender::new(Assessment::default()),
             open_files: watch::Sender::new(OpenFiles::default()),
+            readiness: super::figures::Readiness::default(),
             meter: NodeMeter::default(),
             topic_sizes: SizeExchange::default(),
         });

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_host::Host;
 use plimsoll_host::memory::MemoryLevel;
+use plimsoll_host::{Host, OpenFiles};
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1;
 
@@ -17,7 +17,7 @@ const COUNT: Duration = Duration::from_secs(2);
 /// Counts the open files until the node is gone. Heartbeats take the last number, because a count can take
 /// milliseconds.
 pub(super) fn watch(host: &Host, shared: &Arc<Shared>) {
-    let Some(files) = host.memory.open_files() else { return };
+    let Some(files) = OpenFiles::of(host) else { return };
     shared.open_files.send_replace(files);
     let (host, shared) = (host.clone(), Arc::downgrade(shared));
     let tasks = host.tasks.clone();
@@ -25,7 +25,7 @@ pub(super) fn watch(host: &Host, shared: &Arc<Shared>) {
         loop {
             host.clock.sleep(COUNT).await;
             let Some(shared) = shared.upgrade() else { return };
-            if let Some(files) = host.memory.open_files() {
+            if let Some(files) = OpenFiles::of(&host) {
                 shared.open_files.send_replace(files);
             }
         }
@@ -54,6 +54,7 @@ impl NodeHandle {
             memory_available_bytes: limit.map_or(0, |limit| limit.available),
             open_files: files.open,
             open_files_max: files.most.unwrap_or(0),
+            refuses_connections: files.refuses_connections,
         }
     }
 }

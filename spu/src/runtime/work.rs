@@ -179,6 +179,7 @@ pub(super) struct Shared {
     pub(super) memory: watch::Sender<Assessment>,
     /// Zeros while they are not known.
     pub(super) open_files: watch::Sender<OpenFiles>,
+    pub(super) readiness: super::figures::Readiness,
     pub(super) meter: NodeMeter,
     pub(super) topic_sizes: SizeExchange,
 }

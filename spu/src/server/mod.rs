@@ -11,8 +11,10 @@ mod port;
 mod remembered;
 mod settings;
 mod spu;
+mod stopped;
 mod unopened;
 
 pub use error::StartError;
 pub use settings::SpuSettings;
 pub use spu::Spu;
+pub use stopped::StoppedVolume;

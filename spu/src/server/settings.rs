@@ -43,6 +43,9 @@ pub struct SpuSettings {
     /// Address at which clients and other nodes reach this node, `HOST:PORT`. Default: the listen address,
     /// which must then not be a wildcard address.
     pub advertise: Option<String>,
+    /// Address at which the cluster knows this node. Lets the node take that place from another address, although its data
+    /// directories are older than those that ran there. Default none.
+    pub moved_from: Option<String>,
     /// Controllers as `[ID@]HOST:PORT`; the same list on every node. At least one. Required.
     pub controllers: Vec<String>,
     /// Failure domain for placement, such as a rack or a zone. Default none.
@@ -134,6 +137,7 @@ impl Default for SpuSettings {
             data_dirs: Vec::new(),
             listen: "127.0.0.1:7011".to_owned(),
             advertise: None,
+            moved_from: None,
             controllers: Vec::new(),
             rack: String::new(),
             join_token: None,
@@ -198,6 +202,9 @@ impl SpuSettings {
                 .map_err(|error| format!("controllers: '{controller}': {error}"))?;
         }
         reached("listen", &self.listen, "advertise", self.advertise.as_deref())?;
+        if let Some(former) = &self.moved_from {
+            Address::parse_reachable(former).map_err(|why| format!("moved_from '{former}' {why}"))?;
+        }
         if let Some(listen) = &self.kafka_listen {
             reached("kafka_listen", listen, "kafka_advertise", self.kafka_advertise.as_deref())?;
         }

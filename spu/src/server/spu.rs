@@ -15,10 +15,11 @@ use tonic::codec::CompressionEncoding;
 use tonic::service::Routes;
 
 use super::error::StartError;
+use super::identity;
 use super::places::{Lookout, Places};
 use super::port::{MESSAGE_BYTES_MAX, Port};
+use super::remembered::Remembered;
 use super::settings::SpuSettings;
-use super::{identity, remembered};
 use crate::control::{ControlLink, ControlSettings, Controllers};
 use crate::group::{GroupService, Groups};
 use crate::peer::PeerService;
@@ -70,9 +71,10 @@ impl Spu {
         };
         let address = listener.local_addr().map_err(|error| StartError::Configuration(error.to_string()))?;
         let advertise = settings.advertise.clone().unwrap_or_else(|| address.to_string());
-        let controllers = Controllers::new(host.clone(), settings.controller_addresses()?);
-        let recalled = remembered::recall(&host, &disks).await;
-        controllers.are(recalled.clone());
+        let configured = settings.controller_addresses()?;
+        let controllers = Controllers::new(host.clone(), configured.clone());
+        let remembered = Remembered::read(&host, &disks, configured).await;
+        controllers.are(remembered.addresses());
         let places = Box::pin(Places::ask(&host, &controllers, spu_id, &disks, &found)).await;
         let cluster_id = places.cluster_id;
 
@@ -135,13 +137,14 @@ impl Spu {
                 cluster_id,
                 spu_id,
                 advertise,
+                moved_from: settings.moved_from.clone().unwrap_or_default(),
                 rack: settings.rack.clone(),
                 kafka_address: settings.kafka_advertise.clone().unwrap_or_default(),
                 join_token: settings.join_token.clone(),
                 heartbeat: settings.heartbeat(),
             },
         );
-        let remembering = remembered::remember(host.clone(), in_use, controllers, link.images(), recalled);
+        let remembering = remembered.keep(host.clone(), in_use, controllers, link.images());
         let remembering = host.tasks.spawn("remember controllers", remembering);
         Ok(Self {
             host,

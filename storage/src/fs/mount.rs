@@ -18,6 +18,8 @@ pub struct MountIdentity {
     /// Id of the mounted filesystem if the kernel names it, with [`MountIdentity::FILESYSTEM`] set. Else the
     /// id of the mount.
     pub mount_id: u64,
+    /// Tells filesystems apart that share a `mount_id`, such as each tmpfs. Not stored.
+    pub instance: u64,
 }
 
 impl MountIdentity {
@@ -50,7 +52,7 @@ impl MountIdentity {
             Some(id) => id,
             None => mount_id(dir, Path::new(""))? & !Self::FILESYSTEM,
         };
-        Ok(Self { boot_id: boot_id(), mount_id })
+        Ok(Self { boot_id: boot_id(), mount_id, instance: instance(dir).unwrap_or(0) })
     }
 }
 
@@ -78,6 +80,11 @@ pub(super) fn mount_id(dir: impl AsFd, path: &Path) -> Result<u64, Errno> {
     Ok(found.stx_mnt_id ^ device.rotate_left(20))
 }
 
+// Magics of linux/magic.h.
+const TMPFS: u64 = 0x0102_1994;
+const RAMFS: u64 = 0x8584_58F6;
+const OVERLAY: u64 = 0x794C_7630;
+
 /// Id of the filesystem as it is mounted now. `None` if the kernel does not name it.
 ///
 /// ext4, xfs, f2fs and btrfs have a directory in sysfs from the moment they are mounted until nobody holds
@@ -90,7 +97,7 @@ fn filesystem_id(dir: &OwnedFd) -> Option<u64> {
         // tmpfs and ramfs consist of page cache only: a file that is found there was not lost. The cache of
         // an overlay belongs to the filesystem below. That filesystem can't be seen from here, but it stays
         // mounted longer than the container.
-        0x0102_1994 | 0x8584_58F6 | 0x794C_7630 => return Some(MountIdentity::FILESYSTEM),
+        TMPFS | RAMFS | OVERLAY => return Some(MountIdentity::FILESYSTEM),
         0xEF53 => format!("/sys/fs/ext4/{}", block_device(dir)?),
         0x5846_5342 => format!("/sys/fs/xfs/{}", block_device(dir)?),
         0xF2F5_2010 => format!("/sys/fs/f2fs/{}", block_device(dir)?),
@@ -99,6 +106,17 @@ fn filesystem_id(dir: &OwnedFd) -> Option<u64> {
     };
     let found = sys::stat(folder).ok()?;
     Some(MountIdentity::FILESYSTEM | found.st_ino)
+}
+
+/// A number that differs between the filesystems for which [`filesystem_id`] has only one id. `None` for all others.
+fn instance(dir: &OwnedFd) -> Option<u64> {
+    let filesystem = sys::fstatfs(dir).ok()?;
+    match u64::try_from(filesystem.f_type).ok()? {
+        TMPFS | RAMFS => Some(sys::fstat(dir).ok()?.st_dev),
+        // Each overlay is a device of its own, also if several write to one disk. It shows the size of that disk.
+        OVERLAY => Some(filesystem.f_blocks),
+        _ => None,
+    }
 }
 
 /// The kernel's name of the underlying device, such as `sda1` or `dm-0`.
@@ -190,7 +208,7 @@ mod tests {
     #[test]
     fn the_cache_is_there_while_boot_and_filesystem_last() {
         const FS: u64 = MountIdentity::FILESYSTEM;
-        let at = |boot: &str, mount_id| MountIdentity { boot_id: boot.to_owned(), mount_id };
+        let at = |boot: &str, mount_id| MountIdentity { boot_id: boot.to_owned(), mount_id, instance: 0 };
         let now = at("b", FS | 7);
         for (earlier, kept, why) in [
             (at("b", FS | 7), true, "a killed process, in whatever namespace"),

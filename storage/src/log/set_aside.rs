@@ -31,7 +31,8 @@ impl SetAside {
         format!("{SET_ASIDE_DIR}/{partition}.{from}-{to}.epoch-{}", epoch.0)
     }
 
-    fn named(name: &str) -> Option<Self> {
+    /// Reads the name of such a directory. `None` for any other name.
+    pub fn named(name: &str) -> Option<Self> {
         let (partition, rest) = name.split_once('.')?;
         let (offsets, epoch) = rest.split_once(".epoch-")?;
         let (from, to) = offsets.split_once('-')?;

@@ -61,6 +61,19 @@ pub fn begun_volume(disk: &dyn Disk) -> Result<Option<VolumeIdentity>, OpenError
     Ok(payload.and_then(|payload| RunState::decode(&payload)).map(|state| state.identity))
 }
 
+/// Gives the volume in a directory to another cluster, durably. Does nothing in a fresh directory. The caller holds the
+/// lock of the directory.
+///
+/// # Errors
+/// As [`read_identity`].
+pub fn change_cluster(disk: &dyn Disk, cluster_id: ClusterId) -> Result<(), OpenError> {
+    let (mut file, Some(mut state)) = IdentityFile::open(disk)? else { return Ok(()) };
+    state.identity.cluster_id = cluster_id;
+    // Both slots, so that damage to one of them can't bring the former cluster back.
+    let written = file.write(disk, &state).and_then(|()| file.write(disk, &state));
+    written.map_err(|error| OpenError::Disk { directory: disk.label(), error })
+}
+
 /// Content of the identity file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct RunState {
@@ -120,7 +133,7 @@ impl RunState {
             failed: end == FAILED,
             loss_untold,
             taken,
-            mount: MountIdentity { boot_id, mount_id },
+            mount: MountIdentity { boot_id, mount_id, instance: 0 },
             feature_level: FeatureLevel::from_wire(level),
         })
     }

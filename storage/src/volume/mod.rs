@@ -51,7 +51,7 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, VolumeId};
 use plimsoll_proto::steady::Steady;
 
 pub use errands::{Errand, ErrandDone, ErrandKind, Finished};
-pub use identity::{VolumeIdentity, begun_volume, read_identity};
+pub use identity::{VolumeIdentity, begun_volume, change_cluster, read_identity};
 pub use open::{LOCK_FILE, replace_volume};
 pub use page_cache::Backlog;
 pub use rebuild::RebuildError;
@@ -197,7 +197,7 @@ impl Volume {
     /// Equal for two volumes on one mount of one machine. Changes with each boot.
     pub fn filesystem(&self) -> String {
         let mount = self.disk.mount_identity();
-        format!("{}/{}", mount.boot_id, mount.mount_id)
+        format!("{}/{}/{}", mount.boot_id, mount.mount_id, mount.instance)
     }
 
     /// All partitions. Offsets areas come last.

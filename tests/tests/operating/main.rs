@@ -10,7 +10,10 @@ mod missing_disks;
 mod moved_hosts;
 mod old_copies;
 mod open_files;
+mod readiness;
 mod recorded;
+mod restores;
+mod shared_disks;
 
 use std::time::Duration;
 

@@ -23,7 +23,7 @@ const TOPICS: [(&str, FlushPolicy, u32); 4] = [
     ("ack-2", FlushPolicy::Ack, 2),
 ];
 
-async fn stop(server: &mut Server) {
+pub(super) async fn stop(server: &mut Server) {
     server.terminate();
     assert!(server.ended_within(PATIENCE).await.expect("a status").is_some_and(|status| status.success()));
 }

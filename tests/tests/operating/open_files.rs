@@ -1,6 +1,10 @@
 //! A server that runs out of open files.
 
+use plimsoll_host::process::Server;
+use plimsoll_host::{ChannelOptions, Host};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+use tonic_health::pb::HealthCheckRequest;
+use tonic_health::pb::health_client::HealthClient;
 
 use super::damaged_disks::health;
 use super::started;
@@ -25,4 +29,33 @@ async fn health_names_a_node_that_runs_out_of_files_until_it_may_open_more() {
     health(&cluster, 11, &["OPEN_FILES", "files and connections are open"]).await;
     allow(pid, before);
     health(&cluster, 0, &["OK"]).await;
+}
+
+/// A port gets only a share of the files, so it refuses clients while the process has files left.
+#[tokio::test]
+async fn health_names_a_node_that_refuses_connections_for_lack_of_files() {
+    let (mut cluster, _client) = started(1, 1).await;
+    let address = cluster.spu_address(1).to_owned();
+    cluster.spu(1).kill();
+    let command = cluster.spu(1).command().expect("a command");
+    let limited = Server::new(
+        "limited",
+        command.get_program().as_ref(),
+        command.get_args(),
+        cluster.spu(1).log().to_owned(),
+    );
+    let mut limited = limited.behind(["sh", "-c", "ulimit -n 512 && exec \"$@\"", "sh"]);
+    limited.start().expect("starts");
+    cluster.spu_says(1, "may open only 512 files").await.expect("it runs");
+    let (host, mut clients) = (Host::real(), Vec::new());
+    while clients.len() < 64 {
+        let channel = host.network.channel(&address, &ChannelOptions::default()).expect("an address");
+        let asked = HealthClient::new(channel.clone()).check(HealthCheckRequest::default()).await;
+        if asked.is_err() && !clients.is_empty() {
+            break;
+        }
+        clients.extend(asked.is_ok().then_some(channel));
+        limited.check_alive().expect("it runs");
+    }
+    health(&cluster, 11, &["OPEN_FILES", "refuses connections"]).await;
 }

@@ -24,6 +24,7 @@ mod volumes;
 
 pub(super) use commits::Commits;
 pub(super) use meter::{Meter, NodeMeter, Stopwatch};
+pub(super) use ready::Readiness;
 pub(super) use survey::{Survey, Surveyor, Tracked};
 pub(super) use topics::{Topics, Traffic};
 

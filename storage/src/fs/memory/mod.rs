@@ -306,7 +306,11 @@ impl Disk for MemoryDisk {
     }
 
     fn mount_identity(&self) -> MountIdentity {
-        MountIdentity { boot_id: format!("memory-boot-{}", self.image().generation), mount_id: 1 }
+        MountIdentity {
+            boot_id: format!("memory-boot-{}", self.image().generation),
+            mount_id: 1,
+            instance: 0,
+        }
     }
 
     fn lock(&self, path: &str) -> Result<Box<dyn LockGuard>, DiskError> {

@@ -1,0 +1,65 @@
+//! Exports and imports: records byte for byte, through a file or a pipe. `docs/formats.md` describes the format.
+
+mod format;
+pub(crate) mod import;
+pub(crate) mod log;
+mod output;
+pub(crate) mod topic;
+
+use std::io::IsTerminal as _;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use plimsoll_host::{Clock, Host};
+
+use crate::output::{progress, progress_done, say};
+
+/// Pause between two progress messages.
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+
+/// The file that `--file` names. `None` for standard input or output.
+fn named(file: Option<&Path>) -> Option<&Path> {
+    file.filter(|file| *file != Path::new("-"))
+}
+
+/// The line of progress on a terminal. Dropping this erases the line.
+struct Progress {
+    clock: Clock,
+    /// Time of the next message. `None` if there are no messages.
+    due: Option<Duration>,
+}
+
+impl Progress {
+    fn new(host: &Host, quiet: bool) -> Self {
+        let is_shown = !quiet && std::io::stderr().is_terminal();
+        Self { clock: host.clock.clone(), due: is_shown.then_some(Duration::ZERO) }
+    }
+
+    fn show(&mut self, text: impl FnOnce() -> String) {
+        if self.due.is_some_and(|due| self.clock.now() >= due) {
+            self.due = Some(self.clock.now() + PROGRESS_EVERY);
+            progress(&text());
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        progress_done();
+    }
+}
+
+/// Converts a part of a record for JSON or YAML. Warns once if that changes bytes, and names the `command` that keeps them.
+pub(crate) fn as_text(bytes: &[u8], command: &str) -> String {
+    static WARNED: AtomicBool = AtomicBool::new(false);
+    if let Ok(text) = std::str::from_utf8(bytes) {
+        return text.to_owned();
+    }
+    if !WARNED.swap(true, Ordering::Relaxed) {
+        say(format!(
+            "plimsoll: a record is not UTF-8 text, so this output replaces some of its bytes; `plimsoll {command}` keeps them"
+        ));
+    }
+    String::from_utf8_lossy(bytes).into_owned()
+}

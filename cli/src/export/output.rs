@@ -1,0 +1,139 @@
+//! The destination of an export: a new file, or standard output.
+
+use std::fs::File;
+use std::io;
+use std::os::fd::AsFd as _;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use plimsoll_client::ConsumedRecord;
+use plimsoll_host::Host;
+use plimsoll_host::config::ByteSize;
+use serde::Serialize;
+
+use super::format::{Amount, Head, Writer};
+use super::{Progress, named};
+use crate::change::ChangeArgs;
+use crate::exit::{Code, Failure, Outcome};
+use crate::files::Unfinished;
+use crate::output::{on_terminal, one_line, print, say};
+use crate::typed::quoted;
+
+/// Flags of every export.
+#[derive(Debug, Args)]
+pub(super) struct ToArgs {
+    /// Writes this new file; without it, or with -, standard output
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Shows no progress, even on a terminal
+    #[arg(long)]
+    quiet: bool,
+    #[command(flatten)]
+    pub(super) change: ChangeArgs,
+}
+
+/// The summary of an export.
+#[derive(Serialize)]
+struct Exported {
+    dry_run: bool,
+    /// Absent for standard output.
+    file: Option<String>,
+    records: u64,
+    bytes: u64,
+    undo: Option<String>,
+}
+
+impl ToArgs {
+    pub(super) fn file(&self) -> Option<&Path> {
+        named(self.file.as_deref())
+    }
+
+    /// Checks that the export would replace no file and reach no terminal.
+    pub(super) fn check(&self) -> Outcome {
+        match self.file() {
+            Some(file) if file.symlink_metadata().is_ok() => {
+                let why = format!("{} already exists\nremove it, or name another --file", file.display());
+                Err(Failure::new(Code::Failed, why))
+            }
+            None if on_terminal() && !self.change.dry_run => {
+                let why =
+                    "an export is not text for a terminal\ngive --file FILE, or pipe it into another command";
+                Err(Failure::new(Code::Usage, why))
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// Prints the summary. It goes to standard error if the export itself took standard output.
+    pub(super) fn tell(&self, Amount { records, bytes }: Amount) -> Outcome {
+        let file = self.file().map(|file| file.display().to_string());
+        let undo = file.as_deref().map(|file| match file.starts_with('-') {
+            true => format!("rm -- {}", quoted(file)),
+            false => format!("rm {}", quoted(file)),
+        });
+        let exported = Exported { dry_run: self.change.dry_run, file, records, bytes, undo };
+        if exported.file.is_some() || exported.dry_run {
+            return print(self.change, &exported, text);
+        }
+        let output = self.change.output;
+        let summary = if output.for_people() { text(&exported) } else { one_line(output.output, &exported)? };
+        say(summary.trim_end());
+        Ok(())
+    }
+
+    /// The reader of a pipe that closes early has not got the export, so that is an error, too.
+    fn failed(&self, error: &io::Error) -> Failure {
+        let to = self.file().map_or_else(|| "standard output".to_owned(), |file| file.display().to_string());
+        Failure::new(Code::Failed, format!("the export to {to} failed: {error}"))
+    }
+}
+
+fn text(exported: &Exported) -> String {
+    let to = exported.file.as_deref().unwrap_or("standard output");
+    let undo = exported.undo.as_ref().map(|undo| format!("undo: {undo}\n")).unwrap_or_default();
+    if exported.dry_run {
+        return format!("would export the records to {to}; nothing was written\n{undo}");
+    }
+    format!("exported {} records, {}, to {to}\n{undo}", exported.records, ByteSize(exported.bytes))
+}
+
+/// An export that is being written. A file gets its name only from [`Output::finish`].
+pub(super) struct Output<'a> {
+    to: &'a ToArgs,
+    writer: Writer<File>,
+    unfinished: Option<Unfinished>,
+    progress: Progress,
+}
+
+impl<'a> Output<'a> {
+    pub(super) fn begin(to: &'a ToArgs, head: &Head, host: &Host) -> Result<Self, Failure> {
+        let opened = match to.file() {
+            Some(path) => Unfinished::create(path).map(|(unfinished, file)| (Some(unfinished), file)),
+            None => io::stdout().as_fd().try_clone_to_owned().map(|out| (None, File::from(out))),
+        };
+        let (unfinished, file) = opened.map_err(|error| to.failed(&error))?;
+        let writer = Writer::begin(file, head).map_err(|error| to.failed(&error))?;
+        Ok(Self { to, writer, unfinished, progress: Progress::new(host, to.quiet) })
+    }
+
+    pub(super) fn push(&mut self, record: &ConsumedRecord) -> Outcome {
+        self.writer.push(record).map_err(|error| self.to.failed(&error))?;
+        let Amount { records, bytes } = self.writer.amount();
+        self.progress.show(|| format!("{records} records exported, {}", ByteSize(bytes)));
+        Ok(())
+    }
+
+    /// Ends the export, syncs it if it is a file, and prints the summary.
+    pub(super) fn finish(self) -> Outcome {
+        let Self { to, writer, unfinished, progress } = self;
+        let finished = writer.finish().and_then(|(file, amount)| {
+            if file.metadata()?.is_file() {
+                file.sync_all()?;
+            }
+            unfinished.map_or(Ok(()), Unfinished::finish)?;
+            Ok(amount)
+        });
+        drop(progress);
+        to.tell(finished.map_err(|error| to.failed(&error))?)
+    }
+}

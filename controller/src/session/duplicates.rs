@@ -1,0 +1,96 @@
+//! Keeps a copy of a node's data directories, such as a restored back-up, from taking the place of that node.
+
+use plimsoll_proto::ids::SpuId;
+use plimsoll_proto::v1::{self, ErrorDetail};
+
+use super::answer;
+use super::returning::Doubts;
+use super::shared::Shared;
+use crate::cluster::ClusterState;
+
+/// Refuses a new process while the registered run answers at its address. Heartbeats alone do not show this: a new leading
+/// controller has had none yet, and a copy may advertise the same address.
+pub(super) async fn refuse_beside_live_run(
+    shared: &Shared,
+    state: &ClusterState,
+    request: &v1::RegisterRequest,
+) -> Result<(), ErrorDetail> {
+    let spu = SpuId(request.spu_id);
+    let Some(record) = state.spu(spu).filter(|record| record.state.is_live()) else { return Ok(()) };
+    let run = record.incarnation.0;
+    if request.start_nonce[..] == record.start_nonce[..] || request.former_incarnation == run {
+        return Ok(());
+    }
+    let answer = shared.vantage.ping(state.cluster_id(), &record.address, "", shared.settings.probe_timeout);
+    if answer.await.is_none_or(|answer| (answer.spu_id, answer.incarnation) != (spu.0, run)) {
+        return Ok(());
+    }
+    shared.facts.note_rival(spu, request.address.clone(), shared.host.clock.now());
+    Err(answer::invalid(format!(
+        "another process runs as SPU {spu} at {}: stop one of the two, or choose another --id; if this one runs on a restored back-up, stop it and run `plimsoll cluster restore`",
+        record.address
+    )))
+}
+
+/// Refuses older data directories at another address. The node that has the newer ones may only be restarting.
+pub(super) fn refuse_old_copy(
+    state: &ClusterState,
+    request: &v1::RegisterRequest,
+    doubts: &Doubts,
+) -> Result<(), ErrorDetail> {
+    let spu = SpuId(request.spu_id);
+    // The nodes of a restored cluster have no address until they register.
+    let Some(record) = state.spu(spu).filter(|record| !record.address.is_empty()) else { return Ok(()) };
+    if doubts.old_volumes.is_empty()
+        || record.address == request.address
+        || record.address == request.moved_from
+    {
+        return Ok(());
+    }
+    // A disk that goes to another machine after a crash has shorter logs, too. Other replicas can fill them.
+    let has_crashed = !doubts.missed_a_run && request.replicas.iter().any(|replica| replica.cache_lost);
+    let mut held = state.partitions().map(|(_, _, partition)| partition).filter(|held| held.is_on(spu));
+    if has_crashed && held.all(|partition| partition.is_whole_without(spu)) {
+        return Ok(());
+    }
+    Err(answer::invalid(format!(
+        "SPU {spu} ran at {address} with newer data directories than these; if these are a restored back-up, stop this node and run `plimsoll cluster restore`; if the newer ones are gone for good, start it with --moved-from {address}",
+        address = record.address
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::testing::{Cluster, volume};
+
+    #[test]
+    fn older_directories_at_another_address_need_the_word_of_an_operator() {
+        let copies = Cluster::with_topic();
+        let mut single = Cluster::of(1);
+        single.create_topic("t", crate::cluster::testing::TOPIC, &[&[1]], 1);
+        let known = single.state.spu(SpuId(1)).unwrap().address.clone();
+        let shorter = Doubts { old_volumes: vec![volume(1)], ..Doubts::default() };
+        let former_run = Doubts { missed_a_run: true, ..shorter.clone() };
+        for (case, cluster, doubts, address, moved_from, cache_lost, is_admitted) in [
+            ("a move", &single, &Doubts::default(), "new:1", "", false, true),
+            ("a restore in place", &single, &former_run, &*known, "", false, true),
+            ("a back-up", &copies, &former_run, "new:1", "", false, false),
+            ("a back-up of a running node", &copies, &former_run, "new:1", "", true, false),
+            ("fewer records without a crash", &copies, &shorter, "new:1", "", false, false),
+            ("a move after a crash", &copies, &shorter, "new:1", "", true, true),
+            ("the same with the only copy", &single, &shorter, "new:1", "", true, false),
+            ("confirmed", &single, &former_run, "new:1", &*known, false, true),
+            ("confirmed for an earlier move", &single, &former_run, "new:1", "old:1", false, false),
+        ] {
+            let request = v1::RegisterRequest {
+                spu_id: 1,
+                address: address.to_owned(),
+                moved_from: moved_from.to_owned(),
+                replicas: vec![v1::ReplicaReport { cache_lost, ..Default::default() }],
+                ..Default::default()
+            };
+            assert_eq!(refuse_old_copy(&cluster.state, &request, doubts).is_ok(), is_admitted, "{case}");
+        }
+    }
+}
