@@ -18,6 +18,7 @@ mod doctor;
 mod elect;
 mod events;
 mod exit;
+mod export;
 mod files;
 mod given;
 mod group;
@@ -233,7 +234,7 @@ async fn once(command: Command, host: &Host) -> Outcome {
         Command::Doctor(args) => doctor::run(args, host).await,
         Command::Top(args) => top::run(args, host).await,
         Command::Config(command) => server::run_config(command),
-        Command::Log(command) => log::run(command),
+        Command::Log(command) => log::run(command, host),
         Command::Alert(command) => alerts::run(command, host).await,
         Command::Maintenance(command) => maintenance::run(command, host).await,
         Command::User(command) => user::run(command, host).await,
@@ -310,10 +311,12 @@ mod tests {
     }
 
     /// Required arguments of each command, so that a test can add a single wrong value.
-    const NEEDED: [(&str, &[&str]); 51] = [
+    const NEEDED: [(&str, &[&str]); 55] = [
         ("plimsoll topic create", &["t"]),
         ("plimsoll topic describe", &["t"]),
         ("plimsoll topic delete", &["t"]),
+        ("plimsoll topic export", &["t"]),
+        ("plimsoll topic import", &["t"]),
         ("plimsoll topic alter", &["t"]),
         ("plimsoll topic add-partitions", &["t", "--to=2"]),
         ("plimsoll topic add-replicas", &["t"]),
@@ -342,6 +345,8 @@ mod tests {
         ("plimsoll controller transfer", &["4"]),
         ("plimsoll cluster start", &["--local"]),
         ("plimsoll cluster upgrade", &["--check"]),
+        ("plimsoll cluster restore", &["/d"]),
+        ("plimsoll log export", &["/d"]),
         ("plimsoll log dump", &["/d"]),
         ("plimsoll log verify", &["/d"]),
         ("plimsoll maintenance add", &["--all", "--for=1h"]),
@@ -385,6 +390,7 @@ mod tests {
         "key-separator",
         "listen",
         "log",
+        "moved-from",
         "notify-ca",
         "password-file",
         "peer-token",

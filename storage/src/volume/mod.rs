@@ -50,7 +50,7 @@ use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::VolumeId;
 
 pub use driver::{Driver, JobOrder};
-pub use identity::{VolumeIdentity, begun_volume, read_identity};
+pub use identity::{VolumeIdentity, begun_volume, change_cluster, read_identity};
 pub use jobs::{Finished, Job, JobDone, JobKind};
 pub use logs::changes::LogChange;
 pub use logs::page_cache::Backlog;
@@ -193,7 +193,7 @@ impl Volume {
     /// Equal for two volumes on one mount of one machine. Changes with each boot.
     pub fn filesystem(&self) -> String {
         let mount = self.cx.disk.mount_identity();
-        format!("{}/{}", mount.boot_id, mount.mount_id)
+        format!("{}/{}/{}", mount.boot_id, mount.mount_id, mount.instance)
     }
 
     /// The level whose formats the files of this directory may use.

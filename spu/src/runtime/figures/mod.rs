@@ -23,6 +23,7 @@ mod topics;
 mod volumes;
 
 pub(super) use meter::{Meter, NodeMeter, Stopwatch};
+pub(super) use ready::Readiness;
 pub(super) use survey::{Survey, Surveyor, Tracked};
 pub(super) use topics::{Topics, Traffic};
 
