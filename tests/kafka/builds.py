@@ -13,6 +13,7 @@ from client import Missing
 
 HERE = Path(__file__).parent
 LIBRDKAFKA = "4.11.1"
+FRANZ_GO = "github.com/twmb/franz-go@v1.22.4"
 SOURCES = f"""
 [package]
 name = "sources"
@@ -97,6 +98,18 @@ def kafka_python_source(builds: Path) -> Path:
         with tarfile.open(builds / f"{ready.name}.tar.gz") as packed:
             packed.extractall(builds, filter="data")
     return ready
+
+
+def franz_go(builds: Path) -> tuple[Path, Path]:
+    """Builds the tests of franz-go's client. Returns their program, and the folder of their sources."""
+    if not shutil.which("go"):
+        raise Missing("go is not here")
+    builds.mkdir(parents=True, exist_ok=True)
+    module = json.loads(run(["go", "mod", "download", "-json", FRANZ_GO], builds, "the module franz-go"))
+    sources, program = Path(module["Dir"]) / "pkg/kgo", builds.absolute() / f"{Path(FRANZ_GO).name}.test"
+    if not program.exists():
+        run(["go", "test", "-c", "-vet=off", "-o", str(program), "."], sources, "the tests of franz-go")
+    return program, sources
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
+from applications.names import APPLICATIONS, run_application
 from builds import rust_client
 from cases import CASES, ON_FULL_DISKS, QUICK, Given
 from client import Missing, Unsupported
@@ -25,6 +26,7 @@ from suites import SUITES, run_suite
 CLIENTS = ("kcat", "confluent-kafka", "kafka-python", "confluent-kafka-rust")
 # The Rust client takes minutes to build.
 QUICK_CLIENTS = CLIENTS[:3]
+ALL_APPLICATIONS = "applications"
 
 # The comparison with the recorded answers of Apache Kafka, and the check of these answers, which needs Java.
 ORACLE, APACHE_KAFKA = "oracle", "apache-kafka"
@@ -108,15 +110,30 @@ def run_suites(binary: Path, builds: Path, folder: Path, names: list[str]) -> Co
     return outcomes
 
 
+def run_applications(
+    binary: Path, builds: Path, folder: Path, names: list[str], only: list[str]
+) -> Counter[str]:
+    outcomes: Counter[str] = Counter()
+    for name in names:
+        try:
+            outcomes += run_application(name, binary, builds, folder / name, only)
+        except Missing as why:
+            outcomes += report_missing(name, why)
+    return outcomes
+
+
 def read_arguments() -> argparse.Namespace:
-    names = (*CLIENTS, APACHE_KAFKA, ORACLE, *SUITES)
+    names = (*CLIENTS, *APPLICATIONS, APACHE_KAFKA, ORACLE, *SUITES)
     parser = argparse.ArgumentParser(description="Runs outside clients against clusters of real processes.")
     parser.add_argument("binary", type=Path, help="the program plimsoll")
     parser.add_argument("builds", type=Path, help="folder for what must be built, which later runs use again")
     parser.add_argument("--quick", action="store_true", help="a part that takes at most two minutes")
     parser.add_argument("--case", action="append", default=[], help="only this case; may be repeated")
-    parser.add_argument("names", nargs="*", help=f"of {', '.join(names)}")
+    parser.add_argument("names", nargs="*", help=f"of {', '.join(names)}, {ALL_APPLICATIONS}")
     given = parser.parse_intermixed_args()
+    if ALL_APPLICATIONS in given.names:
+        others = [name for name in given.names if name not in (ALL_APPLICATIONS, *APPLICATIONS)]
+        given.names = [*others, *APPLICATIONS]
     if unknown := set(given.names) - set(names):
         parser.error(f"no such client or suite: {', '.join(sorted(unknown))}")
     given.names = given.names or list((*QUICK_CLIENTS, ORACLE) if given.quick else names)
@@ -134,7 +151,9 @@ def main() -> int:
     outcomes: Counter[str] = sum(missing.values(), Counter())
     outcomes += run_clients(given.binary, folder, clients, cases)
     outcomes += run_secured(given.binary, folder / "secured", clients, given.case)
-    suites = [name for name in given.names if name not in CLIENTS]
+    applications = [name for name in given.names if name in APPLICATIONS]
+    outcomes += run_applications(given.binary, given.builds, folder, applications, given.case)
+    suites = [name for name in given.names if name not in (*CLIENTS, *APPLICATIONS)]
     outcomes += run_suites(given.binary, given.builds, folder, suites)
     if outcomes["failed"]:
         print(f"the logs are in {folder}")
@@ -142,7 +161,9 @@ def main() -> int:
         shutil.rmtree(folder)
     counts = " ".join(f"{outcome}={outcomes[outcome]}" for outcome in ("passed", "failed", "skipped"))
     print(f"KAFKA clients={len(given.names)} cases={outcomes.total()} {counts}")
-    return 1 if outcomes["failed"] else 0
+    if not outcomes:
+        print("these names have no such case", file=sys.stderr)
+    return 1 if outcomes["failed"] or not outcomes else 0
 
 
 if __name__ == "__main__":

@@ -14,7 +14,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from builds import kafka_python_source, librdkafka
+from builds import franz_go, kafka_python_source, librdkafka
 from cluster import Cluster
 
 HERE = Path(__file__).parent
@@ -28,6 +28,11 @@ PARTITIONS = 4
 # Ports at which cases of librdkafka expect no answer, by the number of the case. The script holds them
 # meanwhile, so that no other program gets the requests.
 SILENT_PORTS = {"0019": 65531}
+# Records and partitions of franz-go's long cases. Its own numbers are 500,000 and up to 31.
+FRANZ_GO_SIZES = {"KGO_TEST_RECORDS": "5000", "KGO_TEST_MAX_TOPIC_PARTS": "11"}
+FRANZ_GO_CASE_MAX_S = 150
+# This case skips the new group protocol, unless an earlier case has asked the cluster for its versions.
+FRANZ_GO_AFTER = {"TestGroupSimple": "TestClient_Produce"}
 # Begins the reason of a case that is not even started.
 NEVER = "never run: "
 # Stands for a module of kafka-python's tests that its source package lacks.
@@ -212,8 +217,67 @@ def read_testcase(case: ET.Element) -> Found:
     return Found(case.get("name", ""), "passed")
 
 
+def run_franz_go(binary: Path, builds: Path, folder: Path, left_out: Mapping[str, str]) -> Iterator[Found]:
+    """Runs the tests of franz-go that use the cluster. Each is a process: a case that hangs ends it.
+
+    The other tests need no broker, and some of them dial ports that this script has not opened.
+    """
+    program, sources = franz_go(builds)
+    text = "".join(file.read_text() for file in sorted(sources.glob("*_test.go")))
+    tests = re.findall(r"^func (Test\w+)\((.*?)^}", text, re.MULTILINE | re.DOTALL)
+    with Cluster(binary, folder / "cluster", nodes=3) as cluster:
+        environment = clean_environment() | FRANZ_GO_SIZES | {"KGO_SEEDS": cluster.servers}
+
+        def run(case: str) -> list[Found]:
+            if left_out.get(case, "").startswith(NEVER):
+                return [Found(case, "skipped", left_out[case])]
+            command = [
+                str(program),
+                "-test.v",
+                f"-test.run=^({FRANZ_GO_AFTER.get(case, case)}|{case})$",
+                f"-test.timeout={FRANZ_GO_CASE_MAX_S}s",
+            ]
+            log = folder / f"{case}.log"
+            with log.open("wb") as output:
+                subprocess.run(
+                    command, cwd=folder, env=environment, stdout=output, stderr=output, check=False
+                )
+            return read_go_test(case, log.read_text(errors="replace"))
+
+        with ThreadPoolExecutor(AT_ONCE) as pool:
+            for found in pool.map(run, [case for case, body in tests if "newTestClient(" in body]):
+                yield from found
+
+
+def read_go_test(case: str, text: str) -> list[Found]:
+    """Reads lines such as `--- PASS: TestGroupETL/range (1.23s)`. Parts of a test are cases of their own."""
+    outcomes = {"PASS": "passed", "SKIP": "skipped", "FAIL": "failed"}
+    found = re.findall(rf"--- (PASS|SKIP|FAIL): ({case}(?:/\S+)?) \(", text)
+    rows = {name: outcomes[word] for word, name in found}
+    if case not in rows:
+        return [Found(case, "failed", "".join(re.findall(r"^panic: .*", text, re.MULTILINE)[:1]))]
+    parts = {name: outcome for name, outcome in rows.items() if name != case}
+    if parts and (rows[case] != "failed" or "failed" in parts.values()):
+        rows = parts
+    return [explain_go_test(name, outcome, text) for name, outcome in rows.items()]
+
+
+def explain_go_test(name: str, outcome: str, text: str) -> Found:
+    """Finds the first message of a test. Lines such as `=== NAME  TestGroupETL/range` say whose they are."""
+    blocks = re.findall(rf"^=== \w+ +{re.escape(name)}\n(.*?)(?=^=== |\Z)", text, re.MULTILINE | re.DOTALL)
+    said = re.findall(r"^ +\w+_test\.go:\d+: (?!creating |deleting )(.*)", "".join(blocks), re.MULTILINE)
+    # After a commit with a stale epoch, a test of the new group protocol passes without checking its records.
+    if outcome == "passed" and any("skipping validation" in line for line in said):
+        outcome = "skipped"
+    return Found(name, outcome, "" if outcome == "passed" else "".join(said[:1])[:200])
+
+
 Suite = Callable[[Path, Path, Path, Mapping[str, str]], Iterator[Found]]
-SUITES: dict[str, Suite] = {"librdkafka-suite": run_librdkafka, "kafka-python-suite": run_kafka_python}
+SUITES: dict[str, Suite] = {
+    "librdkafka-suite": run_librdkafka,
+    "kafka-python-suite": run_kafka_python,
+    "franz-go-suite": run_franz_go,
+}
 
 
 def run_suite(name: str, binary: Path, builds: Path, folder: Path) -> Counter[str]:

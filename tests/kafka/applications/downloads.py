@@ -1,0 +1,73 @@
+"""Libraries from Maven Central and npm, fetched once into a folder that outlives a run."""
+
+import shutil
+import subprocess
+import zlib
+from collections.abc import Mapping
+from pathlib import Path
+
+from builds import run
+from client import Missing
+from oracle.apache import JAVA, VERSION
+
+HERE = Path(__file__).parent
+KAFKAJS = "2.2.4"
+# Jars of Apache Kafka with their versions. The connectors of 4.3 do not run in Connect 4.4.
+LIBRARIES = {"kafka-streams": VERSION}
+CONNECT = {"connect-runtime": "4.3.2", "connect-mirror": "4.3.2", "connect-file": "4.3.1"}
+SMALL_JAVA = (*JAVA, "-Xmx256m", "-Dorg.slf4j.simpleLogger.showDateTime=true")
+
+
+def need(**packages: str) -> None:
+    """Takes programs, each with the name of its package."""
+    for program, package in packages.items():
+        if not shutil.which(program):
+            raise Missing(f"{program} is not here (package {package})")
+
+
+def jars(builds: Path, versions: Mapping[str, str]) -> str:
+    """Returns the class path of these jars of Apache Kafka, of all that they need, and of a logger."""
+    need(java="default-jdk-headless")
+    wanted = [("org.apache.kafka", *jar) for jar in versions.items()]
+    wanted.append(("org.slf4j", "slf4j-simple", "1.7.36"))
+    names = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>"
+    listed = "".join(f"<dependency>{names.format(*jar)}</dependency>" for jar in wanted)
+    folder = builds.absolute() / f"jars-{zlib.crc32(listed.encode())}"
+    if not (folder / "ready").exists():
+        need(mvn="maven")
+        folder.mkdir(parents=True, exist_ok=True)
+        project = f"<modelVersion>4.0.0</modelVersion>{names.format('plimsoll', 'applications', 0)}"
+        (folder / "pom.xml").write_text(f"<project>{project}<dependencies>{listed}</dependencies></project>")
+        run(["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=lib"], folder, "the jars")
+        (folder / "ready").touch()
+    return f"{folder}/lib/*"
+
+
+def java(builds: Path) -> list[str]:
+    """Returns the command that runs one of the classes in this folder."""
+    need(javac="default-jdk-headless")
+    libraries, sources = jars(builds, LIBRARIES), sorted(HERE.glob("*.java"))
+    classes = builds.absolute() / f"classes-{zlib.crc32(b''.join(map(Path.read_bytes, sources)))}"
+    if not (classes / "ready").exists():
+        compiler = ["javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", libraries, "-d", str(classes)]
+        # An error in our own sources must fail the run, so it raises no `Missing`.
+        subprocess.run([*compiler, *sources], check=True)
+        (classes / "ready").touch()
+    return [*SMALL_JAVA, "-cp", f"{classes}:{libraries}"]
+
+
+def connect_class(builds: Path, name: str) -> list[str]:
+    """Returns the command that runs a class of Kafka Connect, as the scripts of Apache Kafka do."""
+    return [*SMALL_JAVA, "-cp", jars(builds, CONNECT), f"org.apache.kafka.connect.{name}"]
+
+
+def node_modules(builds: Path) -> Path:
+    need(node="nodejs")
+    folder = builds.absolute() / f"kafkajs-{KAFKAJS}"
+    if not (folder / "ready").exists():
+        need(npm="npm")
+        folder.mkdir(parents=True, exist_ok=True)
+        install = ["npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--no-fund"]
+        run([*install, f"kafkajs@{KAFKAJS}"], folder, "kafkajs")
+        (folder / "ready").touch()
+    return folder / "node_modules"

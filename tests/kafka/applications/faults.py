@@ -1,0 +1,58 @@
+"""Things that happen to a cluster while an application runs."""
+
+import json
+from collections.abc import Callable
+
+from cases import expect
+
+from .trial import NUMBERS_PER_S, Trial
+
+# All disks stay full until this many numbers wait.
+WAITING = 3 * NUMBERS_PER_S
+
+
+def rolling_restart(trial: Trial) -> None:
+    """Each storage node gets SIGTERM and starts again, as docs/upgrading.md says."""
+    for spu in nodes(trial):
+        trial.cluster.stop(f"spu-{spu}")
+        trial.goes_on(f"while node {spu} is down")
+        start_again(trial, spu)
+
+
+def full_disks(trial: Trial) -> None:
+    """The disk of the group's coordinator is full, then all disks are, and then all have room again."""
+    first = trial.coordinator()
+    fill(trial, [first])
+    trial.goes_on(f"while the disk of node {first} is full")
+    fill(trial, [spu for spu in nodes(trial) if spu != first])
+    # The next number may already be on its way.
+    refused = trial.count + 1
+    trial.until("more input", lambda: trial.count >= refused + WAITING)
+    expect([number for number in trial.application.results() if number >= refused], [])
+    for spu in nodes(trial):
+        trial.cluster.plimsoll("disk", "drill", "--spu", str(spu), "--end")
+
+
+def nodes(trial: Trial) -> range:
+    return range(1, len(trial.cluster.kafka) + 1)
+
+
+def start_again(trial: Trial, spu: int) -> None:
+    """Starts a node, and waits until the next one may stop."""
+    trial.cluster.start_node(spu - 1)
+    trial.cluster.wait_until_online()
+    trial.cluster.plimsoll("cluster", "upgrade", "--check", "--wait", "50s")
+
+
+def fill(trial: Trial, spus: list[int]) -> None:
+    def are_full() -> bool:
+        volumes = json.loads(trial.cluster.plimsoll("disk", "-o", "json"))["volumes"]
+        return {volume["spu"] for volume in volumes if volume["level"] == "read-only"} >= set(spus)
+
+    for spu in spus:
+        trial.cluster.plimsoll("disk", "drill", "--spu", str(spu), "--ttl", "10min")
+    trial.until(f"full disks on {spus}", are_full)
+
+
+Fault = Callable[[Trial], None]
+FAULTS: tuple[Fault, ...] = (rolling_restart, full_disks)

@@ -1,0 +1,70 @@
+"""The applications and their cases by name."""
+
+import shutil
+import time
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import partial
+from pathlib import Path
+
+from client import Missing
+from cluster import Cluster
+
+from .connect import connect, offset_reset
+from .faults import FAULTS, Fault
+from .members import java_members, kafkajs_members
+from .mirror import moving_from_kafka
+from .observer import Observer
+from .streams import streams
+from .trial import PARTITIONS, TOPIC, Place, Start, Trial
+
+Case = Callable[[Place], None]
+
+
+def run_trial(start: Start, fault: Fault, place: Place) -> None:
+    place.observer.create(TOPIC, PARTITIONS)
+    with start(place) as application:
+        trial = Trial(place, application)
+        with trial.feeding():
+            trial.goes_on("before the fault")
+            fault(trial)
+            trial.goes_on("after the fault")
+        trial.has_done(trial.count, "at the end")
+        application.check(trial)
+
+
+def trials(start: Start, *more: Fault) -> dict[str, Case]:
+    return {fault.__name__: partial(run_trial, start, fault) for fault in (*FAULTS, *more)}
+
+
+APPLICATIONS: dict[str, dict[str, Case]] = {
+    "java-classic": trials(partial(java_members, protocol="classic")),
+    "java-consumer": trials(partial(java_members, protocol="consumer")),
+    "java-acks-1": trials(partial(java_members, protocol="classic", acks="1")),
+    "kafkajs": trials(kafkajs_members),
+    "streams": trials(streams),
+    "connect": trials(connect, offset_reset),
+    "mirror-maker": {moving_from_kafka.__name__: moving_from_kafka},
+}
+
+
+def run_application(name: str, binary: Path, builds: Path, folder: Path, only: Sequence[str]) -> Counter[str]:
+    """Runs each case on a new cluster, and prints a line for it."""
+    outcomes: Counter[str] = Counter()
+    folder.mkdir()
+    for title, case in APPLICATIONS[name].items():
+        if only and title not in only:
+            continue
+        began, outcome, why = time.monotonic(), "passed", ""
+        try:
+            with Cluster(binary, folder / title, nodes=3, auto_create=False) as cluster:
+                case(Place(cluster, Observer(cluster.servers), builds, cluster.folder))
+            # The nodes have allocated some hundred megabytes.
+            shutil.rmtree(cluster.folder)
+        except Missing:
+            raise
+        except Exception as error:
+            outcome, why = "failed", f"{type(error).__name__}: {error}"
+        outcomes[outcome] += 1
+        print(f"{outcome:8}{time.monotonic() - began:6.1f} s  {name} {title}  {why}".rstrip(), flush=True)
+    return outcomes
