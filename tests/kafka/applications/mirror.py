@@ -1,5 +1,6 @@
 """The recipe of docs/kafka.md for moving from Apache Kafka, with the settings that the page shows."""
 
+import json
 import re
 from contextlib import closing
 from pathlib import Path
@@ -14,7 +15,7 @@ from oracle.apache import apache_kafka
 from .downloads import connect_class
 from .observer import Observer
 from .program import running, write_properties
-from .trial import Place, expect_same
+from .trial import Place
 
 PAGE = Path(__file__).parents[3] / "docs/kafka.md"
 ORDERS, PRICES = "orders", "prices"
@@ -99,5 +100,7 @@ def moving_from_kafka(place: Place) -> None:
     for topic, wanted in TOPICS.items():
         [described] = plimsoll.admin.describe_configs([ConfigResource("topic", topic)]).values()
         expect({name: described.result()[name].value for name in wanted}, wanted)
-    listed = place.cluster.plimsoll("group", "list")
-    expect_same("groups in our list", {"done", "behind"} & set(listed.split()), ["done", "behind"])
+        copies = plimsoll.admin.list_topics().topics[topic].partitions.values()
+        expect([len(partition.replicas) for partition in copies], [len(place.cluster.kafka)] * PARTITIONS)
+    listed = json.loads(place.cluster.plimsoll("group", "list", "-o", "json"))["groups"]
+    expect([group["lag"] for group in listed if group["group"] == "done"], [0])
