@@ -15,7 +15,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .message_attribute(".plimsoll.v1.AlterTopicRequest", "#[derive(Eq, Hash)]")
         .message_attribute(".plimsoll.v1.KafkaSettingsChange", "#[derive(Eq, Hash)]")
         // `access::password` has their `Debug`, which shows no secrets.
-        .skip_debug([".plimsoll.v1.Access", ".plimsoll.v1.ScramCredential", ".plimsoll.v1.User", ".plimsoll.v1.RegisterRequest"])
+        .skip_debug([
+            ".plimsoll.v1.Access",
+            ".plimsoll.v1.ScramCredential",
+            ".plimsoll.v1.User",
+            ".plimsoll.v1.RegisterRequest",
+        ])
         .file_descriptor_set_path(descriptor)
         .compile_protos(&files, &["proto".to_owned()])?;
     Ok(())

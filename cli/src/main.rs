@@ -370,7 +370,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 34] = [
+    const FREE_TEXT: [&str; 35] = [
         "advertise",
         "bundle",
         "ca",

@@ -35,6 +35,7 @@ mod tests {
     use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 
     use super::*;
+    use crate::client::Client;
     use crate::testing::{TOPIC, TestBroker};
     use crate::wire::text::topic;
 
@@ -44,7 +45,9 @@ mod tests {
         for (name, allowed) in [("wanted", true), ("looked-for", false), ("bad\nname", true), (TOPIC, true)] {
             let topics = vec![MetadataRequestTopic::default().with_name(Some(topic(name)))];
             let request = MetadataRequest::default().with_topics(Some(topics));
-            crate::metadata::answer(&node.broker, request.with_allow_auto_topic_creation(allowed), 12).await;
+            let sight = Client::new(node.broker.node.gate(), &Default::default()).sight();
+            crate::metadata::answer(&node.broker, request.with_allow_auto_topic_creation(allowed), 12, sight)
+                .await;
         }
         let missing = &node.broker.missing_topics;
         assert_eq!(*missing.0.lock().expect("no panic"), BTreeSet::from(["wanted".to_owned()]));

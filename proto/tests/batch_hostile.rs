@@ -149,7 +149,7 @@ fn a_well_compressed_batch_is_accepted_once_every_server_can_read_it() {
         builder.push(&NewRecord { value: Some(&vec![0; bytes]), ..NewRecord::default() }).unwrap();
         builder.build_shared().unwrap()
     };
-    let check = |bytes, level| CheckedBatch::for_topic(zeros(bytes), TopicRules::of(None).at(level));
+    let check = |bytes, level| CheckedBatch::for_topic(zeros(bytes), TopicRules::of(None, 0).at(level));
     let accepted = check(20 << 20, FeatureLevel::NEWEST).unwrap();
     assert_eq!(plimsoll_proto::batch::records(accepted.bytes(), &Limits::REPLICA).unwrap().count(), 1);
     for (bytes, level) in [(20 << 20, FeatureLevel::from_wire(2)), (64 << 20, FeatureLevel::NEWEST)] {

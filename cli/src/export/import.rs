@@ -158,7 +158,7 @@ impl<'a> Import<'a> {
             );
             return Err(Failure::new(Code::NotFound, why));
         }
-        let rules = TopicRules::of(topic.config.as_ref());
+        let rules = TopicRules::of(topic.config.as_ref(), host.clock.wall_ms());
         Ok(Self { args, input, partitions, rules, progress: Progress::new(host, args.quiet) })
     }
 

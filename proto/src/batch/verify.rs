@@ -158,11 +158,17 @@ impl CheckedBatch {
     /// As [`CheckedBatch::new`]. [`BatchError::WithoutKey`] if the topic needs keys and a record has none.
     /// [`BatchError::Timestamp`] if a timestamp is beyond the topic's limits.
     pub fn for_topic(bytes: Bytes, rules: TopicRules) -> Result<Self, BatchError> {
-        let limits = Limits { batch_bytes_max: rules.batch_bytes_max, ratio_max: rules.ratio_max, ..Limits::CLIENT };
+        let limits =
+            Limits { batch_bytes_max: rules.batch_bytes_max, ratio_max: rules.ratio_max, ..Limits::CLIENT };
         let header = verify_header(&bytes, &limits)?;
         let latest =
             record::check(&header, &bytes[HEADER_BYTES..], &limits, rules.needs_keys, rules.timestamps)?;
-        let mut batch = Self { bytes, header, wants_append_time: rules.timestamps == Timestamps::Appended, if_unknown: IfUnknown::default() };
+        let mut batch = Self {
+            bytes,
+            header,
+            wants_append_time: rules.timestamps == Timestamps::Appended,
+            if_unknown: IfUnknown::default(),
+        };
         if latest != header.max_timestamp_ms {
             batch.set_max_timestamp(latest);
         }

@@ -109,7 +109,7 @@ async fn a_follower_that_lost_a_file_gets_it_again_and_counts_only_then() {
     assert_eq!(proposed, [1, 3]);
     let refused = read(cluster.node(2), FetchFrom::Earliest, true).await.expect_err("it lacks the beginning");
     assert_eq!(refused.reason(), Reason::VolumeFailed, "which a consumer tries again");
-    let asked = mend(&cluster, 2).await;
+    let asked = repair(&cluster, 2).await;
     assert_eq!(asked[0].from, Offset::ZERO);
     assert_eq!(all(cluster.node(2)).await, whole);
 }
@@ -130,7 +130,7 @@ async fn nobody_deletes_what_a_damaged_leader_lacks() {
         assert_eq!(all(cluster.node(id)).await, whole, "node {id} keeps everything");
     }
     facts_until(cluster.node(1), |facts| facts.damaged_replicas.iter().any(|at| at.leads && !at.lost)).await;
-    mend(&cluster, 1).await;
+    repair(&cluster, 1).await;
     assert_eq!(all(cluster.node(1)).await, whole);
 }
 
@@ -255,7 +255,7 @@ async fn a_scrub_finds_what_nobody_has_read_and_other_copies_fill_it() {
     assert_eq!(bad, (ScrubbedFile::Segment, false, 1, ScrubbedState::Damaged));
     let lacking = |facts: &VolumeFacts| facts.damaged_replicas.iter().map(|at| at.lacking_records).sum();
     facts_until(node, |facts| (facts.replicas_damaged, lacking(facts)) == (1, gone.2 + 1)).await;
-    mend(&cluster, 3).await;
+    repair(&cluster, 3).await;
     assert_eq!(all(cluster.node(3)).await, whole);
     assert!(scrubbed(node).await.iter().all(|found| found.3 == ScrubbedState::Mended));
 }

@@ -70,7 +70,6 @@ enum Read {
 struct Reader {
     clock: Clock,
     guest: Guest,
-    clock: Clock,
     node: NodeHandle,
     allowed: AllowedTopics,
     node_budget: Budget,

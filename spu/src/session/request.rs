@@ -138,8 +138,12 @@ mod tests {
 
     use super::*;
 
-    const RULES: TopicRules =
-        TopicRules { batch_bytes_max: 1 << 20, needs_keys: false, timestamps: Timestamps::ANY, ratio_max: 1024 };
+    const RULES: TopicRules = TopicRules {
+        batch_bytes_max: 1 << 20,
+        needs_keys: false,
+        timestamps: Timestamps::ANY,
+        ratio_max: 1024,
+    };
 
     fn good_batch(value: &[u8]) -> Bytes {
         let mut builder = BatchBuilder::new(Compression::None);

@@ -70,7 +70,7 @@ fn a_read_never_cuts_a_batch_and_gives_one_that_is_larger_whole() {
 #[test]
 fn a_log_forgets_a_producer_after_a_day_and_when_it_skips_offsets() {
     let (_disk, mut volume) = fresh();
-    let send = |volume: &mut Volume, id, sequence, hours: u32| {
+    let send = |volume: &mut Driver, id, sequence, hours: u32| {
         let (batch, later) = (batch(&[b"v"], Some((id, 0, sequence))), Duration::from_secs(3600) * hours);
         let wall_ms = WALL_MS + u64::from(hours) * 3_600_000;
         let appended = volume.append_as_leader(&partition(0), batch, LeaderEpoch(1), NOW + later, wall_ms);
