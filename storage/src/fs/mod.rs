@@ -351,6 +351,11 @@ pub trait DiskFile: Send + Sync {
 /// A disk shared by the parts of one volume.
 pub type SharedDisk = Arc<dyn Disk>;
 
+/// Ignores all errors but a failure of the device, for work that is optional or will be repeated.
+pub(crate) fn only_failure(result: Result<(), DiskError>) -> Result<(), DiskError> {
+    if matches!(result, Err(DiskError::VolumeFailed { .. })) { result } else { Ok(()) }
+}
+
 /// Ignores a lack of space, for work that can wait or be left out.
 pub(crate) fn unless_full(result: Result<(), DiskError>) -> Result<(), DiskError> {
     if matches!(result, Err(DiskError::OutOfSpace { .. })) { Ok(()) } else { result }

@@ -4,7 +4,7 @@
 //! once.
 
 use super::jobs::CheckpointFile;
-use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
+use crate::fs::{Disk, DiskError, DiskFile, OpenMode, only_failure};
 use crate::recovery::{PARTITIONS_DIR, dir_of};
 use crate::segment::{Cut, FileKind, SealedSegment, path_of};
 use plimsoll_proto::ids::{Offset, PartitionId};
@@ -68,8 +68,7 @@ impl Removal {
                 disk.sync_dir(PARTITIONS_DIR)
             }
         });
-        removed.iter().for_each(|file| free(file.as_ref()));
-        result
+        result.and(removed.iter().try_for_each(|file| free(file.as_ref())))
     }
 }
 
@@ -88,16 +87,17 @@ fn free_head(disk: &dyn Disk, dir: &str, cut: Cut) -> Result<(), DiskError> {
     Ok(())
 }
 
-/// Frees the blocks of a removed file step by step. Errors are ignored: the file is unlinked already, and the
-/// rest is freed when it is closed.
-fn free(file: &dyn DiskFile) {
+/// Frees the blocks of a removed file step by step. Only a failure of the device is an error: the file is unlinked
+/// already, and the rest is freed when it is closed.
+fn free(file: &dyn DiskFile) -> Result<(), DiskError> {
     let mut length = file.len().unwrap_or(0);
     while length > 0 {
         length = length.saturating_sub(FREE_STEP_BYTES);
-        if file.set_len(length).is_err() {
-            return;
+        if let Err(error) = file.set_len(length) {
+            return only_failure(Err(error));
         }
     }
+    Ok(())
 }
 
 /// Removes the log's files in a partition's directory, and then the directory if it is empty.

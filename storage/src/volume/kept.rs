@@ -14,7 +14,7 @@ use plimsoll_proto::ids::PartitionId;
 use super::Volume;
 use super::context::Context;
 use super::jobs::{JobKind, Task};
-use crate::fs::{Disk, DiskError};
+use crate::fs::{Disk, DiskError, only_failure};
 use crate::log::{DamagedFiles, SetAside};
 
 /// Pause between two looks at the records that are set aside.
@@ -91,8 +91,7 @@ impl Task for RemoveFile {
 
     fn run(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {
         // The next start finds a file that is left.
-        let _ = disk.remove_file(&self.0);
-        Ok(())
+        only_failure(disk.remove_file(&self.0))
     }
 }
 

@@ -3,7 +3,7 @@
 use plimsoll_proto::batch::BatchHeader;
 
 use super::Segments;
-use crate::fs::{Disk, DiskError};
+use crate::fs::{Disk, DiskError, only_failure};
 use crate::log::{AppendFailure, Env};
 use crate::segment::{ActiveSegment, IndexUpdate, Room, SealedSegment, bytes_of};
 
@@ -72,9 +72,12 @@ impl Segments {
             && let Some(at) = ahead.ready.iter().position(|segment| segment.bytes == bytes)
         {
             let segment = ahead.ready.remove(at);
-            if let Ok(next) = segment.take(env.disk, self.dir.path(), self.end(), env.wall_ms) {
-                ahead.taken.push(segment);
-                return Ok(next);
+            match segment.take(env.disk, self.dir.path(), self.end(), env.wall_ms) {
+                Ok(next) => {
+                    ahead.taken.push(segment);
+                    return Ok(next);
+                }
+                Err(error) => only_failure(Err(error))?,
             }
         }
         let made = ActiveSegment::create(env.disk, self.dir.path(), self.end(), env.wall_ms);

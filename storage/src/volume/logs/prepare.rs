@@ -9,7 +9,7 @@ use plimsoll_proto::ids::PartitionId;
 
 use super::Logs;
 use super::exclusive::{Effect, LogTask, lend, may_lend};
-use crate::fs::DiskError;
+use crate::fs::{DiskError, only_failure};
 use crate::log::{Env, PartitionLog};
 use crate::volume::context::Context;
 
@@ -30,11 +30,7 @@ pub(super) enum Preparation {
 impl LogTask for Preparation {
     fn run(&mut self, log: &mut PartitionLog, env: &mut Env<'_>) -> Result<(), DiskError> {
         match self {
-            Self::Roll => {
-                if let failed @ Err(DiskError::VolumeFailed { .. }) = log.roll(env) {
-                    return failed;
-                }
-            }
+            Self::Roll => return only_failure(log.roll(env)),
             Self::ReadEnd | Self::ReadIndexes => log.segments().warm(env.disk, *self == Self::ReadIndexes),
         }
         Ok(())

@@ -181,10 +181,16 @@ pub(super) fn in_full() -> bool {
     std::env::var_os("PLIMSOLL_PROVE_FULL").is_some()
 }
 
-/// The orders of jobs that a proof tries. The quick run tries only every `step`th call of the later ones.
-pub(super) fn orders() -> [(JobOrder, usize); 3] {
+/// The orders of jobs that a proof tries. The quick run tries only every `step`th call of the later ones. With `ByOwner` the
+/// calls do their own work, as in a server whose volume is full.
+pub(super) fn orders() -> [(JobOrder, usize); 4] {
     let step = if in_full() { 1 } else { 7 };
-    [(JobOrder::AtOnce, 1), (JobOrder::Late, step), (JobOrder::Seeded(seed().unwrap_or(42)), step)]
+    [
+        (JobOrder::AtOnce, 1),
+        (JobOrder::Late, step),
+        (JobOrder::Seeded(seed().unwrap_or(42)), step),
+        (JobOrder::ByOwner, step),
+    ]
 }
 
 /// The seed to replay, if there is one.

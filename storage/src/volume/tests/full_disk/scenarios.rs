@@ -16,6 +16,24 @@ fn produce_and_roll() {
     assert!(cases > 500, "{cases}");
 }
 
+/// A log takes a segment that was created in advance, and the volume creates the next one.
+#[test]
+fn pooled_segments() {
+    fn tick(volume: &mut Driver, _: &mut Promises) {
+        volume.tick(ms(3), WALL_MS, &ReplicaGuards::new());
+    }
+    let prepare: Prepare = |volume, promises| {
+        tick(volume, promises);
+        assert!(!volume.partitions.logs.pool().ready.is_empty());
+    };
+    prove("pool", prepare, |volume, promises| {
+        for _ in 0..2 {
+            let _ = promises.produce(volume, &partition(0), 40_000, ms(3));
+        }
+        tick(volume, promises);
+    });
+}
+
 #[test]
 fn retention() {
     prove("retention", nothing, |volume, promises| {
