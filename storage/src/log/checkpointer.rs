@@ -1,10 +1,10 @@
 //! Keeps the checkpoint of a log up to date.
 //!
 //! A new log start goes into the checkpoint before any file is removed. On some filesystems even overwriting needs free space.
-//! If the checkpoint has none, each removed segment leaves a [`trace`] instead. The next checkpoint removes the traces.
+//! If the checkpoint can't be written, each removed segment leaves a [`trace`] instead. The next checkpoint removes the traces.
 
 use super::{Checkpoint, CheckpointFile, LogJob};
-use crate::fs::{Disk, DiskError};
+use crate::fs::{Disk, DiskError, unless_full};
 use crate::segment::{IndexUpdate, trace};
 use crate::slots::SlotFile;
 
@@ -13,7 +13,7 @@ pub(super) struct Checkpointer {
     file: CheckpointFile,
     /// Something that belongs into a checkpoint has changed since the last one.
     is_outdated: bool,
-    /// The log start has moved, but there was no room for a checkpoint that records it.
+    /// The log start has moved, but no checkpoint could record it.
     lacks_start: bool,
 }
 
@@ -59,11 +59,9 @@ impl Checkpointer {
 
     /// Takes the result of writing a checkpoint with a new log start. A lack of space is no error.
     pub(super) fn start_written(&mut self, result: Result<(), DiskError>) -> Result<(), DiskError> {
-        match result {
-            Err(DiskError::OutOfSpace { .. }) => self.lacks_start = true,
-            other => other?,
-        }
-        Ok(())
+        // After any error the next trim may remove files, and they must not count as missing after a crash.
+        self.lacks_start |= result.is_err();
+        unless_full(result)
     }
 
     /// Returns the job that writes the new index entries and a checkpoint.

@@ -86,7 +86,8 @@ impl Volume {
         let (file, before) = own_identity(&disk, &settings, &mut report)?;
         let clock = ClockFile::open(disk.as_ref()).map_err(failed)?;
         let registrations = Registrations::open(disk.as_ref()).map_err(failed)?;
-        let was_killed = !report.clean && !report.page_cache_lost;
+        // Also after a failure of the device: recovery checks such a segment like all others that no sync covers.
+        let was_killed = !before.clean && disk.mount_identity().has_cache_of(&before.mount);
         let pool = SegmentPool::after(recover_ahead(disk.as_ref(), was_killed).map_err(failed)?);
         let kept = KeptFiles::open(disk.as_ref()).map_err(failed)?;
         let (recovered, is_recorded) =
