@@ -1,9 +1,11 @@
 // A producer, and two members of a group, with kafkajs. Arguments: servers, group. It prints what Members.java prints.
 const readline = require('node:readline')
+const { setTimeout } = require('node:timers/promises')
 const { Kafka, Partitioners } = require('kafkajs')
 
 const [servers, groupId] = process.argv.slice(2)
 const topic = 'numbers'
+const partitions = 6
 const logCreator = () => entry => console.error(JSON.stringify(entry.log))
 const kafka = new Kafka({ brokers: servers.split(','), logCreator })
 
@@ -31,11 +33,15 @@ async function consume(name) {
 async function produce() {
   const producer = kafka.producer({ idempotent: true, maxInFlightRequests: 1, createPartitioner: Partitioners.DefaultPartitioner })
   await producer.connect()
-  for await (const number of readline.createInterface({ input: process.stdin })) {
-    const [at] = await producer.send({ topic, messages: [{ key: number, value: number }] })
-    console.log(`acknowledged ${at.partition} ${at.baseOffset} ${number}`)
+  const waiting = []
+  readline.createInterface({ input: process.stdin }).on('line', line => waiting.push(line)).on('close', process.exit)
+  // Each request takes all numbers that wait, so that the producer catches up after a fault.
+  for (let partition = 0; ; partition = (partition + 1) % partitions) {
+    while (waiting.length === 0) await setTimeout(5)
+    const numbers = waiting.splice(0)
+    const [{ baseOffset }] = await producer.send({ topic, messages: numbers.map(value => ({ partition, value })) })
+    numbers.forEach((number, index) => console.log(`acknowledged ${partition} ${Number(baseOffset) + index} ${number}`))
   }
-  process.exit(0)
 }
 
 Promise.all([consume('a'), consume('b'), produce()]).catch(end)
