@@ -276,6 +276,8 @@ async fn metadata_tells_a_client_its_operations_and_finds_a_topic_by_an_id_with_
     for (own, expected) in [
         (rule("", "", &[Operation::Admin]), (OWN, 8096, 3576)),
         (rule(OWN, "", &[Operation::Consume]), (OWN, 1 << 12, 1 << 3 | 1 << 8 | 1 << 10)),
+        (rule(OWN, "", &[Operation::AddPartitions]), (OWN, 1 << 12, 1 << 7 | 1 << 8 | 1 << 10)),
+        (rule("", "", &[Operation::AlterConfigs]), ("", 1 << 10 | 1 << 11 | 1 << 12, i32::MIN)),
         (rule("elsewhere", "", &[Operation::Consume]), ("", 1 << 12, i32::MIN)),
     ] {
         let answer = ask(&broker, &mut app(vec![own]), 10, &request, ApiKey::Metadata).await;

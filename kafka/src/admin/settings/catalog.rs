@@ -99,7 +99,8 @@ pub(super) const ALL: &[Known] = &[
     known("remote.storage.enable", "false", Values::Boolean),
     known("retention.bytes", "-1", Values::Long(i64::MIN)),
     known("retention.ms", "-1", Values::Long(-1)),
-    known("segment.bytes", "1073741824", Values::Int(64 << 10, INT_MAX)),
+    // The default is that of `LogSettings` in the crate `storage`.
+    known("segment.bytes", "134217728", Values::Int(64 << 10, INT_MAX)),
     known("segment.index.bytes", "10485760", Values::Int(4, INT_MAX)),
     known("segment.jitter.ms", "0", Values::Long(0)),
     known("segment.ms", "604800000", Values::Long(1)),
