@@ -4,6 +4,7 @@
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::path::Path;
 
+use plimsoll_host::config::Secret;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
@@ -18,21 +19,21 @@ const BYTES_MAX: u64 = 4096;
 ///
 /// # Errors
 /// The file can't be read, or its first line is not text.
-pub(crate) fn from_file(path: &Path) -> Result<String, Failure> {
+pub(crate) fn from_file(path: &Path) -> Result<Secret, Failure> {
     let wrong = |why: io::Error| Failure::new(Code::Failed, format!("{}: {why}", path.display()));
     let mut bytes = Vec::new();
     files::open(path).map_err(wrong)?.take(BYTES_MAX).read_to_end(&mut bytes).map_err(wrong)?;
-    first_line(bytes)
+    first_line(bytes).map(Secret::new)
 }
 
 /// Returns the first line of standard input. At a terminal the user types the password twice.
 ///
 /// # Errors
 /// The two differ, or a signal came.
-pub(crate) async fn from_input() -> Result<String, Failure> {
+pub(crate) async fn from_input() -> Result<Secret, Failure> {
     let mut input = BufReader::new(tokio::io::stdin());
     if !io::stdin().is_terminal() {
-        return line(&mut input).await;
+        return line(&mut input).await.map(Secret::new);
     }
     let mut interrupts = Interrupts::listen()?;
     let _silent = Silent::new()?;
@@ -44,7 +45,7 @@ pub(crate) async fn from_input() -> Result<String, Failure> {
         if first == second { Ok(first) } else { Err(Failure::new(Code::Failed, "the two passwords differ")) }
     };
     match interrupts.unless(twice).await {
-        Some(password) => password,
+        Some(password) => password.map(Secret::new),
         None => Err(interrupts.ended("no password was read")),
     }
 }

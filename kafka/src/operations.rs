@@ -23,8 +23,12 @@ fn allowed(sight: &Sight, resource: Resource<'_>, table: &[(Operation, i32)]) ->
 
 pub(crate) fn on_cluster(sight: &Sight) -> i32 {
     let table = [
-        (Operation::Describe, DESCRIBE | DESCRIBE_CONFIGS),
-        (Operation::Admin, CREATE | ALTER | ALTER_CONFIGS | CLUSTER_ACTION),
+        (Operation::Create, CREATE),
+        (Operation::Alter, ALTER),
+        (Operation::Describe, DESCRIBE),
+        (Operation::Admin, CLUSTER_ACTION),
+        (Operation::DescribeConfigs, DESCRIBE_CONFIGS),
+        (Operation::AlterConfigs, ALTER_CONFIGS),
     ];
     // Every user gets a producer id.
     allowed(sight, Resource::Cluster, &table) | IDEMPOTENT_WRITE
@@ -36,8 +40,10 @@ fn on_topic(sight: &Sight, name: &str) -> i32 {
         (Operation::Produce, WRITE),
         (Operation::Create, CREATE),
         (Operation::Delete, DELETE),
-        (Operation::Alter, ALTER | ALTER_CONFIGS),
-        (Operation::Describe, DESCRIBE | DESCRIBE_CONFIGS),
+        (Operation::AddPartitions, ALTER),
+        (Operation::Describe, DESCRIBE),
+        (Operation::DescribeConfigs, DESCRIBE_CONFIGS),
+        (Operation::AlterConfigs, ALTER_CONFIGS),
     ];
     allowed(sight, Resource::Topic(name), &table)
 }

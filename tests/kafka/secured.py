@@ -52,15 +52,19 @@ class SecuredCluster(Cluster):
             "PLIMSOLL_CERT": str(self.certs / f"{ADMIN}.pem"),
             "PLIMSOLL_KEY": str(self.certs / f"{ADMIN}-key.pem"),
         }
-        return subprocess.run(
+        done = subprocess.run(
             [str(self.binary), *args],
             input=stdin,
-            check=True,
             capture_output=True,
             text=True,
             timeout=WAIT_S,
             env=clean_environment() | login,
-        ).stdout
+        )
+        if done.returncode:
+            raise RuntimeError(
+                f"plimsoll {' '.join(args)} ended with {done.returncode}: {done.stderr.strip()}"
+            )
+        return done.stdout
 
     def add_users(self) -> None:
         """Turns permissions on. The user `reader` may only read, and the others may write, too."""

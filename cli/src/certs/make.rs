@@ -264,7 +264,7 @@ mod tests {
         for bad in ["", "node-1:7011", "a b", "-x", "http://a", "a/b"] {
             assert!(host_name(bad).is_err(), "{bad}");
         }
-        assert!(user_name("app").is_ok() && user_name("two words").is_err());
+        assert!(user_name("Jane Doe").is_ok() && user_name("two\nlines").is_err());
     }
 
     #[test]

@@ -149,8 +149,9 @@ fn damage(world: &mut World, node: usize, replica: DamagedReplica) {
 
 #[test]
 fn every_code_comes_from_the_least_that_makes_it_and_alone() {
-    let cases: [(Code, Change); 39] = [
+    let cases: [(Code, Change); 40] = [
         (Code::Plaintext, |w| w.encrypted = false),
+        (Code::NotEnforced, |w| w.status.enforcement = plimsoll_client::Enforcement::Audit.into()),
         (Code::ControllerNoQuorum, |w| {
             w.status.leader = 0;
             w.status.no_quorum = true;

@@ -391,6 +391,27 @@ fn only_those_who_may_create_a_topic_do_so_by_asking_for_it() {
 }
 
 #[test]
+fn authorized_operations_follow_the_finer_permissions() {
+    let bits = |numbers: &[i32]| numbers.iter().map(|number| 1 << number).sum::<i32>();
+    // 5 Create, 7 Alter, 8 Describe, 10 DescribeConfigs, 11 AlterConfigs, 12 IdempotentWrite.
+    for (name, held, of_topic, of_cluster) in [
+        (OWN, Operation::Alter, bits(&[7, 8, 10, 11]), bits(&[12])),
+        (OWN, Operation::AddPartitions, bits(&[7, 8, 10]), bits(&[12])),
+        (OWN, Operation::AlterConfigs, bits(&[10, 11]), bits(&[12])),
+        ("", Operation::All, bits(&[5]), bits(&[5, 7, 8, 10, 11, 12])),
+    ] {
+        let request = MetadataRequest::default()
+            .with_include_cluster_authorized_operations(true)
+            .with_include_topic_authorized_operations(true);
+        let mut answer = MetadataResponse::default().with_topics(vec![Default::default()]);
+        answer.topics[0].name = Some(topic(OWN));
+        let answer = crate::operations::add_to(answer, &request, &app(vec![rule(name, "", &[held])]).sight());
+        let found = (answer.topics[0].topic_authorized_operations, answer.cluster_authorized_operations);
+        assert_eq!(found, (of_topic, of_cluster), "{held:?}");
+    }
+}
+
+#[test]
 fn a_permission_ends_with_its_rule() {
     let with = |since_index, own| {
         let wire = rules(vec![rule(OWN, "", own)]).to_wire();

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from cluster import Cluster
 
-from . import admin, access, answers, consumers, coordinators, differences, groups, producers, records, topics
+from . import access, admin, answers, consumers, coordinators, differences, groups, producers, records, topics
 from .answers import Answers
 from .apache import VERSION, apache_kafka
 from .session import Session, Versions, until, versions_of
