@@ -451,7 +451,8 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} is more than 15 minutes behind"
           remedy: "Check that its consumers run and keep up. Add consumers, or partitions."
-          next: "plimsoll group describe {{ $labels.group }}"
+          next: |-
+            plimsoll group describe -- '{{ $labels.group | reReplaceAll "'" "'\\''" }}'
 
       # Only for controllers that send notifications themselves; see docs/alerts.md.
       - alert: PlimsollNotificationsWait

@@ -6,9 +6,9 @@ use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 
 use clap::Args;
-use plimsoll_client::{Client, ConsumedRecord, Producer};
-use plimsoll_host::Host;
+use plimsoll_client::{Client, ConsumedRecord, Producer, TopicConfig};
 use plimsoll_host::config::ByteSize;
+use plimsoll_host::{Clock, Host};
 use plimsoll_proto::batch::{HEADER_BYTES, RecordParts, TopicRules};
 use serde::Serialize;
 
@@ -32,6 +32,9 @@ pub(crate) struct ImportArgs {
     /// Writes all records to this partition, not each to the one that it came from
     #[arg(long)]
     partition: Option<u32>,
+    /// Allows a topic with `--timestamps append`, which replaces the timestamps of the records
+    #[arg(long)]
+    new_timestamps: bool,
     #[command(flatten)]
     settings: ProducerArgs,
     /// Shows no progress, even on a terminal
@@ -94,7 +97,8 @@ struct Import<'a> {
     args: &'a ImportArgs,
     input: Input,
     partitions: u32,
-    rules: TopicRules,
+    config: Option<TopicConfig>,
+    clock: Clock,
     progress: Progress,
 }
 
@@ -129,7 +133,7 @@ fn after(failure: Failure, state: &str) -> Failure {
 }
 
 impl<'a> Import<'a> {
-    /// Checks that the topic has the partitions of the export.
+    /// Checks that the topic has the partitions of the export, and keeps timestamps.
     async fn new(
         args: &'a ImportArgs,
         input: Input,
@@ -158,8 +162,24 @@ impl<'a> Import<'a> {
             );
             return Err(Failure::new(Code::NotFound, why));
         }
-        let rules = TopicRules::of(topic.config.as_ref(), host.clock.wall_ms());
-        Ok(Self { args, input, partitions, rules, progress: Progress::new(host, args.quiet) })
+        let config = topic.config;
+        if config.is_some_and(|config| config.log_append_time) && !args.new_timestamps {
+            let alter = Typed::new("topic alter", &[&args.topic]).flag("--timestamps", "create");
+            let why = format!(
+                "topic {} would replace the timestamps of the records with the time of the import\nkeep them with `{}`, or accept that with --new-timestamps",
+                args.topic,
+                args.change.for_cluster(alter)
+            );
+            return Err(Failure::new(Code::Failed, why));
+        }
+        Ok(Self {
+            args,
+            input,
+            partitions,
+            config,
+            clock: host.clock.clone(),
+            progress: Progress::new(host, args.quiet),
+        })
     }
 
     /// The next record, with its partition in the topic. An error if the topic would refuse it.
@@ -172,14 +192,23 @@ impl<'a> Import<'a> {
                 format!("the record at offset {} of partition {} {why}", record.offset, record.partition);
             Err(Failure::new(Code::Failed, why))
         };
-        if self.rules.needs_keys && record.key.is_none() {
+        let rules = TopicRules::of(self.config.as_ref(), self.clock.wall_ms());
+        if !rules.timestamps.allow(record.timestamp_ms) {
+            let alter = Typed::new("topic alter", &[&self.args.topic])
+                .flags(" --timestamp-before-max forever --timestamp-after-max forever");
+            let alter = self.args.change.for_cluster(alter);
+            return refused(format!(
+                "has a timestamp beyond the limits of the topic\nlift them with `{alter}`"
+            ));
+        }
+        if rules.needs_keys && record.key.is_none() {
             return refused(format!("has no key, but topic {} needs keys", self.args.topic));
         }
         let headers: Vec<_> =
             record.headers.iter().map(|(key, value)| (&key[..], value.as_deref())).collect();
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         let bytes = RecordParts { key, value, headers: &headers, timestamp_ms: 0 }.bytes_max() + HEADER_BYTES;
-        if bytes > self.rules.batch_bytes_max {
+        if bytes > rules.batch_bytes_max {
             let size = format!("{}MiB", bytes.div_ceil(1 << 20));
             let alter = Typed::new("topic alter", &[&self.args.topic]).flag("--batch-bytes-max", size);
             let alter = self.args.change.for_cluster(alter);

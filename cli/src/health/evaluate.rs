@@ -204,7 +204,12 @@ fn node(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Found) {
     let info = spu.info.clone().unwrap_or_default();
     let id = info.spu_id;
     let member = |detail: String| Member {
-        name: format!("spu {id} at {}", info.address),
+        // In a restored cluster, a node has no address until it registers.
+        name: if info.address.is_empty() {
+            format!("spu {id}")
+        } else {
+            format!("spu {id} at {}", info.address)
+        },
         detail,
         since_ms: since(picture, |event| {
             event.spu_id == id && ["spu_state", "spu_duty", "spu_registered"].contains(&event.kind.as_str())

@@ -135,6 +135,26 @@ fn an_import_that_cannot_be_complete_says_so_and_a_file_then_changes_nothing() {
 }
 
 #[test]
+fn an_import_changes_no_timestamp_unasked() {
+    let (cluster, file) = exported("import-times");
+    let import = |topic| vec!["topic", "import", topic, "--file", &file];
+    ends(&cluster, &["topic", "alter", "a", "--timestamps", "append"], 0, "");
+    ends(&cluster, &["topic", "alter", "b", "--timestamp-before-max", "1h"], 0, "");
+    ends(&cluster, &import("a"), 1, "topic alter a --timestamps create");
+    ends(&cluster, &import("b"), 1, "nothing was imported");
+    assert!(read(&cluster, "a").is_empty() && read(&cluster, "b").is_empty());
+
+    // An export has the times of the appends, and they survive the next import.
+    ends(&cluster, &[import("a"), vec!["--new-timestamps"]].concat(), 0, "imported 4 records");
+    let appended = read(&cluster, "a");
+    assert!(appended.iter().all(|record| record.timestamp_ms > 1_700_000_000_000));
+    let again = cluster.folder.path("a.export");
+    ends(&cluster, &["topic", "export", "a", "--file", &again], 0, "");
+    ends(&cluster, &["topic", "import", "b", "--file", &again], 0, "");
+    assert!(read(&cluster, "b") == appended);
+}
+
+#[test]
 fn records_that_were_set_aside_go_back_into_their_partition() {
     let cluster = Cluster::start("export-log");
     ends(&cluster, &["topic", "create", "t", "--partitions", "3"], 0, "");

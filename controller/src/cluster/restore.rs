@@ -79,8 +79,8 @@ mod tests {
         for spu in cluster.state.spus().values() {
             assert_eq!((spu.state, &*spu.address, &*spu.kafka_address), (SpuState::Offline, "", ""));
         }
-        let partition = cluster.state.partition(P0).unwrap();
-        assert_eq!((partition.leader_spu(), partition.in_sync.len()), (None, 3));
+        let in_sync = cluster.state.partition(P0).unwrap().in_sync.len();
+        assert_eq!((cluster.state.counts().without_leader, in_sync), (1, 3));
         assert_eq!(ClusterState::decode_snapshot(&cluster.state.encode_snapshot()).unwrap(), cluster.state);
 
         cluster.register_as(2, 2, &[]);

@@ -47,6 +47,11 @@ pub(super) fn refuse_old_copy(
     {
         return Ok(());
     }
+    // Version 0.1 noted neither its runs nor how much it held, so nothing shows the age of its directories.
+    let knows_no_run = |volume: &v1::VolumeFacts| volume.known_nonces == [request.start_nonce.clone()];
+    if record.holdings.is_empty() && !request.volumes.is_empty() && request.volumes.iter().all(knows_no_run) {
+        return Ok(());
+    }
     // A disk that goes to another machine after a crash has shorter logs, too. Other replicas can fill them.
     let has_crashed = !doubts.missed_a_run && request.replicas.iter().any(|replica| replica.cache_lost);
     let mut held = state.partitions().map(|(_, _, partition)| partition).filter(|held| held.is_on(spu));
@@ -92,5 +97,24 @@ mod tests {
             };
             assert_eq!(refuse_old_copy(&cluster.state, &request, doubts).is_ok(), is_admitted, "{case}");
         }
+    }
+
+    #[test]
+    fn directories_without_notes_of_their_runs_move_only_until_the_node_has_reported_records() {
+        let mut cluster = Cluster::with_topic();
+        let doubts = Doubts { old_volumes: vec![volume(1)], missed_a_run: true, ..Doubts::default() };
+        let facts = v1::VolumeFacts { known_nonces: vec![vec![9].into()], ..Default::default() };
+        let request = v1::RegisterRequest {
+            spu_id: 1,
+            start_nonce: vec![9].into(),
+            address: "new:1".to_owned(),
+            volumes: vec![facts],
+            ..Default::default()
+        };
+        assert!(refuse_old_copy(&cluster.state, &request, &doubts).is_ok());
+        let volumes = vec![v1::Holding { volume_id: volume(1).to_bytes(), replicas: 1, log_ends_total: 5 }];
+        let nodes = vec![v1::NodeHoldings { spu_id: 1, incarnation: cluster.incarnation(1), volumes }];
+        cluster.done(v1::entry::Change::NoteHoldings(v1::NoteHoldings { nodes }));
+        assert!(refuse_old_copy(&cluster.state, &request, &doubts).is_err());
     }
 }
