@@ -35,7 +35,7 @@ impl ControlService {
         feature_level::admit_node(view.state.feature_level(), &request)?;
         self.refuse_unknown(&request)?;
         duplicates::refuse_beside_live_run(&self.shared, &view.state, &request).await?;
-        // That check may have taken a second.
+        // The ping may have taken a second.
         let view = self.shared.leading()?;
         let missing = missing::taken_out(&mut request);
         self.refuse_rival(&view.state, &request)?;
