@@ -78,7 +78,8 @@ pub(crate) async fn join(
                 GroupError::Refused(Refusal::MemberIdRequired(id)) => text(id.clone()),
                 GroupError::Refused(_) | GroupError::Node(_) => request.member_id,
             };
-            refused_join(codes::group_error(&error), id, version)
+            // After COORDINATOR_LOAD_IN_PROGRESS, a member of kafkajs keeps its partitions but may stop reading them.
+            refused_join(unless_loading(codes::group_error(&error), Code::NotCoordinator.code()), id, version)
         }
     }
 }

@@ -9,6 +9,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{Change, GroupOffsets, OffsetValue};
 use tokio::sync::{mpsc, oneshot};
 
+use super::expiry::Reading;
 use super::classic::{JoinRequest, Joined, Refusal, SyncRequest};
 use super::consumer::{self, ConsumerBeat, ConsumerTold};
 use super::coordinator::CommitOrder;
@@ -182,7 +183,7 @@ impl Groups {
     /// topics.
     ///
     /// # Errors
-    /// [`ErrorDetail`]. Some of the offsets may be deleted.
+    /// `UNKNOWN_GROUP`. After another [`ErrorDetail`], some of the offsets may be deleted.
     pub async fn forget(
         &self,
         group: &str,
@@ -191,6 +192,9 @@ impl Groups {
         request::name(group)?;
         let (reply, answer) = oneshot::channel();
         let (led, reading) = self.ask(Job::Reading { group: group.to_owned(), reply }, answer).await??;
+        if matches!(reading, Reading::Nothing) && self.kept(group).await?.1.is_none() {
+            return Err(unknown(group));
+        }
         let image = self.node.metadata();
         let (read, partitions): (Vec<PartitionId>, Vec<PartitionId>) =
             partitions.iter().partition(|partition| {
