@@ -56,9 +56,9 @@ pub struct GoOn(pub(crate) Expect);
 pub struct SmallFiles {
     /// The checkpoint is bad.
     pub checkpoint: bool,
-    /// The file of an offsets area was removed. It was created again with its whole content.
+    /// The file of an offset store was removed. It was created again with its whole content.
     pub offsets_gone: bool,
-    /// Offset at which the first bad batch of an offsets area begins.
+    /// Offset at which the first bad batch of an offset store begins.
     pub offsets_from: Option<Offset>,
 }
 

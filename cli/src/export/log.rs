@@ -65,7 +65,7 @@ fn one_log<'a>(
     named: Option<PartitionId>,
 ) -> Result<(&'a LogFiles, PartitionId), Failure> {
     let directory = directory.display();
-    let with_records: Vec<&LogFiles> = logs.iter().filter(|log| !log.is_area).collect();
+    let with_records: Vec<&LogFiles> = logs.iter().filter(|log| !log.is_store).collect();
     let why = match with_records[..] {
         [log] => match log.partition.or(named) {
             Some(partition) => return Ok((log, partition)),

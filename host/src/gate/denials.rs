@@ -15,7 +15,7 @@ const ENTRIES_MAX: usize = 1000;
 /// Names are cut after this many characters. No rule has a longer one.
 const CHARACTERS_MAX: usize = 257;
 
-/// What a server has seen since its start.
+/// The denials that a server has seen since its start.
 #[derive(Debug, Default)]
 pub(super) struct Denials {
     seen: BTreeMap<Request, Seen>,

@@ -154,7 +154,7 @@ impl Coordinator {
         answers.into_iter().map(Command::Kafka).chain(write).collect()
     }
 
-    /// What the log should say about a group. `None` while it has no members but waits for some.
+    /// The entry that the log should have for a group. `None` while it has no members but waits for some.
     fn note(&self, name: &str) -> Option<Note> {
         let (members, known, session, waits) = match self.groups.get(name) {
             Some(group) => {

@@ -9,11 +9,11 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{Change, GroupOffsets, OffsetValue};
 use tokio::sync::{mpsc, oneshot};
 
-use super::expiry::Reading;
 use super::classic::{JoinRequest, Joined, Refusal, SyncRequest};
 use super::consumer::{self, ConsumerBeat, ConsumerTold};
 use super::coordinator::CommitOrder;
 use super::description::KafkaGroup;
+use super::expiry::Reading;
 use super::kafka_groups::KafkaMember;
 use super::kafka_lane::KafkaJob;
 use super::lane::Job;

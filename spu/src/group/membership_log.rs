@@ -15,7 +15,7 @@ pub(super) const WRITE_AGAIN: Duration = Duration::from_millis(100);
 /// Pause before the members of a group are written again after they found no room.
 const ROOM_AGAIN: Duration = Duration::from_secs(60);
 
-/// What the log says about a group, or should say.
+/// The entry that the log has for a group, or should have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Note {
     pub(super) has_members: bool,

@@ -45,7 +45,7 @@ impl Worker {
         self.disk.reported_at = None;
         let image = self.shared.image();
         let has_others = image.partition(partition).is_some_and(|info| info.replicas.len() > 1);
-        let is_damaged_area = !found.damaged.is_empty() && self.volume.is_offsets_area(partition);
+        let is_damaged_area = !found.damaged.is_empty() && self.volume.is_offset_store(partition);
         // The log itself may be whole. But other replicas may have led since it was written.
         if found.loss_untold || has_others || is_damaged_area {
             self.copies.doubts.cache_lost.insert(*partition);

@@ -364,9 +364,9 @@ impl Plan {
         // `Worker::reconcile` then removes them.
         let mut cache_lost: BTreeSet<PartitionId> =
             if opened.recovery.loss_untold { partitions.iter().copied().collect() } else { BTreeSet::new() };
-        // A damaged offsets area is treated like a replica that lost its page cache.
+        // A damaged offset store is treated like a replica that lost its page cache.
         let damaged = opened.recovery.damaged.iter().map(|range| range.partition);
-        cache_lost.extend(damaged.filter(|partition| volume.is_offsets_area(partition)));
+        cache_lost.extend(damaged.filter(|partition| volume.is_offset_store(partition)));
         let mut worker = Worker {
             inbox: Inbox {
                 produce: produce_queue,

@@ -1,4 +1,4 @@
-//! Offsets areas that grow on several nodes.
+//! Offset stores that grow on several nodes.
 
 use std::time::Duration;
 

@@ -218,7 +218,7 @@ impl Worker {
             }
             self.volume.configure(partition, settings.clone());
         }
-        let damaged = self.volume.is_offsets_area(partition)
+        let damaged = self.volume.is_offset_store(partition)
             && self.volume.log(partition).is_some_and(|log| log.damaged);
         let tracked = || Tracked::new(self.shared.meter.topics.of(partition.topic_id));
         let is_unproven = self.copies.doubts.unsure.contains_key(partition);

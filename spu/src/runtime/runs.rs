@@ -108,9 +108,9 @@ impl Worker {
         })
     }
 
-    /// An offsets area can't wait until its volume has room, because groups must commit on full disks, too.
+    /// An offset store can't wait until its volume has room, because groups must commit on full disks, too.
     pub(super) fn can_wait_to_lead(&self, image: &MetadataImage, partition: &PartitionId) -> bool {
-        !self.volume.is_offsets_area(partition)
+        !self.volume.is_offset_store(partition)
             || image.volume_state(self.shared.spu, self.place.volume) == v1::VolumeState::Writable
     }
 

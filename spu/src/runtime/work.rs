@@ -127,9 +127,9 @@ pub(super) enum Work {
         nonce: plimsoll_storage::volume::RunNonce,
         is_old: bool,
     },
-    /// Changes an offsets area that this node leads. Acknowledged like a produce with acks=all.
+    /// Changes an offset store that this node leads. Acknowledged like a produce with acks=all.
     StoreOffsets(StoreOffsets),
-    /// Reads an offsets area that this node leads. A second answer comes when everything in it is committed.
+    /// Reads an offset store that this node leads. A second answer comes when everything in it is committed.
     ReadOffsets(ReadOffsets),
     /// The result of a job of the volume.
     JobDone(Box<JobDone>),

@@ -2,7 +2,7 @@
 //!
 //! A bad sector, or a block with a wrong checksum on btrfs, gives EIO for that block alone. The disk made
 //! here returns `0xff` for its bytes. No batch, checkpoint or index is valid with such bytes, so the reader
-//! finds damage and mends it like any other.
+//! finds damage and repairs it like any other.
 //!
 //! The error is passed on if many blocks of one read are bad, or if nothing beside them can be read: the
 //! device has failed then.

@@ -1,4 +1,4 @@
-//! The area of an offsets log: one ring instead of segments.
+//! The store of an offsets log: one ring instead of segments.
 
 use std::ops::ControlFlow;
 
@@ -12,7 +12,7 @@ use crate::fs::{Disk, DiskError};
 use crate::offsets::{AREA_NAME, AreaCheckpoint, AreaFiles};
 use crate::recovery::CHECKPOINT_NAME;
 
-/// The partition of an area, according to its checkpoint.
+/// The partition of a store, according to its checkpoint.
 pub(super) fn partition_of(disk: &dyn Disk, dir: &str) -> Result<Option<PartitionId>, DiskError> {
     Ok(match AreaFiles::read(disk, dir)?.checkpoint {
         AreaCheckpoint::Valid { partition, .. } => Some(partition),

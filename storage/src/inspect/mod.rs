@@ -17,7 +17,7 @@ pub use walk::{BadBytes, Seen, SeenBatch, SeenSegment};
 
 use crate::fs::{Disk, DiskError, SharedDisk, with_late_renames};
 use crate::log::{CHECKPOINT_MAGIC, Checkpoint};
-use crate::offsets::is_area;
+use crate::offsets::is_store;
 use crate::recovery::{CHECKPOINT_NAME, PARTITIONS_DIR};
 use crate::segment::{FileKind, parse_name, resume_ahead};
 use crate::slots::SlotFile;
@@ -35,7 +35,7 @@ pub struct LogFiles {
     /// Base offsets of the segments, ascending.
     pub base_offsets: Vec<Offset>,
     /// True for the offsets of consumer groups: a ring instead of segments.
-    pub is_area: bool,
+    pub is_store: bool,
 }
 
 /// Shows the segments that logs have taken, but whose files are not renamed yet, under their new names. Renames nothing.
@@ -54,13 +54,13 @@ pub fn with_newest_segments(disk: SharedDisk) -> Result<SharedDisk, DiskError> {
 /// The error of the disk. Without any log the list is empty.
 pub fn find_logs(disk: &dyn Disk) -> Result<Vec<LogFiles>, DiskError> {
     let entries = disk.list("")?;
-    if is_area(disk, ".")? {
+    if is_store(disk, ".")? {
         let partition = area::partition_of(disk, ".")?;
         return Ok(vec![LogFiles {
             partition,
             dir: ".".to_owned(),
             base_offsets: Vec::new(),
-            is_area: true,
+            is_store: true,
         }]);
     }
     if entries.iter().any(|entry| !entry.is_dir && parse_name(&entry.name).is_some()) {
@@ -90,7 +90,7 @@ impl LogFiles {
         let mut base_offsets: Vec<Offset> =
             logs.filter(|(_, kind)| *kind == FileKind::Log).map(|(base, _)| base).collect();
         base_offsets.sort_unstable();
-        Ok(Self { partition, is_area: is_area(disk, &dir)?, dir, base_offsets })
+        Ok(Self { partition, is_store: is_store(disk, &dir)?, dir, base_offsets })
     }
 }
 

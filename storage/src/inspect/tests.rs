@@ -247,7 +247,7 @@ fn a_directory_of_something_else_has_no_log() {
     assert_eq!(find_logs(&disk).unwrap(), []);
 }
 
-/// An offsets area after this many commits, in a ring so small that it is trimmed several times.
+/// An offset store after this many commits, in a ring so small that it is trimmed several times.
 fn committed(commits: u64) -> MemoryDisk {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let settings = VolumeSettings::new(ClusterId([1; 16]), SpuId(3), VolumeId([2; 16]));
@@ -278,7 +278,7 @@ fn the_offsets_of_groups_are_sound_until_they_are_damaged() {
         let disk = committed(commits);
         let found = the_log(&disk);
         let verified = found.verify(&disk).unwrap();
-        assert_eq!((found.is_area, verified.findings.as_slice()), (true, &[][..]), "{commits}");
+        assert_eq!((found.is_store, verified.findings.as_slice()), (true, &[][..]), "{commits}");
         assert!(verified.log_end.get() >= commits, "{verified:?}");
         let mut batches = 0;
         let count = |seen: Seen<'_>| {
@@ -319,7 +319,7 @@ fn the_offsets_of_groups_are_sound_until_they_are_damaged() {
     let verified = the_log(&disk).verify(&disk).unwrap();
     assert_eq!(verified.findings.iter().map(|f| f.kind).collect::<Vec<_>>(), [FindingKind::Checkpoint]);
     assert_eq!(verified.log_end.get(), 3, "the ring tells the rest");
-    // The remains of an area that is being deleted, and an area whose creation never finished.
+    // The remains of a store that is being deleted, and a store whose creation never finished.
     for (commits, missing) in [(3, &ring), (0, &checkpoint)] {
         let disk = committed(commits);
         disk.remove_file(missing).unwrap();

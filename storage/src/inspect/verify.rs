@@ -113,7 +113,7 @@ impl LogFiles {
     /// # Errors
     /// The error of the disk. Errors in the files are reported as findings.
     pub fn verify(&self, disk: &dyn Disk) -> Result<Verified, DiskError> {
-        if self.is_area {
+        if self.is_store {
             return area::verify(self, disk);
         }
         let checkpoint = checkpoint_of(disk, &self.dir)?;

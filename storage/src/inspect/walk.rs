@@ -76,7 +76,7 @@ pub struct BadBytes {
 }
 
 impl LogFiles {
-    /// Visits all segments and batches. Reads at most one batch or 256 KiB at a time, but an offsets area as
+    /// Visits all segments and batches. Reads at most one batch or 256 KiB at a time, but an offset store as
     /// a whole.
     ///
     /// # Errors
@@ -86,7 +86,7 @@ impl LogFiles {
         disk: &dyn Disk,
         mut visit: impl FnMut(Seen<'_>) -> ControlFlow<()>,
     ) -> Result<(), DiskError> {
-        if self.is_area {
+        if self.is_store {
             return area::walk(self, disk, visit);
         }
         let cut = checkpoint_of(disk, &self.dir)?.and_then(|checkpoint| checkpoint.cut);

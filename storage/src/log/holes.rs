@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A hole never moves the log start and never ends the log. It is removed when its records are fetched from
-//! another copy ([`super::PartitionLog::mend`]), or when the log is deliberately trimmed or truncated there.
+//! another copy ([`super::PartitionLog::repair`]), or when the log is deliberately trimmed or truncated there.
 
 use plimsoll_proto::ids::{LeaderEpoch, Offset};
 

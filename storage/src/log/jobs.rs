@@ -155,7 +155,7 @@ impl CheckpointFile {
         write_either(&checkpoint.encode(), || checkpoint.encode_short(), |p| numbered.slots.write(disk, p))
     }
 
-    /// As [`CheckpointFile::write`], for the checkpoint of an offsets area.
+    /// As [`CheckpointFile::write`], for the checkpoint of an offset store.
     pub(crate) fn write_bytes(&self, disk: &dyn Disk, payload: &[u8]) -> Result<(), DiskError> {
         let mut numbered = self.lock();
         numbered.latest += 1;
@@ -174,7 +174,7 @@ impl CheckpointFile {
         write_either(&checkpoint.encode(), || checkpoint.encode_short(), |p| numbered.slots.put(disk, p))
     }
 
-    /// As [`CheckpointFile::put`], for the checkpoint of an offsets area.
+    /// As [`CheckpointFile::put`], for the checkpoint of an offset store.
     pub(crate) fn put_bytes(&self, disk: &dyn Disk, payload: &[u8]) -> Result<(), DiskError> {
         let mut numbered = self.lock();
         numbered.latest += 1;

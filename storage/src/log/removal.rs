@@ -122,8 +122,8 @@ fn remove_but_keep_open(
     };
     let mut foreign = 0;
     for entry in &entries {
-        let is_area = entry.name == crate::offsets::AREA_NAME;
-        if is_area || crate::segment::parse_name(&entry.name).is_some() {
+        let is_store = entry.name == crate::offsets::AREA_NAME;
+        if is_store || crate::segment::parse_name(&entry.name).is_some() {
             let path = format!("{dir}/{}", entry.name);
             if let Some(removed) = removed.as_deref_mut() {
                 removed.extend(disk.open(&path, OpenMode::Write).ok());

@@ -48,7 +48,7 @@ pub struct LogSettings {
     pub min_retention: Duration,
     /// Data that may be deleted for lack of space.
     pub on_pressure: OnPressure,
-    /// If set, the log is an offsets area of this size in bytes; see [`crate::offsets`]. Default none: an
+    /// If set, the log is an offset store of this size in bytes; see [`crate::offsets`]. Default none: an
     /// ordinary log.
     pub offsets_area_bytes: Option<u64>,
 }

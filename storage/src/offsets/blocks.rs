@@ -1,6 +1,6 @@
 //! Writes to the ring in whole blocks. To change a part of a block, the filesystem may have to read it first.
 
-use super::area::AreaLog;
+use super::store::OffsetStore;
 use crate::fs::DiskError;
 use crate::segment::{BLOCK_BYTES, whole_blocks};
 
@@ -20,7 +20,7 @@ fn filled_to(end: u64, head: u64, size: u64) -> u64 {
     whole_blocks(end).min(if head >= end { head } else { size }).max(end)
 }
 
-impl AreaLog {
+impl OffsetStore {
     /// Writes `bytes` at the tail, or at the beginning of the ring. The log will then have the tail `next`.
     pub(super) fn write_blocks(&mut self, bytes: &[u8], at: u64, next: (u64, u32)) -> Result<(), DiskError> {
         let Some(mut out) = self.bytes_before(at) else { return self.file.write_at(bytes, at) };

@@ -1,4 +1,4 @@
-//! State that an area saves beside its ring.
+//! State that a store saves beside its ring.
 //!
 //! ```text
 //!   topic id 16, index 4, flags 1 (1 = being deleted)

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use plimsoll_proto::ids::Offset;
 
-use super::area::{AreaLog, Batch};
+use super::store::{Batch, OffsetStore};
 use crate::fs::DiskFile;
 
 /// Batches of which the page cache lacks a part.
@@ -22,7 +22,7 @@ impl ColdCommits {
     }
 }
 
-impl AreaLog {
+impl OffsetStore {
     /// Returns the work for another thread if the page cache lacks the beginning or the end of this read.
     pub(crate) fn cold_read(&self, from: Offset, bytes: usize) -> Option<ColdCommits> {
         let mut taken = 0;

@@ -1,4 +1,4 @@
-//! Makes the file of an area longer, in steps that another thread can do while commits go on.
+//! Makes the file of a store longer, in steps that another thread can do while commits go on.
 //!
 //! The length of the file is the size of the ring, and a crash may leave any length between the old and the new one.
 //! Each of them is valid: the blocks are allocated durably before the length changes, and no frame depends on the end
@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use plimsoll_proto::ids::PartitionId;
 
-use super::area::{AreaLog, wide};
 use super::open::AREA_NAME;
+use super::store::{OffsetStore, wide};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::recovery::dir_of;
 
@@ -21,7 +21,7 @@ pub(crate) struct Extension {
     pub(crate) partition: PartitionId,
     /// A handle of its own, because the kernel reports an error only once to each.
     file: Box<dyn DiskFile>,
-    /// The handle that the area had when the step began.
+    /// The handle that the store had when the step began.
     of: Arc<dyn DiskFile>,
     from: u64,
     to: u64,
@@ -50,8 +50,8 @@ impl Extension {
         self.to - self.from
     }
 
-    /// False if the area was deleted and created again.
-    pub(crate) fn is_of(&self, area: &AreaLog) -> bool {
+    /// False if the store was deleted and created again.
+    pub(crate) fn is_of(&self, area: &OffsetStore) -> bool {
         Arc::ptr_eq(&self.of, &area.file)
     }
 }
@@ -68,7 +68,7 @@ pub(super) fn write_zeros(file: &dyn DiskFile, mut at: u64, to: u64) -> Result<(
     Ok(())
 }
 
-impl AreaLog {
+impl OffsetStore {
     /// Begins to add `bytes` to the ring. `None` if it must wait for the next trim.
     ///
     /// # Errors

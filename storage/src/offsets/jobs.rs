@@ -1,15 +1,15 @@
-//! Syncs and checkpoints of an area that run on another thread, as those of other logs do.
+//! Syncs and checkpoints of a store that run on another thread, as those of other logs do.
 
 use plimsoll_proto::ids::Offset;
 
-use super::area::AreaLog;
 use super::open::AREA_NAME;
 use super::sizing::Snapshot;
+use super::store::OffsetStore;
 use crate::fs::{Disk, DiskError, OpenMode};
 use crate::log::{CheckpointFile, LogJob, Removal};
 use crate::recovery::dir_of;
 
-impl AreaLog {
+impl OffsetStore {
     /// Begins a sync of all that is written. `None` if there is nothing to sync, or if only the owner can do it.
     pub(crate) fn begin_flush(&self, disk: &dyn Disk) -> Option<LogJob> {
         if self.sync_failed.is_some() || self.rewrite || self.durable_end == self.log_end() {
@@ -51,7 +51,7 @@ impl AreaLog {
         self.checkpoint_job()
     }
 
-    /// Records that the area is being deleted. Needs no space. The removal makes the record durable.
+    /// Records that the store is being deleted. Needs no space. The removal makes the record durable.
     pub(crate) fn begin_removal(&self, disk: &dyn Disk) -> Result<Removal, DiskError> {
         self.checkpoint.put_bytes(disk, &self.to_checkpoint(true).encode())?;
         Ok(Removal::of_log(self.id, self.checkpoint.clone(), self.disk_bytes()))

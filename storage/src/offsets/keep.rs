@@ -1,19 +1,19 @@
-//! Making an area durable and shorter. None of it needs space.
+//! Making a store durable and shorter. None of it needs space.
 
 use plimsoll_proto::batch::{self, Limits};
 use plimsoll_proto::ids::Offset;
 
-use super::area::{AreaLog, Batch};
 use super::checkpoint::Checkpoint;
 use super::open::{AREA_NAME, read_all};
 use super::record;
 use super::ring;
+use super::store::{Batch, OffsetStore};
 use super::table::OffsetsTable;
 use crate::fs::{Disk, DiskError, FailureCause, OpenMode};
 use crate::recovery::dir_of;
 use crate::scrub::SmallFiles;
 
-impl AreaLog {
+impl OffsetStore {
     /// Syncs all that is written.
     ///
     /// # Errors

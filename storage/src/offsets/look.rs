@@ -1,4 +1,4 @@
-//! Reads the files of an area for inspection. Nothing is written, and nothing is trusted.
+//! Reads the files of a store for inspection. Nothing is written, and nothing is trusted.
 
 use bytes::Bytes;
 use plimsoll_proto::batch::BatchHeader;
@@ -16,7 +16,7 @@ use crate::slots::SlotFile;
 /// meantime.
 const READS_MAX: u32 = 5;
 
-/// The files of an area.
+/// The files of a store.
 pub(crate) struct AreaFiles {
     pub(crate) checkpoint: AreaCheckpoint,
     /// Size of the ring, and the bytes that it occupies on disk.
@@ -26,10 +26,10 @@ pub(crate) struct AreaFiles {
     pub(crate) batches: Vec<(u64, BatchHeader, Bytes)>,
 }
 
-/// Content of an area's checkpoint.
+/// Content of a store's checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AreaCheckpoint {
-    /// There is no checkpoint yet, or the area is being deleted. The next start removes the area.
+    /// There is no checkpoint yet, or the store is being deleted. The next start removes the store.
     Unfinished,
     /// It is missing, or none of its slots is valid. The next start finds the log without it.
     Lost,
@@ -41,7 +41,7 @@ pub(crate) enum AreaCheckpoint {
 }
 
 impl AreaFiles {
-    /// Reads the files in the directory `dir`. Without a ring, the area counts as unfinished.
+    /// Reads the files in the directory `dir`. Without a ring, the store counts as unfinished.
     ///
     /// # Errors
     /// The error of the disk.

@@ -18,7 +18,6 @@
 //!
 //! This module does not know group members, sessions or peers; `spu` does.
 
-mod area;
 mod blocks;
 mod checkpoint;
 mod cold;
@@ -32,16 +31,17 @@ mod record;
 mod ring;
 mod salvage;
 mod sizing;
+mod store;
 mod table;
 #[cfg(test)]
 mod tests;
 
-pub use area::OffsetsError;
-pub(crate) use area::{AreaFailure, AreaLog};
 pub(crate) use cold::ColdCommits;
 pub(crate) use extend::Extension;
 pub(crate) use look::{AreaCheckpoint, AreaFiles};
-pub(crate) use open::{AREA_NAME, OpenedArea, is_area, open_area};
+pub(crate) use open::{AREA_NAME, OpenedStore, is_store, open_store};
 pub use record::{Change, GroupValue, OffsetValue, SNAPSHOT_SHARE};
-pub use sizing::{AreaRoom, AreaSize};
+pub use sizing::{StoreRoom, StoreSize};
+pub use store::OffsetsError;
+pub(crate) use store::{OffsetStore, StoreFailure};
 pub use table::{GroupOffsets, OffsetsTable};

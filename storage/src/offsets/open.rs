@@ -1,4 +1,4 @@
-//! Creating and opening an area. Opening needs no space.
+//! Creating and opening a store. Opening needs no space.
 
 use std::collections::VecDeque;
 
@@ -6,13 +6,13 @@ use bytes::Bytes;
 use plimsoll_proto::batch::BatchHeader;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
-use super::area::{AreaLog, wide};
 use super::checkpoint::{Checkpoint, MAGIC};
 use super::extend::write_zeros;
 use super::record::{self, Entry};
 use super::ring::{Found, Walk};
 use super::salvage::{Start, find_start};
 use super::sizing::Sizing;
+use super::store::{OffsetStore, wide};
 use super::table::OffsetsTable;
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::log::{CheckpointFile, Cuts, Epochs};
@@ -22,18 +22,18 @@ use crate::slots::SlotFile;
 
 /// Name of the ring's file.
 pub(crate) const AREA_NAME: &str = "offsets-area";
-/// Size of the smallest area.
+/// Size of the smallest store.
 const AREA_BYTES_MIN: u64 = 64 << 10;
 
-/// An opened area, and the damage that was found.
-pub(crate) struct OpenedArea {
-    pub(crate) area: AreaLog,
-    /// Offsets that should be in the area but are missing. An empty range if nobody knows how many are missing.
+/// An opened store, and the damage that was found.
+pub(crate) struct OpenedStore {
+    pub(crate) area: OffsetStore,
+    /// Offsets that should be in the store but are missing. An empty range if nobody knows how many are missing.
     pub(crate) damaged: Option<(Offset, Offset)>,
 }
 
-/// True if the directory of a partition holds an area, or the remains of one.
-pub(crate) fn is_area(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
+/// True if the directory of a partition holds a store, or the remains of one.
+pub(crate) fn is_store(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
     if disk.list(dir)?.iter().any(|entry| entry.name == AREA_NAME) {
         return Ok(true);
     }
@@ -44,16 +44,16 @@ pub(crate) fn is_area(disk: &dyn Disk, dir: &str) -> Result<bool, DiskError> {
     }
 }
 
-/// Opens an area. `None` if its creation never finished, or if its deletion was completed just now. Needs no
+/// Opens a store. `None` if its creation never finished, or if its deletion was completed just now. Needs no
 /// space.
 ///
 /// # Errors
 /// The error of the disk.
-pub(crate) fn open_area(
+pub(crate) fn open_store(
     disk: &dyn Disk,
     partition: PartitionId,
     distrust: bool,
-) -> Result<Option<OpenedArea>, DiskError> {
+) -> Result<Option<OpenedStore>, DiskError> {
     let dir = dir_of(partition);
     let (checkpoint, payload) = match SlotFile::open(disk, format!("{dir}/{CHECKPOINT_NAME}"), MAGIC) {
         Err(DiskError::NotFound { .. }) => {
@@ -82,7 +82,7 @@ pub(crate) fn open_area(
         crate::log::remove_partition_files(disk, &dir)?;
         return Ok(None);
     };
-    let mut area = AreaLog {
+    let mut area = OffsetStore {
         id: partition,
         file: file.into(),
         size: wide(ring.len()),
@@ -112,13 +112,13 @@ pub(crate) fn open_area(
     area.epochs.truncate_above(end);
     area.high_watermark = known.high_watermark.clamp(area.log_start, end);
     area.durable_end = known.durable_end.min(end);
-    // Without its checkpoint, the area may lack offsets behind its end.
+    // Without its checkpoint, the store may lack offsets behind its end.
     let damaged = (is_lost || end < known.durable_end).then_some((end, known.durable_end.max(end)));
     area.damaged = damaged.is_some();
-    Ok(Some(OpenedArea { area, damaged }))
+    Ok(Some(OpenedStore { area, damaged }))
 }
 
-/// Size of a new area whose settings ask for `bytes`.
+/// Size of a new store whose settings ask for `bytes`.
 pub(super) fn first_size(bytes: u64) -> u64 {
     bytes.max(AREA_BYTES_MIN).next_multiple_of(BLOCK_BYTES)
 }
@@ -150,8 +150,8 @@ pub(super) fn read_all(file: &dyn DiskFile, size: u64) -> Result<Bytes, DiskErro
     Ok(ring.into())
 }
 
-impl AreaLog {
-    /// Creates a new, empty area of `size` bytes (rounded up to blocks), durable when this returns.
+impl OffsetStore {
+    /// Creates a new, empty store of `size` bytes (rounded up to blocks), durable when this returns.
     ///
     /// # Errors
     /// `OutOfSpace` if there is no room. Nothing counts as created then.

@@ -9,8 +9,8 @@ use bytes::{Buf, BufMut};
 use plimsoll_proto::batch::NewRecord;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 
-use super::area::wide;
 use super::record::OffsetValue;
+use super::store::wide;
 
 const VERSION: u8 = 1;
 /// Bytes for each topic of a group.

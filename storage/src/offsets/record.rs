@@ -7,7 +7,7 @@
 //!           kind u8 = 3 | group name, UTF-8                                    offsets of a group, see `packed`
 //!           kind u8 = 4 | group name, UTF-8                                    the members of a group
 //!   value:  absent                                                             the key is deleted
-//!           version u8 = 1 | agreed size of the area u64                       of a snapshot, if it is packed
+//!           version u8 = 1 | agreed size of the store u64                       of a snapshot, if it is packed
 //!           version u8 = 1 | offset u64 | leader epoch u32 | owner epoch u64 | committed at u64
 //!                          | metadata, UTF-8; earlier builds neither write nor read it             of an offset
 //!           version u8 = 1 | has members u8 | changed at u64 | session timeout u32                 of a group
@@ -23,7 +23,7 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use super::packed;
 use super::table::OffsetsTable;
 
-/// A snapshot may take at most one part in this many of an area. So there is room for the old snapshot, the
+/// A snapshot may take at most one part in this many of a store. So there is room for the old snapshot, the
 /// new one and commits.
 pub const SNAPSHOT_SHARE: u64 = 4;
 

@@ -1,4 +1,4 @@
-//! Finds the log of an area whose checkpoint is lost.
+//! Finds the log of a store whose checkpoint is lost.
 //!
 //! Each record batch has a checksum, so a whole batch is recognised anywhere in the ring. But old batches lie
 //! there, too. The log is the chain of batches that reaches the highest leader epoch, and there the highest
@@ -8,10 +8,10 @@ use bytes::Bytes;
 use plimsoll_proto::batch::{self, Limits};
 use plimsoll_proto::ids::{LeaderEpoch, Offset};
 
-use super::area::wide;
 use super::open::visit_counted;
 use super::record::{self, Entry};
 use super::ring;
+use super::store::wide;
 
 /// The place where a log begins in the ring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The size on which the copies of an area agree, and how the leader raises it
+//! The size on which the copies of a store agree, and how the leader raises it
 //! (`docs/rfcs/0026-offsets-that-grow.md`).
 //!
 //! ```text
@@ -12,27 +12,27 @@
 use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::ids::{LeaderEpoch, Offset};
 
-use super::area::{AreaFailure, AreaLog};
 use super::open::first_size;
 use super::record::{Entry, SNAPSHOT_SHARE};
+use super::store::{OffsetStore, StoreFailure};
 
-/// Largest area. Its snapshot has at most 16 MiB, which is the largest batch that followers fetch.
+/// Largest store. Its snapshot has at most 16 MiB, which is the largest batch that followers fetch.
 const BYTES_MAX: u64 = 64 << 20;
-/// An area grows to at most one part in this many of its volume.
+/// A store grows to at most one part in this many of its volume.
 const VOLUME_SHARE: u64 = 16;
-/// An area should have this many times the bytes of its keys. So it grows when they have two thirds of their limit.
+/// A store should have this many times the bytes of its keys. So it grows when they have two thirds of their limit.
 const TIMES_THE_KEYS: u64 = 6;
 
 /// The size of a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AreaSize {
+pub struct StoreSize {
     /// Bytes of its ring.
     pub bytes: u64,
     /// Size that its volume has room for; at least `bytes`.
     pub reach_bytes: u64,
 }
 
-impl AreaSize {
+impl StoreSize {
     /// Stands for no copy at all: it limits nothing.
     pub const UNLIMITED: Self = Self { bytes: u64::MAX, reach_bytes: u64::MAX };
 
@@ -43,11 +43,11 @@ impl AreaSize {
     }
 }
 
-/// Figures of one copy of an area.
+/// Figures of one copy of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AreaRoom {
+pub struct StoreRoom {
     /// Its size.
-    pub size: AreaSize,
+    pub size: StoreSize,
     /// Size that a copy needs to store this log.
     pub needed_bytes: u64,
     /// Size to which it is growing; at least `needed_bytes`.
@@ -92,7 +92,7 @@ impl Sizing {
         self.grows
     }
 
-    /// Returns whether the area can grow to this size. If so, it will.
+    /// Returns whether the store can grow to this size. If so, it will.
     pub(super) fn ask_for(&mut self, bytes: u64) -> bool {
         let can = bytes <= self.reach_bytes;
         if can {
@@ -102,7 +102,7 @@ impl Sizing {
     }
 }
 
-/// Sizes to which areas grow: 64 KiB, 96 KiB, 128 KiB, 192 KiB and so on. Each growth costs a snapshot.
+/// Sizes to which stores grow: 64 KiB, 96 KiB, 128 KiB, 192 KiB and so on. Each growth costs a snapshot.
 fn sizes() -> impl DoubleEndedIterator<Item = u64> {
     (15..32).flat_map(|shift| [2 << shift, 3 << shift]).filter(|size| *size <= BYTES_MAX)
 }
@@ -115,7 +115,7 @@ fn size_within(bytes: u64) -> u64 {
     sizes().rfind(|size| *size <= bytes).unwrap_or(0)
 }
 
-impl AreaLog {
+impl OffsetStore {
     /// Takes the size that the settings of the topic give to new copies.
     pub(crate) fn configure(&mut self, first_bytes: u64) {
         self.sizing.first_bytes = first_size(first_bytes);
@@ -125,7 +125,7 @@ impl AreaLog {
         self.sizing.grows = level.has(Feature::GrowingOffsets);
     }
 
-    /// Takes what the owner has set while a job had this area.
+    /// Takes what the owner has set while a job had this store.
     pub(crate) fn take_sizing_of(&mut self, stand_in: &Self) {
         self.sizing = stand_in.sizing;
     }
@@ -157,13 +157,13 @@ impl AreaLog {
     }
 
     /// Figures of this copy, if it may take `free_bytes` more of a volume of `capacity_bytes`.
-    pub(crate) fn room(&self, free_bytes: u64, capacity_bytes: u64) -> AreaRoom {
+    pub(crate) fn room(&self, free_bytes: u64, capacity_bytes: u64) -> StoreRoom {
         let most = self.size.saturating_add(free_bytes).min(capacity_bytes / VOLUME_SHARE);
         let reach_bytes = self.size.max(if self.sizing.grows { size_within(most) } else { 0 });
         let needed_bytes = self.needed_bytes();
         let wanted_bytes = self.sizing.wanted_bytes.max(needed_bytes);
-        AreaRoom {
-            size: AreaSize { bytes: self.size, reach_bytes },
+        StoreRoom {
+            size: StoreSize { bytes: self.size, reach_bytes },
             needed_bytes,
             wanted_bytes,
             keys_bytes: if wanted_bytes > reach_bytes {
@@ -193,10 +193,10 @@ impl AreaLog {
     /// The snapshot was not appended. The next call tries again.
     pub(crate) fn lead_growth(
         &mut self,
-        least: AreaSize,
+        least: StoreSize,
         epoch: LeaderEpoch,
         now_ms: u64,
-    ) -> Result<bool, AreaFailure> {
+    ) -> Result<bool, StoreFailure> {
         if !self.sizing.grows {
             return Ok(false);
         }

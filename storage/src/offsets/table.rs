@@ -241,7 +241,7 @@ impl OffsetsTable {
 }
 
 /// Bytes that count for the metadata of an offset. They change in steps, so that a consumer whose texts have
-/// similar lengths can commit in a full area.
+/// similar lengths can commit in a full store.
 fn metadata_bytes(value: &OffsetValue) -> u64 {
     u64::try_from(value.metadata.len().next_multiple_of(METADATA_STEP)).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! Tests of the offsets area behind a volume: full disks, failing calls, crashes, cuts, and a model.
+//! Tests of the offset store behind a volume: full disks, failing calls, crashes, cuts, and a model.
 
 mod growth;
 
@@ -93,7 +93,7 @@ impl Promises {
     }
 }
 
-/// Commits many times the size of the area. On a dead disk all commits fail.
+/// Commits many times the size of the store. On a dead disk all commits fail.
 fn live(volume: &mut Driver, rounds: u64) -> Promises {
     let mut promises = Promises::default();
     for round in 1..=rounds {
@@ -393,7 +393,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     /// A leader, and a follower that copies it. The follower's table always equals the leader's, whatever was
-    /// cut, trimmed, restarted or lost in between, and both fit into the area.
+    /// cut, trimmed, restarted or lost in between, and both fit into the store.
     #[test]
     fn a_follower_has_what_its_leader_has(actions in proptest::collection::vec(action(), 1..400)) {
         let (leader_disk, follower_disk) = (
@@ -414,7 +414,7 @@ proptest! {
                         let change = set("some-group-with-a-long-name", index, n);
                         let now = Duration::from_millis(n);
                         match leader.commit_offsets(&AREA, &[change], LeaderEpoch(epoch), now, n) {
-                            // Until the log is trimmed to a snapshot, the area has room for only a limited
+                            // Until the log is trimmed to a snapshot, the store has room for only a limited
                             // number of commits.
                             Ok(_) | Err(OffsetsError::Busy) => {}
                             Err(error) => panic!("{error}"),

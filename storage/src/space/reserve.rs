@@ -5,7 +5,7 @@
 //!   reserve/spare-segment-N    reserve/spare-index-N
 //! ```
 //!
-//! Nothing else needs new space on a full disk. Consumer offsets are stored in areas with their own blocks,
+//! Nothing else needs new space on a full disk. Consumer offsets are stored in stores with their own blocks,
 //! checkpoints overwrite their slots, and the deletion of a log only frees space. The reserve is never freed
 //! to make space, because another program could take this space first.
 

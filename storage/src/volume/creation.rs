@@ -13,7 +13,7 @@ use super::logs::{Detached, usage_of};
 use super::partitions::Partitions;
 use crate::fs::{Disk, DiskError};
 use crate::log::{AppendError, LogSettings, PartitionLog};
-use crate::offsets::AreaLog;
+use crate::offsets::OffsetStore;
 use crate::recovery;
 use crate::space::Repeat;
 
@@ -123,7 +123,7 @@ struct Create {
 
 enum Made {
     Log(Box<PartitionLog>),
-    Store(Box<AreaLog>),
+    Store(Box<OffsetStore>),
 }
 
 impl Create {
@@ -147,7 +147,7 @@ impl Task for Create {
         let (partition, settings, producers_max) =
             (self.partition, self.settings.clone(), self.producers_max);
         self.made = Some(match settings.offsets_area_bytes {
-            Some(bytes) => Made::Store(AreaLog::create(disk, partition, bytes)?.into()),
+            Some(bytes) => Made::Store(OffsetStore::create(disk, partition, bytes)?.into()),
             None => Made::Log(
                 self.env
                     .without_removals(disk, |env| {

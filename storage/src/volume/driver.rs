@@ -272,7 +272,7 @@ impl Driver {
                 });
             match self.volume.log(partition).filter(|_| has_synced) {
                 Some(log) if log.durable_end == log.log_end => break Ok(log.durable_end),
-                // That job had begun before the last append.
+                // The job had begun before the last append.
                 Some(_) => {}
                 None => break self.volume.sync(partition),
             }

@@ -7,18 +7,18 @@ use plimsoll_proto::ids::PartitionId;
 use super::{DamagedRange, OpenReport, TailCut};
 use crate::fs::DiskError;
 use crate::log::{Env, PartitionLog};
-use crate::offsets::{AreaLog, OpenedArea, is_area, open_area};
+use crate::offsets::{OffsetStore, OpenedStore, is_store, open_store};
 use crate::recovery::{PARTITIONS_DIR, dir_of, open_log};
 
 pub(crate) enum Recovered {
     Log(Box<PartitionLog>),
-    Store(Box<AreaLog>),
+    Store(Box<OffsetStore>),
 }
 
 #[derive(Default)]
 pub(crate) struct AllRecovered {
     pub(crate) logs: BTreeMap<PartitionId, PartitionLog>,
-    pub(crate) stores: BTreeMap<PartitionId, AreaLog>,
+    pub(crate) stores: BTreeMap<PartitionId, OffsetStore>,
 }
 
 /// The report names the partitions that can't be opened.
@@ -51,8 +51,9 @@ pub(crate) fn recover_one(
     report: &mut OpenReport,
 ) -> Result<Option<Recovered>, DiskError> {
     let range = |(from, to)| DamagedRange { partition, from, to };
-    if is_area(env.disk, &dir_of(partition))? {
-        let Some(OpenedArea { area, damaged }) = open_area(env.disk, partition, report.device_failed)? else {
+    if is_store(env.disk, &dir_of(partition))? {
+        let Some(OpenedStore { area, damaged }) = open_store(env.disk, partition, report.device_failed)?
+        else {
             return Ok(None);
         };
         report.damaged.extend(damaged.map(range));

@@ -122,7 +122,7 @@ impl Worker {
         let (leader_start, high_watermark) = (offset(answer.log_start), offset(answer.high_watermark));
         // Only a decision to delete records moves a log start. A leader of an older version may report the
         // start of the first file that it found, even if earlier files were lost.
-        let decided = answer.log_start_decided || self.volume.is_offsets_area(partition);
+        let decided = answer.log_start_decided || self.volume.is_offset_store(partition);
         let log_start = if decided { leader_start } else { Offset::ZERO };
         let committed_max = high_watermark.max(offset(answer.epoch_start));
         replica.follows_doubt =
@@ -153,8 +153,8 @@ impl Worker {
         let batches = matches!(told, LeaderAnswer::Batches(_));
         // After one truncation the log may still differ from the leader's, so the leader's ends say nothing about it.
         let continues = !matches!(told, LeaderAnswer::Diverging(_));
-        if batches && self.volume.is_offsets_area(partition) {
-            // An offsets area is a ring. First trim it as the leader did, so that the new records fit.
+        if batches && self.volume.is_offset_store(partition) {
+            // An offset store is a ring. First trim it as the leader did, so that the new records fit.
             self.follow_ends(partition, high_watermark, log_start);
             if self.volume.is_lent(partition) {
                 return;
@@ -268,13 +268,13 @@ impl Worker {
     /// If only synced records count, syncs records that an earlier run left unsynced. No append would do that
     /// while the leader accepts no records, because it lacks in-sync replicas.
     ///
-    /// Returns the offset up to which the replica may claim to have the committed records. An offsets area that is behind
+    /// Returns the offset up to which the replica may claim to have the committed records. An offset store that is behind
     /// takes no records before the sync has ended, because it must follow each trim to have room.
     fn sync_what_was_left(&mut self, partition: &PartitionId, high_watermark: Offset) -> Offset {
         let counts = self.replicas.get(partition).is_some_and(crate::runtime::replica::Replica::flush_ack);
         let left = self.volume.log(partition).filter(|log| log.durable_end < log.log_end);
         let Some(log) = left.filter(|_| counts && !self.disk.failed) else { return high_watermark };
-        if log.durable_end < high_watermark && self.volume.is_offsets_area(partition) {
+        if log.durable_end < high_watermark && self.volume.is_offset_store(partition) {
             if !self.volume.change_soon(partition, LogChange::Sync) {
                 self.sync(partition);
                 return high_watermark;

@@ -6,7 +6,7 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, PartitionId, SpuId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, replica_batches};
 use plimsoll_storage::log::LogView;
-use plimsoll_storage::offsets::AreaSize;
+use plimsoll_storage::offsets::StoreSize;
 use tokio::sync::oneshot;
 
 use crate::replica::{LogEnds, Position, Proposal, ProposalOutcome, ReportedPosition, Share, Wish};
@@ -93,7 +93,7 @@ impl Worker {
             Err(detail) => answer.result = Some(replica_batches::Result::Error(detail)),
         }
         if let Some(room) = self.volume.offsets_room(partition).filter(|_| wish.is_some()) {
-            let size = AreaSize { bytes: position.area_bytes, reach_bytes: position.area_reach_bytes };
+            let size = StoreSize { bytes: position.area_bytes, reach_bytes: position.area_reach_bytes };
             self.pending.offsets.heard(*partition, spu, size, self.now());
             answer.area_wanted_bytes = room.wanted_bytes;
             // The follower would refuse the batches. Nodes of earlier versions tell no size.

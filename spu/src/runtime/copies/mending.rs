@@ -141,7 +141,7 @@ impl Worker {
     /// Notes that a replica lacks records. `met` is true if a reader met the damage.
     pub(in crate::runtime) fn note_damage(&mut self, partition: PartitionId, met: bool) {
         let now = self.now();
-        if self.volume.is_offsets_area(&partition) {
+        if self.volume.is_offset_store(&partition) {
             return;
         }
         let damage = self.copies.repairs.damaged.entry(partition).or_insert(Damage {

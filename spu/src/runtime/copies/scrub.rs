@@ -321,7 +321,7 @@ impl Worker {
         self.volume.scrub_ended(now_ms);
     }
 
-    /// Checks the small files of a log, and repairs them. In an offsets area, a leader replaces bad batches
+    /// Checks the small files of a log, and repairs them. In an offset store, a leader replaces bad batches
     /// from memory. A follower truncates them and fetches them from its leader.
     fn scrub_small_files(&mut self, partition: &PartitionId) {
         let SmallFiles { checkpoint, offsets_gone, offsets_from } = self.volume.scrub_small_files(partition);

@@ -45,7 +45,7 @@ impl Worker {
     /// See [`Follower::protect`](crate::replica::Follower::protect). Offsets of groups are not set aside: later commits
     /// replace them, and a group that lacks one only reads records again.
     pub(super) fn protect(&mut self, partition: &PartitionId, step: FollowerStep) -> FollowerStep {
-        let log = self.volume.log(partition).filter(|_| !self.volume.is_offsets_area(partition));
+        let log = self.volume.log(partition).filter(|_| !self.volume.is_offset_store(partition));
         let whole = log.map(|log| self.as_own(partition, &log));
         let Some((whole, replica)) = whole.zip(self.replicas.get_mut(partition)) else { return step };
         let Role::Follows(follower) = &mut replica.role else { return step };

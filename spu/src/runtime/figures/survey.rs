@@ -159,7 +159,7 @@ impl Worker {
 
     fn learn_commits(&mut self) {
         let led = self.replicas.iter().filter(|(_, replica)| matches!(replica.role, Role::Leads(_)));
-        let areas = led.map(|(partition, _)| *partition).filter(|id| self.volume.is_offsets_area(id));
+        let areas = led.map(|(partition, _)| *partition).filter(|id| self.volume.is_offset_store(id));
         let areas: BTreeSet<PartitionId> = areas.collect();
         for partition in self.surveyor.offsets_led.union(&areas) {
             let table = self.volume.offsets(partition).filter(|_| areas.contains(partition));
@@ -185,7 +185,7 @@ impl Worker {
     fn without_oldest(&self, partition: &PartitionId) -> Option<LogView> {
         let replica =
             self.replicas.get(partition).filter(|replica| matches!(replica.role, Role::Leads(_)))?;
-        let log = self.volume.log(partition).filter(|_| !self.volume.is_offsets_area(partition))?;
+        let log = self.volume.log(partition).filter(|_| !self.volume.is_offset_store(partition))?;
         let known = replica.tracked.oldest.is_some_and(|(start, _)| start == log.log_start);
         (!known && log.log_start < log.high_watermark).then_some(log)
     }

@@ -1,4 +1,4 @@
-//! The leader's part in the growth of offsets areas: the sizes of the followers, and the commits that wait for room
+//! The leader's part in the growth of offset stores: the sizes of the followers, and the commits that wait for room
 //! (`docs/rfcs/0026-offsets-that-grow.md`).
 
 use std::collections::BTreeMap;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::v1::{ErrorDetail, produce_response};
-use plimsoll_storage::offsets::{AreaRoom, AreaSize, Change};
+use plimsoll_storage::offsets::{Change, StoreRoom, StoreSize};
 
 use super::offsets::{LedOffsets, StoreOffsets};
 use crate::runtime::replica::Role;
@@ -25,7 +25,7 @@ const HELD_MAX: usize = 1024;
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct OffsetsGrowth {
     /// Sizes of followers, with the time of their last fetch.
-    sizes: BTreeMap<(PartitionId, SpuId), (AreaSize, Duration)>,
+    sizes: BTreeMap<(PartitionId, SpuId), (StoreSize, Duration)>,
     /// Commits with the time of their arrival, oldest first.
     held: Vec<(StoreOffsets, Duration)>,
     ticked_at: Duration,
@@ -37,7 +37,7 @@ impl OffsetsGrowth {
         &mut self,
         partition: PartitionId,
         spu: SpuId,
-        size: AreaSize,
+        size: StoreSize,
         now: Duration,
     ) {
         self.sizes.insert((partition, spu), (size, now));
@@ -50,13 +50,13 @@ impl OffsetsGrowth {
         partition: PartitionId,
         followers: impl Iterator<Item = (SpuId, bool)>,
         needed_bytes: u64,
-    ) -> AreaSize {
+    ) -> StoreSize {
         let size = |(spu, counts): (SpuId, bool)| match self.sizes.get(&(partition, spu)) {
             Some((size, _)) => (counts || size.bytes >= needed_bytes).then_some(*size),
             // It fetches soon, or leaves the in-sync set.
-            None => counts.then_some(AreaSize { bytes: 0, ..AreaSize::UNLIMITED }),
+            None => counts.then_some(StoreSize { bytes: 0, ..StoreSize::UNLIMITED }),
         };
-        followers.filter_map(size).fold(AreaSize::UNLIMITED, AreaSize::least)
+        followers.filter_map(size).fold(StoreSize::UNLIMITED, StoreSize::least)
     }
 
     /// True if a commit of the same group waits.
@@ -93,7 +93,7 @@ impl Worker {
         growth.ticked_at = now;
         growth.sizes.retain(|_, (_, at)| now.saturating_sub(*at) < HEARD_WITHIN);
         let held = std::mem::take(&mut growth.held);
-        let led = |(partition, _): (PartitionId, AreaRoom)| {
+        let led = |(partition, _): (PartitionId, StoreRoom)| {
             let Role::Leads(leader) = &self.replicas.get(&partition)?.role else { return None };
             let led = LedOffsets { partition, leader_epoch: leader.term().epoch };
             (!self.volume.is_lent(&partition) && self.leads_offsets(&led).is_ok()).then_some(led)

@@ -204,7 +204,7 @@ impl Worker {
         to: Option<Offset>,
     ) -> Result<Deletion, ErrorDetail> {
         let readable = self.readable(partition, false, None)?;
-        if self.volume.is_offsets_area(partition) {
+        if self.volume.is_offset_store(partition) {
             let why = "the system deletes the records of its own topics";
             return Err(ErrorDetail::not_written(Reason::InvalidTopic, why));
         }

@@ -1,16 +1,16 @@
-//! Areas that grow: how far, on full disks, with copies of other sizes, and with a failure at each call.
+//! Stores that grow: how far, on full disks, with copies of other sizes, and with a failure at each call.
 
 use plimsoll_proto::feature::FeatureLevel;
 
 use super::*;
 use crate::fs::{Disk, OpenMode};
-use crate::offsets::{AreaRoom, AreaSize};
+use crate::offsets::{StoreRoom, StoreSize};
 use crate::space::Observation;
 
 const FIRST_BYTES: u64 = 64 << 10;
 const NOW: Duration = Duration::from_millis(1);
 
-/// A copy of the area in a cluster of the newest feature level.
+/// A copy of the store in a cluster of the newest feature level.
 struct Replica {
     memory: MemoryDisk,
     volume: Driver,
@@ -54,7 +54,7 @@ impl Replica {
         self.sample();
     }
 
-    fn room(&self) -> AreaRoom {
+    fn room(&self) -> StoreRoom {
         self.volume.offsets_room(&AREA).unwrap()
     }
 
@@ -64,10 +64,10 @@ impl Replica {
         }
     }
 
-    /// Commits as the worker of a leader does, which holds a commit while the area grows.
+    /// Commits as the worker of a leader does, which holds a commit while the store grows.
     fn commit(&mut self, changes: &[Change], mut follower: Option<&mut Self>) -> Result<(), OffsetsError> {
         for _ in 0..100 {
-            let size = follower.as_ref().map_or(AreaSize::UNLIMITED, |follower| follower.room().size);
+            let size = follower.as_ref().map_or(StoreSize::UNLIMITED, |follower| follower.room().size);
             self.volume.lead_offsets_growth(&AREA, size, LeaderEpoch(1), WALL_MS)?;
             self.tick();
             let done = self.volume.commit_offsets(&AREA, changes, LeaderEpoch(1), NOW, WALL_MS);
@@ -183,7 +183,7 @@ fn an_area_of_an_earlier_build_grows_after_the_level_is_raised() {
     let mut old = Replica { memory, volume };
     old.sample();
     let before = add_until_full(&mut old, None);
-    assert_eq!(old.room().size, AreaSize { bytes: FIRST_BYTES, reach_bytes: FIRST_BYTES });
+    assert_eq!(old.room().size, StoreSize { bytes: FIRST_BYTES, reach_bytes: FIRST_BYTES });
     let log = old.volume.log(&AREA).unwrap();
     let batches = old.volume.read(&AREA, log.log_start, log.log_end, usize::MAX).unwrap();
     for batch in plimsoll_proto::batch::iter_batches(&batches) {

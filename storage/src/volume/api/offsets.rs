@@ -6,22 +6,22 @@ use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
 
 use crate::fs::DiskError;
 use crate::log::Appended;
-use crate::offsets::{AreaLog, AreaRoom, AreaSize, Change, OffsetsError, OffsetsTable};
+use crate::offsets::{Change, OffsetStore, OffsetsError, OffsetsTable, StoreRoom, StoreSize};
 use crate::volume::Volume;
 use crate::volume::stores::growth;
 
 impl Volume {
-    /// True if the log is an offsets area.
-    pub fn is_offsets_area(&self, partition: &PartitionId) -> bool {
+    /// True if the log is an offset store.
+    pub fn is_offset_store(&self, partition: &PartitionId) -> bool {
         self.partitions.stores.contains(partition)
     }
 
-    /// Content of an offsets area, including changes that are not committed yet.
+    /// Content of an offset store, including changes that are not committed yet.
     pub fn offsets(&self, partition: &PartitionId) -> Option<&OffsetsTable> {
-        self.partitions.stores.get(partition).map(AreaLog::table)
+        self.partitions.stores.get(partition).map(OffsetStore::table)
     }
 
-    /// Appends changes to an offsets area as the leader of `epoch`, in one batch. They are durable only after
+    /// Appends changes to an offset store as the leader of `epoch`, in one batch. They are durable only after
     /// [`Volume::sync`]. Works at every level but Failed, because no new block is needed.
     ///
     /// # Errors
@@ -42,13 +42,13 @@ impl Volume {
         })
     }
 
-    /// Trims an offsets area to its newest committed snapshot. Only its leader may call this. Returns true if
+    /// Trims an offset store to its newest committed snapshot. Only its leader may call this. Returns true if
     /// it has such a snapshot. Needs no space.
     ///
     /// # Errors
     /// The error of the disk.
     pub fn settle_offsets(&mut self, partition: &PartitionId) -> Result<bool, DiskError> {
-        let Some(to) = self.partitions.stores.get(partition).and_then(AreaLog::superseded_to) else {
+        let Some(to) = self.partitions.stores.get(partition).and_then(OffsetStore::superseded_to) else {
             return Ok(false);
         };
         self.on_partitions(|partitions, cx| partitions.stores.trim(partition, to, true, cx)).map(|()| true)
@@ -57,23 +57,25 @@ impl Volume {
     /// Notes that a replica that had lost records has caught up.
     pub fn offsets_repaired(&mut self, partition: &PartitionId) {
         self.on_partitions(|partitions, cx| {
-            partitions.stores.for_change(partition, cx).map(AreaLog::repaired)
+            partitions.stores.for_change(partition, cx).map(OffsetStore::repaired)
         });
     }
 
-    /// Replaces bad parts in the file of an offsets area with the state in memory. This happens with the next
+    /// Replaces bad parts in the file of an offset store with the state in memory. This happens with the next
     /// commit.
     pub fn renew_offsets(&mut self, partition: &PartitionId) {
-        self.on_partitions(|partitions, cx| partitions.stores.for_change(partition, cx).map(AreaLog::renew));
+        self.on_partitions(|partitions, cx| {
+            partitions.stores.for_change(partition, cx).map(OffsetStore::renew)
+        });
     }
 
-    /// Size and use of an offsets area.
-    pub fn offsets_room(&self, partition: &PartitionId) -> Option<AreaRoom> {
+    /// Size and use of an offset store.
+    pub fn offsets_room(&self, partition: &PartitionId) -> Option<StoreRoom> {
         growth::room(&self.partitions.stores, partition, &self.cx)
     }
 
-    /// All offsets areas, with their sizes and use.
-    pub fn offsets_rooms(&self) -> impl Iterator<Item = (PartitionId, AreaRoom)> + '_ {
+    /// All offset stores, with their sizes and use.
+    pub fn offsets_rooms(&self) -> impl Iterator<Item = (PartitionId, StoreRoom)> + '_ {
         self.partitions
             .stores
             .iter()
@@ -85,7 +87,7 @@ impl Volume {
         growth::follow(&mut self.partitions.stores, partition, wanted_bytes);
     }
 
-    /// Decides about the size of an area as the leader of `epoch`. Call it regularly, and before each commit. `followers`
+    /// Decides about the size of a store as the leader of `epoch`. Call it regularly, and before each commit. `followers`
     /// is the least size of the other copies that count. When all have grown, appends a snapshot and returns true.
     ///
     /// # Errors
@@ -93,7 +95,7 @@ impl Volume {
     pub fn lead_offsets_growth(
         &mut self,
         partition: &PartitionId,
-        followers: AreaSize,
+        followers: StoreSize,
         epoch: LeaderEpoch,
         wall_ms: u64,
     ) -> Result<bool, OffsetsError> {

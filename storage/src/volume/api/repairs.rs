@@ -55,7 +55,7 @@ impl Volume {
     /// then told to continue behind them. With `lost` false, a copy has them after all. The note is lost when
     /// the process ends.
     ///
-    /// Returns false if the end of the range must be mended first.
+    /// Returns false if the end of the range must be repaired first.
     pub fn give_up(&mut self, partition: &PartitionId, from: Offset, to: Offset, lost: bool) -> bool {
         self.on_logs(|logs, cx| logs.with(partition, cx, |log, _| log.set_lost(from, to, lost)))
             .unwrap_or(true)
@@ -79,7 +79,7 @@ impl Volume {
     }
 
     /// As [`Volume::truncate_tail`], but first copies the records into a directory of their own. Does nothing while the
-    /// volume has no room for them; [`Volume::log`] tells that. Not for offsets areas.
+    /// volume has no room for them; [`Volume::log`] tells that. Not for offset stores.
     ///
     /// # Errors
     /// The error of the disk. Each record is still in the log, or durable in the copy.

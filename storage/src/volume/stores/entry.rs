@@ -4,7 +4,7 @@ use plimsoll_proto::ids::Offset;
 
 use crate::fs::{Disk, DiskError};
 use crate::log::LogJob;
-use crate::offsets::{AreaLog, Extension};
+use crate::offsets::{Extension, OffsetStore};
 use crate::volume::handoff::{Handoff, Work};
 
 /// The changes that an exclusive job can make.
@@ -17,7 +17,7 @@ pub(super) enum StoreChange {
 
 /// A store together with the change that its job makes.
 pub(super) struct Borrowed {
-    store: AreaLog,
+    store: OffsetStore,
     change: StoreChange,
 }
 
@@ -34,7 +34,7 @@ impl Work for Borrowed {
 pub(super) struct LendableStore {
     /// While the store is lent, this is a snapshot for questions. Only this type changes the snapshot, and it makes the same
     /// changes to the store when that returns.
-    store: AreaLog,
+    store: OffsetStore,
     lent: Option<Lent>,
 }
 
@@ -48,17 +48,17 @@ struct Lent {
 }
 
 impl LendableStore {
-    pub(super) fn new(store: AreaLog) -> Self {
+    pub(super) fn new(store: OffsetStore) -> Self {
         Self { store, lent: None }
     }
 
     /// The store, or its state from before the loan.
-    pub(super) fn get(&self) -> &AreaLog {
+    pub(super) fn get(&self) -> &OffsetStore {
         &self.store
     }
 
     /// `None` while the store is lent.
-    pub(super) fn get_mut(&mut self) -> Option<&mut AreaLog> {
+    pub(super) fn get_mut(&mut self) -> Option<&mut OffsetStore> {
         self.lent.is_none().then_some(&mut self.store)
     }
 

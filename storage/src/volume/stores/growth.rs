@@ -8,7 +8,7 @@ use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
 use super::{Entry, OffsetStores};
 use crate::fs::{Disk, DiskError};
 use crate::log::AppendError;
-use crate::offsets::{AreaRoom, AreaSize, Extension, OffsetsError};
+use crate::offsets::{Extension, OffsetsError, StoreRoom, StoreSize};
 use crate::volume::Volume;
 use crate::volume::accounts::Usage;
 use crate::volume::context::Context;
@@ -44,7 +44,7 @@ impl Growth {
 }
 
 /// Size and use of a store. The stores of a volume fill alike, so each one may count on an equal part of the room.
-pub(crate) fn room(stores: &OffsetStores, partition: &PartitionId, cx: &Context) -> Option<AreaRoom> {
+pub(crate) fn room(stores: &OffsetStores, partition: &PartitionId, cx: &Context) -> Option<StoreRoom> {
     let (entry, count) = (stores.0.get(partition)?, u64::try_from(stores.0.len()).unwrap_or(u64::MAX));
     let free_bytes = if entry.growth.is_refused(cx.time.now()) { 0 } else { spare_bytes(cx) / count };
     Some(entry.store.get().room(free_bytes, cx.space.view().capacity_bytes))
@@ -69,7 +69,7 @@ pub(crate) fn follow(stores: &mut OffsetStores, partition: &PartitionId, wanted_
 pub(crate) fn lead(
     stores: &mut OffsetStores,
     partition: &PartitionId,
-    (followers, epoch, wall_ms): (AreaSize, LeaderEpoch, u64),
+    (followers, epoch, wall_ms): (StoreSize, LeaderEpoch, u64),
     cx: &mut Context,
 ) -> Result<bool, OffsetsError> {
     cx.check_open(0)?;

@@ -18,7 +18,7 @@ use super::jobs::{Finished, JobKind, Task};
 use super::{LogChange, Volume};
 use crate::fs::{Disk, DiskError, unless_full};
 use crate::log::{AppendError, Appended, LogJob};
-use crate::offsets::{AreaFailure, AreaLog, OffsetsError};
+use crate::offsets::{OffsetStore, OffsetsError, StoreFailure};
 use crate::scrub::SmallFiles;
 use crate::space::Repeat;
 use entry::{Borrowed, LendableStore, StoreChange};
@@ -37,7 +37,7 @@ pub(crate) struct OffsetStores(BTreeMap<PartitionId, Entry>);
 
 impl OffsetStores {
     /// Adds a store whose space is counted already.
-    pub(crate) fn insert(&mut self, partition: PartitionId, store: AreaLog, checkpoint_at: Duration) {
+    pub(crate) fn insert(&mut self, partition: PartitionId, store: OffsetStore, checkpoint_at: Duration) {
         let entry =
             Entry { store: LendableStore::new(store), checkpoint_at, has_job: false, growth: Growth::Idle };
         assert!(self.0.insert(partition, entry).is_none(), "a volume opens each store once");
@@ -47,11 +47,11 @@ impl OffsetStores {
         self.0.contains_key(partition)
     }
 
-    pub(crate) fn get(&self, partition: &PartitionId) -> Option<&AreaLog> {
+    pub(crate) fn get(&self, partition: &PartitionId) -> Option<&OffsetStore> {
         self.0.get(partition).map(|entry| entry.store.get())
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&PartitionId, &AreaLog)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&PartitionId, &OffsetStore)> {
         self.0.iter().map(|(partition, entry)| (partition, entry.store.get()))
     }
 
@@ -60,7 +60,11 @@ impl OffsetStores {
     }
 
     /// Returns a store for a change. Waits if a job has it.
-    pub(crate) fn for_change(&mut self, partition: &PartitionId, cx: &mut Context) -> Option<&mut AreaLog> {
+    pub(crate) fn for_change(
+        &mut self,
+        partition: &PartitionId,
+        cx: &mut Context,
+    ) -> Option<&mut OffsetStore> {
         self.take_back(partition, cx);
         let store = self.0.get_mut(partition)?.store.get_mut()?;
         store.set_feature_level(cx.run.feature_level());
@@ -99,12 +103,12 @@ impl OffsetStores {
         &mut self,
         partition: &PartitionId,
         cx: &mut Context,
-        work: impl FnOnce(&mut AreaLog) -> Result<T, AreaFailure>,
+        work: impl FnOnce(&mut OffsetStore) -> Result<T, StoreFailure>,
     ) -> Result<T, OffsetsError> {
         cx.check_open(0)?;
         work(self.for_change(partition, cx).ok_or(AppendError::NotFound)?).map_err(|failure| match failure {
-            AreaFailure::Refused(error) => error,
-            AreaFailure::Disk { error, needed_bytes, uncut } => {
+            StoreFailure::Refused(error) => error,
+            StoreFailure::Disk { error, needed_bytes, uncut } => {
                 cx.refusal(&error, needed_bytes, Repeat::Allocate { bytes: needed_bytes }, uncut).into()
             }
         })

@@ -189,7 +189,7 @@ fn a_job_gets_the_same_area_as_the_owner() {
         alone.set_high_watermark(&area, offset(5));
         append(&mut alone, AREA, 1);
         let (expected, durable) = (state(&alone), state(&after_power_loss(&alone_disk, alone)));
-        // The owner needs the area before the job begins, before its result comes, or afterwards.
+        // The owner needs the store before the job begins, before its result comes, or afterwards.
         for steps in 0..3 {
             let (disk, mut volume) = written();
             let before = state(&volume);

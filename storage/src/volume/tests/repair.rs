@@ -82,7 +82,7 @@ fn all_bytes(volume: &mut Driver) -> Vec<u8> {
     all
 }
 
-/// Damages a copy, opens it, reads all of it, mends it, and opens it again.
+/// Damages a copy, opens it, reads all of it, repairs it, and opens it again.
 fn survives(what: &str, damage: impl Fn(&MemoryDisk)) {
     let (disk, promises) = copy();
     let (other, _) = copy();
@@ -346,7 +346,7 @@ fn what_was_trimmed_of_a_range_that_no_copy_has_is_not_lost() {
     assert_eq!(read, Err(ReadError::Lost { from: start, to: range.to }));
 }
 
-/// Damage, trims, cuts, appends and mending in any order. The log never panics, and reads return only records
+/// Damage, trims, cuts, appends and repairing in any order. The log never panics, and reads return only records
 /// that were written.
 #[test]
 fn damage_amid_other_work() {

@@ -16,7 +16,7 @@ use crate::volume::{Driver, ReplicaGuards};
 
 const NOW: Duration = Duration::from_secs(1);
 const RECORDS: u64 = 200;
-/// Partition of the offsets area.
+/// Partition of the offset store.
 const AREA: u32 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +70,7 @@ fn scrub(volume: &mut Driver, disk: &MemoryDisk) -> Vec<Found> {
     found
 }
 
-/// A log with several segments, and an offsets area whose log has wrapped to the beginning of its file.
+/// A log with several segments, and an offset store whose log has wrapped to the beginning of its file.
 fn world() -> (MemoryDisk, DiskCopy) {
     let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let (mut volume, _) = open(shared(&disk), NOW);
@@ -188,7 +188,7 @@ fn a_bad_byte_of_a_batch_an_index_or_a_checkpoint_is_found() {
     }
 }
 
-/// If a scrub does not find a bad byte of an offsets area, the byte does no harm: the next start finds the
+/// If a scrub does not find a bad byte of an offset store, the byte does no harm: the next start finds the
 /// same content.
 #[test]
 fn a_bad_byte_of_an_offsets_area_is_found_wherever_it_matters() {

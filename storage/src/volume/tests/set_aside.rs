@@ -40,7 +40,7 @@ fn kept(disk: &MemoryDisk, volume: &Driver) -> BTreeSet<u64> {
             partition: None,
             dir: records.dir(),
             base_offsets: vec![records.from],
-            is_area: false,
+            is_store: false,
         };
         let walked = files.walk(disk, |seen| {
             if let Seen::Batch(batch) = seen {

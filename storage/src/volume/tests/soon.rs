@@ -184,7 +184,7 @@ fn a_job_creates_a_log_once_and_durably() {
             Err(AppendError::Later { .. })
         ));
         assert_eq!(tell(&mut volume, done), [Finished::Created]);
-        assert_eq!(volume.is_offsets_area(&new), index == AREA);
+        assert_eq!(volume.is_offset_store(&new), index == AREA);
         assert!(!volume.create_soon(new, &settings_of(index)), "it would replace the files");
         assert!(after_power_loss(&disk, volume).log(&new).is_some());
     }

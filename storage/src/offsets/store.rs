@@ -22,7 +22,7 @@ const OVERHEAD_BYTES: u64 = 128;
 /// Reason why offsets were not committed. None of them was.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OffsetsError {
-    /// The area has no room for another key, and can't grow. Existing keys can still be committed. Deleting groups
+    /// The store has no room for another key, and can't grow. Existing keys can still be committed. Deleting groups
     /// makes room.
     #[error("the log of offsets is full: {keys} offsets take {live_bytes} of {limit_bytes} bytes")]
     Full {
@@ -41,7 +41,7 @@ pub enum OffsetsError {
         /// Limit for a batch.
         limit_bytes: u64,
     },
-    /// The area is about to grow, or a snapshot waits for the in-sync set and there is no room beside it. Retry
+    /// The store is about to grow, or a snapshot waits for the in-sync set and there is no room beside it. Retry
     /// later.
     #[error("the log of offsets waits for its followers")]
     Busy,
@@ -58,25 +58,25 @@ pub enum OffsetsError {
 
 /// Reason why nothing was appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum AreaFailure {
+pub(crate) enum StoreFailure {
     /// Refused by a rule. The disk was not touched.
     Refused(OffsetsError),
     /// The disk returned an error.
     Disk {
         error: DiskError,
         needed_bytes: u64,
-        /// A partly written batch may reappear when the area is opened again.
+        /// A partly written batch may reappear when the store is opened again.
         uncut: bool,
     },
 }
 
-impl From<OffsetsError> for AreaFailure {
+impl From<OffsetsError> for StoreFailure {
     fn from(error: OffsetsError) -> Self {
         Self::Refused(error)
     }
 }
 
-impl From<AppendError> for AreaFailure {
+impl From<AppendError> for StoreFailure {
     fn from(error: AppendError) -> Self {
         Self::Refused(error.into())
     }
@@ -100,10 +100,10 @@ impl Batch {
 
 /// See the module.
 #[derive(Clone)]
-pub(crate) struct AreaLog {
+pub(crate) struct OffsetStore {
     pub(super) id: PartitionId,
     pub(super) file: Arc<dyn DiskFile>,
-    /// Size of the ring. The leader uses no more of it than [`AreaLog::agreed_bytes`].
+    /// Size of the ring. The leader uses no more of it than [`OffsetStore::agreed_bytes`].
     pub(super) size: u64,
     pub(super) sizing: Sizing,
     pub(super) checkpoint: CheckpointFile,
@@ -124,7 +124,7 @@ pub(crate) struct AreaLog {
     /// Unsynced data may exist only in a page cache that counts it as clean. The ring must be rewritten
     /// before a sync.
     pub(super) rewrite: bool,
-    /// Offsets below the durable end were missing when the area was opened.
+    /// Offsets below the durable end were missing when the store was opened.
     pub(super) damaged: bool,
     /// Some batches are bad in the file but good in memory. The next commit begins with a snapshot.
     pub(super) snapshot_due: bool,
@@ -136,7 +136,7 @@ pub(crate) struct AreaLog {
     pub(super) is_head_in_job: bool,
 }
 
-impl AreaLog {
+impl OffsetStore {
     pub(super) fn take(
         &mut self,
         header: &BatchHeader,
@@ -194,7 +194,7 @@ impl AreaLog {
         (self.high_watermark, self.epochs.last_below(self.high_watermark))
     }
 
-    /// Bytes that the area occupies on disk.
+    /// Bytes that the store occupies on disk.
     pub(crate) fn disk_bytes(&self) -> u64 {
         self.size + SlotFile::DISK_BYTES
     }
@@ -244,7 +244,7 @@ impl AreaLog {
         changes: &[Change],
         epoch: LeaderEpoch,
         now_ms: u64,
-    ) -> Result<Appended, AreaFailure> {
+    ) -> Result<Appended, StoreFailure> {
         for change in changes {
             if let Change::Offset { group, partition, value: Some(value) } = change
                 && self
@@ -311,7 +311,7 @@ impl AreaLog {
         agreed_bytes: u64,
         epoch: LeaderEpoch,
         now_ms: u64,
-    ) -> Result<(), AreaFailure> {
+    ) -> Result<(), StoreFailure> {
         let snapshot = if self.sizing.grows() {
             record::encode_packed_snapshot(&self.table, agreed_bytes, now_ms)
         } else {
@@ -322,7 +322,11 @@ impl AreaLog {
         Ok(())
     }
 
-    fn append_as_leader(&mut self, mut batch: BytesMut, epoch: LeaderEpoch) -> Result<Appended, AreaFailure> {
+    fn append_as_leader(
+        &mut self,
+        mut batch: BytesMut,
+        epoch: LeaderEpoch,
+    ) -> Result<Appended, StoreFailure> {
         if let Some(current) = self.epochs.last().filter(|last| epoch < *last) {
             return Err(AppendError::StaleEpoch { given: epoch, current }.into());
         }
@@ -333,7 +337,7 @@ impl AreaLog {
     }
 
     /// Appends batches that a leader has stamped. They must continue the log.
-    pub(crate) fn append_as_follower(&mut self, batches: &Bytes) -> Result<Appended, AreaFailure> {
+    pub(crate) fn append_as_follower(&mut self, batches: &Bytes) -> Result<Appended, StoreFailure> {
         let mut checked = Vec::new();
         let mut next = self.log_end();
         let mut last = self.epochs.last_below(next);
@@ -353,7 +357,7 @@ impl AreaLog {
         self.append(&checked)
     }
 
-    fn append(&mut self, batches: &[(BatchHeader, Bytes)]) -> Result<Appended, AreaFailure> {
+    fn append(&mut self, batches: &[(BatchHeader, Bytes)]) -> Result<Appended, StoreFailure> {
         if let Some(cause) = self.sync_failed {
             return Err(AppendError::VolumeFailed { cause, written: false }.into());
         }
@@ -385,7 +389,7 @@ impl AreaLog {
 
     /// Writes a frame behind the others. Returns its position and the chain before it. After an error the
     /// frame is not in the log and will not be found later, unless the error says so.
-    fn write(&mut self, batch: &[u8]) -> Result<(u64, u32), AreaFailure> {
+    fn write(&mut self, batch: &[u8]) -> Result<(u64, u32), StoreFailure> {
         let need = ring::framed(wide(batch.len()));
         // A frame at the very end would wrap without a mark, and a longer file would lose the frames behind it.
         let slot =
@@ -402,7 +406,7 @@ impl AreaLog {
         let written = written.and_then(|()| self.write_blocks(&bytes, slot.position, tail));
         if let Err(error) = written {
             let uncut = self.stop_at_tail().is_err();
-            return Err(AreaFailure::Disk { error, needed_bytes: need, uncut });
+            return Err(StoreFailure::Disk { error, needed_bytes: need, uncut });
         }
         self.tail = tail;
         Ok((slot.position, before))
@@ -436,7 +440,7 @@ impl AreaLog {
         self.rewrite && self.durable_end < self.log_end()
     }
 
-    /// Notes that the area has all committed data again.
+    /// Notes that the store has all committed data again.
     pub(crate) fn repaired(&mut self) {
         self.damaged = false;
     }
