@@ -223,7 +223,7 @@ impl ConnectArgs {
             .call_timeout(timeout.value.0);
         let settings = match (login.value, &certificates.value) {
             (None, _) => settings,
-            (Some(login), Some(_)) => settings.credentials(&login.user, login.password()?),
+            (Some(login), Some(_)) => settings.credentials(&login.user, login.password()?.expose()),
             (Some(_), None) => {
                 let why = "a password goes only over encrypted connections\nname the CA certificate of the cluster with PLIMSOLL_CA, or in the profile";
                 return Err(Failure::new(Code::Configuration, why));

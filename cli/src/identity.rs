@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
+use plimsoll_host::config::Secret;
 use plimsoll_host::{TlsFiles, text};
 
 use crate::exit::{Code, Failure};
@@ -19,7 +20,7 @@ impl Login {
     ///
     /// # Errors
     /// Exit code 7. The message never has the password in it.
-    pub(crate) fn password(&self) -> Result<String, Failure> {
+    pub(crate) fn password(&self) -> Result<Secret, Failure> {
         let wrong = |why: &dyn std::fmt::Display| {
             let why = format!("password file {}: {why}", self.password_file.display());
             Failure::new(Code::Configuration, why)
@@ -28,7 +29,7 @@ impl Login {
         let text = text::decode(&file).map_err(|_| wrong(&"it is not text in UTF-8"))?;
         match first_line(&text) {
             "" => Err(wrong(&"it is empty")),
-            password => Ok(password.to_owned()),
+            password => Ok(Secret::new(password)),
         }
     }
 }

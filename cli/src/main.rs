@@ -370,7 +370,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 35] = [
+    const FREE_TEXT: [&str; 36] = [
         "advertise",
         "bundle",
         "ca",
@@ -403,6 +403,7 @@ mod tests {
         "tls-ca",
         "tls-cert",
         "tls-key",
+        "tls-server-name",
         "topic",
         "user",
         "volume",

@@ -4,6 +4,7 @@
 use std::io::{self, IsTerminal as _, Read as _, Write as _};
 use std::path::Path;
 
+use plimsoll_host::config::Secret;
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
@@ -18,7 +19,7 @@ const BYTES_MAX: u64 = 4096;
 ///
 /// # Errors
 /// The file can't be read, or its first line is not text.
-pub(crate) fn from_file(path: &Path) -> Result<String, Failure> {
+pub(crate) fn from_file(path: &Path) -> Result<Secret, Failure> {
     let wrong = |why: io::Error| Failure::new(Code::Failed, format!("{}: {why}", path.display()));
     let mut bytes = Vec::new();
     files::open(path).map_err(wrong)?.take(BYTES_MAX).read_to_end(&mut bytes).map_err(wrong)?;
@@ -29,7 +30,7 @@ pub(crate) fn from_file(path: &Path) -> Result<String, Failure> {
 ///
 /// # Errors
 /// The two differ, or a signal came.
-pub(crate) async fn from_input() -> Result<String, Failure> {
+pub(crate) async fn from_input() -> Result<Secret, Failure> {
     let mut input = BufReader::new(tokio::io::stdin());
     if !io::stdin().is_terminal() {
         return line(&mut input).await;
@@ -55,13 +56,13 @@ fn ask(text: &str) {
     drop(write!(err, "{text}").and_then(|()| err.flush()));
 }
 
-async fn line(input: &mut (impl AsyncBufRead + Unpin)) -> Result<String, Failure> {
+async fn line(input: &mut (impl AsyncBufRead + Unpin)) -> Result<Secret, Failure> {
     let mut bytes = Vec::new();
     input.take(BYTES_MAX).read_until(b'\n', &mut bytes).await?;
     first_line(bytes)
 }
 
-fn first_line(mut bytes: Vec<u8>) -> Result<String, Failure> {
+fn first_line(mut bytes: Vec<u8>) -> Result<Secret, Failure> {
     if let Some(end) = bytes.iter().position(|byte| *byte == b'\n') {
         bytes.truncate(end);
     }
@@ -69,7 +70,9 @@ fn first_line(mut bytes: Vec<u8>) -> Result<String, Failure> {
         bytes.pop();
     }
     // The bytes themselves are secret, so the message does not show them.
-    String::from_utf8(bytes).map_err(|_| Failure::new(Code::Failed, "the password is not text in UTF-8"))
+    String::from_utf8(bytes)
+        .map(Secret::new)
+        .map_err(|_| Failure::new(Code::Failed, "the password is not text in UTF-8"))
 }
 
 /// A terminal that does not show typed text. It shows it again when this is dropped.
@@ -106,13 +109,13 @@ mod tests {
         {
             assert_eq!(
                 line(&mut text.as_bytes()).await.map_err(|failure| failure.message),
-                Ok(password.to_owned())
+                Ok(Secret::new(password))
             );
-            assert_eq!(first_line(text.into()).map_err(|failure| failure.message), Ok(password.to_owned()));
+            assert_eq!(first_line(text.into()).map_err(|failure| failure.message), Ok(Secret::new(password)));
         }
         let mut two = &b"one\ntwo\n"[..];
         let read = (line(&mut two).await.ok(), line(&mut two).await.ok());
-        assert_eq!(read, (Some("one".to_owned()), Some("two".to_owned())));
+        assert_eq!(read, (Some(Secret::new("one")), Some(Secret::new("two"))));
         assert!(first_line(vec![0xff]).is_err_and(|failure| !failure.message.contains("ff")));
     }
 }

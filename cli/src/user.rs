@@ -120,10 +120,10 @@ async fn create(args: CreateArgs, host: &Host) -> Outcome {
             None => password::from_input().await?,
         };
         // A bad password must not begin the audit mode.
-        Verifier::new(&password, [0; 16])
+        Verifier::new(password.expose(), [0; 16])
             .map_err(|invalid| Failure::new(Code::Failed, invalid.to_string()))?;
         enforcement::prepare(&admin, &access, args.admin).await?;
-        enforcement::tell(&access, &admin.set_user(&args.name, &password, args.admin).await?);
+        enforcement::tell(&access, &admin.set_user(&args.name, password.expose(), args.admin).await?);
     }
     let kind = if args.admin { "administrator" } else { "user" };
     let (would, done) = if is_new {

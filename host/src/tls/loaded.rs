@@ -91,7 +91,7 @@ impl Loaded {
     }
 }
 
-/// What the own certificate lacks, as the end of a sentence that begins with "the certificate".
+/// Names the flaw of the own certificate, as the end of a sentence that begins with "the certificate".
 fn lack(own: &CertificateFacts, servers: Option<&Servers>) -> Option<String> {
     if own.is_authority {
         return Some(format!(

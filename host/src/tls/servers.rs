@@ -76,7 +76,7 @@ impl Servers {
         if is_listed && facts.may_serve { facts.as_server() } else { facts.owner.clone() }
     }
 
-    /// What a server's own certificate lacks, as the end of a sentence that begins with "the certificate".
+    /// Names the flaw of a server's own certificate, as the end of a sentence that begins with "the certificate".
     pub(super) fn lack(&self, own: &CertificateFacts) -> Option<String> {
         if !own.may_serve {
             return Some(format!(

@@ -148,7 +148,9 @@ async fn alerts_and_the_dashboard_use_only_what_a_running_cluster_has() {
             std::fs::read_to_string(repository().join("deploy").join(file)).expect("the file is there");
         let missing: Vec<_> = named(&text).into_iter().filter(|name| !types.contains_key(name)).collect();
         assert!(missing.is_empty(), "{file} uses metrics that no server has: {missing:?}");
-        for code in text.lines().filter_map(|line| line.split_once(" code: ")?.1.split([' ', '}']).next()) {
+        for code in
+            text.lines().filter_map(|line| line.split_once(" code: ")?.1.split([' ', ',', '}']).next())
+        {
             assert!(health.contains(&format!("\n## {code}\n")), "{file}: {code} is no health code");
         }
     }
