@@ -14,10 +14,10 @@ use plimsoll_host::config::Span;
 use plimsoll_host::{Host, TlsFiles};
 
 use crate::change::quoted;
+use crate::commands::profile::{self, Profile};
 use crate::exit::{Code, Failure};
 use crate::given;
 use crate::identity::{Given, Login};
-use crate::profile::{self, Profile};
 
 /// Default controllers: those of a local cluster.
 pub(crate) const CONTROLLERS_DEFAULT: &str = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003";

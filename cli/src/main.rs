@@ -2,54 +2,25 @@
 //!
 //! This crate has little logic of its own. The servers are in their own crates, and commands call the SDK.
 
-mod acl;
 mod advice;
-mod alerts;
-mod bench;
-mod certs;
 mod change;
-mod cluster;
-mod completion;
+mod commands;
 mod connect;
-mod consume;
-mod controllers;
-mod disk;
-mod doctor;
-mod elect;
-mod events;
 mod exit;
-mod export;
 mod files;
 mod given;
-mod group;
-mod health;
 mod identity;
 mod interrupts;
 mod known;
 mod lags;
 mod latency;
 mod limits;
-mod log;
 mod loss;
-mod maintenance;
-mod moves;
 mod output;
-mod partition;
 mod password;
 mod place;
-mod produce;
-mod profile;
-mod quota;
-mod retention;
-mod server;
 mod sizes;
-mod spu;
-mod top;
-mod topic;
-mod topic_change;
 mod typed;
-mod user;
-mod version;
 mod volume;
 mod waits;
 mod watching;
@@ -63,6 +34,11 @@ use std::time::Duration;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 use plimsoll_host::Host;
 
+use crate::commands::{
+    acl, alerts, bench, certs, cluster, completion, consume, controllers, disk, doctor, events, group,
+    health, log, maintenance, partition, produce, profile, quota, retention, server, spu, top, topic, user,
+    version,
+};
 use crate::exit::{Code, Failure, Outcome};
 
 /// A distributed streaming log that keeps working when disks are full

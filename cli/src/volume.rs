@@ -4,7 +4,7 @@ use plimsoll_client::VolumeFacts;
 use plimsoll_proto::v1::{SpuStatus, VolumeInfo};
 use serde::Serialize;
 
-use crate::health;
+use crate::commands::health;
 use crate::words::{self, span};
 
 #[derive(Clone, Debug, Serialize)]

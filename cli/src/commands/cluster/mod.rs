@@ -1,0 +1,52 @@
+//! `plimsoll cluster`.
+
+mod finalize;
+mod local;
+mod metrics;
+mod node_restart;
+mod restore;
+mod start;
+mod status;
+mod stop;
+mod upgrade;
+
+use clap::Subcommand;
+use plimsoll_host::Host;
+
+use crate::exit::Outcome;
+
+pub(crate) use finalize::Levels;
+pub(crate) use status::{Status, ask_each_controller, status_of};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClusterCommand {
+    /// Starts a cluster of processes on this machine, in the background
+    Start(start::StartArgs),
+    /// Stops a cluster on this machine; each server hands its leaderships over and syncs its data first
+    Stop(stop::StopArgs),
+    /// Shows the state of the cluster: a verdict, each problem, and what to do about it
+    Health(crate::commands::health::HealthArgs),
+    /// Prints counters and alerts of the whole cluster, in the text format of Prometheus
+    Metrics(metrics::MetricsArgs),
+    /// Shows controllers, storage nodes and partitions
+    Status(status::StatusArgs),
+    /// Shows during a rolling upgrade whether you may restart the next server
+    Upgrade(upgrade::UpgradeArgs),
+    /// Ends an upgrade: raises the feature level, which enables new features and ends the way back
+    Finalize(finalize::FinalizeArgs),
+    /// Makes restored data directories a cluster of their own; run it on each machine before its servers start
+    Restore(restore::RestoreArgs),
+}
+
+pub(crate) async fn run(command: ClusterCommand, host: &Host) -> Outcome {
+    match command {
+        ClusterCommand::Start(args) => start::run(args, host).await,
+        ClusterCommand::Stop(args) => stop::run(args, host).await,
+        ClusterCommand::Health(args) => crate::commands::health::cluster_health(args, host).await,
+        ClusterCommand::Metrics(args) => metrics::run(args, host).await,
+        ClusterCommand::Status(args) => status::run(args, host).await,
+        ClusterCommand::Upgrade(args) => upgrade::run(args, host).await,
+        ClusterCommand::Finalize(args) => finalize::run(args, host).await,
+        ClusterCommand::Restore(args) => restore::run(&args, host),
+    }
+}

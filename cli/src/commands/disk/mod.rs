@@ -1,0 +1,377 @@
+//! `plimsoll disk`: shows how full every volume is and the reason for its level. Its subcommands free space
+//! and repair volumes.
+
+mod groups;
+mod next;
+mod orders;
+mod reclaim;
+mod replace;
+mod scrub;
+mod topics;
+
+use clap::{Args, Subcommand};
+use plimsoll_client::{Client, MetadataImage, SpuId};
+use plimsoll_host::Host;
+use plimsoll_host::config::ByteSize;
+use serde::Serialize;
+
+use crate::change::quoted;
+use crate::connect::ConnectArgs;
+use crate::exit::{Code, Failure, Outcome};
+use crate::lags::{self, Lag};
+use crate::output::{ShowArgs, print_wide, table};
+use crate::volume::{Volume, gauge, gauge_of, scrubbed, volumes_of, why};
+use crate::{sizes, width, words};
+use next::Coming;
+use topics::Taken;
+
+#[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(crate) struct DiskArgs {
+    #[command(subcommand)]
+    command: Option<DiskCommand>,
+    /// Shows this storage node only
+    #[arg(long)]
+    spu: Option<u32>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    show: ShowArgs,
+}
+
+#[derive(Debug, Subcommand)]
+enum DiskCommand {
+    /// Shows what reclaim would delete; deletes nothing
+    Plan(reclaim::PlanArgs),
+    /// Deletes records as far as retention and the topics allow, until enough is free; there is no undo
+    Reclaim(reclaim::ReclaimArgs),
+    /// Lowers the read-only mark of a volume for some time; after that it is restored automatically
+    Borrow(orders::BorrowArgs),
+    /// Makes a volume act as if it were short of space, for some time; uses no space and deletes nothing
+    Drill(orders::DrillArgs),
+    /// Declares the empty directory in the place of a lost disk to be a new disk; other copies then fill it
+    Replace(replace::ReplaceArgs),
+    /// Reads volumes to find damage, and shows the progress; damaged data is restored from other copies
+    Scrub(scrub::ScrubArgs),
+}
+
+/// Chooses a volume.
+#[derive(Clone, Debug, Args)]
+struct VolumeArgs {
+    /// Number of the storage node
+    #[arg(long)]
+    spu: u32,
+    /// The volume, by its path or the beginning of its id; needed only if the node has several
+    #[arg(long, value_name = "PATH|ID")]
+    volume: Option<String>,
+}
+
+/// One volume of one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Chosen {
+    spu: SpuId,
+    volume_id: bytes::Bytes,
+    path: String,
+}
+
+impl VolumeArgs {
+    /// These flags as text, for an undo command.
+    fn again(&self) -> String {
+        let volume =
+            self.volume.as_ref().map(|volume| format!(" --volume {}", quoted(volume))).unwrap_or_default();
+        format!("--spu {}{volume}", self.spu)
+    }
+
+    fn choose(&self, image: &MetadataImage) -> Result<Chosen, Failure> {
+        let mut found = chosen(image, Some(self.spu), self.volume.as_deref())?;
+        if found.len() == 1 {
+            return Ok(found.remove(0));
+        }
+        let paths: Vec<String> = found.iter().map(|chosen| quoted(&chosen.path)).collect();
+        let why =
+            format!("spu {} has several volumes; choose one with --volume: {}", self.spu, paths.join(", "));
+        Err(Failure::new(Code::Usage, why))
+    }
+}
+
+/// Finds the chosen volumes in the metadata; at least one.
+fn chosen(image: &MetadataImage, spu: Option<u32>, volume: Option<&str>) -> Result<Vec<Chosen>, Failure> {
+    if let Some(spu) = spu.filter(|spu| !image.spus.contains_key(&SpuId(*spu))) {
+        let why =
+            format!("storage node {spu} does not exist\nlist the storage nodes with `plimsoll spu list`");
+        return Err(Failure::new(Code::NotFound, why));
+    }
+    // Every id begins with an empty text, so this would choose all volumes.
+    if volume == Some("") {
+        let why =
+            "--volume is empty; give a path, or the beginning of an id as `plimsoll disk -o wide` shows it";
+        return Err(Failure::new(Code::Usage, why));
+    }
+    let meant = |chosen: &Chosen| {
+        volume.is_none_or(|text| chosen.path == text || words::hex(&chosen.volume_id).starts_with(text))
+    };
+    let found: Vec<Chosen> = image
+        .spus
+        .iter()
+        .filter(|(id, _)| spu.is_none_or(|spu| id.0 == spu))
+        .flat_map(|(id, info)| {
+            info.volumes.iter().map(|volume| Chosen {
+                spu: *id,
+                volume_id: volume.volume_id.clone(),
+                path: volume.path.clone(),
+            })
+        })
+        .filter(meant)
+        .collect();
+    match (found.is_empty(), volume) {
+        (false, _) => Ok(found),
+        (true, Some(text)) => {
+            let why = format!("no volume has the path or id '{text}'\nlist the volumes with `plimsoll disk`");
+            Err(Failure::new(Code::NotFound, why))
+        }
+        (true, None) => Err(Failure::new(Code::NotFound, "no storage node is registered")),
+    }
+}
+
+#[derive(Serialize)]
+struct Disks {
+    volumes: Vec<Row>,
+    /// Topics by the space that they use, the largest first.
+    topics: Vec<Taken>,
+    /// Consumer groups that have not read everything in these topics, those that are the furthest behind first.
+    groups: Vec<Lag>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    #[serde(flatten)]
+    volume: Volume,
+    /// Replicas on this volume that are not in sync.
+    replicas_behind: u32,
+    /// Reaction of the cluster to a lack of space, now and later at the present rate.
+    next: Vec<Coming>,
+}
+
+pub(crate) async fn run(args: DiskArgs, host: &Host) -> Outcome {
+    match args.command {
+        None => show(args, host).await,
+        Some(DiskCommand::Plan(args)) => reclaim::plan(args, host).await,
+        Some(DiskCommand::Reclaim(args)) => reclaim::reclaim(args, host).await,
+        Some(DiskCommand::Borrow(args)) => orders::borrow(args, host).await,
+        Some(DiskCommand::Drill(args)) => orders::drill(args, host).await,
+        Some(DiskCommand::Replace(args)) => replace::replace(args, host).await,
+        Some(DiskCommand::Scrub(args)) => scrub::scrub(args, host).await,
+    }
+}
+
+async fn show(args: DiskArgs, host: &Host) -> Outcome {
+    let client = args.connect.connect(host).await?;
+    let status = crate::commands::cluster::status_of(&client).await?;
+    let image = client.metadata();
+    if let Some(spu) = args.spu {
+        chosen(&image, Some(spu), None)?;
+    }
+    let mut volumes: Vec<Volume> = status.spus.iter().flat_map(volumes_of).collect();
+    volumes.retain(|volume| args.spu.is_none_or(|spu| spu == volume.spu));
+    volumes.sort_by(|a, b| (a.spu, &a.path).cmp(&(b.spu, &b.path)));
+    let (sizes, mut groups) = tokio::join!(sizes::ask(&client, host, None), lags::ask(&client, host));
+    let topics = topics::taken(&sizes, &volumes, &image);
+    groups.retain(|lag| topics.iter().any(|topic| topic.topic == lag.topic));
+    let missing =
+        sizes.missing(|spu| volumes.iter().any(|volume| volume.spu == spu.0 && volume.replicas > 0));
+    let mut forecast = next::forecast(&status);
+    let row = |volume: Volume| Row {
+        replicas_behind: behind(&client, &volume),
+        next: forecast.remove(&(volume.spu, volume.volume_id.clone())).unwrap_or_default(),
+        volume,
+    };
+    let volumes = volumes.into_iter().map(row).collect();
+    let now_ms = host.clock.wall_ms();
+    print_wide(args.show, &Disks { volumes, topics, groups }, |disks, wide| {
+        let columns = width::columns().filter(|_| !wide);
+        let volumes = table_of(&disks.volumes, wide);
+        let fits = width::fits(&volumes, columns);
+        let volumes = if fits { volumes } else { narrow_table(&disks.volumes, columns) };
+        let coming = disks.volumes.iter().map(|row| (&row.volume, row.next.as_slice()));
+        let topics = topics::table_of(&disks.topics, now_ms, wide);
+        next::lines(coming, columns) + &volumes + &topics + &groups::table_of(&disks.groups, wide) + &missing
+    })
+}
+
+/// Replicas on this volume that their leaders do not count as in sync.
+fn behind(client: &Client, volume: &Volume) -> u32 {
+    let image = client.metadata();
+    let partitions = image.topics.values().flat_map(|topic| &topic.partitions);
+    let behind = partitions.filter(|partition| {
+        let here = partition.replicas.iter().any(|replica| {
+            replica.spu_id == volume.spu && words::hex(&replica.volume_id) == volume.volume_id
+        });
+        here && !partition.in_sync.contains(&volume.spu)
+    });
+    u32::try_from(behind.count()).unwrap_or(u32::MAX)
+}
+
+/// Explains the letters in a gauge.
+const MARKS: &str = "marks: r reclaim, t throttle, o read-only (capital: passed)\n";
+
+fn table_of(volumes: &[Row], wide: bool) -> String {
+    if volumes.is_empty() {
+        return "no storage node is registered\n".to_owned();
+    }
+    let rows: Vec<Vec<String>> = volumes
+        .iter()
+        .map(|row| {
+            let volume = &row.volume;
+            // If no report of a volume has arrived, show no figure instead of 0.
+            let known = |shown: String| if volume.level.is_some() { shown } else { "-".to_owned() };
+            let bytes = |bytes| known(ByteSize(bytes).to_string());
+            let inodes =
+                if volume.capacity_inodes == 0 { "-".to_owned() } else { volume.free_inodes.to_string() };
+            let full = volume.time_to_full_ms.map_or_else(|| "-".to_owned(), words::span);
+            let mut cells = vec![
+                volume.spu.to_string(),
+                volume.path.clone(),
+                volume.level.unwrap_or("unknown").to_owned(),
+                gauge(volume),
+                bytes(volume.free_bytes),
+                bytes(volume.used_bytes),
+                bytes(volume.capacity_bytes),
+                known(format!("{}/s", words::signed_bytes(volume.fill_bytes_per_s))),
+                known(full),
+                known(format!("{}/{}", volume.leaders, volume.replicas)),
+                row.replicas_behind.to_string(),
+                known(volume.refused_total.to_string()),
+            ];
+            if wide {
+                cells.extend([
+                    inodes,
+                    bytes(volume.pending_bytes),
+                    bytes(volume.preallocated_unused_bytes),
+                    bytes(volume.marks.reclaim_enter_bytes),
+                    bytes(volume.marks.throttle_enter_bytes),
+                    bytes(volume.marks.read_only_enter_bytes),
+                    bytes(volume.marks.read_only_exit_bytes),
+                    known(volume.replica_stops_total.to_string()),
+                    known(scrubbed(volume)),
+                    volume.volume_id.chars().take(8).collect(),
+                ]);
+            }
+            cells.push(why(volume));
+            cells
+        })
+        .collect();
+    let mut header = vec![
+        "spu", "volume", "level", "not free", "free", "ours", "capacity", "fills", "full in", "led",
+        "behind", "refused",
+    ];
+    if wide {
+        header.extend([
+            "inodes free",
+            "pending",
+            "preallocated",
+            "r at",
+            "t at",
+            "o at",
+            "o until",
+            "stops",
+            "scrubbed",
+            "id",
+        ]);
+    }
+    header.push("why");
+    table(&header, &rows) + MARKS
+}
+
+/// Width of a gauge in the narrow table, in cells.
+const NARROW_CELLS: u64 = 14;
+
+/// Table with the most important columns, for a narrow terminal. Paths and reasons have their own lines.
+fn narrow_table(volumes: &[Row], columns: Option<usize>) -> String {
+    let known = |volume: &Volume, shown: String| if volume.level.is_some() { shown } else { "-".to_owned() };
+    let rows: Vec<Vec<String>> = volumes
+        .iter()
+        .map(|Row { volume, .. }| {
+            let bytes = |bytes| known(volume, ByteSize(bytes).to_string());
+            vec![
+                volume.spu.to_string(),
+                volume.level.unwrap_or("unknown").to_owned(),
+                gauge_of(volume, NARROW_CELLS),
+                bytes(volume.free_bytes),
+                bytes(volume.capacity_bytes),
+                known(volume, volume.time_to_full_ms.map_or_else(|| "-".to_owned(), words::span)),
+                known(volume, format!("{}/{}", volume.leaders, volume.replicas)),
+            ]
+        })
+        .collect();
+    let header = ["spu", "level", "not free", "free", "of", "full in", "led"];
+    let lines = table(&header, &rows);
+    let mut lines = lines.lines();
+    let mut text = lines.next().unwrap_or_default().to_owned() + "\n";
+    for (line, Row { volume, replicas_behind, .. }) in lines.zip(volumes) {
+        let behind = (*replicas_behind > 0).then(|| format!("{replicas_behind} replicas behind"));
+        let why = [behind.unwrap_or_default(), why(volume)];
+        let why = why.iter().filter(|part| !part.is_empty()).cloned().collect::<Vec<_>>().join(", ");
+        let why = if why.is_empty() { why } else { format!(": {why}") };
+        let detail = format!("     {}{why}\n", volume.path);
+        text.push_str(&format!("{line}\n{}", width::fitted(&detail, columns, 7)));
+    }
+    text + MARKS
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::v1::{SpuInfo, VolumeInfo};
+
+    use super::*;
+
+    #[test]
+    fn a_full_volume_is_readable_in_80_columns() {
+        let row = |spu: u32, path: &str| {
+            let mut volume = crate::volume::tests::volume(0);
+            (volume.spu, volume.path) = (spu, path.to_owned());
+            (volume.level, volume.reason) = (Some("read-only"), Some("disk full: bytes".to_owned()));
+            (volume.free_bytes, volume.capacity_bytes) = (1023 << 30, 1023 << 40);
+            volume.time_to_full_ms = Some(3_599_000);
+            Row { volume, replicas_behind: 3, next: Vec::new() }
+        };
+        let rows = [row(1, "/var/lib/plimsoll/data"), row(12, "/srv/b")];
+        assert!(!width::fits(&table_of(&rows, false), Some(80)), "else this would not be needed");
+        let text = narrow_table(&rows, Some(80));
+        assert!(width::fits(&text, Some(80)), "{text}");
+        for word in [
+            "read-only",
+            "/var/lib/plimsoll/data: 3 replicas behind, disk full: bytes",
+            "59 min 59 s",
+            "1023GiB",
+            "0/0",
+        ] {
+            assert!(text.contains(word), "it lacks {word}:\n{text}");
+        }
+    }
+
+    #[test]
+    fn volumes_are_chosen_by_node_path_and_id() {
+        let mut image = MetadataImage::empty();
+        let volume = |id: u8, path: &str| VolumeInfo {
+            volume_id: vec![id; 16].into(),
+            path: path.to_owned(),
+            ..Default::default()
+        };
+        let two = SpuInfo { volumes: vec![volume(1, "/a"), volume(2, "/b")], ..Default::default() };
+        let one = SpuInfo { volumes: vec![volume(3, "/a")], ..Default::default() };
+        image.spus.insert(SpuId(1), two);
+        image.spus.insert(SpuId(2), one);
+        let count = |spu, volume| chosen(&image, spu, volume).map(|found| found.len()).map_err(|f| f.code);
+        assert_eq!(count(None, None), Ok(3));
+        assert_eq!(count(None, Some("/a")), Ok(2));
+        assert_eq!(count(Some(1), Some("0202")), Ok(1));
+        assert_eq!(count(Some(1), Some("/c")), Err(4));
+        assert_eq!(count(Some(9), None), Err(4));
+        assert_eq!(count(Some(2), Some("")), Err(2));
+        let args = |spu, volume: Option<&str>| VolumeArgs { spu, volume: volume.map(str::to_owned) };
+        assert_eq!(args(1, None).choose(&image).expect_err("two").code, 2);
+        assert_eq!(args(2, None).choose(&image).expect("one").path, "/a");
+        assert_eq!(args(1, Some("/b")).again(), "--spu 1 --volume /b");
+        assert_eq!(args(1, Some("/b c")).again(), "--spu 1 --volume '/b c'");
+    }
+}

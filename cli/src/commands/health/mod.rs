@@ -1,0 +1,290 @@
+//! Health of a cluster: first a verdict, then each problem with its members, its start and a remedy.
+
+mod audit;
+mod codes;
+mod copies;
+mod evaluate;
+mod few_copies;
+mod mute;
+mod offsets;
+mod plaintext;
+mod process;
+mod trimming;
+mod users;
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use plimsoll_client::{AdminError, Client};
+use plimsoll_host::Host;
+use plimsoll_host::config::Span;
+use serde::Serialize;
+
+use crate::change::{Change, ChangeArgs};
+use crate::connect::ConnectArgs;
+use crate::exit::{self, Failure, Outcome};
+use crate::given;
+use crate::output::{Colour, ShowArgs, paint, print, print_wide, table};
+use crate::words;
+use codes::{CODES, Code, Page, Severity};
+pub(crate) use copies::count_damaged;
+pub(crate) use evaluate::{Finding, Picture, Verdict, evaluate, verdict};
+use mute::Mutes;
+
+/// Number of log entries whose events are searched for the start of a problem.
+const EVENTS: u64 = 5_000;
+/// Timeout for reading the events.
+const EVENTS_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum HealthCommand {
+    /// Shows cause, effect and remedy of a code; without one lists all codes
+    Explain(ExplainArgs),
+    /// Ignores a code for some time, for you on this machine
+    Mute(MuteArgs),
+    /// Ends the mute of a code
+    Unmute(UnmuteArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct HealthArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    show: ShowArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ExplainArgs {
+    /// The code, such as DISK_FULL
+    #[arg(value_parser = code)]
+    code: Option<Code>,
+    #[command(flatten)]
+    show: ShowArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MuteArgs {
+    #[arg(value_parser = code)]
+    code: Code,
+    /// Duration of the mute; at most 30d
+    #[arg(long = "for", value_name = "TIME", default_value = "4h")]
+    span: Span,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UnmuteArgs {
+    #[arg(value_parser = code)]
+    code: Code,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+/// Longest mute in seconds. A forgotten mute must not last for ever.
+const MUTE_MAX_S: u64 = 30 * 86_400;
+
+fn code(name: &str) -> Result<Code, String> {
+    Code::named(name).ok_or_else(|| "unknown code; list the codes with `plimsoll health explain`".to_owned())
+}
+
+#[derive(Serialize)]
+struct Report {
+    verdict: Verdict,
+    cluster_id: String,
+    /// True if the answer may be old, because its controller does not lead.
+    stale: bool,
+    findings: Vec<Finding>,
+}
+
+#[derive(Serialize)]
+struct Codes {
+    codes: Vec<Page>,
+}
+
+pub(crate) fn run(command: HealthCommand, host: &Host) -> Outcome {
+    match command {
+        HealthCommand::Explain(args) => explain(&args),
+        HealthCommand::Mute(args) => {
+            let seconds = args.span.0.as_secs();
+            if !(1..=MUTE_MAX_S).contains(&seconds) {
+                return Err(Failure::new(exit::Code::Usage, "--for must be from 1s to 30d"));
+            }
+            let cluster = cluster_key(&args.connect)?;
+            let now = host.clock.wall_ms();
+            let mut mutes = Mutes::load()?;
+            mutes.mute(&cluster, args.code, now.saturating_add(seconds * 1000), now);
+            if !args.change.dry_run {
+                mutes.save()?;
+            }
+            let what = format!("{} for {} on this machine", args.code.name(), args.span);
+            let undo = format!("plimsoll health unmute {}", args.code.name());
+            Change::new(args.change, format!("mute {what}"), format!("muted {what}"))
+                .undo(undo)
+                .print(args.change)
+        }
+        HealthCommand::Unmute(args) => {
+            let mut mutes = Mutes::load()?;
+            if !mutes.unmute(&cluster_key(&args.connect)?, args.code) {
+                let why = format!("{} is not muted for this cluster", args.code.name());
+                return Err(Failure::new(exit::Code::NotFound, why));
+            }
+            if !args.change.dry_run {
+                mutes.save()?;
+            }
+            let name = args.code.name();
+            let undo = format!("plimsoll health mute {name} --for 4h");
+            Change::new(args.change, format!("unmute {name}"), format!("unmuted {name}"))
+                .undo(undo)
+                .print(args.change)
+        }
+    }
+}
+
+fn cluster_key(connect: &ConnectArgs) -> Result<String, Failure> {
+    let mut controllers = connect.target()?.controllers.value;
+    given::controllers(&controllers)
+        .map_err(|why| Failure::new(exit::Code::Usage, format!("{why} (--controller)")))?;
+    controllers.sort();
+    Ok(controllers.join(","))
+}
+
+fn explain(args: &ExplainArgs) -> Outcome {
+    match args.code {
+        Some(code) => print(args.show, &Codes { codes: vec![code.page()] }, |_| page_text(&code.page())),
+        None => {
+            let codes = Codes { codes: CODES.iter().map(|code| code.page()).collect() };
+            print(args.show, &codes, |codes| {
+                let rows: Vec<Vec<String>> = codes
+                    .codes
+                    .iter()
+                    .map(|page| {
+                        let severity = severity(page.severity).to_owned();
+                        vec![page.code.to_owned(), severity, page.cause.to_owned()]
+                    })
+                    .collect();
+                table(&["code", "severity", "cause"], &rows)
+            })
+        }
+    }
+}
+
+fn page_text(page: &Page) -> String {
+    format!(
+        "{} ({})\ncause:  {}\neffect: {}\nremedy: {}\nnext:   {}\n",
+        page.code,
+        severity(page.severity),
+        page.cause,
+        page.effect,
+        page.remedy,
+        page.next
+    )
+}
+
+fn severity(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Note => "note",
+        Severity::Degraded => "degraded",
+        Severity::Critical => "critical",
+    }
+}
+
+/// Status, findings and events of the cluster. Any controller can provide them.
+pub(crate) struct Looked {
+    pub(crate) status: plimsoll_client::ClusterStatusResponse,
+    pub(crate) findings: Vec<Finding>,
+    /// The latest events, the oldest first. Empty if no controller leads.
+    pub(crate) events: Vec<plimsoll_client::ClusterEvent>,
+}
+
+/// Asks the controllers and evaluates the answers.
+pub(crate) async fn look(client: &Client, host: &Host) -> Result<Looked, AdminError> {
+    let mut status = crate::commands::cluster::status_of(client).await?;
+    crate::commands::cluster::ask_each_controller(client, &mut status).await;
+    let image = client.metadata();
+    let topics: Vec<plimsoll_client::TopicInfo> = image.topics.values().cloned().collect();
+    let after = status.applied_index.saturating_sub(EVENTS);
+    // The events only date the problems. A failure to read them must not hide the verdict.
+    let events = if status.leader == 0 {
+        Vec::new()
+    } else {
+        client.admin().timeout_at_most(EVENTS_MAX).list_events(after, 0).await.unwrap_or_default()
+    };
+    let now_ms = host.clock.wall_ms();
+    let encrypted = client.is_encrypted();
+    let findings =
+        evaluate(&Picture { status: &status, topics: &topics, events: &events, encrypted, now_ms });
+    Ok(Looked { status, findings, events })
+}
+
+/// `plimsoll cluster health`: ends with exit code 0, 10 or 11, depending on the verdict.
+pub(crate) async fn cluster_health(args: HealthArgs, host: &Host) -> Outcome {
+    let client = args.connect.connect(host).await?;
+    let (looked, users) = tokio::join!(look(&client, host), users::look(&client, host));
+    let Looked { status, mut findings, .. } = looked?;
+    findings.extend(users);
+    findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+    let now = host.clock.wall_ms();
+    Mutes::load()?.apply(&cluster_key(&args.connect)?, &mut findings, now);
+    let report = Report {
+        verdict: verdict(&findings),
+        cluster_id: words::hex(&status.cluster_id),
+        stale: status.stale,
+        findings,
+    };
+    print_wide(args.show, &report, |report, wide| text(report, wide, now))?;
+    match report.verdict {
+        Verdict::Ok => Ok(()),
+        Verdict::Degraded => Err(Failure::silent(exit::Code::Degraded)),
+        Verdict::Critical => Err(Failure::silent(exit::Code::Critical)),
+    }
+}
+
+fn text(report: &Report, wide: bool, now_ms: u64) -> String {
+    let mut text = match report.verdict {
+        Verdict::Ok => paint(Colour::Green, "OK"),
+        Verdict::Degraded => paint(Colour::Yellow, "DEGRADED"),
+        Verdict::Critical => paint(Colour::Red, "CRITICAL"),
+    };
+    let counted = report.findings.iter().filter(|finding| finding.muted_until_ms.is_none()).count();
+    match (report.verdict, counted) {
+        (Verdict::Ok, 0) => text.push_str("  nothing is wrong"),
+        (_, 1) => text.push_str("  1 finding"),
+        (_, counted) => text.push_str(&format!("  {counted} findings")),
+    }
+    if report.stale {
+        text.push_str(" (from a controller that does not lead: it may be old)");
+    }
+    text.push('\n');
+    for finding in &report.findings {
+        let since = finding.since_ms.map(|since| words::span(now_ms.saturating_sub(since)));
+        let since = since.map(|since| format!(" for {since}")).unwrap_or_default();
+        let muted = finding.muted_until_ms.map(|until| words::span(until.saturating_sub(now_ms)));
+        let muted = muted.map(|left| format!(", muted for {left} more")).unwrap_or_default();
+        let (code, severity) = (finding.code, severity(finding.severity));
+        text.push_str(&format!("\n{code} ({severity}{since}{muted})\n  {}\n", finding.summary));
+        // The summary has already named a single member.
+        let shown = if wide { finding.members.len() } else { MEMBERS };
+        if finding.members.len() > 1 {
+            for member in finding.members.iter().take(shown) {
+                text.push_str(&format!("    {}: {}\n", member.name, member.detail));
+            }
+            if let Some(more) = finding.members.len().checked_sub(shown).filter(|more| *more > 0) {
+                text.push_str(&format!("    and {more} more; -o wide shows all\n"));
+            }
+        }
+        if let Some(page) = Code::named(finding.code).map(Code::page) {
+            text.push_str(&format!("  effect: {}\n  remedy: {}\n", page.effect, page.remedy));
+        }
+        text.push_str(&format!("  next:   {}\n", finding.next));
+    }
+    text
+}
+
+/// Number of members shown for each finding.
+const MEMBERS: usize = 5;

@@ -1,0 +1,32 @@
+//! One module for each command, or for a large subcommand. The modules beside this folder have what several commands share.
+
+pub(crate) mod acl;
+pub(crate) mod alerts;
+pub(crate) mod bench;
+pub(crate) mod certs;
+pub(crate) mod cluster;
+pub(crate) mod completion;
+pub(crate) mod consume;
+pub(crate) mod controllers;
+pub(crate) mod disk;
+pub(crate) mod doctor;
+pub(crate) mod elect;
+pub(crate) mod events;
+pub(crate) mod export;
+pub(crate) mod group;
+pub(crate) mod health;
+pub(crate) mod log;
+pub(crate) mod maintenance;
+pub(crate) mod moves;
+pub(crate) mod partition;
+pub(crate) mod produce;
+pub(crate) mod profile;
+pub(crate) mod quota;
+pub(crate) mod retention;
+pub(crate) mod server;
+pub(crate) mod spu;
+pub(crate) mod top;
+pub(crate) mod topic;
+pub(crate) mod topic_change;
+pub(crate) mod user;
+pub(crate) mod version;
