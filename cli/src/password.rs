@@ -23,7 +23,7 @@ pub(crate) fn from_file(path: &Path) -> Result<Secret, Failure> {
     let wrong = |why: io::Error| Failure::new(Code::Failed, format!("{}: {why}", path.display()));
     let mut bytes = Vec::new();
     files::open(path).map_err(wrong)?.take(BYTES_MAX).read_to_end(&mut bytes).map_err(wrong)?;
-    first_line(bytes).map(Secret::new)
+    first_line(bytes)
 }
 
 /// Returns the first line of standard input. At a terminal the user types the password twice.
@@ -33,7 +33,7 @@ pub(crate) fn from_file(path: &Path) -> Result<Secret, Failure> {
 pub(crate) async fn from_input() -> Result<Secret, Failure> {
     let mut input = BufReader::new(tokio::io::stdin());
     if !io::stdin().is_terminal() {
-        return line(&mut input).await.map(Secret::new);
+        return line(&mut input).await;
     }
     let mut interrupts = Interrupts::listen()?;
     let _silent = Silent::new()?;
@@ -45,7 +45,7 @@ pub(crate) async fn from_input() -> Result<Secret, Failure> {
         if first == second { Ok(first) } else { Err(Failure::new(Code::Failed, "the two passwords differ")) }
     };
     match interrupts.unless(twice).await {
-        Some(password) => password.map(Secret::new),
+        Some(password) => password,
         None => Err(interrupts.ended("no password was read")),
     }
 }
