@@ -26,8 +26,8 @@ fn disk(name: &str) -> Option<Rig> {
 #[test]
 fn expired_records_of_many_logs_go_within_a_few_turns() {
     let Some(rig) = disk("expired") else { return };
-    // Turns of 50 ms each. One turn can't trim all 100 logs.
-    let freed = pressure::expired(&rig.path(), 100);
+    // Turns of 50 ms each. One turn can't trim all 160 logs.
+    let freed = pressure::expired(&rig.path(), 160);
     assert!((2..=10).contains(&freed.turns), "{} turns", freed.turns);
 }
 

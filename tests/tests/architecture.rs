@@ -32,7 +32,7 @@ const DOORS: [(&str, &str); 6] = [
 ];
 
 /// Modules (a directory, or a file without `.rs`) and the words that their code must not contain.
-const ROOMS: [(&str, &[&str]); 16] = [
+const ROOMS: &[(&str, &[&str])] = &[
     (
         "spu/src/replica",
         &[
@@ -50,7 +50,9 @@ const ROOMS: [(&str, &[&str]); 16] = [
     ("spu/src/group/group", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/coordinator", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/classic", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
-    ("spu/src/group/classic_groups", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
+    ("spu/src/group/kafka_groups", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
+    ("spu/src/group/membership", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
+    ("spu/src/group/membership_log", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/consumer", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/runtime", &["crate::session", "crate::control", "crate::server"]),
     ("spu/src/session", &["crate::peer", "crate::control", "crate::server"]),

@@ -308,10 +308,12 @@ mod tests {
             for key in ["\n        for: ", "\n        keep_firing_for: ", "\n          remedy: "] {
                 assert!(alert.contains(key), "{name} lacks{key}");
             }
-            let code = alert.split(" code: ").nth(1).and_then(|rest| rest.split(' ').next());
+            let code = alert.split(" code: ").nth(1).and_then(|rest| rest.split([' ', ',']).next());
             match (name, code.and_then(Code::named)) {
-                // The first one is no fault, and the second one no fault of the cluster.
+                // These are no faults of the cluster.
                 ("PlimsollWatchdog" | "PlimsollCertificateExpires", _) => {}
+                // Only Prometheus can know that it gets no metrics.
+                ("PlimsollNotScraped" | "PlimsollSpuNotScraped" | "PlimsollServerDown", None) => {}
                 (_, Some(code)) => assert!(alert.contains(code.page().remedy), "{name}"),
                 (_, None) => panic!("{name} has no health code"),
             }

@@ -8,7 +8,7 @@ use super::exclusive::Loan;
 use super::prepare::Preparation;
 use super::syncs::Schedule;
 use crate::fs::DiskError;
-use crate::log::{LogJob, LogSettings, PartitionLog};
+use crate::log::{FileRange, LogJob, LogSettings, PartitionLog};
 use crate::volume::context::Context;
 
 pub(crate) struct Entry {
@@ -92,6 +92,12 @@ impl Entry {
             Some(lent) => lent.ended.push((job, result)),
             None => self.log.end_job(&job, &result),
         }
+    }
+
+    /// As [`PartitionLog::take_unwritten`]. A busy log is lent most of the time, so the snapshot answers, too. The log gives
+    /// these ranges once more when it is back, which costs little.
+    pub(super) fn take_unwritten(&mut self, least: u64, into: &mut Vec<FileRange>) {
+        self.log.take_unwritten(least, into);
     }
 
     pub(super) fn last_use(&self) -> u64 {

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{Entry, Logs};
+use super::Logs;
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::log::FileRange;
 use crate::segment::BLOCK_BYTES;
@@ -108,8 +108,8 @@ impl PageCache {
         let waiting = self.left + new;
         let takes_all = waiting >= most / 2;
         let mut ranges = Vec::new();
-        for log in logs.entries_mut().filter_map(Entry::log_mut) {
-            log.take_unwritten(if takes_all { BLOCK_BYTES } else { LEAST_BYTES }, &mut ranges);
+        for entry in logs.entries_mut() {
+            entry.take_unwritten(if takes_all { BLOCK_BYTES } else { LEAST_BYTES }, &mut ranges);
         }
         let mut rest = bytes_of(&ranges);
         let taken = if takes_all { waiting } else { rest.min(waiting) };
