@@ -96,7 +96,7 @@ groups:
         labels: { severity: page, kind: fault, code: CONTROLLER_DOWN, from: leader }
         annotations:
           summary: "Controller {{ $labels.controller }} is down, cut off or has failed"
-          remedy: "Start that controller, or repair its disk or its network."
+          remedy: "Start that controller, or repair its network. If its data directory is lost, its number can't be used again: start a new controller with another number and --join, and replace the old one with it (`plimsoll controller add ID@HOST:PORT --replaces OLD`)."
           next: "plimsoll cluster status"
 
       - alert: PlimsollControllerDisk
@@ -213,7 +213,7 @@ groups:
         labels: { severity: page, kind: consequence, code: PARTITION_BELOW_MIN_IN_SYNC, from: controllers }
         annotations:
           summary: "Partitions have too few in-sync replicas, and refuse writes with acks=all"
-          remedy: "Bring back the nodes and disks that hold their replicas."
+          remedy: "Bring back the nodes and disks that hold its replicas."
           next: "plimsoll cluster health"
 
       - alert: PlimsollUnderReplicated
@@ -277,7 +277,7 @@ groups:
         labels: { severity: page, kind: fault, code: RECORDS_LOST, from: all }
         annotations:
           summary: "Records are lost: no replica has them"
-          remedy: "If an old disk or a node that held a replica still exists, bring it back. Otherwise write the records again from their source."
+          remedy: "If an old disk or a node that held a replica still exists, bring it back: the records are then fetched automatically. Otherwise write them again from their source. The finding ends when retention has deleted the records around them; until then acknowledge it with `plimsoll health mute RECORDS_LOST --for 30d`."
           next: "plimsoll cluster health"
 
       - alert: PlimsollReplicaStopped
@@ -289,7 +289,7 @@ groups:
         labels: { severity: page, kind: fault, code: REPLICA_STOPPED, from: node }
         annotations:
           summary: "A replica on spu {{ $labels.spu }} {{ $labels.volume }} has committed records that its leader lacks"
-          remedy: "Compare the records of the replicas, and decide which ones to keep: see `plimsoll health explain REPLICA_STOPPED`."
+          remedy: "Compare the records of the replicas. To keep those of the stopped replica, elect its node with --unclean. To give them up, move the replica to another node with `plimsoll partition reassign`."
           next: "plimsoll cluster health"
 
       - alert: PlimsollReplicaDamaged
@@ -301,7 +301,7 @@ groups:
         labels: { severity: ticket, kind: warning, code: REPLICA_DAMAGED, from: node }
         annotations:
           summary: "Replicas on spu {{ $labels.spu }} {{ $labels.volume }} lack records, and their repair has not ended"
-          remedy: "Start the nodes with the other replicas, or make room on the disk. If a disk damages records repeatedly, replace it."
+          remedy: "Do what the finding says: start the nodes with the other replicas and mount their disks, or make room on the disk. The replica is then filled automatically. If a disk damages records repeatedly, replace it."
           next: "plimsoll disk --spu {{ $labels.spu }}"
 
       - alert: PlimsollRecordsSetAside
@@ -313,7 +313,7 @@ groups:
         labels: { severity: ticket, kind: warning, code: RECORDS_SET_ASIDE, from: node }
         annotations:
           summary: "spu {{ $labels.spu }} {{ $labels.volume }} has set records aside that may have been acknowledged"
-          remedy: "Produce those again that the topic lacks, then delete them: see `plimsoll health explain RECORDS_SET_ASIDE`."
+          remedy: "On that node, read them with `plimsoll log dump DIRECTORY --records`, and put those back that the topic lacks (`plimsoll log export` and `plimsoll topic import`). Then delete the directory, which ends the finding. If no node has lost data or got an old copy of it, and no election was unclean, they were never acknowledged with acks=all."
           next: "plimsoll cluster health"
 
       - alert: PlimsollDiskNearFull
