@@ -19,7 +19,7 @@ from cluster import Cluster
 
 HERE = Path(__file__).parent
 # The features of our nodes are those of this version of Apache Kafka.
-KAFKA_VERSION = "3.8.0"
+KAFKA_VERSION = "4.0.0"
 # Most cases of librdkafka wait for time to pass.
 AT_ONCE = 4
 CASE_MAX_S = 300

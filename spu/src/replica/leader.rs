@@ -47,8 +47,11 @@ pub struct Leader {
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     fetched: Option<Fetch>,
-    /// Last time at which the follower had all records of the leader.
+    /// The follower has all records that the leader had at this time.
     caught_up_at: Duration,
+    /// A log end of the leader that the follower has not reached yet, and its time. Under load a follower may be several
+    /// fetches behind all the time, but only a moment.
+    goal: Option<(Offset, Duration)>,
     level: DiskLevel,
     /// Number of the last answer that had records for the follower.
     served: u64,
@@ -191,6 +194,10 @@ impl Leader {
         {
             progress.caught_up_at = progress.caught_up_at.max(last.at);
         }
+        if let Some((_, at)) = progress.goal.take_if(|(end, _)| position.ends.log_end >= *end) {
+            progress.caught_up_at = progress.caught_up_at.max(at);
+        }
+        progress.goal.get_or_insert((leader_end, now));
         progress.level = position.level;
         (progress.may_object_until, progress.offered) = (Duration::ZERO, None);
         progress.fetched = Some(Fetch {
@@ -409,7 +416,7 @@ impl Leader {
         Proposal { in_sync, partition_epoch: self.term.partition_epoch, reason }
     }
 
-    /// Returns whether a follower has not reached the leader's log end for longer than `lag_max`.
+    /// Returns whether a follower may lack records that are older than `lag_max`.
     fn is_late(&self, spu: SpuId, now: Duration) -> bool {
         let leader_end = self.own_ends().log_end;
         self.followers.get(&spu).is_none_or(|progress| {
@@ -470,6 +477,7 @@ impl Leader {
             let progress = self.followers.entry(*spu).or_insert(Progress {
                 fetched: None,
                 caught_up_at: now,
+                goal: None,
                 level: DiskLevel::Normal,
                 served: 0,
                 registered: peer.incarnation,

@@ -351,6 +351,21 @@ fn an_old_incarnation_and_a_stranger_count_for_nothing() {
     assert_eq!(leading.high_watermark(), at(6));
 }
 
+/// A producer with many batches in flight keeps each follower several fetches behind the log end.
+#[test]
+fn a_follower_leaves_for_the_age_of_the_records_that_it_lacks_and_not_for_their_number() {
+    for (steps_behind, leaves) in [(4, false), (40, true)] {
+        let mut leading = leader(&[1, 2], 1);
+        let proposal = (1..200).find_map(|step: u64| {
+            let now = Duration::from_millis(100 * step);
+            leading.on_own_log(ends(10 + step));
+            fetch(&mut leading, 2, 10 + step.saturating_sub(steps_behind), DiskLevel::Normal, now);
+            leading.tick(now)
+        });
+        assert_eq!(proposal.map(|proposal| proposal.in_sync), leaves.then(|| set(&[1])), "{steps_behind}");
+    }
+}
+
 /// A restarted node may have an old copy of its directory. Records that its former run fetched do not count.
 #[test]
 fn the_former_run_of_a_member_does_not_count() {

@@ -94,6 +94,10 @@ fn play_with(ops: &[Op], order: JobOrder) {
             volume.set_order(order);
         }
         volume = step(volume, &disk, &mut model, op);
+        if matches!(op, Op::Reopen { .. } | Op::PowerLoss(_)) {
+            // Results end with their process.
+            model.done.clear();
+        }
         if order == JobOrder::ByOwner {
             model.jobs.extend(volume.take_jobs());
         }
