@@ -185,6 +185,22 @@ fn readers_are_closed_before_a_segment_is_unlinked() {
     assert!(freed > 100_000 && memory.available_bytes() >= before + freed);
 }
 
+/// Unlike a trim, this deletion needs no exclusive job, which would close all readers of the log.
+#[test]
+fn readers_are_closed_before_deleted_records_are_unlinked() {
+    let (memory, _, mut volume) = fresh();
+    let mut promises = Promises::default();
+    for _ in 0..300 {
+        promises.produce(&mut volume, &partition(0), 1000, NOW).unwrap();
+    }
+    assert_eq!(read_all(&mut volume, &partition(0), None).len(), 300);
+    let before = memory.available_bytes();
+    assert!(memory.open_handles() > 1);
+    volume.delete_records(&partition(0), offset(290)).unwrap();
+    assert_eq!((memory.open_handles(), memory.unlinked_open_bytes()), (1, 0));
+    assert!(memory.available_bytes() > before + 100_000);
+}
+
 /// Trimming removes only whole segments, and never the active one.
 #[test]
 fn a_head_is_trimmed_within_the_active_segment_without_losing_the_rest() {
