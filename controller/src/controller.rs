@@ -19,8 +19,8 @@ use tokio::sync::watch;
 use tonic::codec::CompressionEncoding;
 use tonic::service::Routes;
 
-use crate::figures::ControllerFigures;
 use crate::health;
+use crate::metrics::ControllerMetrics;
 use crate::raft_runtime::journal::{FileJournal, Journal, JournalSettings};
 use crate::raft_runtime::metadata::{ChildStore, MetadataStore, RocksSettings, RocksStore, StoreProgram};
 use crate::raft_runtime::{
@@ -219,8 +219,8 @@ impl Controller {
     }
 
     /// The metrics of this controller.
-    pub fn figures(&self) -> ControllerFigures {
-        ControllerFigures::new(self.raft.clone(), self.notices.clone())
+    pub fn metrics(&self) -> ControllerMetrics {
+        ControllerMetrics::new(self.raft.clone(), self.notices.clone())
     }
 
     /// Id of the cluster; `None` until it is known.

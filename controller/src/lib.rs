@@ -15,11 +15,11 @@
 pub mod cluster;
 pub mod controller;
 pub mod election;
-pub mod figures;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod health;
 pub mod liveness;
+pub mod metrics;
 pub mod notify;
 pub mod placement;
 pub mod raft_runtime;

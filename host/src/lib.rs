@@ -9,11 +9,11 @@
 
 pub mod clock;
 pub mod config;
-pub mod figures;
 pub mod gate;
 pub mod log_budget;
 pub mod logging;
 pub mod memory;
+pub mod metrics;
 pub mod net;
 mod open_files;
 pub mod process;
@@ -32,7 +32,7 @@ pub use net::{
 };
 pub use open_files::OpenFiles;
 pub use random::Random;
-pub use tasks::{Guest, Lane, Seats, Shortcut, Task, Tasks};
+pub use tasks::{Guest, Seats, Shortcut, Task, Tasks, Thread};
 pub use tls::{HandshakeError, Tls, TlsError, TlsFiles, WebAuthorities};
 
 /// Time, tasks, randomness, network and memory figures of one process, passed in at its start. Cheap to clone.

@@ -16,7 +16,7 @@ const LOWEST_PRIORITY: i32 = 19;
 /// A future that stays on the thread that created it.
 pub type LocalFuture = Pin<Box<dyn Future<Output = ()>>>;
 
-/// Spawns tasks on the current runtime, and lanes with a thread of their own.
+/// Spawns tasks on the current runtime, and threads with a thread of their own.
 #[derive(Clone, Debug)]
 pub struct Tasks {
     mode: Mode,
@@ -24,9 +24,9 @@ pub struct Tasks {
 
 #[derive(Clone, Copy, Debug)]
 enum Mode {
-    /// A lane is an operating system thread with its own runtime.
+    /// A thread is an operating system thread with its own runtime.
     Threads,
-    /// A lane is a local task in the single thread of a simulation.
+    /// A thread is a local task in the single thread of a simulation.
     OneThread,
 }
 
@@ -71,32 +71,32 @@ impl Drop for Task {
     }
 }
 
-/// A running lane. It ends when its future does; dropping the handle does not stop it.
+/// A running thread. It ends when its future does; dropping the handle does not stop it.
 #[derive(Clone, Debug)]
-pub struct Lane {
+pub struct Thread {
     done: watch::Receiver<bool>,
 }
 
-impl Lane {
-    /// Returns whether the lane's future has ended.
+impl Thread {
+    /// Returns whether the thread's future has ended.
     pub fn is_finished(&self) -> bool {
         *self.done.borrow() || self.done.has_changed().is_err()
     }
 
-    /// Waits until the lane's future has ended. Cancel safe.
+    /// Waits until the thread's future has ended. Cancel safe.
     pub async fn finished(&mut self) {
-        // An error means that the lane is gone, so it has ended too.
+        // An error means that the thread is gone, so it has ended too.
         drop(self.done.wait_for(|done| *done).await);
     }
 }
 
 impl Tasks {
-    /// Runs lanes on real threads.
+    /// Runs threads on real threads.
     pub fn threads() -> Self {
         Self { mode: Mode::Threads }
     }
 
-    /// Runs everything in the thread of a simulation. Lanes must be started inside a `LocalSet`.
+    /// Runs everything in the thread of a simulation. Threads must be started inside a `LocalSet`.
     pub fn one_thread() -> Self {
         Self { mode: Mode::OneThread }
     }
@@ -108,41 +108,45 @@ impl Tasks {
         Task { handle: Some(handle) }
     }
 
-    /// Runs a future on its own lane: a thread with its own runtime, where the future may block. Other work
+    /// Runs a future on its own thread: a thread with its own runtime, where the future may block. Other work
     /// can't starve it.
     ///
     /// # Panics
     /// If the operating system has no thread left.
-    pub fn spawn_lane(&self, name: &str, make: impl FnOnce() -> LocalFuture + Send + 'static) -> Lane {
-        self.spawn_lane_at(name, 0, make)
+    pub fn spawn_thread(&self, name: &str, make: impl FnOnce() -> LocalFuture + Send + 'static) -> Thread {
+        self.spawn_thread_at(name, 0, make)
     }
 
-    /// As [`Tasks::spawn_lane`], for work that gets a processor only when no other work needs it.
+    /// As [`Tasks::spawn_thread`], for work that gets a processor only when no other work needs it.
     ///
     /// # Panics
-    /// As [`Tasks::spawn_lane`].
-    pub fn spawn_idle_lane(&self, name: &str, make: impl FnOnce() -> LocalFuture + Send + 'static) -> Lane {
-        self.spawn_lane_at(name, LOWEST_PRIORITY, make)
+    /// As [`Tasks::spawn_thread`].
+    pub fn spawn_idle_thread(
+        &self,
+        name: &str,
+        make: impl FnOnce() -> LocalFuture + Send + 'static,
+    ) -> Thread {
+        self.spawn_thread_at(name, LOWEST_PRIORITY, make)
     }
 
-    /// As [`Tasks::spawn_lane`], for a lane with [`Seats`]. Its future waits in one queue with the guests. Otherwise the
+    /// As [`Tasks::spawn_thread`], for a thread with [`Seats`]. Its future waits in one queue with the guests. Otherwise the
     /// runtime would look at its sockets and timers between each guest and the future.
     ///
     /// # Panics
-    /// As [`Tasks::spawn_lane`].
-    pub fn spawn_lane_for_guests(
+    /// As [`Tasks::spawn_thread`].
+    pub fn spawn_thread_for_guests(
         &self,
         name: &str,
         future: impl Future<Output = ()> + Send + 'static,
-    ) -> Lane {
+    ) -> Thread {
         let tasks = self.clone();
-        self.spawn_lane(name, move || match tasks.mode {
-            Mode::Threads => Box::pin(async move { tasks.spawn("lane", future).finished().await }),
+        self.spawn_thread(name, move || match tasks.mode {
+            Mode::Threads => Box::pin(async move { tasks.spawn("thread", future).finished().await }),
             Mode::OneThread => Box::pin(future),
         })
     }
 
-    /// Creates the seats of the lane that calls it. A lane without a thread of its own has none.
+    /// Creates the seats of the thread that calls it. A thread without a thread of its own has none.
     pub fn seats(&self) -> Seats {
         Seats::here(match self.mode {
             Mode::Threads => visit::SEATS,
@@ -150,12 +154,12 @@ impl Tasks {
         })
     }
 
-    fn spawn_lane_at(
+    fn spawn_thread_at(
         &self,
         name: &str,
         niceness: i32,
         make: impl FnOnce() -> LocalFuture + Send + 'static,
-    ) -> Lane {
+    ) -> Thread {
         let (ended, done) = watch::channel(false);
         match self.mode {
             Mode::Threads => {
@@ -175,7 +179,7 @@ impl Tasks {
                         local.block_on(&runtime, async move { make().await });
                         ended.send_replace(true);
                     })
-                    .expect("the operating system gives a thread for each lane at start");
+                    .expect("the operating system gives a thread for each thread at start");
             }
             Mode::OneThread => {
                 tokio::task::spawn_local(async move {
@@ -184,7 +188,7 @@ impl Tasks {
                 });
             }
         }
-        Lane { done }
+        Thread { done }
     }
 }
 
@@ -193,23 +197,23 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_lane_runs_on_its_own_thread_and_tells_its_end() {
+    async fn a_thread_runs_on_its_own_thread_and_tells_its_end() {
         let here = std::thread::current().id();
         let (send, receive) = tokio::sync::oneshot::channel();
-        let mut lane = Tasks::threads().spawn_lane("t", move || {
+        let mut thread = Tasks::threads().spawn_thread("t", move || {
             Box::pin(async move {
                 let _ = send.send(std::thread::current().id());
             })
         });
-        assert_ne!(receive.await.expect("the lane answers"), here);
-        lane.finished().await;
-        assert!(lane.is_finished());
+        assert_ne!(receive.await.expect("the thread answers"), here);
+        thread.finished().await;
+        assert!(thread.is_finished());
     }
 
     #[tokio::test]
-    async fn a_lane_and_its_guests_run_in_the_order_of_their_wakes() {
+    async fn a_thread_and_its_guests_run_in_the_order_of_their_wakes() {
         let (tell, mut told) = tokio::sync::mpsc::channel(2);
-        let mut lane = Tasks::threads().spawn_lane_for_guests("t", async move {
+        let mut thread = Tasks::threads().spawn_thread_for_guests("t", async move {
             let (wake, woken) = tokio::sync::oneshot::channel();
             let later = tell.clone();
             let _guest = Tasks::threads().spawn("guest", async move {
@@ -217,10 +221,10 @@ mod tests {
                 Tasks::threads().spawn("later", async move { later.try_send("guest").unwrap() }).detach();
             });
             woken.await.unwrap();
-            tell.try_send("lane").unwrap();
+            tell.try_send("thread").unwrap();
         });
-        assert_eq!(told.recv().await, Some("lane"));
-        lane.finished().await;
+        assert_eq!(told.recv().await, Some("thread"));
+        thread.finished().await;
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! Finds the part of the door that answers a request.
+//! Finds the part of the listener that answers a request.
 
 use std::future::{Future, ready};
 use std::pin::Pin;

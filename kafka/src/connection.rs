@@ -72,8 +72,8 @@ struct Waiting {
 /// Memory of a request: the share of its connection, and that of all requests.
 type Memory = (Share, Taken);
 
-/// Serves one client until it goes, or until the door or the node stops.
-pub(crate) async fn serve(broker: Arc<Broker>, io: Io, mut door: watch::Receiver<bool>) {
+/// Serves one client until it goes, or until the listener or the node stops.
+pub(crate) async fn serve(broker: Arc<Broker>, io: Io, mut closed: watch::Receiver<bool>) {
     let peer = io.peer().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string());
     let client = Client::new(broker.node.gate(), io.identified());
     let (read, write) = tokio::io::split(io);
@@ -84,8 +84,8 @@ pub(crate) async fn serve(broker: Arc<Broker>, io: Io, mut door: watch::Receiver
     let ended = tokio::select! {
         ended = reader.run(BufReader::new(read), queue) => ended,
         ended = &mut writing => return tell(&broker, &peer, ended),
-        // An error means that the door is gone.
-        _ = door.wait_for(|closed| *closed) => Ok(()),
+        // An error means that the listener is gone.
+        _ = closed.wait_for(|closed| *closed) => Ok(()),
         _ = stopping.wait_for(|stopping| *stopping) => Ok(()),
     };
     tell(&broker, &peer, ended);

@@ -1,9 +1,9 @@
-//! A storage node's door for Kafka clients: Kafka's protocol onto the handles of the node.
+//! A storage node's listener for Kafka clients: Kafka's protocol onto the handles of the node.
 //!
-//! This crate stores nothing and decides nothing. Records, offsets and groups are those of the node, whichever door they came
+//! This crate stores nothing and decides nothing. Records, offsets and groups are those of the node, whichever listener they came
 //! through.
 //!
-//! Start at [`Door`].
+//! Start at [`KafkaListener`].
 
 mod access;
 mod admin;
@@ -12,13 +12,13 @@ mod broker;
 mod client;
 mod connection;
 mod controllers;
-mod door;
 mod frames;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod groups;
 mod guard;
 mod limits;
+mod listener;
 mod metadata;
 mod missing_topics;
 mod operations;
@@ -32,4 +32,4 @@ mod tests;
 mod throttle;
 mod wire;
 
-pub use door::{Door, DoorError, DoorSettings, Serving};
+pub use listener::{KafkaListener, ListenerError, ListenerSettings, Serving};

@@ -34,7 +34,7 @@ const INCARNATION: u64 = 10;
 pub(crate) struct TestBroker {
     pub(crate) broker: Arc<Broker>,
     _groups: GroupService,
-    door: watch::Sender<bool>,
+    closed: watch::Sender<bool>,
     folder: PathBuf,
 }
 
@@ -95,14 +95,14 @@ impl TestBroker {
         broker.default_partitions = DEFAULT_PARTITIONS;
         let broker = Arc::new(broker);
         until_it_leads(&broker).await;
-        Self { broker, _groups: groups, door: watch::Sender::new(false), folder }
+        Self { broker, _groups: groups, closed: watch::Sender::new(false), folder }
     }
 
     /// Opens a connection.
     pub(crate) fn connect(&self) -> Wire {
         let (ours, theirs) = tokio::io::duplex(1 << 16);
         let io = Io::new(theirs, None);
-        let serving = connection::serve(self.broker.clone(), io, self.door.subscribe());
+        let serving = connection::serve(self.broker.clone(), io, self.closed.subscribe());
         self.broker.host.tasks.spawn("kafka connection", serving).detach();
         Wire { stream: ours }
     }
@@ -200,11 +200,11 @@ pub(crate) fn frame(api: ApiKey, version: i16, request: &RequestKind) -> BytesMu
 
 impl Wire {
     pub(crate) async fn write(&mut self, bytes: &[u8]) {
-        // An error means that the door has closed the connection; the answer shows that.
+        // An error means that the listener has closed the connection; the answer shows that.
         drop(self.stream.write_all(bytes).await);
     }
 
-    /// Reads the next answer. `None` if the door closes the connection instead.
+    /// Reads the next answer. `None` if the listener closes the connection instead.
     pub(crate) async fn answer(&mut self) -> Option<Bytes> {
         let length = self.stream.read_u32().await.ok()?;
         let mut bytes = vec![0; usize::try_from(length).expect("short")];

@@ -18,7 +18,7 @@ impl FeatureLevel {
     /// The level of clusters whose servers know no levels.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports. It supports all lower ones, too.
-    pub const NEWEST: Self = Self(3);
+    pub const NEWEST: Self = Self(5);
 
     /// Reads a level from a message or a file. Servers that know no levels leave the field at 0.
     pub const fn from_wire(level: u32) -> Self {
@@ -148,6 +148,8 @@ features! {
     AuditMode = 3, "the audit mode for permissions";
     KafkaAccess = 3, "using Kafka's ACLs and SCRAM credentials";
     FreeUserNames = 3, "a user name with any characters";
+    Compaction = 4, "cleaning a compacted topic";
+    Transactions = 5, "a transaction";
 }
 
 #[cfg(test)]

@@ -42,7 +42,7 @@ fn a_wrong_controller_is_said_to_be_one_at_once() {
         }
     };
     // It ends with the test.
-    drop(Tasks::threads().spawn_lane("another server", move || Box::pin(answer)));
+    drop(Tasks::threads().spawn_thread("another server", move || Box::pin(answer)));
     let clock = Host::real().clock;
     let began = clock.now();
     let (code, _, err) = plimsoll(&["topic", "list", "--controller", &address]);

@@ -61,7 +61,7 @@ pub(crate) async fn through_ours(ours: &Ours, producer: &Producer, turn: u32) ->
     let receiving = async move {
         let pace = Pace::new(&clock);
         // The thread ends after the last record.
-        drop(Host::real().tasks.spawn_lane("producer", move || Box::pin(send_all(producer, pace))));
+        drop(Host::real().tasks.spawn_thread("producer", move || Box::pin(send_all(producer, pace))));
         let mut times = Vec::new();
         for _ in 0..PACED_RECORDS {
             let record = consumer.next().await.ok_or("the consumer has ended")??;

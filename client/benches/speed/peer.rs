@@ -227,7 +227,7 @@ impl<P: Protocol> Peer<P> {
             }
         };
         // The thread ends after the last record.
-        drop(Host::real().tasks.spawn_lane("producer", move || Box::pin(sending)));
+        drop(Host::real().tasks.spawn_thread("producer", move || Box::pin(sending)));
         let mut times = Vec::new();
         for _ in 0..PACED_RECORDS {
             times.push(age_us(&self.clock, self.protocol.receive(&mut reader)?));

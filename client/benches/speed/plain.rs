@@ -76,7 +76,7 @@ pub(crate) fn on_thread<T: Send + 'static>(
         drop(std::fs::remove_dir_all(&folder));
         drop(tell.send(result));
     };
-    drop(tasks.spawn_lane("plain", move || Box::pin(working)));
+    drop(tasks.spawn_thread("plain", move || Box::pin(working)));
     async { Ok(told.await??) }
 }
 

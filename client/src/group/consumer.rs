@@ -228,7 +228,7 @@ impl GroupConsumer {
         let offsets = self.dealt_with(&self.owned).await;
         let committed = self.commit_these(offsets).await;
         self.membership.owned.send_modify(|owned| owned.leaves = true);
-        let left = self.membership.lane.finished();
+        let left = self.membership.thread.finished();
         // Without an answer, the membership expires by itself.
         let _late = self.client.shared.host.clock.timeout(LEAVE_MAX, left).await;
         committed

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use plimsoll_host::retry::Backoff;
-use plimsoll_host::{Host, Lane};
+use plimsoll_host::{Host, Thread};
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::{self, Reason};
 use tokio::sync::{mpsc, watch};
@@ -58,7 +58,7 @@ pub(super) struct Membership {
     pub(super) polled_ms: Arc<AtomicU64>,
     /// An application that asks for no record for this long is idle.
     pub(super) idle_max: Duration,
-    pub(super) lane: Lane,
+    pub(super) thread: Thread,
 }
 
 #[derive(Clone, Debug)]
@@ -113,8 +113,8 @@ pub(super) fn start(client: &Client, settings: MemberSettings) -> Membership {
     };
     let (group, member) = (&keeper.settings.group, &keeper.settings.member_id);
     let span = tracing::debug_span!("member", group = %group, member = %member);
-    let lane = host.tasks.spawn_lane("group member", move || Box::pin(keeper.run().instrument(span)));
-    Membership { told: told_seen, owned, news: news_seen, polled_ms, idle_max, lane }
+    let thread = host.tasks.spawn_thread("group member", move || Box::pin(keeper.run().instrument(span)));
+    Membership { told: told_seen, owned, news: news_seen, polled_ms, idle_max, thread }
 }
 
 fn millis(time: Duration) -> u64 {

@@ -74,7 +74,7 @@ async fn the_main_thread_sends_a_single_record_without_help_from_the_runtime() {
         let mut consumer = client.consumer(TOPIC).build().await.expect("a consumer");
         drop(tell.send([next(&mut consumer).await, next(&mut consumer).await]));
     };
-    tasks.spawn_lane("consumer", move || Box::pin(reading));
+    tasks.spawn_thread("consumer", move || Box::pin(reading));
     let read = told.await;
     arrived.get_or_init(|| ());
     assert_eq!(read.expect("the record has left"), ["first", "second"]);

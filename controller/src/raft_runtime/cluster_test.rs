@@ -74,7 +74,7 @@ impl Site {
     async fn start(&mut self) {
         let journal = JournalSettings { file_bytes: self.journal_bytes, ..JournalSettings::default() };
         let disk = self.disk();
-        // The former lane may still hold the lock for a moment.
+        // The former thread may still hold the lock for a moment.
         let (identity, journal) = loop {
             match DataDir::open(&disk, self.id, true, self.peers.keys().copied(), &journal) {
                 Ok(opened) => break opened,
@@ -113,9 +113,9 @@ impl Site {
     /// Ends the controller without a handover, like a crash.
     async fn kill(&mut self) {
         let (handle, server) = self.running.take().expect("running");
-        let lane = handle.commands.clone();
-        lane.send(super::handle::Command::Stop).await.expect("running");
-        lane.closed().await;
+        let thread = handle.commands.clone();
+        thread.send(super::handle::Command::Stop).await.expect("running");
+        thread.closed().await;
         server.end().await;
     }
 }

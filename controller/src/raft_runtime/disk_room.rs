@@ -5,7 +5,7 @@
 //! On a full disk the metadata store can't be written, and every start would have to replay the whole
 //! journal.
 //!
-//! A separate lane asks the disk, because a hung mount never answers. The Raft lane uses the last answer; one
+//! A separate thread asks the disk, because a hung mount never answers. The Raft thread uses the last answer; one
 //! that is too old counts as unknown.
 
 use std::time::Duration;
@@ -60,7 +60,7 @@ impl RoomSense {
         let (sender, answers) = watch::channel(Answer { at: host.clock.now(), sample: None });
         let asking = ask(host.clone(), disk, sender);
         // The task ends when the receiver is dropped.
-        host.tasks.spawn_lane("disk room", move || Box::pin(asking));
+        host.tasks.spawn_thread("disk room", move || Box::pin(asking));
         Self { answers, full_below, room: DiskRoom::Ample }
     }
 

@@ -164,7 +164,7 @@ impl View {
     }
 }
 
-/// Shortest time that [`RaftHandle::stop`] gives the lane to close its files.
+/// Shortest time that [`RaftHandle::stop`] gives the thread to close its files.
 const CLOSING: Duration = Duration::from_secs(6);
 
 /// Time that each peer gets to take over the leadership when this controller stops.
@@ -210,7 +210,7 @@ impl Kind {
     }
 }
 
-/// Commands of handles to the Raft lane.
+/// Commands of handles to the Raft thread.
 pub(super) enum Command {
     Propose { kind: Kind, proposal_id: [u8; 16], data: Vec<u8>, deadline: Duration, answer: Answer<Proposed> },
     ReadBarrier { deadline: Duration, answer: Answer<u64> },
@@ -218,7 +218,7 @@ pub(super) enum Command {
     Stop,
 }
 
-/// Handle of the Raft lane; clones share it. All methods are cancel safe: dropping the future loses the
+/// Handle of the Raft thread; clones share it. All methods are cancel safe: dropping the future loses the
 /// answer, not the proposal.
 #[derive(Clone)]
 pub struct RaftHandle {
@@ -319,7 +319,7 @@ impl RaftHandle {
         }
     }
 
-    /// Stops the Raft lane. If this controller leads, it first tries to hand the leadership to a reachable
+    /// Stops the Raft thread. If this controller leads, it first tries to hand the leadership to a reachable
     /// peer, for at most `timeout`. Acknowledged entries are on disk already. Later calls return
     /// `ShuttingDown`.
     ///
@@ -335,7 +335,7 @@ impl RaftHandle {
                 break;
             }
         }
-        // The queue may be full for a moment, until the lane has read it.
+        // The queue may be full for a moment, until the thread has read it.
         if self.commands.send(Command::Stop).await.is_ok() {
             let closed = self.commands.closed();
             if self.host.clock.timeout(timeout.max(CLOSING), closed).await.is_err() {
@@ -367,7 +367,7 @@ impl RaftHandle {
     ) -> Result<T, ProposeError> {
         match self.host.clock.timeout(timeout, answered).await {
             Ok(Ok(result)) => result,
-            // The lane ended or the time ran out while the command was in progress, so the outcome is
+            // The thread ended or the time ran out while the command was in progress, so the outcome is
             // unknown.
             Ok(Err(_)) | Err(_) => Err(ProposeError::TimedOut),
         }

@@ -25,7 +25,7 @@ const STARTING_MAX: usize = 64;
 /// No machine has a name in this domain (RFC 6761).
 const NO_ADDRESS: &str = "unknown.invalid:1";
 
-/// Creates the connections to peers. Their senders do not run on the Raft lane, because that may block.
+/// Creates the connections to peers. Their senders do not run on the Raft thread, because that may block.
 pub(super) struct Linker {
     host: Host,
     starting: mpsc::Sender<PeerSender>,
@@ -44,7 +44,7 @@ impl Linker {
     ) -> Self {
         let (starting, mut waiting) = mpsc::channel::<PeerSender>(STARTING_MAX);
         let tasks = host.tasks.clone();
-        // The task ends with the lane, which holds the other end of the queue. So does each sender.
+        // The task ends with the thread, which holds the other end of the queue. So does each sender.
         let started = async move {
             while let Some(sender) = waiting.recv().await {
                 tasks.spawn("raft peer", sender.run()).detach();

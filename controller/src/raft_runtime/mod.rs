@@ -1,14 +1,14 @@
 //! Consensus among the controllers: Raft, its journal, and the store of the applied state.
 //!
 //! ```text
-//!   sessions ── RaftHandle ──▶ lane (own thread) ── Journal ──▶ two preallocated files
+//!   sessions ── RaftHandle ──▶ thread (own thread) ── Journal ──▶ two preallocated files
 //!      ▲                        │   ▲                             (votes, entries, snapshots)
 //!      └──── watch(View) ◀──────┤   └── PeerService ◀── peers
 //!                               ├── one sender task per peer
-//!                               └── metadata lane ── MetadataStore (RocksDB in a child process; only when there is room)
+//!                               └── metadata thread ── MetadataStore (RocksDB in a child process; only when there is room)
 //! ```
 //!
-//! A lane is a thread of its own for work that may block. This module makes no decisions about the cluster:
+//! A thread is a thread of its own for work that may block. This module makes no decisions about the cluster:
 //! sessions propose entries, and [`crate::cluster::ClusterState`] applies them.
 //!
 //! Full disks: all bytes of the journal are allocated and written when the data directory is created. Opening
@@ -26,7 +26,6 @@ mod full_disk_test;
 mod handle;
 mod identity;
 pub mod journal;
-mod lane;
 mod log_store;
 mod members;
 pub mod metadata;
@@ -46,6 +45,7 @@ mod start;
 mod start_test;
 #[cfg(test)]
 pub(crate) mod testing;
+mod thread;
 mod vantage;
 mod wire;
 

@@ -1,6 +1,6 @@
 //! One Raft peer: the `raft` library, the journal, and the state to which committed entries are applied.
 //!
-//! Everything here runs on the Raft lane, one event at a time. The loop around it is in `lane.rs`.
+//! Everything here runs on the Raft thread, one event at a time. The loop around it is in `thread.rs`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ use crate::cluster::{ClusterState, Outcome, RULES_VERSION, level_of};
 /// Longest time that writes without their own sync may stay unsynced.
 const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Data of the Raft lane about one peer.
+/// Data of the Raft thread about one peer.
 pub(super) struct PeerLink {
     pub(super) address: String,
     pub(super) outgoing: mpsc::Sender<Outgoing>,

@@ -1,5 +1,5 @@
 //! Senders: one task for each peer moves messages from a bounded queue to a stream, and reconnects with
-//! backoff. Messages may get lost, which Raft allows. The lane is told about lost messages.
+//! backoff. Messages may get lost, which Raft allows. The thread is told about lost messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(super) struct Outgoing {
     pub(super) snapshot: bool,
 }
 
-/// Report of a sender to the lane.
+/// Report of a sender to the thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PeerEvent {
     /// Messages to this peer were lost.
@@ -63,7 +63,7 @@ pub(super) struct PeerSender {
 }
 
 impl PeerSender {
-    /// Runs until the lane ends.
+    /// Runs until the thread ends.
     pub(super) async fn run(mut self) {
         let channel = match self.host.network.channel(&self.peer.1, &ChannelOptions::default()) {
             Ok(channel) => channel,
@@ -91,7 +91,7 @@ impl PeerSender {
         }
     }
 
-    /// Sends messages until the connection ends, and returns the reason; `None` if the lane has ended.
+    /// Sends messages until the connection ends, and returns the reason; `None` if the thread has ended.
     async fn stream(&mut self, channel: Channel, first: Outgoing) -> Option<String> {
         let (messages, stream) = mpsc::channel(STREAM_QUEUE);
         self.forward(&channel, &messages, first);
@@ -143,8 +143,8 @@ impl PeerSender {
         let (events, to) = (self.events.clone(), self.peer.0);
         let sending = async move {
             let sent = client.deliver(request).await.is_ok();
-            // The lane sends this peer nothing else before it has this report.
-            let _lane_is_gone = events.send(PeerEvent::Snapshot { to, sent }).await.is_err();
+            // The thread sends this peer nothing else before it has this report.
+            let _thread_is_gone = events.send(PeerEvent::Snapshot { to, sent }).await.is_err();
         };
         self.snapshot = Some(self.host.tasks.spawn("snapshot", sending));
     }
@@ -160,7 +160,7 @@ impl PeerSender {
     }
 
     fn report(&self, event: PeerEvent) {
-        // If the lane is too busy for this report, it will notice by itself.
+        // If the thread is too busy for this report, it will notice by itself.
         if self.events.try_send(event).is_err() {
             tracing::trace!(?event, "the Raft thread is too busy for a report");
         }

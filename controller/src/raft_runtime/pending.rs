@@ -1,4 +1,4 @@
-//! Callers that wait for an answer of the Raft lane.
+//! Callers that wait for an answer of the Raft thread.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -17,7 +17,7 @@ use crate::cluster::{Controllers, rules_of};
 const KEPT_FROM_GROWTH: u64 = 4;
 
 impl Node {
-    /// Handles a command. Returns false if the lane must stop.
+    /// Handles a command. Returns false if the thread must stop.
     pub(super) fn command(&mut self, command: Command, now: Duration) -> bool {
         match command {
             Command::Propose { kind, proposal_id, data, deadline, answer } => {

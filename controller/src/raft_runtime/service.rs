@@ -20,14 +20,14 @@ use super::recall::{Memory, Standing};
 use super::vantage::Vantage;
 use super::wire::{self, MESSAGE_BYTES_MAX};
 
-/// Most messages of all peers that wait for the lane. Further ones are lost, which Raft allows.
+/// Most messages of all peers that wait for the thread. Further ones are lost, which Raft allows.
 pub(super) const INBOX: usize = 4096;
 
 /// Service to add to the controller's server, see [`PeerService::into_server`].
 #[derive(Clone)]
 pub struct PeerService {
     pub(super) own: ControllerId,
-    /// Peers from the settings, used until the lane publishes the members.
+    /// Peers from the settings, used until the thread publishes the members.
     pub(super) peers: Arc<BTreeMap<ControllerId, String>>,
     pub(super) token: Option<Secret>,
     pub(super) bench: Bench,

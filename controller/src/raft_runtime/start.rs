@@ -1,4 +1,4 @@
-//! Starts the Raft lane from the settings and the stored data.
+//! Starts the Raft thread from the settings and the stored data.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -18,7 +18,6 @@ use super::election::ElectionTimeout;
 use super::handle::{JournalState, RaftHandle, View};
 use super::identity::Identity;
 use super::journal::{Journal, JournalError, Recovered};
-use super::lane::{self, Events};
 use super::log_store::LogStore;
 use super::members::Linker;
 use super::metadata::feed::MetadataFeed;
@@ -29,9 +28,10 @@ use super::pending::Pending;
 use super::recall::{Memory, Standing};
 use super::service::{self, PeerService};
 use super::settings::RaftSettings;
+use super::thread::{self, Events};
 use crate::cluster::{ClusterState, Controllers};
 
-/// Most commands that wait for the lane. Further ones are refused.
+/// Most commands that wait for the thread. Further ones are refused.
 const COMMANDS: usize = 1024;
 
 /// Reasons why a controller does not start. Every message names the remedy.
@@ -103,12 +103,12 @@ pub enum StartError {
     /// The `raft` library refused its configuration.
     #[error("the Raft library refused its settings: {0}")]
     Raft(String),
-    /// The lane ended before it was ready.
+    /// The thread ended before it was ready.
     #[error("the Raft thread ended at its start; see the log")]
-    LaneEnded,
+    ThreadEnded,
 }
 
-/// Starts the Raft lane, and on the current runtime the senders to the peers. Waits until the stored data is
+/// Starts the Raft thread, and on the current runtime the senders to the peers. Waits until the stored data is
 /// read and applied. Needs no free disk space.
 ///
 /// The handle returns `NotLeader` or `NoQuorum` until there is a leader. The caller must serve
@@ -165,18 +165,18 @@ pub async fn start(
         told_commit: Arc::clone(&handle.told_commit),
     };
     let events = Events { commands: command_queue, messages: message_queue, peers: peer_queue };
-    host.tasks.spawn_lane("raft", move || {
+    host.tasks.spawn_thread("raft", move || {
         Box::pin(async move {
             match build(parts) {
                 Ok(node) => {
                     drop(started.send(Ok(())));
-                    lane::run(*node, events).await;
+                    thread::run(*node, events).await;
                 }
                 Err(error) => drop(started.send(Err(error))),
             }
         })
     });
-    waiting.await.map_err(|_| StartError::LaneEnded)??;
+    waiting.await.map_err(|_| StartError::ThreadEnded)??;
     Ok((handle, service))
 }
 
@@ -194,7 +194,7 @@ struct NodeInputs {
     told_commit: Arc<AtomicU64>,
 }
 
-/// Reads the stored data and creates the node. Blocks, so it runs on the lane.
+/// Reads the stored data and creates the node. Blocks, so it runs on the thread.
 fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
     let NodeInputs {
         host,

@@ -128,7 +128,7 @@ impl Turn {
             self.execute(command);
         }
         if tick {
-            crate::figures::stood_still(self.judge.take_pauses());
+            crate::metrics::stood_still(self.judge.take_pauses());
             self.tick_at = at.saturating_add(self.shared.settings.tick);
             cluster_time::keep(&self.shared, at, view);
             self.leave_damaged(at, view);

@@ -143,7 +143,7 @@ impl FactsTable {
     pub(super) fn put(&self, spu: SpuId, heard: Heard) {
         let at = heard.at;
         let before = self.lock().insert(spu, heard);
-        before.into_iter().for_each(|before| crate::figures::heard_after(at.saturating_sub(before.at)));
+        before.into_iter().for_each(|before| crate::metrics::heard_after(at.saturating_sub(before.at)));
     }
 
     pub(super) fn wait(&self, spu: SpuId, at: Duration, volumes: Vec<v1::VolumeFacts>) {

@@ -3,10 +3,10 @@
 use plimsoll_proto::v1::{self, ErrorDetail};
 
 use super::shared::Shared;
-use crate::figures::ClusterFigures;
+use crate::metrics::ClusterMetrics;
 
 /// Reads the applied state after a majority has confirmed that it is current.
 pub(super) async fn metrics(shared: &Shared) -> Result<v1::MetricsResponse, ErrorDetail> {
     let view = shared.read().await?;
-    Ok(ClusterFigures::of(&view.state).0)
+    Ok(ClusterMetrics::of(&view.state).0)
 }

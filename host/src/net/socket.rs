@@ -1,4 +1,4 @@
-//! An accepted socket. It wakes the thread on which its tasks run, also while they [visit a lane](crate::Guest).
+//! An accepted socket. It wakes the thread on which its tasks run, also while they [visit a thread](crate::Guest).
 
 use std::io;
 use std::pin::Pin;
@@ -13,8 +13,8 @@ use crate::tasks::visit::{is_visiting, visited};
 pub(super) struct Socket {
     /// `None` after a move has failed.
     stream: Option<TcpStream>,
-    /// The thread of the lane that watches the socket. `None` at home.
-    lane: Option<std::thread::ThreadId>,
+    /// The thread of the thread that watches the socket. `None` at home.
+    thread: Option<std::thread::ThreadId>,
     /// The tasks that wait to read and to write. A move loses their wakers.
     waiting: [Option<Waker>; 2],
 }
@@ -24,7 +24,7 @@ const WRITE: usize = 1;
 
 impl Socket {
     pub(super) fn new(stream: TcpStream) -> Self {
-        Self { stream: Some(stream), lane: None, waiting: [None, None] }
+        Self { stream: Some(stream), thread: None, waiting: [None, None] }
     }
 
     fn poll<T>(
@@ -43,8 +43,8 @@ impl Socket {
 
     /// Moves the socket to the runtime that polls it.
     fn here(&mut self) -> io::Result<&mut TcpStream> {
-        let lane = is_visiting().then(|| std::thread::current().id());
-        if std::mem::replace(&mut self.lane, lane) != lane
+        let thread = is_visiting().then(|| std::thread::current().id());
+        if std::mem::replace(&mut self.thread, thread) != thread
             && let Some(stream) = self.stream.take()
         {
             self.waiting.iter_mut().filter_map(Option::take).for_each(Waker::wake);

@@ -37,6 +37,6 @@ fn start_thread() -> mpsc::SyncSender<Job> {
         }
     };
     // The thread runs until the process ends.
-    drop(Tasks::threads().spawn_lane("spawner", move || Box::pin(async move { work() })));
+    drop(Tasks::threads().spawn_thread("spawner", move || Box::pin(async move { work() })));
     jobs
 }

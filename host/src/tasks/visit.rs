@@ -1,10 +1,10 @@
-//! Tasks that visit a lane while they exchange small messages with it, so that no message has to wake another thread.
+//! Tasks that visit a thread while they exchange small messages with it, so that no message has to wake another thread.
 //!
 //! ```text
-//!   home --(many small steps in a row, and a free seat)--> lane
-//!   home <--(a large step, no step for a while, or the lane has ended)-- lane
+//!   home --(many small steps in a row, and a free seat)--> thread
+//!   home <--(a large step, no step for a while, or the thread has ended)-- thread
 //! ```
-//! A lane may block for ever. So home never waits for it: it takes its tasks back, and their timers never leave.
+//! A thread may block for ever. So home never waits for it: it takes its tasks back, and their timers never leave.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -19,18 +19,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use super::Task;
 use crate::Clock;
 
-/// Largest number of guests of a lane. Each takes some of its time.
+/// Largest number of guests of a thread. Each takes some of its time.
 pub(super) const SEATS: usize = 8;
 /// A visit begins after so many steps, because moving costs about as much as a step.
 const STEPS_MIN: u32 = 16;
-/// A visit ends after this time without a step. A lane that hangs stops its guests for no longer.
+/// A visit ends after this time without a step. A thread that hangs stops its guests for no longer.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 tokio::task_local! {
     static VISITED: Handle;
 }
 
-/// Returns the runtime of the lane that the calling task visits. `None` at home.
+/// Returns the runtime of the thread that the calling task visits. `None` at home.
 pub(crate) fn visited() -> Option<Handle> {
     VISITED.try_with(Handle::clone).ok()
 }
@@ -39,17 +39,17 @@ pub(crate) fn is_visiting() -> bool {
     VISITED.try_with(|_| ()).is_ok()
 }
 
-/// The places of one lane for guests. Clones share them.
+/// The places of one thread for guests. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Seats {
-    lane: Handle,
+    thread: Handle,
     all: usize,
     free: Arc<Semaphore>,
 }
 
 impl Seats {
     pub(super) fn here(all: usize) -> Self {
-        Self { lane: Handle::current(), all, free: Arc::new(Semaphore::new(all)) }
+        Self { thread: Handle::current(), all, free: Arc::new(Semaphore::new(all)) }
     }
 
     /// Number of guests.
@@ -57,7 +57,7 @@ impl Seats {
         self.all - self.free.available_permits()
     }
 
-    /// Lets the guests run. A lane that has more work calls this between two pieces of it.
+    /// Lets the guests run. A thread that has more work calls this between two pieces of it.
     pub async fn give_way(&self) {
         if self.taken() > 0 {
             // The runtime looks at the sockets only at the end of the first round.
@@ -67,7 +67,7 @@ impl Seats {
     }
 }
 
-/// Tasks that visit lanes together: those of one connection. The default never leaves home.
+/// Tasks that visit threads together: those of one connection. The default never leaves home.
 #[derive(Clone, Debug, Default)]
 pub struct Guest(Option<Arc<Party>>);
 
@@ -75,11 +75,11 @@ pub struct Guest(Option<Arc<Party>>);
 struct Party {
     clock: Clock,
     steps: Mutex<Steps>,
-    /// The lane on which the tasks should be.
-    lane: watch::Sender<Option<Handle>>,
+    /// The thread on which the tasks should be.
+    thread: watch::Sender<Option<Handle>>,
 }
 
-/// Small steps in a row, all for the same lane.
+/// Small steps in a row, all for the same thread.
 #[derive(Debug, Default)]
 struct Steps {
     seats: Option<Arc<Semaphore>>,
@@ -95,22 +95,22 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Guest {
     /// A guest without tasks, at home.
     pub fn new(clock: Clock) -> Self {
-        Self(Some(Arc::new(Party { clock, steps: Mutex::default(), lane: watch::Sender::new(None) })))
+        Self(Some(Arc::new(Party { clock, steps: Mutex::default(), thread: watch::Sender::new(None) })))
     }
 
     /// Runs `future` wherever this guest is. It must not block. The caller's runtime is its home.
     pub async fn run(self, future: impl Future<Output = ()> + Send + 'static) {
         let Some(party) = self.0 else { return future.await };
         let mut future: BoxFuture<'static, ()> = Box::pin(future);
-        let mut wanted = party.lane.subscribe();
+        let mut wanted = party.thread.subscribe();
         loop {
-            let lane = tokio::select! {
+            let thread = tokio::select! {
                 biased;
                 () = &mut future => return,
-                Ok(lane) = wanted.wait_for(Option::is_some) => lane.clone(),
+                Ok(thread) = wanted.wait_for(Option::is_some) => thread.clone(),
             };
-            let Some(lane) = lane else { continue };
-            let mut away = Away::on(lane, future);
+            let Some(thread) = thread else { continue };
+            let mut away = Away::on(thread, future);
             tokio::select! {
                 biased;
                 _ = wanted.changed() => {}
@@ -122,7 +122,7 @@ impl Guest {
         }
     }
 
-    /// Notes a small step for which this guest needs the lane of `seats`.
+    /// Notes a small step for which this guest needs the thread of `seats`.
     pub fn step(&self, seats: &Seats) {
         let Some(party) = &self.0 else { return };
         let (now, mut steps) = (party.clock.now(), lock(&party.steps));
@@ -137,7 +137,7 @@ impl Guest {
             && let Ok(seat) = Arc::clone(&seats.free).try_acquire_owned()
         {
             steps.seat = Some(seat);
-            party.lane.send_replace(Some(seats.lane.clone()));
+            party.thread.send_replace(Some(seats.thread.clone()));
         }
     }
 
@@ -154,7 +154,7 @@ impl Party {
     /// Ends the visit, if there is one, and counts steps from zero.
     fn begin_again(&self, steps: &mut Steps) {
         if std::mem::take(steps).seat.is_some() {
-            self.lane.send_replace(None);
+            self.thread.send_replace(None);
         }
     }
 
@@ -174,14 +174,14 @@ impl Party {
     }
 }
 
-/// A future that a lane polls. The lane holds the lock only while it does so, never while it blocks.
+/// A future that a thread polls. The thread holds the lock only while it does so, never while it blocks.
 struct Away {
     future: Arc<Mutex<Option<BoxFuture<'static, ()>>>>,
     task: Task,
 }
 
 impl Away {
-    fn on(lane: Handle, future: BoxFuture<'static, ()>) -> Self {
+    fn on(thread: Handle, future: BoxFuture<'static, ()>) -> Self {
         let (home, future) = (Handle::current(), Arc::new(Mutex::new(Some(future))));
         let shared = Arc::clone(&future);
         let polling = poll_fn(move |cx| {
@@ -194,7 +194,7 @@ impl Away {
             *slot = polled.is_pending().then_some(future);
             polled
         });
-        let handle = lane.spawn(VISITED.scope(lane.clone(), polling));
+        let handle = thread.spawn(VISITED.scope(thread.clone(), polling));
         Self { future, task: Task { handle: Some(handle) } }
     }
 
@@ -205,7 +205,7 @@ impl Away {
 }
 
 impl Drop for Away {
-    /// A lane that hangs would never drop the future.
+    /// A thread that hangs would never drop the future.
     fn drop(&mut self) {
         drop(self.take());
     }

@@ -1,4 +1,4 @@
-//! ListGroups, DescribeGroups, ConsumerGroupDescribe and DeleteGroups. They show the groups of both doors.
+//! ListGroups, DescribeGroups, ConsumerGroupDescribe and DeleteGroups. They show the groups of both listeners.
 
 use std::collections::BTreeSet;
 

@@ -37,7 +37,7 @@ struct Wanted {
 /// Answers when `min_bytes` have come, when a partition has an error, or after the wait of the client.
 pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16) -> Answer {
     if !FULL.contains(&request.session_epoch) {
-        // The door never gives out a session, so this one is of another server.
+        // The listener never gives out a session, so this one is of another server.
         return FetchResponse::default().with_error_code(Code::FetchSessionIdNotFound.code()).into();
     }
     let (image, me) = (broker.image(), broker.me());

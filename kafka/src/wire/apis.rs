@@ -1,4 +1,4 @@
-//! The requests that the door answers, with their versions. Clients learn this table and keep to it.
+//! The requests that the listener answers, with their versions. Clients learn this table and keep to it.
 
 use kafka_protocol::messages::ApiKey;
 
@@ -68,7 +68,7 @@ pub(crate) const APIS: &[Api] = &[
     api(ApiKey::ConsumerGroupDescribe, 0, 1),
 ];
 
-/// Returns the row of a request if the door answers it at this version.
+/// Returns the row of a request if the listener answers it at this version.
 pub(crate) fn served(key: i16, version: i16) -> Option<Api> {
     let api = APIS.iter().copied().find(|api| api.key as i16 == key)?;
     let min = if matches!(api.key, ApiKey::Produce) { PRODUCE_MIN } else { api.min };

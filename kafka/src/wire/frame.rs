@@ -13,7 +13,7 @@ use super::{Broken, bare, read};
 pub(crate) const BYTES_MAX: u32 = 32 << 20;
 /// Largest request without records, in bytes. A list in it takes up to a hundred times its size in memory.
 const PLAIN_BYTES_MAX: usize = 2 << 20;
-/// Code of a version that the door does not speak.
+/// Code of a version that the listener does not speak.
 const UNSUPPORTED_VERSION: i16 = 35;
 
 /// The header of a request.
@@ -74,7 +74,7 @@ fn put_length(bytes: &mut BytesMut) -> Option<()> {
     Some(())
 }
 
-/// Answers a client that asks for the versions in a version that the door does not speak. The client then asks
+/// Answers a client that asks for the versions in a version that the listener does not speak. The client then asks
 /// again. `None` if the request is another one.
 pub(crate) fn refuse_version(frame: &Bytes) -> Option<(Call, ApiVersionsResponse)> {
     let mut start = frame.clone();

@@ -1,4 +1,4 @@
-//! Bytes of Kafka's protocol: frames, the versions that the door speaks, and the codes for errors.
+//! Bytes of Kafka's protocol: frames, the versions that the listener speaks, and the codes for errors.
 //!
 //! Nothing here calls the node.
 
@@ -18,13 +18,13 @@ pub(crate) use frame::{BYTES_MAX, Call, encode, parse, refuse_version, versions}
 pub(crate) use lengths::read;
 pub(crate) use produce_request::{Produce, Records, produce};
 
-/// Reason for which a request can't be answered. The door then closes the connection, as Apache Kafka does.
+/// Reason for which a request can't be answered. The listener then closes the connection, as Apache Kafka does.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Broken {
     /// The bytes are not a request of this kind and version.
     #[error("the bytes are not a request: {0}")]
     Malformed(String),
-    /// The client asks for something that the door did not advertise.
+    /// The client asks for something that the listener did not advertise.
     #[error("request {api} of version {version} is not offered")]
     NotOffered {
         /// Key of the request.
@@ -41,7 +41,7 @@ pub(crate) enum Broken {
     /// A batch was refused, and its client wants no answer. Only a closed connection tells it to look for the leader.
     #[error("a batch with acks=0 was refused: {0}")]
     Unanswered(String),
-    /// The answer can't be written in this version. This is a mistake in the door.
+    /// The answer can't be written in this version. This is a mistake in the listener.
     #[error("the answer to {api:?} of version {version} can't be written: {why}")]
     Answer {
         /// Kind of the request.

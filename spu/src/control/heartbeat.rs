@@ -29,8 +29,8 @@ pub struct HeartbeatTimings {
     pub answer_wait_max: Duration,
 }
 
-/// State that all sessions of the lane share.
-pub(super) struct Lane {
+/// State that all sessions of the thread share.
+pub(super) struct Heartbeats {
     pub(super) controllers: Controllers,
     pub(super) node: NodeHandle,
     pub(super) settings: ControlSettings,
@@ -54,7 +54,7 @@ enum End {
     Stopping,
 }
 
-impl Lane {
+impl Heartbeats {
     pub(super) async fn run(mut self) {
         let host = self.controllers.host().clone();
         let pause_max = self.settings.heartbeat.interval;
@@ -115,7 +115,7 @@ impl Lane {
         };
         let (out, beats) = mpsc::channel(UNANSWERED_MAX);
         let mut session = Session {
-            lane: self,
+            thread: self,
             address,
             incarnation,
             out,
@@ -137,7 +137,7 @@ impl Lane {
 
 /// Heartbeats to one controller over one stream.
 struct Session<'a> {
-    lane: &'a Lane,
+    thread: &'a Heartbeats,
     address: &'a str,
     incarnation: Incarnation,
     out: mpsc::Sender<v1::HeartbeatRequest>,
@@ -149,9 +149,9 @@ struct Session<'a> {
 
 impl Session<'_> {
     async fn run(mut self, mut answers: Streaming<v1::HeartbeatResponse>) -> End {
-        let clock = self.lane.controllers.host().clock.clone();
-        let mut registered = self.lane.registered.clone();
-        let mut stopping = self.lane.stopping.clone();
+        let clock = self.thread.controllers.host().clock.clone();
+        let mut registered = self.thread.registered.clone();
+        let mut stopping = self.thread.stopping.clone();
         let incarnation = self.incarnation;
         loop {
             let end = tokio::select! {
@@ -168,21 +168,21 @@ impl Session<'_> {
     }
 
     fn beat(&mut self) -> Option<End> {
-        let now = self.lane.controllers.host().clock.now();
-        self.lane.node.heartbeat_sent(now);
+        let now = self.thread.controllers.host().clock.now();
+        self.thread.node.heartbeat_sent(now);
         // After a pause of the whole process, send one heartbeat, not one for each missed interval.
-        self.next_beat = (self.next_beat + self.lane.settings.heartbeat.interval).max(now);
+        self.next_beat = (self.next_beat + self.thread.settings.heartbeat.interval).max(now);
         let request = v1::HeartbeatRequest {
-            cluster_id: self.lane.settings.cluster_id.to_bytes(),
-            spu_id: self.lane.settings.spu_id.0,
+            cluster_id: self.thread.settings.cluster_id.to_bytes(),
+            spu_id: self.thread.settings.spu_id.0,
             incarnation: self.incarnation.0,
             sequence: self.sent.next(now),
-            volumes: self.lane.node.volume_facts(),
-            wall_ms: self.lane.controllers.host().clock.wall_ms(),
-            running_ms: self.lane.node.cluster_ms().unwrap_or(0),
-            wall_was_ahead_ms: self.lane.node.clock_was_ahead_ms(),
-            process: Some(self.lane.node.process_facts()),
-            topic_sizes: self.lane.node.topic_sizes(),
+            volumes: self.thread.node.volume_facts(),
+            wall_ms: self.thread.controllers.host().clock.wall_ms(),
+            running_ms: self.thread.node.cluster_ms().unwrap_or(0),
+            wall_was_ahead_ms: self.thread.node.clock_was_ahead_ms(),
+            process: Some(self.thread.node.process_facts()),
+            topic_sizes: self.thread.node.topic_sizes(),
         };
         // A full queue means that the connection is stuck. The timeout for answers then ends the session.
         drop(self.out.try_send(request));
@@ -198,7 +198,7 @@ impl Session<'_> {
         if let Some(detail) = &answer.error {
             return Some(end_of_detail(detail));
         }
-        let Lane { controllers, node, settings, .. } = self.lane;
+        let Heartbeats { controllers, node, settings, .. } = self.thread;
         self.silent_at = controllers.host().clock.now() + settings.heartbeat.answer_wait_max;
         if !*self.answered {
             *self.answered = true;

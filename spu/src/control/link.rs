@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_host::config::Secret;
-use plimsoll_host::{Lane, Task};
+use plimsoll_host::{Task, Thread};
 use plimsoll_proto::ids::{ClusterId, Incarnation, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
@@ -64,7 +64,7 @@ pub enum Fatal {
     },
 }
 
-/// The running link. Dropping it stops everything but the heartbeat lane, which [`ControlLink::stop`] stops.
+/// The running link. Dropping it stops everything but the heartbeat thread, which [`ControlLink::stop`] stops.
 pub struct ControlLink {
     controllers: Controllers,
     node: NodeHandle,
@@ -73,7 +73,7 @@ pub struct ControlLink {
     registered: watch::Receiver<Option<Incarnation>>,
     fatal: watch::Receiver<Option<Fatal>>,
     stopping: watch::Sender<bool>,
-    lane: Lane,
+    thread: Thread,
     _tasks: Vec<Task>,
 }
 
@@ -113,7 +113,7 @@ impl ControlLink {
             };
             running.push(tasks.spawn("control requests", asker.run(requests)));
         }
-        let lane = heartbeat::Lane {
+        let thread = heartbeat::Heartbeats {
             controllers: controllers.with_own_connections(),
             node: node.clone(),
             settings: settings.clone(),
@@ -121,7 +121,7 @@ impl ControlLink {
             stale,
             stopping: stopping_seen,
         };
-        let lane = tasks.spawn_lane("heartbeat", move || Box::pin(lane.run()));
+        let thread = tasks.spawn_thread("heartbeat", move || Box::pin(thread.run()));
         Self {
             controllers,
             node: node.clone(),
@@ -130,7 +130,7 @@ impl ControlLink {
             registered,
             fatal,
             stopping,
-            lane,
+            thread,
             _tasks: running,
         }
     }
@@ -210,7 +210,7 @@ impl ControlLink {
     /// Stops the heartbeats and all other tasks. From then on the controllers hear nothing from this node.
     pub async fn stop(mut self) {
         self.stopping.send_replace(true);
-        self.lane.finished().await;
+        self.thread.finished().await;
     }
 }
 

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!  task "registration"  Register, again after STALE_INCARNATION      -> incarnation
-//!  lane "heartbeat"     Heartbeat every 500 ms, own thread and connections -> lease, cluster time
+//!  thread "heartbeat"     Heartbeat every 500 ms, own thread and connections -> lease, cluster time
 //!  task "metadata"      Watch at any controller                      -> image
 //!  task "requests"      ChangeInSync once, ChangeVolume until applied
 //! ```

@@ -88,7 +88,7 @@ fn a_note_that_was_refused_is_tried_again_after_a_pause() {
     let refused = ErrorDetail::not_written(Reason::NotEnoughInSync, "one of three");
     let told = coordinator.noted("g", Err(refused), ms(1), &image);
     assert!(!told.iter().any(is_note));
-    assert!(!coordinator.tick(ms(1), &image).iter().any(is_note), "a lane that asks at once again spins");
+    assert!(!coordinator.tick(ms(1), &image).iter().any(is_note), "a thread that asks at once again spins");
     assert!(!coordinator.heartbeat("g", beat("a", 2, false), 2, ms(2), &image).iter().any(is_note));
     assert!(coordinator.tick(ms(1) + WRITE_AGAIN, &image).iter().any(is_note));
 }

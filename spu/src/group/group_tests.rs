@@ -222,7 +222,7 @@ fn a_commit_that_comes_late_is_behind_the_later_one_of_its_partitions_only() {
 
 #[test]
 fn what_is_due_now_is_done_now() {
-    // If a deadline is in the past or now, the lane spins, and in a simulation the time stands still.
+    // If a deadline is in the past or now, the thread spins, and in a simulation the time stands still.
     let mut world = World::new(2, 2);
     world.send(0, false, false);
     world.pass(Duration::from_secs(3));

@@ -15,9 +15,9 @@ use super::coordinator::CommitOrder;
 use super::description::KafkaGroup;
 use super::expiry::Reading;
 use super::kafka_groups::KafkaMember;
-use super::kafka_lane::KafkaJob;
-use super::lane::Job;
+use super::kafka_requests::KafkaJob;
 use super::request;
+use super::thread::Job;
 use crate::runtime::{LedOffsets, NodeHandle, keys_deleted_at_once};
 
 /// Timeout for reading stored offsets.
@@ -42,13 +42,13 @@ impl From<ErrorDetail> for GroupError {
 #[derive(Clone)]
 pub struct Groups {
     node: NodeHandle,
-    /// The lane ends with the service of the groups, however many others hold this.
-    lane: mpsc::WeakSender<Job>,
+    /// The thread ends with the service of the groups, however many others hold this.
+    thread: mpsc::WeakSender<Job>,
 }
 
 impl Groups {
-    pub(super) fn new(node: NodeHandle, lane: &mpsc::Sender<Job>) -> Self {
-        Self { node, lane: lane.downgrade() }
+    pub(super) fn new(node: NodeHandle, thread: &mpsc::Sender<Job>) -> Self {
+        Self { node, thread: thread.downgrade() }
     }
 
     pub(super) async fn ask<T>(&self, job: Job, answer: oneshot::Receiver<T>) -> Result<T, ErrorDetail> {
@@ -56,9 +56,9 @@ impl Groups {
             ErrorDetail::not_written(Reason::ShuttingDown, "the node is shutting down")
                 .retry_after(Duration::from_millis(200))
         };
-        let lane = self.lane.upgrade().ok_or_else(gone)?;
-        lane.send(job).await.map_err(|_| gone())?;
-        drop(lane);
+        let thread = self.thread.upgrade().ok_or_else(gone)?;
+        thread.send(job).await.map_err(|_| gone())?;
+        drop(thread);
         answer.await.map_err(|_| gone())
     }
 

@@ -4,7 +4,7 @@
 //!   assign (pure)  <-  group (pure: one group)  <-+
 //!       consumer (pure: Kafka's new protocol) <-+-+-  coordinator (pure: the groups of one led partition)
 //!    classic (pure: Kafka's classic protocol) <-+        ^ events and the time in, commands out
-//!   service, Groups --queue--> lane (own thread: sessions are judged by nothing that can starve) --> runtime: offsets
+//!   service, Groups --queue--> thread (own thread: sessions are judged by nothing that can starve) --> runtime: offsets
 //! ```
 //!
 //! This module reads no records. It keeps no offsets either: they are in the log of `__offsets`. That log also has the
@@ -23,15 +23,15 @@ mod floors;
 mod group;
 mod groups;
 mod kafka_groups;
-mod kafka_lane;
+mod kafka_requests;
 #[cfg(test)]
 mod kafka_tests;
 mod lag;
-mod lane;
 mod membership;
 mod membership_log;
 mod request;
 mod service;
+mod thread;
 
 pub use assign::Assignor;
 pub use classic::{JoinRequest, Joined, Peer, Refusal, SyncRequest};

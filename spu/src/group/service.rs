@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::group::Heartbeat;
 use super::groups::{Coordinated, Groups};
-use super::lane::{self, Job};
+use super::thread::{self, Job};
 use super::{floors, lag, request};
 use crate::runtime::NodeHandle;
 
@@ -25,21 +25,21 @@ pub struct GroupService {
     host: Host,
     node: NodeHandle,
     groups: Groups,
-    /// The lane runs as long as the service.
-    _lane: mpsc::Sender<Job>,
+    /// The thread runs as long as the service.
+    _thread: mpsc::Sender<Job>,
     _floors: Arc<Task>,
     _lag: Arc<Task>,
 }
 
 impl GroupService {
-    /// Starts the lane of the coordinators. If no member of a group reads a topic, its offsets there are kept
+    /// Starts the thread of the coordinators. If no member of a group reads a topic, its offsets there are kept
     /// for `offsets_retention`.
     pub fn new(host: Host, node: NodeHandle, offsets_retention: Duration) -> Self {
-        let lane = lane::start(&host, &node, offsets_retention);
+        let thread = thread::start(&host, &node, offsets_retention);
         let floors = host.tasks.spawn("group floors", floors::keep(host.clone(), node.clone()));
         let lag = host.tasks.spawn("group lag", lag::follow(host.clone(), node.clone()));
-        let groups = Groups::new(node.clone(), &lane);
-        Self { host, node, groups, _lane: lane, _floors: Arc::new(floors), _lag: Arc::new(lag) }
+        let groups = Groups::new(node.clone(), &thread);
+        Self { host, node, groups, _thread: thread, _floors: Arc::new(floors), _lag: Arc::new(lag) }
     }
 
     /// Checks that the caller may read the topics for which it commits offsets. Offsets of deleted topics are taken.

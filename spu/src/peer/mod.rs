@@ -1,4 +1,4 @@
-//! Replication between storage nodes: the follower's fetchers, the menders that repair damaged copies, and
+//! Replication between storage nodes: the follower's fetchers, the repairers that repair damaged copies, and
 //! the service that answers both.
 //!
 //! This module holds no log and decides nothing. The replicas behind [`crate::runtime::NodeHandle`] do that.
@@ -13,7 +13,7 @@
 
 mod fetcher;
 mod fetchers;
-mod mender;
+mod repairer;
 mod service;
 #[cfg(test)]
 pub(crate) mod tests;

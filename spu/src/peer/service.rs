@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::fetchers::keep_fetchers;
-use super::mender::mend_volume;
+use super::repairer::repair_volume;
 use crate::runtime::{NodeHandle, Side, Transfer};
 
 /// Timeout for probing another node.
@@ -23,22 +23,22 @@ const COPY_BYTES_MAX: usize = 16 << 20;
 /// Number of fetches that are read ahead on one stream, and of answers that wait to be sent.
 const READ_AHEAD: usize = 1;
 
-/// Serves `plimsoll.v1.Peer`. While it lives, it also runs the fetchers and menders with which this node
+/// Serves `plimsoll.v1.Peer`. While it lives, it also runs the fetchers and repairers with which this node
 /// copies from others.
 pub struct PeerService {
     host: Host,
     node: NodeHandle,
     _fetchers: Task,
-    _menders: Vec<Task>,
+    _repairers: Vec<Task>,
 }
 
 impl PeerService {
-    /// Creates the service, and starts the fetchers and menders of `node`.
+    /// Creates the service, and starts the fetchers and repairers of `node`.
     pub fn new(host: Host, node: NodeHandle) -> Self {
         let fetchers = host.tasks.spawn("fetchers", keep_fetchers(host.clone(), node.clone()));
-        let mend = |volume| host.tasks.spawn("mender", mend_volume(host.clone(), node.clone(), volume));
-        let menders = node.volumes().into_iter().map(mend).collect();
-        Self { host, node, _fetchers: fetchers, _menders: menders }
+        let repair = |volume| host.tasks.spawn("repairer", repair_volume(host.clone(), node.clone(), volume));
+        let repairers = node.volumes().into_iter().map(repair).collect();
+        Self { host, node, _fetchers: fetchers, _repairers: repairers }
     }
 
     /// Serves the stream of a follower, whichever kind of connection carries it.

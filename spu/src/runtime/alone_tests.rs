@@ -1,11 +1,11 @@
-//! The lane of a volume does no slow work, even if only one log gets records, or none.
+//! The thread of a volume does no slow work, even if only one log gets records, or none.
 
 use std::pin::pin;
 use std::time::Duration;
 
 use plimsoll_proto::v1::{self, Acks};
 
-use super::beside_tests::{NEW, OTHER, add_topic, begin_topic, goes_on, one_batch};
+use super::job_tests::{NEW, OTHER, add_topic, begin_topic, goes_on, one_batch};
 use super::testing::{LIMIT, PARTITION, TestCluster, batch, config, job, read, values};
 use super::{FetchFrom, FetchJob, ListOffsetsJob, ProduceJob, ProduceResult};
 
@@ -20,7 +20,7 @@ async fn a_slow_sync_of_the_only_log_delays_no_read_and_no_further_append() {
     for (value, log_end) in [(b"a", 3), (b"b", 4)] {
         waiting.push(node.handle.produce(job(1, Acks::All, batch(value))).await);
         let appended = async { while node.handle.standing(&PARTITION).await.unwrap().log_end < log_end {} };
-        clock.timeout(LIMIT, appended).await.expect("the lane appends");
+        clock.timeout(LIMIT, appended).await.expect("the thread appends");
     }
     assert_eq!(values(&read(node, FetchFrom::Earliest, false).await.unwrap()), ["x", "x"]);
     assert!(waiting.iter_mut().all(|answer| answer.try_recv().is_err()), "acknowledged before the sync");

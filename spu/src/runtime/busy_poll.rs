@@ -1,7 +1,7 @@
-//! Keeps a lane awake between small batches that come quickly (`docs/rfcs/0022-visits.md`).
+//! Keeps a thread awake between small batches that come quickly (`docs/rfcs/0022-visits.md`).
 //!
-//! A processor that has slept is slow to start. Each batch or sync earns the lane some time awake, and each wait uses
-//! time up. So a light load never keeps the lane awake.
+//! A processor that has slept is slow to start. Each batch or sync earns the thread some time awake, and each wait uses
+//! time up. So a light load never keeps the thread awake.
 
 use std::time::Duration;
 
@@ -12,13 +12,13 @@ use tokio::sync::mpsc;
 const EARNED: Duration = Duration::from_micros(250);
 /// Longest time awake in one wait.
 const AWAKE_MAX: Duration = Duration::from_micros(500);
-/// The lane stays awake from the first of these savings on. It saves no more than the second.
+/// The thread stays awake from the first of these savings on. It saves no more than the second.
 const SAVED: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(2));
-/// The lane offers its processor to other threads this often.
+/// The thread offers its processor to other threads this often.
 const OFFER_EVERY: Duration = Duration::from_micros(20);
-/// If they keep it for this long, the machine is busy. A lane that sleeps gets a processor sooner then.
+/// If they keep it for this long, the machine is busy. A thread that sleeps gets a processor sooner then.
 const BUSY_FROM: Duration = Duration::from_micros(500);
-/// On a busy machine the lane tries again after so many times the time that it has lost, and at the latest after a second.
+/// On a busy machine the thread tries again after so many times the time that it has lost, and at the latest after a second.
 const BUSY_FACTOR: u32 = 50;
 
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(super) struct BusyPoll {
 }
 
 impl BusyPoll {
-    /// Lets the other tasks of the lane run for a while, without any sleep. Cancel safe.
+    /// Lets the other tasks of the thread run for a while, without any sleep. Cancel safe.
     pub(super) async fn stay_awake(&mut self, clock: &Clock) {
         let (began, mut offer_at) = (clock.now(), Duration::ZERO);
         let mut now = began;
@@ -58,13 +58,13 @@ impl BusyPoll {
         message
     }
 
-    /// Notes a wait of the lane, awake or not.
+    /// Notes a wait of the thread, awake or not.
     pub(super) fn waited(&mut self, time: Duration, earns: bool) {
         let earned = if earns { EARNED } else { Duration::ZERO };
         self.saved = (self.saved + earned).saturating_sub(time).min(SAVED.1);
     }
 
-    /// Time for which the lane may stay awake in this wait.
+    /// Time for which the thread may stay awake in this wait.
     fn time(&self, now: Duration) -> Duration {
         if self.saved >= SAVED.0 && now >= self.busy_until { AWAKE_MAX } else { Duration::ZERO }
     }
@@ -84,7 +84,7 @@ mod tests {
 
     const US: Duration = Duration::from_micros(1);
 
-    /// Returns the share of the waiting time that the lane is awake, in percent.
+    /// Returns the share of the waiting time that the thread is awake, in percent.
     fn awake(wait_us: impl Fn(u32) -> u32, for_batch: bool) -> u128 {
         let (mut poll, mut now, mut awake) = (BusyPoll::default(), Duration::ZERO, Duration::ZERO);
         for wait in (0..10_000).map(|number| US * wait_us(number)) {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_stays_awake_between_quick_batches() {
+    fn a_thread_stays_awake_between_quick_batches() {
         assert_eq!(awake(|_| 200, true), 99);
         assert_eq!(awake(|number| if number % 2 == 0 { 400 } else { 10 }, true), 99, "some are late");
     }

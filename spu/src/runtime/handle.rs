@@ -394,7 +394,7 @@ impl NodeHandle {
         Some(self.volume_of(partition)?.view.borrow().level)
     }
 
-    /// Seats on the lane of that volume.
+    /// Seats on the thread of that volume.
     pub(crate) fn seats_of(&self, partition: &PartitionId) -> Option<&Seats> {
         Some(&self.volume_of(partition)?.seats)
     }

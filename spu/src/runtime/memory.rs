@@ -29,8 +29,8 @@ const FORGET: Duration = Duration::from_secs(10);
 /// answer when memory is short.
 pub(super) fn watch(host: &Host, shared: &Arc<Shared>, log_budget: &LogBudget) {
     if host.memory.is_told() {
-        let (lane, shared, log_budget) = (host.clone(), Arc::downgrade(shared), log_budget.clone());
-        host.tasks.spawn_lane("memory", move || Box::pin(look(lane, shared, log_budget)));
+        let (thread, shared, log_budget) = (host.clone(), Arc::downgrade(shared), log_budget.clone());
+        host.tasks.spawn_thread("memory", move || Box::pin(look(thread, shared, log_budget)));
     }
 }
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use plimsoll_host::figures::{Format, Page};
 use plimsoll_host::memory::{GroupTexts, SimulatedMemory, Texts};
+use plimsoll_host::metrics::{Format, Page};
 use plimsoll_host::{Host, Memory};
 use plimsoll_proto::v1::{Acks, MemoryLevel, Outcome, ProcessFacts, Reason};
 
@@ -51,7 +51,7 @@ async fn only_new_records_are_refused_and_only_while_memory_is_out() {
     let handle = cluster.node(1).handle.clone();
     let level_is = async |used_mib: u64, level: &str| {
         memory.set(texts(used_mib));
-        let page = Page::new(vec![handle.figures()]);
+        let page = Page::new(vec![handle.metrics()]);
         let start = "plimsoll_memory_level{spu=\"1\"} ";
         let shows =
             |text: &str| text.lines().filter_map(|line| line.strip_prefix(start)).any(|found| found == level);

@@ -11,12 +11,12 @@ mod busy_poll;
 mod cluster_time;
 mod copies;
 mod disk;
-mod figures;
 mod handle;
 mod job;
 mod late;
 mod log_lines;
 mod memory;
+mod metrics;
 mod node;
 mod postponed;
 mod process;
@@ -34,8 +34,6 @@ mod worker;
 #[cfg(test)]
 mod alone_tests;
 #[cfg(test)]
-mod beside_tests;
-#[cfg(test)]
 mod catch_up_tests;
 #[cfg(test)]
 mod clock_tests;
@@ -43,6 +41,8 @@ mod clock_tests;
 mod deleted_tests;
 #[cfg(test)]
 mod handover_tests;
+#[cfg(test)]
+mod job_tests;
 #[cfg(test)]
 mod kept_tests;
 #[cfg(test)]
@@ -52,13 +52,13 @@ mod many_partitions_tests;
 #[cfg(test)]
 mod memory_tests;
 #[cfg(test)]
-mod mending_tests;
-#[cfg(test)]
 mod offsets_tests;
 #[cfg(test)]
 mod order_tests;
 #[cfg(test)]
 mod overload_tests;
+#[cfg(test)]
+mod repair_tests;
 #[cfg(test)]
 mod repeated_tests;
 #[cfg(test)]
@@ -79,15 +79,15 @@ mod waiting_tests;
 pub use access::AllowedTopics;
 pub use cluster_time::TimeHeard;
 pub use copies::exchange::{Following, POSITIONS_MAX};
-pub use copies::mending::{Found, Lacking};
+pub use copies::repair::{Found, Lacking};
 pub use copies::scrub::ScrubSettings;
 pub use disk::missing::MissingVolume;
-pub use figures::{Commits, Next, NodeFigures, Step, VolumeFigures, lag_counter, upcoming};
 pub use handle::NodeHandle;
 pub use job::{
     ChangeInSync, ChangeVolume, ControlRequest, FetchFrom, FetchJob, Fetched, ListOffsetsJob, ProduceJob,
     ProduceResult,
 };
+pub use metrics::{Commits, Next, NodeMetrics, Step, VolumeMetrics, lag_counter, upcoming};
 pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeOpened, VolumeTuning};
 pub use quotas::Allowance;
 pub use records::offsets::{GroupFloors, LedOffsets, keys_deleted_at_once};

@@ -30,9 +30,9 @@ use super::disk::levels::LevelLog;
 use super::disk::missing::MissingVolume;
 use super::disk::rebuild::Rebuilding;
 use super::disk::samples::sample_space;
-use super::figures::{NodeMeter, Surveyor, Tracked};
 use super::handle::NodeHandle;
 use super::job::ControlRequest;
+use super::metrics::{NodeMeter, Surveyor, Tracked};
 use super::records::Pending;
 use super::records::offsets::GroupFloors;
 use super::refusal::Place;
@@ -82,7 +82,7 @@ pub struct VolumeTuning {
     pub open_logs_max: usize,
     /// Time and speed of scrubs.
     pub scrub: ScrubSettings,
-    /// A lane may stay awake between small batches that come quickly. Default true.
+    /// A thread may stay awake between small batches that come quickly. Default true.
     pub busy_poll: bool,
 }
 
@@ -198,7 +198,7 @@ impl Node {
             stopping: watch::Sender::new(false),
             memory: watch::Sender::new(Assessment::default()),
             open_files: watch::Sender::new(OpenFiles::default()),
-            readiness: super::figures::Readiness::default(),
+            readiness: super::metrics::Readiness::default(),
             meter: NodeMeter::default(),
             quotas: super::quotas::QuotaUse::default(),
             topic_sizes: SizeExchange::default(),
@@ -229,7 +229,7 @@ impl Node {
                 control: control.clone(),
                 log_budget: log_budget.clone(),
             };
-            host.tasks.spawn_lane_for_guests(&format!("volume-{number}"), plan.run(tell));
+            host.tasks.spawn_thread_for_guests(&format!("volume-{number}"), plan.run(tell));
             opening.push(told);
         }
 
@@ -247,7 +247,7 @@ impl Node {
                 Ok(Err(error)) if forbids_start(&error) => forbidden = Some(error),
                 Ok(Err(error)) => report.failed.push(error),
                 // The thread ended without an answer. Only a panic does that.
-                Err(_) => report.failed.push(lane_died()),
+                Err(_) => report.failed.push(thread_died()),
             }
         }
         let failure = forbidden.or_else(|| report.failed.first().filter(|_| doors.is_empty()).cloned());
@@ -263,7 +263,7 @@ impl Node {
     }
 }
 
-fn lane_died() -> OpenError {
+fn thread_died() -> OpenError {
     OpenError::Disk {
         directory: "a data directory".to_owned(),
         error: DiskError::Unknown { errno: 0, operation: "open" },
@@ -344,7 +344,7 @@ impl Plan {
         let (samples, samples_seen) = watch::channel(None);
         let (sample_pause, pause_seen) = watch::channel(volume.next_sample_in());
         let (host, sampler, disk) = (self.host.clone(), volume.sampler(), self.disk.clone());
-        self.host.tasks.spawn_lane("space", move || {
+        self.host.tasks.spawn_thread("space", move || {
             Box::pin(sample_space(host, sampler, disk, limit, samples, pause_seen))
         });
 

@@ -10,10 +10,10 @@ use plimsoll_proto::v1::{self, Reason};
 use plimsoll_storage::fs::Disk as _;
 
 use super::ListOffsetsJob;
-use super::beside_tests::{NEW, OTHER, add_topic, goes_on, two_topics};
+use super::job_tests::{NEW, OTHER, add_topic, goes_on, two_topics};
 use super::testing::{LIMIT, PARTITION, TestCluster, config};
 
-/// More than the queue of a job lane holds.
+/// More than the queue of a job thread holds.
 const LOGS: u32 = 100;
 /// More than a worker postpones.
 const SEARCHES: u32 = 1100;

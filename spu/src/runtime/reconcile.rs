@@ -8,7 +8,7 @@ use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_storage::log::{AppendError, FlushPolicy, LogSettings};
 
-use super::figures::Tracked;
+use super::metrics::Tracked;
 use super::refusal;
 use super::replica::{Replica, Role, log_settings};
 use super::work::Shared;

@@ -10,8 +10,8 @@ use plimsoll_storage::log::{FlushPolicy, LogSettings, OnPressure};
 use plimsoll_storage::volume::Volume;
 use tokio::sync::{Notify, oneshot};
 
-use super::figures::{Stopwatch, Tracked};
 use super::job::{FetchJob, Fetched, ProduceResult};
+use super::metrics::{Stopwatch, Tracked};
 use crate::replica::{EpochEnd, Follower, Leader, StopReason, WaitingAcks};
 
 /// Role of a replica in its partition.

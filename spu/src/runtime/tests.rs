@@ -107,7 +107,7 @@ async fn a_new_leader_takes_over_and_the_old_tail_is_cut() {
 
     // Only node 1 has this record when another node becomes leader.
     let orphan = cluster.node(1).handle.produce(job(1, Acks::All, batch(b"lost"))).await;
-    // The lane takes batches in order, so it has appended that one when it answers this one.
+    // The thread takes batches in order, so it has appended that one when it answers this one.
     ack(&produce(cluster.node(1), job(1, Acks::Leader, batch(b"lost"))).await);
     cluster.lead(2);
     let orphan = refusal(orphan.await.expect("answered"));

@@ -17,8 +17,8 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::cluster_time::ClusterTime;
 use super::disk::missing::MissingVolume;
-use super::figures::{Meter, NodeMeter, Survey};
 use super::job::{FetchJob, Fetched, ListOffsetsJob, ProduceJob, ProduceResult};
+use super::metrics::{Meter, NodeMeter, Survey};
 use super::records::offsets::{GroupFloors, ReadOffsets, StoreOffsets};
 use super::refusal::Place;
 use super::topic_limit::SizeExchange;
@@ -179,7 +179,7 @@ pub(super) struct Shared {
     pub(super) memory: watch::Sender<Assessment>,
     /// Zeros while they are not known.
     pub(super) open_files: watch::Sender<OpenFiles>,
-    pub(super) readiness: super::figures::Readiness,
+    pub(super) readiness: super::metrics::Readiness,
     pub(super) meter: NodeMeter,
     pub(super) quotas: super::quotas::QuotaUse,
     pub(super) topic_sizes: SizeExchange,

@@ -102,7 +102,7 @@ pub(super) async fn ask_each<T: Send + 'static>(
     for disk in disks {
         let (tell, told) = oneshot::channel();
         let (disk, question) = (disk.clone(), question.clone());
-        host.tasks.spawn_lane(name, move || {
+        host.tasks.spawn_thread(name, move || {
             Box::pin(async move {
                 // The receiver is gone if the directory took too long.
                 drop(tell.send(question(disk.as_ref())));

@@ -152,17 +152,17 @@ impl Lookout {
         let missing = missing.into_iter().map(|missing| (missing.disk, Some(missing.id)));
         let others = unknown.into_iter().chain(unreadable).map(|disk| (disk, None));
         for (disk, was) in missing.chain(others) {
-            let (host_of_lane, change, opened) = (host.clone(), Arc::clone(&change), Arc::clone(&opened));
+            let (host_of_thread, change, opened) = (host.clone(), Arc::clone(&change), Arc::clone(&opened));
             let unused = Unused { path: disk.label().into(), disk, was };
             // Each directory has its own thread, so that a hung mount does not delay the others.
-            host.tasks.spawn_lane("empty directory", move || {
+            host.tasks.spawn_thread("empty directory", move || {
                 Box::pin(async move {
                     let ours = |found: VolumeIdentity| {
                         (found.cluster_id, found.spu_id) == (cluster_id, spu)
                             && !opened.contains(&found.volume_id)
                     };
                     while !change.is_closed() && !unused.volume().is_some_and(ours) {
-                        host_of_lane.clock.sleep(LOOK_EVERY).await;
+                        host_of_thread.clock.sleep(LOOK_EVERY).await;
                     }
                     change.send_replace(true);
                 })

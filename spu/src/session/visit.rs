@@ -1,4 +1,4 @@
-//! Decides when a session on a framed connection runs on the lane of its volume (`docs/rfcs/0022-visits.md`).
+//! Decides when a session on a framed connection runs on the thread of its volume (`docs/rfcs/0022-visits.md`).
 
 use plimsoll_host::Guest;
 use plimsoll_proto::batch::{BatchHeader, Compression};
@@ -6,7 +6,7 @@ use plimsoll_proto::ids::PartitionId;
 
 use crate::runtime::NodeHandle;
 
-/// Largest message that a session handles on a lane. That takes about as long as waking another thread.
+/// Largest message that a session handles on a thread. That takes about as long as waking another thread.
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
 pub(super) fn is_small(batches: &[u8]) -> bool {

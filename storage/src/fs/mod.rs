@@ -152,7 +152,7 @@ pub struct DirEntry {
     pub is_dir: bool,
 }
 
-/// A data directory on some filesystem. All methods block: call them on a lane of their own.
+/// A data directory on some filesystem. All methods block: call them on a thread of their own.
 pub trait Disk: Send + Sync {
     /// Opens a file.
     ///

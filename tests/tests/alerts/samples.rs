@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_host::figures::{Format, Page};
+use plimsoll_host::metrics::{Format, Page};
 use plimsoll_host::{Clock, Host, Memory, Tasks};
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{ClusterId, SpuId};
@@ -108,7 +108,7 @@ async fn a_node_counts_absurd_samples_and_sees_a_full_disk_at_once() {
             tuning: VolumeTuning::default(),
         };
         let (node, _) = Node::open(host, settings).await.expect("the node opens");
-        let page = Page::new(vec![node.figures()]);
+        let page = Page::new(vec![node.metrics()]);
         let good = disk.space().expect("it answers");
         let absurd = [
             SpaceSample { available_bytes: good.total_bytes + 1, ..good },

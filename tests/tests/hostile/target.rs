@@ -150,7 +150,7 @@ impl Target {
         let (done, mut ended) = oneshot::channel();
         let before = self.resident_bytes()?;
         let until = self.host.clock.now() + MISUSE_MAX;
-        Tasks::threads().spawn_lane("strangers", move || {
+        Tasks::threads().spawn_thread("strangers", move || {
             Box::pin(async move {
                 // An error means that the test has failed already.
                 drop(done.send(strangers().await));

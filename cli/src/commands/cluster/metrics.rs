@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use clap::Args;
 use plimsoll_client::ClusterStatusResponse;
-use plimsoll_controller::figures::ClusterFigures;
+use plimsoll_controller::metrics::ClusterMetrics;
 use plimsoll_host::Host;
-use plimsoll_host::figures::{Format, Page};
+use plimsoll_host::metrics::{Format, Page};
 use plimsoll_proto::v1::{MetricsResponse, SpuState, VolumeFacts};
-use plimsoll_spu::runtime::VolumeFigures;
+use plimsoll_spu::runtime::VolumeMetrics;
 use serde::Serialize;
 
 use crate::commands::health::count_damaged;
@@ -134,7 +134,7 @@ pub(super) async fn run(args: MetricsArgs, host: &Host) -> Outcome {
 /// The families that servers also show over HTTP.
 fn text(answer: MetricsResponse, status: &ClusterStatusResponse) -> String {
     let volumes = live(status).map(|(spu, facts)| (spu, facts.clone())).collect();
-    let page = Page::new(vec![Arc::new(ClusterFigures(answer)), Arc::new(VolumeFigures(volumes))]);
+    let page = Page::new(vec![Arc::new(ClusterMetrics(answer)), Arc::new(VolumeMetrics(volumes))]);
     page.text(Format::Prometheus)
 }
 

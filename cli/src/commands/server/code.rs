@@ -48,7 +48,7 @@ pub(super) fn load_after(host: &Host, node: &NodeHandle) -> Task {
     host.tasks.spawn("code", async move {
         node.disk_behind().await;
         node.memory_ok().await;
-        tasks.spawn_lane("code", || Box::pin(async { load() }));
+        tasks.spawn_thread("code", || Box::pin(async { load() }));
     })
 }
 

@@ -9,9 +9,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use plimsoll_controller::Controller;
-use plimsoll_controller::figures::{ControllerFigures, not_ready};
+use plimsoll_controller::metrics::{ControllerMetrics, not_ready};
 use plimsoll_controller::raft_runtime::RaftHandle;
-use plimsoll_host::figures::{Format, Page, Process, Source};
+use plimsoll_host::metrics::{Format, Page, Process, Source};
 use plimsoll_host::net::http::{self, Answer};
 use plimsoll_host::{BindError, Host, Listener, Task};
 use plimsoll_spu::runtime::NodeHandle;
@@ -33,7 +33,7 @@ pub(super) struct Endpoint {
 /// The parts of the process that run at the moment.
 struct Running {
     process: Arc<Process>,
-    controller: Option<(RaftHandle, Arc<ControllerFigures>)>,
+    controller: Option<(RaftHandle, Arc<ControllerMetrics>)>,
     spu: Option<NodeHandle>,
     /// Parts that the process was started for.
     expected: Vec<&'static str>,
@@ -66,8 +66,8 @@ impl Endpoint {
 
     /// The controller of this process runs, or ends with `None`.
     pub(super) fn controller(&self, controller: Option<&Controller>) {
-        let figures = |controller: &Controller| (controller.raft().clone(), Arc::new(controller.figures()));
-        self.change(CONTROLLER, |running| running.controller = controller.map(figures));
+        let metrics = |controller: &Controller| (controller.raft().clone(), Arc::new(controller.metrics()));
+        self.change(CONTROLLER, |running| running.controller = controller.map(metrics));
     }
 
     /// The storage node of this process runs, or ends with `None`.
@@ -82,8 +82,8 @@ impl Endpoint {
         }
         change(&mut running);
         let mut sources: Vec<Arc<dyn Source>> = Vec::new();
-        sources.extend(running.spu.iter().map(|node| node.figures() as Arc<dyn Source>));
-        sources.extend(running.controller.iter().map(|(_, figures)| figures.clone() as Arc<dyn Source>));
+        sources.extend(running.spu.iter().map(|node| node.metrics() as Arc<dyn Source>));
+        sources.extend(running.controller.iter().map(|(_, metrics)| metrics.clone() as Arc<dyn Source>));
         sources.push(running.process.clone());
         running.page = Arc::new(Page::new(sources));
     }

@@ -6,7 +6,7 @@ use clap::Args;
 use plimsoll_host::Host;
 use plimsoll_host::memory::limits;
 use plimsoll_host::retry::Backoff;
-use plimsoll_kafka::{Door, DoorSettings, Serving};
+use plimsoll_kafka::{KafkaListener, ListenerSettings, Serving};
 use plimsoll_spu::{Spu, SpuSettings, StartError};
 
 use super::http::Endpoint;
@@ -284,17 +284,17 @@ pub(super) async fn serve(
     }
 }
 
-async fn kafka_door(settings: &SpuSettings, host: &Host) -> Result<Option<Door>, Failure> {
+async fn kafka_listener(settings: &SpuSettings, host: &Host) -> Result<Option<KafkaListener>, Failure> {
     let Some(listen) = settings.kafka_listen.clone() else { return Ok(None) };
-    let wanted = DoorSettings {
+    let wanted = ListenerSettings {
         is_default: listen == KAFKA_LISTEN,
         listen,
         advertise: settings.kafka_advertise.clone(),
         auto_create_topics: settings.auto_create_topics,
         default_partitions: settings.default_partitions,
     };
-    match Door::bind(host, wanted).await {
-        Ok(door) => Ok(Some(door)),
+    match KafkaListener::bind(host, wanted).await {
+        Ok(kafka) => Ok(Some(kafka)),
         Err(error) => Err(Failure::new(Code::PortInUse, error.to_string())),
     }
 }
@@ -307,9 +307,9 @@ async fn start(
     held_max: Duration,
 ) -> Result<(Spu, Option<Serving>), Failure> {
     let ends = host.clock.now() + held_max;
-    let (mut settings, door) = (settings.clone(), kafka_door(settings, host).await?);
+    let (mut settings, kafka) = (settings.clone(), kafka_listener(settings, host).await?);
     // The controllers tell all clients this address.
-    settings.kafka_advertise = door.as_ref().map(|door| door.advertised().to_owned());
+    settings.kafka_advertise = kafka.as_ref().map(|kafka| kafka.advertised().to_owned());
     loop {
         let disks = settings.open_disks()?;
         match Spu::start(host.clone(), settings.clone(), disks).await {
@@ -318,7 +318,7 @@ async fn start(
             }
             started => {
                 let spu = started?;
-                let serving = door.map(|door| door.serve(host, &spu));
+                let serving = kafka.map(|kafka| kafka.serve(host, &spu));
                 return Ok((spu, serving));
             }
         }

@@ -62,7 +62,8 @@ impl Terminal {
         let (parts, drawn) = mpsc::sync_channel(PARTS_MAX);
         // It ends by itself.
         drop(
-            Tasks::threads().spawn_lane("terminal", move || Box::pin(async move { forward(output, &parts) })),
+            Tasks::threads()
+                .spawn_thread("terminal", move || Box::pin(async move { forward(output, &parts) })),
         );
         Self { keys, drawn, screen: Screen::new(size), line, modes, child }
     }

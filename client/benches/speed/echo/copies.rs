@@ -67,6 +67,6 @@ pub(super) fn write_back(file: Arc<File>) -> mpsc::Sender<()> {
             }
         }
     };
-    drop(Host::real().tasks.spawn_lane("write-back", move || Box::pin(writing)));
+    drop(Host::real().tasks.spawn_thread("write-back", move || Box::pin(writing)));
     ask
 }

@@ -322,7 +322,7 @@ impl Client {
                 drop(requests.send(v1::ProduceRequest { partition, batch, ..Default::default() }).await);
             }
         };
-        drop(Host::real().tasks.spawn_lane("producer", move || Box::pin(sending)));
+        drop(Host::real().tasks.spawn_thread("producer", move || Box::pin(sending)));
         let mut times = Vec::new();
         for _ in 0..PACED_RECORDS {
             let chunk = chunks.try_next().await?.and_then(|chunk| chunk.result);

@@ -59,7 +59,7 @@ pub(crate) async fn serve(address: &str, folder: &Path, followers: &[String]) ->
     let file = Arc::new(create(&folder.join("echo"))?);
     let written = Arc::clone(&file);
     let (lane, jobs) = mpsc::channel(QUEUE);
-    drop(host.tasks.spawn_lane("echo", move || Box::pin(work(written, jobs))));
+    drop(host.tasks.spawn_thread("echo", move || Box::pin(work(written, jobs))));
     let chunk = chunk_of(value(usize::try_from(CHUNK_BYTES)?));
     let listener = host.network.bind(address).await?;
     let echo =
@@ -122,7 +122,7 @@ fn read_chunks(file: Arc<File>, count: u64) -> Messages<v1::FetchResponse> {
             drop(read.send(filled.map(|()| chunk_of(buffer)).map_err(Status::from)).await);
         }
     };
-    drop(Host::real().tasks.spawn_lane("reads", move || Box::pin(reading)));
+    drop(Host::real().tasks.spawn_thread("reads", move || Box::pin(reading)));
     futures::stream::poll_fn(move |cx| chunks.poll_recv(cx)).boxed()
 }
 

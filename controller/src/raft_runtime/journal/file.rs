@@ -4,7 +4,7 @@
 //! journal/a.log  | head | base | vote | entry | entry | ... | free, written with zeros once |
 //! journal/b.log  | head | leftovers of an older generation                                  |
 //! ```
-//! One file takes appends until the lane compacts the journal. The compacted contents go to the other file,
+//! One file takes appends until the thread compacts the journal. The compacted contents go to the other file,
 //! which becomes current. Every byte was allocated and written when the data directory was created. So
 //! opening, votes, appends and compaction need no block and no inode, even if another program fills the disk.
 //! (Blocks that were written stay writable on a full ext4, xfs and tmpfs. A copy-on-write filesystem may

@@ -132,7 +132,7 @@ impl Fill {
     }
 }
 
-/// Durable storage of a Raft peer. All methods block; they run on the Raft lane.
+/// Durable storage of a Raft peer. All methods block; they run on the Raft thread.
 ///
 /// Contract, checked by the conformance suite:
 /// - Writes are durable when [`Journal::sync`] returns, and not before.

@@ -1,7 +1,7 @@
 //! The metadata store in a child process, so that RocksDB can abort only that process.
 //!
 //! ```text
-//!   metadata lane --- one call at a time ---> keeper (lane) === socket ===> plimsoll controller-store
+//!   metadata thread --- one call at a time ---> keeper (thread) === socket ===> plimsoll controller-store
 //!                                               starts, times, kills, reaps       serve(): RocksStore
 //! ```
 //!
@@ -77,7 +77,7 @@ impl ChildStore {
         let (over, ended) = sync_channel(1);
         let keeper =
             Keeper { host: host.clone(), program, answer_max, running: None, former: None, why: None };
-        host.tasks.spawn_lane("store keeper", move || {
+        host.tasks.spawn_thread("store keeper", move || {
             Box::pin(async move {
                 keeper.run(waiting).await;
                 drop(over);

@@ -1,11 +1,11 @@
-//! Connects the Raft lane to the metadata store. Collects changed records, gives them to the store's own lane
-//! one batch at a time, and takes refused batches back. So a slow or hung store never blocks the Raft lane.
+//! Connects the Raft thread to the metadata store. Collects changed records, gives them to the store's own thread
+//! one batch at a time, and takes refused batches back. So a slow or hung store never blocks the Raft thread.
 
 use std::time::Duration;
 
 use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_host::retry::Backoff;
-use plimsoll_host::{Host, Lane};
+use plimsoll_host::{Host, Thread};
 use tokio::sync::mpsc;
 
 use super::{Batch, Changes, MetadataError, MetadataStore};
@@ -27,7 +27,7 @@ pub(crate) struct Written {
 
 /// Feeds the metadata store, see the module.
 pub(crate) struct MetadataFeed {
-    lane: Lane,
+    thread: Thread,
     batches: mpsc::Sender<Batch>,
     written: mpsc::Receiver<Written>,
     interval: Duration,
@@ -46,7 +46,7 @@ pub(crate) struct MetadataFeed {
 }
 
 impl MetadataFeed {
-    /// Starts the store's lane. `up_to_date` is true if the store holds the present state, so that changes
+    /// Starts the store's thread. `up_to_date` is true if the store holds the present state, so that changes
     /// can build on it.
     pub(crate) fn start(
         host: &Host,
@@ -56,9 +56,9 @@ impl MetadataFeed {
     ) -> Self {
         let (batches, waiting) = mpsc::channel(1);
         let (done, written) = mpsc::channel(1);
-        let lane = host.tasks.spawn_lane("metadata", move || Box::pin(run(store, waiting, done)));
+        let thread = host.tasks.spawn_thread("metadata", move || Box::pin(run(store, waiting, done)));
         Self {
-            lane,
+            thread,
             batches,
             written,
             interval,
@@ -110,11 +110,11 @@ impl MetadataFeed {
         self.tend(state, applied, now);
     }
 
-    /// Ends the store's lane. Resolves when the store is closed.
+    /// Ends the store's thread. Resolves when the store is closed.
     pub(crate) async fn close(self) {
-        let Self { mut lane, batches, written, .. } = self;
+        let Self { mut thread, batches, written, .. } = self;
         drop((batches, written));
-        lane.finished().await;
+        thread.finished().await;
     }
 
     fn hand_over(&mut self, state: &ClusterState, applied: (u64, u64)) {

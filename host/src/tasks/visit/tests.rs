@@ -1,4 +1,4 @@
-//! Guests on lanes that work, hang and end.
+//! Guests on threads that work, hang and end.
 
 use std::sync::OnceLock;
 
@@ -20,12 +20,12 @@ enum Order {
 }
 
 /// It ends when `orders` is dropped.
-struct TestLane {
+struct TestThread {
     seats: Seats,
     orders: mpsc::Sender<Order>,
 }
 
-async fn lane() -> TestLane {
+async fn thread() -> TestThread {
     let ((tell, told), (orders, mut ordered)) = (oneshot::channel(), mpsc::channel(1));
     let work = async move {
         let seats = Tasks::threads().seats();
@@ -41,8 +41,8 @@ async fn lane() -> TestLane {
             }
         }
     };
-    Tasks::threads().spawn_lane("visited", move || Box::pin(work));
-    TestLane { seats: told.await.unwrap(), orders }
+    Tasks::threads().spawn_thread("visited", move || Box::pin(work));
+    TestThread { seats: told.await.unwrap(), orders }
 }
 
 async fn arrive(guest: &Guest, seats: &Seats) {
@@ -61,7 +61,7 @@ async fn as_guest<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Gue
         done.send(()).unwrap();
     });
     Clock::real().timeout(LIMIT, running).await.expect("the guest was left behind");
-    is_done.await.expect("the test has failed on the lane");
+    is_done.await.expect("the test has failed on the thread");
 }
 
 /// The accepted end of a connection, and the other one.
@@ -82,8 +82,8 @@ fn thread_name() -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_guest_runs_on_the_thread_of_the_lane_until_it_goes_home() {
-    let (TestLane { seats, orders: _orders }, home) = (lane().await, thread_name());
+async fn a_guest_runs_on_the_thread_of_the_thread_until_it_goes_home() {
+    let (TestThread { seats, orders: _orders }, home) = (thread().await, thread_name());
     as_guest(async move |guest| {
         for _ in 0..3 {
             arrive(&guest, &seats).await;
@@ -96,7 +96,7 @@ async fn a_guest_runs_on_the_thread_of_the_lane_until_it_goes_home() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_steps_in_a_row_for_one_lane_get_a_seat_and_seats_are_few() {
+async fn only_steps_in_a_row_for_one_thread_get_a_seat_and_seats_are_few() {
     let (clock, seats, other) = (Clock::real(), Tasks::threads().seats(), Tasks::threads().seats());
     let steps = |guest: &Guest, seats, count| (0..count).for_each(|_| guest.step(seats));
     let guest = Guest::new(clock.clone());
@@ -122,9 +122,9 @@ async fn only_steps_in_a_row_for_one_lane_get_a_seat_and_seats_are_few() {
 }
 
 #[tokio::test]
-async fn a_lane_that_hangs_or_ends_keeps_neither_a_guest_nor_its_timer_nor_its_socket() {
+async fn a_thread_that_hangs_or_ends_keeps_neither_a_guest_nor_its_timer_nor_its_socket() {
     for hangs in [true, false] {
-        let (TestLane { seats, orders }, (mut near, mut far)) = (lane().await, connection().await);
+        let (TestThread { seats, orders }, (mut near, mut far)) = (thread().await, connection().await);
         let release = Arc::new(OnceLock::new());
         let hang = Order::Hang(Arc::clone(&release));
         as_guest(async move |guest| {
@@ -144,8 +144,8 @@ async fn a_lane_that_hangs_or_ends_keeps_neither_a_guest_nor_its_timer_nor_its_s
 }
 
 #[tokio::test]
-async fn an_aborted_guest_is_dropped_although_its_lane_hangs() {
-    let (TestLane { seats, orders }, guest) = (lane().await, Guest::new(Clock::real()));
+async fn an_aborted_guest_is_dropped_although_its_thread_hangs() {
+    let (TestThread { seats, orders }, guest) = (thread().await, Guest::new(Clock::real()));
     let (release, (alive, mut is_alive)) = (Arc::new(OnceLock::new()), mpsc::channel(1));
     let hang = Order::Hang(Arc::clone(&release));
     let visit = guest.clone().run(async move {
@@ -156,17 +156,17 @@ async fn an_aborted_guest_is_dropped_although_its_lane_hangs() {
     });
     let task = Tasks::threads().spawn("guest", visit);
     let orders = is_alive.recv().await.unwrap();
-    // The lane has taken the order when the queue has room again.
+    // The thread has taken the order when the queue has room again.
     drop(orders.reserve().await.unwrap());
     drop(task);
     assert!(Clock::real().timeout(LIMIT, is_alive.recv()).await.unwrap().is_none());
     release.set(()).unwrap();
 }
 
-/// The visit never times out, so only the lane can serve the guest.
+/// The visit never times out, so only the thread can serve the guest.
 #[tokio::test]
-async fn a_lane_that_never_rests_still_serves_the_sockets_of_its_guests() {
-    let (TestLane { seats, orders }, (mut near, mut far)) = (lane().await, connection().await);
+async fn a_thread_that_never_rests_still_serves_the_sockets_of_its_guests() {
+    let (TestThread { seats, orders }, (mut near, mut far)) = (thread().await, connection().await);
     let guest = Guest::new(Clock::real());
     let serving = guest.clone().run(async move {
         arrive(&guest, &seats).await;
@@ -188,7 +188,7 @@ async fn a_lane_that_never_rests_still_serves_the_sockets_of_its_guests() {
 async fn a_reader_and_a_writer_lose_no_byte_while_they_move() {
     const PIECE: usize = 32 << 10;
     const PIECES: usize = 1024;
-    let (TestLane { seats, orders: _orders }, (near, far)) = (lane().await, connection().await);
+    let (TestThread { seats, orders: _orders }, (near, far)) = (thread().await, connection().await);
     let ((mut input, mut out), (mut answers, mut requests)) = (split(near), split(far));
     let (guest, (read, mut to_write)) = (Guest::new(Clock::real()), mpsc::channel(PIECES));
     let (moving, (all_read, is_all_read)) = (guest.clone(), oneshot::channel());

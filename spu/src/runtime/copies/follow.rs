@@ -312,8 +312,8 @@ impl Worker {
         if let Some(replica) = self.replicas.get_mut(partition) {
             replica.is_end_unknown &= self.volume.is_lent(partition);
         }
-        if self.is_mending(partition) {
-            self.on_mended(result);
+        if self.is_repairing(partition) {
+            self.on_repaired(result);
         } else if let Err(AppendError::Temporary(error)) = result
             && self.replicas.get(partition).is_some_and(|replica| matches!(replica.role, Role::Follows(_)))
         {

@@ -4,7 +4,7 @@ pub(in crate::runtime) mod exchange;
 pub(in crate::runtime) mod follow;
 pub(in crate::runtime) mod handover;
 pub(in crate::runtime) mod lead;
-pub(in crate::runtime) mod mending;
+pub(in crate::runtime) mod repair;
 pub(in crate::runtime) mod scrub;
 pub(in crate::runtime) mod scrubbed;
 mod surplus;
@@ -16,7 +16,7 @@ use futures::stream::FuturesUnordered;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId};
 
 use self::handover::Handovers;
-use self::mending::{Damage, Mending};
+use self::repair::{Damage, Repair};
 use self::scrub::Scrubbing;
 use super::worker::ProposalAnswer;
 
@@ -52,7 +52,7 @@ pub(in crate::runtime) struct Doubts {
 pub(in crate::runtime) struct Repairs {
     pub(in crate::runtime) damaged: BTreeMap<PartitionId, Damage>,
     /// The records that a job is writing.
-    pub(in crate::runtime) under_way: Option<Mending>,
+    pub(in crate::runtime) under_way: Option<Repair>,
     /// Bytes fetched from other copies.
     pub(in crate::runtime) mended_bytes: u64,
     /// Records that no copy has.

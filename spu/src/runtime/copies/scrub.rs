@@ -2,7 +2,7 @@
 //!
 //! Each volume has a thread that reads its segments at a low rate and priority, beside the worker. The thread
 //! asks the worker for the segments to read, and reports its findings. The worker checks each finding and
-//! marks the damage. Then the records are fetched from other copies ([`super::mending`]).
+//! marks the damage. Then the records are fetched from other copies ([`super::repair`]).
 
 use std::time::Duration;
 
@@ -99,12 +99,12 @@ pub(in crate::runtime) fn start(
     let (asked, ordered) = watch::channel(0);
     let (shown, progress) = watch::channel(Progress::default());
     // The worker ends when its queue has no sender left. This weak sender does not keep it alive.
-    let lane = Lane { host: host.clone(), disk, worker: worker.downgrade(), settings, shown };
-    host.tasks.spawn_idle_lane("scrub", move || Box::pin(lane.run(ordered)));
+    let thread = Scrubber { host: host.clone(), disk, worker: worker.downgrade(), settings, shown };
+    host.tasks.spawn_idle_thread("scrub", move || Box::pin(thread.run(ordered)));
     Scrubbing { asked, progress, scrubs: Scrubs::default() }
 }
 
-struct Lane {
+struct Scrubber {
     host: Host,
     disk: SharedDisk,
     worker: mpsc::WeakSender<Work>,
@@ -112,7 +112,7 @@ struct Lane {
     shown: watch::Sender<Progress>,
 }
 
-impl Lane {
+impl Scrubber {
     async fn run(self, mut ordered: watch::Receiver<u64>) {
         loop {
             let Some(due) = self.ask(|reply| Ask::DueIn { interval: self.settings.interval, reply }).await

@@ -20,7 +20,7 @@ const STUCK_AFTER: Duration = Duration::from_secs(20);
 
 /// The way to the thread for one kind of job.
 #[derive(Debug)]
-struct Lane {
+struct JobThread {
     queue: mpsc::Sender<Job>,
     /// Jobs that the queue has no room for. The number of logs and segments limits them.
     later: VecDeque<Job>,
@@ -29,7 +29,7 @@ struct Lane {
 /// The worker's side of its jobs.
 #[derive(Debug)]
 pub(in crate::runtime) struct BackgroundJobs {
-    lanes: BTreeMap<JobKind, Lane>,
+    threads: BTreeMap<JobKind, JobThread>,
     under_way: usize,
     /// Time at which the last job ended, or at which the first one began.
     moved_at: Duration,
@@ -44,17 +44,17 @@ impl BackgroundJobs {
         pulse: &Pulse,
         guests: Option<&Seats>,
     ) -> Self {
-        let lane = |kind, name| {
+        let thread = |kind, name| {
             let (queue, jobs) = mpsc::channel(QUEUE);
             // The worker ends when its queue has no sender left. This weak sender does not keep it alive.
             let worker = worker.downgrade();
             let (clock, pulse) = (host.clock.clone(), pulse.clone());
             let guests = guests.filter(|_| kind == JobKind::Flush).cloned();
-            host.tasks.spawn_lane(name, move || Box::pin(run(jobs, worker, clock, pulse, guests)));
-            Lane { queue, later: VecDeque::new() }
+            host.tasks.spawn_thread(name, move || Box::pin(run(jobs, worker, clock, pulse, guests)));
+            JobThread { queue, later: VecDeque::new() }
         };
-        let lanes = JobKind::ALL.iter().map(|(kind, name)| (*kind, lane(*kind, name))).collect();
-        Self { lanes, under_way: 0, moved_at: Duration::ZERO }
+        let threads = JobKind::ALL.iter().map(|(kind, name)| (*kind, thread(*kind, name))).collect();
+        Self { threads, under_way: 0, moved_at: Duration::ZERO }
     }
 
     pub(in crate::runtime) fn are_idle(&self) -> bool {
@@ -95,13 +95,13 @@ impl Worker {
     pub(in crate::runtime) fn run_jobs(&mut self) {
         for job in self.volume.take_jobs() {
             let (now, jobs) = (self.now(), &mut self.disk.jobs);
-            jobs.lanes.get_mut(&job.kind()).expect("each kind has a lane").later.push_back(job);
+            jobs.threads.get_mut(&job.kind()).expect("each kind has a thread").later.push_back(job);
             if jobs.under_way == 0 {
                 jobs.moved_at = now;
             }
             jobs.under_way += 1;
         }
-        for Lane { queue, later } in self.disk.jobs.lanes.values_mut() {
+        for JobThread { queue, later } in self.disk.jobs.threads.values_mut() {
             while let Some(job) = later.pop_front() {
                 if let Err(refused) = queue.try_send(job) {
                     later.push_front(refused.into_inner());

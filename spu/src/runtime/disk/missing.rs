@@ -68,7 +68,7 @@ impl NodeHandle {
         let identity = VolumeIdentity { cluster_id: shared.cluster_id, spu_id: shared.spu, volume_id: id };
         let label = disk.label();
         let (tell, told) = oneshot::channel();
-        self.host().tasks.spawn_lane("replace volume", move || {
+        self.host().tasks.spawn_thread("replace volume", move || {
             Box::pin(async move {
                 let failed = |error| OpenError::Disk { directory: disk.label(), error };
                 // This fails if something else is mounted at the path by now.

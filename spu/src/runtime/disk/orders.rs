@@ -12,8 +12,8 @@ use plimsoll_storage::space::{Borrowed, Drill, ReclaimPlan, ReclaimReason, Want}
 use plimsoll_storage::volume::{ReplicaGuards, Volume};
 use tokio::sync::oneshot;
 
-use crate::runtime::figures::Tracked;
 use crate::runtime::handle::NodeHandle;
+use crate::runtime::metrics::Tracked;
 use crate::runtime::replica::Replica;
 use crate::runtime::work::{VolumeDoor, Work, millis};
 use crate::runtime::worker::Worker;

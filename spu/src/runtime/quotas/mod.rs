@@ -9,7 +9,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use plimsoll_host::figures::{Family, Sheet, counter};
+use plimsoll_host::metrics::{Family, Sheet, counter};
 use plimsoll_proto::access::Caller;
 use plimsoll_proto::quota::{ANONYMOUS, Direction};
 

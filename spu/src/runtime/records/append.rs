@@ -10,8 +10,8 @@ use plimsoll_storage::log::{AppendError, Appended};
 use plimsoll_storage::space::Refusal;
 use plimsoll_storage::volume::DamagedRange;
 
-use crate::runtime::figures::Stopwatch;
 use crate::runtime::job::ProduceJob;
+use crate::runtime::metrics::Stopwatch;
 use crate::runtime::refusal;
 use crate::runtime::replica::{AckToken, Replica, Role};
 use crate::runtime::work::{QueuedProduce, Shared};

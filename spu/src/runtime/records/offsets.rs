@@ -365,7 +365,7 @@ impl NodeHandle {
         // A read changes nothing, so its outcome is never unknown.
         result.map_err(|detail| ErrorDetail { outcome: v1::Outcome::NotWritten.into(), ..detail })?;
         let groups = groups.await.map_err(|_| refusal::shutting_down())?;
-        // Copied here, so that the lane of the volume does not spend the time.
+        // Copied here, so that the thread of the volume does not spend the time.
         Ok(groups.into_iter().map(|(name, kept)| (name, Arc::unwrap_or_clone(kept))).collect())
     }
 

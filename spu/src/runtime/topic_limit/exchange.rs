@@ -31,7 +31,7 @@ struct State {
     shares: BTreeMap<TopicId, Told>,
 }
 
-/// The workers and the heartbeat lane share one exchange. No call waits for a disk or the network.
+/// The workers and the heartbeat thread share one exchange. No call waits for a disk or the network.
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct SizeExchange {
     state: Mutex<State>,

@@ -1,4 +1,4 @@
-//! Sessions on framed connections that visit the lane of their volume.
+//! Sessions on framed connections that visit the thread of their volume.
 
 use bytes::Bytes;
 use plimsoll_host::Task;
@@ -11,7 +11,7 @@ use super::*;
 use crate::runtime::testing::{LIMIT, PARTITION, TestCluster, batch, config, job, produce, produce_when_led};
 use crate::session::SessionSettings;
 
-/// One node behind its port. Its lane syncs each append itself.
+/// One node behind its port. Its thread syncs each append itself.
 struct Served {
     cluster: TestCluster,
     address: String,
@@ -78,7 +78,7 @@ impl Served {
         self.cluster.node(1).handle.seats_of(&PARTITION).unwrap().taken()
     }
 
-    /// Repeats `step` until the lane has so many guests.
+    /// Repeats `step` until the thread has so many guests.
     async fn until_guests(&self, count: usize, mut step: impl AsyncFnMut()) {
         let stepping = async {
             while self.guests() != count {
@@ -121,7 +121,7 @@ impl Fetching {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_producer_leaves_the_lane_for_a_large_or_compressed_batch() {
+async fn a_producer_leaves_the_thread_for_a_large_or_compressed_batch() {
     let mut compressed = BatchBuilder::new(Compression::Zstd);
     compressed.push(&NewRecord { value: Some(&[0; 4096]), ..NewRecord::default() }).unwrap();
     let served = Served::start().await;
@@ -136,7 +136,7 @@ async fn a_producer_leaves_the_lane_for_a_large_or_compressed_batch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_consumer_leaves_the_lane_for_a_large_answer() {
+async fn a_consumer_leaves_the_thread_for_a_large_answer() {
     let served = Served::start().await;
     let mut consumer = served.consumer().await;
     let mut passes = async |bytes| {
@@ -151,7 +151,7 @@ async fn a_consumer_leaves_the_lane_for_a_large_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_volume_that_hangs_does_not_silence_the_connections_on_its_lane() {
+async fn a_volume_that_hangs_does_not_silence_the_connections_on_its_thread() {
     let served = Served::start().await;
     let (mut producer, mut consumer): (Producing, _) =
         (served.open(methods::PRODUCE).await, served.consumer().await);

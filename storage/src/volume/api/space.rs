@@ -13,7 +13,7 @@ use crate::volume::{
 
 /// The disk level.
 impl Volume {
-    /// Takes the result of sampling the disk's space. The owner takes samples on a lane of its own; `now` is
+    /// Takes the result of sampling the disk's space. The owner takes samples on a thread of its own; `now` is
     /// the time of the answer. If a canary is due, it runs in this call and blocks for one small sync.
     pub fn observe(&mut self, observation: Observation, now: Duration) -> Vec<VolumeEvent> {
         self.cx.time.set_now(now);

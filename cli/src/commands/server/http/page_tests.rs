@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use plimsoll_controller::figures::Outline;
-use plimsoll_host::figures::{Family, Kind, families};
+use plimsoll_controller::metrics::Outline;
+use plimsoll_host::metrics::{Family, Kind, families};
 use plimsoll_spu::{Spu, SpuSettings};
 
 use super::super::controller::{ControllerFile, start};
@@ -100,7 +100,7 @@ async fn the_page_of_metrics_is_exact() {
     let cluster = Cluster::start(&host, "metrics-page").await;
     let process = Process::new(&host.network);
     let sources: [(&str, Vec<Family>); 3] = [
-        ("spu", families(&*cluster.node.figures())),
+        ("spu", families(&*cluster.node.metrics())),
         ("controller", families(&Outline)),
         ("process", families(&process)),
     ];

@@ -4,7 +4,7 @@ use raft::eraftpb::{Entry, HardState};
 
 use crate::raft_runtime::journal::{Journal, JournalError, Recovered};
 
-/// One call of the Raft lane.
+/// One call of the Raft thread.
 #[derive(Clone, Debug)]
 pub(super) enum Call {
     Append(Vec<Entry>),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_host::figures::{Format, Page};
+use plimsoll_host::metrics::{Format, Page};
 use plimsoll_proto::v1::Acks;
 
 use crate::runtime::testing::{PARTITION, TestCluster, batch, config, job};
@@ -10,7 +10,7 @@ use crate::runtime::{FetchFrom, FetchJob, ProduceJob, ProduceResult, TimeHeard};
 
 /// Waits until the first sample that begins with `start` is good enough.
 async fn wait_for(cluster: &TestCluster, start: &str, enough: impl Fn(f64) -> bool) {
-    let page = Page::new(vec![cluster.node(1).handle.figures()]);
+    let page = Page::new(vec![cluster.node(1).handle.metrics()]);
     let value = |text: &str| -> Option<f64> {
         text.lines().find_map(|line| line.strip_prefix(start))?.rsplit(' ').next()?.parse().ok()
     };

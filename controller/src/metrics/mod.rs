@@ -1,7 +1,7 @@
 //! Metrics of a controller, and of the cluster as its applied state shows it.
 //!
 //! Everything comes from the view that the Raft runtime publishes. A scrape therefore works without a quorum,
-//! and costs the Raft lane nothing.
+//! and costs the Raft thread nothing.
 
 mod cluster;
 mod heartbeats;
@@ -11,9 +11,9 @@ mod suspicions;
 
 use std::sync::{Mutex, PoisonError};
 
-use plimsoll_host::figures::{Sheet, Source};
+use plimsoll_host::metrics::{Sheet, Source};
 
-pub use cluster::ClusterFigures;
+pub use cluster::ClusterMetrics;
 pub use heartbeats::heard_after;
 pub use heartbeats::stood_still;
 use heartbeats::write_heard;
@@ -27,23 +27,23 @@ use crate::session::Notices;
 
 /// The metrics of one controller.
 #[derive(Debug)]
-pub struct ControllerFigures {
+pub struct ControllerMetrics {
     raft: RaftHandle,
     notices: Notices,
     suspicions: Mutex<Suspicions>,
 }
 
-impl ControllerFigures {
+impl ControllerMetrics {
     pub(crate) fn new(raft: RaftHandle, notices: Notices) -> Self {
         let suspicions = Suspicions::from_now(&raft.view().state);
         Self { raft, notices, suspicions: Mutex::new(suspicions) }
     }
 }
 
-impl Source for ControllerFigures {
+impl Source for ControllerMetrics {
     fn write(&self, sheet: &mut Sheet<'_>) {
         let view = self.raft.view();
-        ClusterFigures::of(&view.state).write(sheet);
+        ClusterMetrics::of(&view.state).write(sheet);
         let mut suspicions = self.suspicions.lock().unwrap_or_else(PoisonError::into_inner);
         suspicions.follow(&view.state);
         suspicions.write(sheet);
@@ -59,7 +59,7 @@ pub struct Outline;
 
 impl Source for Outline {
     fn write(&self, sheet: &mut Sheet<'_>) {
-        ClusterFigures::default().write(sheet);
+        ClusterMetrics::default().write(sheet);
         Suspicions::default().write(sheet);
         write_heard(sheet);
         write_deliveries(&Deliveries::default(), sheet);

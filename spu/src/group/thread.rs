@@ -1,4 +1,4 @@
-//! The lane that owns all coordinators of this node. It has its own thread, on which nothing else runs.
+//! The thread that owns all coordinators of this node. It has its own thread, on which nothing else runs.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,17 +20,17 @@ use super::coordinator::{Command, CommitOrder, Coordinator};
 use super::description::KafkaGroup;
 use super::expiry::{Expiry, Reading};
 use super::group::{Heartbeat, Ticket, Told};
-use super::kafka_lane::{KafkaJob, Waiting};
+use super::kafka_requests::{KafkaJob, Waiting};
 use super::membership_log::Written;
 use crate::runtime::{LedOffsets, NodeHandle};
 
-/// Largest number of jobs that wait for the lane.
+/// Largest number of jobs that wait for the thread.
 const QUEUE: usize = 4096;
 /// Longest pause between two turns.
 const TICK: Duration = Duration::from_millis(100);
 /// Longest pause when this node coordinates no group.
 const IDLE: Duration = Duration::from_secs(1);
-/// Timeout of writing a note, and of reading the log at a takeover. Then the lane tries again.
+/// Timeout of writing a note, and of reading the log at a takeover. Then the thread tries again.
 const STORE_MAX: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(100);
 /// Largest number of groups of one partition whose offsets are being deleted at the same time.
@@ -40,7 +40,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
 type Reply<T> = oneshot::Sender<Result<T, ErrorDetail>>;
 
-/// Requests to the lane.
+/// Requests to the thread.
 pub(super) enum Job {
     Heartbeat {
         group: String,
@@ -93,7 +93,7 @@ pub(super) enum Job {
 pub(super) type Described = (u64, Vec<v1::GroupMember>);
 type Kept = BTreeMap<String, GroupOffsets>;
 
-/// Result of a task that ran beside the lane.
+/// Result of a task that ran beside the thread.
 enum Done {
     TookOver(LedOffsets, Result<Kept, ErrorDetail>),
     Noted(LedOffsets, String, Result<Written, ErrorDetail>),
@@ -111,7 +111,7 @@ struct Led {
     is_expiring: bool,
 }
 
-pub(super) struct Lane {
+pub(super) struct GroupThread {
     pub(super) host: Host,
     pub(super) node: NodeHandle,
     led: BTreeMap<PartitionId, Led>,
@@ -126,10 +126,10 @@ pub(super) struct Lane {
     expiry: Expiry,
 }
 
-/// Starts the lane. It ends when all senders are dropped, or when the node stops.
+/// Starts the thread. It ends when all senders are dropped, or when the node stops.
 pub(super) fn start(host: &Host, node: &NodeHandle, offsets_retention: Duration) -> mpsc::Sender<Job> {
     let (jobs, queue) = mpsc::channel(QUEUE);
-    let lane = Lane {
+    let thread = GroupThread {
         host: host.clone(),
         node: node.clone(),
         led: BTreeMap::new(),
@@ -141,11 +141,11 @@ pub(super) fn start(host: &Host, node: &NodeHandle, offsets_retention: Duration)
         under_way: FuturesUnordered::new(),
         expiry: Expiry::new(offsets_retention, host.clock.now()),
     };
-    host.tasks.spawn_lane("groups", move || Box::pin(lane.run(queue)));
+    host.tasks.spawn_thread("groups", move || Box::pin(thread.run(queue)));
     jobs
 }
 
-impl Lane {
+impl GroupThread {
     async fn run(mut self, mut queue: mpsc::Receiver<Job>) {
         let clock = self.host.clock.clone();
         let mut stopping = self.node.stopping();

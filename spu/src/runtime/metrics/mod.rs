@@ -29,5 +29,5 @@ pub(super) use topics::{Topics, Traffic};
 
 pub use commits::{Commits, lag_counter};
 pub use next::{Next, Step, upcoming};
-pub use node::NodeFigures;
-pub use volumes::VolumeFigures;
+pub use node::NodeMetrics;
+pub use volumes::VolumeMetrics;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use plimsoll_host::figures::{Family, Kind, Sheet, Source, Value, counter, gauge};
+use plimsoll_host::metrics::{Family, Kind, Sheet, Source, Value, counter, gauge};
 use plimsoll_proto::v1::{DiskLevel, VolumeFacts};
 
 use super::next::upcoming;
@@ -159,9 +159,9 @@ const NEXT: Family = gauge(
 
 /// Volumes with the number of their storage node.
 #[derive(Clone, Debug, Default)]
-pub struct VolumeFigures(pub Vec<(u32, VolumeFacts)>);
+pub struct VolumeMetrics(pub Vec<(u32, VolumeFacts)>);
 
-impl Source for VolumeFigures {
+impl Source for VolumeMetrics {
     fn write(&self, sheet: &mut Sheet<'_>) {
         let volumes: Vec<(String, &VolumeFacts)> =
             self.0.iter().map(|(spu, facts)| (spu.to_string(), facts)).collect();

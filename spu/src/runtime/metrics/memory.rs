@@ -1,7 +1,7 @@
 //! Metrics of the machine's memory, as far as this node may use it.
 
-use plimsoll_host::figures::{Family, Sheet, gauge};
 use plimsoll_host::memory::MemoryLevel;
+use plimsoll_host::metrics::{Family, Sheet, gauge};
 
 use crate::runtime::NodeHandle;
 

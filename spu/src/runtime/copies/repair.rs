@@ -43,7 +43,7 @@ pub(in crate::runtime) struct Damage {
 }
 
 /// Records from another copy on their way into the log.
-pub(in crate::runtime) struct Mending {
+pub(in crate::runtime) struct Repair {
     lacking: Lacking,
     bytes: usize,
     reply: oneshot::Sender<()>,
@@ -215,7 +215,7 @@ impl Worker {
                 if self.copies.repairs.under_way.is_none()
                     && self.volume.repair_soon(partition, copied.clone())
                 {
-                    self.copies.repairs.under_way = Some(Mending { lacking, bytes, reply });
+                    self.copies.repairs.under_way = Some(Repair { lacking, bytes, reply });
                     return;
                 }
                 let mended = self.volume.repair(partition, copied, now).map(drop);
@@ -231,23 +231,23 @@ impl Worker {
             Found::Nowhere(next) => (self.give_up(&lacking, next), MendingStop::Unspecified),
             Found::Unanswered => (UNANSWERED_PAUSE, MendingStop::NoAnswer),
         };
-        self.go_on_mending(partition, pause, stop);
+        self.go_on_repairing(partition, pause, stop);
         let _ = reply.send(());
     }
 
-    pub(in crate::runtime) fn is_mending(&self, partition: &PartitionId) -> bool {
-        self.copies.repairs.under_way.as_ref().is_some_and(|mending| mending.lacking.partition == *partition)
+    pub(in crate::runtime) fn is_repairing(&self, partition: &PartitionId) -> bool {
+        self.copies.repairs.under_way.as_ref().is_some_and(|repair| repair.lacking.partition == *partition)
     }
 
     /// Takes the result of the job that wrote records from another copy.
-    pub(in crate::runtime) fn on_mended(&mut self, result: Result<(), AppendError>) {
-        let Some(Mending { lacking, bytes, reply }) = self.copies.repairs.under_way.take() else { return };
+    pub(in crate::runtime) fn on_repaired(&mut self, result: Result<(), AppendError>) {
+        let Some(Repair { lacking, bytes, reply }) = self.copies.repairs.under_way.take() else { return };
         let (pause, stop) = self.mended(&lacking, bytes, result);
-        self.go_on_mending(&lacking.partition, pause, stop);
+        self.go_on_repairing(&lacking.partition, pause, stop);
         let _ = reply.send(());
     }
 
-    fn go_on_mending(&mut self, partition: &PartitionId, pause: Duration, stop: MendingStop) {
+    fn go_on_repairing(&mut self, partition: &PartitionId, pause: Duration, stop: MendingStop) {
         let now = self.now();
         if self.volume.damaged(partition).next().is_none() {
             if self.copies.repairs.damaged.remove(partition).is_some() {

@@ -19,14 +19,14 @@ const PORTS_TRIED: u16 = 100;
 /// Kafka's protocol has no name for a handshake of TLS. A request begins with its length.
 const KAFKA: Protocol = Protocol { names: &[], opening_bytes: 4, opening_max: connection::IDLE_MAX };
 
-/// Settings of the door.
+/// Settings of the listener.
 #[derive(Clone, Debug)]
-pub struct DoorSettings {
+pub struct ListenerSettings {
     /// Address to listen on.
     pub listen: String,
-    /// True if nobody chose the address. The door takes the next free port then instead of failing.
+    /// True if nobody chose the address. The listener takes the next free port then instead of failing.
     pub is_default: bool,
-    /// Address at which clients reach the node. Default: the address on which the door listens.
+    /// Address at which clients reach the node. Default: the address on which the listener listens.
     pub advertise: Option<String>,
     /// Creates topics that clients ask for.
     pub auto_create_topics: bool,
@@ -34,9 +34,9 @@ pub struct DoorSettings {
     pub default_partitions: u32,
 }
 
-/// The door could not be opened.
+/// The listener could not be opened.
 #[derive(Debug, thiserror::Error)]
-pub enum DoorError {
+pub enum ListenerError {
     /// The address can't be taken.
     #[error("kafka_listen: {0}")]
     Bind(#[from] BindError),
@@ -44,14 +44,14 @@ pub enum DoorError {
 
 /// A port that is taken, and not served yet: the node registers the address first.
 #[derive(Debug)]
-pub struct Door {
+pub struct KafkaListener {
     listener: Listener,
     advertised: String,
     auto_create_topics: bool,
     default_partitions: u32,
 }
 
-/// A door that serves clients until it is dropped.
+/// A listener that serves clients until it is dropped.
 #[derive(Debug)]
 pub struct Serving {
     clock: Clock,
@@ -76,12 +76,12 @@ impl Drop for Serving {
     }
 }
 
-impl Door {
+impl KafkaListener {
     /// Takes the port. If nobody chose it and it is taken, takes the next free one and says so.
     ///
     /// # Errors
-    /// [`DoorError`]; nothing is open.
-    pub async fn bind(host: &Host, settings: DoorSettings) -> Result<Self, DoorError> {
+    /// [`ListenerError`]; nothing is open.
+    pub async fn bind(host: &Host, settings: ListenerSettings) -> Result<Self, ListenerError> {
         let listener = match host.network.bind(&settings.listen).await {
             Err(BindError::AddressInUse { address }) if settings.is_default => {
                 next_free(host, address).await?
@@ -110,14 +110,14 @@ impl Door {
         broker.auto_create_topics = self.auto_create_topics;
         broker.default_partitions = self.default_partitions;
         let broker = Arc::new(broker);
-        let (closed, door) = watch::channel(false);
+        let (closed, is_closed) = watch::channel(false);
         tracing::info!("Kafka clients reach this node at {}", self.advertised);
-        let task = host.tasks.spawn("kafka", accept(broker, self.listener, door));
+        let task = host.tasks.spawn("kafka", accept(broker, self.listener, is_closed));
         Serving { clock: host.clock.clone(), accepting: task, closed }
     }
 }
 
-/// The address with another port, for a port that the system or the door chose.
+/// The address with another port, for a port that the system or the listener chose.
 fn with_port(address: &str, port: u16) -> String {
     match address.rsplit_once(':') {
         Some((host, _)) => format!("{host}:{port}"),
@@ -137,12 +137,12 @@ async fn next_free(host: &Host, taken: String) -> Result<Listener, BindError> {
     Err(BindError::AddressInUse { address: taken })
 }
 
-async fn accept(broker: Arc<Broker>, listener: Listener, door: watch::Receiver<bool>) {
+async fn accept(broker: Arc<Broker>, listener: Listener, is_closed: watch::Receiver<bool>) {
     let mut incoming = listener.speaking(KAFKA).into_incoming();
     while let Some(accepted) = incoming.next().await {
         let Ok(io) = accepted else { continue };
-        let serving = connection::serve(broker.clone(), io, door.clone());
-        // The connection ends by itself when the door closes.
+        let serving = connection::serve(broker.clone(), io, is_closed.clone());
+        // The connection ends by itself when the listener closes.
         broker.host.tasks.spawn("kafka connection", serving).detach();
     }
 }
@@ -151,19 +151,28 @@ async fn accept(broker: Arc<Broker>, listener: Listener, door: watch::Receiver<b
 mod tests {
     use super::*;
 
-    fn settings(listen: &str, is_default: bool) -> DoorSettings {
+    fn settings(listen: &str, is_default: bool) -> ListenerSettings {
         let listen = listen.to_owned();
-        DoorSettings { listen, is_default, advertise: None, auto_create_topics: false, default_partitions: 1 }
+        ListenerSettings {
+            listen,
+            is_default,
+            advertise: None,
+            auto_create_topics: false,
+            default_partitions: 1,
+        }
     }
 
     #[tokio::test]
     async fn only_a_port_that_somebody_chose_must_be_free() {
         let host = Host::real();
-        let first = Door::bind(&host, settings("127.0.0.1:0", false)).await.expect("the system finds a port");
+        let first = KafkaListener::bind(&host, settings("127.0.0.1:0", false))
+            .await
+            .expect("the system finds a port");
         let taken = first.advertised().to_owned();
-        let refused = Door::bind(&host, settings(&taken, false)).await.expect_err("the port is taken");
+        let refused =
+            KafkaListener::bind(&host, settings(&taken, false)).await.expect_err("the port is taken");
         assert!(refused.to_string().contains("kafka_listen"), "{refused}");
-        let next = Door::bind(&host, settings(&taken, true)).await.expect("it takes another port");
+        let next = KafkaListener::bind(&host, settings(&taken, true)).await.expect("it takes another port");
         assert_ne!(next.advertised(), taken);
     }
 }

@@ -1,4 +1,4 @@
-//! The part of the lane that serves Kafka clients: their requests, and those that wait for other members or for the log.
+//! The part of the thread that serves Kafka clients: their requests, and those that wait for other members or for the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use super::description::KafkaGroup;
 use super::group::Ticket;
 use super::groups::GroupError;
 use super::kafka_groups::KafkaMember;
-use super::lane::Lane;
+use super::thread::GroupThread;
 use crate::runtime::LedOffsets;
 
 type Reply<T> = oneshot::Sender<Result<T, GroupError>>;
@@ -64,7 +64,7 @@ fn send<T>(reply: Option<Reply<T>>, result: Result<T, Refusal>) {
     drop(reply.map(|reply| reply.send(result.map_err(GroupError::Refused))));
 }
 
-impl Lane {
+impl GroupThread {
     pub(super) fn take_kafka(&mut self, group: &str, job: KafkaJob) {
         let (now, image) = (self.host.clock.now(), self.node.metadata());
         let ticket = self.ticket();

@@ -1,7 +1,7 @@
 //! Counters and alerts of committed transitions. `plimsoll cluster metrics` prints the same families from the
 //! answer of a controller.
 
-use plimsoll_host::figures::{Family, Sheet, Source, counter, gauge};
+use plimsoll_host::metrics::{Family, Sheet, Source, counter, gauge};
 use plimsoll_proto::v1::MetricsResponse;
 
 use crate::cluster::ClusterState;
@@ -57,9 +57,9 @@ const OUT_OF_SYNC: Family = gauge(
 
 /// State that the controllers agreed on. Every controller has the same values.
 #[derive(Clone, Debug, Default)]
-pub struct ClusterFigures(pub MetricsResponse);
+pub struct ClusterMetrics(pub MetricsResponse);
 
-impl ClusterFigures {
+impl ClusterMetrics {
     pub(crate) fn of(state: &ClusterState) -> Self {
         let counts = state.counts();
         Self(MetricsResponse {
@@ -76,7 +76,7 @@ impl ClusterFigures {
     }
 }
 
-impl Source for ClusterFigures {
+impl Source for ClusterMetrics {
     fn write(&self, sheet: &mut Sheet<'_>) {
         let answer = &self.0;
         sheet.family(&EVENTS, |rows| {

@@ -39,7 +39,7 @@ pub(super) async fn begin_topic(cluster: &mut TestCluster, partition: PartitionI
         // Tokio's budget must not hide an answer.
         let mut listed = pin!(unconstrained(handle.list_offsets(job)));
         if (&mut listed).now_or_never().is_none() {
-            // The lane takes this request after the other one.
+            // The thread takes this request after the other one.
             assert!(!handle.standing(&partition).await.unwrap().held, "its files are not durable yet");
             if listed.now_or_never().is_none() {
                 return;
@@ -453,7 +453,7 @@ async fn batches_that_waited_for_a_new_log_keep_the_pace_of_a_slow_disk() {
     for _ in 0..8 {
         waiting.push(handle.produce(ProduceJob { partition: NEW, ..half_mib.clone() }).await);
     }
-    // The lane takes batches in order, so it holds all eight when it answers this one.
+    // The thread takes batches in order, so it holds all eight when it answers this one.
     produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"x"))).await;
     handle.heartbeat_answered(clock.now());
     let released_at = clock.now();

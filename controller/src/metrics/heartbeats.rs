@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use plimsoll_host::figures::{Family, HeartbeatGaps, Sheet, counter, histogram};
+use plimsoll_host::metrics::{Family, HeartbeatGaps, Sheet, counter, histogram};
 
 const HEARD: Family = histogram(
     "plimsoll_heartbeat_heard_seconds",

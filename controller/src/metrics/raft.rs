@@ -1,6 +1,6 @@
 //! Consensus as one controller sees it.
 
-use plimsoll_host::figures::{Family, Sheet, gauge};
+use plimsoll_host::metrics::{Family, Sheet, gauge};
 
 use crate::cluster::SpuState;
 use crate::raft_runtime::{DiskRoom, JournalState, PeerStatus, View};

@@ -1,4 +1,4 @@
-//! Event loop of the Raft lane. It handles events one by one, and several before each write to the journal.
+//! Event loop of the Raft thread. It handles events one by one, and several before each write to the journal.
 
 use std::time::Duration;
 
@@ -11,10 +11,10 @@ use super::service::Incoming;
 
 /// Most events of one kind that are handled before the journal is written. They share one sync.
 const BATCH: usize = 256;
-/// Time that the metadata store has to finish when the lane stops.
+/// Time that the metadata store has to finish when the thread stops.
 const FINISH: Duration = Duration::from_secs(5);
 
-/// Queues from which the lane receives events.
+/// Queues from which the thread receives events.
 pub(super) struct Events {
     pub(super) commands: mpsc::Receiver<Command>,
     pub(super) messages: mpsc::Receiver<Incoming>,
@@ -91,8 +91,8 @@ async fn stop(mut node: Node) {
     node.settle();
     let Node { host, mut feed, state, applied, raw, identity, .. } = node;
     feed.finish(&state, applied, host.clock.now());
-    let lane = feed.close();
-    if host.clock.timeout(FINISH, lane).await.is_err() {
+    let thread = feed.close();
+    if host.clock.timeout(FINISH, thread).await.is_err() {
         tracing::warn!(
             "the metadata store did not close in time; the next start rebuilds it from the journal"
         );

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use plimsoll_host::figures::{HeartbeatGaps, Histogram};
+use plimsoll_host::metrics::{HeartbeatGaps, Histogram};
 use plimsoll_proto::status::reason_name;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
 use plimsoll_storage::space::ReclaimReason;
@@ -144,8 +144,8 @@ impl super::super::NodeHandle {
     }
 
     /// The metrics of this node.
-    pub fn figures(&self) -> Arc<super::NodeFigures> {
-        Arc::new(super::NodeFigures::new(self.clone()))
+    pub fn metrics(&self) -> Arc<super::NodeMetrics> {
+        Arc::new(super::NodeMetrics::new(self.clone()))
     }
 }
 

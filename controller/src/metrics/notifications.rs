@@ -1,6 +1,6 @@
 //! Progress of the notifications that the leading controller sends.
 
-use plimsoll_host::figures::{Family, Rows, Sheet, Value, counter, gauge};
+use plimsoll_host::metrics::{Family, Rows, Sheet, Value, counter, gauge};
 
 use crate::notify::{Deliveries, Delivery};
 

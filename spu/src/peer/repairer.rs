@@ -22,7 +22,7 @@ const BYTES_A_SECOND: u64 = 64 << 20;
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
 /// Fetches until the task is dropped.
-pub(super) async fn mend_volume(host: Host, node: NodeHandle, volume: VolumeId) {
+pub(super) async fn repair_volume(host: Host, node: NodeHandle, volume: VolumeId) {
     loop {
         let pause = match node.lacking(volume).await {
             Ok(Some(lacking)) => {

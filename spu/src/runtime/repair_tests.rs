@@ -37,7 +37,7 @@ fn logs(disk: &MemoryDisk) -> Vec<String> {
     logs_of(disk, PARTITION)
 }
 
-/// Does the work of the menders: asks the other copies for the records that a node lacks, until it has all.
+/// Does the work of the repairers: asks the other copies for the records that a node lacks, until it has all.
 async fn repair(cluster: &TestCluster, id: usize) -> Vec<Lacking> {
     let node = cluster.node(id);
     let mut asked = Vec::new();

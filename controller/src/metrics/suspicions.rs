@@ -1,6 +1,6 @@
 //! Counts how suspicions about storage nodes ended.
 
-use plimsoll_host::figures::{Family, Sheet, counter};
+use plimsoll_host::metrics::{Family, Sheet, counter};
 use plimsoll_proto::v1::ClusterEvent;
 
 use crate::cluster::ClusterState;

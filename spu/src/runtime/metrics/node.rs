@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use plimsoll_host::figures::{Family, Histogram, Sheet, Source, counter, gauge, histogram};
+use plimsoll_host::metrics::{Family, Histogram, Sheet, Source, counter, gauge, histogram};
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_storage::space::ReclaimReason;
 
 use super::survey::{GroupLag, Survey, TopicHere};
-use super::volumes::VolumeFigures;
+use super::volumes::VolumeMetrics;
 use super::{Meter, Traffic};
 use crate::runtime::NodeHandle;
 use crate::runtime::work::VolumeDoor;
@@ -130,13 +130,13 @@ const HEARTBEAT_ANSWER: Family = histogram(
 const READY: Family = gauge("plimsoll_spu_ready", &["spu"], "1 if this node is ready for clients.");
 
 /// The metrics of a storage node. Reads what its workers publish, and never waits for them.
-pub struct NodeFigures {
+pub struct NodeMetrics {
     node: NodeHandle,
 }
 
-impl std::fmt::Debug for NodeFigures {
+impl std::fmt::Debug for NodeMetrics {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("NodeFigures").field("spu", &self.node.identity().0).finish()
+        f.debug_struct("NodeMetrics").field("spu", &self.node.identity().0).finish()
     }
 }
 
@@ -149,7 +149,7 @@ struct Seen<'a> {
     sensor_age: Duration,
 }
 
-impl NodeFigures {
+impl NodeMetrics {
     pub(super) fn new(node: NodeHandle) -> Self {
         Self { node }
     }
@@ -171,10 +171,10 @@ impl NodeFigures {
     }
 }
 
-impl Source for NodeFigures {
+impl Source for NodeMetrics {
     fn write(&self, sheet: &mut Sheet<'_>) {
         let (spu, volumes) = (self.node.identity().0, self.node.volume_facts());
-        VolumeFigures(volumes.into_iter().map(|facts| (spu.0, facts)).collect()).write(sheet);
+        VolumeMetrics(volumes.into_iter().map(|facts| (spu.0, facts)).collect()).write(sheet);
         let (spu, seen, image) = (spu.to_string(), self.seen(), self.node.metadata());
         let now_ms = self.node.cluster_ms();
         write_topics_of_volumes(sheet, &spu, &seen, &image, now_ms);
@@ -202,7 +202,7 @@ fn write_topics_of_volumes(
 ) {
     let volumes: Vec<(&str, Vec<(&str, TopicHere)>)> =
         seen.iter().map(|seen| (seen.door.place.path.as_str(), largest(&seen.survey, image))).collect();
-    let mut family = |family, value: &dyn Fn(&TopicHere) -> Option<plimsoll_host::figures::Value>| {
+    let mut family = |family, value: &dyn Fn(&TopicHere) -> Option<plimsoll_host::metrics::Value>| {
         sheet.family(family, |rows| {
             for (volume, topics) in &volumes {
                 for (name, topic) in topics {
