@@ -14,10 +14,11 @@ use plimsoll_host::config::Span;
 use plimsoll_host::{Host, TlsFiles};
 
 use crate::change::quoted;
-use crate::commands::profile::{self, Profile};
 use crate::exit::{Code, Failure};
 use crate::given;
 use crate::identity::{Given, Login};
+use crate::output::ShowArgs;
+use crate::profiles::{self, Profile};
 
 /// Default controllers: those of a local cluster.
 pub(crate) const CONTROLLERS_DEFAULT: &str = "127.0.0.1:7001,127.0.0.1:7002,127.0.0.1:7003";
@@ -38,7 +39,16 @@ pub(crate) struct ConnectArgs {
     pub(crate) timeout: Option<Span>,
 }
 
-/// Ids of these flags in the matches. Other commands have their own values under the same flag names.
+/// Flags of a command that only asks the cluster and prints the answer.
+#[derive(Debug, clap::Args)]
+pub(crate) struct QueryArgs {
+    #[command(flatten)]
+    pub(crate) connect: ConnectArgs,
+    #[command(flatten)]
+    pub(crate) show: ShowArgs,
+}
+
+/// Ids of the flags of [`ConnectArgs`] in the matches. Other commands have their own values under the same flag names.
 const CONTROLLER: &str = "cluster-controller";
 const PROFILE: &str = "cluster-profile";
 const TIMEOUT: &str = "cluster-timeout";
@@ -159,7 +169,7 @@ impl ConnectArgs {
             return self.choose(&environment, None);
         }
         let name = self.profile.clone().or_else(|| environment.profile.clone());
-        self.choose(&environment, profile::chosen(name.as_deref())?.as_ref())
+        self.choose(&environment, profiles::chosen(name.as_deref())?.as_ref())
     }
 
     fn choose(

@@ -19,6 +19,7 @@ mod loss;
 mod output;
 mod password;
 mod place;
+mod profiles;
 mod sizes;
 mod typed;
 mod volume;

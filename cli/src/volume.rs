@@ -1,10 +1,9 @@
 //! One volume as the last heartbeat and the metadata describe it.
 
 use plimsoll_client::VolumeFacts;
-use plimsoll_proto::v1::{SpuStatus, VolumeInfo};
+use plimsoll_proto::v1::{DamagedReplica, SpuStatus, VolumeInfo};
 use serde::Serialize;
 
-use crate::commands::health;
 use crate::words::{self, span};
 
 #[derive(Clone, Debug, Serialize)]
@@ -96,6 +95,19 @@ pub(crate) fn volumes_of(spu: &SpuStatus) -> Vec<Volume> {
     volumes
 }
 
+/// Returns whether a replica lacks any records. The list also has leaders that only may lack records at their
+/// end, until another node leads.
+pub(crate) fn lacks(replica: &&DamagedReplica) -> bool {
+    replica.from < replica.to
+}
+
+/// Number of damaged replicas on a volume, named or not.
+pub(crate) fn count_damaged(facts: &VolumeFacts) -> u32 {
+    let count = |replicas: usize| u32::try_from(replicas).unwrap_or(u32::MAX);
+    let unnamed = facts.replicas_damaged.saturating_sub(count(facts.damaged_replicas.len()));
+    unnamed.saturating_add(count(facts.damaged_replicas.iter().filter(lacks).count()))
+}
+
 /// Space used by others. Not known during a drill, because the free bytes are not real then.
 fn others(facts: &VolumeFacts) -> Option<u64> {
     let known = facts.capacity_bytes > 0 && !facts.unknown && facts.drill_ms == 0;
@@ -131,7 +143,7 @@ fn from_facts(spu: u32, facts: &VolumeFacts, known: Option<&VolumeInfo>, age: Op
         replicas: facts.replicas,
         refused_total: facts.refused_total,
         replica_stops_total: facts.replica_stops_total,
-        replicas_damaged: health::count_damaged(facts),
+        replicas_damaged: count_damaged(facts),
         scrubbed_bytes: facts.scrubbed_bytes,
         scrub_total_bytes: facts.scrub_total_bytes,
         scrub_ended_ms: some(facts.scrub_ended_ms),

@@ -7,6 +7,8 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import zlib
+from collections.abc import Mapping
 from pathlib import Path
 
 from client import Missing
@@ -39,6 +41,31 @@ def run(command: list[str], folder: Path, wanted: str) -> str:
         sys.stderr.write(done.stderr[-4000:])
         raise Missing(f"{wanted} can't be made: {' '.join(command[:3])} ended with {done.returncode}")
     return done.stdout
+
+
+def need(**packages: str) -> None:
+    """Takes programs, each with the name of its package."""
+    for program, package in packages.items():
+        if not shutil.which(program):
+            raise Missing(f"{program} is not here (package {package})")
+
+
+def jars(builds: Path, versions: Mapping[str, str]) -> str:
+    """Returns the class path of these jars of Apache Kafka, of all that they need, and of a logger."""
+    need(java="default-jre-headless")
+    wanted = [("org.apache.kafka", *jar) for jar in versions.items()]
+    wanted.append(("org.slf4j", "slf4j-simple", "1.7.36"))
+    names = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>"
+    listed = "".join(f"<dependency>{names.format(*jar)}</dependency>" for jar in wanted)
+    folder = builds.absolute() / f"jars-{zlib.crc32(listed.encode())}"
+    if not (folder / "ready").exists():
+        need(mvn="maven")
+        folder.mkdir(parents=True, exist_ok=True)
+        project = f"<modelVersion>4.0.0</modelVersion>{names.format('plimsoll', 'tests', 0)}"
+        (folder / "pom.xml").write_text(f"<project>{project}<dependencies>{listed}</dependencies></project>")
+        run(["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=lib"], folder, "the jars")
+        (folder / "ready").touch()
+    return f"{folder}/lib/*"
 
 
 def cargo_folder(builds: Path, name: str, manifest: str) -> Path:

@@ -168,6 +168,19 @@ fn the_binary_cannot_reach_anything_in_memory() {
 }
 
 #[test]
+fn shared_code_of_the_cli_uses_no_command() {
+    let shared = root().join("cli/src");
+    for file in files_of(&shared).iter().filter(|file| file.parent() == Some(&shared)) {
+        let source = std::fs::read_to_string(file).expect("a source file");
+        assert!(
+            file.ends_with("main.rs") || !source.contains("commands::"),
+            "{} uses a command",
+            file.display()
+        );
+    }
+}
+
+#[test]
 fn rooms_keep_their_doors_shut() {
     for (room, forbidden) in ROOMS {
         let files = files_of(&root().join(room));

@@ -81,13 +81,7 @@ async fn cut_off(run: &mut Run, what: Cut) -> anyhow::Result<()> {
     // The controllers replace a silent node within 10 s. The client notices a silent connection within 6 s.
     run.figure("replaced_ms", moved, Some(16_000));
     run.pause(2.0).await;
-    let healed = run.now();
-    run.cluster.lan()?.heal()?;
-    run.say("the network is whole");
-    let in_sync = run.in_sync_ms(spu, healed).await;
-    run.figure("in_sync_ms", in_sync, Some(30_000));
-    run.expect_flow("after the network is whole again").await;
-    Ok(())
+    heal(run, spu).await
 }
 
 /// Other nodes still reach the node, so it must continue to lead, with the same followers.
@@ -103,6 +97,11 @@ async fn without_controllers(run: &mut Run) -> anyhow::Result<()> {
         let flows = led.iter().all(|index| run.first_ack(from, |ack| ack.partition == *index).is_some());
         run.expect(flows, || format!("a partition of spu {spu} acknowledges nothing"));
     }
+    heal(run, spu).await
+}
+
+/// Ends the cut, and expects the node back in sync.
+async fn heal(run: &mut Run, spu: u32) -> anyhow::Result<()> {
     let healed = run.now();
     run.cluster.lan()?.heal()?;
     run.say("the network is whole");

@@ -6,25 +6,17 @@ use plimsoll_host::Host;
 use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
-use crate::connect::ConnectArgs;
+use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome};
-use crate::output::{ShowArgs, one_cell, print, table};
+use crate::output::{one_cell, print, table};
 use crate::words::span;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlertCommand {
     /// Lists alerts: their state, since when, and who was notified when
-    List(ListArgs),
+    List(QueryArgs),
     /// Sends one test notification to each receiver and shows the answers
     Test(TestArgs),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ListArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    show: ShowArgs,
 }
 
 #[derive(Debug, Args)]

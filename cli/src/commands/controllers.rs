@@ -7,33 +7,25 @@ use plimsoll_proto::v1::{ClusterStatusResponse, ControllerStatus};
 use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
-use crate::commands::cluster;
+use crate::commands::cluster::{self, Controller};
 use crate::commands::server::{self, ControllerRunArgs};
-use crate::connect::ConnectArgs;
+use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome};
 use crate::given;
-use crate::output::{ShowArgs, print, table};
+use crate::output::{print, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ControllerCommand {
     /// Runs a controller until SIGTERM
     Run(ControllerRunArgs),
     /// Lists the controllers
-    List(ListArgs),
+    List(QueryArgs),
     /// Adds a controller, which was started with --join, to the cluster
     Add(AddArgs),
     /// Removes a controller; its number is never used again
     Remove(IdArgs),
     /// Makes this controller the leader
     Transfer(IdArgs),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ListArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    show: ShowArgs,
 }
 
 #[derive(Debug, Args)]
@@ -63,18 +55,6 @@ pub(crate) struct IdArgs {
 #[derive(Serialize)]
 struct Controllers {
     controllers: Vec<Controller>,
-}
-
-#[derive(Serialize)]
-struct Controller {
-    id: u64,
-    address: String,
-    leader: bool,
-    reachable: bool,
-    applied_index: u64,
-    disk_full: bool,
-    /// Reason for which the controller runs but takes no part.
-    failure: Option<String>,
 }
 
 fn member(text: &str) -> Result<(u64, String), String> {
@@ -174,19 +154,11 @@ pub(crate) async fn run(command: ControllerCommand, host: &Host) -> Outcome {
     }
 }
 
-async fn list(args: ListArgs, host: &Host) -> Outcome {
+async fn list(args: QueryArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
     let mut status = client.admin().cluster_status().await?;
     cluster::ask_each_controller(&client, &mut status).await;
-    let controllers = status.controllers.into_iter().map(|controller| Controller {
-        id: controller.controller_id,
-        address: controller.address,
-        leader: controller.leader,
-        reachable: controller.reachable,
-        applied_index: controller.applied_index,
-        disk_full: controller.disk_full,
-        failure: Some(controller.failure).filter(|why| !why.is_empty()),
-    });
+    let controllers = status.controllers.into_iter().map(Controller::from);
     print(args.show, &Controllers { controllers: controllers.collect() }, |all| {
         let row = |controller: &Controller| {
             let state = match (controller.leader, controller.reachable) {

@@ -8,10 +8,10 @@ use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
 use crate::commands::topic::milliseconds;
-use crate::connect::ConnectArgs;
+use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome};
 use crate::given;
-use crate::output::{ShowArgs, one_cell, print, table};
+use crate::output::{one_cell, print, table};
 use crate::typed::Typed;
 use crate::words::span;
 
@@ -20,7 +20,7 @@ pub(crate) enum MaintenanceCommand {
     /// Sends nothing about new faults of a node, of a topic or of all for a while
     Add(AddArgs),
     /// Lists the windows that are open or still to come
-    List(ListArgs),
+    List(QueryArgs),
     /// Ends a window; what still fires is sent then
     Remove(RemoveArgs),
 }
@@ -56,14 +56,6 @@ struct Scope {
     /// Everything
     #[arg(long)]
     all: bool,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ListArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    show: ShowArgs,
 }
 
 #[derive(Debug, Args)]

@@ -7,10 +7,10 @@ use plimsoll_host::config::ByteSize;
 use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs, quoted};
-use crate::connect::ConnectArgs;
+use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome};
 use crate::given;
-use crate::output::{ShowArgs, one_cell, print, table};
+use crate::output::{one_cell, print, table};
 use crate::typed::Typed;
 
 #[derive(Debug, Subcommand)]
@@ -18,7 +18,7 @@ pub(crate) enum QuotaCommand {
     /// Limits the bytes per second of a user or a client id, on each storage node
     Set(SetArgs),
     /// Lists the quotas
-    List(ListArgs),
+    List(QueryArgs),
     /// Deletes a quota
     Delete(DeleteArgs),
 }
@@ -49,14 +49,6 @@ pub(crate) struct SetArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     change: ChangeArgs,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ListArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    show: ShowArgs,
 }
 
 #[derive(Debug, Args)]

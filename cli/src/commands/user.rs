@@ -11,9 +11,9 @@ use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
 use crate::commands::acl::{changeable, enforcement};
-use crate::connect::ConnectArgs;
+use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome};
-use crate::output::{ShowArgs, print, table};
+use crate::output::{print, table};
 use crate::password;
 use crate::typed::Typed;
 
@@ -22,7 +22,7 @@ pub(crate) enum UserCommand {
     /// Creates a user, or gives an existing one another password
     Create(CreateArgs),
     /// Lists users: those with a password, and those who have permissions
-    List(ListArgs),
+    List(QueryArgs),
     /// Deletes a user and its permissions
     Delete(DeleteArgs),
 }
@@ -42,14 +42,6 @@ pub(crate) struct CreateArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     change: ChangeArgs,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ListArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    show: ShowArgs,
 }
 
 #[derive(Debug, Args)]

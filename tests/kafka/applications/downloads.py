@@ -1,13 +1,10 @@
 """Libraries from Maven Central and npm, fetched once into a folder that outlives a run."""
 
-import shutil
 import subprocess
 import zlib
-from collections.abc import Mapping
 from pathlib import Path
 
-from builds import run
-from client import Missing
+from builds import jars, need, run
 from oracle.apache import JAVA, VERSION
 
 HERE = Path(__file__).parent
@@ -16,31 +13,6 @@ KAFKAJS = "2.2.4"
 LIBRARIES = {"kafka-streams": VERSION}
 CONNECT = {"connect-runtime": "4.3.2", "connect-mirror": "4.3.2", "connect-file": "4.3.1"}
 SMALL_JAVA = (*JAVA, "-Xmx256m", "-Dorg.slf4j.simpleLogger.showDateTime=true")
-
-
-def need(**packages: str) -> None:
-    """Takes programs, each with the name of its package."""
-    for program, package in packages.items():
-        if not shutil.which(program):
-            raise Missing(f"{program} is not here (package {package})")
-
-
-def jars(builds: Path, versions: Mapping[str, str]) -> str:
-    """Returns the class path of these jars of Apache Kafka, of all that they need, and of a logger."""
-    need(java="default-jdk-headless")
-    wanted = [("org.apache.kafka", *jar) for jar in versions.items()]
-    wanted.append(("org.slf4j", "slf4j-simple", "1.7.36"))
-    names = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>"
-    listed = "".join(f"<dependency>{names.format(*jar)}</dependency>" for jar in wanted)
-    folder = builds.absolute() / f"jars-{zlib.crc32(listed.encode())}"
-    if not (folder / "ready").exists():
-        need(mvn="maven")
-        folder.mkdir(parents=True, exist_ok=True)
-        project = f"<modelVersion>4.0.0</modelVersion>{names.format('plimsoll', 'applications', 0)}"
-        (folder / "pom.xml").write_text(f"<project>{project}<dependencies>{listed}</dependencies></project>")
-        run(["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=lib"], folder, "the jars")
-        (folder / "ready").touch()
-    return f"{folder}/lib/*"
 
 
 def java(builds: Path) -> list[str]:

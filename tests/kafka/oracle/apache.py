@@ -1,41 +1,25 @@
 """Apache Kafka from Maven Central, on the loopback interface."""
 
 import contextlib
-import shutil
 import socket
 import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from client import Missing
+from builds import jars
 from cluster import free_ports
 
 VERSION = "4.4.0"
 START_MAX_S = 180
 CLUSTER_ID = "cGxpbXNvbGwtb3JhY2xlIQ"
-LOGGER = ("org.slf4j", "slf4j-simple", "1.7.36")
 # A short run is over before the optimising compiler pays off.
 JAVA = ("java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
 
 
 def class_path(builds: Path, program: str = "kafka_2.13") -> str:
-    """Fetches the jars of a part of Apache Kafka once."""
-    folder = builds / f"{program}-{VERSION}"
-    if not (shutil.which("java") and shutil.which("mvn")):
-        raise Missing("Apache Kafka needs Java 17 and Maven (packages default-jre-headless and maven)")
-    if not (folder / "ready").exists():
-        folder.mkdir(parents=True, exist_ok=True)
-        names = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>"
-        wanted = (("org.apache.kafka", program, VERSION), LOGGER)
-        jars = "".join(f"<dependency>{names.format(*jar)}</dependency>" for jar in wanted)
-        project = f"<modelVersion>4.0.0</modelVersion>{names.format('plimsoll', 'oracle', 0)}"
-        (folder / "pom.xml").write_text(f"<project>{project}<dependencies>{jars}</dependencies></project>")
-        fetch = ["mvn", "-q", "-B", "dependency:copy-dependencies", "-DoutputDirectory=lib"]
-        if subprocess.run(fetch, cwd=folder, check=False).returncode:
-            raise Missing(f"Maven can't fetch Apache Kafka {VERSION}")
-        (folder / "ready").touch()
-    return f"{folder}/lib/*"
+    """Returns the class path of a part of Apache Kafka."""
+    return jars(builds, {program: VERSION})
 
 
 def settings(node: int, folder: Path, port: int, controller: int) -> str:

@@ -10,9 +10,9 @@ use plimsoll_proto::access::{check_rule, operation_name};
 use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
-use crate::connect::ConnectArgs;
+use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome};
-use crate::output::{ShowArgs, one_cell, print, table};
+use crate::output::{one_cell, print, table};
 use crate::typed::Typed;
 
 #[derive(Debug, Subcommand)]
@@ -20,7 +20,7 @@ pub(crate) enum AclCommand {
     /// Allows a user operations on topics, on groups or on the cluster
     Add(RuleArgs),
     /// Lists all permissions
-    List(ListArgs),
+    List(QueryArgs),
     /// Takes operations from a user
     Remove(RuleArgs),
     /// Lets every request pass, and notes those that no permission allows
@@ -49,14 +49,6 @@ pub(crate) struct RuleArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     change: ChangeArgs,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ListArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    show: ShowArgs,
 }
 
 /// An operation as a value of `--allow`.

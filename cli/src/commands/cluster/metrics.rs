@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 
-use clap::Args;
 use plimsoll_client::ClusterStatusResponse;
 use plimsoll_controller::metrics::ClusterMetrics;
 use plimsoll_host::Host;
@@ -12,19 +11,11 @@ use plimsoll_proto::v1::{MetricsResponse, SpuState, VolumeFacts};
 use plimsoll_spu::runtime::VolumeMetrics;
 use serde::Serialize;
 
-use crate::commands::health::count_damaged;
-use crate::connect::ConnectArgs;
+use crate::connect::QueryArgs;
 use crate::exit::Outcome;
-use crate::output::{ShowArgs, print};
+use crate::output::print;
+use crate::volume::count_damaged;
 use crate::words::hex;
-
-#[derive(Debug, Args)]
-pub(crate) struct MetricsArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    show: ShowArgs,
-}
 
 #[derive(Serialize)]
 struct Metrics {
@@ -124,7 +115,7 @@ impl Metrics {
     }
 }
 
-pub(super) async fn run(args: MetricsArgs, host: &Host) -> Outcome {
+pub(super) async fn run(args: QueryArgs, host: &Host) -> Outcome {
     let admin = args.connect.connect(host).await?.admin();
     let answer = admin.metrics().await?;
     let status = admin.cluster_status().await?;

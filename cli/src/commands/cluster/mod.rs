@@ -13,10 +13,11 @@ mod upgrade;
 use clap::Subcommand;
 use plimsoll_host::Host;
 
+use crate::connect::QueryArgs;
 use crate::exit::Outcome;
 
 pub(crate) use finalize::Levels;
-pub(crate) use status::{Status, ask_each_controller, status_of};
+pub(crate) use status::{Controller, Status, ask_each_controller, status_of};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
@@ -25,9 +26,9 @@ pub(crate) enum ClusterCommand {
     /// Stops a cluster on this machine; each server hands its leaderships over and syncs its data first
     Stop(stop::StopArgs),
     /// Shows the state of the cluster: a verdict, each problem, and what to do about it
-    Health(crate::commands::health::HealthArgs),
+    Health(QueryArgs),
     /// Prints counters and alerts of the whole cluster, in the text format of Prometheus
-    Metrics(metrics::MetricsArgs),
+    Metrics(QueryArgs),
     /// Shows controllers, storage nodes and partitions
     Status(status::StatusArgs),
     /// Shows during a rolling upgrade whether you may restart the next server

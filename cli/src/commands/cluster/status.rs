@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use plimsoll_client::{AdminError, Client, ClusterStatusResponse};
 use plimsoll_host::Host;
+use plimsoll_proto::v1::ControllerStatus;
 use serde::Serialize;
 
 use super::local::{DirArgs, Local};
@@ -49,17 +50,32 @@ pub(crate) struct Status {
     processes: Option<Vec<Process>>,
 }
 
+/// A controller, as `cluster status` and `controller list` print it.
 #[derive(Serialize)]
-struct Controller {
-    id: u64,
-    address: String,
-    leader: bool,
-    reachable: bool,
-    applied_index: u64,
+pub(crate) struct Controller {
+    pub(crate) id: u64,
+    pub(crate) address: String,
+    pub(crate) leader: bool,
+    pub(crate) reachable: bool,
+    pub(crate) applied_index: u64,
     /// True if its disk has too little room for more topics.
-    disk_full: bool,
+    pub(crate) disk_full: bool,
     /// Reason for which the controller runs but takes no part.
-    failure: Option<String>,
+    pub(crate) failure: Option<String>,
+}
+
+impl From<ControllerStatus> for Controller {
+    fn from(controller: ControllerStatus) -> Self {
+        Self {
+            id: controller.controller_id,
+            address: controller.address,
+            leader: controller.leader,
+            reachable: controller.reachable,
+            applied_index: controller.applied_index,
+            disk_full: controller.disk_full,
+            failure: Some(controller.failure).filter(|why| !why.is_empty()),
+        }
+    }
 }
 
 #[derive(Serialize)]
@@ -157,15 +173,7 @@ fn look(local: &Local, dir: &Path) -> Vec<Process> {
 
 impl From<ClusterStatusResponse> for Status {
     fn from(answer: ClusterStatusResponse) -> Self {
-        let controllers = answer.controllers.into_iter().map(|controller| Controller {
-            id: controller.controller_id,
-            address: controller.address,
-            leader: controller.leader,
-            reachable: controller.reachable,
-            applied_index: controller.applied_index,
-            disk_full: controller.disk_full,
-            failure: Some(controller.failure).filter(|why| !why.is_empty()),
-        });
+        let controllers = answer.controllers.into_iter().map(Controller::from);
         let spus = answer.spus.iter().map(|spu| {
             let info = spu.info.clone().unwrap_or_default();
             let volumes = volumes_of(spu);

@@ -6,9 +6,8 @@ use plimsoll_host::config::ByteSize;
 use rustix::process::{Resource, getrlimit};
 
 use super::Check;
-use crate::commands::profile;
 use crate::commands::server::FILES_WANTED;
-use crate::files;
+use crate::{files, profiles};
 
 /// Smallest useful capacity. On a smaller volume the disk levels are too close together.
 const CAPACITY_MIN: u64 = 64 << 20;
@@ -24,7 +23,7 @@ pub(super) fn checks(data_dirs: &[PathBuf]) -> Vec<Check> {
 /// Checks the files that every command reads.
 fn settings() -> Check {
     let name = "settings of this user";
-    match files::config_dir().and_then(|dir| profile::chosen(None).map(|chosen| (dir, chosen))) {
+    match files::config_dir().and_then(|dir| profiles::chosen(None).map(|chosen| (dir, chosen))) {
         Ok((dir, Some((profile, _)))) => Check::pass(name, format!("{}, profile {profile}", dir.display())),
         Ok((dir, None)) => Check::pass(name, format!("{}, no profile is used", dir.display())),
         Err(failure) => {

@@ -13,7 +13,7 @@ use plimsoll_host::config::Span;
 use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
-use crate::connect::ConnectArgs;
+use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome, code_of, remedy};
 use crate::output::{ShowArgs, print, table};
 use reset::ResetArgs;
@@ -28,21 +28,13 @@ const LAGS_WAIT_MAX: Duration = Duration::from_secs(10);
 #[derive(Debug, Subcommand)]
 pub(crate) enum GroupCommand {
     /// Lists all groups
-    List(ListArgs),
+    List(QueryArgs),
     /// Shows the members of a group and how far it has read
     Describe(DescribeArgs),
     /// Sets the offsets at which a group without members continues
     Reset(ResetArgs),
     /// Deletes a group without members, and its offsets
     Delete(DeleteArgs),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ListArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    show: ShowArgs,
 }
 
 #[derive(Debug, Args)]

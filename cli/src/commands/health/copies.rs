@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use plimsoll_client::VolumeFacts;
-use plimsoll_proto::v1::{DamagedReplica, MendingStop, SpuState};
+use plimsoll_proto::v1::{MendingStop, SpuState};
 
 use super::codes::Code;
 use super::evaluate::{Found, Member, Picture};
+use crate::volume::lacks;
 
 /// A follower that has more than its restarted leader normally leads within this time. That is no fault.
 const TAKEOVER_MS: u64 = 5_000;
@@ -72,19 +73,6 @@ pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, fo
         let member = more(spu, facts, u32::try_from(unnamed).unwrap_or(u32::MAX), "set aside");
         found.add(Code::RecordsSetAside, member, Vec::new());
     }
-}
-
-/// Returns whether a replica lacks any records. The list also has leaders that only may lack records at their
-/// end, until another node leads.
-fn lacks(replica: &&DamagedReplica) -> bool {
-    replica.from < replica.to
-}
-
-/// Number of damaged replicas on a volume, named or not.
-pub(crate) fn count_damaged(facts: &VolumeFacts) -> u32 {
-    let count = |replicas: usize| u32::try_from(replicas).unwrap_or(u32::MAX);
-    let unnamed = facts.replicas_damaged.saturating_sub(count(facts.damaged_replicas.len()));
-    unnamed.saturating_add(count(facts.damaged_replicas.iter().filter(lacks).count()))
 }
 
 /// Adds damaged replicas that other replicas repair, or can't repair at the moment.

@@ -378,9 +378,9 @@ fn a_leader_that_lacks_nothing_is_not_called_damaged() {
     let mut world = well();
     damage(&mut world, 0, DamagedReplica { leads: true, ..lacking(80, 80) });
     assert_eq!(world.findings(), []);
-    assert_eq!(copies::count_damaged(world.facts()), 0);
+    assert_eq!(crate::volume::count_damaged(world.facts()), 0);
     world.facts().replicas_damaged = 3;
-    assert_eq!(copies::count_damaged(world.facts()), 2, "those that are not named");
+    assert_eq!(crate::volume::count_damaged(world.facts()), 2, "those that are not named");
     assert_eq!(world.findings()[0].summary, "spu 1 /data: 2 more are damaged");
 }
 

@@ -21,13 +21,12 @@ use plimsoll_host::config::Span;
 use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
-use crate::connect::ConnectArgs;
+use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{self, Failure, Outcome};
 use crate::given;
 use crate::output::{Colour, ShowArgs, paint, print, print_wide, table};
 use crate::words;
 use codes::{CODES, Code, Page, Severity};
-pub(crate) use copies::count_damaged;
 pub(crate) use evaluate::{Finding, Picture, Verdict, evaluate, verdict};
 use mute::Mutes;
 
@@ -44,14 +43,6 @@ pub(crate) enum HealthCommand {
     Mute(MuteArgs),
     /// Ends the mute of a code
     Unmute(UnmuteArgs),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct HealthArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    show: ShowArgs,
 }
 
 #[derive(Debug, Args)]
@@ -223,7 +214,7 @@ pub(crate) async fn look(client: &Client, host: &Host) -> Result<Looked, AdminEr
 }
 
 /// `plimsoll cluster health`: ends with exit code 0, 10 or 11, depending on the verdict.
-pub(crate) async fn cluster_health(args: HealthArgs, host: &Host) -> Outcome {
+pub(crate) async fn cluster_health(args: QueryArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
     let (looked, users) = tokio::join!(look(&client, host), users::look(&client, host));
     let Looked { status, mut findings, .. } = looked?;

@@ -13,7 +13,7 @@ use super::controller::ControllerFile;
 use super::keys::{KeyArgs, Keys};
 use super::secured;
 use super::standalone::StandaloneFile;
-use crate::connect::{ConnectArgs, Sourced};
+use crate::connect::{QueryArgs, Sourced};
 use crate::exit::{Code, Failure, Outcome};
 use crate::given;
 use crate::identity::Login;
@@ -39,21 +39,13 @@ pub(crate) enum Subject {
     /// Configuration of both in one process
     Standalone(ServerArgs<StandaloneFile>),
     /// Configuration of the commands themselves
-    Client(ClientArgs),
+    Client(QueryArgs),
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct ServerArgs<K: Keys + Clone + Send + Sync + 'static> {
     #[command(flatten)]
     keys: KeyArgs<K>,
-    #[command(flatten)]
-    show: ShowArgs,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ClientArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
     #[command(flatten)]
     show: ShowArgs,
 }

@@ -11,7 +11,7 @@ use serde::Serialize;
 use crate::change::{Change, ChangeArgs};
 use crate::commands::server;
 use crate::commands::server::SpuRunArgs;
-use crate::connect::ConnectArgs;
+use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome};
 use crate::output::{ShowArgs, one_cell, print, table};
 use crate::volume::{Volume, gauge, volumes_of, why};
@@ -22,7 +22,7 @@ pub(crate) enum SpuCommand {
     /// Runs a storage node until SIGTERM
     Run(Box<SpuRunArgs>),
     /// Lists all storage nodes
-    List(ListArgs),
+    List(QueryArgs),
     /// Shows one storage node with its volumes
     Describe(DescribeArgs),
     /// Keeps new replicas and leaderships away from a node; it keeps those that it has
@@ -35,14 +35,6 @@ pub(crate) enum SpuCommand {
     Offline(OfflineArgs),
     /// Removes a node that will not come back; first drain it until nothing is left on it, and stop it
     Remove(DutyArgs),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ListArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    show: ShowArgs,
 }
 
 #[derive(Debug, Args)]

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use crate::change::{Change, ChangeArgs};
 use crate::commands::topic_change::{self, AddPartitionsArgs, AlterArgs};
-use crate::connect::ConnectArgs;
+use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Failure, Outcome};
 use crate::known;
 use crate::loss;
@@ -27,7 +27,7 @@ pub(crate) enum TopicCommand {
     /// Creates a topic
     Create(create::CreateArgs),
     /// Lists all topics
-    List(ListArgs),
+    List(QueryArgs),
     /// Changes the settings of topics; they can be in use meanwhile
     Alter(AlterArgs),
     /// Adds partitions to a topic
@@ -42,14 +42,6 @@ pub(crate) enum TopicCommand {
     Import(crate::commands::export::import::ImportArgs),
     /// Deletes topics with all their records; their space is free at once
     Delete(DeleteArgs),
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ListArgs {
-    #[command(flatten)]
-    connect: ConnectArgs,
-    #[command(flatten)]
-    show: ShowArgs,
 }
 
 #[derive(Debug, Args)]
