@@ -17,6 +17,8 @@ mod latency;
 mod limits;
 mod loss;
 mod output;
+#[cfg(test)]
+mod pages;
 mod password;
 mod place;
 mod profiles;

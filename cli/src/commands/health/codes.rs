@@ -284,17 +284,14 @@ mod tests {
     }
 
     #[test]
-    fn the_page_of_the_documentation_has_every_code_and_every_word() {
-        let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/health.md"))
-            .expect("docs/health.md");
-        for code in CODES {
-            let Page { code, cause, effect, remedy, next, .. } = code.page();
-            for text in [&format!("## {code}")[..], cause, effect, remedy, next] {
-                assert!(page.contains(text), "docs/health.md lacks, of {code}: {text}");
-            }
-        }
-        let headings = page.lines().filter(|line| line.starts_with("## ")).count();
-        assert_eq!(headings, CODES.len(), "docs/health.md has a code that is gone");
+    fn the_page_of_codes_is_exact() {
+        let row = |code: &Code| {
+            let Page { code, severity, cause, .. } = code.page();
+            format!("| `{code}` | {} | {cause} |\n", super::super::severity(severity))
+        };
+        let rows: String = CODES.iter().map(row).collect();
+        let table = format!("| code | severity | problem |\n|---|---|---|\n{rows}");
+        crate::pages::assert_tables("health.md", "codes", &[("health", table)]);
     }
 
     #[test]

@@ -93,7 +93,6 @@ fn table(families: &[Family]) -> String {
     text
 }
 
-/// With `PLIMSOLL_WRITE_DOCS=1` this corrects the page instead.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_of_metrics_is_exact() {
     let host = Host::real();
@@ -105,21 +104,8 @@ async fn the_page_of_metrics_is_exact() {
         ("process", families(&process)),
     ];
     cluster.stop().await;
-    let path = repository().join("docs/metrics.md");
-    let page = std::fs::read_to_string(&path).expect("docs/metrics.md is there");
-    let mut exact = page.clone();
-    for (name, families) in sources {
-        let (begin, end) = (format!("<!-- metrics of {name} -->\n"), format!("<!-- end of {name} -->"));
-        let from = exact.find(&begin).expect("the page has the table's begin") + begin.len();
-        let to = exact.find(&end).expect("the page has the table's end");
-        exact.replace_range(from..to, &table(&families));
-    }
-    if std::env::var_os("PLIMSOLL_WRITE_DOCS").is_some() {
-        #[expect(clippy::disallowed_methods, reason = "a page of the documentation, on request")]
-        std::fs::write(&path, &exact).expect("the page can be written");
-        return;
-    }
-    assert!(exact == page, "run this test with PLIMSOLL_WRITE_DOCS=1: the page should be\n{exact}");
+    let tables = sources.map(|(name, families)| (name, table(&families)));
+    crate::pages::assert_tables("metrics.md", "metrics", &tables);
 }
 
 /// Names of metrics in a text, without the endings that a histogram adds.
@@ -151,7 +137,7 @@ async fn alerts_and_the_dashboard_use_only_what_a_running_cluster_has() {
         for code in
             text.lines().filter_map(|line| line.split_once(" code: ")?.1.split([' ', ',', '}']).next())
         {
-            assert!(health.contains(&format!("\n## {code}\n")), "{file}: {code} is no health code");
+            assert!(health.contains(&format!("\n| `{code}` |")), "{file}: {code} is no health code");
         }
     }
 }

@@ -1,8 +1,6 @@
 //! The tables of keys match the settings and `docs/configuration.md`.
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
-use std::path::Path;
 
 use plimsoll_spu::SpuSettings;
 use serde::Serialize;
@@ -30,22 +28,27 @@ fn shown(key: &Key, default: &serde_json::Value) -> String {
     }
 }
 
-fn table<T: Keys + Default + Serialize>() -> String {
+/// Keys whose rows are in `shown_before` are only named below the table.
+fn table<T: Keys + Default + Serialize>(shown_before: &mut BTreeSet<String>) -> String {
     let defaults = defaults::<T>();
-    let mut text =
-        "| key | flag | environment | default | minimum | |\n|---|---|---|---|---|---|\n".to_owned();
+    let mut text = "| key | default | minimum | |\n|---|---|---|---|\n".to_owned();
+    let mut repeated = Vec::new();
     for key in T::KEYS {
         let default = shown(key, &defaults[key.name]);
-        let (flag, variable) = (key.flag_name(), key.variable());
+        let flag = key.flag.map(|flag| format!(" (`--{flag}`)")).unwrap_or_default();
         let minimum = if key.minimum.is_empty() { "-" } else { key.minimum };
-        writeln!(
-            text,
-            "| `{}` | `--{flag}` | `{variable}` | {default} | {minimum} | {} |",
-            key.name, key.about
-        )
-        .expect("text");
+        let row = format!("| `{}`{flag} | {default} | {minimum} | {} |\n", key.name, key.about);
+        if shown_before.insert(row.clone()) {
+            text.push_str(&row);
+        } else {
+            repeated.push(format!("`{}`", key.name));
+        }
     }
-    text
+    if repeated.is_empty() {
+        text
+    } else {
+        format!("{text}\nFurther keys, as above: {}.\n", repeated.join(", "))
+    }
 }
 
 fn names<T: Keys + Default + Serialize>() {
@@ -61,28 +64,15 @@ fn each_setting_is_a_key_a_flag_and_a_variable() {
     names::<StandaloneFile>();
 }
 
-/// With `PLIMSOLL_WRITE_DOCS=1` this corrects the page instead.
 #[test]
 fn the_configuration_page_is_exact() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/configuration.md");
-    let page = std::fs::read_to_string(&path).expect("docs/configuration.md is there");
-    let mut exact = page.clone();
-    for (name, table) in [
-        ("spu", table::<SpuSettings>()),
-        ("controller", table::<ControllerFile>()),
-        ("standalone", table::<StandaloneFile>()),
-    ] {
-        let (begin, end) = (format!("<!-- keys of {name} -->\n"), format!("<!-- end of {name} -->"));
-        let from = exact.find(&begin).expect("the page has the table's begin") + begin.len();
-        let to = exact.find(&end).expect("the page has the table's end");
-        exact.replace_range(from..to, &table);
-    }
-    if std::env::var_os("PLIMSOLL_WRITE_DOCS").is_some() {
-        #[expect(clippy::disallowed_methods, reason = "a page of the documentation, on request")]
-        std::fs::write(&path, &exact).expect("the page can be written");
-        return;
-    }
-    assert!(exact == page, "run this test with PLIMSOLL_WRITE_DOCS=1: the page should be\n{exact}");
+    let shown = &mut BTreeSet::new();
+    let tables = [
+        ("spu", table::<SpuSettings>(shown)),
+        ("controller", table::<ControllerFile>(shown)),
+        ("standalone", table::<StandaloneFile>(shown)),
+    ];
+    crate::pages::assert_tables("configuration.md", "keys", &tables);
 }
 
 #[derive(clap::Parser)]
