@@ -21,7 +21,8 @@ impl Admin {
         self.check_topic_config(&v1::TopicConfig { retention_topic_bytes: bytes, ..Default::default() }).await
     }
 
-    /// As [`Admin::check_topic_limit`], for all settings that need a feature level: the limit, and the rules for timestamps.
+    /// As [`Admin::check_topic_limit`], for all settings that need a feature level: the limit, the rules for timestamps, and
+    /// compaction.
     ///
     /// # Errors
     /// `FEATURE_DISABLED`: upgrade every server, then call [`Admin::raise_feature_level`].

@@ -102,9 +102,10 @@ pub use words::cluster::{
     VolumeOutOfSync,
 };
 pub use words::disks::{
-    BorrowRequest, BorrowResponse, DiskCause, DiskDetail, DiskLevel, DrillRequest, DrillResponse, LogSize,
-    LogsOfTopic, PlanReclaimResponse, ReclaimOfLog, ReclaimReason, ReplaceRequest, ReplaceResponse,
-    ScrubFinding, ScrubResponse, ScrubbedFile, ScrubbedState, VolumeFacts, VolumeInfo, VolumeState,
+    BorrowRequest, BorrowResponse, Cleaning, CleaningOfLog, CleaningWait, DiskCause, DiskDetail, DiskLevel,
+    DrillRequest, DrillResponse, LogSize, LogsOfTopic, PlanReclaimResponse, ReclaimOfLog, ReclaimReason,
+    ReplaceRequest, ReplaceResponse, ScrubFinding, ScrubResponse, ScrubbedFile, ScrubbedState,
+    VolumeCleaning, VolumeFacts, VolumeInfo, VolumeState,
 };
 pub use words::errors::{ErrorDetail, LeaderHint, OutOfSync, Reason};
 pub use words::groups::{
@@ -116,7 +117,7 @@ pub use words::ids::{
 };
 pub use words::quotas::Quota;
 pub use words::topics::{
-    AddReplicasResponse, AlterTopicRequest, ElectLeaderResponse, ElectionCandidate, FlushPolicy,
-    ListOffsetsResponse, MoveCause, OnPressure, PartitionInfo, PartitionMove, Reassignment,
+    AddReplicasResponse, AlterTopicRequest, CleanupPolicy, ElectLeaderResponse, ElectionCandidate,
+    FlushPolicy, ListOffsetsResponse, MoveCause, OnPressure, PartitionInfo, PartitionMove, Reassignment,
     ReplicaAssignment, TopicConfig, TopicInfo,
 };

@@ -12,6 +12,8 @@ impl v1::VolumeFacts {
     pub const DAMAGED_REPLICAS_MAX: usize = 64;
     /// Largest number of ranges of set-aside records that the facts of one volume name.
     pub const SET_ASIDE_MAX: usize = 64;
+    /// Largest number of logs with held tombstones that the facts of one volume name.
+    pub const HELD_LOGS_MAX: usize = 16;
     /// Largest number of nonces from earlier registrations that a directory remembers.
     pub const KNOWN_NONCES_MAX: usize = 8;
 }

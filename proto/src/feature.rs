@@ -69,6 +69,9 @@ impl FeatureLevel {
     /// As [`FeatureLevel::require`].
     pub fn allow_config(self, config: &TopicConfig) -> Result<(), Box<ErrorDetail>> {
         self.allow_topic_limit(config.retention_topic_bytes)?;
+        if *config != crate::compaction::without(*config) {
+            self.require(Feature::Compaction)?;
+        }
         let limits = config.timestamp_before_ms_max > 0 || config.timestamp_after_ms_max > 0;
         if config.log_append_time || limits { self.require(Feature::TimestampRules) } else { Ok(()) }
     }

@@ -243,7 +243,7 @@ fn topic_in_0_1(topic: &v1::TopicInfo) -> Cow<'_, v1::TopicInfo> {
         log_append_time: false,
         timestamp_before_ms_max: 0,
         timestamp_after_ms_max: 0,
-        ..config
+        ..crate::compaction::without(config)
     });
     let no_former = topic.partitions.iter().all(|partition| partition.former.is_empty());
     if config == topic.config && topic.kafka_settings.is_empty() && no_former {
@@ -374,6 +374,9 @@ mod tests {
         let config = v1::TopicConfig { segment_ms: 1, fail_when_full: true, needs_keys: true, ..plain };
         let config = v1::TopicConfig { retention_topic_bytes: 1, log_append_time: true, ..config };
         let config = v1::TopicConfig { timestamp_before_ms_max: 1, timestamp_after_ms_max: 1, ..config };
+        let config = v1::TopicConfig { cleanup_policy: 1, delete_retention_ms: Some(0), ..config };
+        let config = v1::TopicConfig { min_compaction_lag_ms: 1, max_compaction_lag_ms: 1, ..config };
+        let config = v1::TopicConfig { min_cleanable_dirty_ppm: Some(0), ..config };
         let known = v1::TopicInfo { kafka_settings: [("a".to_owned(), "b".to_owned())].into(), ..known };
         image.spus.insert(SpuId(1), v1::SpuInfo { kafka_address: "a:1".to_owned(), ..spu });
         image.topics.insert(TopicId([1; 16]), v1::TopicInfo { config: Some(config), ..known.clone() });

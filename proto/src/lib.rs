@@ -7,6 +7,7 @@
 
 pub mod access;
 pub mod batch;
+pub mod compaction;
 pub mod copies;
 pub mod disk;
 pub mod feature;

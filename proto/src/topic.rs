@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::copies;
-use crate::v1::{self, FlushPolicy, OnPressure};
+use crate::v1::{self, CleanupPolicy, FlushPolicy, OnPressure};
+use crate::{compaction, copies};
 
 /// Settings of a topic by their Kafka names, with the values that Kafka clients gave.
 pub type KafkaSettings = BTreeMap<String, String>;
@@ -18,6 +18,8 @@ pub const PARTITIONS_MAX: u32 = 4096;
 pub const REPLICAS_MAX: u32 = 16;
 /// Sizes that a segment can have.
 pub const SEGMENT_BYTES: std::ops::RangeInclusive<u64> = 64 * 1024..=2 * 1024 * 1024 * 1024 - 1;
+/// Size of a segment if the topic gives none.
+pub const SEGMENT_BYTES_DEFAULT: u64 = 128 << 20;
 /// Limits that a topic can have for its batches.
 pub const BATCH_BYTES: std::ops::RangeInclusive<u32> = 1024..=16 * 1024 * 1024;
 /// Limit for batches if the topic gives none.
@@ -50,9 +52,24 @@ pub enum ConfigError {
     /// The largest batch does not fit into a segment.
     #[error("batch_bytes_max must not exceed segment_bytes")]
     BatchExceedsSegment,
-    /// This build does not know the value of `flush` or `on_pressure`.
-    #[error("this controller does not know the value of flush or on_pressure")]
+    /// This build does not know the value of `flush`, `on_pressure` or `cleanup_policy`.
+    #[error("this controller does not know the value of flush, on_pressure or cleanup_policy")]
     UnknownPolicy,
+    /// Retention would delete keys of a topic with the policy `compact`.
+    #[error(
+        "the cleanup policy compact keeps the last value of every key, so the topic can't have a limit of age or size; \
+         to let retention delete keys, choose the policy compact,delete"
+    )]
+    CompactWithLimit,
+    /// A full disk would delete keys of a compacted topic.
+    #[error("a full disk must not delete keys of a compacted topic, so on_pressure must be refuse")]
+    CompactWithTrim,
+    /// The two lags of compaction contradict each other.
+    #[error("the minimum compaction lag must not exceed the maximum compaction lag")]
+    CompactionLag,
+    /// `min_cleanable_dirty_ppm` is out of range.
+    #[error("min_cleanable_dirty_ppm must be 0 to 1000000")]
+    DirtyRatio,
 }
 
 /// `min_in_sync` of a topic that gives none.
@@ -75,6 +92,7 @@ pub fn with_defaults(config: v1::TopicConfig, spus: u32) -> Result<v1::TopicConf
     full.replicas = or(config.replicas, copies::default_replicas(spus));
     full.min_in_sync = or(config.min_in_sync, default_min_in_sync(full.replicas));
     full.batch_bytes_max = or(config.batch_bytes_max, BATCH_BYTES_DEFAULT);
+    full.needs_keys |= compaction::is_cleaned(&config);
     if config.flush() == FlushPolicy::Unspecified {
         full.set_flush(FlushPolicy::Os);
     }
@@ -107,7 +125,8 @@ pub fn check(config: &v1::TopicConfig) -> Result<(), ConfigError> {
         FlushPolicy::Unspecified => return Err(ConfigError::UnknownPolicy),
     };
     rule(interval, ConfigError::FlushInterval)?;
-    rule(config.on_pressure() != OnPressure::Unspecified, ConfigError::UnknownPolicy)
+    rule(config.on_pressure() != OnPressure::Unspecified, ConfigError::UnknownPolicy)?;
+    compaction::check(config)
 }
 
 /// Applies a request to a configuration. Settings that the request leaves out stay as they are.
@@ -118,12 +137,15 @@ pub fn altered(
     config: &v1::TopicConfig,
     request: &v1::AlterTopicRequest,
 ) -> Result<v1::TopicConfig, ConfigError> {
-    with_defaults(with_request(config, request), config.replicas)
+    let next = with_defaults(with_request(config, request), config.replicas)?;
+    compaction::check_change(config, &next)?;
+    Ok(next)
 }
 
 /// As [`altered`], but neither fills in defaults nor checks the result.
 pub fn with_request(config: &v1::TopicConfig, request: &v1::AlterTopicRequest) -> v1::TopicConfig {
     let mut next = *config;
+    compaction::apply(&mut next, request);
     if request.flush.is_some() && request.flush() != FlushPolicy::Interval {
         next.flush_interval_ms = 0;
     }
@@ -148,6 +170,11 @@ pub fn with_request(config: &v1::TopicConfig, request: &v1::AlterTopicRequest) -
 
 /// True if neither retention nor a full disk deletes records. Kafka clients see this as a `cleanup.policy` without `delete`.
 pub fn keeps_everything(config: &v1::TopicConfig) -> bool {
-    let limits = [config.retention_ms, config.retention_bytes, config.retention_topic_bytes];
-    config.min_retention_ms == KEPT_FOR_EVER_MS && limits == [0; 3]
+    match config.cleanup_policy() {
+        CleanupPolicy::Compact => true,
+        CleanupPolicy::CompactDelete => false,
+        CleanupPolicy::Delete => {
+            config.min_retention_ms == KEPT_FOR_EVER_MS && !compaction::has_limits(config)
+        }
+    }
 }

@@ -4,11 +4,13 @@ use clap::Args;
 use plimsoll_client::{FlushPolicy, OnPressure, TopicConfig};
 use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
-use plimsoll_proto::topic::with_request;
+use plimsoll_proto::compaction::{awaits_policy, is_cleaned};
+use plimsoll_proto::topic::{ConfigError, altered, with_request};
 use plimsoll_proto::v1::AlterTopicRequest;
 use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
+use crate::commands::topic::cleanup::{self, CleanupArgs};
 use crate::commands::topic::{
     self, Flush, Pressure, Timestamps, milliseconds, pressure_name, timestamps_name,
 };
@@ -65,6 +67,8 @@ pub(crate) struct AlterArgs {
     #[arg(long, value_parser = kept_time)]
     timestamp_after_max: Option<Kept<Span>>,
     #[command(flatten)]
+    cleanup: CleanupArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     change: ChangeArgs,
@@ -114,6 +118,7 @@ impl From<RetentionArgs> for AlterArgs {
             timestamps: None,
             timestamp_before_max: None,
             timestamp_after_max: None,
+            cleanup: CleanupArgs::default(),
             connect: args.connect,
             change: args.change,
         }
@@ -219,6 +224,11 @@ pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
         let described = admin.describe_topic(name.clone()).await;
         let described = described.map_err(|error| known::suggest(&client, name, error.into()))?;
         let before = described.config.unwrap_or_default();
+        if let Err(error @ (ConfigError::CompactWithLimit | ConfigError::CompactWithTrim)) =
+            altered(&before, &request)
+        {
+            return Err(Failure::new(Code::Failed, format!("INVALID_ARGUMENT: topic {name}: {error}")));
+        }
         let loss = match keeps_less(&before, &with_request(&before, &request), host.clock.wall_ms()) {
             Some(keeps) => Some(loss::loss(&client, host, name, keeps).await),
             None => None,
@@ -238,7 +248,15 @@ pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
         };
         configs.push((name.clone(), after));
         let changes = differences(&before, &after);
-        said.push(format!("topic {name}: {}", told(&changes)));
+        let starts = is_cleaned(&after) && !is_cleaned(&before);
+        let is_only_start = starts && awaits_policy(&before) && changes.is_empty();
+        said.push(format!(
+            "topic {name}: {}",
+            if is_only_start { "cleaning starts".to_owned() } else { told(&changes) }
+        ));
+        losses.extend(
+            starts.then(|| (name, "every record that a later one with the same key replaces".to_owned())),
+        );
         losses.extend(loss.as_ref().map(|loss| (name, deletes(loss, &before, &after))));
         undos.extend(undo(name, &before, &after));
         altered.push(Altered { topic: name.clone(), changes, loss });
@@ -291,7 +309,7 @@ fn request(args: &AlterArgs) -> Result<AlterTopicRequest, Failure> {
         log_append_time: args.timestamps.map(|timestamps| timestamps == Timestamps::Append),
         timestamp_before_ms_max: args.timestamp_before_max.map(Kept::milliseconds),
         timestamp_after_ms_max: args.timestamp_after_max.map(Kept::milliseconds),
-        ..Default::default()
+        ..args.cleanup.request()
     };
     if let Some(flush) = args.flush {
         request.set_flush(FlushPolicy::from(flush));
@@ -365,7 +383,8 @@ fn shown(config: &TopicConfig) -> [(&'static str, String); 13] {
 }
 
 fn differences(before: &TopicConfig, after: &TopicConfig) -> Vec<Difference> {
-    let pairs = shown(before).into_iter().zip(shown(after));
+    let all = |config| cleanup::flags(config).into_iter().chain(shown(config));
+    let pairs = all(before).zip(all(after));
     let different = pairs.filter(|((_, before), (_, after))| before != after);
     different.map(|((key, before), (_, after))| Difference { key, before, after }).collect()
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::TryStreamExt as _;
+use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::ids::Offset;
 use plimsoll_proto::v1::{
     self, ErrorDetail, FetchBatches, FetchOpen, FetchRequest, Reason, fetch_request, fetch_response,
@@ -23,6 +24,8 @@ use crate::error::{ConsumeError, LastCause};
 use crate::metadata::why_at;
 use crate::refusal::Refusal;
 
+/// The highest feature level whose batches the decoder reads.
+const FORMAT_LEVEL: FeatureLevel = Feature::Compaction.level();
 /// After this long without a message, the stream is opened again. Servers send heartbeats more often.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// Number of damaged batches in a row after which the consumer ends.
@@ -195,6 +198,7 @@ impl Reader {
             credit_bytes,
             any_replica: self.source.settings.replica.is_some(),
             client_id: self.source.client.shared.client_id.clone(),
+            format_level: FORMAT_LEVEL.to_wire(),
         };
         FetchRequest { request: Some(fetch_request::Request::Open(open)) }
     }
@@ -352,7 +356,8 @@ impl Reader {
             self.damaged = 0;
             self.retry.succeeded();
             let next = decoded.next;
-            if !decoded.records.is_empty() {
+            // Batches without records move the position of the application, too.
+            if Position::At(next) != self.position {
                 let wanted = decoded.bytes.min(self.source.settings.waiting_bytes());
                 let permits = u32::try_from(wanted).unwrap_or(u32::MAX);
                 let Ok(permit) = Arc::clone(&self.waiting).acquire_many_owned(permits).await else {

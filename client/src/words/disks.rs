@@ -302,3 +302,48 @@ pub use plimsoll_proto::v1::ScrubbedFile;
 /// ```
 #[doc(inline)]
 pub use plimsoll_proto::v1::ScrubbedState;
+
+/// The state of cleaning in one replica of a compacted topic. Part of a [`LogSize`](crate::LogSize).
+///
+/// ```
+/// use plimsoll_client::{Cleaning, LogSize};
+///
+/// let cleaning = Cleaning { cleanable_bytes: 30, ..Cleaning::default() };
+/// let log = LogSize { bytes: 100, cleaning: Some(cleaning), ..LogSize::default() };
+/// assert_eq!(log.bytes - log.cleaning.map_or(0, |cleaning| cleaning.cleanable_bytes), 70);
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::Cleaning;
+
+/// The reason why a log is not being cleaned. Part of a [`Cleaning`](crate::Cleaning).
+///
+/// ```
+/// use plimsoll_client::{Cleaning, CleaningWait};
+///
+/// let cleaning = Cleaning { waits_for: CleaningWait::MinLag.into(), ..Cleaning::default() };
+/// assert_eq!(cleaning.waits_for(), CleaningWait::MinLag);
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::CleaningWait;
+
+/// A [`Cleaning`](crate::Cleaning) with its partition. Part of a [`PlanReclaimResponse`](crate::PlanReclaimResponse).
+///
+/// ```
+/// use plimsoll_client::{CleaningOfLog, PlanReclaimResponse};
+///
+/// let freed = |log: &CleaningOfLog| log.cleaning.unwrap_or_default().cleanable_bytes;
+/// assert_eq!(PlanReclaimResponse::default().cleanings.iter().map(freed).sum::<u64>(), 0);
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::CleaningOfLog;
+
+/// All compacted logs of a volume together. Part of [`VolumeFacts`](crate::VolumeFacts).
+///
+/// ```
+/// use plimsoll_client::VolumeCleaning;
+///
+/// let cleaning = VolumeCleaning { bytes: 100, cleanable_bytes: 30, ..VolumeCleaning::default() };
+/// assert_eq!(cleaning.bytes - cleaning.cleanable_bytes, 70);
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::VolumeCleaning;

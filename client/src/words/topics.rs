@@ -54,6 +54,22 @@ pub use plimsoll_proto::v1::AlterTopicRequest;
 #[doc(inline)]
 pub use plimsoll_proto::v1::FlushPolicy;
 
+/// Tells whether a topic keeps the last value of every key. Part of [`TopicConfig`](crate::TopicConfig).
+///
+/// ```
+/// use plimsoll_client::{CleanupPolicy, TopicConfig};
+///
+/// // Every value stays for an hour, and the last value of a key for ever.
+/// let state = TopicConfig {
+///     cleanup_policy: CleanupPolicy::Compact.into(),
+///     min_compaction_lag_ms: 3_600_000,
+///     ..TopicConfig::default()
+/// };
+/// assert_eq!(state.cleanup_policy(), CleanupPolicy::Compact);
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::CleanupPolicy;
+
 /// Behaviour of a topic when its disk is short of space. Part of [`TopicConfig`](crate::TopicConfig).
 ///
 /// ```

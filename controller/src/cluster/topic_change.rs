@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use plimsoll_proto::compaction::CleaningSettings;
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::topic::{self, PARTITIONS_MAX};
 use plimsoll_proto::v1::{self, FlushPolicy};
@@ -96,6 +97,7 @@ impl Applying<'_> {
 /// Lists the settings that differ, for events.
 fn differences(from: &v1::TopicConfig, to: &v1::TopicConfig) -> String {
     let shown = |config: &v1::TopicConfig| {
+        let cleaning = CleaningSettings::of(config);
         [
             ("min_in_sync", config.min_in_sync.to_string()),
             ("retention_ms", config.retention_ms.to_string()),
@@ -116,6 +118,11 @@ fn differences(from: &v1::TopicConfig, to: &v1::TopicConfig) -> String {
             ("log_append_time", config.log_append_time.to_string()),
             ("timestamp_before_ms_max", config.timestamp_before_ms_max.to_string()),
             ("timestamp_after_ms_max", config.timestamp_after_ms_max.to_string()),
+            ("cleanup_policy", config.cleanup_policy().name().to_owned()),
+            ("delete_retention_ms", cleaning.delete_retention.as_millis().to_string()),
+            ("min_compaction_lag_ms", config.min_compaction_lag_ms.to_string()),
+            ("max_compaction_lag_ms", config.max_compaction_lag_ms.to_string()),
+            ("min_cleanable_dirty_ppm", cleaning.dirty_ppm.to_string()),
         ]
     };
     let pairs = shown(from).into_iter().zip(shown(to));

@@ -22,7 +22,8 @@ pub(super) async fn alter(
         let view = shared.current().await?;
         let (id, topic) = view.state.topic_by_name(name.as_str()).ok_or_else(|| topics::unknown(&name))?;
         kafka_settings::expect(topic, &request)?;
-        let config = altered(&topic.config, &request).map_err(|error| answer::invalid(error.to_string()))?;
+        let config = altered(&topic.config, &kafka_settings::completed(topic, &request))
+            .map_err(|error| answer::invalid(error.to_string()))?;
         view.state.feature_level().allow_config(&config).map_err(|detail| *detail)?;
         let wanted = kafka_settings::after(topic, &request, &config);
         kafka_settings::check(&view.state, &wanted)?;

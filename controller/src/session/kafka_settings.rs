@@ -3,6 +3,7 @@
 //! Storage nodes check these settings and translate them. The controllers only store them, and remove those that another client
 //! overrides.
 
+use plimsoll_proto::compaction::from_kafka;
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::topic::{KafkaSettings, keeps_everything};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -43,6 +44,22 @@ pub(super) fn expect(topic: &Topic, request: &v1::AlterTopicRequest) -> Result<(
     Err(ErrorDetail::not_written(Reason::ExpectationFailed, why))
 }
 
+/// Adds the settings for cleaning that Kafka clients gave to a request that starts the cleaning. Below feature level 4 they were
+/// only stored.
+pub(super) fn completed(topic: &Topic, request: &v1::AlterTopicRequest) -> v1::AlterTopicRequest {
+    if request.cleanup_policy() == v1::CleanupPolicy::Delete || request.kafka_settings.is_some() {
+        return request.clone();
+    }
+    let stored = from_kafka(&topic.kafka_settings);
+    v1::AlterTopicRequest {
+        delete_retention_ms: request.delete_retention_ms.or(stored.delete_retention_ms),
+        min_compaction_lag_ms: request.min_compaction_lag_ms.or(stored.min_compaction_lag_ms),
+        max_compaction_lag_ms: request.max_compaction_lag_ms.or(stored.max_compaction_lag_ms),
+        min_cleanable_dirty_ppm: request.min_cleanable_dirty_ppm.or(stored.min_cleanable_dirty_ppm),
+        ..request.clone()
+    }
+}
+
 /// The Kafka settings of a topic after a request that gives it the configuration `after`.
 pub(super) fn after(
     topic: &Topic,
@@ -63,6 +80,10 @@ pub(super) fn after(
         (request.timestamp_before_ms_max.is_some(), request.timestamp_after_ms_max.is_some());
     let is_overridden = |name: &str| match name {
         "cleanup.policy" => policy || before.needs_keys != after.needs_keys,
+        "delete.retention.ms" => request.delete_retention_ms.is_some(),
+        "min.compaction.lag.ms" => request.min_compaction_lag_ms.is_some(),
+        "max.compaction.lag.ms" => request.max_compaction_lag_ms.is_some(),
+        "min.cleanable.dirty.ratio" => request.min_cleanable_dirty_ppm.is_some(),
         "retention.ms" => policy || request.retention_ms.is_some(),
         "retention.bytes" => policy || request.retention_bytes.is_some(),
         "plimsoll.retention.topic.bytes" => policy || request.retention_topic_bytes.is_some(),
@@ -108,11 +129,13 @@ mod tests {
     fn another_client_removes_the_settings_that_it_overrides() {
         type Request = v1::AlterTopicRequest;
         let policy = &["cleanup.policy", "retention.bytes", "retention.ms"][..];
+        let both = Some(v1::CleanupPolicy::CompactDelete.into());
         for (request, removed) in [
             (Request { min_in_sync: Some(1), ..Default::default() }, &[][..]),
             (Request { flush: Some(v1::FlushPolicy::Os.into()), ..Default::default() }, &["flush.messages"]),
             (Request { retention_ms: Some(0), ..Default::default() }, &["retention.ms"]),
-            (Request { retention_ms: Some(5000), ..Default::default() }, policy),
+            (Request { retention_ms: Some(5000), cleanup_policy: both, ..Default::default() }, policy),
+            (Request { delete_retention_ms: Some(5), ..Default::default() }, &["delete.retention.ms"]),
             (Request { min_retention_ms: Some(0), ..Default::default() }, policy),
             (Request { needs_keys: Some(false), ..Default::default() }, &["cleanup.policy"]),
         ] {
@@ -121,6 +144,19 @@ mod tests {
             let gone: Vec<&str> = NAMES.into_iter().filter(|name| !left.contains_key(*name)).collect();
             assert_eq!(gone, removed, "{request:?}");
         }
+    }
+
+    #[test]
+    fn cleaning_starts_with_the_settings_that_kafka_clients_gave() {
+        let mut topic = compacted();
+        topic.kafka_settings.insert("min.compaction.lag.ms".to_owned(), "700".to_owned());
+        let request = v1::AlterTopicRequest {
+            cleanup_policy: Some(v1::CleanupPolicy::Compact.into()),
+            delete_retention_ms: Some(9),
+            ..Default::default()
+        };
+        let config = altered(&topic.config, &completed(&topic, &request)).unwrap();
+        assert_eq!((config.min_compaction_lag_ms, config.delete_retention_ms), (700, Some(9)));
     }
 
     #[test]

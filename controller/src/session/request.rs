@@ -114,6 +114,10 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
         {
             return Err(answer::invalid("the list of set-aside records of a volume is too long"));
         }
+        let held = volume.cleaning.as_ref().map_or(&[][..], |cleaning| &cleaning.held);
+        if held.len() > v1::VolumeFacts::HELD_LOGS_MAX || held.iter().any(|log| log.topic_id.len() > 16) {
+            return Err(answer::invalid("the list of logs with held tombstones of a volume is too long"));
+        }
         for stopped in &volume.stopped_replicas {
             topic_id(&stopped.topic_id)?;
         }

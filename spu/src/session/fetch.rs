@@ -17,7 +17,7 @@ use tonic::Status;
 
 use super::credit::Credit;
 use super::request::{self, Opening};
-use super::visit;
+use super::{older, visit};
 use crate::runtime::{Allowance, AllowedTopics, FetchFrom, FetchJob, Fetched, NodeHandle};
 
 /// Timeout for the message with which a client opens its stream.
@@ -147,6 +147,10 @@ impl Session {
             }
             match event {
                 Event::Fetched(Ok(fetched)) => {
+                    let fetched = match older::readable(fetched, position.opening.format_level) {
+                        Ok(fetched) => fetched,
+                        Err(detail) => return self.refuse(detail, Some(&position)),
+                    };
                     let bytes = size_of_batches(&fetched);
                     // A heartbeat needs no credit.
                     if bytes == 0 || position.credit.admits(bytes) {

@@ -9,6 +9,7 @@ mod budget;
 mod credit;
 mod fetch;
 mod health;
+mod older;
 mod produce;
 mod request;
 mod service;

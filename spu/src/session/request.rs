@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_proto::batch::{BatchError, CheckedBatch, IfUnknown, TopicRules};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -61,6 +62,8 @@ pub(super) struct Opening {
     pub(super) credit_bytes: u64,
     pub(super) any_replica: bool,
     pub(super) leader_epoch: Option<LeaderEpoch>,
+    /// The highest feature level whose batches the client can read.
+    pub(super) format_level: FeatureLevel,
 }
 
 /// Checks the first message of a fetch stream.
@@ -86,6 +89,7 @@ pub(super) fn opening(request: v1::FetchRequest) -> Result<Opening, ErrorDetail>
         credit_bytes: open.credit_bytes,
         any_replica: open.any_replica,
         leader_epoch,
+        format_level: FeatureLevel::from_wire(open.format_level),
     })
 }
 

@@ -82,7 +82,7 @@ impl Default for LogSettings {
         const DAY: Duration = Duration::from_secs(24 * 60 * 60);
         Self {
             flush: FlushPolicy::Os,
-            segment_bytes_max: 128 << 20,
+            segment_bytes_max: plimsoll_proto::topic::SEGMENT_BYTES_DEFAULT,
             segment_age_max: 7 * DAY,
             batch_bytes_max: 1 << 20,
             retention_bytes_max: None,

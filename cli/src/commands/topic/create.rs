@@ -8,7 +8,9 @@ use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_proto::copies::DEFAULT_MAX;
 use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::TopicName;
+use plimsoll_proto::topic::with_request;
 
+use super::cleanup::CleanupArgs;
 use super::{Many, One, Topic, after, copies};
 use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
@@ -72,6 +74,8 @@ pub(crate) struct CreateArgs {
     /// Refuses records whose time is more than this after the leader's clock; without it, there is no limit
     #[arg(long, value_parser = given::time)]
     timestamp_after_max: Option<Span>,
+    #[command(flatten)]
+    cleanup: CleanupArgs,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -229,7 +233,7 @@ fn config(args: &CreateArgs) -> Result<TopicConfig, Failure> {
         log_append_time: args.timestamps == Timestamps::Append,
         timestamp_before_ms_max: args.timestamp_before_max.map_or(0, milliseconds),
         timestamp_after_ms_max: args.timestamp_after_max.map_or(0, milliseconds),
-        ..TopicConfig::default()
+        ..with_request(&TopicConfig::default(), &args.cleanup.request())
     };
     match with_defaults(config, DEFAULT_MAX) {
         Ok(_) => Ok(config),
@@ -264,7 +268,13 @@ fn contradiction(error: ConfigError, args: &CreateArgs) -> String {
             let interval = args.flush_interval.unwrap_or(FLUSH_INTERVAL_DEFAULT);
             format!("--flush-interval {interval}: the pause between two syncs is 1ms to 1h")
         }
-        ConfigError::UnknownPolicy => error.to_string(),
+        ConfigError::CompactWithTrim => {
+            "a compacted topic needs --on-pressure refuse: a full disk must not delete keys".to_owned()
+        }
+        ConfigError::CompactionLag => "--min-compaction-lag must not exceed --max-compaction-lag".to_owned(),
+        ConfigError::UnknownPolicy | ConfigError::CompactWithLimit | ConfigError::DirtyRatio => {
+            error.to_string()
+        }
     }
 }
 
@@ -329,6 +339,9 @@ mod tests {
             ("t --partitions 5000", &["--partitions 5000", "4096"]),
             ("t --replicas 17", &["--replicas 17", "16"]),
             ("t --flush interval --flush-interval 2h", &["--flush-interval 2h", "1h"]),
+            ("t --cleanup-policy compact --retention 1h", &["compact,delete"]),
+            ("t --cleanup-policy compact,delete --on-pressure trim", &["--on-pressure refuse"]),
+            ("t --min-compaction-lag 2h --max-compaction-lag 1h", &["--min-compaction-lag"]),
         ] {
             let why = refused(line);
             words.iter().for_each(|word| assert!(why.contains(word), "{line} lacks {word}: {why}"));

@@ -1,5 +1,6 @@
 //! `plimsoll topic`.
 
+pub(crate) mod cleanup;
 pub(crate) mod copies;
 mod create;
 mod power_loss;
@@ -106,6 +107,8 @@ pub(crate) struct Topic {
     timestamps: &'static str,
     timestamp_before_ms_max: Option<u64>,
     timestamp_after_ms_max: Option<u64>,
+    #[serde(flatten)]
+    cleanup: cleanup::Cleanup,
     partitions: Vec<Partition>,
     /// Names the nodes whose copies are not counted, in one line.
     #[serde(skip)]
@@ -280,6 +283,7 @@ impl From<TopicInfo> for Topic {
             disk_bytes: None,
         });
         Self {
+            cleanup: cleanup::Cleanup::of(&info.name, &config),
             name: info.name,
             records: None,
             bytes: None,
@@ -404,7 +408,7 @@ fn describe_table(topic: &Topic) -> String {
     let header =
         ["partition", "leader", "epoch", "replicas", "in sync", "eligible", "from", "to", "on disks"];
     format!(
-        "topic {} ({})\n{} replicas, {} must be in sync; kept {}; flush {}; on pressure {}{}\n{sizes}\n{}",
+        "topic {} ({})\n{} replicas, {} must be in sync; kept {}; flush {}; on pressure {}{}\n{}{sizes}\n{}",
         topic.name,
         topic.id,
         topic.replicas,
@@ -413,6 +417,7 @@ fn describe_table(topic: &Topic) -> String {
         topic.flush,
         topic.on_pressure,
         timestamp_rules(topic),
+        topic.cleanup.line,
         table(&header, &rows) + &waits + &topic.missing
     )
 }

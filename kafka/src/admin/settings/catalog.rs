@@ -78,7 +78,7 @@ pub(super) const ALL: &[Known] = &[
     known("local.retention.ms", "-2", Values::Long(-2)),
     known("max.compaction.lag.ms", NEVER, Values::Long(1)),
     known("max.decompressed.message.bytes", "2147483639", Values::Int(1, 2_147_483_639)),
-    // The defaults of this one and of min.insync.replicas are those of the controllers.
+    // `describe` fills in the defaults of this one, of min.insync.replicas and of segment.bytes.
     known("max.message.bytes", "", Values::Int(0, INT_MAX)),
     hidden("message.downconversion.enable", Values::Boolean),
     hidden("message.format.version", Values::Version),
@@ -99,8 +99,7 @@ pub(super) const ALL: &[Known] = &[
     known("remote.storage.enable", "false", Values::Boolean),
     known("retention.bytes", "-1", Values::Long(i64::MIN)),
     known("retention.ms", "-1", Values::Long(-1)),
-    // The default is that of `LogSettings` in the crate `storage`.
-    known("segment.bytes", "134217728", Values::Int(64 << 10, INT_MAX)),
+    known("segment.bytes", "", Values::Int(64 << 10, INT_MAX)),
     known("segment.index.bytes", "10485760", Values::Int(4, INT_MAX)),
     known("segment.jitter.ms", "0", Values::Long(0)),
     known("segment.ms", "604800000", Values::Long(1)),

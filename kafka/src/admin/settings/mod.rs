@@ -9,13 +9,14 @@ pub(crate) mod catalog;
 mod tests;
 
 use kafka_protocol::ResponseError as Code;
+use plimsoll_proto::compaction::{self, CleaningSettings};
 use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::topic::{
     self, BATCH_BYTES, BATCH_BYTES_DEFAULT, ConfigError, FLUSH_INTERVAL_MS, KEPT_FOR_EVER_MS, KafkaSettings,
     keeps_everything,
 };
 use plimsoll_proto::v1::{
-    AlterTopicRequest, FlushPolicy, KafkaSettingsChange, OnPressure, TopicConfig, TopicInfo,
+    AlterTopicRequest, CleanupPolicy, FlushPolicy, KafkaSettingsChange, OnPressure, TopicConfig, TopicInfo,
 };
 
 use self::catalog::{Kind, Known, items};
@@ -40,9 +41,11 @@ pub(crate) struct Setting {
     pub(crate) kind: Kind,
 }
 
+const POLICY: &str = "cleanup.policy";
+
 /// True if the topic has `cleanup.policy=compact`, without `delete`.
 pub(crate) fn is_compacted(config: &TopicConfig) -> bool {
-    config.needs_keys && keeps_everything(config)
+    compaction::policy(config) == CleanupPolicy::Compact
 }
 
 /// All settings of a topic.
@@ -51,10 +54,11 @@ pub(crate) fn describe(topic: &TopicInfo) -> Vec<Setting> {
     let default = |known: &Known| match known.name {
         "min.insync.replicas" => Some(topic::default_min_in_sync(topic.config?.replicas).to_string()),
         "max.message.bytes" => Some(BATCH_BYTES_DEFAULT.to_string()),
+        "segment.bytes" => Some(topic::SEGMENT_BYTES_DEFAULT.to_string()),
         _ => known.default.map(str::to_owned),
     };
     let setting = |known: &Known| {
-        let (value, source) = match own.0.get(known.name) {
+        let (value, source) = match own.given.get(known.name) {
             Some(value) => (value.clone(), Source::Topic),
             None => (default(known)?, Source::Default),
         };
@@ -65,16 +69,21 @@ pub(crate) fn describe(topic: &TopicInfo) -> Vec<Setting> {
 
 /// The settings that a topic has of its own. All others have their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Settings(KafkaSettings);
+pub(crate) struct Settings {
+    given: KafkaSettings,
+    /// True if the client has set the policy. Only that starts the cleaning of a topic that
+    /// [awaits its policy](compaction::awaits_policy).
+    is_policy_set: bool,
+}
 
 impl Settings {
     /// The settings that Kafka clients gave, and those that stand for what other clients configured.
     pub(crate) fn of(topic: &TopicInfo) -> Self {
-        let mut own = Self(topic.kafka_settings.clone());
+        let mut own = Self { given: topic.kafka_settings.clone(), is_policy_set: false };
         let explained = translated(&own.effect());
         for setting in translated(&topic.config.unwrap_or_default()) {
             if !explained.contains(&setting) {
-                own.0.insert(setting.0.to_owned(), setting.1);
+                own.given.insert(setting.0.to_owned(), setting.1);
             }
         }
         own
@@ -84,13 +93,14 @@ impl Settings {
     /// INVALID_CONFIG if there is no such setting, or if the value is not valid.
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), Refused> {
         let value = catalog::find(name)?.values.check(name, value)?;
-        self.0.insert(name.to_owned(), value);
+        self.given.insert(name.to_owned(), value);
+        self.is_policy_set |= name == POLICY;
         Ok(())
     }
 
     /// Gives a setting its default. An unknown name has no value either, so it is no error.
     pub(crate) fn remove(&mut self, name: &str) {
-        self.0.remove(name);
+        self.given.remove(name);
     }
 
     /// Adds values to a list, or takes them out.
@@ -126,7 +136,8 @@ impl Settings {
     ) -> Result<TopicInfo, Refused> {
         let config = TopicConfig { partitions, replicas, ..self.checked_effect(level)? };
         let config = topic::with_defaults(config, replicas).map_err(|error| refusal(error, replicas))?;
-        let kafka_settings = if level.has(Feature::KafkaSettings) { self.0 } else { KafkaSettings::new() };
+        let kafka_settings =
+            if level.has(Feature::KafkaSettings) { self.given } else { KafkaSettings::new() };
         Ok(TopicInfo { config: Some(config), kafka_settings, ..TopicInfo::default() })
     }
 
@@ -136,7 +147,9 @@ impl Settings {
     /// The refusal that the controllers would give.
     pub(crate) fn change(self, topic: &TopicInfo, level: FeatureLevel) -> Result<AlterTopicRequest, Refused> {
         let (before, after) = (Self::of(topic).effect(), self.checked_effect(level)?);
-        let stored = KafkaSettingsChange { expected: topic.kafka_settings.clone(), wanted: self.0 };
+        let config = topic.config.unwrap_or_default();
+        let cleaning = self.cleaning_change(&config, &after);
+        let stored = KafkaSettingsChange { expected: topic.kafka_settings.clone(), wanted: self.given };
         macro_rules! request {
             ($($field:ident),*) => {
                 AlterTopicRequest {
@@ -144,6 +157,7 @@ impl Settings {
                     expected: topic.config,
                     kafka_settings: level.has(Feature::KafkaSettings).then_some(stored),
                     $($field: (before.$field != after.$field).then_some(after.$field),)*
+                    ..cleaning
                 }
             };
         }
@@ -152,9 +166,36 @@ impl Settings {
             flush_interval_ms, on_pressure, min_retention_ms, batch_bytes_max, fail_when_full, needs_keys,
             log_append_time, timestamp_before_ms_max, timestamp_after_ms_max
         };
-        let config = topic.config.unwrap_or_default();
+        let request = match request.cleanup_policy {
+            None => request,
+            // A new policy resets these fields.
+            Some(_) => AlterTopicRequest {
+                min_retention_ms: request
+                    .min_retention_ms
+                    .or(keeps_everything(&after).then_some(KEPT_FOR_EVER_MS)),
+                ..request
+            },
+        };
         topic::altered(&config, &request).map_err(|error| refusal(error, config.replicas))?;
         Ok(request)
+    }
+
+    /// The part of a request that changes the policy and the settings for cleaning from those of `config` to those of `after`.
+    fn cleaning_change(&self, config: &TopicConfig, after: &TopicConfig) -> AlterTopicRequest {
+        fn changed<T: PartialEq>(before: T, after: T) -> Option<T> {
+            (before != after).then_some(after)
+        }
+        let (has, wants) = (CleaningSettings::of(config), CleaningSettings::of(after));
+        let waits = compaction::awaits_policy(config) && !self.is_policy_set;
+        AlterTopicRequest {
+            cleanup_policy: changed(config.cleanup_policy, after.cleanup_policy).filter(|_| !waits),
+            delete_retention_ms: changed(has.delete_retention, wants.delete_retention)
+                .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
+            min_compaction_lag_ms: changed(config.min_compaction_lag_ms, after.min_compaction_lag_ms),
+            max_compaction_lag_ms: changed(config.max_compaction_lag_ms, after.max_compaction_lag_ms),
+            min_cleanable_dirty_ppm: changed(has.dirty_ppm, wants.dirty_ppm),
+            ..AlterTopicRequest::default()
+        }
     }
 
     /// Checks the settings against each other and against the feature level, and returns their effect.
@@ -174,6 +215,10 @@ impl Settings {
             // Earlier versions accept these limits without an effect, and report that there are none.
             (config.timestamp_before_ms_max, config.timestamp_after_ms_max) = (0, 0);
         }
+        if !level.has(Feature::Compaction) {
+            // Earlier versions accept the policy, and keep every record.
+            config = compaction::without(config);
+        }
         level.allow_config(&config).map_err(|detail| *detail)?;
         Ok(config)
     }
@@ -182,8 +227,13 @@ impl Settings {
     fn effect(&self) -> TopicConfig {
         let whole = |name| self.number(name).map_or(0, i64::unsigned_abs);
         let small = |name| u32::try_from(whole(name)).unwrap_or(u32::MAX);
-        let in_policy = |policy| items(self.get("cleanup.policy").unwrap_or("delete")).any(|it| it == policy);
+        let in_policy = |policy| items(self.get(POLICY).unwrap_or("delete")).any(|it| it == policy);
         let deletes = in_policy("delete");
+        let cleanup_policy = match (in_policy("compact"), deletes) {
+            (false, _) => CleanupPolicy::Delete,
+            (true, false) => CleanupPolicy::Compact,
+            (true, true) => CleanupPolicy::CompactDelete,
+        };
         let kept = |name| if deletes { self.limit(name) } else { 0 };
         let batch = self.get("max.message.bytes").map(|_| small("max.message.bytes"));
         let batch = batch.map(|bytes| bytes.clamp(*BATCH_BYTES.start(), *BATCH_BYTES.end()));
@@ -196,9 +246,14 @@ impl Settings {
         };
         // Kafka 3 has one setting for both directions.
         let skew = |name| {
-            self.limit(if self.0.contains_key(name) { name } else { "message.timestamp.difference.max.ms" })
+            self.limit(if self.given.contains_key(name) {
+                name
+            } else {
+                "message.timestamp.difference.max.ms"
+            })
         };
         TopicConfig {
+            cleanup_policy: cleanup_policy.into(),
             min_in_sync: small("min.insync.replicas"),
             retention_ms: kept("retention.ms"),
             retention_bytes: kept("retention.bytes"),
@@ -218,12 +273,12 @@ impl Settings {
             log_append_time: self.get("message.timestamp.type") == Some("LogAppendTime"),
             timestamp_before_ms_max: skew("message.timestamp.before.max.ms"),
             timestamp_after_ms_max: skew("message.timestamp.after.max.ms"),
-            ..TopicConfig::default()
+            ..topic::with_request(&TopicConfig::default(), &compaction::from_kafka(&self.given))
         }
     }
 
     fn get(&self, name: &str) -> Option<&str> {
-        self.0.get(name).map(String::as_str)
+        self.given.get(name).map(String::as_str)
     }
 
     fn number(&self, name: &str) -> Option<i64> {
@@ -243,6 +298,8 @@ fn translated(config: &TopicConfig) -> Vec<(&'static str, String)> {
     let numbers = [
         ("flush.messages", (config.flush() == FlushPolicy::Ack).into()),
         ("flush.ms", config.flush_interval_ms),
+        ("max.compaction.lag.ms", config.max_compaction_lag_ms),
+        ("min.compaction.lag.ms", config.min_compaction_lag_ms),
         ("max.message.bytes", unless(config.batch_bytes_max, BATCH_BYTES_DEFAULT)),
         ("message.timestamp.after.max.ms", config.timestamp_after_ms_max),
         ("message.timestamp.before.max.ms", config.timestamp_before_ms_max),
@@ -260,20 +317,21 @@ fn translated(config: &TopicConfig) -> Vec<(&'static str, String)> {
         ("segment.bytes", config.segment_bytes),
         ("segment.ms", config.segment_ms),
     ];
-    let policy = match (config.needs_keys, keeps_everything(config)) {
-        (true, true) => Some("compact"),
-        (true, false) => Some("compact,delete"),
-        (false, true) => Some(""),
-        (false, false) => None,
+    let policy = match compaction::policy(config) {
+        CleanupPolicy::Delete => keeps_everything(config).then_some(""),
+        compacts => Some(compacts.name()),
     };
+    let ratio = config.min_cleanable_dirty_ppm.map(|_| CleaningSettings::of(config).dirty_ratio());
     let words = [
-        ("cleanup.policy", policy),
-        ("message.timestamp.type", config.log_append_time.then_some("LogAppendTime")),
-        ("plimsoll.disk.full.policy", config.fail_when_full.then_some("fail")),
+        (POLICY, policy.map(str::to_owned)),
+        ("delete.retention.ms", config.delete_retention_ms.map(|ms| signed_long(ms).to_string())),
+        ("message.timestamp.type", config.log_append_time.then(|| "LogAppendTime".to_owned())),
+        ("min.cleanable.dirty.ratio", ratio.map(|ratio| format!("{ratio:?}"))),
+        ("plimsoll.disk.full.policy", config.fail_when_full.then(|| "fail".to_owned())),
     ];
     let numbers = numbers.into_iter().filter(|(_, number)| *number > 0);
     let numbers = numbers.map(|(name, number)| (name, signed_long(number).to_string()));
-    numbers.chain(words.into_iter().filter_map(|(name, word)| Some((name, word?.to_owned())))).collect()
+    numbers.chain(words.into_iter().filter_map(|(name, word)| Some((name, word?)))).collect()
 }
 
 fn refusal(error: ConfigError, replicas: u32) -> Refused {
@@ -288,6 +346,10 @@ fn refusal(error: ConfigError, replicas: u32) -> Refused {
         | ConfigError::BatchBytes
         | ConfigError::FlushInterval
         | ConfigError::BatchExceedsSegment
+        | ConfigError::CompactWithLimit
+        | ConfigError::CompactWithTrim
+        | ConfigError::CompactionLag
+        | ConfigError::DirtyRatio
         | ConfigError::UnknownPolicy => Refused::new(Code::InvalidConfig, error.to_string()),
     }
 }

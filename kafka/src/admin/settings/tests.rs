@@ -162,6 +162,41 @@ fn a_compacted_topic_loses_nothing_until_its_policy_has_delete() {
 }
 
 #[test]
+fn the_settings_for_cleaning_act_and_those_of_other_clients_are_reported() {
+    let given = [
+        ("cleanup.policy", "compact"),
+        ("delete.retention.ms", "0"),
+        ("max.compaction.lag.ms", "9"),
+        ("min.cleanable.dirty.ratio", "0.01"),
+        ("min.compaction.lag.ms", "7"),
+    ];
+    let config = config(&given);
+    assert_eq!((config.cleanup_policy(), config.delete_retention_ms), (CleanupPolicy::Compact, Some(0)));
+    assert_eq!((config.min_compaction_lag_ms, config.max_compaction_lag_ms), (7, 9));
+    assert_eq!(config.min_cleanable_dirty_ppm, Some(10_000));
+    assert_eq!(own(&native(config)), given.map(|(name, value)| format!("{name}={value}")));
+    let by_cli = native(TopicConfig { cleanup_policy: CleanupPolicy::Compact.into(), ..Default::default() });
+    for policy in ["", "delete", "compact,delete"] {
+        let edit = [("cleanup.policy", Some(policy))];
+        assert_eq!(changed(&by_cli, &edit), created(&[("cleanup.policy", policy)]), "{policy}");
+    }
+}
+
+#[test]
+fn a_topic_from_a_lower_level_is_cleaned_only_when_its_policy_is_set_again() {
+    let given = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", "7")];
+    for (level, lag_ms) in [(2, 0), (3, 7)] {
+        let topic = created_at(FeatureLevel::from_wire(level), &given).expect("as in earlier versions");
+        let topic = changed(&topic, &[("delete.retention.ms", Some("5"))]);
+        assert!(topic.config.as_ref().is_some_and(compaction::awaits_policy), "{level}");
+        assert!(own(&topic).contains(&"cleanup.policy=compact".to_owned()));
+        let config = changed(&topic, &[("cleanup.policy", Some("compact"))]).config.expect("complete");
+        assert_eq!((config.cleanup_policy(), config.min_compaction_lag_ms), (CleanupPolicy::Compact, lag_ms));
+        assert_eq!(config.delete_retention_ms, Some(5));
+    }
+}
+
+#[test]
 fn what_other_clients_configured_is_reported_and_stays() {
     let on_pressure = OnPressure::Trim.into();
     let topic = native(TopicConfig {

@@ -267,7 +267,7 @@ impl NodeHandle {
 fn leave_out(partitions: &mut [v1::ReplicaBatches], fetch_id: u64) {
     let size = |one: &v1::ReplicaBatches| match &one.result {
         Some(replica_batches::Result::Batches(batches)) => batches.len(),
-        Some(replica_batches::Result::Diverging(_) | replica_batches::Result::Error(_)) | None => 0,
+        _ => 0,
     };
     if partitions.iter().map(size).sum::<usize>() <= ANSWER_BYTES_MAX {
         return;

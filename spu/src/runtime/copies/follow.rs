@@ -75,6 +75,7 @@ impl Worker {
                 paused: is_full || awaits_sync || is_lent,
                 incomplete: log.damaged,
                 has_more: follower.has_more,
+                cleaned: None,
                 trim_to: trim.map_or(0, |request| request.to().get()),
                 trim_age_ms: trim
                     .map_or(0, |request| u64::try_from(request.age().as_millis()).unwrap_or(u64::MAX)),
@@ -145,7 +146,7 @@ impl Worker {
                     LeaderAnswer::Trimmed
                 }
             }
-            Some(replica_batches::Result::Error(_)) | None => {
+            Some(replica_batches::Result::Error(_) | replica_batches::Result::StartAfresh(_)) | None => {
                 replica.fetch_not_before = now + REFUSED_PAUSE;
                 return;
             }

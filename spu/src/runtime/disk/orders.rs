@@ -270,6 +270,7 @@ fn sizes(
             log_end: log.log_end.get(),
             fill_bytes_per_s: tracked.map_or(0, Tracked::fill_bytes_per_s),
             oldest_ms: tracked.and_then(Tracked::oldest_ms).unwrap_or(0),
+            cleaning: None,
         });
     }
     let topics = topics.into_iter().map(|(id, logs)| v1::LogsOfTopic { topic_id: id.to_bytes(), logs });
