@@ -13,7 +13,8 @@
 #[doc(inline)]
 pub use plimsoll_proto::v1::ChangeAccessResponse;
 
-/// Operations that a user may do on topics, on groups, or on the cluster.
+/// Operations that a user may do on topics, on groups, or on the cluster. A `topic` such as `transactional-id:billing-*` names
+/// transactional ids.
 ///
 /// ```
 /// use plimsoll_client::{AccessRule, Operation};

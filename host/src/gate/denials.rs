@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use plimsoll_proto::access::{Access, Caller, Resource};
+use plimsoll_proto::access::{Access, Caller, Resource, TRANSACTIONAL_ID};
 use plimsoll_proto::v1::{self, Operation};
 
 use super::attempts::network;
@@ -13,7 +13,7 @@ use super::audit::shown;
 /// Most entries. Beyond it, the one that was quiet for longest is forgotten.
 const ENTRIES_MAX: usize = 1000;
 /// Names are cut after this many characters. No rule has a longer one.
-const CHARACTERS_MAX: usize = 257;
+const CHARACTERS_MAX: usize = 257 + TRANSACTIONAL_ID.len();
 
 /// The denials that a server has seen since its start.
 #[derive(Debug, Default)]
@@ -51,18 +51,14 @@ impl Denials {
         now: Duration,
     ) {
         let cut = |name: &str| name.chars().take(CHARACTERS_MAX).collect();
-        let (topic, group) = match resource {
-            Resource::Topic(name) => (name, ""),
-            Resource::Group(name) => ("", name),
-            Resource::Cluster => ("", ""),
-        };
+        let (topic, group) = resource.to_fields();
         let request = match caller {
             // An empty name would read as the cluster. No such topic or group can exist.
             Caller::User(_) if resource != Resource::Cluster && topic.is_empty() && group.is_empty() => {
                 return;
             }
             Caller::User(user) => {
-                Request::OfUser { user: cut(user), operation, topic: cut(topic), group: cut(group) }
+                Request::OfUser { user: cut(user), operation, topic: cut(&topic), group: cut(&group) }
             }
             Caller::Trusted => Request::WithoutTls(network(address.map(|address| address.ip()))),
             Caller::Nobody | Caller::Server(_) => return,
@@ -94,11 +90,7 @@ impl Denials {
 impl Request {
     fn is_allowed(&self, access: &Access) -> bool {
         let Self::OfUser { user, operation, topic, group } = self else { return false };
-        let resource = match (topic.as_str(), group.as_str()) {
-            ("", "") => Resource::Cluster,
-            ("", group) => Resource::Group(group),
-            (topic, _) => Resource::Topic(topic),
-        };
+        let resource = Resource::from_fields(topic, group);
         access.would_allow(&Caller::User(user.clone()), *operation, resource)
     }
 

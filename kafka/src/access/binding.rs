@@ -7,7 +7,7 @@ use std::fmt;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_proto::access::{check_rule, operation_name, spelled_out};
+use plimsoll_proto::access::{Resource, check_rule, operation_name, spelled_out};
 use plimsoll_proto::v1::{AccessRule, Operation};
 
 use crate::admin::Refused;
@@ -18,6 +18,7 @@ pub(super) const ANY: i8 = 1;
 pub(super) const TOPIC: i8 = 2;
 pub(super) const GROUP: i8 = 3;
 pub(super) const CLUSTER: i8 = 4;
+pub(super) const TRANSACTIONAL_ID: i8 = 5;
 // Pattern types. `MATCH` is for filters: it finds the patterns that cover a name.
 pub(super) const MATCH: i8 = 2;
 pub(super) const LITERAL: i8 = 3;
@@ -29,36 +30,36 @@ pub(super) const ALLOW: i8 = 3;
 pub(super) const ALL_HOSTS: &str = "*";
 const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// The number of each operation of Kafka, with ours on topics, on groups and on the cluster.
-const OPERATIONS: [(i8, [Option<Operation>; 3]); 10] = {
+/// The number of each operation of Kafka, with ours on topics, on groups, on the cluster and on transactional ids.
+const OPERATIONS: [(i8, [Option<Operation>; 4]); 10] = {
     use Operation::{
         AddPartitions, All, Alter, AlterConfigs, Consume, Create, Delete, Describe, DescribeConfigs, Group,
         IdempotentWrite, Produce,
     };
     [
-        (2, [Some(All), Some(All), Some(All)]),
+        (2, [Some(All), Some(All), Some(All), Some(All)]),
         // Read
-        (3, [Some(Consume), Some(Group), None]),
+        (3, [Some(Consume), Some(Group), None, None]),
         // Write
-        (4, [Some(Produce), None, None]),
-        (5, [Some(Create), None, Some(Create)]),
-        (6, [Some(Delete), Some(Delete), None]),
+        (4, [Some(Produce), None, None, Some(Produce)]),
+        (5, [Some(Create), None, Some(Create), None]),
+        (6, [Some(Delete), Some(Delete), None, None]),
         // Alter
-        (7, [Some(AddPartitions), None, Some(Alter)]),
-        (8, [Some(Describe), Some(Describe), Some(Describe)]),
-        (10, [Some(DescribeConfigs), None, Some(DescribeConfigs)]),
-        (11, [Some(AlterConfigs), None, Some(AlterConfigs)]),
-        (12, [None, None, Some(IdempotentWrite)]),
+        (7, [Some(AddPartitions), None, Some(Alter), None]),
+        (8, [Some(Describe), Some(Describe), Some(Describe), Some(Describe)]),
+        (10, [Some(DescribeConfigs), None, Some(DescribeConfigs), None]),
+        (11, [Some(AlterConfigs), None, Some(AlterConfigs), None]),
+        (12, [None, None, Some(IdempotentWrite), None]),
     ]
 };
 
 /// The operations on a type of resource, each with its number in Kafka.
 fn operations(resource_type: i8) -> impl Iterator<Item = (i8, Operation)> {
-    let column = [TOPIC, GROUP, CLUSTER].iter().position(|known| *known == resource_type);
+    let column = [TOPIC, GROUP, CLUSTER, TRANSACTIONAL_ID].iter().position(|known| *known == resource_type);
     OPERATIONS.into_iter().filter_map(move |(number, ours)| Some((number, ours[column?]?)))
 }
 
-/// The topics, the groups or the cluster of an ACL.
+/// The topics, groups or transactional ids, or the cluster, of an ACL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Pattern {
     pub(super) resource_type: i8,
@@ -136,13 +137,16 @@ impl Binding {
     /// The rule with the same meaning.
     pub(super) fn rule(&self) -> AccessRule {
         let Pattern { resource_type, name, pattern_type } = &self.pattern;
-        let names = |kind| match (*resource_type == kind, *pattern_type) {
-            (false, _) => String::new(),
-            (true, PREFIXED) => format!("{name}*"),
-            (true, _) => name.clone(),
+        let names = if *pattern_type == PREFIXED { format!("{name}*") } else { name.clone() };
+        let resource = match *resource_type {
+            TOPIC => Resource::Topic(&names),
+            GROUP => Resource::Group(&names),
+            TRANSACTIONAL_ID => Resource::TransactionalId(&names),
+            _ => Resource::Cluster,
         };
+        let (topic, group) = resource.to_fields();
         let user = self.principal.strip_prefix("User:").unwrap_or_default().to_owned();
-        AccessRule { user, topic: names(TOPIC), group: names(GROUP), allow: vec![self.ours.into()] }
+        AccessRule { user, topic, group, allow: vec![self.ours.into()] }
     }
 }
 
@@ -156,10 +160,11 @@ impl fmt::Display for Binding {
 
 impl Pattern {
     fn of_rule(rule: &AccessRule) -> Self {
-        let (resource_type, names) = match (rule.topic.as_str(), rule.group.as_str()) {
-            ("", "") => (CLUSTER, CLUSTER_NAME),
-            ("", groups) => (GROUP, groups),
-            (topics, _) => (TOPIC, topics),
+        let (resource_type, names) = match Resource::from_fields(&rule.topic, &rule.group) {
+            Resource::Cluster => (CLUSTER, CLUSTER_NAME),
+            Resource::Group(groups) => (GROUP, groups),
+            Resource::Topic(topics) => (TOPIC, topics),
+            Resource::TransactionalId(ids) => (TRANSACTIONAL_ID, ids),
         };
         match names.strip_suffix('*').filter(|beginning| !beginning.is_empty()) {
             Some(beginning) => Self { resource_type, name: beginning.to_owned(), pattern_type: PREFIXED },
@@ -173,13 +178,16 @@ impl Pattern {
         match (*resource_type, *pattern_type) {
             (CLUSTER, LITERAL) if name == CLUSTER_NAME => Ok(()),
             (CLUSTER, _) => Err("the cluster has the literal name 'kafka-cluster'"),
-            (TOPIC | GROUP, LITERAL) if name == "*" => Ok(()),
-            (TOPIC | GROUP, LITERAL | PREFIXED) if !name.is_empty() && !name.contains('*') => Ok(()),
-            (TOPIC | GROUP, LITERAL | PREFIXED) => Err(
+            (TOPIC, _) if matches!(Resource::from_fields(name, ""), Resource::TransactionalId(_)) => {
+                Err("no topic has a ':' in its name")
+            }
+            (TOPIC | GROUP | TRANSACTIONAL_ID, LITERAL) if name == "*" => Ok(()),
+            (TOPIC | GROUP | TRANSACTIONAL_ID, LITERAL | PREFIXED) if !name.is_empty() && !name.contains('*') => Ok(()),
+            (TOPIC | GROUP | TRANSACTIONAL_ID, LITERAL | PREFIXED) => Err(
                 "a name must not be empty, and '*' may only stand alone; use a prefixed pattern for the beginning of names",
             ),
-            (TOPIC | GROUP, _) => Err("the pattern type must be literal or prefixed"),
-            _ => Err("Plimsoll has ACLs only for topics, groups and the cluster"),
+            (TOPIC | GROUP | TRANSACTIONAL_ID, _) => Err("the pattern type must be literal or prefixed"),
+            _ => Err("Plimsoll has ACLs only for topics, groups, transactional ids and the cluster"),
         }
     }
 

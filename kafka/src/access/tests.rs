@@ -56,7 +56,7 @@ pub(crate) fn sample(api: ApiKey) -> Option<RequestKind> {
 fn every_acl_is_refused_or_reads_back_as_it_was_created() {
     let mut accepted = 0;
     for (resource_type, pattern_type) in (0..9).flat_map(|kind| (0..6).map(move |pattern| (kind, pattern))) {
-        for name in ["", "*", "orders", "orders*", "*orders", "a\nb", "kafka-cluster"] {
+        for name in ["", "*", "orders", "orders*", "*orders", "a\nb", "kafka-cluster", "transactional-id:a"] {
             for operation in 0..17 {
                 let Ok(binding) = Binding::of_creation(&acl(resource_type, name, pattern_type, operation))
                 else {
@@ -75,8 +75,8 @@ fn every_acl_is_refused_or_reads_back_as_it_was_created() {
             }
         }
     }
-    // Five patterns with 9 operations on topics and 4 on groups, and 7 operations on the cluster.
-    assert_eq!(accepted, 5 * (9 + 4) + 7);
+    // Five patterns with 9 operations on topics, seven with 4 on groups and 3 on transactional ids, and 7 on the cluster.
+    assert_eq!(accepted, 5 * 9 + 7 * (4 + 3) + 7);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn an_acl_that_would_mean_more_is_refused() {
         (good().with_principal(text("User:O=x, CN=app")), "common name"),
         (good().with_principal(text("User:")), "a user name"),
         (good().with_resource_name(text("orders*")), "prefixed pattern"),
-        (good().with_resource_type(5), "only for topics"),
+        (good().with_resource_type(6), "only for topics"),
     ] {
         let refused = Binding::of_creation(&bad).expect_err(words);
         assert!(refused.message.contains(words), "{}", refused.message);

@@ -20,7 +20,7 @@ use crate::v1::{self, Enforcement, ErrorDetail, Operation, Reason};
 pub use names::{NAME_BYTES_MAX, check_login_name, check_name};
 use password::Decoys;
 pub use password::{Verifier, keyed_hash, secret_bytes};
-pub use rules::{OPERATIONS, check_rule, operation_name, spelled_out};
+pub use rules::{OPERATIONS, TRANSACTIONAL_ID, check_rule, operation_name, spelled_out};
 use rules::{concerns, grants, is_public};
 pub use scope::Scope;
 pub use scram::{Credential, ITERATIONS, Mechanism};
@@ -62,8 +62,31 @@ pub enum Resource<'a> {
     Topic(&'a str),
     /// A consumer group, by name.
     Group(&'a str),
+    /// The name under which a producer runs transactions.
+    TransactionalId(&'a str),
     /// The cluster as a whole.
     Cluster,
+}
+
+impl<'a> Resource<'a> {
+    /// Reads the fields `topic` and `group` of a rule or a denial. The names of a rule are patterns.
+    pub fn from_fields(topic: &'a str, group: &'a str) -> Self {
+        match (topic, group) {
+            ("", "") => Self::Cluster,
+            ("", group) => Self::Group(group),
+            _ => topic.strip_prefix(TRANSACTIONAL_ID).map_or(Self::Topic(topic), Self::TransactionalId),
+        }
+    }
+
+    /// The fields `topic` and `group` of a rule or a denial.
+    pub fn to_fields(self) -> (String, String) {
+        match self {
+            Self::Topic(name) => (name.to_owned(), String::new()),
+            Self::Group(name) => (String::new(), name.to_owned()),
+            Self::TransactionalId(name) => (format!("{TRANSACTIONAL_ID}{name}"), String::new()),
+            Self::Cluster => Default::default(),
+        }
+    }
 }
 
 impl fmt::Display for Resource<'_> {
@@ -71,6 +94,7 @@ impl fmt::Display for Resource<'_> {
         match self {
             Self::Topic(name) => write!(f, "topic '{name}'"),
             Self::Group(name) => write!(f, "group '{name}'"),
+            Self::TransactionalId(name) => write!(f, "transactional id '{name}'"),
             Self::Cluster => f.write_str("the cluster"),
         }
     }
@@ -204,6 +228,7 @@ impl Access {
             (self.audit, Feature::AuditMode),
             (is_of_kafka, Feature::KafkaAccess),
             (names.any(|name| name != "*" && !names::is_of_first_level(name)), Feature::FreeUserNames),
+            (self.rules.iter().any(rules::is_on_transactional_ids), Feature::Transactions),
         ];
         used.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature))
     }

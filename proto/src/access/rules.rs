@@ -11,6 +11,10 @@ use crate::v1::Operation::{
 
 const PATTERN_BYTES_MAX: usize = 256;
 
+/// In the field `topic` of a rule, this stands before a pattern of transactional ids. A field of its own would break programs
+/// that build rules, and older ones would take such a rule for one about the cluster.
+pub const TRANSACTIONAL_ID: &str = "transactional-id:";
+
 /// All operations and their names on the command line.
 pub const OPERATIONS: [(&str, Operation); 13] = [
     ("produce", Produce),
@@ -37,6 +41,10 @@ fn is_on_cluster(rule: &AccessRule) -> bool {
     rule.topic.is_empty() && rule.group.is_empty()
 }
 
+pub(super) fn is_on_transactional_ids(rule: &AccessRule) -> bool {
+    rule.topic.starts_with(TRANSACTIONAL_ID)
+}
+
 pub(super) fn concerns(rule: &AccessRule, user: &str) -> bool {
     rule.user == "*" || rule.user == user
 }
@@ -51,11 +59,13 @@ pub(super) fn grants(rule: &AccessRule, wanted: Operation, resource: Resource<'_
     if rule.allow().any(|held| held == Admin) {
         return true;
     }
-    let named = match resource {
-        Resource::Topic(name) if is_on_cluster(rule) => wanted == Create && !is_internal(name),
-        Resource::Topic(name) => !rule.topic.is_empty() && covers(&rule.topic, name),
-        Resource::Group(name) => !rule.group.is_empty() && matches(&rule.group, name),
-        Resource::Cluster => is_on_cluster(rule),
+    let named = match (Resource::from_fields(&rule.topic, &rule.group), resource) {
+        (Resource::Cluster, Resource::Topic(name)) => wanted == Create && !is_internal(name),
+        (Resource::Topic(pattern), Resource::Topic(name)) => covers(pattern, name),
+        (Resource::Group(pattern), Resource::Group(name))
+        | (Resource::TransactionalId(pattern), Resource::TransactionalId(name)) => matches(pattern, name),
+        (Resource::Cluster, Resource::Cluster) => true,
+        _ => false,
     };
     named && rule.allow().any(|held| includes(held, wanted, is_on_cluster(rule)))
 }
@@ -112,7 +122,10 @@ pub fn check_rule(rule: &AccessRule) -> Result<(), Invalid> {
     if !rule.topic.is_empty() && !rule.group.is_empty() {
         return wrong("is for topics or for groups, not for both");
     }
-    for pattern in [&rule.topic, &rule.group] {
+    if rule.topic == TRANSACTIONAL_ID {
+        return wrong("must not name an empty transactional id");
+    }
+    for pattern in [rule.topic.strip_prefix(TRANSACTIONAL_ID).unwrap_or(&rule.topic), &rule.group] {
         let name = pattern.strip_suffix('*').unwrap_or(pattern);
         if pattern.len() > PATTERN_BYTES_MAX || name.contains('*') || name.contains(char::is_control) {
             return wrong("names a topic or group by at most 256 characters, with '*' only at the end");
@@ -130,6 +143,9 @@ fn misfit(rule: &AccessRule, operation: Operation) -> Option<&'static str> {
     let (fits, why) = match operation {
         Unspecified => (false, "must name at least one known operation"),
         Describe | All => return None,
+        _ if is_on_transactional_ids(rule) => {
+            (operation == Produce, "allows only produce, describe and all on transactional ids")
+        }
         Admin => {
             (is_on_cluster(rule) && rule.user != "*", "allows admin only on the cluster, and not to everyone")
         }

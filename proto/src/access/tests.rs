@@ -286,3 +286,32 @@ fn the_manual_has_the_table_of_permissions() {
     let table = page();
     assert!(manual.contains(&table), "docs/security.md must have this table:\n\n{table}\n");
 }
+
+#[test]
+fn rules_for_transactional_ids_and_rules_for_topics_do_not_mix() {
+    use Operation::{All, Consume, Describe, Produce};
+    use Resource::{Topic, TransactionalId};
+    let access = with(vec![
+        rule("app", "transactional-id:billing-*", "", &[Produce]),
+        rule("eye", "transactional-id:*", "", &[Describe]),
+        rule("topics", "*", "", &[All]),
+        rule("topics", "transactional*", "", &[All]),
+        rule("cluster", "", "", &[All]),
+    ]);
+    for (name, operation, resource, allowed) in [
+        ("app", Produce, TransactionalId("billing-1"), true),
+        ("app", Describe, TransactionalId("billing-1"), true),
+        ("app", Produce, TransactionalId("other"), false),
+        ("app", Produce, Topic("billing-1"), false),
+        ("app", Produce, Topic("transactional-id:billing-1"), false),
+        ("eye", Describe, TransactionalId("other"), true),
+        ("eye", Produce, TransactionalId("other"), false),
+        ("topics", Describe, TransactionalId("other"), false),
+        ("cluster", Describe, TransactionalId("other"), false),
+    ] {
+        assert_eq!(access.allows(&user(name), operation, resource), allowed, "{name} {resource}");
+    }
+    assert!(access.features().any(|feature| feature == Feature::Transactions));
+    assert!(check_rule(&rule("app", "transactional-id:a", "", &[Consume])).is_err());
+    assert!(check_rule(&rule("app", "transactional-id:", "", &[Produce])).is_err());
+}

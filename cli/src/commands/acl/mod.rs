@@ -6,7 +6,7 @@ pub(crate) mod enforcement;
 use clap::{Args, Subcommand, ValueEnum};
 use plimsoll_client::{AccessRule, Admin, ChangeAccessResponse, Operation};
 use plimsoll_host::Host;
-use plimsoll_proto::access::{check_rule, operation_name};
+use plimsoll_proto::access::{Resource, check_rule, operation_name};
 use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
@@ -17,7 +17,7 @@ use crate::typed::Typed;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
-    /// Allows a user operations on topics, on groups or on the cluster
+    /// Allows a user operations on topics, groups, transactional ids or the cluster
     Add(RuleArgs),
     /// Lists all permissions
     List(QueryArgs),
@@ -36,12 +36,15 @@ pub(crate) struct RuleArgs {
     /// Name of the user: that of the login, or of the client certificate; '*' for everyone who logs in
     #[arg(long, value_name = "NAME")]
     user: String,
-    /// Topic, or the beginning of names followed by '*'; without --topic and --group it is about the cluster
+    /// Topic, or the beginning of names followed by '*'; without --topic, --group and --transactional-id it is about the cluster
     #[arg(long, value_name = "NAME", conflicts_with = "group")]
     topic: Option<String>,
     /// Consumer group, or the beginning of names followed by '*'
     #[arg(long, value_name = "NAME")]
     group: Option<String>,
+    /// Transactional id, or the beginning of ids followed by '*'; running transactions needs produce
+    #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "group"])]
+    transactional_id: Option<String>,
     /// Operations, separated by commas
     #[arg(long, value_name = "OPERATION", value_enum, value_delimiter = ',', required = true)]
     allow: Vec<Allow>,
@@ -54,11 +57,11 @@ pub(crate) struct RuleArgs {
 /// An operation as a value of `--allow`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Allow {
-    /// Write records to topics
+    /// Write records to topics, or run transactions with transactional ids
     Produce,
     /// Read records of topics
     Consume,
-    /// See topics, groups, or the state of the cluster
+    /// See topics, groups, transactions, or the state of the cluster
     Describe,
     /// Create topics; on the cluster, any topic
     Create,
@@ -114,28 +117,33 @@ struct Permission {
     user: String,
     topic: Option<String>,
     group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    transactional_id: Option<String>,
     allow: Vec<&'static str>,
 }
 
 impl From<&AccessRule> for Permission {
     fn from(rule: &AccessRule) -> Self {
-        let given = |name: &String| Some(name.clone()).filter(|name| !name.is_empty());
         let operations = rule.allow.iter().filter_map(|operation| Operation::try_from(*operation).ok());
-        Self {
-            user: rule.user.clone(),
-            topic: given(&rule.topic),
-            group: given(&rule.group),
-            allow: operations.map(operation_name).collect(),
+        let (mut topic, mut group, mut transactional_id) = (None, None, None);
+        match Resource::from_fields(&rule.topic, &rule.group) {
+            Resource::Topic(names) => topic = Some(names.to_owned()),
+            Resource::Group(names) => group = Some(names.to_owned()),
+            Resource::TransactionalId(names) => transactional_id = Some(names.to_owned()),
+            Resource::Cluster => {}
         }
+        let allow = operations.map(operation_name).collect();
+        Self { user: rule.user.clone(), topic, group, transactional_id, allow }
     }
 }
 
 impl Permission {
     fn object(&self) -> String {
-        match (&self.topic, &self.group) {
-            (Some(topic), _) => format!("topic {topic}"),
-            (None, Some(group)) => format!("group {group}"),
-            (None, None) => "the cluster".to_owned(),
+        match (&self.topic, &self.group, &self.transactional_id) {
+            (Some(topic), ..) => format!("topic {topic}"),
+            (_, Some(group), _) => format!("group {group}"),
+            (.., Some(id)) => format!("transactional id {id}"),
+            (None, None, None) => "the cluster".to_owned(),
         }
     }
 
@@ -146,7 +154,8 @@ impl Permission {
     /// `plimsoll acl add` or `remove` for this permission.
     fn command(&self, verb: &str) -> Typed {
         let mut command = Typed::new(&format!("acl {verb}"), &[]).flag("--user", &self.user);
-        for (flag, name) in [("--topic", &self.topic), ("--group", &self.group)] {
+        let names = [&self.topic, &self.group, &self.transactional_id];
+        for (flag, name) in ["--topic", "--group", "--transactional-id"].into_iter().zip(names) {
             if let Some(name) = name {
                 command = command.flag(flag, name);
             }
@@ -189,12 +198,11 @@ fn rule(args: &RuleArgs) -> Result<AccessRule, Failure> {
     let mut allow: Vec<i32> = args.allow.iter().map(|allow| Operation::from(*allow).into()).collect();
     allow.sort_unstable();
     allow.dedup();
-    let rule = AccessRule {
-        user: args.user.clone(),
-        topic: args.topic.clone().unwrap_or_default(),
-        group: args.group.clone().unwrap_or_default(),
-        allow,
+    let (topic, group) = match &args.transactional_id {
+        Some(ids) => Resource::TransactionalId(ids).to_fields(),
+        None => (args.topic.clone().unwrap_or_default(), args.group.clone().unwrap_or_default()),
     };
+    let rule = AccessRule { user: args.user.clone(), topic, group, allow };
     check_rule(&rule).map_err(|invalid| Failure::new(Code::Usage, invalid.to_string()))?;
     Ok(rule)
 }
@@ -280,6 +288,10 @@ mod tests {
             (
                 permission("", "two words", &[Allow::Group]),
                 "plimsoll acl remove --user app --group 'two words' --allow group",
+            ),
+            (
+                permission("transactional-id:app-*", "", &[Allow::Produce]),
+                "plimsoll acl remove --user app --transactional-id 'app-*' --allow produce",
             ),
             (permission("", "", &[Allow::Admin]), "plimsoll acl remove --user app --allow admin"),
         ] {
