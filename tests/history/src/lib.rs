@@ -17,6 +17,7 @@
 
 mod event;
 mod rules;
+pub mod transactions;
 mod violation;
 
 pub use event::{Answer, Event, Held, History, Payload, Promise, Regained};
