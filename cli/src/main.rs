@@ -349,7 +349,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 36] = [
+    const FREE_TEXT: [&str; 37] = [
         "advertise",
         "bundle",
         "ca",
@@ -384,6 +384,7 @@ mod tests {
         "tls-key",
         "tls-server-name",
         "topic",
+        "transactional-id",
         "user",
         "volume",
     ];

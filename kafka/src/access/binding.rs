@@ -182,7 +182,11 @@ impl Pattern {
                 Err("no topic has a ':' in its name")
             }
             (TOPIC | GROUP | TRANSACTIONAL_ID, LITERAL) if name == "*" => Ok(()),
-            (TOPIC | GROUP | TRANSACTIONAL_ID, LITERAL | PREFIXED) if !name.is_empty() && !name.contains('*') => Ok(()),
+            (TOPIC | GROUP | TRANSACTIONAL_ID, LITERAL | PREFIXED)
+                if !name.is_empty() && !name.contains('*') =>
+            {
+                Ok(())
+            }
             (TOPIC | GROUP | TRANSACTIONAL_ID, LITERAL | PREFIXED) => Err(
                 "a name must not be empty, and '*' may only stand alone; use a prefixed pattern for the beginning of names",
             ),

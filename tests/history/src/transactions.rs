@@ -62,7 +62,9 @@ pub enum Anomaly {
         transaction: u64,
     },
     /// Some records of a transaction were read, but a consumer that read everything lacks some.
-    #[error("torn transaction: consumer {consumer} got {read} of {written} records of transaction {transaction}")]
+    #[error(
+        "torn transaction: consumer {consumer} got {read} of {written} records of transaction {transaction}"
+    )]
     Torn {
         /// The consumer.
         consumer: u64,
@@ -188,7 +190,8 @@ impl Checker {
         known.readers.insert(consumer);
         let seen = self.consumers.entry(consumer).or_default();
         let again = (!seen.records.insert(payload)).then_some(transaction);
-        let other = input.and_then(|input| seen.outputs.entry(input).or_default().insert(partition, transaction));
+        let other =
+            input.and_then(|input| seen.outputs.entry(input).or_default().insert(partition, transaction));
         if let Some(first) = again.or(other) {
             self.found.push(Anomaly::DoubledOutput { consumer, first, second: transaction });
         }
@@ -198,12 +201,18 @@ impl Checker {
         let complete: Vec<_> = self.consumers.iter().filter(|(_, seen)| seen.has_read_all).collect();
         for (&transaction, Transaction { state, records, readers }) in &self.transactions {
             if *state == State::Aborted {
-                self.found.extend(readers.iter().map(|&consumer| Anomaly::AbortedRead { consumer, transaction }));
+                self.found
+                    .extend(readers.iter().map(|&consumer| Anomaly::AbortedRead { consumer, transaction }));
             } else if !readers.is_empty() {
                 for &(&consumer, seen) in &complete {
                     let read = records.iter().filter(|record| seen.records.contains(record)).count();
                     if read < records.len() {
-                        self.found.push(Anomaly::Torn { consumer, transaction, read, written: records.len() });
+                        self.found.push(Anomaly::Torn {
+                            consumer,
+                            transaction,
+                            read,
+                            written: records.len(),
+                        });
                     }
                 }
             } else if *state == State::Committed && !records.is_empty() && !complete.is_empty() {

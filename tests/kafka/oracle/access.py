@@ -187,7 +187,7 @@ def acls(session: Session) -> None:
         ("only Kafka has: host", [read | {"host": "10.0.0.1"}, read]),
         ("only Kafka has: * in a name", [acl(TOPIC, "other*", "Read")]),
         ("only Kafka has: distinguished name", [read | {"principal": "User:CN=app,O=Example"}]),
-        ("only Kafka has: transactional id", [acl(TRANSACTIONAL_ID, "id", "Write")]),
+        ("transactional id", [acl(TRANSACTIONAL_ID, "id", "Write")]),
         ("only Kafka has: ClusterAction", [acl(CLUSTER, "kafka-cluster", "ClusterAction")]),
     ]:
         session.probe_once(name, "CreateAcls", {"creations": creations})
