@@ -2,8 +2,20 @@
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
-        "access", "admin", "alerts", "common", "control", "metadata", "peer", "raft", "spu", "entry",
-        "volume", "group", "quota",
+        "access",
+        "admin",
+        "alerts",
+        "common",
+        "control",
+        "metadata",
+        "peer",
+        "raft",
+        "spu",
+        "entry",
+        "volume",
+        "group",
+        "quota",
+        "transaction",
     ]
     .map(|name| format!("proto/plimsoll/v1/{name}.proto"));
     let descriptor = std::path::PathBuf::from(std::env::var("OUT_DIR")?).join("plimsoll_descriptor.bin");

@@ -23,6 +23,7 @@ pub mod share;
 pub mod status;
 pub mod steady;
 pub mod topic;
+pub mod transaction;
 
 /// Messages and services of package `plimsoll.v1`.
 #[allow(
