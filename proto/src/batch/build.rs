@@ -184,6 +184,7 @@ impl BatchBuilder {
             log_append_time: false,
             transactional: false,
             control: false,
+            has_deadline: false,
             last_offset_delta,
             base_timestamp_ms: self.base_timestamp_ms,
             max_timestamp_ms: self.max_timestamp_ms,

@@ -21,6 +21,7 @@ const COMPRESSION_MASK: i16 = 0b111;
 pub(super) const LOG_APPEND_TIME: i16 = 1 << 3;
 const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
+const DEADLINE: i16 = 1 << 6;
 
 /// Number of a record in the sequence of its producer: 0 to `i32::MAX`, then 0 again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
@@ -86,7 +87,9 @@ pub struct BatchHeader {
     pub transactional: bool,
     /// True if the batch contains control records. Never accepted from clients.
     pub control: bool,
-    /// Offset of the last record minus the base offset.
+    /// True if the base timestamp is the time after which cleaning may drop the tombstones. Never accepted from clients.
+    pub has_deadline: bool,
+    /// Last offset of the batch minus its base offset. Cleaning may have removed the records at both.
     pub last_offset_delta: u32,
     /// Timestamp of the first record, in milliseconds since 1970. The timestamps of the records are relative
     /// to it.
@@ -95,7 +98,7 @@ pub struct BatchHeader {
     pub max_timestamp_ms: i64,
     /// Producer and sequence. `None` if the producer is not idempotent.
     pub producer: Option<ProducerSequence>,
-    /// Number of records.
+    /// Number of records. After cleaning it is lower than the number of offsets, and may be 0.
     pub record_count: u32,
 }
 
@@ -136,6 +139,7 @@ impl BatchHeader {
             log_append_time: attributes & LOG_APPEND_TIME != 0,
             transactional: attributes & TRANSACTIONAL != 0,
             control: attributes & CONTROL != 0,
+            has_deadline: attributes & DEADLINE != 0,
             last_offset_delta,
             base_timestamp_ms: i64::from_be_bytes(at(fields, 27)),
             max_timestamp_ms: i64::from_be_bytes(at(fields, MAX_TIMESTAMP_AT)),
@@ -160,6 +164,26 @@ impl BatchHeader {
         self.log_append_time.then_some(self.max_timestamp_ms)
     }
 
+    /// Number of offsets that the batch covers. It took as many sequences of its producer.
+    pub fn offset_count(&self) -> u32 {
+        self.last_offset_delta.saturating_add(1)
+    }
+
+    /// Cluster time in milliseconds since 1970 after which cleaning may drop the tombstones of the batch.
+    pub fn deadline_ms(&self) -> Option<i64> {
+        self.has_deadline.then_some(self.base_timestamp_ms)
+    }
+
+    /// True if cleaning has changed the batch.
+    pub fn is_cleaned(&self) -> bool {
+        self.has_deadline || self.record_count != self.offset_count()
+    }
+
+    /// True if the batch only stands for removed offsets; see [`super::gap`].
+    pub fn is_gap(&self) -> bool {
+        self.record_count == 0 && self.producer.is_none()
+    }
+
     /// Offset after the last record.
     pub fn end_offset(&self) -> Offset {
         self.base_offset
@@ -180,6 +204,7 @@ impl BatchHeader {
             (self.log_append_time, LOG_APPEND_TIME),
             (self.transactional, TRANSACTIONAL),
             (self.control, CONTROL),
+            (self.has_deadline, DEADLINE),
         ] {
             attributes |= if set { bit } else { 0 };
         }

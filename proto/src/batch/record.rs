@@ -57,7 +57,7 @@ pub fn records(batch: &Bytes, limits: &Limits) -> Result<Records, BatchError> {
         packed => Bytes::from(codec::decompress(packed, &body, limits.plain_bytes_max(body.len()))?),
     };
     check_count(&header, &plain)?;
-    Ok(Records { header, plain, next: 0, at: 0 })
+    Ok(Records { header, plain, next: 0, next_delta: 0, at: 0 })
 }
 
 /// See [`records`].
@@ -66,6 +66,8 @@ pub struct Records {
     header: BatchHeader,
     plain: Bytes,
     next: u32,
+    /// Lowest offset delta that the next record may have.
+    next_delta: u32,
     at: usize,
 }
 
@@ -81,9 +83,7 @@ impl Records {
         let span = walk(&mut rest, self.next)?;
         self.at = self.plain.len() - rest.len();
         let bad = |why| BatchError::Record { index: self.next, why };
-        if span.offset_delta != self.next {
-            return Err(bad(NOT_IN_ORDER));
-        }
+        self.next_delta = span.check_place(&self.header, self.next, self.next_delta)?;
         if self.next + 1 == self.header.record_count && !rest.is_empty() {
             return Err(bad("has bytes behind it, and is the last"));
         }
@@ -155,14 +155,12 @@ pub(super) fn check(
         }
     };
     check_count(header, rest)?;
-    let mut latest = i64::MIN;
+    let (mut latest, mut next_delta) = (i64::MIN, 0);
     for index in 0..header.record_count {
         let span = walk(&mut rest, index)?;
         let timestamp_ms = header.base_timestamp_ms.saturating_add(span.timestamp_delta);
         latest = latest.max(timestamp_ms);
-        if span.offset_delta != index {
-            return Err(BatchError::Record { index, why: NOT_IN_ORDER });
-        }
+        next_delta = span.check_place(header, index, next_delta)?;
         if needs_keys && span.key.is_none() {
             return Err(BatchError::WithoutKey { index });
         }
@@ -177,18 +175,36 @@ pub(super) fn check(
     }
 }
 
-struct Span<'a> {
-    timestamp_delta: i64,
-    offset_delta: u32,
-    key: Option<&'a [u8]>,
-    value: Option<&'a [u8]>,
+pub(super) struct Span<'a> {
+    pub(super) timestamp_delta: i64,
+    pub(super) offset_delta: u32,
+    pub(super) key: Option<&'a [u8]>,
+    pub(super) value: Option<&'a [u8]>,
     headers: &'a [u8],
     header_count: u32,
 }
 
+impl Span<'_> {
+    /// Checks that the offset delta is at least `lowest`, and leaves an offset for each later record. In a batch with a record at
+    /// every offset, that is only true of `index`. Returns the lowest delta of the next record.
+    #[inline]
+    pub(super) fn check_place(
+        &self,
+        header: &BatchHeader,
+        index: u32,
+        lowest: u32,
+    ) -> Result<u32, BatchError> {
+        let removed = header.offset_count().saturating_sub(header.record_count);
+        if self.offset_delta < lowest || self.offset_delta > index + removed {
+            return Err(BatchError::Record { index, why: NOT_IN_ORDER });
+        }
+        Ok(self.offset_delta + 1)
+    }
+}
+
 /// Reads one record from the start of `bytes`. Checks every length against the remaining bytes.
 #[inline]
-fn walk<'a>(bytes: &mut &'a [u8], index: u32) -> Result<Span<'a>, BatchError> {
+pub(super) fn walk<'a>(bytes: &mut &'a [u8], index: u32) -> Result<Span<'a>, BatchError> {
     let bad = |why| BatchError::Record { index, why };
     let length = varint::take(bytes).ok_or(bad("length is cut off"))?;
     let length = usize::try_from(length).map_err(|_| bad("length is negative"))?;

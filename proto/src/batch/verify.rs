@@ -23,8 +23,8 @@ pub struct Limits {
     /// Largest ratio of decompressed to compressed size. Does not apply to the first MiB of decompressed
     /// records. By default there is none.
     pub ratio_max: usize,
-    /// True if the batch comes from a client. Then LogAppendTime, transactions, control batches and empty
-    /// batches are refused.
+    /// True if the batch comes from a client. Then LogAppendTime, transactions, control batches and
+    /// cleaned batches are refused.
     pub from_client: bool,
     /// True if every record is checked. This decompresses the batch. If false, only the header and the CRC
     /// are checked.
@@ -249,13 +249,17 @@ fn verify_header(bytes: &[u8], limits: &Limits) -> Result<BatchHeader, BatchErro
 
 fn check_fields(header: &BatchHeader, limits: &Limits) -> Result<(), BatchError> {
     let wrong = |field, why| Err(BatchError::Header { field, why });
-    if header.record_count == 0 {
+    if header.record_count == 0 && (limits.from_client || header.size_bytes > HEADER_BYTES) {
         return wrong("record_count", "is 0");
     }
-    if header.record_count - 1 != header.last_offset_delta {
+    let fewest = if limits.from_client { header.offset_count() } else { 0 };
+    if !(fewest..=header.offset_count()).contains(&header.record_count) {
         return wrong("last_offset_delta", "does not match the record count");
     }
     if limits.from_client {
+        if header.has_deadline {
+            return wrong("attributes", "name a deadline for tombstones, which only cleaning may set");
+        }
         if header.log_append_time {
             return wrong("attributes", "ask for LogAppendTime, which only the leader may set");
         }

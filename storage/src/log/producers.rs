@@ -284,6 +284,7 @@ mod tests {
             log_append_time: false,
             transactional: false,
             control: false,
+            has_deadline: false,
             last_offset_delta: records - 1,
             base_timestamp_ms: 0,
             max_timestamp_ms: 0,
