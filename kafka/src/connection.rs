@@ -267,7 +267,7 @@ mod tests {
         let broker = TestBroker::start().await;
         let users = access(vec![user_with("app", "correct horse", &[7; 16])], Vec::new());
         let image = MetadataImage { access: users, ..(*broker.broker.image()).clone() };
-        broker.broker.node.apply_metadata(Arc::new(image));
+        broker.broker.node.control().apply_metadata(Arc::new(image));
         let mut stranger = broker.connect();
         stranger.write(&frame(ApiKey::ApiVersions, 0, &ApiVersionsRequest::default().into())).await;
         assert!(stranger.answer().await.is_some(), "it may ask for the versions");

@@ -88,9 +88,9 @@ impl TestBroker {
         };
         let (node, _) = Node::open(host.clone(), settings).await.expect("the node opens");
         let groups = GroupService::new(host.clone(), node.clone(), Duration::from_secs(3600));
-        node.set_incarnation(CLUSTER, Incarnation(INCARNATION));
-        node.heartbeat_answered(host.clock.now());
-        node.apply_metadata(Arc::new(image(&node.volume_facts()[0].volume_id)));
+        node.control().set_incarnation(CLUSTER, Incarnation(INCARNATION));
+        node.control().heartbeat_answered(host.clock.now());
+        node.control().apply_metadata(Arc::new(image(&node.volume_facts()[0].volume_id)));
         let mut broker = Broker::new(host, node, groups.groups());
         broker.default_partitions = DEFAULT_PARTITIONS;
         let broker = Arc::new(broker);

@@ -413,11 +413,14 @@ async fn an_empty_directory_where_a_volume_was_is_not_used_until_somebody_says_t
     assert_eq!(missing(&spu), (2, vec![lost.to_bytes()]));
     let in_use = read_identity(setup.disk.as_ref()).expect("readable").expect("a volume").volume_id;
     let node = spu.node();
-    assert!(node.replace_volume(&in_use.0, false).await.is_err(), "a volume that is there can't be replaced");
-    let looked = node.replace_volume(&lost.0, true).await.expect("it would be done");
+    assert!(
+        node.orders().replace_volume(&in_use.0, false).await.is_err(),
+        "a volume that is there can't be replaced"
+    );
+    let looked = node.orders().replace_volume(&lost.0, true).await.expect("it would be done");
     assert!(looked.capacity_bytes > 0);
     assert_eq!(read_identity(replaced.as_ref()).expect("readable"), None, "a dry run changes nothing");
-    node.replace_volume(&lost.0, false).await.expect("it is done");
+    node.orders().replace_volume(&lost.0, false).await.expect("it is done");
     setup.in_time(spu.directory_back()).await;
     setup.in_time(spu.stop()).await;
     let spu = start(&setup, &replaced, &address).await;

@@ -22,7 +22,7 @@ const ARROWS: [(&str, &[&str]); 10] = [
 ];
 
 /// External crates that only one crate of the workspace may use.
-const DOORS: [(&str, &str); 6] = [
+const ONE_USER: [(&str, &str); 6] = [
     ("rocksdb", "controller"),
     ("raft", "controller"),
     ("fs2", "storage"),
@@ -32,7 +32,7 @@ const DOORS: [(&str, &str); 6] = [
 ];
 
 /// Modules (a directory, or a file without `.rs`) and the words that their code must not contain.
-const ROOMS: &[(&str, &[&str])] = &[
+const FORBIDDEN: &[(&str, &[&str])] = &[
     (
         "spu/src/replica",
         &[
@@ -71,6 +71,36 @@ const ROOMS: &[(&str, &[&str])] = &[
         &["crate::raft_runtime", "crate::session", "plimsoll_host", "tokio::", "tracing::"],
     ),
     ("storage/src/fs", &["crate::segment", "crate::log", "crate::recovery", "crate::volume"]),
+];
+
+/// Folders, and their modules from the bottom up. A module may use only those before it.
+const LAYERS: &[(&str, &[&str])] = &[
+    (
+        "spu/src/runtime",
+        &[
+            "convert", "refusal", "request", "meter", "shared", "messages", "worker", "handle", "metrics",
+            "node",
+        ],
+    ),
+    (
+        "spu/src/runtime/worker",
+        &[
+            "state",
+            "doubts",
+            "records",
+            "repair",
+            "replication",
+            "disk",
+            "topic_limits",
+            "reconcile",
+            "publish",
+            "busy_poll",
+            "jobs",
+            "postponed",
+            "inbox",
+            "start",
+        ],
+    ),
 ];
 
 fn root() -> PathBuf {
@@ -133,12 +163,12 @@ fn crates_depend_only_along_the_arrows() {
 }
 
 #[test]
-fn some_crates_stand_behind_one_door() {
+fn some_external_crates_have_one_user() {
     for (package, dependencies) in packages() {
         for dependency in dependencies {
             let name = text(&dependency, "name");
-            if let Some((_, door)) = DOORS.iter().find(|(crate_name, _)| *crate_name == name) {
-                assert_eq!(package, *door, "{name} belongs behind {door}");
+            if let Some((_, user)) = ONE_USER.iter().find(|(crate_name, _)| *crate_name == name) {
+                assert_eq!(package, *user, "only {user} may use {name}");
             }
         }
     }
@@ -181,19 +211,12 @@ fn shared_code_of_the_cli_uses_no_command() {
 }
 
 #[test]
-fn rooms_keep_their_doors_shut() {
-    for (room, forbidden) in ROOMS {
-        let files = files_of(&root().join(room));
-        assert!(!files.is_empty(), "{room} is gone, its rule is not");
+fn modules_use_nothing_that_is_forbidden_to_them() {
+    for (module, forbidden) in FORBIDDEN {
+        let files = files_of(&root().join(module));
+        assert!(!files.is_empty(), "{module} is gone, its rule is not");
         for file in files {
-            let source = std::fs::read_to_string(&file).expect("a source file");
-            // The rule does not apply to tests.
-            let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-            if file.file_stem().is_some_and(|stem| stem.to_string_lossy().ends_with("tests")) {
-                continue;
-            }
-            for (number, line) in source.lines().enumerate() {
-                let code = line.split("//").next().unwrap_or_default();
+            for (number, code) in code_of(&file).lines().enumerate() {
                 let found: BTreeSet<_> = forbidden.iter().filter(|word| code.contains(**word)).collect();
                 assert!(found.is_empty(), "{}:{} uses {found:?}", file.display(), number + 1);
             }
@@ -201,9 +224,44 @@ fn rooms_keep_their_doors_shut() {
     }
 }
 
-fn files_of(room: &Path) -> Vec<PathBuf> {
-    let Ok(entries) = std::fs::read_dir(room) else {
-        let file = room.with_extension("rs");
+#[test]
+fn modules_use_only_the_layers_below_them() {
+    for (folder, layers) in LAYERS {
+        let name = folder.rsplit('/').next().expect("a name");
+        for (at, layer) in layers.iter().enumerate() {
+            let module = root().join(folder).join(layer);
+            let files = files_of(&module);
+            assert!(!files.is_empty(), "{folder}/{layer} is gone, its rule is not");
+            for file in files {
+                let is_top = file == module.with_extension("rs") || file == module.join("mod.rs");
+                let (code, parent) = (code_of(&file), if is_top { "super" } else { "super::super" });
+                for above in &layers[at + 1..] {
+                    let mut paths = [name, parent]
+                        .into_iter()
+                        .flat_map(|from| ["::", ";"].map(|end| format!("{from}::{above}{end}")));
+                    assert!(!paths.any(|path| code.contains(&path)), "{} uses {above}", file.display());
+                }
+            }
+        }
+    }
+}
+
+/// The text of a source file without its comments and tests.
+fn code_of(file: &Path) -> String {
+    let is_test = |part: &std::ffi::OsStr| {
+        ["tests", "tests.rs", "testing.rs"].iter().any(|end| part.to_string_lossy().ends_with(end))
+    };
+    if file.strip_prefix(root()).expect("a file of the workspace").iter().any(is_test) {
+        return String::new();
+    }
+    let source = std::fs::read_to_string(file).expect("a source file");
+    let source = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+    source.lines().map(|line| line.split("//").next().unwrap_or_default()).collect::<Vec<_>>().join("\n")
+}
+
+fn files_of(module: &Path) -> Vec<PathBuf> {
+    let Ok(entries) = std::fs::read_dir(module) else {
+        let file = module.with_extension("rs");
         return if file.exists() { vec![file] } else { Vec::new() };
     };
     entries

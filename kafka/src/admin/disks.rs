@@ -87,7 +87,7 @@ async fn logs(broker: &Broker, volume: &VolumeFacts) -> Logs {
     let (mut logs, mut after) = (Logs::new(), None);
     let image = broker.image();
     loop {
-        let Ok(part) = broker.node.logs(&volume.volume_id, None, after).await else { return logs };
+        let Ok(part) = broker.node.orders().logs(&volume.volume_id, None, after).await else { return logs };
         after = part.topics.last().and_then(last);
         for topic in part.topics {
             let known = TopicId::from_slice(&topic.topic_id).ok().and_then(|id| image.topics.get(&id));

@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(set(&[name], false), (Some(Code::PolicyViolation.code()), None));
         let mut image = (*test.broker.image()).clone();
         (image.feature_level, image.version.0) = (FeatureLevel::NEWEST, image.version.0 + 1);
-        test.broker.node.apply_metadata(image.into());
+        test.broker.node.control().apply_metadata(image.into());
         assert_eq!(set(&[name, "log.retention.ms"], false), (Some(Code::InvalidRequest.code()), None));
         assert_eq!(set(&[name], true), (None, None));
         assert_eq!(set(&[name], false), (None, Some(9)));

@@ -203,7 +203,7 @@ mod tests {
         topic(&mut now).partitions[0]
             .replicas
             .push(other.topics[&TOPIC_ID].partitions[0].replicas[1].clone());
-        broker.node.apply_metadata(Arc::new(now.clone()));
+        broker.node.control().apply_metadata(Arc::new(now.clone()));
         let full = Refused::ByNode(Box::new(ErrorDetail::not_written(Reason::DiskFull, "")));
         let outcomes = vec![(text(TOPIC), vec![(0, Err(full))])];
 
@@ -211,7 +211,7 @@ mod tests {
         let mut waiting = pin!(await_leaders(broker, &outcomes, Duration::from_secs(30)));
         assert!((&mut waiting).now_or_never().is_none());
         OTHER_LEADS(&mut now);
-        broker.node.apply_metadata(Arc::new(now));
+        broker.node.control().apply_metadata(Arc::new(now));
         waiting.await;
         assert!(broker.host.clock.now() < began + MOVE_MAX, "the metadata ended the wait");
     }

@@ -111,12 +111,12 @@ async fn a_consumer_goes_on_behind_a_lost_batch() {
         wait_max: Duration::ZERO,
     };
     let (node, clock) = (&broker.broker.node, &broker.broker.host.clock);
-    let volume = node.volumes()[0];
+    let volume = node.repair().volumes()[0];
     let given_up = async {
         while !node.fetch(job).await.is_err_and(|detail| detail.lost) {
             // The test plays the task that asks the other replicas.
-            if let Ok(Some(lacking)) = node.lacking(volume).await {
-                node.found(volume, lacking, Found::Nowhere(None)).await;
+            if let Ok(Some(lacking)) = node.repair().lacking(volume).await {
+                node.repair().found(volume, lacking, Found::Nowhere(None)).await;
             }
         }
     };

@@ -16,7 +16,7 @@ async fn a_group_outlasts_a_restart_and_one_that_is_too_large_to_store_rebalance
     let broker = TestBroker::start().await;
     let image = MetadataImage::clone(&broker.broker.image());
     let version = MetadataVersion(image.version.0 + 1);
-    broker.broker.node.apply_metadata(Arc::new(MetadataImage {
+    broker.broker.node.control().apply_metadata(Arc::new(MetadataImage {
         feature_level: FeatureLevel::NEWEST,
         version,
         ..image

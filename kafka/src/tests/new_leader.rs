@@ -42,7 +42,7 @@ async fn a_former_leader_that_has_a_repeated_batch_names_the_new_leader() {
     let mut other = image.spus[&node.broker.me()].clone();
     other.spu_id = 2;
     image.spus.insert(SpuId(2), other);
-    node.broker.node.apply_metadata(Arc::new(image));
+    node.broker.node.control().apply_metadata(Arc::new(image));
 
     let again = produce(&mut wire).await;
     let answer = &again.responses[0].partition_responses[0];

@@ -44,7 +44,7 @@ fn change(node: &TestBroker, change: impl FnOnce(&mut MetadataImage)) {
     let mut image = MetadataImage::clone(&node.broker.image());
     image.version.0 += 1;
     change(&mut image);
-    node.broker.node.apply_metadata(Arc::new(image));
+    node.broker.node.control().apply_metadata(Arc::new(image));
 }
 
 fn set_quota(node: &TestBroker, produce_bytes_per_s: Option<u64>, fetch_bytes_per_s: Option<u64>) {

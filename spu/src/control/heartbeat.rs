@@ -169,7 +169,7 @@ impl Session<'_> {
 
     fn beat(&mut self) -> Option<End> {
         let now = self.thread.controllers.host().clock.now();
-        self.thread.node.heartbeat_sent(now);
+        self.thread.node.control().heartbeat_sent(now);
         // After a pause of the whole process, send one heartbeat, not one for each missed interval.
         self.next_beat = (self.next_beat + self.thread.settings.heartbeat.interval).max(now);
         let request = v1::HeartbeatRequest {
@@ -180,9 +180,9 @@ impl Session<'_> {
             volumes: self.thread.node.volume_facts(),
             wall_ms: self.thread.controllers.host().clock.wall_ms(),
             running_ms: self.thread.node.cluster_ms().unwrap_or(0),
-            wall_was_ahead_ms: self.thread.node.clock_was_ahead_ms(),
-            process: Some(self.thread.node.process_facts()),
-            topic_sizes: self.thread.node.topic_sizes(),
+            wall_was_ahead_ms: self.thread.node.control().clock_was_ahead_ms(),
+            process: Some(self.thread.node.control().process_facts()),
+            topic_sizes: self.thread.node.control().topic_sizes(),
         };
         // A full queue means that the connection is stuck. The timeout for answers then ends the session.
         drop(self.out.try_send(request));
@@ -206,8 +206,8 @@ impl Session<'_> {
             controllers.works_again(ALL, KIND);
         }
         if let Some(sent_at) = self.sent.answered(answer.sequence) {
-            node.heartbeat_answered(sent_at);
-            node.hear_shares(&answer.topic_shares, sent_at);
+            node.control().heartbeat_answered(sent_at);
+            node.control().hear_shares(&answer.topic_shares, sent_at);
         }
         if !answer.refused_rival.is_empty() {
             let what = "the controllers refused another process that tried to register as this node; it has the same data directory or a copy of it; stop that process";
@@ -215,8 +215,8 @@ impl Session<'_> {
         }
         match (answer.cluster_time_ms, answer.cluster_time_agreed) {
             (0, _) => {}
-            (ms, true) => node.hear_time(TimeHeard::Agreed(ms)),
-            (ms, false) => node.hear_time(TimeHeard::Unconfirmed(ms)),
+            (ms, true) => node.control().hear_time(TimeHeard::Agreed(ms)),
+            (ms, false) => node.control().hear_time(TimeHeard::Unconfirmed(ms)),
         }
         None
     }

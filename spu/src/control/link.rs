@@ -104,7 +104,7 @@ impl ControlLink {
                 metadata::run(controllers.clone(), node.clone(), settings.clone(), images_to),
             ),
         ];
-        if let Some(requests) = node.control_requests() {
+        if let Some(requests) = node.control().control_requests() {
             let asker = Asker {
                 controllers: controllers.clone(),
                 node: node.clone(),
@@ -178,7 +178,7 @@ impl ControlLink {
             spu_id: self.settings.spu_id.0,
             incarnation: incarnation.0,
             // A disk that hangs must leave time for the handover.
-            volumes: self.node.fresh_volume_facts(limit / 10).await,
+            volumes: self.node.control().fresh_volume_facts(limit / 10).await,
         };
         let called = self
             .controllers

@@ -114,7 +114,7 @@ impl Follower<'_> {
                 self.controllers.leads(&leader);
                 if changed == Changed::Yes {
                     let image = Arc::new(self.image.clone());
-                    self.node.apply_metadata(image.clone());
+                    self.node.control().apply_metadata(image.clone());
                     self.images.send_replace(image);
                 }
                 Ok(())

@@ -59,8 +59,8 @@ pub(super) async fn run(
             incarnation = incarnation.0,
             "the node has registered with the controllers"
         );
-        node.set_incarnation(settings.cluster_id, incarnation);
-        node.run_accepted(nonce, &old);
+        node.control().set_incarnation(settings.cluster_id, incarnation);
+        node.control().run_accepted(nonce, &old);
         former = incarnation;
         registered.send_replace(Some(incarnation));
         let since = host.clock.now();
@@ -99,7 +99,7 @@ async fn register(
     nonce: [u8; 16],
     former: Incarnation,
 ) -> Result<(Incarnation, Vec<VolumeId>), CallError> {
-    node.announce_run(nonce).await;
+    node.control().announce_run(nonce).await;
     let request = v1::RegisterRequest {
         cluster_id: settings.cluster_id.to_bytes(),
         spu_id: settings.spu_id.0,
@@ -109,7 +109,7 @@ async fn register(
         rack: settings.rack.clone(),
         kafka_address: settings.kafka_address.clone(),
         volumes: node.volume_facts(),
-        replicas: node.replica_reports(),
+        replicas: node.control().replica_reports(),
         protocol_min: FeatureLevel::FIRST.to_wire(),
         protocol_max: FeatureLevel::NEWEST.to_wire(),
         join_token: settings.join_token.as_ref().map_or_else(String::new, |token| token.expose().to_owned()),

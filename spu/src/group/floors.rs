@@ -30,7 +30,7 @@ pub(super) async fn keep(host: Host, node: NodeHandle) {
             () = host.clock.sleep(pause) => {}
             _ = stopping.wait_for(|stopping| *stopping) => return,
         }
-        let topics = node.trimmed_topics();
+        let topics = node.offsets().trimmed_topics();
         let has_groups = node.metadata().topic_by_name(OFFSETS_TOPIC).is_some();
         if topics.is_empty() || !has_groups {
             pause = FIRST;
@@ -39,7 +39,7 @@ pub(super) async fn keep(host: Host, node: NodeHandle) {
         // Unless every coordinator answers, the floors stay as they were.
         match ask_all(&host, &node, &topics, &mut channels).await {
             Some(floors) => {
-                node.set_group_floors(GroupFloors { floors, unknown: false });
+                node.offsets().set_group_floors(GroupFloors { floors, unknown: false });
                 pause = INTERVAL;
             }
             None => pause = FIRST,

@@ -142,7 +142,8 @@ impl Groups {
         let (reply, answer) = oneshot::channel();
         let mut all = BTreeMap::new();
         for (led, in_memory) in self.ask(Job::KafkaGroups { reply }, answer).await? {
-            let (kept, now_ms) = (self.node.read_offsets(led, None, READ_MAX).await?, self.node.noted_ms());
+            let (kept, now_ms) =
+                (self.node.offsets().read_offsets(led, None, READ_MAX).await?, self.node.noted_ms());
             let stored = kept
                 .into_iter()
                 .filter_map(|(name, kept)| Some((name, KafkaGroup::of_stored(&kept, now_ms)?)));
@@ -176,7 +177,7 @@ impl Groups {
             value: None,
         };
         changes.extend(cleared.iter().map(clear));
-        Ok(self.node.store_offsets(led, changes, request::timeout(0)).await?)
+        Ok(self.node.offsets().store_offsets(led, changes, request::timeout(0)).await?)
     }
 
     /// Deletes committed offsets, except in topics that members of the group may read. Returns the partitions of these
@@ -206,7 +207,10 @@ impl Groups {
             value: None,
         };
         for part in partitions.chunks(keys_deleted_at_once(group)) {
-            self.node.store_offsets(led, part.iter().map(offset).collect(), request::timeout(0)).await?;
+            self.node
+                .offsets()
+                .store_offsets(led, part.iter().map(offset).collect(), request::timeout(0))
+                .await?;
         }
         Ok(read.into_iter().collect())
     }
@@ -254,7 +258,7 @@ impl Groups {
         let (led, since) = self.ask(job, answer).await??;
         let since = |partition: &PartitionId| since.get(partition).copied().unwrap_or(0);
         let changes = self.changes(&asked.group, &commits, since);
-        self.node.store_offsets(led, changes, request::timeout(asked.timeout_ms)).await
+        self.node.offsets().store_offsets(led, changes, request::timeout(asked.timeout_ms)).await
     }
 
     /// Stored offsets of one group.
@@ -262,7 +266,7 @@ impl Groups {
         request::name(group)?;
         let (reply, answer) = oneshot::channel();
         let led = self.ask(Job::Led { group: group.to_owned(), reply }, answer).await??;
-        let mut kept = self.node.read_offsets(led, Some(group.to_owned()), READ_MAX).await?;
+        let mut kept = self.node.offsets().read_offsets(led, Some(group.to_owned()), READ_MAX).await?;
         Ok((led, kept.remove(group)))
     }
 
@@ -287,7 +291,7 @@ impl Groups {
         let members = self.ask(Job::Members { reply }, answer).await?;
         let mut all = Vec::new();
         for (led, members) in members {
-            let kept = self.node.read_offsets(led, None, READ_MAX).await?;
+            let kept = self.node.offsets().read_offsets(led, None, READ_MAX).await?;
             all.push(Coordinated { index: led.partition.index, members, kept });
         }
         Ok(all)
@@ -363,7 +367,7 @@ impl Groups {
             if part.is_empty() {
                 break;
             }
-            self.node.store_offsets(led, part, request::timeout(0)).await?;
+            self.node.offsets().store_offsets(led, part, request::timeout(0)).await?;
         }
         Ok(())
     }

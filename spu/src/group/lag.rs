@@ -28,7 +28,7 @@ pub(super) async fn follow(host: Host, node: NodeHandle) {
         }
         let image = node.metadata();
         let wanted = coordinators(&image, node.identity().0);
-        node.commits().retain_fetched(|spu| wanted.contains(spu));
+        node.offsets().commits().retain_fetched(|spu| wanted.contains(spu));
         channels.retain(|address, _| wanted.iter().any(|spu| image.address(*spu) == Some(address)));
         let asked = wanted.iter().filter_map(|spu| {
             let address = image.address(*spu)?;
@@ -60,6 +60,6 @@ async fn fetch(host: &Host, node: &NodeHandle, coordinator: SpuId, channel: Chan
         v1::GroupCommitsRequest { cluster_id: node.cluster_id().to_bytes(), spu_id: node.identity().0.0 };
     let mut client = GroupClient::new(channel);
     if let Ok(Ok(answer)) = host.clock.timeout(ASK_MAX, client.group_commits(request)).await {
-        node.commits().fetched(coordinator, answer.into_inner().commits);
+        node.offsets().commits().fetched(coordinator, answer.into_inner().commits);
     }
 }

@@ -185,7 +185,7 @@ impl GroupThread {
         let before = std::mem::replace(&mut self.image, self.node.metadata());
         self.expiry.follow(&before, &self.image, self.host.clock.now());
         let led: BTreeMap<PartitionId, LedOffsets> =
-            self.node.led_offsets().into_iter().map(|led| (led.partition, led)).collect();
+            self.node.offsets().led_offsets().into_iter().map(|led| (led.partition, led)).collect();
         let (stay, gone) = std::mem::take(&mut self.led)
             .into_iter()
             .partition(|(partition, kept)| led.get(partition) == Some(&kept.led));
@@ -219,7 +219,7 @@ impl GroupThread {
         let (node, clock) = (self.node.clone(), self.host.clock.clone());
         self.under_way.push(Box::pin(async move {
             clock.sleep(pause).await;
-            Done::TookOver(led, node.read_offsets(led, None, STORE_MAX).await)
+            Done::TookOver(led, node.offsets().read_offsets(led, None, STORE_MAX).await)
         }));
     }
 
@@ -266,7 +266,7 @@ impl GroupThread {
             }
             let (led, node) = (here.led, self.node.clone());
             self.under_way.push(Box::pin(async move {
-                Done::Looked(led, before_ms, node.read_offsets(led, None, STORE_MAX).await)
+                Done::Looked(led, before_ms, node.offsets().read_offsets(led, None, STORE_MAX).await)
             }));
         }
     }
@@ -283,8 +283,9 @@ impl GroupThread {
                 self.expiry.pick(&mut seen, &coordinator.reading(&group), &image, before_ms);
             }
             if is_dead || !seen.offsets.is_empty() {
-                let deletion: BoxFuture<'static, _> =
-                    Box::pin(async move { node.expire_offsets(led, group, seen, is_dead, STORE_MAX).await });
+                let deletion: BoxFuture<'static, _> = Box::pin(async move {
+                    node.offsets().expire_offsets(led, group, seen, is_dead, STORE_MAX).await
+                });
                 deletions.push(deletion);
             }
         }
@@ -442,12 +443,12 @@ async fn write_note(
 ) -> Result<Written, ErrorDetail> {
     let note = || Change::Group { group: group.to_owned(), value: Some(value) };
     let Some(members) = members else {
-        return node.store_offsets(led, vec![note()], STORE_MAX).await.map(|()| Written::All);
+        return node.offsets().store_offsets(led, vec![note()], STORE_MAX).await.map(|()| Written::All);
     };
     let members = Change::Members { group: group.to_owned(), value: members };
-    match node.store_offsets(led, vec![note(), members], STORE_MAX).await {
+    match node.offsets().store_offsets(led, vec![note(), members], STORE_MAX).await {
         Err(detail) if matches!(detail.reason(), Reason::OffsetsFull | Reason::RecordTooLarge) => {
-            node.store_offsets(led, vec![note()], STORE_MAX).await?;
+            node.offsets().store_offsets(led, vec![note()], STORE_MAX).await?;
             tracing::warn!(
                 group,
                 why = detail.message,

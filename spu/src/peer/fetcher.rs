@@ -71,7 +71,7 @@ struct Stream {
 
 impl Fetcher {
     pub(super) fn new(host: Host, node: NodeHandle, following: Following, log_budget: LogBudget) -> Self {
-        let synced = node.followers_synced();
+        let synced = node.replication().followers_synced();
         Self {
             host,
             node,
@@ -121,7 +121,7 @@ impl Fetcher {
         loop {
             changes.mark_unchanged();
             self.synced.mark_unchanged();
-            let positions = self.node.positions(&self.following).await;
+            let positions = self.node.replication().positions(&self.following).await;
             let positions = positions.map_err(|detail| Ended::Refused(Box::new(detail)))?;
             if positions.is_empty() {
                 // Either nothing may be fetched now, or nothing is followed. The stream stays open meanwhile.
@@ -224,7 +224,7 @@ impl Fetcher {
                     continue;
                 }
                 Ok(()) = changes.changed(), if stream.under_way.len() == 1 => {
-                    let positions = self.node.positions(&self.following).await.unwrap_or_default();
+                    let positions = self.node.replication().positions(&self.following).await.unwrap_or_default();
                     self.send(stream, positions).await?;
                     continue;
                 }
@@ -237,7 +237,7 @@ impl Fetcher {
             self.node
                 .replication_throttle(Side::Follower)
                 .count(&Transfer::now(&self.node, me), &answer.partitions);
-            self.node.replicated(&self.following, asked, answer.partitions).await;
+            self.node.replication().replicated(&self.following, asked, answer.partitions).await;
         }
         Ok(())
     }

@@ -16,7 +16,7 @@ pub(super) async fn keep_fetchers(host: Host, node: NodeHandle) {
     let log_budget = LogBudget::new();
     loop {
         changes.mark_unchanged();
-        let wanted: BTreeSet<Following> = node.following().into_iter().collect();
+        let wanted: BTreeSet<Following> = node.replication().following().into_iter().collect();
         // Dropping the task of a fetcher ends it.
         running.retain(|following, _| wanted.contains(following));
         for following in wanted {

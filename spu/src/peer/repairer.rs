@@ -24,11 +24,11 @@ const LOOK_AGAIN: Duration = Duration::from_millis(200);
 /// Fetches until the task is dropped.
 pub(super) async fn repair_volume(host: Host, node: NodeHandle, volume: VolumeId) {
     loop {
-        let pause = match node.lacking(volume).await {
+        let pause = match node.repair().lacking(volume).await {
             Ok(Some(lacking)) => {
                 let found = ask(&host, &node, &lacking).await;
                 let pause = pause_after(&found);
-                node.found(volume, lacking, found).await;
+                node.repair().found(volume, lacking, found).await;
                 pause
             }
             Ok(None) | Err(_) => LOOK_AGAIN,

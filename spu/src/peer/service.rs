@@ -37,7 +37,7 @@ impl PeerService {
     pub fn new(host: Host, node: NodeHandle) -> Self {
         let fetchers = host.tasks.spawn("fetchers", keep_fetchers(host.clone(), node.clone()));
         let repair = |volume| host.tasks.spawn("repairer", repair_volume(host.clone(), node.clone(), volume));
-        let repairers = node.volumes().into_iter().map(repair).collect();
+        let repairers = node.repair().volumes().into_iter().map(repair).collect();
         Self { host, node, _fetchers: fetchers, _repairers: repairers }
     }
 
@@ -72,7 +72,7 @@ impl Peer for PeerService {
         let topic_id = TopicId::from_slice(&request.topic_id)
             .map_err(|error| v1::ErrorDetail::not_written(v1::Reason::InvalidArgument, error.to_string()))?;
         let partition = PartitionId { topic_id, index: request.partition };
-        Ok(Response::new(self.node.standing(&partition).await?))
+        Ok(Response::new(self.node.replication().replica_state(&partition).await?))
     }
 
     async fn read_copy(
@@ -86,7 +86,7 @@ impl Peer for PeerService {
         let from = Offset::new(request.from).map_err(|error| invalid(error.to_string()))?;
         let partition = PartitionId { topic_id, index: request.partition };
         let bytes_max = usize::try_from(request.bytes_max).unwrap_or(usize::MAX).min(COPY_BYTES_MAX);
-        Ok(Response::new(self.node.read_copy(partition, from, bytes_max).await?))
+        Ok(Response::new(self.node.repair().read_copy(partition, from, bytes_max).await?))
     }
 
     async fn prepare_moves(
@@ -95,7 +95,7 @@ impl Peer for PeerService {
     ) -> Result<Response<v1::PrepareMovesResponse>, Status> {
         let request = request.into_inner();
         self.node.check_cluster(&request.cluster_id)?;
-        let behind = self.node.prepare_moves(request.moves, request.urgent).await;
+        let behind = self.node.replication().prepare_moves(request.moves, request.urgent).await;
         Ok(Response::new(v1::PrepareMovesResponse { behind }))
     }
 
@@ -160,7 +160,7 @@ async fn serve_follower(
             }
         };
         let response = tokio::select! {
-            response = node.replicate_until(request, next_arrived) => response,
+            response = node.replication().replicate_until(request, next_arrived) => response,
             () = responses.closed() => break,
             _ = stopping.wait_for(|stopping| *stopping) => break,
         };

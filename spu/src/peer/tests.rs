@@ -100,7 +100,7 @@ async fn strangers_are_refused_and_pings_ask_on() {
         incarnation: 3,
         ..v1::ReplicateRequest::default()
     };
-    let response = cluster.node(1).handle.replicate(stale).await;
+    let response = cluster.node(1).handle.replication().replicate(stale).await;
     let detail = response.error.expect("refused");
     assert_eq!((detail.reason(), detail.current_incarnation), (Reason::StaleIncarnation, 20));
 }

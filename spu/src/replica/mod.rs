@@ -33,7 +33,7 @@ pub use follower::{Asked, Follower, FollowerStep, LeaderAnswer, OwnLog, StopReas
 pub use leader::{Leader, PlannedMove, Readiness};
 pub use lease::Lease;
 pub use position::{EpochEnd, Position};
-pub use share::{Share, Wish};
+pub use share::{Demand, Share};
 pub use term::{
     LogEnds, Peer, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
 };

@@ -10,7 +10,7 @@
 
 /// A partition with records for the follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wish {
+pub struct Demand {
     /// Index of the partition in the fetch.
     pub at: usize,
     /// True if the high watermark waits for the follower.
@@ -23,7 +23,7 @@ pub struct Wish {
 #[derive(Debug)]
 pub struct Share {
     /// Waiting partitions; the next one to serve is at the end.
-    wishes: Vec<Wish>,
+    demands: Vec<Demand>,
     live: Left,
     catching_up: Left,
 }
@@ -37,37 +37,37 @@ struct Left {
 }
 
 impl Share {
-    /// Shares `bytes_max` among `wishes`. `any_live` is true if the fetch names any live partition, even one
+    /// Shares `bytes_max` among `demands`. `any_live` is true if the fetch names any live partition, even one
     /// without new records.
-    pub fn new(bytes_max: usize, any_live: bool, mut wishes: Vec<Wish>) -> Self {
-        wishes.sort_by_key(|wish| std::cmp::Reverse((!wish.live, wish.served, wish.at)));
+    pub fn new(bytes_max: usize, any_live: bool, mut demands: Vec<Demand>) -> Self {
+        demands.sort_by_key(|demand| std::cmp::Reverse((!demand.live, demand.served, demand.at)));
         let catching_up = if any_live { bytes_max / 4 } else { bytes_max };
-        let any_catching_up = wishes.iter().any(|wish| !wish.live);
+        let any_catching_up = demands.iter().any(|demand| !demand.live);
         let live = if any_catching_up { bytes_max - catching_up } else { bytes_max };
         let left = |bytes| Left { bytes, first: true };
-        Self { wishes, live: left(live), catching_up: left(catching_up) }
+        Self { demands, live: left(live), catching_up: left(catching_up) }
     }
 
     /// The next partition to read, and the largest number of bytes; 1 stands for one batch.
-    pub fn next_wish(&mut self) -> Option<(Wish, usize)> {
-        while let Some(wish) = self.wishes.pop() {
-            let left = self.left(wish);
+    pub fn next_demand(&mut self) -> Option<(Demand, usize)> {
+        while let Some(demand) = self.demands.pop() {
+            let left = self.left(demand);
             if left.bytes > 0 || left.first {
-                return Some((wish, left.bytes.max(1)));
+                return Some((demand, left.bytes.max(1)));
             }
         }
         None
     }
 
     /// Notes that `bytes` were read for this partition.
-    pub fn took(&mut self, wish: Wish, bytes: usize) {
-        let left = self.left(wish);
+    pub fn took(&mut self, demand: Demand, bytes: usize) {
+        let left = self.left(demand);
         left.bytes = left.bytes.saturating_sub(bytes);
         left.first &= bytes == 0;
     }
 
-    fn left(&mut self, wish: Wish) -> &mut Left {
-        if wish.live { &mut self.live } else { &mut self.catching_up }
+    fn left(&mut self, demand: Demand) -> &mut Left {
+        if demand.live { &mut self.live } else { &mut self.catching_up }
     }
 }
 
@@ -80,24 +80,24 @@ mod tests {
 
     /// Serves all partitions in batches of `batch` bytes, up to the bytes that each of them has. Returns
     /// (index, bytes) in the order of service.
-    fn served(bytes_max: usize, batch: usize, wishes: &[(bool, u64, usize)]) -> Vec<(usize, usize)> {
-        let any_live = wishes.iter().any(|(live, ..)| *live);
+    fn served(bytes_max: usize, batch: usize, demands: &[(bool, u64, usize)]) -> Vec<(usize, usize)> {
+        let any_live = demands.iter().any(|(live, ..)| *live);
         let wanted =
-            (0..).zip(wishes).map(|(at, (live, served, _))| Wish { at, live: *live, served: *served });
+            (0..).zip(demands).map(|(at, (live, served, _))| Demand { at, live: *live, served: *served });
         let mut share = Share::new(bytes_max, any_live, wanted.collect());
         let mut got = Vec::new();
-        while let Some((wish, most)) = share.next_wish() {
+        while let Some((demand, most)) = share.next_demand() {
             let whole = (most / batch).max(1) * batch;
-            let bytes = whole.min(wishes[wish.at].2);
-            share.took(wish, bytes);
-            got.push((wish.at, bytes));
+            let bytes = whole.min(demands[demand.at].2);
+            share.took(demand, bytes);
+            got.push((demand.at, bytes));
         }
         got
     }
 
     #[test]
     fn live_ones_come_first_and_backlogs_have_a_quarter() {
-        for (what, wishes, expected) in [
+        for (what, demands, expected) in [
             ("a backlog before a live one", vec![(BEHIND, 0, 9000), (LIVE, 0, 10)], vec![(1, 10), (0, 250)]),
             ("only backlogs", vec![(BEHIND, 0, 9000), (BEHIND, 0, 9000)], vec![(0, 1000)]),
             ("only live ones", vec![(LIVE, 0, 700), (LIVE, 0, 9000)], vec![(0, 700), (1, 300)]),
@@ -117,7 +117,7 @@ mod tests {
                 vec![(0, 100), (1, 900)],
             ),
         ] {
-            assert_eq!(served(1000, 10, &wishes), expected, "{what}");
+            assert_eq!(served(1000, 10, &demands), expected, "{what}");
         }
     }
 
@@ -132,9 +132,9 @@ mod tests {
     fn an_answer_is_bounded_whatever_the_number_of_partitions() {
         for partitions in [1usize, 1_000, 10_000] {
             for live_each in [1, 2, 3] {
-                let wishes: Vec<_> =
+                let demands: Vec<_> =
                     (0..partitions).map(|at| (at % live_each == 0, u64::from(at % 7 == 0), 9000)).collect();
-                let got = served(100_000, 300, &wishes);
+                let got = served(100_000, 300, &demands);
                 let sum: usize = got.iter().map(|(_, bytes)| bytes).sum();
                 assert!(sum <= 100_000 + 2 * 300, "{sum} bytes for {partitions} partitions");
                 assert!(got.len() <= 100_000 / 300 + 2, "{} reads for {partitions} partitions", got.len());
@@ -146,9 +146,9 @@ mod tests {
     fn everybody_is_served_in_turn() {
         let mut last = [0u64; 6];
         for answer in 1..=30 {
-            let wishes: Vec<_> =
+            let demands: Vec<_> =
                 last.iter().enumerate().map(|(at, s)| (at.is_multiple_of(2), *s, 9000)).collect();
-            for (at, _) in served(1000, 10, &wishes) {
+            for (at, _) in served(1000, 10, &demands) {
                 last[at] = answer;
             }
         }

@@ -4,92 +4,49 @@
 //! This module opens no connections and knows no streams. [`crate::session`], [`crate::peer`] and
 //! [`crate::control`] do.
 //!
+//! ```text
+//!   request, refusal <- meter <- shared <- messages <- worker            <- node
+//!                                                   <- handle <- metrics <-
+//! ```
+//!
+//! An arrow means "is used by". A worker and the handle know each other only through `messages` and `shared`.
+//!
 //! Start at [`Node::open`] and [`NodeHandle`].
 
-mod access;
-mod busy_poll;
-mod cluster_time;
-mod copies;
-mod disk;
+mod convert;
 mod handle;
-mod job;
-mod late;
-mod log_lines;
-mod memory;
+mod messages;
+mod meter;
 mod metrics;
 mod node;
-mod postponed;
-mod process;
-mod quotas;
-mod reconcile;
-mod records;
 mod refusal;
-mod replica;
-mod replication_throttle;
-mod runs;
-mod topic_limit;
-mod work;
-mod worker;
-
-#[cfg(test)]
-mod alone_tests;
-#[cfg(test)]
-mod catch_up_tests;
-#[cfg(test)]
-mod clock_tests;
-#[cfg(test)]
-mod deleted_tests;
-#[cfg(test)]
-mod handover_tests;
-#[cfg(test)]
-mod job_tests;
-#[cfg(test)]
-mod kept_tests;
-#[cfg(test)]
-mod late_tests;
-#[cfg(test)]
-mod many_partitions_tests;
-#[cfg(test)]
-mod memory_tests;
-#[cfg(test)]
-mod offsets_tests;
-#[cfg(test)]
-mod order_tests;
-#[cfg(test)]
-mod overload_tests;
-#[cfg(test)]
-mod repair_tests;
-#[cfg(test)]
-mod repeated_tests;
-#[cfg(test)]
-mod stop_tests;
+mod request;
+mod shared;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod trim_tests;
-#[cfg(test)]
-mod unproven_tests;
-#[cfg(test)]
-mod volume_tests;
-#[cfg(test)]
-mod waiting_tests;
+mod worker;
 
-pub use access::AllowedTopics;
-pub use cluster_time::TimeHeard;
-pub use copies::exchange::{Following, POSITIONS_MAX};
-pub use copies::repair::{Found, Lacking};
-pub use copies::scrub::ScrubSettings;
-pub use disk::missing::MissingVolume;
 pub use handle::NodeHandle;
-pub use job::{
-    ChangeInSync, ChangeVolume, ControlRequest, FetchFrom, FetchJob, Fetched, ListOffsetsJob, ProduceJob,
-    ProduceResult,
+pub use handle::access::AllowedTopics;
+pub use handle::control::ControlHandle;
+pub use handle::offsets::{OffsetsHandle, keys_deleted_at_once};
+pub use handle::orders::OrdersHandle;
+pub use handle::quotas::Allowance;
+pub use handle::repair::RepairHandle;
+pub use handle::replication::{POSITIONS_MAX, ReplicationHandle};
+pub(crate) use handle::throttle::Transfer;
+pub use handle::throttle::{ReplicationThrottle, Side};
+pub use meter::commits::{Commits, lag_counter};
+pub use metrics::{Next, NodeMetrics, Step, VolumeMetrics, upcoming};
+pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeTuning};
+pub use request::{
+    ChangeInSync, ChangeVolume, ControlRequest, FetchFrom, FetchJob, Fetched, Following, Found, Lacking,
+    LedOffsets, ListOffsetsJob, ProduceJob, ProduceResult,
 };
-pub use metrics::{Commits, Next, NodeMetrics, Step, VolumeMetrics, lag_counter, upcoming};
-pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeOpened, VolumeTuning};
-pub use quotas::Allowance;
-pub use records::offsets::{GroupFloors, LedOffsets, keys_deleted_at_once};
-pub(crate) use replication_throttle::Transfer;
-pub use replication_throttle::{ReplicationThrottle, Side};
+pub use shared::cluster_time::TimeHeard;
+pub use shared::floors::GroupFloors;
+pub use shared::missing::MissingVolume;
+pub use worker::repair::scrubber::ScrubSettings;
+pub use worker::start::VolumeOpened;

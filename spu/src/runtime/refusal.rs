@@ -10,22 +10,22 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::log::{AppendError, LogView, ReadError};
 use plimsoll_storage::volume::VolumeFacts;
 
-use super::work::millis;
+use super::convert::millis;
 use crate::replica::ProduceRefusal;
 
 /// Longest pause before a client tries again on a volume that is ReadOnly. New metadata wakes a waiting
 /// producer earlier.
-pub(super) const READ_ONLY_RETRY: Duration = Duration::from_secs(5);
+pub(crate) const READ_ONLY_RETRY: Duration = Duration::from_secs(5);
 const SHORT_RETRY: Duration = Duration::from_millis(200);
 /// A node that is out of memory stays so for some seconds.
 const MEMORY_RETRY: Duration = Duration::from_secs(1);
 
 /// Location of a volume, for error messages.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
-    pub(super) spu: SpuId,
-    pub(super) volume: VolumeId,
-    pub(super) path: String,
+pub(crate) struct Place {
+    pub(crate) spu: SpuId,
+    pub(crate) volume: VolumeId,
+    pub(crate) path: String,
 }
 
 impl Place {
@@ -44,7 +44,7 @@ impl Place {
     }
 
     /// DISK_FULL, `outcome = NOT_WRITTEN`.
-    pub(super) fn disk_full(&self, facts: &VolumeFacts, cause: DiskCause, needed_bytes: u64) -> ErrorDetail {
+    pub(crate) fn disk_full(&self, facts: &VolumeFacts, cause: DiskCause, needed_bytes: u64) -> ErrorDetail {
         let message = format!(
             "volume {} of SPU {} is {} ({cause}), with {} of {} bytes free; free space there, or delete topics; reads still work",
             self.path, self.spu, facts.level, facts.free_bytes, facts.capacity_bytes
@@ -57,7 +57,7 @@ impl Place {
     }
 
     /// VOLUME_FAILED, `outcome = NOT_WRITTEN`.
-    pub(super) fn failed(&self, facts: &VolumeFacts) -> ErrorDetail {
+    pub(crate) fn failed(&self, facts: &VolumeFacts) -> ErrorDetail {
         let why = facts.failure.map_or_else(|| "failed".to_owned(), |cause| cause.to_string());
         let message = format!(
             "volume {} of SPU {} has failed ({why}); it returns to service when its disk works again",
@@ -71,14 +71,14 @@ impl Place {
     }
 
     /// VOLUME_FAILED for a volume that does not answer.
-    pub(super) fn stuck(&self, age: Duration) -> ErrorDetail {
+    pub(crate) fn stuck(&self, age: Duration) -> ErrorDetail {
         let message =
             format!("volume {} of SPU {} has not answered for {} ms", self.path, self.spu, age.as_millis());
         ErrorDetail::not_written(Reason::VolumeFailed, message).retry_after(READ_ONLY_RETRY)
     }
 
     /// Converts the error of a failed append, for the producer.
-    pub(super) fn append_error(&self, error: &AppendError, facts: &VolumeFacts) -> ErrorDetail {
+    pub(crate) fn append_error(&self, error: &AppendError, facts: &VolumeFacts) -> ErrorDetail {
         match error {
             AppendError::OutOfSpace(shortage) => self.disk_full(facts, shortage.cause, shortage.needed_bytes),
             AppendError::Later { retry_after } => {
@@ -125,7 +125,7 @@ impl Place {
     }
 
     /// Converts the error of a failed read, for the consumer.
-    pub(super) fn read_error(&self, error: &ReadError, log: Option<LogView>) -> ErrorDetail {
+    pub(crate) fn read_error(&self, error: &ReadError, log: Option<LogView>) -> ErrorDetail {
         match error {
             ReadError::OffsetTrimmed { requested, log_start } => {
                 trimmed(*requested, *log_start, log.map_or(*log_start, |log| log.log_end))
@@ -164,7 +164,7 @@ fn too_large(bytes: u64, limit: u64) -> ErrorDetail {
 }
 
 /// OFFSET_TRIMMED.
-pub(super) fn trimmed(requested: Offset, log_start: Offset, log_end: Offset) -> ErrorDetail {
+pub(crate) fn trimmed(requested: Offset, log_start: Offset, log_end: Offset) -> ErrorDetail {
     let message = format!("offset {requested} was trimmed; the log starts at {log_start}");
     let mut detail = ErrorDetail::not_written(Reason::OffsetTrimmed, message);
     (detail.requested_offset, detail.log_start, detail.log_end) =
@@ -173,7 +173,7 @@ pub(super) fn trimmed(requested: Offset, log_start: Offset, log_end: Offset) -> 
 }
 
 /// OFFSET_NOT_AVAILABLE.
-pub(super) fn not_available(requested: Offset, log_start: Offset, log_end: Offset, why: &str) -> ErrorDetail {
+pub(crate) fn not_available(requested: Offset, log_start: Offset, log_end: Offset, why: &str) -> ErrorDetail {
     let message = format!("offset {requested} is not available: {why}");
     let mut detail = ErrorDetail::not_written(Reason::OffsetNotAvailable, message).retry_after(SHORT_RETRY);
     (detail.requested_offset, detail.log_start, detail.log_end) =
@@ -182,7 +182,7 @@ pub(super) fn not_available(requested: Offset, log_start: Offset, log_end: Offse
 }
 
 /// NOT_LEADER with the leader, or NO_LEADER if there is none yet.
-pub(super) fn not_leader(partition: &PartitionId, hint: Option<v1::LeaderHint>, me: SpuId) -> ErrorDetail {
+pub(crate) fn not_leader(partition: &PartitionId, hint: Option<v1::LeaderHint>, me: SpuId) -> ErrorDetail {
     let detail = match &hint {
         Some(leader) if leader.spu_id != me.0 => ErrorDetail::not_written(
             Reason::NotLeader,
@@ -200,19 +200,19 @@ pub(super) fn not_leader(partition: &PartitionId, hint: Option<v1::LeaderHint>, 
 }
 
 /// The caller's leader epoch is not the current one.
-pub(super) fn stale_epoch(given: u32, current: u32, hint: Option<v1::LeaderHint>) -> ErrorDetail {
+pub(crate) fn stale_epoch(given: u32, current: u32, hint: Option<v1::LeaderHint>) -> ErrorDetail {
     let message = format!("the request has leader epoch {given}, but the current one is {current}");
     ErrorDetail::not_written(Reason::StaleLeaderEpoch, message).retry_after(SHORT_RETRY).led_by(hint)
 }
 
 /// VOLUME_FAILED for a replica that may have the records, although the node can't read them now.
-pub(super) fn unread(spu: SpuId) -> ErrorDetail {
+pub(crate) fn unread(spu: SpuId) -> ErrorDetail {
     ErrorDetail::not_written(Reason::VolumeFailed, format!("SPU {spu} can't read its replica at the moment"))
         .retry_after(SHORT_RETRY)
 }
 
 /// VOLUME_FAILED, `outcome = UNKNOWN`, for a repeated batch whose records are damaged in this replica.
-pub(super) fn damaged_batch(base: Offset, spu: SpuId) -> ErrorDetail {
+pub(crate) fn damaged_batch(base: Offset, spu: SpuId) -> ErrorDetail {
     let message = format!(
         "the log has this batch at offset {base}, but its records are damaged on SPU {spu}; it copies them from another replica if one has them"
     );
@@ -221,7 +221,7 @@ pub(super) fn damaged_batch(base: Offset, spu: SpuId) -> ErrorDetail {
 }
 
 /// The topic or partition is not in the metadata.
-pub(super) fn unknown(partition: &PartitionId, topic_known: bool) -> ErrorDetail {
+pub(crate) fn unknown(partition: &PartitionId, topic_known: bool) -> ErrorDetail {
     if topic_known {
         ErrorDetail::not_written(
             Reason::UnknownPartition,
@@ -235,23 +235,28 @@ pub(super) fn unknown(partition: &PartitionId, topic_known: bool) -> ErrorDetail
     }
 }
 
+/// INVALID_ARGUMENT.
+pub(crate) fn invalid(message: impl Into<String>) -> ErrorDetail {
+    ErrorDetail::not_written(Reason::InvalidArgument, message)
+}
+
 /// SHUTTING_DOWN.
-pub(super) fn shutting_down() -> ErrorDetail {
+pub(crate) fn shutting_down() -> ErrorDetail {
     ErrorDetail::not_written(Reason::ShuttingDown, "the node is shutting down").retry_after(SHORT_RETRY)
 }
 
 /// MEMORY_PRESSURE: a bounded list is full.
-pub(super) fn busy(what: &str) -> ErrorDetail {
+pub(crate) fn busy(what: &str) -> ErrorDetail {
     ErrorDetail::not_written(Reason::MemoryPressure, format!("too many {what}")).retry_after(SHORT_RETRY)
 }
 
 /// MEMORY_PRESSURE: the machine or the control group has hardly any memory left.
-pub(super) fn out_of_memory(found: &Assessment) -> ErrorDetail {
+pub(crate) fn out_of_memory(found: &Assessment) -> ErrorDetail {
     ErrorDetail::not_written(Reason::MemoryPressure, found.to_string()).retry_after(MEMORY_RETRY)
 }
 
 /// Converts the leader's refusal to append a batch.
-pub(super) fn produce_refusal(refusal: ProduceRefusal) -> ErrorDetail {
+pub(crate) fn produce_refusal(refusal: ProduceRefusal) -> ErrorDetail {
     match refusal {
         ProduceRefusal::NotEnoughInSync { in_sync, min_in_sync, out } => {
             let names: Vec<String> = out.iter().map(|(spu, why)| format!("SPU {spu}: {why}")).collect();
@@ -277,8 +282,8 @@ pub(super) fn produce_refusal(refusal: ProduceRefusal) -> ErrorDetail {
     }
 }
 
-/// Converts the figures of a volume, for heartbeats and operators.
-pub(super) fn wire_facts(place: &Place, facts: &VolumeFacts, now: Duration) -> v1::VolumeFacts {
+/// Converts the facts of a volume, for heartbeats and operators.
+pub(crate) fn wire_facts(place: &Place, facts: &VolumeFacts, now: Duration) -> v1::VolumeFacts {
     v1::VolumeFacts {
         volume_id: place.volume.to_bytes(),
         path: place.path.clone(),

@@ -101,13 +101,13 @@ impl TestCluster {
         let mut cluster = Self { host, nodes, image };
         for (node, id) in cluster.nodes.iter().zip(1..) {
             // Do the same as a registration. From now on a cluster relies on the directory.
-            node.handle.announce_run(RUN).await;
-            node.handle.run_accepted(RUN, &[]);
+            node.handle.control().announce_run(RUN).await;
+            node.handle.control().run_accepted(RUN, &[]);
             // Metadata can overtake that message, but this request can't. So the volume notes the registration
             // before it creates a log, and no test that holds syncs catches the note.
-            node.handle.fresh_volume_facts(LIMIT).await;
-            node.handle.set_incarnation(CLUSTER, Incarnation(id * 10));
-            node.handle.heartbeat_answered(cluster.host.clock.now());
+            node.handle.control().fresh_volume_facts(LIMIT).await;
+            node.handle.control().set_incarnation(CLUSTER, Incarnation(id * 10));
+            node.handle.control().heartbeat_answered(cluster.host.clock.now());
         }
         cluster.change(|_| {});
         cluster
@@ -130,7 +130,7 @@ impl TestCluster {
         // Even the first version is higher than every incarnation.
         self.image.version = MetadataVersion(self.image.version.0.max(1000) + 1);
         for node in &self.nodes {
-            node.handle.apply_metadata(Arc::new(self.image.clone()));
+            node.handle.control().apply_metadata(Arc::new(self.image.clone()));
         }
     }
 
@@ -153,13 +153,13 @@ impl TestCluster {
     /// As [`Self::replicate_round`], but only for one node.
     pub(crate) async fn replicate_by(&self, id: usize) {
         let node = self.node(id);
-        for following in node.handle.following() {
+        for following in node.handle.replication().following() {
             self.fetch_once(node, &following).await;
         }
     }
 
     async fn fetch_once(&self, node: &TestNode, following: &Following) {
-        let positions = node.handle.positions(following).await.expect("the volume answers");
+        let positions = node.handle.replication().positions(following).await.expect("the volume answers");
         let (spu, incarnation) = node.handle.identity();
         let request = v1::ReplicateRequest {
             cluster_id: CLUSTER.to_bytes(),
@@ -171,9 +171,9 @@ impl TestCluster {
             positions: positions.clone(),
         };
         let leader = self.node(following.leader.0 as usize);
-        let response = leader.handle.replicate(request).await;
+        let response = leader.handle.replication().replicate(request).await;
         assert_eq!(response.error, None);
-        node.handle.replicated(following, positions, response.partitions).await;
+        node.handle.replication().replicated(following, positions, response.partitions).await;
     }
 
     /// Replicates until `done` returns true.
@@ -207,7 +207,7 @@ async fn start_with(host: &Host, id: u32, disk: &MemoryDisk, tuning: VolumeTunin
         tuning,
     };
     let (handle, report) = Node::open(host.clone(), settings).await.expect("the node opens");
-    let requests = handle.control_requests().expect("taken once");
+    let requests = handle.control().control_requests().expect("taken once");
     TestNode { handle, disk: disk.clone(), requests, volume: report.volumes[0].id }
 }
 
@@ -219,8 +219,8 @@ pub(crate) async fn restart(cluster: &mut TestCluster, id: u32, damage: impl FnO
     damage(&disk);
     let node = start(&cluster.host, id, &disk).await;
     let incarnation = u64::from(id) * 10 + 1;
-    node.handle.set_incarnation(CLUSTER, Incarnation(incarnation));
-    node.handle.heartbeat_answered(cluster.host.clock.now());
+    node.handle.control().set_incarnation(CLUSTER, Incarnation(incarnation));
+    node.handle.control().heartbeat_answered(cluster.host.clock.now());
     cluster.nodes[usize::try_from(id - 1).expect("small")] = node;
     cluster.image.spus.get_mut(&plimsoll_proto::ids::SpuId(id)).expect("it is known").incarnation =
         incarnation;
@@ -314,10 +314,10 @@ impl TwoVolumes {
         image.version = MetadataVersion(1000);
         image.spus.insert(plimsoll_proto::ids::SpuId(1), spu);
         image.topics.insert(PARTITION.topic_id, topic);
-        handle.set_incarnation(CLUSTER, Incarnation(10));
-        handle.heartbeat_answered(host.clock.now());
-        handle.apply_metadata(Arc::new(image.clone()));
-        let requests = handle.control_requests().expect("taken once");
+        handle.control().set_incarnation(CLUSTER, Incarnation(10));
+        handle.control().heartbeat_answered(host.clock.now());
+        handle.control().apply_metadata(Arc::new(image.clone()));
+        let requests = handle.control().control_requests().expect("taken once");
         Self { host, disks, handle, requests, volumes, image }
     }
 

@@ -61,7 +61,7 @@ impl v1::volumes_server::Volumes for VolumesService {
         request: Request<v1::PlanReclaimRequest>,
     ) -> Result<Response<v1::PlanReclaimResponse>, Status> {
         let request = request.into_inner();
-        let plan = self.node.reclaim(&request.volume_id, request.target_free_bytes, false).await?;
+        let plan = self.node.orders().reclaim(&request.volume_id, request.target_free_bytes, false).await?;
         Ok(Response::new(plan))
     }
 
@@ -70,7 +70,7 @@ impl v1::volumes_server::Volumes for VolumesService {
         request: Request<v1::PlanReclaimRequest>,
     ) -> Result<Response<v1::PlanReclaimResponse>, Status> {
         let request = request.into_inner();
-        let plan = self.node.reclaim(&request.volume_id, request.target_free_bytes, true).await?;
+        let plan = self.node.orders().reclaim(&request.volume_id, request.target_free_bytes, true).await?;
         Ok(Response::new(plan))
     }
 
@@ -80,19 +80,21 @@ impl v1::volumes_server::Volumes for VolumesService {
     ) -> Result<Response<v1::BorrowResponse>, Status> {
         let request = request.into_inner();
         let ttl = if request.bytes == 0 { Duration::ZERO } else { ttl(request.ttl_ms, BORROW_MAX)? };
-        Ok(Response::new(self.node.borrow(&request.volume_id, request.bytes, ttl, request.dry_run).await?))
+        Ok(Response::new(
+            self.node.orders().borrow(&request.volume_id, request.bytes, ttl, request.dry_run).await?,
+        ))
     }
 
     async fn scrub(&self, request: Request<v1::ScrubRequest>) -> Result<Response<v1::ScrubResponse>, Status> {
         let request = request.into_inner();
-        Ok(Response::new(self.node.scrub(&request.volume_id, request.only_tell).await?))
+        Ok(Response::new(self.node.orders().scrub(&request.volume_id, request.only_tell).await?))
     }
 
     async fn drill(&self, request: Request<v1::DrillRequest>) -> Result<Response<v1::DrillResponse>, Status> {
         let request = request.into_inner();
         let level = drill_level(&request)?;
         let ttl = if level.is_none() { Duration::ZERO } else { ttl(request.ttl_ms, DRILL_MAX)? };
-        Ok(Response::new(self.node.drill(&request.volume_id, level, ttl, request.dry_run).await?))
+        Ok(Response::new(self.node.orders().drill(&request.volume_id, level, ttl, request.dry_run).await?))
     }
 
     async fn replace(
@@ -100,7 +102,7 @@ impl v1::volumes_server::Volumes for VolumesService {
         request: Request<v1::ReplaceRequest>,
     ) -> Result<Response<v1::ReplaceResponse>, Status> {
         let request = request.into_inner();
-        Ok(Response::new(self.node.replace_volume(&request.volume_id, request.dry_run).await?))
+        Ok(Response::new(self.node.orders().replace_volume(&request.volume_id, request.dry_run).await?))
     }
 
     async fn list_logs(
@@ -112,7 +114,7 @@ impl v1::volumes_server::Volumes for VolumesService {
         let request = request.into_inner();
         let (topic, mut after) = wanted(&request)?;
         loop {
-            let mut page = self.node.logs(&request.volume_id, topic, after).await?;
+            let mut page = self.node.orders().logs(&request.volume_id, topic, after).await?;
             after = last_of(&page);
             page.topics.retain(|logs| sees_all || self.node.is_seen(&scope, &logs.topic_id));
             // Clients go on behind the last log that they get, so a page that is not the last one needs a log.
@@ -133,7 +135,7 @@ impl v1::volumes_server::Volumes for VolumesService {
         &self,
         request: Request<v1::ListGroupLagsRequest>,
     ) -> Result<Response<v1::ListGroupLagsResponse>, Status> {
-        Ok(Response::new(self.node.group_lags(&request.into_inner().volume_id)?))
+        Ok(Response::new(self.node.orders().group_lags(&request.into_inner().volume_id)?))
     }
 }
 

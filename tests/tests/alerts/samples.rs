@@ -7,7 +7,7 @@ use plimsoll_host::metrics::{Format, Page};
 use plimsoll_host::{Clock, Host, Memory, Tasks};
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{ClusterId, SpuId};
-use plimsoll_spu::runtime::{Node, NodeSettings, VolumeTuning};
+use plimsoll_spu::runtime::{Node, NodeMetrics, NodeSettings, VolumeTuning};
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings, StatvfsFault};
 use plimsoll_storage::fs::{Disk, SharedDisk, SpaceSample};
 use plimsoll_storage::space::{Observation, OwnUse, Sensor, SensorSettings};
@@ -108,7 +108,7 @@ async fn a_node_counts_absurd_samples_and_sees_a_full_disk_at_once() {
             tuning: VolumeTuning::default(),
         };
         let (node, _) = Node::open(host, settings).await.expect("the node opens");
-        let page = Page::new(vec![node.metrics()]);
+        let page = Page::new(vec![NodeMetrics::of(&node)]);
         let good = disk.space().expect("it answers");
         let absurd = [
             SpaceSample { available_bytes: good.total_bytes + 1, ..good },

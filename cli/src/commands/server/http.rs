@@ -14,7 +14,7 @@ use plimsoll_controller::raft_runtime::RaftHandle;
 use plimsoll_host::metrics::{Format, Page, Process, Source};
 use plimsoll_host::net::http::{self, Answer};
 use plimsoll_host::{BindError, Host, Listener, Task};
-use plimsoll_spu::runtime::NodeHandle;
+use plimsoll_spu::runtime::{NodeHandle, NodeMetrics};
 
 use super::KILLED_WAIT_MAX;
 use crate::exit::{Code, Failure};
@@ -82,7 +82,7 @@ impl Endpoint {
         }
         change(&mut running);
         let mut sources: Vec<Arc<dyn Source>> = Vec::new();
-        sources.extend(running.spu.iter().map(|node| node.metrics() as Arc<dyn Source>));
+        sources.extend(running.spu.iter().map(|node| NodeMetrics::of(node) as Arc<dyn Source>));
         sources.extend(running.controller.iter().map(|(_, metrics)| metrics.clone() as Arc<dyn Source>));
         sources.push(running.process.clone());
         running.page = Arc::new(Page::new(sources));

@@ -3,7 +3,7 @@
 use plimsoll_host::memory::MemoryLevel;
 use plimsoll_host::metrics::{Family, Sheet, gauge};
 
-use crate::runtime::NodeHandle;
+use crate::runtime::handle::NodeHandle;
 
 const SPU: &[&str] = &["spu"];
 const LIMIT: &[&str] = &["spu", "limit"];
@@ -41,8 +41,8 @@ pub(super) fn write(sheet: &mut Sheet<'_>, node: &NodeHandle, spu: &str) {
         limit.into_iter().for_each(|limit| rows.add(&[spu, limit.of.name()], limit.bytes));
     });
     sheet.family(&UNWRITTEN, |rows| {
-        for door in node.doors().values() {
-            rows.add(&[spu, &door.place.path], door.view.borrow().unwritten_bytes);
+        for worker in node.workers().values() {
+            rows.add(&[spu, &worker.place.path], worker.view.borrow().unwritten_bytes);
         }
     });
 }

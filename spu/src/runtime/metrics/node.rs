@@ -10,11 +10,12 @@ use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_storage::space::ReclaimReason;
 
-use super::survey::{GroupLag, Survey, TopicHere};
 use super::volumes::VolumeMetrics;
-use super::{Meter, Traffic};
-use crate::runtime::NodeHandle;
-use crate::runtime::work::VolumeDoor;
+use crate::runtime::handle::NodeHandle;
+use crate::runtime::messages::WorkerHandle;
+use crate::runtime::meter::survey::{GroupLag, Survey, TopicHere};
+use crate::runtime::meter::topics::Traffic;
+use crate::runtime::meter::{Meter, Reclaimed};
 
 /// Most groups, and topics of a volume, with a sample of their own. The rest is one sample.
 const NAMED_MAX: usize = 50;
@@ -142,7 +143,7 @@ impl std::fmt::Debug for NodeMetrics {
 
 /// A volume at the moment of a scrape.
 struct Seen<'a> {
-    door: &'a VolumeDoor,
+    worker: &'a WorkerHandle,
     survey: Arc<Survey>,
     reserve_bytes: u64,
     samples_rejected: u64,
@@ -150,24 +151,25 @@ struct Seen<'a> {
 }
 
 impl NodeMetrics {
-    pub(super) fn new(node: NodeHandle) -> Self {
-        Self { node }
+    /// The metrics of this node.
+    pub fn of(node: &NodeHandle) -> Arc<Self> {
+        Arc::new(Self { node: node.clone() })
     }
 
     fn seen(&self) -> Vec<Seen<'_>> {
         let now = self.node.clock().now();
-        let look = |door| {
-            let door: &VolumeDoor = door;
-            let view = door.view.borrow().clone();
+        let look = |worker| {
+            let worker: &WorkerHandle = worker;
+            let view = worker.view.borrow().clone();
             Seen {
-                door,
+                worker,
                 survey: view.survey.clone(),
                 reserve_bytes: view.reserve_bytes,
                 samples_rejected: view.samples_rejected,
                 sensor_age: now.saturating_sub(view.sampled_at),
             }
         };
-        self.node.doors().values().map(look).collect()
+        self.node.workers().values().map(look).collect()
     }
 }
 
@@ -183,7 +185,7 @@ impl Source for NodeMetrics {
         write_traffic(sheet, &self.node, &image);
         write_replication(sheet, &seen);
         write_requests(sheet, &self.node, &seen);
-        self.node.shared().quotas.write(sheet);
+        self.node.quotas().write(sheet);
         super::memory::write(sheet, &self.node, &spu);
         sheet.family(&READY, |rows| rows.add(&[&spu], self.node.not_ready().is_empty()));
     }
@@ -201,7 +203,7 @@ fn write_topics_of_volumes(
     now_ms: Option<u64>,
 ) {
     let volumes: Vec<(&str, Vec<(&str, TopicHere)>)> =
-        seen.iter().map(|seen| (seen.door.place.path.as_str(), largest(&seen.survey, image))).collect();
+        seen.iter().map(|seen| (seen.worker.place.path.as_str(), largest(&seen.survey, image))).collect();
     let mut family = |family, value: &dyn Fn(&TopicHere) -> Option<plimsoll_host::metrics::Value>| {
         sheet.family(family, |rows| {
             for (volume, topics) in &volumes {
@@ -266,7 +268,7 @@ fn write_groups(sheet: &mut Sheet<'_>, seen: &[Seen<'_>], unread: &BTreeMap<Arc<
 
 fn write_meters(sheet: &mut Sheet<'_>, spu: &str, seen: &[Seen<'_>]) {
     let volumes: Vec<(&str, &Meter)> =
-        seen.iter().map(|seen| (seen.door.place.path.as_str(), seen.door.pulse.meter())).collect();
+        seen.iter().map(|seen| (seen.worker.place.path.as_str(), seen.worker.activity.meter())).collect();
     let mut times = |family, of: fn(&Meter) -> &Histogram| {
         sheet.family(family, |rows| {
             volumes.iter().for_each(|(volume, meter)| rows.histogram(&[spu, volume], of(meter)));
@@ -281,7 +283,7 @@ fn write_meters(sheet: &mut Sheet<'_>, spu: &str, seen: &[Seen<'_>]) {
             meter.refused.by_reason().for_each(|(reason, count)| rows.add(&[spu, volume, reason], count));
         }
     });
-    let mut reclaimed = |family, of: fn(&super::meter::Reclaimed) -> &AtomicU64| {
+    let mut reclaimed = |family, of: fn(&Reclaimed) -> &AtomicU64| {
         sheet.family(family, |rows| {
             for (volume, meter) in &volumes {
                 for (trigger, reason) in TRIGGERS {
@@ -293,13 +295,13 @@ fn write_meters(sheet: &mut Sheet<'_>, spu: &str, seen: &[Seen<'_>]) {
     reclaimed(&RECLAIMED, |reclaimed| &reclaimed.bytes);
     reclaimed(&RECLAIMED_SEGMENTS, |reclaimed| &reclaimed.segments);
     sheet.family(&RESERVE, |rows| {
-        seen.iter().for_each(|seen| rows.add(&[spu, &seen.door.place.path], seen.reserve_bytes));
+        seen.iter().for_each(|seen| rows.add(&[spu, &seen.worker.place.path], seen.reserve_bytes));
     });
     sheet.family(&SENSOR_AGE, |rows| {
-        seen.iter().for_each(|seen| rows.add(&[spu, &seen.door.place.path], seen.sensor_age));
+        seen.iter().for_each(|seen| rows.add(&[spu, &seen.worker.place.path], seen.sensor_age));
     });
     sheet.family(&SENSOR_REJECTED, |rows| {
-        seen.iter().for_each(|seen| rows.add(&[spu, &seen.door.place.path], seen.samples_rejected));
+        seen.iter().for_each(|seen| rows.add(&[spu, &seen.worker.place.path], seen.samples_rejected));
     });
 }
 
@@ -344,7 +346,7 @@ fn write_replication(sheet: &mut Sheet<'_>, seen: &[Seen<'_>]) {
 fn write_requests(sheet: &mut Sheet<'_>, node: &NodeHandle, seen: &[Seen<'_>]) {
     let meter = &node.shared().meter;
     let mut produce: BTreeMap<&str, u64> = meter.produce_refused.by_reason().collect();
-    for (reason, count) in seen.iter().flat_map(|seen| seen.door.pulse.meter().refused.by_reason()) {
+    for (reason, count) in seen.iter().flat_map(|seen| seen.worker.activity.meter().refused.by_reason()) {
         *produce.entry(reason).or_default() += count;
     }
     sheet.family(&REQUESTS_REFUSED, |rows| {

@@ -6,11 +6,11 @@ use plimsoll_host::metrics::{Format, Page};
 use plimsoll_proto::v1::Acks;
 
 use crate::runtime::testing::{PARTITION, TestCluster, batch, config, job};
-use crate::runtime::{FetchFrom, FetchJob, ProduceJob, ProduceResult, TimeHeard};
+use crate::runtime::{FetchFrom, FetchJob, NodeMetrics, ProduceJob, ProduceResult, TimeHeard};
 
 /// Waits until the first sample that begins with `start` is good enough.
 async fn wait_for(cluster: &TestCluster, start: &str, enough: impl Fn(f64) -> bool) {
-    let page = Page::new(vec![cluster.node(1).handle.metrics()]);
+    let page = Page::new(vec![NodeMetrics::of(&cluster.node(1).handle)]);
     let value = |text: &str| -> Option<f64> {
         text.lines().find_map(|line| line.strip_prefix(start))?.rsplit(' ').next()?.parse().ok()
     };
@@ -27,7 +27,7 @@ async fn wait_for(cluster: &TestCluster, start: &str, enough: impl Fn(f64) -> bo
 async fn a_node_shows_what_went_through_it() {
     let cluster = TestCluster::new(1, 1 << 30, config(1, 1)).await;
     let node = &cluster.node(1).handle;
-    node.hear_time(TimeHeard::Agreed(cluster.host.clock.wall_ms()));
+    node.control().hear_time(TimeHeard::Agreed(cluster.host.clock.wall_ms()));
     loop {
         let job = ProduceJob { partition: PARTITION, ..job(1, Acks::Leader, batch(b"value")) };
         let answer = node.produce(job).await.await.expect("every produce is answered");

@@ -99,7 +99,7 @@ async fn the_page_of_metrics_is_exact() {
     let cluster = Cluster::start(&host, "metrics-page").await;
     let process = Process::new(&host.network);
     let sources: [(&str, Vec<Family>); 3] = [
-        ("spu", families(&*cluster.node.metrics())),
+        ("spu", families(&*NodeMetrics::of(&cluster.node))),
         ("controller", families(&Outline)),
         ("process", families(&process)),
     ];

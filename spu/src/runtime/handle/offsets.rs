@@ -1,0 +1,190 @@
+//! Consumer offsets as the [`crate::group`] module uses them. Ordinary replication commits them. A read
+//! returns only after everything that it has read is committed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, TopicId};
+use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::v1::{self, ErrorDetail, produce_response};
+use plimsoll_storage::offsets::{Change, GroupOffsets};
+use tokio::sync::oneshot;
+
+use super::NodeHandle;
+use crate::runtime::messages::work::{ReadOffsets, StoreOffsets, Work};
+use crate::runtime::meter::commits::Commits;
+use crate::runtime::refusal;
+use crate::runtime::request::{LedOffsets, ProduceResult};
+use crate::runtime::shared::floors::GroupFloors;
+
+/// Largest number of keys of a group that one log entry deletes. Each key has the name of the group, and the entry must fit
+/// a store that can't grow.
+pub fn keys_deleted_at_once(group: &str) -> usize {
+    (6400 / group.len().max(200)).max(1)
+}
+
+/// A node, for the coordinators of consumer groups.
+#[derive(Clone, Copy)]
+pub struct OffsetsHandle<'a> {
+    pub(super) node: &'a NodeHandle,
+}
+
+impl<'a> OffsetsHandle<'a> {
+    /// Partitions of the internal topic that this run of the node leads.
+    pub fn led_offsets(self) -> Vec<LedOffsets> {
+        let image = self.node.metadata();
+        let (me, incarnation) = self.node.identity();
+        let mine = |info: &&v1::PartitionInfo| {
+            info.leader == me.0 && Incarnation(info.leader_incarnation) == incarnation
+        };
+        let Some(topic) = image.topic_by_name(OFFSETS_TOPIC) else { return Vec::new() };
+        let Ok(topic_id) = TopicId::from_slice(&topic.topic_id) else { return Vec::new() };
+        let led = |info: &v1::PartitionInfo| LedOffsets {
+            partition: PartitionId { topic_id, index: info.index },
+            leader_epoch: LeaderEpoch(info.leader_epoch),
+        };
+        topic.partitions.iter().filter(mine).map(led).collect()
+    }
+
+    /// Commits changes. Returns when every in-sync replica has synced them. Cancel safe, but a cancelled call
+    /// may still take effect.
+    ///
+    /// # Errors
+    /// [`ErrorDetail`]. Its outcome tells whether the changes may have been written.
+    pub async fn store_offsets(
+        self,
+        led: LedOffsets,
+        changes: Vec<Change>,
+        timeout: Duration,
+    ) -> Result<(), ErrorDetail> {
+        self.store_if(led, changes, None, timeout).await
+    }
+
+    /// Deletes the offsets in `seen`, if they and the state of the group are still as seen. With `ends_group`, also
+    /// deletes that state. If a member joins or commits in the meantime, the offsets stay. Of more offsets than one
+    /// log entry can delete, some may be gone then.
+    ///
+    /// # Errors
+    /// As [`Self::store_offsets`]; `EXPECTATION_FAILED` if the group has changed.
+    pub async fn expire_offsets(
+        self,
+        led: LedOffsets,
+        group: String,
+        mut seen: GroupOffsets,
+        ends_group: bool,
+        timeout: Duration,
+    ) -> Result<(), ErrorDetail> {
+        loop {
+            let part = std::iter::from_fn(|| seen.offsets.pop_first()).take(keys_deleted_at_once(&group));
+            let part = GroupOffsets { group: seen.group, members: None, offsets: part.collect() };
+            let offset = |partition: &PartitionId| Change::Offset {
+                group: group.clone(),
+                partition: *partition,
+                value: None,
+            };
+            let mut changes: Vec<Change> = part.offsets.keys().map(offset).collect();
+            let has_room = changes.len() < keys_deleted_at_once(&group);
+            let is_last = seen.offsets.is_empty() && (has_room || !ends_group);
+            if ends_group && is_last {
+                changes.push(Change::Group { group: group.clone(), value: None });
+            }
+            self.store_if(led, changes, Some((group.clone(), part)), timeout).await?;
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn store_if(
+        self,
+        led: LedOffsets,
+        changes: Vec<Change>,
+        seen: Option<(String, GroupOffsets)>,
+        timeout: Duration,
+    ) -> Result<(), ErrorDetail> {
+        let worker = self.node.worker_of(&led.partition)?;
+        let (reply, answer) = oneshot::channel();
+        let deadline = self.node.clock().now() + timeout;
+        let work = Work::StoreOffsets(StoreOffsets { led, changes, seen, deadline, reply });
+        // The changes may be in the worker's queue. Without its answer, their outcome is unknown.
+        match self.node.ask(worker, work, answer, timeout).await {
+            Ok(result) => committed(result),
+            Err(detail) => Err(ErrorDetail { outcome: v1::Outcome::Unknown.into(), ..detail }),
+        }
+    }
+
+    /// Returns the stored state of one group, or of all groups. All of it is committed. Cancel safe.
+    ///
+    /// # Errors
+    /// [`ErrorDetail`].
+    pub async fn read_offsets(
+        self,
+        led: LedOffsets,
+        group: Option<String>,
+        timeout: Duration,
+    ) -> Result<BTreeMap<String, GroupOffsets>, ErrorDetail> {
+        let worker = self.node.worker_of(&led.partition)?;
+        let (reply, groups) = oneshot::channel();
+        let (sender, answer) = oneshot::channel();
+        let deadline = self.node.clock().now() + timeout;
+        let work = Work::ReadOffsets(ReadOffsets { led, group, deadline, reply, committed: sender });
+        let result = self.node.ask(worker, work, answer, timeout).await.and_then(committed);
+        // A read changes nothing, so its outcome is never unknown.
+        result.map_err(|detail| ErrorDetail { outcome: v1::Outcome::NotWritten.into(), ..detail })?;
+        let groups = groups.await.map_err(|_| refusal::shutting_down())?;
+        // Copied here, so that the thread of the volume does not spend the time.
+        Ok(groups.into_iter().map(|(name, kept)| (name, Arc::unwrap_or_clone(kept))).collect())
+    }
+
+    /// Sets the lowest offsets that active groups still have to read. In topics with the policy `Trim`, disk
+    /// pressure trims no records from there on.
+    pub fn set_group_floors(self, floors: GroupFloors) {
+        self.node.shared().group_floors.send_replace(floors);
+    }
+
+    /// Topics that disk pressure may trim and that have a replica on this node.
+    pub fn trimmed_topics(self) -> Vec<TopicId> {
+        let image: Arc<MetadataImage> = self.node.metadata();
+        let me = self.node.identity().0;
+        let trimmed = |topic: &&v1::TopicInfo| {
+            topic.config.as_ref().is_some_and(pressure_trims)
+                && topic.partitions.iter().any(|p| p.replicas.iter().any(|r| r.spu_id == me.0))
+        };
+        let id = |topic: &v1::TopicInfo| TopicId::from_slice(&topic.topic_id).ok();
+        image.topics.values().filter(trimmed).filter_map(id).collect()
+    }
+
+    /// The offsets from which this node computes lags.
+    pub fn commits(self) -> &'a Commits {
+        &self.node.shared().meter.commits
+    }
+}
+
+/// Returns whether the floors of the groups matter for a topic. With `Trim` they limit reclaim. With
+/// `TrimPastGroups` they only show in a reclaim plan which records the groups would lose.
+fn pressure_trims(config: &v1::TopicConfig) -> bool {
+    matches!(config.on_pressure(), v1::OnPressure::Trim | v1::OnPressure::TrimPastGroups)
+}
+
+fn committed(result: ProduceResult) -> Result<(), ErrorDetail> {
+    match result {
+        produce_response::Result::Ack(_) => Ok(()),
+        produce_response::Result::Error(detail) => Err(detail),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_groups_have_read_is_asked_of_every_topic_that_pressure_trims() {
+        use v1::OnPressure::{Refuse, Trim, TrimPastGroups, Unspecified};
+        let asked = [Unspecified, Refuse, Trim, TrimPastGroups].map(|policy| {
+            pressure_trims(&v1::TopicConfig { on_pressure: policy.into(), ..Default::default() })
+        });
+        assert_eq!(asked, [false, false, true, true]);
+    }
+}

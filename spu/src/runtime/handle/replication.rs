@@ -1,0 +1,315 @@
+//! Replication as the [`crate::peer`] module uses it: the answers of leaders, and the positions of followers.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_proto::ids::{Incarnation, PartitionId, SpuId, VolumeId};
+use plimsoll_proto::v1::{self, ErrorDetail, Reason, replica_batches};
+use tokio::sync::{Notify, oneshot, watch};
+
+use super::{NodeHandle, STUCK};
+use crate::runtime::convert::partition_of;
+use crate::runtime::messages::work::{Announced, ReplicateAnswer, ReplicateWork, Work};
+use crate::runtime::refusal;
+use crate::runtime::request::Following;
+
+/// Longest wait for data that a follower may ask for.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+/// Bytes of batches that are read for one answer, even if the follower asks for more. But each volume with
+/// new records reads at least one batch, however large it is.
+const BYTES_MAX: usize = 16 << 20;
+/// Largest number of batch bytes in one answer. Followers accept messages of 64 MiB, and the largest batch
+/// has 16 MiB.
+const ANSWER_BYTES_MAX: usize = 48 << 20;
+/// Largest number of positions in one fetch. A fetch with more is refused.
+pub const POSITIONS_MAX: usize = 10_000;
+
+/// A node, for the tasks that replicate.
+#[derive(Clone, Copy)]
+pub struct ReplicationHandle<'a> {
+    pub(super) node: &'a NodeHandle,
+}
+
+impl ReplicationHandle<'_> {
+    /// Answers a follower's fetch. Waits up to its `wait_ms_max` for records. Cancel safe.
+    pub async fn replicate(self, request: v1::ReplicateRequest) -> v1::ReplicateResponse {
+        self.replicate_until(request, std::future::pending()).await
+    }
+
+    /// As [`Self::replicate`], but when `cut_short` is ready, the wait for records ends at once.
+    pub async fn replicate_until(
+        self,
+        request: v1::ReplicateRequest,
+        cut_short: impl Future<Output = ()> + Send,
+    ) -> v1::ReplicateResponse {
+        let (spu, incarnation) = self.node.identity();
+        let mut response = v1::ReplicateResponse {
+            fetch_id: request.fetch_id,
+            spu_id: spu.0,
+            incarnation: incarnation.0,
+            ..v1::ReplicateResponse::default()
+        };
+        if let Err(detail) = self.accepts(&request) {
+            response.error = Some(detail);
+            return response;
+        }
+        let wait = Duration::from_millis(u64::from(request.wait_ms_max)).min(WAIT_MAX);
+        let deadline = self.node.clock().now() + wait;
+        let (by_volume, refused) = self.split(&request);
+        let mut cut_short = std::pin::pin!(cut_short);
+        loop {
+            let grown = Arc::new(Notify::new());
+            let mut answers = self.ask_volumes(&request, &by_volume, &grown).await;
+            let ready = !refused.is_empty() || answers.iter().any(|answer| answer.ready);
+            if ready || self.node.clock().now() >= deadline {
+                response.partitions = refused;
+                response.partitions.extend(answers.drain(..).flat_map(|answer| answer.partitions));
+                leave_out(&mut response.partitions, request.fetch_id);
+                return response;
+            }
+            tokio::select! {
+                () = grown.notified() => {}
+                () = self.node.clock().sleep_until(deadline) => {}
+                () = &mut cut_short => {
+                    response.partitions.extend(answers.drain(..).flat_map(|answer| answer.partitions));
+                    return response;
+                }
+            }
+        }
+    }
+
+    /// Checks the whole request: its cluster, the follower's incarnation, and the number of positions.
+    fn accepts(self, request: &v1::ReplicateRequest) -> Result<(), ErrorDetail> {
+        if *self.node.shared().stopping.borrow() {
+            return Err(refusal::shutting_down());
+        }
+        self.node.check_cluster(&request.cluster_id)?;
+        let known = self.node.metadata();
+        let registered = known.spus.get(&SpuId(request.spu_id)).map(|info| info.incarnation);
+        if registered.is_some_and(|registered| request.incarnation < registered) {
+            let mut detail = ErrorDetail::not_written(
+                Reason::StaleIncarnation,
+                format!("SPU {} has restarted since", request.spu_id),
+            );
+            detail.current_incarnation = registered.unwrap_or(0);
+            return Err(detail);
+        }
+        if request.positions.len() > POSITIONS_MAX {
+            return Err(ErrorDetail::not_written(
+                Reason::InvalidArgument,
+                "the fetch names too many partitions",
+            ));
+        }
+        Ok(())
+    }
+
+    fn split(self, request: &v1::ReplicateRequest) -> (PositionsByVolume, Vec<v1::ReplicaBatches>) {
+        let routes = self.node.shared().routes.borrow().clone();
+        let mut by_volume = PositionsByVolume::new();
+        let mut refused = Vec::new();
+        for position in &request.positions {
+            let partition = partition_of(&position.topic_id, position.partition);
+            let volume = partition.and_then(|partition| routes.by_partition.get(&partition));
+            match (partition, volume) {
+                (Some(partition), Some(volume)) => {
+                    by_volume.entry(*volume).or_default().push((partition, position.clone()));
+                }
+                (partition, _) => refused.push(v1::ReplicaBatches {
+                    topic_id: position.topic_id.clone(),
+                    partition: position.partition,
+                    leader_epoch: position.leader_epoch,
+                    result: Some(replica_batches::Result::Error(match partition {
+                        Some(partition) => refusal::unknown(&partition, true),
+                        None => {
+                            ErrorDetail::not_written(Reason::InvalidArgument, "a topic id must have 16 bytes")
+                        }
+                    })),
+                    ..v1::ReplicaBatches::default()
+                }),
+            }
+        }
+        (by_volume, refused)
+    }
+
+    /// Asks all volumes that hold requested replicas. Leaves out stuck volumes, so that they delay no others.
+    async fn ask_volumes(
+        self,
+        request: &v1::ReplicateRequest,
+        by_volume: &PositionsByVolume,
+        grown: &Arc<Notify>,
+    ) -> Vec<ReplicateAnswer> {
+        let volumes = by_volume.len().max(1);
+        let bytes_max = usize::try_from(request.bytes_max).unwrap_or(usize::MAX).min(BYTES_MAX) / volumes;
+        let asked = by_volume.iter().filter_map(|(volume, positions)| {
+            let worker = self.node.workers().get(volume)?;
+            if worker.activity.age(self.node.clock().now()) >= STUCK {
+                return None;
+            }
+            let (reply, answer) = oneshot::channel();
+            let work = Work::Replicate(ReplicateWork {
+                spu: SpuId(request.spu_id),
+                incarnation: Incarnation(request.incarnation),
+                positions: positions.clone(),
+                bytes_max,
+                grown: grown.clone(),
+                reply,
+            });
+            Some(self.node.ask(worker, work, answer, Duration::ZERO))
+        });
+        futures::future::join_all(asked).await.into_iter().filter_map(Result::ok).collect()
+    }
+
+    /// The leaders that the replicas on each volume follow. Empty before the node is registered.
+    pub fn following(self) -> Vec<Following> {
+        if self.node.shared().incarnation().is_none() {
+            // Leaders answer only the registered run of a node.
+            return Vec::new();
+        }
+        let routes = self.node.shared().routes.borrow().clone();
+        let me = self.node.shared().spu;
+        let mut following = std::collections::BTreeSet::new();
+        for (partition, volume) in &routes.by_partition {
+            let leader = routes.image.partition(partition).map_or(0, |info| info.leader);
+            if let Some(address) = routes.image.address(SpuId(leader)).filter(|_| leader != me.0) {
+                let address = address.to_owned();
+                following.insert(Following { leader: SpuId(leader), address, volume: *volume });
+            }
+        }
+        following.into_iter().collect()
+    }
+
+    /// Changes when the durable end of a follower has moved between two fetches.
+    pub fn followers_synced(self) -> watch::Receiver<()> {
+        self.node.shared().followers_synced.subscribe()
+    }
+
+    /// Positions for the next fetch from a leader.
+    ///
+    /// # Errors
+    /// VOLUME_FAILED if the volume is stuck; SHUTTING_DOWN.
+    pub async fn positions(self, following: &Following) -> Result<Vec<v1::ReplicaPosition>, ErrorDetail> {
+        let Some(worker) = self.node.workers().get(&following.volume) else { return Ok(Vec::new()) };
+        let (reply, answer) = oneshot::channel();
+        self.node
+            .ask(worker, Work::Positions { leader: following.leader, reply }, answer, Duration::ZERO)
+            .await
+    }
+
+    /// State of this node's replica of a partition, whatever its role.
+    ///
+    /// # Errors
+    /// VOLUME_FAILED if the volume is stuck; SHUTTING_DOWN.
+    pub async fn replica_state(self, partition: &PartitionId) -> Result<v1::StandingResponse, ErrorDetail> {
+        let (spu, incarnation) = self.node.identity();
+        let volume = self.node.shared().routes.borrow().by_partition.get(partition).copied();
+        let held = match volume.and_then(|volume| self.node.workers().get(&volume)) {
+            Some(worker) => {
+                let (reply, answer) = oneshot::channel();
+                let work = Work::ReplicaState { partition: *partition, reply };
+                self.node.ask(worker, work, answer, Duration::ZERO).await?
+            }
+            None => None,
+        };
+        let state = held.unwrap_or_default();
+        Ok(v1::StandingResponse { spu_id: spu.0, incarnation: incarnation.0, ..state })
+    }
+
+    /// Gives a leader's answers to the replicas of a volume. `asked` holds the positions of the fetch.
+    /// Returns when the records are in the logs, however long that takes.
+    pub async fn replicated(
+        self,
+        following: &Following,
+        asked: Vec<v1::ReplicaPosition>,
+        answers: Vec<v1::ReplicaBatches>,
+    ) {
+        let Some(worker) = self.node.workers().get(&following.volume) else { return };
+        let (reply, done) = oneshot::channel();
+        let work = Work::Replicated { leader: following.leader, asked, answers, reply };
+        if worker.work.send(work).await.is_ok() {
+            // An error means that the worker has ended.
+            drop(done.await);
+        }
+    }
+
+    /// Stops appending to these partitions, and waits until their successors have all acknowledged records. Returns
+    /// the moves for which that did not happen in time. Cancel safe: the leaders go on by themselves if no move follows.
+    pub async fn prepare_moves(self, moves: Vec<v1::PlannedMove>, is_urgent: bool) -> Vec<v1::PlannedMove> {
+        let (routes, since) = (self.node.shared().routes.borrow().clone(), self.node.clock().now());
+        let mut by_volume = BTreeMap::<VolumeId, Vec<v1::PlannedMove>>::new();
+        for one in moves {
+            let partition = partition_of(&one.topic_id, one.partition);
+            if let Some(volume) = partition.and_then(|partition| routes.by_partition.get(&partition)) {
+                by_volume.entry(*volume).or_default().push(one);
+            }
+        }
+        let asked = by_volume.into_iter().filter_map(|(volume, moves)| {
+            let worker = self.node.workers().get(&volume)?;
+            let (reply, answer) = oneshot::channel();
+            let announced = Announced { waiting: moves.clone(), behind: Vec::new(), is_urgent, since, reply };
+            let work = Work::HandOver(announced);
+            Some(async move { self.node.ask(worker, work, answer, Duration::ZERO).await.unwrap_or(moves) })
+        });
+        futures::future::join_all(asked).await.into_iter().flatten().collect()
+    }
+}
+
+/// Keeps an answer below the size that a follower accepts, however many volumes it comes from. Some
+/// partitions then get no records, and the follower asks again. The choice differs from fetch to fetch, so
+/// that no partition is left out forever.
+fn leave_out(partitions: &mut [v1::ReplicaBatches], fetch_id: u64) {
+    let size = |one: &v1::ReplicaBatches| match &one.result {
+        Some(replica_batches::Result::Batches(batches)) => batches.len(),
+        _ => 0,
+    };
+    if partitions.iter().map(size).sum::<usize>() <= ANSWER_BYTES_MAX {
+        return;
+    }
+    let mut filled: Vec<_> = partitions.iter_mut().filter(|one| size(one) > 0).collect();
+    // The multiplier of Fibonacci hashing.
+    let first = fetch_id.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
+    let count = u64::try_from(filled.len()).unwrap_or(u64::MAX);
+    filled.rotate_left(usize::try_from(first % count).unwrap_or(0));
+    let mut left = ANSWER_BYTES_MAX;
+    for one in filled {
+        match left.checked_sub(size(one)) {
+            Some(rest) => left = rest,
+            None => one.result = Some(replica_batches::Result::Batches(bytes::Bytes::new())),
+        }
+    }
+}
+
+type PositionsByVolume = BTreeMap<VolumeId, Vec<(PartitionId, v1::ReplicaPosition)>>;
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn an_answer_fits_however_many_volumes_the_leader_has() {
+        // Largest message that followers of all versions accept.
+        const MESSAGE_BYTES_MAX: usize = 64 << 20;
+        let batch = bytes::Bytes::from(vec![0; 16 << 20]);
+        for volumes in [1, 3, 4, 6, 64] {
+            let one = v1::ReplicaBatches {
+                topic_id: vec![1; 16].into(),
+                result: Some(replica_batches::Result::Batches(batch.clone())),
+                ..v1::ReplicaBatches::default()
+            };
+            let mut served = vec![0; volumes];
+            for fetch_id in 1..=1000 {
+                let mut partitions = vec![one.clone(); volumes];
+                leave_out(&mut partitions, fetch_id);
+                for (served, left) in served.iter_mut().zip(&partitions) {
+                    *served += usize::from(left.encoded_len() > batch.len());
+                }
+                let answer = v1::ReplicateResponse { partitions, ..v1::ReplicateResponse::default() };
+                assert!(answer.encoded_len() < MESSAGE_BYTES_MAX, "{volumes}");
+            }
+            assert!(served.iter().all(|served| *served >= 1000 / volumes), "{volumes}: {served:?}");
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Requests to a worker, and their answers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_proto::disk::DiskLevel;
+use plimsoll_proto::ids::{Incarnation, Offset, PartitionId, SpuId, TopicId};
+use plimsoll_proto::v1::{self, ErrorDetail};
+use plimsoll_storage::offsets::{Change, GroupOffsets};
+use plimsoll_storage::scrub::{NewIndexes, SegmentToScrub, Suspected};
+use plimsoll_storage::volume::JobDone;
+use tokio::sync::{Notify, oneshot};
+
+use crate::runtime::request::{
+    FetchJob, Fetched, Found, Lacking, LedOffsets, ListOffsetsJob, ProduceJob, ProduceResult,
+};
+
+pub(crate) type Reply<T> = oneshot::Sender<Result<T, ErrorDetail>>;
+
+/// A batch in the queue of a worker.
+#[derive(Debug)]
+pub(crate) struct QueuedProduce {
+    pub(crate) job: ProduceJob,
+    /// End of its wait for the in-sync set.
+    pub(crate) deadline: Duration,
+    /// Time from which a delay by the volume counts.
+    pub(crate) asked_at: Duration,
+    /// Notified when the volume no longer holds the batch back. Only set if the volume slows producers down.
+    pub(crate) admitted: Option<oneshot::Sender<()>>,
+    /// The handle has already refused the batch with this error. The batch is queued only because it may be
+    /// in the log already.
+    pub(crate) refused: Option<Box<v1::ErrorDetail>>,
+    pub(crate) reply: oneshot::Sender<ProduceResult>,
+}
+
+/// All other requests to a worker.
+#[derive(Debug)]
+pub(crate) enum Work {
+    Fetch {
+        job: FetchJob,
+        deadline: Duration,
+        reply: oneshot::Sender<Result<Fetched, v1::ErrorDetail>>,
+    },
+    ListOffsets {
+        job: ListOffsetsJob,
+        reply: oneshot::Sender<Result<v1::ListOffsetsResponse, v1::ErrorDetail>>,
+    },
+    /// Deletes the records before `to`, or all committed ones.
+    DeleteRecords {
+        partition: PartitionId,
+        to: Option<Offset>,
+        reply: oneshot::Sender<Result<Deletion, v1::ErrorDetail>>,
+    },
+    /// A follower fetches from replicas that this node leads.
+    Replicate(ReplicateWork),
+    /// A controller is about to move leaderships of this volume.
+    HandOver(Announced),
+    /// Asks for the positions of the replicas that follow `leader`.
+    Positions {
+        leader: SpuId,
+        reply: oneshot::Sender<Vec<v1::ReplicaPosition>>,
+    },
+    /// Asks for the state of one replica. The answer is `None` if the volume does not hold it.
+    ReplicaState {
+        partition: PartitionId,
+        reply: oneshot::Sender<Option<v1::StandingResponse>>,
+    },
+    /// Brings the answers of `leader` to the positions `asked`.
+    Replicated {
+        leader: SpuId,
+        asked: Vec<v1::ReplicaPosition>,
+        answers: Vec<v1::ReplicaBatches>,
+        reply: oneshot::Sender<()>,
+    },
+    /// Asks for records that a replica lacks, and for the nodes that may have them.
+    Lacking {
+        reply: oneshot::Sender<Option<Lacking>>,
+    },
+    /// Brings the answer of the other copies.
+    Found {
+        lacking: Lacking,
+        found: Found,
+        reply: oneshot::Sender<()>,
+    },
+    /// Another copy lacks records that this one may have.
+    ReadCopy {
+        partition: PartitionId,
+        from: Offset,
+        bytes_max: usize,
+        reply: oneshot::Sender<Result<v1::ReadCopyResponse, v1::ErrorDetail>>,
+    },
+    /// A question or finding of the scrub.
+    Scrub(ScrubRequest),
+    /// An order of an operator.
+    Order(Order),
+    /// The node is about to ask for a registration.
+    RunAnnounced {
+        nonce: plimsoll_storage::volume::RunNonce,
+        reply: oneshot::Sender<()>,
+    },
+    /// Replies when the directory has stored the registration.
+    RunStored {
+        reply: oneshot::Sender<()>,
+    },
+    /// The node is about to tell the controllers how much its logs hold.
+    Report {
+        reply: oneshot::Sender<()>,
+    },
+    /// The registration was accepted. If `is_old` is true, the directory is an older copy of itself.
+    RunAccepted {
+        nonce: plimsoll_storage::volume::RunNonce,
+        is_old: bool,
+    },
+    /// Changes an offset store that this node leads. Acknowledged like a produce with acks=all.
+    StoreOffsets(StoreOffsets),
+    /// Reads an offset store that this node leads. A second answer comes when everything in it is committed.
+    ReadOffsets(ReadOffsets),
+    /// The result of a job of the volume.
+    JobDone(Box<JobDone>),
+    /// The worker syncs, marks the stop as clean, and ends.
+    Stop {
+        reply: oneshot::Sender<()>,
+    },
+}
+
+/// State of a client's order to delete records.
+#[derive(Debug)]
+pub(crate) enum Deletion {
+    /// The log starts here now.
+    Done(Offset),
+    /// The volume must finish a job first. ScrubRequest again for this offset.
+    Later(Offset),
+}
+
+#[derive(Debug)]
+pub(crate) struct ReplicateWork {
+    pub(crate) spu: SpuId,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) positions: Vec<(PartitionId, v1::ReplicaPosition)>,
+    pub(crate) bytes_max: usize,
+    /// If there is nothing to send now, the worker notifies this when a log grows.
+    pub(crate) grown: Arc<Notify>,
+    pub(crate) reply: oneshot::Sender<ReplicateAnswer>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ReplicateAnswer {
+    pub(crate) partitions: Vec<v1::ReplicaBatches>,
+    /// True if the answer should be sent now, without waiting for more records.
+    pub(crate) ready: bool,
+}
+
+#[derive(Debug)]
+pub(crate) struct StoreOffsets {
+    pub(crate) led: LedOffsets,
+    pub(crate) changes: Vec<Change>,
+    /// Expected state of a group, and of some of its offsets. If the stored state differs, nothing is changed.
+    pub(crate) seen: Option<(String, GroupOffsets)>,
+    pub(crate) deadline: Duration,
+    pub(crate) reply: oneshot::Sender<ProduceResult>,
+}
+
+#[derive(Debug)]
+pub(crate) struct ReadOffsets {
+    pub(crate) led: LedOffsets,
+    /// `None` for all groups.
+    pub(crate) group: Option<String>,
+    pub(crate) deadline: Duration,
+    pub(crate) reply: oneshot::Sender<Groups>,
+    pub(crate) committed: oneshot::Sender<ProduceResult>,
+}
+
+/// Groups by name.
+pub(crate) type Groups = BTreeMap<String, Arc<GroupOffsets>>;
+
+/// The moves that one call has announced for one volume.
+#[derive(Debug)]
+pub(crate) struct Announced {
+    pub(crate) waiting: Vec<v1::PlannedMove>,
+    pub(crate) behind: Vec<v1::PlannedMove>,
+    pub(crate) is_urgent: bool,
+    pub(crate) since: Duration,
+    /// Gets the moves whose successors lack records.
+    pub(crate) reply: oneshot::Sender<Vec<v1::PlannedMove>>,
+}
+
+/// An order for a volume's worker.
+#[derive(Debug)]
+pub(crate) enum Order {
+    /// Plans a reclaim. With `execute`, also carries it out.
+    Reclaim { target_free_bytes: u64, execute: bool, reply: Reply<v1::PlanReclaimResponse> },
+    /// Returns the sizes of logs.
+    Logs { topic: Option<TopicId>, after: Option<PartitionId>, reply: Reply<v1::ListLogsResponse> },
+    /// Lowers the mark of ReadOnly. With 0 bytes, restores it.
+    Borrow { bytes: u64, ttl: Duration, dry_run: bool, reply: Reply<v1::BorrowResponse> },
+    /// Starts a scrub, unless one is running, and returns its progress.
+    Scrub { only_tell: bool, reply: Reply<v1::ScrubResponse> },
+    /// Begins a drill. Without a level, ends it.
+    Drill { level: Option<DiskLevel>, ttl: Duration, dry_run: bool, reply: Reply<v1::DrillResponse> },
+}
+
+/// Questions and findings of the scrub thread, for the worker.
+#[derive(Debug)]
+pub(crate) enum ScrubRequest {
+    /// Asks for the time until the next scrub.
+    DueIn { interval: Duration, reply: oneshot::Sender<Duration> },
+    /// Begins a scrub, and asks for the files to read.
+    Plan { reply: oneshot::Sender<Plan> },
+    /// There is no good batch at this offset, or the disk could not read `bytes` there.
+    Bad { partition: PartitionId, offset: Offset, bytes: usize, reply: oneshot::Sender<Suspected> },
+    /// The file of this segment is missing.
+    Gone { segment: SegmentToScrub },
+    /// The indexes of a segment are bad. `new` holds good ones.
+    Indexes { segment: SegmentToScrub, new: Box<NewIndexes> },
+    /// Asks the worker to check the small files of a log.
+    SmallFiles { partition: PartitionId, reply: oneshot::Sender<()> },
+    /// The scrub has read everything.
+    Ended,
+}
+
+/// The files that a scrub reads.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) number: u64,
+    pub(crate) segments: Vec<SegmentToScrub>,
+    pub(crate) partitions: Vec<PartitionId>,
+}

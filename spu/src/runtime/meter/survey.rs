@@ -1,0 +1,130 @@
+//! Results of the pass over the replicas that a worker makes every few seconds, for metrics that cost too much for each request.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_proto::ids::{Offset, TopicId};
+
+use super::history::History;
+use super::topics::Traffic;
+
+/// A rate that was measured over this time counts as much as all rates before it.
+const MEMORY: Duration = Duration::from_secs(60);
+
+/// Memory of the surveys about one replica.
+#[derive(Debug)]
+pub(crate) struct Tracked {
+    pub(crate) traffic: Arc<Traffic>,
+    /// Bytes appended since the last survey, by producers or by the leader.
+    pub(crate) stored_bytes: u64,
+    /// Rate of these bytes.
+    fill_bytes_per_s: u64,
+    history: History,
+    /// Log start, and the time of the record there in milliseconds since 1970.
+    oldest: Option<(Offset, Option<u64>)>,
+}
+
+impl Tracked {
+    pub(crate) fn new(traffic: Arc<Traffic>) -> Self {
+        Self { traffic, stored_bytes: 0, fill_bytes_per_s: 0, history: History::default(), oldest: None }
+    }
+
+    pub(crate) fn fill_bytes_per_s(&self) -> u64 {
+        self.fill_bytes_per_s
+    }
+
+    /// Time of the oldest record in milliseconds since 1970, if this replica leads.
+    pub(crate) fn oldest_ms(&self) -> Option<u64> {
+        self.oldest.and_then(|(_, ms)| ms)
+    }
+
+    /// Age of the record at `offset`, as far as the surveys have seen it.
+    pub(crate) fn age(&self, now: Duration, offset: Offset) -> Duration {
+        self.history.age(now, offset)
+    }
+
+    /// True if the time of the record at `log_start` was looked up.
+    pub(crate) fn knows_oldest(&self, log_start: Offset) -> bool {
+        self.oldest.is_some_and(|(start, _)| start == log_start)
+    }
+
+    pub(crate) fn found_oldest(&mut self, log_start: Offset, ms: Option<u64>) {
+        self.oldest = Some((log_start, ms));
+    }
+
+    /// Takes a survey that comes `since` after the last one.
+    pub(crate) fn surveyed(&mut self, high_watermark: Offset, now: Duration, since: Duration) {
+        self.history.note(now, high_watermark);
+        self.fill_bytes_per_s = blend(self.fill_bytes_per_s, std::mem::take(&mut self.stored_bytes), since);
+    }
+
+    /// A producer's batch was appended.
+    pub(crate) fn took(&mut self, bytes: u64, records: u64) {
+        self.stored_bytes += bytes;
+        self.traffic.took(bytes, records);
+    }
+}
+
+/// A topic on one volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct TopicHere {
+    pub(crate) replicas: u32,
+    pub(crate) disk_bytes: u64,
+    pub(crate) fill_bytes_per_s: u64,
+    /// The latest of the oldest records of all partitions led here: everything since then can be read.
+    pub(crate) readable_since_ms: Option<u64>,
+}
+
+/// Lag of a group in the partitions that this volume holds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct GroupLag {
+    /// Age of its oldest unread record.
+    pub(crate) time: Duration,
+    pub(crate) records: u64,
+    /// The oldest records of a partition are unread, so the next deletion there takes them.
+    pub(crate) next_to_go: bool,
+}
+
+/// Result of one pass.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Survey {
+    pub(crate) topics: BTreeMap<TopicId, TopicHere>,
+    /// By group and topic.
+    pub(crate) groups: BTreeMap<(Arc<str>, TopicId), GroupLag>,
+    /// Number of partitions led here, by the size of their in-sync set.
+    pub(crate) in_sync: BTreeMap<usize, u32>,
+    pub(crate) under_replicated: u32,
+    /// Records that are appended here and not on all in-sync replicas yet.
+    pub(crate) uncommitted: u64,
+    /// Replicas outside the in-sync set, of partitions led here.
+    pub(crate) replicas_behind: u32,
+}
+
+/// Moves `rate` towards `bytes / elapsed`, with the weight `elapsed / (elapsed + MEMORY)`.
+fn blend(rate: u64, bytes: u64, elapsed: Duration) -> u64 {
+    let (elapsed, memory) = (elapsed.as_millis(), MEMORY.as_millis());
+    let weighed = u128::from(rate) * memory + u128::from(bytes) * 1000;
+    u64::try_from(weighed / (elapsed + memory)).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PAUSE: Duration = Duration::from_secs(5);
+
+    #[test]
+    fn a_steady_rate_is_found_within_minutes_and_forgotten_as_fast() {
+        let mut rate = 0;
+        for _ in 0..60 {
+            rate = blend(rate, 5_000_000, PAUSE);
+        }
+        assert!((980_000..=1_000_000).contains(&rate), "{rate}");
+        for _ in 0..60 {
+            rate = blend(rate, 0, PAUSE);
+        }
+        assert!(rate < 10_000, "{rate}");
+        assert_eq!(blend(0, 7, Duration::ZERO), 0, "the first survey");
+    }
+}

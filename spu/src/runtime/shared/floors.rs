@@ -1,0 +1,72 @@
+//! The records that disk pressure must leave to consumer groups.
+
+use std::collections::BTreeMap;
+
+use plimsoll_proto::ids::{Offset, PartitionId};
+use plimsoll_storage::log::LogView;
+
+/// For each partition, the lowest offset that an active group still has to read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupFloors {
+    /// Has an entry for each partition in which an active group has committed an offset.
+    pub floors: BTreeMap<PartitionId, Offset>,
+    /// True if there may be groups that this node does not know. In topics with the policy `Trim`, disk
+    /// pressure then trims no records that retention keeps.
+    pub unknown: bool,
+}
+
+impl Default for GroupFloors {
+    fn default() -> Self {
+        Self { floors: BTreeMap::new(), unknown: true }
+    }
+}
+
+impl GroupFloors {
+    /// Returns the floor of a partition. `groups` is false if the cluster never had a group.
+    pub(crate) fn floor(
+        &self,
+        partition: &PartitionId,
+        groups: bool,
+        log: Option<LogView>,
+    ) -> Option<Offset> {
+        if !groups {
+            return None;
+        }
+        if self.unknown {
+            return log.map(|log| log.log_start);
+        }
+        self.floors.get(partition).copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::ids::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn without_an_answer_of_the_coordinators_pressure_trims_nothing() {
+        let partition = PartitionId { topic_id: TopicId([1; 16]), index: 0 };
+        let at = |offset| Offset::new(offset).expect("a small offset");
+        let log = LogView {
+            log_start: at(5),
+            high_watermark: at(9),
+            log_end: at(9),
+            durable_end: at(9),
+            last_epoch: None,
+            bytes: 0,
+            preallocated_bytes: 0,
+            segments: 1,
+            sync_failed: false,
+            damaged: false,
+        };
+        let mut floors = GroupFloors::default();
+        assert_eq!(floors.floor(&partition, true, Some(log)), Some(at(5)));
+        assert_eq!(floors.floor(&partition, false, Some(log)), None, "no group was ever used");
+        floors.unknown = false;
+        assert_eq!(floors.floor(&partition, true, Some(log)), None, "nobody reads it");
+        floors.floors.insert(partition, at(7));
+        assert_eq!(floors.floor(&partition, true, Some(log)), Some(at(7)));
+    }
+}

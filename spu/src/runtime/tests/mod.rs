@@ -1,0 +1,24 @@
+//! Tests of whole nodes on disks in memory. The test plays the controllers and the network.
+
+mod alone;
+mod basics;
+mod catch_up;
+mod clock;
+mod deleted;
+mod handover;
+mod jobs;
+mod kept;
+mod late;
+mod many_partitions;
+mod memory;
+mod offsets;
+mod order;
+mod overload;
+mod repair;
+mod repeated;
+mod stop;
+mod topic_limit;
+mod trim;
+mod unproven;
+mod volume;
+mod waiting;

@@ -1,0 +1,225 @@
+//! Followers whose disks fill before that of their leader, in topics that allow trimming. Time is simulated.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
+use plimsoll_proto::v1::{self, Acks, DiskLevel, OnPressure};
+use plimsoll_storage::fs::memory::MemoryDisk;
+
+use crate::runtime::testing::{
+    PARTITION, TestCluster, batch, config, job, partition, produce_when_led, restart, simulated,
+};
+use crate::runtime::{GroupFloors, ProduceJob, ProduceResult, VolumeTuning};
+
+const DISK_BYTES: u64 = 32 << 20;
+const RECORD_BYTES: usize = 128 << 10;
+/// These records take a quarter of a disk.
+const RECORDS: u64 = 64;
+const STEP: Duration = Duration::from_millis(50);
+
+fn trimmed(replicas: u32, min_in_sync: u32) -> v1::TopicConfig {
+    v1::TopicConfig { on_pressure: OnPressure::Trim.into(), ..config(replicas, min_in_sync) }
+}
+
+async fn start(config: v1::TopicConfig) -> TestCluster {
+    TestCluster::on(simulated(), config.replicas, DISK_BYTES, config, VolumeTuning::default()).await
+}
+
+async fn steps(cluster: &TestCluster, count: u32) {
+    for _ in 0..count {
+        cluster.replicate_round().await;
+        for node in &cluster.nodes {
+            node.handle.control().heartbeat_answered(cluster.host.clock.now());
+        }
+        cluster.host.clock.sleep(STEP).await;
+    }
+}
+
+/// Writes records through node `leader`, one in each step. None may be refused.
+async fn write(cluster: &TestCluster, (leader, partition): (usize, PartitionId), count: u64) {
+    for n in 0..count {
+        let job = ProduceJob { partition, ..job(1, Acks::Leader, batch(&vec![7; RECORD_BYTES])) };
+        let answer = produce_when_led(cluster.node(leader), job).await;
+        assert!(matches!(answer, ProduceResult::Ack(_)), "record {n}: {answer:?}");
+        steps(cluster, 1).await;
+    }
+    steps(cluster, 2).await;
+}
+
+async fn ends(cluster: &TestCluster, id: usize, partition: PartitionId) -> (u64, u64) {
+    let standing = cluster.node(id).handle.replication().replica_state(&partition).await.unwrap();
+    (standing.log_start, standing.log_end)
+}
+
+fn facts(cluster: &TestCluster, id: usize) -> v1::VolumeFacts {
+    cluster.node(id).handle.volume_facts().remove(0)
+}
+
+/// Replicates until every volume is normal. One that has changed its level often keeps it for up to ten minutes.
+async fn all_become_normal(cluster: &TestCluster) {
+    steps(cluster, 40).await;
+    let levels = || (1..=cluster.nodes.len()).map(|id| facts(cluster, id).level()).collect::<Vec<_>>();
+    for _ in 0..65 {
+        if levels().iter().all(|level| *level == DiskLevel::Normal) {
+            return;
+        }
+        cluster.host.clock.sleep(Duration::from_secs(10)).await;
+        steps(cluster, 4).await;
+    }
+    panic!("{:?}", levels());
+}
+
+fn fill(disk: &MemoryDisk) {
+    disk.take_all_bytes();
+}
+
+async fn simulate(test: impl Future<Output = ()>) {
+    tokio::task::LocalSet::new().run_until(test).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn producers_go_on_while_the_followers_have_less_room_than_the_leader() {
+    simulate(async {
+        let cluster = start(trimmed(3, 2)).await;
+        cluster.node(2).disk.take_bytes(DISK_BYTES / 4);
+        cluster.node(3).disk.take_bytes(DISK_BYTES / 2);
+        write(&cluster, (1, PARTITION), 5 * RECORDS).await;
+        all_become_normal(&cluster).await;
+        let (start, end) = ends(&cluster, 1, PARTITION).await;
+        assert!(end - start > RECORDS / 2, "only {start} to {end} is left");
+        for id in [2, 3] {
+            assert_eq!(ends(&cluster, id, PARTITION).await, (start, 5 * RECORDS));
+        }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_starts_on_a_full_disk_outside_of_the_set_catches_up() {
+    simulate(async {
+        let mut cluster = start(trimmed(2, 1)).await;
+        write(&cluster, (1, PARTITION), 2 * RECORDS).await;
+        restart(&mut cluster, 2, fill).await;
+        cluster.change(|partition| partition.in_sync = vec![1]);
+        write(&cluster, (1, PARTITION), RECORDS).await;
+        all_become_normal(&cluster).await;
+        let (start, end) = ends(&cluster, 1, PARTITION).await;
+        assert!((1..end).contains(&start), "{start} to {end}");
+        assert_eq!(ends(&cluster, 2, PARTITION).await, (start, 3 * RECORDS));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_follower_gets_no_trim_that_the_topic_forbids_or_that_would_not_help() {
+    let young = v1::TopicConfig { min_retention_ms: 3_600_000, ..trimmed(2, 1) };
+    for (config, records) in [(config(2, 1), RECORDS), (young, RECORDS), (trimmed(2, 1), 2)] {
+        simulate(async {
+            let cluster = start(config).await;
+            write(&cluster, (1, PARTITION), records).await;
+            fill(&cluster.node(2).disk);
+            steps(&cluster, 100).await;
+            assert_eq!(facts(&cluster, 2).level(), DiskLevel::ReadOnly);
+            assert!(facts(&cluster, 2).reclaim_missing_bytes > 0);
+            for id in [1, 2] {
+                assert_eq!(ends(&cluster, id, PARTITION).await, (0, records), "{config:?}");
+            }
+        })
+        .await;
+    }
+}
+
+/// Sends node 1 a fetch of node 2 that asks for a trim. Returns the start of the leader's log.
+async fn ask(cluster: &TestCluster, trim_to: u64, trim_age_ms: u64) -> u64 {
+    let follower = &cluster.node(2).handle;
+    let position =
+        follower.replication().positions(&follower.replication().following()[0]).await.unwrap().remove(0);
+    let request = v1::ReplicateRequest {
+        cluster_id: follower.cluster_id().to_bytes(),
+        spu_id: 2,
+        incarnation: 20,
+        positions: vec![v1::ReplicaPosition { trim_to, trim_age_ms, ..position }],
+        ..Default::default()
+    };
+    cluster.node(1).handle.replication().replicate(request).await;
+    steps(cluster, 2).await;
+    ends(cluster, 1, PARTITION).await.0
+}
+
+fn set_floor(cluster: &TestCluster, id: usize, floor: u64) {
+    let floors = BTreeMap::from([(PARTITION, Offset::new(floor).unwrap())]);
+    cluster.node(id).handle.offsets().set_group_floors(GroupFloors { floors, unknown: false });
+}
+
+fn add_groups(cluster: &mut TestCluster) {
+    let id = TopicId([1; 16]);
+    let topic =
+        v1::TopicInfo { topic_id: id.to_bytes(), name: OFFSETS_TOPIC.to_owned(), ..Default::default() };
+    cluster.image.topics.insert(id, topic);
+    cluster.publish();
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_leader_applies_its_own_guards_to_a_request() {
+    simulate(async {
+        let cluster = start(config(2, 1)).await;
+        write(&cluster, (1, PARTITION), 4).await;
+        assert_eq!(ask(&cluster, 2, 0).await, 0, "the topic allows no trim");
+
+        let mut cluster = start(v1::TopicConfig { min_retention_ms: 1000, ..trimmed(3, 3) }).await;
+        write(&cluster, (1, PARTITION), 20).await;
+        assert_eq!(ask(&cluster, 2, 999).await, 0, "too young");
+        assert_eq!(ask(&cluster, 2, 1000).await, 2);
+        add_groups(&mut cluster);
+        assert_eq!(ask(&cluster, 10, 1000).await, 2, "no coordinator has answered");
+        set_floor(&cluster, 1, 5);
+        assert_eq!(ask(&cluster, 10, 1000).await, 5, "a group has not read the rest");
+        set_floor(&cluster, 1, 99);
+        cluster.change(|partition| partition.in_sync = vec![1, 2]);
+        write(&cluster, (1, PARTITION), 4).await;
+        assert_eq!(ask(&cluster, u64::MAX, 1000).await, 20, "a set below its minimum has committed no more");
+    })
+    .await;
+}
+
+/// Adds partition 1, which node 2 leads, and writes to both partitions. Then the disk of node 2 fills.
+async fn full_with_both_roles(prepare: fn(&mut TestCluster)) -> (u64, u64) {
+    let mut cluster = start(trimmed(2, 1)).await;
+    let topic = cluster.image.topics.get_mut(&PARTITION.topic_id).unwrap();
+    let second =
+        v1::PartitionInfo { index: 1, leader: 2, leader_incarnation: 20, ..topic.partitions[0].clone() };
+    topic.partitions.push(second);
+    cluster.publish();
+    write(&cluster, (1, PARTITION), RECORDS).await;
+    write(&cluster, (2, partition(1)), RECORDS).await;
+    prepare(&mut cluster);
+    fill(&cluster.node(2).disk);
+    all_become_normal(&cluster).await;
+    (ends(&cluster, 1, PARTITION).await.0, ends(&cluster, 1, partition(1)).await.0)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_takes_evenly_from_the_partitions_that_it_leads_and_follows() {
+    simulate(async {
+        let (followed, led) = full_with_both_roles(|_| {}).await;
+        assert!(followed > 0 && followed.abs_diff(led) <= 16, "{followed} and {led}");
+        assert!(followed + led <= RECORDS + 8, "a fifth of the disk was enough: {followed} and {led}");
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_volume_takes_from_other_partitions_if_a_leader_does_not_trim() {
+    simulate(async {
+        let only_the_leader_knows_a_group = |cluster: &mut TestCluster| {
+            add_groups(cluster);
+            set_floor(cluster, 1, 0);
+            set_floor(cluster, 2, RECORDS);
+        };
+        let (followed, led) = full_with_both_roles(only_the_leader_knows_a_group).await;
+        assert!(followed == 0 && led > RECORDS / 2, "{followed} and {led}");
+    })
+    .await;
+}

@@ -1,0 +1,17 @@
+//! Full and failing disks: how the node notices them, and how it reacts.
+//!
+//! ```text
+//!   samples ----> level of the volume ----> log lines                          (watch, levels)
+//!   write errors ------^        |---------> request for another volume state   (volume_state)
+//!                               |---------> a failed volume is opened again    (rebuild)
+//! ```
+//!
+//! The storage crate decides about levels; see `plimsoll_storage::space`.
+
+pub(crate) mod byte_limit;
+mod levels;
+pub(crate) mod orders;
+pub(crate) mod rebuild;
+pub(crate) mod samples;
+mod volume_state;
+pub(crate) mod watch;

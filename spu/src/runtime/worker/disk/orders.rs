@@ -1,0 +1,288 @@
+//! Orders of an operator for one volume: a plan of reclaim, reclaim itself, a lowered mark, a drill, a scrub.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_proto::disk::DiskLevel;
+use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::v1::{self, ErrorDetail};
+use plimsoll_storage::space::operator::{borrowable, drill_bytes};
+use plimsoll_storage::space::reclaim::Deletion;
+use plimsoll_storage::space::{Borrowed, Drill, ReclaimPlan, ReclaimReason, Want};
+use plimsoll_storage::volume::{ReplicaGuards, Volume};
+
+use crate::runtime::convert::millis;
+use crate::runtime::messages::work::Order;
+use crate::runtime::meter::survey::Tracked;
+use crate::runtime::refusal;
+use crate::runtime::worker::repair::scrub::Scrubbing;
+use crate::runtime::worker::replication::trims::guards;
+use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::replica::Replica;
+
+/// Largest number of logs in one answer. They take half a megabyte.
+const LOGS_MAX: usize = 10_000;
+
+pub(crate) fn on_order(state: &mut State, scrubbing: &mut Scrubbing, order: Order) {
+    // Sending fails if the caller no longer waits. The order is carried out anyway.
+    match order {
+        Order::Scrub { only_tell, reply } => drop(reply.send(scrubbing.order(state, only_tell))),
+        Order::Reclaim { target_free_bytes, execute, reply } => {
+            drop(reply.send(Ok(reclaim_to(state, target_free_bytes, execute))));
+        }
+        Order::Logs { topic, after, reply } => {
+            let logs = sizes(&state.volume, &state.replicas, topic, after, LOGS_MAX);
+            drop(reply.send(Ok(logs)));
+        }
+        Order::Borrow { bytes, ttl, dry_run, reply } => {
+            drop(reply.send(borrow(state, bytes, ttl, dry_run)));
+        }
+        Order::Drill { level, ttl, dry_run, reply } => drop(reply.send(drill(state, level, ttl, dry_run))),
+    }
+}
+
+fn reclaim_to(state: &mut State, target_free_bytes: u64, execute: bool) -> v1::PlanReclaimResponse {
+    let facts = state.volume.facts();
+    let want = Want { bytes: target_free_bytes.saturating_sub(facts.free_bytes), inodes: 0 };
+    let guards = guards(state);
+    let plan = state.volume.reclaim_plan(want, &guards);
+    if execute {
+        state.volume.reclaim_now(want);
+        tracing::warn!(
+            volume = %state.context.place.path, target_free_bytes, planned_bytes = plan.bytes,
+            "an operator started a reclaim"
+        );
+    }
+    let starts = |partition: &PartitionId| state.volume.log(partition).map_or(0, |log| log.log_start.get());
+    v1::PlanReclaimResponse {
+        free_bytes: facts.free_bytes,
+        capacity_bytes: facts.capacity_bytes,
+        // A drill pretends that space is taken. With the real number here, that space would seem to
+        // belong to other programs. 0 means unknown.
+        used_bytes: match facts.drill {
+            None => facts.used_bytes.saturating_add(facts.preallocated_bytes),
+            Some(_) => 0,
+        },
+        ..planned(&plan, &guards, starts)
+    }
+}
+
+fn borrow(
+    state: &mut State,
+    bytes: u64,
+    ttl: Duration,
+    dry_run: bool,
+) -> Result<v1::BorrowResponse, ErrorDetail> {
+    let now = state.now();
+    let lent_already = state.volume.facts().borrowed.map_or(0, |borrowed| borrowed.bytes);
+    let present = state.volume.marks().bytes(DiskLevel::ReadOnly).enter;
+    let most = borrowable(state.volume.marks()).saturating_add(lent_already);
+    if bytes > most {
+        let mut detail = refusal::invalid(format!(
+            "the read-only mark of this volume can be lowered by at most {most} bytes"
+        ));
+        detail.limit = most;
+        return Err(detail);
+    }
+    let configured = present.saturating_add(lent_already);
+    if !dry_run {
+        let until = now.saturating_add(ttl);
+        state.volume.borrow((bytes > 0).then_some(Borrowed { bytes, until }));
+        tracing::warn!(
+            volume = %state.context.place.path, bytes, seconds = ttl.as_secs(),
+            "an operator lowered the read-only mark"
+        );
+    }
+    Ok(v1::BorrowResponse {
+        read_only_enter_bytes: configured.saturating_sub(bytes),
+        read_only_enter_bytes_configured: configured,
+        borrowed_bytes: bytes,
+        ttl_ms: if bytes == 0 { 0 } else { millis(ttl) },
+    })
+}
+
+fn drill(
+    state: &mut State,
+    level: Option<DiskLevel>,
+    ttl: Duration,
+    dry_run: bool,
+) -> Result<v1::DrillResponse, ErrorDetail> {
+    let facts = state.volume.facts();
+    let Some(level) = level else {
+        if !dry_run {
+            state.volume.drill(None);
+        }
+        return Ok(v1::DrillResponse { free_bytes: facts.free_bytes, ..Default::default() });
+    };
+    let free_bytes = drill_bytes(state.volume.marks(), level)
+        .ok_or_else(|| refusal::invalid("the level of a drill must be reclaim, throttle or read-only"))?;
+    if facts.drill.is_none() {
+        may_drill(level, facts.level, state.volume.is_short())?;
+    }
+    if !dry_run {
+        let until = state.now().saturating_add(ttl);
+        state.volume.drill(Some(Drill { free_bytes, until }));
+        tracing::warn!(
+            volume = %state.context.place.path, to = %level, seconds = ttl.as_secs(),
+            "an operator started a drill; it uses no space and deletes nothing"
+        );
+    }
+    Ok(v1::DrillResponse {
+        pretended_free_bytes: free_bytes,
+        free_bytes: facts.free_bytes,
+        ttl_ms: millis(ttl),
+    })
+}
+
+/// Refuses a drill that would hide a real shortage, or that would change nothing. `is_short` is true if the free
+/// space is below the mark of Reclaim.
+fn may_drill(wanted: DiskLevel, present: DiskLevel, is_short: bool) -> Result<(), ErrorDetail> {
+    if is_short {
+        return Err(refusal::invalid("the volume is short of space; a drill would hide that"));
+    }
+    // A volume that fills fast is at Reclaim or Throttle early, while it still has enough space.
+    if present >= wanted {
+        return Err(refusal::invalid(format!(
+            "the volume is already at level {present}; drill a worse level"
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the logs in order, so that the next request can continue behind the last one.
+fn sizes(
+    volume: &Volume,
+    replicas: &BTreeMap<PartitionId, Replica>,
+    topic: Option<TopicId>,
+    after: Option<PartitionId>,
+    most: usize,
+) -> v1::ListLogsResponse {
+    let mut partitions = volume.partitions();
+    partitions
+        .retain(|id| topic.is_none_or(|topic| id.topic_id == topic) && after.is_none_or(|after| *id > after));
+    partitions.sort_unstable();
+    let more = partitions.len() > most;
+    partitions.truncate(most);
+    let mut topics: BTreeMap<TopicId, Vec<v1::LogSize>> = BTreeMap::new();
+    for id in partitions {
+        let Some(log) = volume.log(&id) else { continue };
+        let tracked = replicas.get(&id).map(|replica| &replica.tracked);
+        topics.entry(id.topic_id).or_default().push(v1::LogSize {
+            partition: id.index,
+            bytes: log.bytes,
+            preallocated_bytes: log.preallocated_bytes,
+            log_start: log.log_start.get(),
+            high_watermark: log.high_watermark.get(),
+            log_end: log.log_end.get(),
+            fill_bytes_per_s: tracked.map_or(0, Tracked::fill_bytes_per_s),
+            oldest_ms: tracked.and_then(Tracked::oldest_ms).unwrap_or(0),
+            cleaning: None,
+        });
+    }
+    let topics = topics.into_iter().map(|(id, logs)| v1::LogsOfTopic { topic_id: id.to_bytes(), logs });
+    v1::ListLogsResponse { topics: topics.collect(), more }
+}
+
+/// Sums up a plan for each log.
+fn planned(
+    plan: &ReclaimPlan,
+    guards: &ReplicaGuards,
+    start_of: impl Fn(&PartitionId) -> u64,
+) -> v1::PlanReclaimResponse {
+    let mut logs: BTreeMap<PartitionId, v1::ReclaimOfLog> = BTreeMap::new();
+    let mut segments = 0u32;
+    for deletion in plan.deletions() {
+        let Deletion { partition, end_offset, bytes, reason, .. } = *deletion;
+        segments = segments.saturating_add(1);
+        let log = logs.entry(partition).or_insert_with(|| v1::ReclaimOfLog {
+            topic_id: partition.topic_id.to_bytes(),
+            partition: partition.index,
+            log_start_before: start_of(&partition),
+            group_floor_plus_1: guards
+                .get(&partition)
+                .and_then(|guard| guard.group_floor)
+                .map_or(0, |floor| floor.get().saturating_add(1)),
+            ..Default::default()
+        });
+        log.segments = log.segments.saturating_add(1);
+        log.bytes = log.bytes.saturating_add(bytes);
+        log.log_start_after = end_offset.get();
+        log.reason = log.reason.max(wire_reason(reason).into());
+    }
+    v1::PlanReclaimResponse {
+        logs: logs.into_values().collect(),
+        segments,
+        bytes: plan.bytes,
+        inodes: plan.inodes,
+        missing_bytes: plan.missing_bytes,
+        ..Default::default()
+    }
+}
+
+fn wire_reason(reason: ReclaimReason) -> v1::ReclaimReason {
+    match reason {
+        ReclaimReason::LeaderLogStart => v1::ReclaimReason::LeaderLogStart,
+        ReclaimReason::Age => v1::ReclaimReason::Age,
+        ReclaimReason::Size => v1::ReclaimReason::Size,
+        ReclaimReason::Pressure => v1::ReclaimReason::Pressure,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::ids::{Offset, TopicId};
+    use plimsoll_storage::space::reclaim::Step;
+
+    use super::*;
+
+    #[test]
+    fn a_drill_needs_enough_space_and_a_worse_level() {
+        use DiskLevel::{Failed, Normal, ReadOnly, Reclaim, Throttle};
+        for (wanted, present, is_short, allowed) in [
+            (ReadOnly, Normal, false, true),
+            (ReadOnly, Reclaim, false, true),
+            (ReadOnly, Throttle, false, true),
+            (Reclaim, Normal, false, true),
+            (Reclaim, Throttle, false, false),
+            (ReadOnly, ReadOnly, false, false),
+            (ReadOnly, Failed, false, false),
+            (ReadOnly, Reclaim, true, false),
+        ] {
+            let result = may_drill(wanted, present, is_short);
+            assert_eq!(result.is_ok(), allowed, "{wanted} {present} {is_short}");
+        }
+    }
+
+    #[test]
+    fn a_plan_is_told_by_log_with_its_strongest_reason() {
+        let partition = |index| PartitionId { topic_id: TopicId([7; 16]), index };
+        let delete = |index, from, to, reason| {
+            Step::Delete(Deletion {
+                partition: partition(index),
+                base_offset: Offset::new(from).expect("small"),
+                end_offset: Offset::new(to).expect("small"),
+                bytes: 10,
+                reason,
+            })
+        };
+        let plan = ReclaimPlan {
+            steps: vec![
+                delete(1, 0, 5, ReclaimReason::Age),
+                delete(0, 2, 4, ReclaimReason::Size),
+                Step::Roll { partition: partition(1) },
+                delete(1, 5, 9, ReclaimReason::Pressure),
+            ],
+            bytes: 30,
+            inodes: 9,
+            missing_bytes: 1,
+        };
+        let told = planned(&plan, &ReplicaGuards::new(), |partition| u64::from(partition.index));
+        assert_eq!((told.segments, told.bytes, told.inodes, told.missing_bytes), (3, 30, 9, 1));
+        let log = |at: usize| {
+            let log = &told.logs[at];
+            (log.partition, log.segments, log.bytes, log.log_start_before, log.log_start_after, log.reason())
+        };
+        assert_eq!(log(0), (0, 1, 10, 0, 4, v1::ReclaimReason::Size));
+        assert_eq!(log(1), (1, 2, 20, 1, 9, v1::ReclaimReason::Pressure));
+    }
+}

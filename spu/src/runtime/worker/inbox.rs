@@ -1,0 +1,78 @@
+//! The sources of a worker's work, and the wait for them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_host::{Clock, Seats};
+use plimsoll_storage::volume::JobKind;
+use tokio::sync::{mpsc, watch};
+
+use super::busy_poll::BusyPoll;
+use super::disk::samples::SampleSeen;
+use super::replication::leaders::{Leaders, ProposalAnswer};
+use crate::runtime::messages::work::{QueuedProduce, Work};
+use crate::runtime::shared::Routes;
+
+/// The receiving ends of a worker.
+pub(crate) struct Inbox {
+    pub(crate) produce: mpsc::Receiver<QueuedProduce>,
+    pub(crate) work: mpsc::Receiver<Work>,
+    pub(crate) routes: watch::Receiver<Arc<Routes>>,
+    pub(crate) samples: watch::Receiver<Option<SampleSeen>>,
+    pub(crate) seats: Seats,
+    /// `None` if the settings forbid it.
+    pub(crate) busy_poll: Option<BusyPoll>,
+}
+
+/// Event that woke the worker.
+pub(crate) enum Wake {
+    Produce(QueuedProduce),
+    Work(Work),
+    Routes,
+    Sample,
+    Proposal(ProposalAnswer),
+    Time,
+    /// All handles are gone, so no more requests can come.
+    Abandoned,
+}
+
+impl Inbox {
+    /// Waits for the next event, at most until `deadline`. Without `takes_produce`, batches stay in their queue.
+    pub(crate) async fn wait(
+        &mut self,
+        clock: &Clock,
+        leaders: &mut Leaders,
+        deadline: Duration,
+        takes_produce: bool,
+    ) -> Wake {
+        let began = clock.now();
+        let sleeping = async {
+            if let Some(poll) = self.busy_poll.as_mut().filter(|_| self.seats.taken() > 0) {
+                poll.stay_awake(clock).await;
+            }
+            clock.sleep_until(deadline).await;
+        };
+        let wake = tokio::select! {
+            work = self.work.recv() => work.map_or(Wake::Abandoned, Wake::Work),
+            Some(queued) = self.produce.recv(), if takes_produce => Wake::Produce(queued),
+            Ok(()) = self.routes.changed() => Wake::Routes,
+            Ok(()) = self.samples.changed() => Wake::Sample,
+            Some(answer) = leaders.next_answer() => Wake::Proposal(answer),
+            () = sleeping => Wake::Time,
+        };
+        if let Some(poll) = &mut self.busy_poll {
+            let is_flush = |work: &Work| matches!(work, Work::JobDone(done) if done.kind() == JobKind::Flush);
+            let earns =
+                matches!(&wake, Wake::Produce(_)) || matches!(&wake, Wake::Work(work) if is_flush(work));
+            poll.waited(clock.now().saturating_sub(began), earns);
+        }
+        wake
+    }
+
+    /// Lets the other tasks of the thread run. Without more work the worker waits, and they run anyway.
+    pub(crate) async fn give_way(&self) {
+        if !(self.produce.is_empty() && self.work.is_empty()) {
+            self.seats.give_way().await;
+        }
+    }
+}

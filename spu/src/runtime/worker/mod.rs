@@ -1,0 +1,421 @@
+//! The worker of one volume. It alone owns the volume and its replicas, and it works in turns.
+//!
+//! In each turn the worker takes queued requests, up to a limit. Then it syncs once for all appends that need
+//! it, moves high watermarks, answers, and publishes its state. Within a turn, it waits only for the disk.
+//!
+//! This file only gives each event to the part that handles it. A part keeps its own state private, and gets the
+//! [`State`] and the other parts that it needs as arguments. A part uses only those to its left:
+//!
+//! ```text
+//!   state <- doubts <- records <- repair <- replication <- disk <- topic_limits, reconcile, publish
+//! ```
+
+mod busy_poll;
+mod disk;
+mod doubts;
+mod inbox;
+mod jobs;
+mod postponed;
+mod publish;
+mod reconcile;
+pub(crate) mod records;
+pub(crate) mod repair;
+mod replication;
+pub(crate) mod start;
+mod state;
+mod topic_limits;
+
+use std::time::Duration;
+
+use plimsoll_proto::disk::DiskLevel;
+use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::v1;
+use plimsoll_storage::log::AppendError;
+use plimsoll_storage::volume::Finished;
+use tokio::sync::oneshot;
+
+use self::disk::orders::on_order;
+use self::disk::rebuild::{Rebuilding, Rebuilt};
+use self::disk::watch::DiskWatch;
+use self::doubts::Doubts;
+use self::inbox::{Inbox, Wake};
+use self::jobs::BackgroundJobs;
+use self::postponed::Postponed;
+use self::publish::Publisher;
+use self::publish::survey::find_oldest_of;
+use self::reconcile::{Reconcile, Retry};
+use self::records::acks::{Acknowledger, settle, settle_dirty, step_down};
+use self::records::appends::Appends;
+use self::records::offsets::{Offsets, on_read_offsets};
+use self::records::reads::{Reads, delete_records, list_offsets};
+use self::repair::scrub::Scrubbing;
+use self::repair::{Repairs, read_copy};
+use self::replication::followers::{Followers, on_changed, replica_state};
+use self::replication::handovers::Handovers;
+use self::replication::leaders::{Leaders, on_proposal};
+use self::replication::surplus::check_surplus;
+use self::state::State;
+use self::state::replica::{Replica, Role};
+use self::topic_limits::Shares;
+use super::messages::work::Work;
+use super::refusal;
+use super::request::{Found, Lacking};
+
+/// Largest number of batches taken in one turn. It limits the wait of other requests, and one sync serves all
+/// these batches.
+const PRODUCES_A_TURN: usize = 256;
+const WORKS_A_TURN: usize = 64;
+/// Longest pause between two turns. The turns show that the worker is alive, do the upkeep, and find
+/// followers that lag.
+const IDLE_TURN: Duration = Duration::from_millis(100);
+/// Interval of the volume's upkeep.
+const TICK: Duration = Duration::from_millis(50);
+
+struct Worker {
+    state: State,
+    inbox: Inbox,
+    doubts: Doubts,
+    // Requests of clients.
+    appends: Appends,
+    acks: Acknowledger,
+    reads: Reads,
+    offsets: Offsets,
+    postponed: Postponed,
+    // Other replicas.
+    leaders: Leaders,
+    followers: Followers,
+    handovers: Handovers,
+    repairs: Repairs,
+    // The disk.
+    scrubbing: Scrubbing,
+    disk: DiskWatch,
+    rebuilding: Rebuilding,
+    jobs: BackgroundJobs,
+    // The cluster.
+    shares: Shares,
+    retry: Retry,
+    publisher: Publisher,
+    ticked_at: Option<Duration>,
+}
+
+impl Worker {
+    /// Works until it is told to stop. If all handles are dropped first, it ends without closing the volume,
+    /// as in a crash.
+    async fn run(mut self) {
+        self.reconcile();
+        self.end_turn();
+        loop {
+            let now = self.state.now();
+            let (deadline, takes_produce) =
+                (self.next_deadline(now), self.appends.takes_more(&self.state, now));
+            let wake =
+                self.inbox.wait(&self.state.context.clock, &mut self.leaders, deadline, takes_produce).await;
+            if matches!(wake, Wake::Abandoned) {
+                return;
+            }
+            if let Some(done) = self.turn(wake) {
+                self.stop();
+                // Sending fails if the caller no longer waits. The volume is closed anyway.
+                let _ = done.send(());
+                return;
+            }
+            self.inbox.give_way().await;
+        }
+    }
+
+    fn next_deadline(&self, now: Duration) -> Duration {
+        let upkeep = now + if self.publisher.level() > DiskLevel::Normal { TICK } else { IDLE_TURN };
+        let parts = [
+            self.appends.next_deadline(&self.state, now),
+            self.acks.next_deadline(&self.state),
+            self.reads.next_deadline(),
+        ];
+        parts.into_iter().flatten().fold(upkeep, Duration::min).max(now)
+    }
+
+    /// Handles the event and the queued requests. Returns the reply of an order to stop.
+    fn turn(&mut self, wake: Wake) -> Option<oneshot::Sender<()>> {
+        self.follow_routes();
+        let mut stop = self.on_wake(wake);
+        for _ in 0..WORKS_A_TURN {
+            let Ok(work) = self.inbox.work.try_recv() else { break };
+            self.follow_routes();
+            stop = stop.or(self.take_work(work));
+        }
+        self.appends.release_held(&mut self.state, &mut self.acks, &self.doubts);
+        for _ in 0..PRODUCES_A_TURN {
+            if !self.appends.takes_more(&self.state, self.state.now()) {
+                break;
+            }
+            let Ok(queued) = self.inbox.produce.try_recv() else { break };
+            self.follow_routes();
+            self.appends.on_produce(&mut self.state, &mut self.acks, &self.doubts, queued);
+        }
+        self.end_turn();
+        stop
+    }
+
+    fn on_wake(&mut self, wake: Wake) -> Option<oneshot::Sender<()>> {
+        match wake {
+            Wake::Produce(queued) => {
+                self.appends.on_produce(&mut self.state, &mut self.acks, &self.doubts, queued)
+            }
+            Wake::Work(work) => return self.take_work(work),
+            Wake::Routes => self.reconcile(),
+            Wake::Sample => {
+                let seen = self.inbox.samples.borrow_and_update().clone()?;
+                self.disk.on_sample(&mut self.state, &mut self.repairs, seen);
+            }
+            Wake::Proposal(answer) => on_proposal(&mut self.state, answer),
+            Wake::Time | Wake::Abandoned => {}
+        }
+        None
+    }
+
+    /// Does the work, now or when its job has ended. Returns the reply of an order to stop.
+    fn take_work(&mut self, work: Work) -> Option<oneshot::Sender<()>> {
+        let Self { state, doubts, acks, reads, offsets, repairs, .. } = self;
+        // Sending fails if the caller no longer waits.
+        match self.postponed.admit(state, work)? {
+            Work::Fetch { job, deadline, reply } => reads.on_fetch(state, job, deadline, reply),
+            Work::ListOffsets { job, reply } => drop(reply.send(list_offsets(state, &job))),
+            Work::DeleteRecords { partition, to, reply } => {
+                drop(reply.send(delete_records(state, &partition, to)))
+            }
+            Work::StoreOffsets(work) => offsets.store(state, acks, work),
+            Work::ReadOffsets(work) => on_read_offsets(state, acks, work),
+            Work::Replicate(work) => self.leaders.on_replicate(state, reads, offsets, work),
+            Work::HandOver(announced) => self.handovers.begin(announced),
+            Work::Positions { leader, reply } => self.followers.on_positions(leader, reply),
+            Work::ReplicaState { partition, reply } => {
+                let _ = reply.send(replica_state(state, doubts, &partition));
+            }
+            Work::Replicated { leader, asked, answers, reply } => {
+                self.followers.on_replicated(state, doubts, reads, repairs, (leader, &asked), answers);
+                let _ = reply.send(());
+            }
+            Work::Lacking { reply } => drop(reply.send(repairs.lacking(state))),
+            Work::Found { lacking, found, reply } => self.on_found(lacking, found, reply),
+            Work::ReadCopy { partition, from, bytes_max, reply } => {
+                drop(reply.send(read_copy(state, &partition, from, bytes_max)))
+            }
+            Work::Scrub(request) => self.scrubbing.on_request(state, doubts, repairs, request),
+            Work::Order(order) => on_order(state, &mut self.scrubbing, order),
+            Work::RunAnnounced { nonce, reply } => {
+                state.volume.run_announced(nonce);
+                doubts.before_registration(state);
+                // The registration reports the nonces that the directory knows, and the present state of its replicas.
+                self.publish_all();
+                return self.take_work(Work::RunStored { reply });
+            }
+            Work::RunStored { reply } => {
+                let _ = reply.send(());
+            }
+            Work::Report { reply } => {
+                self.publish_all();
+                let _ = reply.send(());
+            }
+            Work::RunAccepted { nonce, is_old } => doubts.on_run_accepted(state, nonce, is_old),
+            Work::JobDone(done) => {
+                self.jobs.ended(state.now());
+                state.volume.job_done(*done);
+                state.check_failed();
+            }
+            Work::Stop { reply } => return Some(reply),
+        }
+        None
+    }
+
+    fn on_found(&mut self, lacking: Lacking, found: Found, reply: oneshot::Sender<()>) {
+        let partition = lacking.partition;
+        // The next result of an exclusive job must be that of this repair.
+        self.state.volume.take_back(&partition);
+        self.finish_jobs();
+        self.repairs.on_found(&mut self.state, lacking, found, reply);
+        self.reads.serve(&mut self.state, &partition);
+    }
+
+    /// Ends a turn: syncs, answers, does the upkeep that is due, and publishes the state.
+    fn end_turn(&mut self) {
+        let now = self.state.now();
+        self.finish_jobs();
+        for work in self.postponed.take_all() {
+            self.take_work(work);
+        }
+        let state = &mut self.state;
+        self.offsets.tick(state, &mut self.acks, now);
+        settle_dirty(state, &mut self.reads);
+        self.followers.answer_fetchers(state);
+        self.acks.answer_late(state, now);
+        self.reads.answer_late(state, now);
+        self.handovers.advance(&mut state.replicas, now);
+        if self.ticked_at.is_none_or(|at| now.saturating_sub(at) >= TICK) {
+            self.ticked_at = Some(now);
+            self.tick(now);
+        }
+        self.jobs.hand_out(self.state.volume.take_jobs(), self.state.now());
+        self.publish(now);
+        let State { context, volume, .. } = &self.state;
+        if !self.jobs.are_stuck(context.clock.now()) {
+            // A sync for which producers wait is part of their path, on whichever thread it runs.
+            context.activity.mark(volume.flushes_since().unwrap_or_else(|| context.clock.now()));
+        }
+    }
+
+    /// Does the upkeep, and retries failed work.
+    fn tick(&mut self, now: Duration) {
+        self.shares.tick(&mut self.state, now);
+        self.disk.tick(&mut self.state, &mut self.repairs, now);
+        if let Some(rebuilt) = self.rebuilding.try_rebuild(&mut self.state, !self.jobs.are_idle(), now) {
+            self.begin_again(&rebuilt);
+        }
+        self.rebuilding.register_again(&self.state.context, now);
+        if self.retry.is_due(now) {
+            self.reconcile();
+        }
+        self.leaders.tick(&mut self.state, now);
+    }
+
+    /// Goes on with the requests that waited for jobs.
+    fn finish_jobs(&mut self) {
+        for finished in self.state.volume.take_finished() {
+            match finished {
+                Finished::NotSynced(partition) if !self.state.sync(&partition) => {}
+                Finished::Synced(partition) | Finished::NotSynced(partition) => self.flushed(&partition),
+                Finished::Read(partition) => {
+                    self.state.replicas.entry(partition).and_modify(Replica::wake_followers);
+                    self.reads.serve(&mut self.state, &partition);
+                    find_oldest_of(&mut self.state, partition);
+                }
+                Finished::Created => {
+                    self.reconcile();
+                    self.appends.release_held(&mut self.state, &mut self.acks, &self.doubts);
+                }
+                Finished::Changed(partition, result) => {
+                    self.on_changed(&partition, result);
+                    self.go_on_with(partition);
+                }
+                Finished::Prepared(partition) => self.go_on_with(partition),
+            }
+        }
+    }
+
+    /// Called when the durable end of a log has moved, some time after [`State::flush`].
+    fn flushed(&mut self, partition: &PartitionId) {
+        settle(&mut self.state, &mut self.reads, partition);
+        if self.state.replicas.get(partition).is_some_and(|replica| matches!(replica.role, Role::Follows(_)))
+        {
+            self.doubts.end(&mut self.state, partition);
+            self.state.context.shared.followers_synced.send_replace(());
+        }
+    }
+
+    /// Takes the result of a job that has changed a log.
+    fn on_changed(&mut self, partition: &PartitionId, result: Result<(), AppendError>) {
+        let state = &mut self.state;
+        state.due.report();
+        if let Some(replica) = state.replicas.get_mut(partition) {
+            replica.is_end_unknown &= state.volume.is_lent(partition);
+        }
+        if self.repairs.is_repairing(partition) {
+            self.repairs.on_repaired(state, result);
+            self.reads.serve(state, partition);
+        } else {
+            on_changed(state, partition, result);
+        }
+        if state.volume.damaged(partition).next().is_some() {
+            self.repairs.add(state, *partition, false);
+        }
+        check_surplus(state, partition);
+    }
+
+    /// Goes on with a log that a job has given back.
+    fn go_on_with(&mut self, partition: PartitionId) {
+        self.flushed(&partition);
+        find_oldest_of(&mut self.state, partition);
+        if self.state.replicas.get(&partition).is_some_and(|replica| !matches!(replica.role, Role::Leads(_)))
+        {
+            // The fetch in flight asks for no records of this log.
+            self.state.context.shared.wake_fetchers();
+        }
+        if self.retry.is_unfinished() {
+            self.reconcile();
+        }
+    }
+
+    /// Applies new metadata before a request, because the sender of the request may know it already.
+    fn follow_routes(&mut self) {
+        if self.inbox.routes.has_changed().unwrap_or(false) {
+            self.reconcile();
+        }
+    }
+
+    /// Applies the latest metadata.
+    fn reconcile(&mut self) {
+        let image = self.inbox.routes.borrow_and_update().image.clone();
+        let Self { state, doubts, reads, repairs, shares, retry, .. } = self;
+        state.due.forget_creations();
+        if image.version.0 > 0 && !self.rebuilding.awaits_registration(state.context.incarnation()) {
+            Reconcile { state, doubts, reads, repairs, shares, retry }.run(&image);
+        }
+    }
+
+    fn publish(&mut self, now: Duration) {
+        self.disk.report_level(&self.state, &self.rebuilding, now);
+        self.publisher.publish(
+            &mut self.state,
+            &self.doubts,
+            self.disk.answered_at(),
+            now,
+            |state, facts| {
+                facts.replica_stops_total = self.followers.stops();
+                self.repairs.find_unreported(state);
+                self.repairs.show(state, &self.doubts, facts, now);
+                self.scrubbing.show(state, facts);
+            },
+        );
+    }
+
+    /// Publishes the facts and the reports of the replicas now.
+    fn publish_all(&mut self) {
+        self.publisher.expire();
+        self.publish(self.state.now());
+    }
+
+    /// Starts again as after a restart: the replicas have no role, and may lack acknowledged records.
+    fn begin_again(&mut self, Rebuilt { found, why }: &Rebuilt) {
+        self.step_down_all(why);
+        self.state.begin_again();
+        self.doubts.opened_again(&self.state.volume, found);
+        self.repairs.after_open(&self.state, &found.damaged);
+        tracing::info!(
+            volume = %self.state.context.place.path, replicas = self.state.replicas.len(), torn_tails = found.cut.len(),
+            damaged = found.damaged.len(), "the node opened a failed volume again, with its synced records"
+        );
+        // The registration reports the present state of the replicas.
+        self.publish_all();
+    }
+
+    fn step_down_all(&mut self, why: &v1::ErrorDetail) {
+        let partitions: Vec<PartitionId> = self.state.replicas.keys().copied().collect();
+        for partition in partitions {
+            step_down(&mut self.state, &mut self.reads, &partition, why);
+        }
+    }
+
+    /// Answers the waiting requests and closes the volume in order.
+    fn stop(mut self) {
+        let why = refusal::shutting_down();
+        self.offsets.refuse_held(&why);
+        self.inbox.produce.close();
+        let queued = std::iter::from_fn(|| self.inbox.produce.try_recv().ok());
+        for queued in self.appends.take_held().into_iter().chain(queued) {
+            self.appends.refuse(&mut self.state, &mut self.acks, &self.doubts, queued, why.clone());
+        }
+        self.step_down_all(&why);
+        let State { context, volume, .. } = self.state;
+        if let Err(error) = volume.close(context.cluster_ms()) {
+            tracing::warn!(volume = %context.place.path, %error, "the node could not close the volume properly; the next start checks it");
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Requests that would wait for the disk. A job does that instead, and the worker takes other work meanwhile.
+
+use super::state::State;
+use crate::runtime::messages::work::{ScrubRequest, Work};
+use crate::runtime::refusal;
+
+/// Largest number of postponed requests. The worker refuses further ones of clients and other nodes.
+const POSTPONED_MAX: usize = 1024;
+
+/// The requests that wait for a job.
+#[derive(Debug, Default)]
+pub(crate) struct Postponed {
+    requests: Vec<Work>,
+}
+
+impl Postponed {
+    /// Returns the request if the worker can do it now. Otherwise keeps it, or refuses it.
+    pub(crate) fn admit(&mut self, state: &mut State, work: Work) -> Option<Work> {
+        if !must_wait(state, &work) {
+            return Some(work);
+        }
+        let is_full = self.requests.len() >= POSTPONED_MAX;
+        let busy = || refusal::busy("requests wait for the disk of this volume");
+        // Sending fails if the caller no longer waits.
+        match work {
+            Work::ListOffsets { reply, .. } if is_full => drop(reply.send(Err(busy()))),
+            Work::Fetch { reply, .. } if is_full => drop(reply.send(Err(busy()))),
+            Work::ReadCopy { reply, .. } if is_full => drop(reply.send(Err(busy()))),
+            // The node itself has only one request of each other kind at a time.
+            work => self.requests.push(work),
+        }
+        None
+    }
+
+    /// Returns all requests, so that the worker can try them again.
+    pub(crate) fn take_all(&mut self) -> Vec<Work> {
+        std::mem::take(&mut self.requests)
+    }
+}
+
+/// Begins the job that a request needs, if there is none yet.
+fn must_wait(state: &mut State, work: &Work) -> bool {
+    match work {
+        Work::Fetch { job, .. } => state.due.is_being_created(&job.partition),
+        Work::ListOffsets { job, .. } => {
+            state.due.is_being_created(&job.partition)
+                || job.timestamp_ms.is_some_and(|time| state.volume.search_soon(&job.partition, time))
+        }
+        Work::ReadCopy { partition, from, bytes_max, .. } => {
+            state.volume.read_soon(partition, *from, *bytes_max)
+        }
+        Work::Found { lacking, .. } => state.volume.is_lent(&lacking.partition),
+        Work::RunStored { .. } => state.volume.is_saving_runs(),
+        Work::Scrub(ScrubRequest::Bad { partition, .. }) => state.volume.is_lent(partition),
+        _ => false,
+    }
+}

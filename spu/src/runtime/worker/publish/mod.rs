@@ -1,0 +1,208 @@
+//! The published state of a volume: the gate for producers, and the facts for heartbeats and metrics.
+
+pub(crate) mod survey;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_proto::disk::{DiskLevel, WriteClass};
+use plimsoll_proto::v1;
+use plimsoll_storage::space::Verdict;
+use plimsoll_storage::volume::{Backlog, VolumeFacts};
+use tokio::sync::watch;
+
+use self::survey::Surveyor;
+use super::doubts::Doubts;
+use super::records::offsets::fullest_offsets;
+use super::replication::surplus::records_set_aside;
+use super::state::State;
+use super::state::replica::Role;
+use crate::replica::StopReason;
+use crate::runtime::convert::millis;
+use crate::runtime::messages::view::{Gate, VolumeView};
+use crate::runtime::refusal;
+
+/// Pause between two updates of the facts, if nothing changes for producers.
+const FACTS: Duration = Duration::from_millis(50);
+/// Pause between two updates of the replicas' reports. They look at every log, which takes long with 10,000 replicas.
+const REPORTS: Duration = Duration::from_millis(500);
+
+/// Publishes the [`VolumeView`].
+pub(crate) struct Publisher {
+    view: watch::Sender<Arc<VolumeView>>,
+    surveyor: Surveyor,
+    shown_at: Option<Duration>,
+    reported_at: Option<Duration>,
+}
+
+impl Publisher {
+    /// Begins with a view that has only the level.
+    pub(crate) fn new(facts: &VolumeFacts, now: Duration) -> Self {
+        let view = VolumeView {
+            facts: v1::VolumeFacts::default(),
+            level: facts.level,
+            gate: Gate::Open,
+            replicas: Arc::default(),
+            survey: Arc::default(),
+            reserve_bytes: facts.reserve_bytes,
+            unwritten_bytes: 0,
+            is_behind: false,
+            samples_rejected: 0,
+            sampled_at: now,
+        };
+        Self {
+            view: watch::Sender::new(Arc::new(view)),
+            surveyor: Surveyor::default(),
+            shown_at: None,
+            reported_at: None,
+        }
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Arc<VolumeView>> {
+        self.view.subscribe()
+    }
+
+    /// The level that was published last.
+    pub(crate) fn level(&self) -> DiskLevel {
+        self.view.borrow().level
+    }
+
+    /// Makes the next call of [`Self::publish`] renew everything.
+    pub(crate) fn expire(&mut self) {
+        (self.shown_at, self.reported_at) = (None, None);
+    }
+
+    /// Publishes a new view, if the last one is old or tells producers something wrong. `complete` then adds the facts
+    /// that other parts of the worker have. `sampled_at` is the time of the last sample of the free space.
+    pub(crate) fn publish(
+        &mut self,
+        state: &mut State,
+        doubts: &Doubts,
+        sampled_at: Duration,
+        now: Duration,
+        complete: impl FnOnce(&State, &mut v1::VolumeFacts),
+    ) {
+        let facts = state.volume.facts();
+        let verdict = state.volume.admit(WriteClass::Produce, 1, Duration::ZERO);
+        let fresh = self.shown_at.is_some_and(|at| now.saturating_sub(at) < FACTS);
+        if fresh && self.view.borrow().shows(facts.level, &verdict) {
+            return;
+        }
+        self.shown_at = Some(now);
+        if facts.level < DiskLevel::ReadOnly && self.level() >= DiskLevel::ReadOnly {
+            for replica in state.replicas.values_mut() {
+                replica.paused_until = Duration::ZERO;
+            }
+        }
+        let gate = gate(state, verdict);
+        let mut shown = wire_facts(state, &facts, now);
+        complete(state, &mut shown);
+        let reports_due =
+            state.due.take_report() || self.reported_at.is_none_or(|at| now.saturating_sub(at) >= REPORTS);
+        let replicas;
+        (replicas, shown.log_ends_total) = if reports_due {
+            self.reported_at = Some(now);
+            (Arc::new(reports(state, doubts)), log_ends_total(state))
+        } else {
+            let view = self.view.borrow();
+            (view.replicas.clone(), view.facts.log_ends_total)
+        };
+        let view = VolumeView {
+            facts: shown,
+            level: facts.level,
+            gate,
+            replicas,
+            survey: self.surveyor.survey(state, now),
+            reserve_bytes: facts.reserve_bytes,
+            unwritten_bytes: state.volume.unwritten_bytes(),
+            is_behind: state.volume.backlog() != Backlog::Small,
+            samples_rejected: facts.samples_rejected,
+            sampled_at,
+        };
+        self.view.send_replace(Arc::new(view));
+    }
+}
+
+/// The facts that the volume and its replicas have.
+fn wire_facts(state: &State, facts: &VolumeFacts, now: Duration) -> v1::VolumeFacts {
+    let mut shown = refusal::wire_facts(&state.context.place, facts, now);
+    let leads = state.replicas.values().filter(|replica| matches!(replica.role, Role::Leads(_))).count();
+    shown.leaders = u32::try_from(leads).unwrap_or(u32::MAX);
+    shown.replicas = u32::try_from(state.replicas.len()).unwrap_or(u32::MAX);
+    shown.filesystem = state.volume.filesystem();
+    (shown.stopped_replicas, shown.replicas_stopped) = stopped_replicas(state, now);
+    (shown.set_aside, shown.records_set_aside) = records_set_aside(state);
+    (shown.offsets_bytes, shown.offsets_limit_bytes) = fullest_offsets(state);
+    shown.known_nonces = state.volume.known_runs().iter().map(|nonce| nonce.to_vec().into()).collect();
+    let marks = state.volume.marks();
+    shown.reclaim_enter_bytes = marks.bytes(DiskLevel::Reclaim).enter;
+    shown.throttle_enter_bytes = marks.bytes(DiskLevel::Throttle).enter;
+    shown.read_only_enter_bytes = marks.bytes(DiskLevel::ReadOnly).enter;
+    shown.read_only_exit_bytes = marks.bytes(DiskLevel::ReadOnly).exit;
+    shown
+}
+
+fn gate(state: &State, verdict: Verdict) -> Gate {
+    match verdict {
+        Verdict::Accept => Gate::Open,
+        Verdict::Delay { .. } => Gate::Slow,
+        Verdict::Refuse(refusal) => Gate::Shut {
+            detail: Box::new(state.refused(refusal)),
+            hold_until: state.volume.facts().hold_until,
+        },
+    }
+}
+
+/// The replicas that have been stopped for longest, and the number of all stopped replicas.
+fn stopped_replicas(state: &State, now: Duration) -> (Vec<v1::StoppedReplica>, u32) {
+    let mut stopped: Vec<_> = state
+        .replicas
+        .iter()
+        .filter_map(|(partition, replica)| Some((replica.stopped_at, partition, replica.stopped()?)))
+        .collect();
+    let count = u32::try_from(stopped.len()).unwrap_or(u32::MAX);
+    stopped.sort_by_key(|(at, partition, _)| (*at, **partition));
+    stopped.truncate(v1::VolumeFacts::STOPPED_REPLICAS_MAX);
+    let named = stopped.into_iter().map(|(at, partition, (follower, why))| {
+        let (StopReason::CutBelowHighWatermark { to, high_watermark }
+        | StopReason::LeaderMayBeOld { to, high_watermark }) = why;
+        v1::StoppedReplica {
+            topic_id: partition.topic_id.to_bytes(),
+            partition: partition.index,
+            stopped_ms: millis(now.saturating_sub(at)),
+            leader: follower.leader.0,
+            leader_epoch: follower.epoch.0,
+            cut_to: to.get(),
+            high_watermark: high_watermark.get(),
+        }
+    });
+    (named.collect(), count)
+}
+
+/// The controllers take a directory for an older copy of itself if this total is lower after a restart. So
+/// the reports are due whenever a log becomes shorter or is deleted.
+fn log_ends_total(state: &State) -> u64 {
+    let ends = state.replicas.keys().filter_map(|partition| state.volume.log(partition));
+    ends.fold(0, |total, log| total.wrapping_add(log.log_end.get()))
+}
+
+fn reports(state: &State, doubts: &Doubts) -> Vec<v1::ReplicaReport> {
+    let report = |partition: &plimsoll_proto::ids::PartitionId| {
+        let log = state.volume.log(partition)?;
+        // Records beyond the durable end do not count after a failed sync.
+        let log_end = if log.sync_failed { log.durable_end } else { log.log_end };
+        Some(v1::ReplicaReport {
+            topic_id: partition.topic_id.to_bytes(),
+            partition: partition.index,
+            last_epoch: state.last_record_epoch(partition, &log).map_or(0, |epoch| epoch.0),
+            log_end: log_end.get(),
+            high_watermark: log.high_watermark.min(log_end).get(),
+            cache_lost: doubts.is_uncertain(state, partition),
+            is_damaged: false,
+            lost_end: doubts.has_lost_end(partition),
+        })
+    };
+    let opened = state.volume.partitions();
+    let unopened = state.volume.unread_partitions();
+    opened.iter().filter_map(report).chain(unopened.iter().map(v1::ReplicaReport::unopened)).collect()
+}

@@ -1,0 +1,132 @@
+//! One pass over the replicas of a volume every few seconds, for metrics that cost too much for each request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_proto::batch::BatchHeader;
+use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_storage::log::LogView;
+
+use crate::runtime::meter::survey::{GroupLag, Survey};
+use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::replica::Role;
+
+/// Pause between two surveys.
+const PAUSE: Duration = Duration::from_secs(5);
+/// Time that one survey may spend on reading. A slow disk then answers for a few logs at a time.
+const READING_MAX: Duration = Duration::from_millis(5);
+
+/// The surveys of one volume.
+#[derive(Debug, Default)]
+pub(crate) struct Surveyor {
+    at: Option<Duration>,
+    last: Arc<Survey>,
+    /// Partitions of the offsets topic that this volume led at the last survey.
+    offsets_led: BTreeSet<PartitionId>,
+}
+
+impl Surveyor {
+    /// The latest survey. Makes a new one if it is due.
+    pub(crate) fn survey(&mut self, state: &mut State, now: Duration) -> Arc<Survey> {
+        let since = self.at.map(|at| now.saturating_sub(at));
+        if since.is_none_or(|since| since >= PAUSE) {
+            self.at = Some(now);
+            self.learn_commits(state);
+            find_oldest(state);
+            let survey = look(state, now, since.unwrap_or_default());
+            self.last = Arc::new(survey);
+        }
+        self.last.clone()
+    }
+
+    fn learn_commits(&mut self, state: &State) {
+        let led = state.replicas.iter().filter(|(_, replica)| matches!(replica.role, Role::Leads(_)));
+        let stores = led.map(|(partition, _)| *partition).filter(|id| state.volume.is_offset_store(id));
+        let stores: BTreeSet<PartitionId> = stores.collect();
+        for partition in self.offsets_led.union(&stores) {
+            let table = state.volume.offsets(partition).filter(|_| stores.contains(partition));
+            state.context.shared.meter.commits.learn(*partition, table);
+        }
+        self.offsets_led = stores;
+    }
+}
+
+fn look(state: &mut State, now: Duration, since: Duration) -> Survey {
+    let mut survey = Survey::default();
+    for (partition, replica) in &mut state.replicas {
+        let Some(log) = state.volume.log(partition) else { continue };
+        let high_watermark = match &replica.role {
+            Role::Leads(leader) => leader.high_watermark(),
+            Role::Follows(_) | Role::Idle => log.high_watermark,
+        };
+        let tracked = &mut replica.tracked;
+        tracked.surveyed(high_watermark, now, since);
+        let topic = survey.topics.entry(partition.topic_id).or_default();
+        topic.replicas += 1;
+        topic.disk_bytes += log.bytes + log.preallocated_bytes;
+        topic.fill_bytes_per_s += tracked.fill_bytes_per_s();
+        if let Role::Leads(leader) = &replica.role {
+            let oldest = tracked.oldest_ms();
+            topic.readable_since_ms = topic.readable_since_ms.max(oldest);
+            let (in_sync, copies) = (leader.term().in_sync.len(), leader.term().peers.len() + 1);
+            *survey.in_sync.entry(in_sync).or_default() += 1;
+            survey.under_replicated += u32::from(in_sync < copies);
+            survey.replicas_behind += u32::try_from(copies.saturating_sub(in_sync)).unwrap_or(u32::MAX);
+            survey.uncommitted += log.log_end.get().saturating_sub(high_watermark.get());
+        }
+    }
+    survey.groups = lags(state, now);
+    survey
+}
+
+/// Lag of groups in the partitions of this volume that this node counts.
+fn lags(state: &State, now: Duration) -> BTreeMap<(Arc<str>, TopicId), GroupLag> {
+    let mut groups: BTreeMap<(Arc<str>, TopicId), GroupLag> = BTreeMap::new();
+    state.context.shared.meter.commits.each(&state.context.image(), state.context.spu(), |commit| {
+        let Some(replica) = state.replicas.get(&commit.partition) else { return };
+        let Some(log) = state.volume.log(&commit.partition) else { return };
+        let lag = groups.entry((commit.group.clone(), commit.partition.topic_id)).or_default();
+        let unread = log.high_watermark.get().saturating_sub(commit.offset.get());
+        lag.time = lag.time.max(replica.tracked.age(now, commit.offset));
+        lag.records += unread;
+        lag.next_to_go |= unread > 0 && commit.offset <= log.log_start;
+    });
+    groups
+}
+
+/// Reads the time of the first record of logs whose start has moved.
+fn find_oldest(state: &mut State) {
+    let unknown: Vec<PartitionId> =
+        state.replicas.keys().copied().filter(|id| without_oldest(state, id).is_some()).collect();
+    let ends = state.now() + READING_MAX;
+    for partition in unknown {
+        find_oldest_of(state, partition);
+        if state.now() >= ends {
+            return;
+        }
+    }
+}
+
+/// Returns the log if this node leads it, and does not know the time of its first record.
+fn without_oldest(state: &State, partition: &PartitionId) -> Option<LogView> {
+    let replica = state.replicas.get(partition).filter(|replica| matches!(replica.role, Role::Leads(_)))?;
+    let log = state.volume.log(partition).filter(|_| !state.volume.is_offset_store(partition))?;
+    let known = replica.tracked.knows_oldest(log.log_start);
+    (!known && log.log_start < log.high_watermark).then_some(log)
+}
+
+pub(crate) fn find_oldest_of(state: &mut State, partition: PartitionId) {
+    let Some(log) = without_oldest(state, &partition) else { return };
+    if state.volume.read_soon(&partition, log.log_start, 1) {
+        return;
+    }
+    // A log that can't be read has no time. Consumers and the scrub report the damage.
+    let batch = state.volume.read(&partition, log.log_start, log.high_watermark, 1).ok();
+    let header = batch.and_then(|batch| BatchHeader::parse(&batch).ok());
+    let ms = header.map(|header| header.append_time_ms().unwrap_or(header.base_timestamp_ms));
+    let ms = ms.and_then(|ms| u64::try_from(ms).ok());
+    if let Some(replica) = state.replicas.get_mut(&partition) {
+        replica.tracked.found_oldest(log.log_start, ms);
+    }
+}

@@ -1,0 +1,473 @@
+//! Applies the metadata to the replicas of a volume: creates or deletes them, and makes them lead or follow.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, PartitionId, SpuId, VolumeId};
+use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::v1;
+use plimsoll_storage::log::{AppendError, FlushPolicy, LogSettings};
+use plimsoll_storage::volume::OpenReport;
+
+use super::doubts::{Doubts, MayLead, may_take_over};
+use super::records::acks::{committed, step_down};
+use super::records::reads::Reads;
+use super::repair::Repairs;
+use super::state::State;
+use super::state::replica::{Replica, Role, log_settings};
+use super::topic_limits::Shares;
+use crate::replica::{Follower, Leader, LogEnds, Peer, Term};
+use crate::runtime::meter::survey::Tracked;
+use crate::runtime::refusal;
+use crate::runtime::request::ControlRequest;
+use crate::runtime::shared::Shared;
+
+/// If a follower has not reached the leader's log end for this long, the leader proposes to remove it from
+/// the in-sync set.
+const REPLICA_LAG_MAX: Duration = Duration::from_secs(3);
+
+/// Longest time that a turn spends on new replicas. The others follow in the next turns, so that a topic with
+/// thousands of partitions does not look like a stuck disk.
+const CREATING_MAX: Duration = Duration::from_millis(250);
+
+/// Pause before the worker tries again to create or delete replicas.
+const RETRY: Duration = Duration::from_millis(500);
+
+/// Decides when the worker applies the same metadata again.
+#[derive(Debug)]
+pub(crate) struct Retry {
+    /// True if a replica could not be created or deleted, or waits before it leads.
+    unfinished: bool,
+    retried_at: Duration,
+}
+
+impl Retry {
+    pub(crate) fn new(now: Duration) -> Self {
+        Self { unfinished: false, retried_at: now }
+    }
+
+    pub(crate) fn is_unfinished(&self) -> bool {
+        self.unfinished
+    }
+
+    /// Returns whether to try again now.
+    pub(crate) fn is_due(&mut self, now: Duration) -> bool {
+        let is_due = self.unfinished && now.saturating_sub(self.retried_at) >= RETRY;
+        if is_due {
+            self.retried_at = now;
+        }
+        is_due
+    }
+}
+
+/// State of one replica according to the metadata.
+struct Desired<'a> {
+    partition: PartitionId,
+    info: &'a v1::PartitionInfo,
+    config: &'a v1::TopicConfig,
+    /// True if the topic has had `flush = ack` from its beginning.
+    always_synced: bool,
+}
+
+/// One pass over the metadata, with the parts of the worker that it changes.
+pub(crate) struct Reconcile<'a> {
+    pub(crate) state: &'a mut State,
+    pub(crate) doubts: &'a mut Doubts,
+    pub(crate) reads: &'a mut Reads,
+    pub(crate) repairs: &'a mut Repairs,
+    pub(crate) shares: &'a mut Shares,
+    pub(crate) retry: &'a mut Retry,
+}
+
+impl Reconcile<'_> {
+    /// Applies the metadata.
+    pub(crate) fn run(mut self, image: &MetadataImage) {
+        let desired = desired(image, self.state.context.spu(), self.state.context.place.volume);
+        self.retry.unfinished = false;
+        self.follow_feature_level(image);
+        self.delete_unwanted(image, &desired);
+        self.shares.assign(desired.values().map(|wanted| (wanted.partition, wanted.config)));
+        self.doubts.retain(|partition| {
+            desired.contains_key(partition) || self.state.volume.log(partition).is_some()
+        });
+        let ends = self.state.now() + CREATING_MAX;
+        for wanted in desired.values() {
+            if self.state.volume.log(&wanted.partition).is_none() && self.state.now() > ends {
+                // Go on with the next upkeep.
+                (self.retry.unfinished, self.retry.retried_at) = (true, Duration::ZERO);
+            } else if self.make_sure_it_exists(image, wanted, log_settings(wanted.config)) {
+                self.follow_metadata(image, wanted);
+            }
+        }
+        let context = &self.state.context;
+        if self.doubts.need_registration(image, context.spu()) {
+            self.retry.unfinished = true;
+            if let Some(incarnation) = context.incarnation() {
+                // If the queue is full, the worker asks again later.
+                context.ask_controllers(ControlRequest::RegisterAgain(incarnation));
+            }
+        }
+        context.shared.wake_fetchers();
+    }
+
+    /// Stores the feature level of the cluster in the directory, which may then use the formats of that level.
+    fn follow_feature_level(&mut self, image: &MetadataImage) {
+        if self.state.volume.feature_level() >= image.feature_level {
+            return;
+        }
+        if self.is_registered_for(image)
+            && let Err(error) = self.state.volume.raise_feature_level(image.feature_level)
+        {
+            self.state
+                .context
+                .report_disk_error("the node can't note the feature level in its data directory", &error);
+            self.state.check_failed();
+        }
+        self.retry.unfinished |= self.state.volume.feature_level() < image.feature_level;
+    }
+
+    /// Returns whether the metadata is at least as new as the registration of this run.
+    fn is_registered_for(&self, image: &MetadataImage) -> bool {
+        self.state.context.incarnation().is_some_and(|incarnation| image.version.0 >= incarnation.0)
+    }
+
+    /// Deletes replicas that an applied entry has taken away from this volume.
+    ///
+    /// The metadata must be at least as new as the registration of this run. Otherwise late metadata could
+    /// delete a replica that was assigned later. If the metadata just does not know a replica, the replica
+    /// stays, without a role. It may be the only copy of a partition that the controllers have lost.
+    fn delete_unwanted(&mut self, image: &MetadataImage, desired: &BTreeMap<PartitionId, Desired<'_>>) {
+        if !self.is_registered_for(image) {
+            return;
+        }
+        // Only an open log can be deleted.
+        let ends = self.state.now() + CREATING_MAX;
+        for partition in self.state.volume.unread_partitions() {
+            if desired.contains_key(&partition) {
+                continue;
+            }
+            if self.state.now() > ends {
+                self.retry.unfinished = true;
+                break;
+            }
+            self.open_late(&partition);
+        }
+        let unwanted: Vec<PartitionId> = self
+            .state
+            .volume
+            .partitions()
+            .into_iter()
+            .filter(|partition| !desired.contains_key(partition))
+            .collect();
+        let (mut deleted, mut freed, mut kept) = (0_u64, 0_u64, 0_u64);
+        for partition in unwanted {
+            let known = image.topics.contains_key(&partition.topic_id);
+            step_down(self.state, self.reads, &partition, &refusal::unknown(&partition, known));
+            if !self.was_taken_away(image, &partition) {
+                kept += 1;
+                continue;
+            }
+            if self.state.volume.is_locked(&partition) {
+                self.retry.unfinished = true;
+                continue;
+            }
+            self.state.replicas.remove(&partition);
+            self.state.due.report();
+            self.doubts.forget(self.state, &partition);
+            self.repairs.forget(&partition);
+            match self.state.volume.delete_partition(&partition) {
+                Ok(bytes) => {
+                    (deleted, freed) = (deleted + 1, freed.saturating_add(bytes));
+                    tracing::debug!(%partition, bytes, "the node deleted a replica");
+                }
+                Err(error) => {
+                    self.retry.unfinished = true;
+                    self.state.context.report_disk_error("the node can't delete a replica", &error);
+                    self.state.check_failed();
+                }
+            }
+        }
+        if deleted > 0 {
+            tracing::info!(volume = %self.state.context.place.path, replicas = deleted, bytes = freed, "the node deleted replicas");
+        }
+        if kept > 0 {
+            let text = format!(
+                "the metadata does not mention {kept} replicas on this volume; the node keeps their files"
+            );
+            self.state.context.report(self.state.context.place.path.clone(), "unknown replicas", &text);
+        }
+    }
+
+    /// Returns whether the metadata says that the replica was taken away. Either its topic was deleted, or
+    /// its partition was given to others, and the metadata is not older than this log.
+    fn was_taken_away(&self, image: &MetadataImage, partition: &PartitionId) -> bool {
+        match image.topics.get(&partition.topic_id) {
+            Some(_) => image.partition(partition).is_some_and(|info| {
+                let seen = self.state.volume.log(partition).and_then(|log| log.last_epoch);
+                seen.is_none_or(|epoch| epoch <= LeaderEpoch(info.leader_epoch))
+            }),
+            None => image.deleted.contains(&partition.topic_id),
+        }
+    }
+
+    /// Creates the replica if it does not exist, and applies its settings. Returns whether the replica
+    /// exists. If there was no room for it, the worker tries again later.
+    fn make_sure_it_exists(
+        &mut self,
+        image: &MetadataImage,
+        wanted: &Desired<'_>,
+        settings: LogSettings,
+    ) -> bool {
+        let (partition, info, now) = (&wanted.partition, wanted.info, self.state.now());
+        let settings = self.shares.limited(partition.topic_id, settings);
+        if self.state.volume.log(partition).is_none() {
+            if !self.is_registered_for(image) {
+                // First the registration must report that this node has no copy. Otherwise the controllers
+                // could take an empty copy for a complete one.
+                self.retry.unfinished = true;
+                return false;
+            }
+            if !self.open_late(partition) {
+                return false;
+            }
+        }
+        if self.state.volume.log(partition).is_none() {
+            let me = self.state.context.spu().0;
+            // In its first leader epoch, a partition has no older records that this copy could lack.
+            let may_lack =
+                info.leader_epoch > 1 && (info.in_sync.contains(&me) || info.eligible.contains(&me));
+            if may_lack {
+                self.doubts.created_again(*partition);
+            }
+            if self.state.volume.create_soon(*partition, &settings) {
+                if self.state.volume.is_being_created(partition) {
+                    self.state.due.await_creation(*partition);
+                }
+                return false;
+            }
+            match self.state.volume.create_partition(*partition, settings.clone(), now) {
+                Ok(()) => tracing::debug!(%partition, "the node created a replica"),
+                Err(error) => {
+                    self.retry.unfinished = true;
+                    if !matches!(error, AppendError::OutOfSpace { .. } | AppendError::Later { .. }) {
+                        self.state.context.report(
+                            partition.to_string(),
+                            "the node can't create a replica",
+                            &error.to_string(),
+                        );
+                    }
+                    self.state.check_failed();
+                    return false;
+                }
+            }
+        }
+        let known = self.state.replicas.get(partition).map(|replica| &replica.settings);
+        if known != Some(&settings) {
+            if settings.flush == FlushPolicy::Ack {
+                // From now on only synced records count. So sync the records that are already there.
+                self.state.due.settle(*partition);
+            }
+            self.state.volume.configure(partition, settings.clone());
+        }
+        let damaged = self.state.volume.is_offset_store(partition)
+            && self.state.volume.log(partition).is_some_and(|log| log.damaged);
+        let tracked = || Tracked::new(self.state.context.shared.meter.topics.of(partition.topic_id));
+        let is_unproven = self.doubts.is_unsure(partition);
+        let new = || Replica { is_unproven, ..Replica::new(settings.clone(), tracked()) };
+        let replica = self.state.replicas.entry(*partition).or_insert_with(new);
+        replica.settings = settings;
+        if replica.flush_ack() && wanted.always_synced && !damaged {
+            self.doubts.was_synced(self.state, partition);
+        }
+        true
+    }
+
+    /// Tries again to open the log of a replica. Returns `false` if it still can't be opened; the worker then
+    /// tries later. Does nothing if no log is left to open.
+    fn open_late(&mut self, partition: &PartitionId) -> bool {
+        let now = self.state.now();
+        match self.state.volume.open_unread(partition, now) {
+            Ok(None) => true,
+            Ok(Some(found)) => {
+                self.take_late(partition, &found);
+                true
+            }
+            Err(error) => {
+                self.retry.unfinished = true;
+                if !matches!(error, AppendError::OutOfSpace { .. }) {
+                    self.state.context.report(
+                        partition.to_string(),
+                        "the node can't open a replica",
+                        &error.to_string(),
+                    );
+                }
+                self.state.check_failed();
+                false
+            }
+        }
+    }
+
+    /// Takes a replica as the start of the node would have done.
+    fn take_late(&mut self, partition: &PartitionId, found: &OpenReport) {
+        self.state.adopt(&[*partition]);
+        self.state.due.report();
+        self.doubts.opened_late(self.state, *partition, found);
+        if !found.damaged.is_empty() {
+            self.repairs.add(self.state, *partition, false);
+        }
+        self.state
+            .context
+            .tell(partition, "the node opened a replica that it could not open when it started");
+    }
+
+    fn follow_metadata(&mut self, image: &MetadataImage, wanted: &Desired<'_>) {
+        let partition = wanted.partition;
+        let info = wanted.info;
+        let epoch = LeaderEpoch(info.leader_epoch);
+        let now = self.state.now();
+        let may_lead = self.doubts.may_lead(self.state, &partition, info);
+        self.retry.unfinished |= may_lead == MayLead::NotYet;
+        let (may_take_over, has_failed) =
+            (may_take_over(self.state, image, &partition), self.state.has_failed());
+        let Some(replica) = self.state.replicas.get_mut(&partition) else { return };
+        if epoch < replica.epoch {
+            return;
+        }
+        let me = self.state.context.spu();
+        // Only one incarnation leads in an epoch. After a restart, the node waits for a new epoch.
+        let mine = info.leader == me.0
+            && self.state.context.incarnation() == Some(Incarnation(info.leader_incarnation))
+            && may_lead == MayLead::Yes;
+        let hint = Shared::hint(image, &partition);
+        let flush_ack = replica.flush_ack();
+        match (&mut replica.role, mine) {
+            // On a failed device no more records become committed, even if the in-sync set shrinks.
+            (Role::Leads(_), true) if replica.epoch == epoch && has_failed => {}
+            (Role::Leads(leader), true) if replica.epoch == epoch => {
+                let term = term(image, wanted, me, flush_ack);
+                leader.on_term(term, now);
+                committed(self.state, self.reads, &partition);
+            }
+            (Role::Follows(follower), false)
+                if replica.epoch == epoch && follower.leader.0 == info.leader =>
+            {
+                if !may_take_over {
+                    follower.yield_to_leader();
+                }
+            }
+            (Role::Idle, false) if replica.epoch == epoch && (info.leader == 0 || info.leader == me.0) => {}
+            (_, true) => {
+                step_down(self.state, self.reads, &partition, &refusal::not_leader(&partition, hint, me));
+                self.lead(image, wanted, epoch);
+            }
+            (_, false) => {
+                step_down(self.state, self.reads, &partition, &refusal::not_leader(&partition, hint, me));
+                let Some(replica) = self.state.replicas.get_mut(&partition) else { return };
+                replica.epoch = epoch;
+                replica.fetch_not_before = now;
+                if info.leader != 0 && info.leader != me.0 {
+                    let follower = Follower::new(SpuId(info.leader), epoch);
+                    replica.role = Role::Follows(follower.after_loss(LeaderEpoch(info.lossy_epoch)));
+                }
+            }
+        }
+    }
+
+    fn lead(&mut self, image: &MetadataImage, wanted: &Desired<'_>, epoch: LeaderEpoch) {
+        let partition = wanted.partition;
+        if self.state.volume.is_lent(&partition) {
+            // A truncation for the former leader may still move the end of the log.
+            self.retry.unfinished = true;
+            return;
+        }
+        let now = self.state.now();
+        let Some(log) = self.state.volume.log(&partition) else { return };
+        if log.last_epoch.is_some_and(|last| last > epoch) {
+            self.state.context.report(
+                partition.to_string(),
+                "the replica can't lead",
+                "the log has a later leader epoch than the metadata",
+            );
+            return;
+        }
+        if let Err(error) = self.state.volume.note_epoch(&partition, epoch, log.log_end) {
+            // The replica can lead without this entry, because the first batch also carries the epoch. If the
+            // disk is at fault, the appends will fail.
+            tracing::debug!(%partition, %error, "the replica could not store its leader epoch");
+        }
+        let me = self.state.context.spu();
+        let Some(replica) = self.state.replicas.get_mut(&partition) else { return };
+        let term = term(image, wanted, me, replica.flush_ack());
+        let ends = LogEnds { log_end: log.log_end, durable_end: log.durable_end };
+        let leader =
+            Leader::new(term, ends, log.high_watermark, REPLICA_LAG_MAX, now).unproven(replica.is_unproven);
+        replica.epoch = epoch;
+        replica.role = Role::Leads(Box::new(leader));
+        if replica.is_unproven {
+            replica.complete_since = epoch;
+        }
+
+        tracing::debug!(%partition, %epoch, log_end = %log.log_end, "the replica leads now");
+        if matches!(replica.settings.flush, FlushPolicy::Ack) {
+            // Only synced records count. So sync the records that this leader took over.
+            self.state.due.settle(partition);
+        }
+        self.doubts.forget(self.state, &partition);
+        committed(self.state, self.reads, &partition);
+    }
+}
+
+fn desired(image: &MetadataImage, me: SpuId, volume: VolumeId) -> BTreeMap<PartitionId, Desired<'_>> {
+    let mut desired = BTreeMap::new();
+    for (topic_id, topic) in &image.topics {
+        let Some(config) = &topic.config else { continue };
+        for info in &topic.partitions {
+            let here = info
+                .replicas
+                .iter()
+                .any(|replica| replica.spu_id == me.0 && replica.volume_id.as_ref() == volume.0.as_slice());
+            if here {
+                let partition = PartitionId { topic_id: *topic_id, index: info.index };
+                let always_synced = !topic.was_not_synced;
+                desired.insert(partition, Desired { partition, info, config, always_synced });
+            }
+        }
+    }
+    desired
+}
+
+fn term(image: &MetadataImage, wanted: &Desired<'_>, me: SpuId, flush_ack: bool) -> Term {
+    let info = wanted.info;
+    let in_reserve = wanted.config.offsets_area_bytes > 0;
+    let peer = |replica: &v1::ReplicaAssignment| {
+        let spu = SpuId(replica.spu_id);
+        let node = image.spus.get(&spu);
+        let online = node.is_some_and(|node| {
+            // A node in the state Joining may not lead yet, but its copies are as good as others.
+            matches!(
+                node.state(),
+                v1::SpuState::Joining | v1::SpuState::Online | v1::SpuState::Draining | v1::SpuState::Suspect
+            )
+        });
+        let state = VolumeId::from_slice(&replica.volume_id)
+            .map_or(v1::VolumeState::Unspecified, |volume| image.volume_state(spu, volume));
+        let peer = Peer {
+            incarnation: node.map(|node| Incarnation(node.incarnation)),
+            writable: online
+                && (state == v1::VolumeState::Writable
+                    || (in_reserve && state == v1::VolumeState::WriteOffline)),
+        };
+        (spu, peer)
+    };
+    Term {
+        me,
+        epoch: LeaderEpoch(info.leader_epoch),
+        partition_epoch: PartitionEpoch(info.partition_epoch),
+        in_sync: info.in_sync.iter().map(|spu| SpuId(*spu)).collect(),
+        has_former: !info.former.is_empty(),
+        peers: info.replicas.iter().filter(|replica| replica.spu_id != me.0).map(peer).collect(),
+        min_in_sync: usize::try_from(wanted.config.min_in_sync).unwrap_or(usize::MAX).max(1),
+        flush_ack,
+        in_reserve,
+    }
+}

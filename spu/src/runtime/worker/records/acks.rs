@@ -1,0 +1,159 @@
+//! Finishes appends: syncs where only synced records count, moves high watermarks, and acknowledges.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::v1::{self, ErrorDetail, Reason, produce_response};
+use plimsoll_storage::volume::DamagedRange;
+
+use super::reads::Reads;
+use crate::replica::LogEnds;
+use crate::runtime::refusal;
+use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::replica::{AckToken, Replica, Role};
+
+/// Watches the deadlines of the appends that wait for the in-sync set.
+#[derive(Debug, Default)]
+pub(crate) struct Acknowledger {
+    /// Partitions with waiting appends. A turn checks the deadlines of no others.
+    waited_on: BTreeSet<PartitionId>,
+}
+
+impl Acknowledger {
+    /// Answers `token` when the in-sync set has its records, or at `deadline`.
+    pub(crate) fn await_in_sync(
+        &mut self,
+        state: &mut State,
+        partition: PartitionId,
+        deadline: Duration,
+        token: AckToken,
+    ) {
+        state.due.settle(partition);
+        let Some(replica) = state.replicas.get_mut(&partition) else { return };
+        self.waited_on.insert(partition);
+        replica.waiting_acks.push(token.end, deadline, token);
+    }
+
+    /// Answers the appends whose deadline has passed.
+    pub(crate) fn answer_late(&mut self, state: &mut State, now: Duration) {
+        self.waited_on.retain(|partition| {
+            let Some(replica) = state.replicas.get_mut(partition) else { return false };
+            for token in replica.waiting_acks.take_late(now) {
+                let message = format!(
+                    "the in-sync replicas of partition {partition} did not confirm the batch in time"
+                );
+                let detail = ErrorDetail::unknown(Reason::TimedOut, message);
+                drop(token.reply.send(produce_response::Result::Error(detail)));
+            }
+            !replica.waiting_acks.is_empty()
+        });
+    }
+
+    pub(crate) fn next_deadline(&self, state: &State) -> Option<Duration> {
+        self.waited_on
+            .iter()
+            .filter_map(|partition| state.replicas.get(partition)?.waiting_acks.next_deadline())
+            .min()
+    }
+}
+
+/// Finishes the appends of this turn. Syncs each log at most once.
+pub(crate) fn settle_dirty(state: &mut State, reads: &mut Reads) {
+    for partition in state.due.take_unsettled() {
+        let needs_sync = state.replicas.get(&partition).is_some_and(Replica::needs_sync);
+        if !needs_sync || state.flush(&partition) {
+            settle(state, reads, &partition);
+        }
+    }
+}
+
+/// Acknowledges what the ends of the log allow now.
+pub(crate) fn settle(state: &mut State, reads: &mut Reads, partition: &PartitionId) {
+    let Some(view) = state.volume.log(partition) else { return };
+    let Some(replica) = state.replicas.get_mut(partition) else { return };
+    replica.wake_followers();
+    if let Role::Leads(leader) = &mut replica.role {
+        leader.on_own_log(LogEnds { log_end: view.log_end, durable_end: view.durable_end });
+    }
+    let synced: Vec<_> =
+        replica.waiting_syncs.extract_if(.., |token| token.end <= view.durable_end).collect();
+    for token in synced {
+        acknowledge(state, partition, token, v1::AckMeaning::Synced, 1);
+    }
+    committed(state, reads, partition);
+}
+
+/// Called when the high watermark may have moved. Tells the log, acknowledges, and wakes consumers.
+pub(crate) fn committed(state: &mut State, reads: &mut Reads, partition: &PartitionId) {
+    let Some(replica) = state.replicas.get(partition) else { return };
+    if let Role::Leads(leader) = &replica.role {
+        let high_watermark = leader.high_watermark();
+        state.volume.set_high_watermark(partition, high_watermark);
+        if !leader.term().peers.is_empty() {
+            state.volume.keep_high_watermark(partition);
+        }
+        trim_offsets(state, partition);
+        acknowledge_reached(state, partition);
+    }
+    reads.serve(state, partition);
+}
+
+/// Called after the high watermark has moved. Removes entries that a committed snapshot supersedes.
+fn trim_offsets(state: &mut State, partition: &PartitionId) {
+    if let Err(error) = state.volume.settle_offsets(partition) {
+        state.context.report_disk_error("the node can't delete old offsets", &error);
+    }
+}
+
+fn acknowledge_reached(state: &mut State, partition: &PartitionId) {
+    let Some(replica) = state.replicas.get_mut(partition) else { return };
+    let Role::Leads(leader) = &replica.role else { return };
+    if !leader.acknowledges() {
+        return;
+    }
+    let flush_ack = leader.term().flush_ack;
+    let meaning = if flush_ack { v1::AckMeaning::Synced } else { v1::AckMeaning::Replicated };
+    let reached = replica.waiting_acks.take_reached(leader.high_watermark());
+    let reached: Vec<_> = reached.into_iter().map(|token| (leader.copies(token.end), token)).collect();
+    for (copies, token) in reached {
+        acknowledge(state, partition, token, meaning, copies);
+    }
+}
+
+/// Answers a producer. A repeated batch that is damaged here is not acknowledged, because no other replica
+/// may have it either.
+pub(crate) fn acknowledge(
+    state: &State,
+    partition: &PartitionId,
+    token: AckToken,
+    meaning: v1::AckMeaning,
+    copies: u32,
+) {
+    let is_damaged = |range: DamagedRange| range.from < token.end && token.base < range.to;
+    let result = if token.duplicate && state.volume.damaged(partition).any(is_damaged) {
+        produce_response::Result::Error(refusal::damaged_batch(token.base, state.context.spu()))
+    } else {
+        if let Some(stopwatch) = token.stopwatch {
+            stopwatch.stop(state.context.meter(), state.now(), copies > 1);
+        }
+        produce_response::Result::Ack(v1::ProduceAck {
+            base_offset: token.base.get(),
+            meaning: meaning.into(),
+            copies,
+            log_start: state.volume.log(partition).map_or(0, |log| log.log_start.get()),
+            duplicate: token.duplicate,
+            append_time_ms: token.append_time_ms,
+        })
+    };
+    // Sending fails if the session has ended. The records are in the log anyway.
+    drop(token.reply.send(result));
+}
+
+/// Answers all requests that wait for this replica, because it no longer leads.
+pub(crate) fn step_down(state: &mut State, reads: &mut Reads, partition: &PartitionId, why: &ErrorDetail) {
+    let Some(replica) = state.replicas.get_mut(partition) else { return };
+    (replica.role, replica.complete_at) = (Role::Idle, None);
+    replica.give_up_appends(why);
+    reads.refuse(partition, why);
+}

@@ -1,0 +1,7 @@
+//! Requests of clients: appends and their acknowledgements, reads, and the offsets of consumer groups.
+
+pub(crate) mod acks;
+pub(crate) mod appends;
+pub(crate) mod offsets;
+mod pace;
+pub(crate) mod reads;

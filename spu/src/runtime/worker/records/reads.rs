@@ -1,0 +1,353 @@
+//! Reads of consumers, and deletions by order of a client. Neither goes beyond the high watermark. Consumers at the
+//! end of the log wait here.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use plimsoll_proto::batch::iter_batches;
+use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
+use plimsoll_proto::v1::{self, ErrorDetail, Reason};
+use plimsoll_storage::log::LogView;
+
+use crate::replica::ProduceRefusal;
+use crate::runtime::messages::work::{Deletion, Reply};
+use crate::runtime::refusal;
+use crate::runtime::request::{FetchFrom, FetchJob, Fetched, ListOffsetsJob};
+use crate::runtime::shared::Shared;
+use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::replica::Role;
+
+/// Largest number of waiting reads in one worker. A consumer waits once in each of its partitions.
+const WAITERS_MAX: usize = 1 << 17;
+/// Pause between two checks of a consumer that waits for the disk beyond its deadline.
+const LOOK_AGAIN: Duration = Duration::from_millis(100);
+
+/// State of a replica, as consumers may see it.
+#[derive(Clone, Copy, Debug)]
+struct Readable {
+    log: LogView,
+    high_watermark: Offset,
+    /// End of committed records, for reads from the latest offset. `None` until a new leader can confirm it.
+    latest: Option<Offset>,
+    epoch: LeaderEpoch,
+    leads: bool,
+}
+
+enum Outcome {
+    Answer(Result<Fetched, ErrorDetail>),
+    /// There are no records yet.
+    AtEnd {
+        from: Offset,
+        readable: Readable,
+    },
+    /// A job brings the records from the device, or has their log. No deadline ends this wait.
+    OnDisk {
+        from: Offset,
+    },
+}
+
+/// A consumer that waits at the end of the log, or for old records from the device.
+#[derive(Debug)]
+struct Waiter {
+    job: FetchJob,
+    from: Offset,
+    deadline: Duration,
+    reply: Reply<Fetched>,
+}
+
+/// The fetches that wait on one volume.
+#[derive(Debug, Default)]
+pub(crate) struct Reads {
+    /// No list is empty.
+    waiting: BTreeMap<PartitionId, Vec<Waiter>>,
+    count: usize,
+}
+
+impl Reads {
+    /// Answers a fetch, or lets it wait until `deadline`.
+    pub(crate) fn on_fetch(
+        &mut self,
+        state: &mut State,
+        job: FetchJob,
+        deadline: Duration,
+        reply: Reply<Fetched>,
+    ) {
+        let now = state.now();
+        match read(state, &job, None) {
+            // Sending fails if the consumer has disconnected. The same applies below.
+            Outcome::Answer(answer) => {
+                let asked_at = deadline.saturating_sub(job.wait_max);
+                state.context.meter().fetched(state.now().saturating_sub(asked_at));
+                drop(reply.send(answer));
+            }
+            Outcome::AtEnd { from, readable } if deadline <= now => drop(reply.send(at_end(from, readable))),
+            Outcome::AtEnd { .. } | Outcome::OnDisk { .. } if self.count >= WAITERS_MAX => {
+                drop(reply.send(Err(refusal::busy("consumers wait on this volume"))));
+            }
+            Outcome::AtEnd { from, .. } | Outcome::OnDisk { from } => {
+                self.wait(Waiter { job, from, deadline, reply })
+            }
+        }
+    }
+
+    /// Called when the high watermark has moved, or a job has read records. Answers the consumers that no longer need
+    /// to wait.
+    pub(crate) fn serve(&mut self, state: &mut State, partition: &PartitionId) {
+        for waiter in self.take(partition) {
+            match read(state, &waiter.job, Some(waiter.from)) {
+                Outcome::Answer(answer) => drop(waiter.reply.send(answer)),
+                Outcome::AtEnd { .. } | Outcome::OnDisk { .. } => self.wait(waiter),
+            }
+        }
+    }
+
+    /// Answers consumers whose deadline has passed, and forgets consumers that have disconnected.
+    pub(crate) fn answer_late(&mut self, state: &mut State, now: Duration) {
+        let mut late = Vec::new();
+        self.waiting.retain(|_, waiters| {
+            late.extend(waiters.extract_if(.., |waiter| waiter.deadline <= now || waiter.reply.is_closed()));
+            !waiters.is_empty()
+        });
+        self.count -= late.len();
+        for waiter in late {
+            match read(state, &waiter.job, Some(waiter.from)) {
+                Outcome::Answer(answer) => drop(waiter.reply.send(answer)),
+                Outcome::AtEnd { from, readable } => drop(waiter.reply.send(at_end(from, readable))),
+                Outcome::OnDisk { .. } if waiter.reply.is_closed() => {}
+                Outcome::OnDisk { .. } => self.wait(Waiter { deadline: now + LOOK_AGAIN, ..waiter }),
+            }
+        }
+    }
+
+    /// Answers all consumers that wait for this partition with an error.
+    pub(crate) fn refuse(&mut self, partition: &PartitionId, why: &ErrorDetail) {
+        self.take(partition).into_iter().for_each(|waiter| drop(waiter.reply.send(Err(why.clone()))));
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Duration> {
+        self.waiting.values().flatten().map(|waiter| waiter.deadline).min()
+    }
+
+    fn wait(&mut self, waiter: Waiter) {
+        self.count += 1;
+        self.waiting.entry(waiter.job.partition).or_default().push(waiter);
+    }
+
+    fn take(&mut self, partition: &PartitionId) -> Vec<Waiter> {
+        let waiters = self.waiting.remove(partition).unwrap_or_default();
+        self.count -= waiters.len();
+        waiters
+    }
+}
+
+fn read(state: &mut State, job: &FetchJob, resume: Option<Offset>) -> Outcome {
+    let readable = match readable(state, &job.partition, job.any_replica, job.leader_epoch) {
+        Ok(readable) => readable,
+        Err(detail) => return Outcome::Answer(Err(detail)),
+    };
+    let from = match (resume, job.from) {
+        // The start of a log may move during a wait.
+        (_, FetchFrom::Earliest) => readable.log.log_start,
+        (Some(from), _) | (None, FetchFrom::Offset(from)) => from,
+        (None, FetchFrom::Latest) => match readable.latest {
+            Some(latest) => latest,
+            None => return Outcome::Answer(Err(unconfirmed(readable))),
+        },
+    };
+    if from < readable.log.log_start {
+        let detail = refusal::trimmed(from, readable.log.log_start, readable.log.log_end);
+        return Outcome::Answer(Err(detail));
+    }
+    if readable.leads && from > readable.log.log_end {
+        let detail = refusal::not_available(
+            from,
+            readable.log.log_start,
+            readable.log.log_end,
+            "no record has this offset yet",
+        );
+        return Outcome::Answer(Err(detail));
+    }
+    if from >= readable.high_watermark {
+        return Outcome::AtEnd { from, readable };
+    }
+    if state.volume.read_soon(&job.partition, from, job.bytes_max) {
+        return Outcome::OnDisk { from };
+    }
+    match state.volume.read(&job.partition, from, readable.high_watermark, job.bytes_max) {
+        Ok(batches) => {
+            let next_offset = end_of(&batches).unwrap_or(from);
+            if let Some(replica) = state.replicas.get(&job.partition) {
+                let bytes = u64::try_from(batches.len()).unwrap_or(u64::MAX);
+                replica.tracked.traffic.gave(bytes, next_offset.get().saturating_sub(from.get()));
+            }
+            Outcome::Answer(Ok(Fetched {
+                next_offset,
+                high_watermark: readable.high_watermark,
+                log_start: readable.log.log_start,
+                leader_epoch: readable.epoch,
+                batches,
+            }))
+        }
+        Err(error) => {
+            state.check_failed();
+            Outcome::Answer(Err(state.context.place.read_error(&error, Some(readable.log))))
+        }
+    }
+}
+
+fn readable(
+    state: &State,
+    partition: &PartitionId,
+    any_replica: bool,
+    leader_epoch: Option<LeaderEpoch>,
+) -> Result<Readable, ErrorDetail> {
+    let image = state.context.image();
+    let hint = || Shared::hint(&image, partition);
+    let not_leader = || refusal::not_leader(partition, hint(), state.context.spu());
+    let replica = state.replicas.get(partition).ok_or_else(not_leader)?;
+    let log = state.volume.log(partition).ok_or_else(not_leader)?;
+    match &replica.role {
+        Role::Leads(leader) => {
+            let epoch = leader.term().epoch;
+            if let Some(given) = leader_epoch.filter(|given| *given != epoch && !any_replica) {
+                return Err(refusal::stale_epoch(given.0, epoch.0, hint()));
+            }
+            let high_watermark = leader.high_watermark();
+            Ok(Readable { log, high_watermark, latest: leader.latest(), epoch, leads: true })
+        }
+        Role::Follows(_) | Role::Idle if any_replica => {
+            let high_watermark = log.high_watermark;
+            Ok(Readable {
+                log,
+                high_watermark,
+                latest: Some(high_watermark),
+                epoch: replica.epoch,
+                leads: false,
+            })
+        }
+        Role::Follows(_) | Role::Idle => Err(not_leader()),
+    }
+}
+
+/// Returns the ends of a partition, for clients.
+pub(crate) fn list_offsets(
+    state: &mut State,
+    job: &ListOffsetsJob,
+) -> Result<v1::ListOffsetsResponse, ErrorDetail> {
+    if job.timestamp_ms.is_some() {
+        state.volume.take_back(&job.partition);
+    }
+    let readable = readable(state, &job.partition, job.any_replica, None)?;
+    let latest = readable.latest.ok_or_else(|| unconfirmed(readable))?;
+    let at_time = match job.timestamp_ms {
+        None => None,
+        Some(time) => {
+            let found = state.volume.offset_at(&job.partition, time);
+            found.map_err(|error| state.context.place.read_error(&error, Some(readable.log)))?
+        }
+    };
+    Ok(v1::ListOffsetsResponse {
+        log_start: readable.log.log_start.get(),
+        high_watermark: latest.get(),
+        log_end: readable.log.log_end.get(),
+        durable_end: readable.log.durable_end.get(),
+        leader_epoch: readable.epoch.0,
+        offset_at_timestamp: at_time.filter(|at| *at < latest).map(Offset::get),
+        spu_id: state.context.spu().0,
+        incarnation: state.context.incarnation().map_or(0, |incarnation| incarnation.0),
+        bytes: readable.log.bytes,
+    })
+}
+
+/// Deletes the records before `to`, or all committed ones, by order of a client. Followers learn the new
+/// log start with each answer to their fetches.
+pub(crate) fn delete_records(
+    state: &mut State,
+    partition: &PartitionId,
+    to: Option<Offset>,
+) -> Result<Deletion, ErrorDetail> {
+    let readable = readable(state, partition, false, None)?;
+    if state.volume.is_offset_store(partition) {
+        let why = "the system deletes the records of its own topics";
+        return Err(ErrorDetail::not_written(Reason::InvalidTopic, why));
+    }
+    if !state.context.lease_runs() {
+        return Err(refusal::produce_refusal(ProduceRefusal::LeaseRanOut));
+    }
+    let committed = readable.latest.ok_or_else(|| unconfirmed(readable))?;
+    let to = to.unwrap_or(committed);
+    if to > committed {
+        let why = "only committed records can be deleted";
+        return Err(refusal::not_available(to, readable.log.log_start, committed, why));
+    }
+    if let Err(error) = state.volume.delete_records(partition, to) {
+        // The log start has moved nevertheless. The next trim removes the files that are left.
+        state.context.report_disk_error("delete records", &error);
+        state.check_failed();
+    }
+    let log_start = state.volume.log(partition).map(|log| log.log_start);
+    Ok(log_start.filter(|log_start| *log_start >= to).map_or(Deletion::Later(to), Deletion::Done))
+}
+
+/// Returns an answer without records. If the consumer is beyond the offset that a new leader can confirm, it
+/// gets an error instead. It may not be at the end.
+fn at_end(from: Offset, readable: Readable) -> Result<Fetched, ErrorDetail> {
+    if readable.leads && readable.latest.is_none() && from > readable.high_watermark {
+        return Err(unconfirmed(readable));
+    }
+    Ok(Fetched {
+        batches: Bytes::new(),
+        high_watermark: readable.high_watermark,
+        log_start: readable.log.log_start,
+        next_offset: from,
+        leader_epoch: readable.epoch,
+    })
+}
+
+fn unconfirmed(readable: Readable) -> ErrorDetail {
+    let why = "the new leader has not confirmed its high watermark yet";
+    refusal::not_available(readable.high_watermark, readable.log.log_start, readable.log.log_end, why)
+}
+
+/// Returns the offset behind the last of whole batches.
+fn end_of(batches: &Bytes) -> Option<Offset> {
+    iter_batches(batches).filter_map(Result::ok).last().map(|(header, _)| header.end_offset())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::runtime::testing::PARTITION;
+    use crate::runtime::worker::state::testing::with_one_replica;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_waiting_fetch_ends_at_its_deadline_with_a_refusal_or_when_its_consumer_leaves() {
+        let (mut state, mut reads, second) = (with_one_replica(), Reads::default(), Duration::from_secs(1));
+        let [mut early, mut late, gone] = [1, 2, 3].map(|seconds| {
+            let (reply, answer) = oneshot::channel();
+            let (from, wait_max) = (FetchFrom::Earliest, second * seconds);
+            let job = FetchJob {
+                partition: PARTITION,
+                from,
+                bytes_max: 1,
+                any_replica: true,
+                leader_epoch: None,
+                wait_max,
+            };
+            reads.on_fetch(&mut state, job, wait_max, reply);
+            answer
+        });
+        reads.serve(&mut state, &PARTITION);
+        assert_eq!((reads.count, reads.next_deadline()), (3, Some(second)));
+        drop(gone);
+        reads.answer_late(&mut state, second);
+        assert!(early.try_recv().unwrap().unwrap().batches.is_empty());
+        assert_eq!((reads.count, reads.next_deadline()), (1, Some(second * 2)));
+        reads.refuse(&PARTITION, &refusal::shutting_down());
+        assert_eq!(late.try_recv().unwrap().unwrap_err().reason(), Reason::ShuttingDown);
+        assert_eq!((reads.count, reads.waiting.len()), (0, 0));
+    }
+}

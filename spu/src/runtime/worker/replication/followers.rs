@@ -1,0 +1,478 @@
+//! The follower's side of replication: positions for the next fetch, and the handling of its answer.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, SpuId};
+use plimsoll_proto::v1::{self, Reason, replica_batches};
+use plimsoll_storage::fs::DiskError;
+use plimsoll_storage::log::{AppendError, Copied};
+use plimsoll_storage::volume::{Backlog, LogChange};
+use tokio::sync::oneshot;
+
+use super::surplus::{FULL_PAUSE, REFUSED_PAUSE, followed_log, own_log, protect, set_aside};
+use super::trims::waits_for_trim;
+use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, StopReason};
+use crate::runtime::convert::{offset, partition_of};
+use crate::runtime::worker::doubts::{Doubts, can_wait_to_lead, counts_as_complete, may_take_over};
+use crate::runtime::worker::records::reads::Reads;
+use crate::runtime::worker::repair::Repairs;
+use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::replica::{Replica, Role, epoch_lookup};
+
+/// Pause after an error that will probably last.
+const BROKEN_PAUSE: Duration = Duration::from_secs(5);
+
+/// The replicas of a volume that follow.
+#[derive(Debug, Default)]
+pub(crate) struct Followers {
+    /// Fetchers that wait for their positions, each with its leader.
+    fetchers: Vec<(SpuId, oneshot::Sender<Vec<v1::ReplicaPosition>>)>,
+    /// Number of times that a replica stopped because its history differs from its leader's.
+    stops: u64,
+}
+
+impl Followers {
+    pub(crate) fn stops(&self) -> u64 {
+        self.stops
+    }
+
+    /// Takes the question of a fetcher. The end of the turn answers it.
+    pub(crate) fn on_positions(&mut self, leader: SpuId, reply: oneshot::Sender<Vec<v1::ReplicaPosition>>) {
+        self.fetchers.push((leader, reply));
+    }
+
+    /// Gives fetchers their positions, unless the page cache may take no more records.
+    pub(crate) fn answer_fetchers(&mut self, state: &State) {
+        if state.volume.backlog() == Backlog::Full {
+            return self.fetchers.retain(|(_, reply)| !reply.is_closed());
+        }
+        for (leader, reply) in std::mem::take(&mut self.fetchers) {
+            // Sending fails if the fetcher no longer waits.
+            drop(reply.send(positions(state, leader)));
+        }
+    }
+
+    /// Takes the leader's answer, partition by partition.
+    pub(crate) fn on_replicated(
+        &mut self,
+        state: &mut State,
+        doubts: &mut Doubts,
+        reads: &mut Reads,
+        repairs: &mut Repairs,
+        (leader, asked): (SpuId, &[v1::ReplicaPosition]),
+        answers: Vec<v1::ReplicaBatches>,
+    ) {
+        let asked: BTreeMap<PartitionId, Asked> = asked
+            .iter()
+            .filter_map(|position| {
+                let asked = place(position.log_end, position.last_epoch);
+                Some((partition_of(&position.topic_id, position.partition)?, asked))
+            })
+            .collect();
+        for answer in answers {
+            let partition = partition_of(&answer.topic_id, answer.partition);
+            if let Some(partition) = partition.filter(|_| answer.area_wanted_bytes > 0) {
+                state.volume.follow_offsets_growth(&partition, answer.area_wanted_bytes);
+            }
+            if let Some((partition, asked)) = partition.and_then(|id| Some((id, *asked.get(&id)?))) {
+                self.follow(state, doubts, repairs, (leader, &partition), asked, answer);
+                reads.serve(state, &partition);
+            }
+        }
+    }
+
+    fn follow(
+        &mut self,
+        state: &mut State,
+        doubts: &mut Doubts,
+        repairs: &mut Repairs,
+        (leader, partition): (SpuId, &PartitionId),
+        asked: Asked,
+        answer: v1::ReplicaBatches,
+    ) {
+        let now = state.now();
+        let Some(replica) = state.replicas.get_mut(partition) else { return };
+        let Role::Follows(follower) = &mut replica.role else { return };
+        if follower.leader != leader
+            || follower.epoch.0 != answer.leader_epoch
+            || state.volume.is_lent(partition)
+        {
+            return;
+        }
+        replica.complete_since = replica.complete_since.max(LeaderEpoch(answer.complete_since));
+        let (leader_start, high_watermark) = (offset(answer.log_start), offset(answer.high_watermark));
+        // Only a decision to delete records moves a log start. A leader of an older version may report the
+        // start of the first file that it found, even if earlier files were lost.
+        let decided = answer.log_start_decided || state.volume.is_offset_store(partition);
+        let log_start = if decided { leader_start } else { Offset::ZERO };
+        let committed_max = high_watermark.max(offset(answer.epoch_start));
+        replica.follows_doubt =
+            answer.complete_since == answer.leader_epoch && answer.high_watermark <= answer.epoch_start;
+        let mut unproven = None;
+        follower.has_more = false;
+        let told = match answer.result {
+            Some(replica_batches::Result::Batches(batches)) => LeaderAnswer::Batches(batches),
+            Some(replica_batches::Result::Diverging(end)) => {
+                unproven = end.unproven;
+                LeaderAnswer::Diverging(EpochEnd {
+                    epoch: LeaderEpoch(end.epoch),
+                    end: offset(end.end_offset),
+                })
+            }
+            Some(replica_batches::Result::Error(detail)) if detail.reason() == Reason::OffsetTrimmed => {
+                if detail.lost {
+                    LeaderAnswer::Lost(offset(detail.log_start))
+                } else {
+                    LeaderAnswer::Trimmed
+                }
+            }
+            Some(replica_batches::Result::Error(_) | replica_batches::Result::StartAfresh(_)) | None => {
+                replica.fetch_not_before = now + REFUSED_PAUSE;
+                return;
+            }
+        };
+        let batches = matches!(told, LeaderAnswer::Batches(_));
+        // After one truncation the log may still differ from the leader's, so the leader's ends say nothing about it.
+        let continues = !matches!(told, LeaderAnswer::Diverging(_));
+        if batches && state.volume.is_offset_store(partition) {
+            // An offset store is a ring. First trim it as the leader did, so that the new records fit.
+            self.follow_ends(state, doubts, partition, high_watermark, log_start);
+            if state.volume.is_lent(partition) {
+                return;
+            }
+        }
+        if unproven.is_some_and(|leader| {
+            self.keeps_its_records(state, doubts, partition, leader, (high_watermark, log_start))
+        }) {
+            return;
+        }
+        let Some(own) = own_log(state, partition) else { return };
+        let Some(replica) = state.replicas.get_mut(partition) else { return };
+        let Role::Follows(follower) = &mut replica.role else { return };
+        let step = follower.on_answer(own, asked, told, leader_start, epoch_lookup(&state.volume, partition));
+        let step = step.map(|step| protect(state, partition, step));
+        let skips = matches!(step, Some(FollowerStep::Skip(_)));
+        let has_failed = step.is_some_and(|step| match step {
+            FollowerStep::Append(batches) => {
+                !append_copy(state, partition, Copied::from_wire(batches, answer.appended_ms))
+            }
+            other => !self.take_step(state, doubts, partition, other),
+        });
+        if skips {
+            repairs.add(state, *partition, false);
+        }
+        if continues && !has_failed && !state.volume.is_lent(partition) {
+            self.follow_ends(state, doubts, partition, high_watermark, log_start);
+            compare_with_committed(state, doubts, partition, committed_max);
+        }
+    }
+
+    /// Returns whether the follower ignores a truncation, because its leader may be an old copy. It then asks to take over,
+    /// or first for a place in the in-sync set.
+    fn keeps_its_records(
+        &mut self,
+        state: &mut State,
+        doubts: &mut Doubts,
+        partition: &PartitionId,
+        leader: v1::UnprovenLog,
+        (high_watermark, log_start): (Offset, Offset),
+    ) -> bool {
+        let (image, now) = (state.context.image(), state.now());
+        let may_take_over = may_take_over(state, &image, partition);
+        let is_whole = state.volume.log(partition).is_some_and(|log| !log.damaged);
+        let may_join = leader.invites && is_whole && can_wait_to_lead(state, &image, partition);
+        let Some((own, replica)) = own_log(state, partition).zip(state.replicas.get_mut(partition)) else {
+            return false;
+        };
+        let Role::Follows(follower) = &mut replica.role else { return false };
+        let (began, lookup) =
+            (place(leader.log_end, leader.last_epoch), epoch_lookup(&state.volume, partition));
+        if may_take_over {
+            let stop = follower.doubt_leader(own, (began, high_watermark), lookup);
+            return stop.map(|stop| self.take_step(state, doubts, partition, stop)).is_some();
+        }
+        follower.has_more = follower.extends(own, began, lookup) && may_join;
+        if !follower.has_more {
+            return false;
+        }
+        replica.fetch_not_before = now + REFUSED_PAUSE;
+        // As the next leader it must not bring back records that were deleted.
+        self.follow_ends(state, doubts, partition, high_watermark, log_start);
+        true
+    }
+
+    /// Takes the leader's high watermark and log start, once its batches are appended. Before that, syncs
+    /// records that need it, because the next fetch reports the durable end.
+    fn follow_ends(
+        &mut self,
+        state: &mut State,
+        doubts: &mut Doubts,
+        partition: &PartitionId,
+        high_watermark: Offset,
+        log_start: Offset,
+    ) {
+        let claimed = sync_what_was_left(state, partition, high_watermark);
+        let Some(own) = own_log(state, partition) else { return };
+        let Some(Role::Follows(follower)) = state.replicas.get(partition).map(|replica| &replica.role) else {
+            return;
+        };
+        for step in follower.after_append(own, claimed, log_start) {
+            self.take_step(state, doubts, partition, step);
+        }
+    }
+
+    /// Carries out a step. Returns whether it succeeded.
+    fn take_step(
+        &mut self,
+        state: &mut State,
+        doubts: &mut Doubts,
+        partition: &PartitionId,
+        step: FollowerStep,
+    ) -> bool {
+        let now = state.now();
+        let done = match step {
+            FollowerStep::Append(batches) => return append_copy(state, partition, batches.into()),
+            FollowerStep::TruncateTail(to) => {
+                tracing::debug!(%partition, %to, "the replica truncates its log");
+                state.context.tell(partition, "the replica removed records that its leader does not have");
+                state.due.report();
+                state.change(partition, LogChange::Truncate(to))
+            }
+            FollowerStep::SetAside(to) => set_aside(state, partition, to),
+            FollowerStep::Restart(at) => {
+                tracing::debug!(%partition, log_start = %at, "the replica restarts its log");
+                state.context.tell(
+                    partition,
+                    "the replica restarts its log at the first offset that the leader still has",
+                );
+                state.change(partition, LogChange::Trim(at))
+            }
+            FollowerStep::Skip(to) => {
+                state.context.tell(partition, "the replica skipped records that no replica has");
+                state.change(partition, LogChange::Skip(to))
+            }
+            FollowerStep::HighWatermark(to) => {
+                state.volume.set_high_watermark(partition, to);
+                state.volume.keep_high_watermark(partition);
+                Ok(())
+            }
+            FollowerStep::TrimHead(to) => state.change(partition, LogChange::Trim(to)),
+            FollowerStep::Stop(reason) => {
+                if let Some(replica) = state.replicas.get_mut(partition) {
+                    replica.stopped_at = now;
+                }
+                doubts.has_more_than_leader(partition);
+                if matches!(reason, StopReason::LeaderMayBeOld { .. }) {
+                    state.context.tell(
+                        partition,
+                        "the replica has more records than its restarted leader, and asks to lead",
+                    );
+                    return false;
+                }
+                self.stops += 1;
+                tracing::error!(%partition, %reason, "the replica stopped, because its records differ from those of the leader");
+                return false;
+            }
+        };
+        match done {
+            Ok(()) => true,
+            Err(error) => {
+                step_failed(state, partition, &error);
+                false
+            }
+        }
+    }
+}
+
+/// Takes the result of a job that has changed a log for its leader.
+pub(crate) fn on_changed(state: &mut State, partition: &PartitionId, result: Result<(), AppendError>) {
+    if let Err(AppendError::Temporary(error)) = result
+        && state.replicas.get(partition).is_some_and(|replica| matches!(replica.role, Role::Follows(_)))
+    {
+        step_failed(state, partition, &error);
+    }
+}
+
+/// The end of a log, from the fields of a message.
+fn place(log_end: u64, last_epoch: u32) -> Asked {
+    Asked { log_end: offset(log_end), last_epoch: (last_epoch > 0).then_some(LeaderEpoch(last_epoch)) }
+}
+
+/// Positions of the replicas that follow `leader` and may fetch now.
+fn positions(state: &State, leader: SpuId) -> Vec<v1::ReplicaPosition> {
+    let now = state.now();
+    let facts = state.volume.facts();
+    if facts.failure.is_some() {
+        // Records beyond the durable end of a failed device do not count, not even for the leader.
+        return Vec::new();
+    }
+    let level = v1::DiskLevel::from(facts.level).into();
+    let follows = |(partition, replica): (&PartitionId, &Replica)| {
+        let Role::Follows(follower) = &replica.role else { return None };
+        if follower.leader != leader || follower.stopped.is_some() || replica.fetch_not_before > now {
+            return None;
+        }
+        if replica.is_end_unknown {
+            return None;
+        }
+        // More records would keep the durable end behind the leader's high watermark.
+        let awaits_sync = replica.complete_at.is_some();
+        let log = followed_log(state, partition)?;
+        let is_lent = state.volume.is_lent(partition);
+        let trim = follower.trim.filter(|request| request.to() > log.log_start && !is_lent);
+        let is_full = replica.paused_until > now || waits_for_trim(state, trim);
+        let store = state.volume.offsets_room(partition).map(|room| room.size);
+        Some(v1::ReplicaPosition {
+            area_bytes: store.map_or(0, |store| store.bytes),
+            area_reach_bytes: store.map_or(0, |store| store.reach_bytes),
+            topic_id: partition.topic_id.to_bytes(),
+            partition: partition.index,
+            leader_epoch: follower.epoch.0,
+            log_end: log.log_end.get(),
+            durable_end: log.durable_end.get(),
+            last_epoch: state.last_record_epoch(partition, &log).map_or(0, |epoch| epoch.0),
+            level,
+            paused: is_full || awaits_sync || is_lent,
+            incomplete: log.damaged,
+            has_more: follower.has_more,
+            cleaned: None,
+            trim_to: trim.map_or(0, |request| request.to().get()),
+            trim_age_ms: trim
+                .map_or(0, |request| u64::try_from(request.age().as_millis()).unwrap_or(u64::MAX)),
+        })
+    };
+    state.replicas.iter().filter_map(follows).collect()
+}
+
+/// Notes that the records up to `committed_max` may be committed, and no later ones.
+fn compare_with_committed(
+    state: &mut State,
+    doubts: &mut Doubts,
+    partition: &PartitionId,
+    committed_max: Offset,
+) {
+    share_doubt(state, partition);
+    let has_all = followed_log(state, partition).is_some_and(|log| log.log_end >= committed_max);
+    if let Some(replica) = state.replicas.get_mut(partition).filter(|_| has_all) {
+        replica.complete_at.get_or_insert(committed_max);
+        doubts.end(state, partition);
+    }
+}
+
+/// A follower that was behind has no more than its leader, even if it has never restarted.
+fn share_doubt(state: &mut State, partition: &PartitionId) {
+    let is_new = state.replicas.get(partition).is_some_and(|own| own.follows_doubt && !own.is_unproven);
+    if is_new && !counts_as_complete(state, &state.context.image(), partition) {
+        state.replicas.entry(*partition).and_modify(|replica| replica.is_unproven = true);
+    }
+}
+
+/// If only synced records count, syncs records that an earlier run left unsynced. No append would do that
+/// while the leader accepts no records, because it lacks in-sync replicas.
+///
+/// Returns the offset up to which the replica may claim to have the committed records. An offset store that is behind
+/// takes no records before the sync has ended, because it must follow each trim to have room.
+fn sync_what_was_left(state: &mut State, partition: &PartitionId, high_watermark: Offset) -> Offset {
+    let counts = state.replicas.get(partition).is_some_and(Replica::flush_ack);
+    let left = state.volume.log(partition).filter(|log| log.durable_end < log.log_end);
+    let Some(log) = left.filter(|_| counts && !state.has_failed()) else { return high_watermark };
+    if log.durable_end < high_watermark && state.volume.is_offset_store(partition) {
+        if !state.volume.change_soon(partition, LogChange::Sync) {
+            state.sync(partition);
+            return high_watermark;
+        }
+    } else {
+        state.flush(partition);
+    }
+    state.volume.log(partition).map_or(Offset::ZERO, |log| log.durable_end).min(high_watermark)
+}
+
+/// Appends the leader's batches. Returns whether it succeeded.
+fn append_copy(state: &mut State, partition: &PartitionId, copied: Copied) -> bool {
+    let (now, wall_ms) = (state.now(), state.context.cluster_ms());
+    let bytes = u64::try_from(copied.batches.len()).unwrap_or(u64::MAX);
+    if state.volume.prepare_copy_soon(partition, &copied, now, wall_ms) {
+        // The follower fetches these batches again.
+        return false;
+    }
+    let appended = state.volume.append_as_follower(partition, copied, now, wall_ms);
+    appended.inspect_err(|error| append_failed(state, partition, error)).is_ok()
+        && appended_as_follower(state, partition, bytes)
+}
+
+fn appended_as_follower(state: &mut State, partition: &PartitionId, bytes: u64) -> bool {
+    let Some(replica) = state.replicas.get_mut(partition) else { return false };
+    replica.tracked.stored_bytes += bytes;
+    replica.paused_until = Duration::ZERO;
+    if replica.flush_ack() {
+        return state.flush(partition);
+    }
+    state.due.settle(*partition);
+    true
+}
+
+fn append_failed(state: &mut State, partition: &PartitionId, error: &AppendError) {
+    let now = state.now();
+    let Some(replica) = state.replicas.get_mut(partition) else { return };
+    match error {
+        AppendError::OutOfSpace { .. } => replica.paused_until = now + FULL_PAUSE,
+        AppendError::NotContiguous { .. } => {}
+        AppendError::VolumeFailed { .. } => {
+            replica.fetch_not_before = now + BROKEN_PAUSE;
+            state.check_failed();
+        }
+        AppendError::Later { .. }
+        | AppendError::Temporary(_)
+        | AppendError::StaleEpoch { .. }
+        | AppendError::NotFound => {
+            replica.fetch_not_before = now + REFUSED_PAUSE;
+        }
+        AppendError::OutOfOrderSequence { .. }
+        | AppendError::ProducerFenced
+        | AppendError::UnknownProducer
+        | AppendError::Corrupt(_)
+        | AppendError::TooLarge { .. }
+        | AppendError::OffsetsExhausted => {
+            replica.fetch_not_before = now + BROKEN_PAUSE;
+            state.context.report(
+                partition.to_string(),
+                "the replica can't store records from its leader",
+                &error.to_string(),
+            );
+        }
+    }
+}
+
+fn step_failed(state: &mut State, partition: &PartitionId, error: &DiskError) {
+    let pause = if matches!(error, DiskError::OutOfSpace { .. }) { FULL_PAUSE } else { BROKEN_PAUSE };
+    let until = state.now() + pause;
+    if let Some(replica) = state.replicas.get_mut(partition) {
+        replica.fetch_not_before = until;
+    }
+    state.context.report_disk_error("the replica can't store records from its leader", error);
+    state.check_failed();
+}
+
+/// State of a replica. A controller asks for it before an election that may lose records.
+pub(crate) fn replica_state(
+    state: &State,
+    doubts: &Doubts,
+    partition: &PartitionId,
+) -> Option<v1::StandingResponse> {
+    let log = state.volume.log(partition)?;
+    let high_watermark = match state.replicas.get(partition).map(|replica| &replica.role) {
+        Some(Role::Leads(leader)) => leader.high_watermark(),
+        Some(Role::Idle | Role::Follows(_)) | None => log.high_watermark,
+    };
+    Some(v1::StandingResponse {
+        held: true,
+        last_epoch: state.last_record_epoch(partition, &log).map_or(0, |epoch| epoch.0),
+        log_start: log.log_start.get(),
+        log_end: log.log_end.get(),
+        durable_end: log.durable_end.get(),
+        high_watermark: high_watermark.get(),
+        cache_lost: doubts.is_uncertain(state, partition),
+        ..v1::StandingResponse::default()
+    })
+}

@@ -1,0 +1,314 @@
+//! The leader's side of replication: answers to followers, and proposals for the in-sync set.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use plimsoll_proto::disk::DiskLevel;
+use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, PartitionId, SpuId};
+use plimsoll_proto::v1::{self, ErrorDetail, Reason, replica_batches};
+use plimsoll_storage::log::LogView;
+use plimsoll_storage::offsets::StoreSize;
+use tokio::sync::oneshot;
+
+use super::trims::trim_as_asked;
+use crate::replica::{Demand, LogEnds, Position, Proposal, ProposalOutcome, ReportedPosition, Share};
+use crate::runtime::convert::offset;
+use crate::runtime::messages::work::{ReplicateAnswer, ReplicateWork};
+use crate::runtime::refusal;
+use crate::runtime::request::{ChangeInSync, ControlRequest};
+use crate::runtime::shared::Shared;
+use crate::runtime::worker::records::acks::committed;
+use crate::runtime::worker::records::offsets::Offsets;
+use crate::runtime::worker::records::reads::Reads;
+use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::replica::{Role, epoch_lookup};
+
+/// The controllers' answer to a proposed in-sync set: the leader's epoch, the version that it expected, and the outcome.
+pub(crate) type ProposalAnswer = (PartitionId, LeaderEpoch, PartitionEpoch, ProposalOutcome);
+
+/// The replicas of a volume that lead.
+#[derive(Default)]
+pub(crate) struct Leaders {
+    /// Proposed in-sync sets that the controllers have not answered yet.
+    proposals: FuturesUnordered<BoxFuture<'static, ProposalAnswer>>,
+    /// Number of answers to followers so far.
+    answers: u64,
+}
+
+impl Leaders {
+    /// Answers a follower's fetch from the replicas on this volume. If there is nothing to send, notifies
+    /// `grown` later, when a log grows.
+    pub(crate) fn on_replicate(
+        &mut self,
+        state: &mut State,
+        reads: &mut Reads,
+        offsets: &mut Offsets,
+        work: ReplicateWork,
+    ) {
+        let ReplicateWork { spu, incarnation, positions, bytes_max, grown, reply } = work;
+        let mut answer = ReplicateAnswer::default();
+        let (mut any_live, mut demands) = (false, Vec::new());
+        for (at, (partition, position)) in positions.iter().enumerate() {
+            let (one, demand) =
+                replicate_one(state, reads, offsets, spu, incarnation, partition, position, at);
+            answer.ready |= one.result.is_some();
+            any_live |= demand.is_some_and(|(_, live)| live);
+            demands.extend(demand.and_then(|(demand, _)| demand));
+            answer.partitions.push(one);
+        }
+        self.answers = self.answers.saturating_add(1);
+        let mut share = Share::new(bytes_max, any_live, demands);
+        while let Some((demand, bytes)) = share.next_demand() {
+            let Some((partition, position)) = positions.get(demand.at) else { continue };
+            if state.volume.read_soon(partition, offset(position.log_end), bytes) {
+                continue;
+            }
+            let result = self.batches_for(state, spu, partition, position, bytes);
+            if let replica_batches::Result::Batches(batches) = &result {
+                share.took(demand, batches.len());
+            }
+            answer.ready = true;
+            if let Some(one) = answer.partitions.get_mut(demand.at) {
+                one.result = Some(result);
+                one.appended_ms = state.volume.appended_ms(partition, offset(position.log_end)).unwrap_or(0);
+            }
+        }
+        // The other partitions get an empty answer. The follower's progress in them was counted above.
+        for one in &mut answer.partitions {
+            one.result.get_or_insert(replica_batches::Result::Batches(bytes::Bytes::new()));
+        }
+        if !answer.ready {
+            for (partition, position) in &positions {
+                // A paused follower has no room for new records, or is throttled.
+                if let Some(replica) = state.replicas.get_mut(partition).filter(|_| !position.paused) {
+                    replica.waiting_followers.insert(spu, grown.clone());
+                }
+            }
+        }
+        // Sending fails if the follower has disconnected. It will ask again.
+        drop(reply.send(answer));
+    }
+
+    fn batches_for(
+        &self,
+        state: &mut State,
+        spu: SpuId,
+        partition: &PartitionId,
+        position: &v1::ReplicaPosition,
+        bytes: usize,
+    ) -> replica_batches::Result {
+        let from = offset(position.log_end);
+        let log = state.volume.log(partition);
+        let log_end = log.map_or(from, |log| log.log_end);
+        match state.volume.read(partition, from, log_end, bytes) {
+            Ok(batches) => {
+                if let Some(Role::Leads(leader)) = state.replicas.get_mut(partition).map(|r| &mut r.role) {
+                    leader.on_served(spu, self.answers);
+                }
+                replica_batches::Result::Batches(batches)
+            }
+            Err(error) => {
+                state.check_failed();
+                replica_batches::Result::Error(state.context.place.read_error(&error, log))
+            }
+        }
+    }
+
+    /// Lets every leader propose changes of its in-sync set: members that lag leave, and followers that have
+    /// caught up join.
+    pub(crate) fn tick(&mut self, state: &mut State, now: Duration) {
+        if state.volume.facts().failure.is_some() {
+            return;
+        }
+        let mut proposals = Vec::new();
+        for (partition, replica) in &mut state.replicas {
+            if let Role::Leads(leader) = &mut replica.role
+                && let Some(proposal) = leader.tick(now)
+            {
+                proposals.push((*partition, leader.term().epoch, proposal));
+            }
+        }
+        for (partition, epoch, proposal) in proposals {
+            self.propose(state, partition, epoch, &proposal);
+        }
+    }
+
+    fn propose(&mut self, state: &State, partition: PartitionId, epoch: LeaderEpoch, proposal: &Proposal) {
+        let image = state.context.image();
+        let incarnation_of =
+            |spu: &SpuId| image.spus.get(spu).map_or(Incarnation(0), |info| Incarnation(info.incarnation));
+        let expected = proposal.partition_epoch;
+        let (answer, answered) = oneshot::channel();
+        let request = ControlRequest::ChangeInSync(ChangeInSync {
+            partition,
+            incarnation: state.context.incarnation().unwrap_or_default(),
+            leader_epoch: epoch,
+            partition_epoch: expected,
+            in_sync: proposal.in_sync.iter().map(|spu| (*spu, incarnation_of(spu))).collect(),
+            reason: proposal.reason.clone(),
+            answer,
+        });
+        // If the queue is full, the request is dropped together with `answer`. The result is then unknown,
+        // and the leader proposes again later.
+        state.context.ask_controllers(request);
+        self.proposals.push(Box::pin(async move {
+            let outcome = match answered.await {
+                Ok(response) if response.applied => ProposalOutcome::Applied,
+                Ok(response) => {
+                    ProposalOutcome::Rejected { partition_epoch: PartitionEpoch(response.partition_epoch) }
+                }
+                Err(_) => ProposalOutcome::Unknown,
+            };
+            (partition, epoch, expected, outcome)
+        }));
+    }
+
+    /// Waits for the next answer to a proposal. Returns `None` if no proposal is in flight. Cancel safe.
+    pub(crate) async fn next_answer(&mut self) -> Option<ProposalAnswer> {
+        self.proposals.next().await
+    }
+}
+
+pub(crate) fn on_proposal(state: &mut State, (partition, epoch, expected, outcome): ProposalAnswer) {
+    let now = state.now();
+    if let Some(leader) = state.leader(&partition).filter(|leader| leader.term().epoch == epoch) {
+        leader.on_proposal(expected, outcome, now);
+    }
+}
+
+/// Returns the answer without batches. If the follower's log continues the leader's, also returns whether
+/// the partition is live (see [`Share`]), and the [`Demand`] if there are records to send.
+fn replicate_one(
+    state: &mut State,
+    reads: &mut Reads,
+    offsets: &mut Offsets,
+    spu: SpuId,
+    incarnation: Incarnation,
+    partition: &PartitionId,
+    position: &v1::ReplicaPosition,
+    at: usize,
+) -> (v1::ReplicaBatches, Option<(Option<Demand>, bool)>) {
+    let mut answer = v1::ReplicaBatches {
+        topic_id: partition.topic_id.to_bytes(),
+        partition: partition.index,
+        leader_epoch: position.leader_epoch,
+        // In this version only retention, reclaim and operators move the start of a log.
+        log_start_decided: true,
+        ..v1::ReplicaBatches::default()
+    };
+    let mut wanted = None;
+    match compare(state, reads, spu, incarnation, partition, position, &mut answer) {
+        Ok(Compared::Diverging(diverging)) => {
+            answer.result = Some(replica_batches::Result::Diverging(diverging));
+        }
+        Ok(Compared::Continues) => {
+            trim_as_asked(state, partition, position, &mut answer);
+            wanted = demand(state, spu, partition, position, at);
+        }
+        Err(detail) => answer.result = Some(replica_batches::Result::Error(detail)),
+    }
+    if let Some(room) = state.volume.offsets_room(partition).filter(|_| wanted.is_some()) {
+        let size = StoreSize { bytes: position.area_bytes, reach_bytes: position.area_reach_bytes };
+        offsets.heard(*partition, spu, size, state.now());
+        answer.area_wanted_bytes = room.wanted_bytes;
+        // The follower would refuse the batches. Nodes of earlier versions tell no size.
+        if (1..room.needed_bytes).contains(&size.bytes) {
+            wanted = wanted.map(|(_, live)| (None, live));
+        }
+    }
+    (answer, wanted)
+}
+
+fn demand(
+    state: &State,
+    spu: SpuId,
+    partition: &PartitionId,
+    position: &v1::ReplicaPosition,
+    at: usize,
+) -> Option<(Option<Demand>, bool)> {
+    let Role::Leads(leader) = &state.replicas.get(partition)?.role else { return None };
+    let live = leader.counts(spu);
+    let log_end = state.volume.log(partition)?.log_end;
+    let wants = !position.paused && offset(position.log_end) < log_end;
+    Some((wants.then(|| Demand { at, live, served: leader.served(spu) }), live))
+}
+
+enum Compared {
+    Continues,
+    Diverging(v1::Diverging),
+}
+
+/// Compares the follower's log with the leader's by their epochs. If it continues the leader's log,
+/// counts its progress.
+fn compare(
+    state: &mut State,
+    reads: &mut Reads,
+    spu: SpuId,
+    incarnation: Incarnation,
+    partition: &PartitionId,
+    position: &v1::ReplicaPosition,
+    answer: &mut v1::ReplicaBatches,
+) -> Result<Compared, ErrorDetail> {
+    let now = state.now();
+    let image = state.context.image();
+    let hint = || Shared::hint(&image, partition);
+    let not_leader = || refusal::not_leader(partition, hint(), state.context.spu());
+    let log = state.volume.log(partition).ok_or_else(not_leader)?;
+    let replica = state.replicas.get_mut(partition).ok_or_else(not_leader)?;
+    let Role::Leads(leader) = &mut replica.role else { return Err(not_leader()) };
+    let epoch = leader.term().epoch;
+    if position.leader_epoch != epoch.0 {
+        return Err(refusal::stale_epoch(position.leader_epoch, epoch.0, hint()));
+    }
+    if state.volume.facts().failure.is_some() {
+        // Records beyond the durable end of a failed device do not count.
+        return Err(state.context.place.failed(&state.volume.facts()));
+    }
+    answer.high_watermark = leader.high_watermark().get();
+    answer.log_start = log.log_start.get();
+    answer.epoch_start = leader.epoch_start().get();
+    answer.complete_since = replica.complete_since.0;
+    let level = position.level().known().unwrap_or(DiskLevel::Normal);
+    let log_end = offset(position.log_end);
+    let last_epoch = (position.last_epoch > 0).then_some(LeaderEpoch(position.last_epoch));
+    let ends = (log.log_start, log.log_end);
+    let durable_end = offset(position.durable_end).min(log_end);
+    let report = ReportedPosition {
+        incarnation,
+        ends: LogEnds { log_end, durable_end },
+        level,
+        incomplete: position.incomplete,
+    };
+    match Position::of(log_end, last_epoch, ends, epoch_lookup(&state.volume, partition)) {
+        Position::Trimmed => {
+            leader.on_level(spu, level);
+            Err(refusal::trimmed(log_end, log.log_start, log.log_end))
+        }
+        Position::Diverging(end) => {
+            leader.on_level(spu, level);
+            leader.on_diverging(spu, now);
+            if position.has_more {
+                leader.on_offer(spu, report, now);
+            }
+            let invites = leader.is_in_doubt();
+            let began = replica.is_unproven.then(|| LogView { log_end: leader.epoch_start(), ..log });
+            let unproven = began.map(|began| v1::UnprovenLog {
+                last_epoch: state.last_record_epoch(partition, &began).map_or(0, |epoch| epoch.0),
+                log_end: began.log_end.get(),
+                invites,
+            });
+            Ok(Compared::Diverging(v1::Diverging { epoch: end.epoch.0, end_offset: end.end.get(), unproven }))
+        }
+        Position::Continues => {
+            let moved = leader.on_fetch(spu, report, now).map_err(|stale| {
+                ErrorDetail::not_written(Reason::StaleIncarnation, format!("SPU {spu}: {stale}"))
+            })?;
+            answer.high_watermark = leader.high_watermark().get();
+            if moved {
+                committed(state, reads, partition);
+            }
+            Ok(Compared::Continues)
+        }
+    }
+}

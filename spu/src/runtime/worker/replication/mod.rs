@@ -1,0 +1,7 @@
+//! Replication: the replicas of a volume that lead, those that follow, and planned moves of leaderships.
+
+pub(crate) mod followers;
+pub(crate) mod handovers;
+pub(crate) mod leaders;
+pub(crate) mod surplus;
+pub(crate) mod trims;

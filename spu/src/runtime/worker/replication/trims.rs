@@ -1,0 +1,98 @@
+//! Reclaim among replicas: the records that other copies or consumer groups still need, and the trims that followers ask
+//! of their leaders (`docs/rfcs/0028-trims-for-followers.md`).
+
+use std::time::Duration;
+
+use plimsoll_proto::disk::DiskLevel;
+use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_proto::ids::{Offset, PartitionId};
+use plimsoll_proto::v1;
+use plimsoll_storage::volume::{ReplicaGuard, ReplicaGuards};
+
+use crate::replica::TrimRequest;
+use crate::runtime::convert::offset;
+use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::replica::Role;
+
+pub(crate) fn guards(state: &State) -> ReplicaGuards {
+    let guard = guard(state);
+    state.replicas.iter().map(|(partition, replica)| (*partition, guard(partition, &replica.role))).collect()
+}
+
+/// Returns the function that gives the guard of one replica.
+fn guard(state: &State) -> impl Fn(&PartitionId, &Role) -> ReplicaGuard {
+    let (floors, now) = (state.context.shared.group_floors.borrow(), state.now());
+    let groups = state.context.image().topic_by_name(OFFSETS_TOPIC).is_some();
+    move |partition, role| {
+        let group_floor = floors.floor(partition, groups, state.volume.log(partition));
+        match role {
+            Role::Leads(leader) => ReplicaGuard {
+                leads: true,
+                asks_leader: false,
+                replicated_to: Some(leader.replicated_to()),
+                group_floor,
+            },
+            Role::Follows(follower) => ReplicaGuard {
+                asks_leader: follower.stopped.is_none()
+                    && follower.trim.is_none_or(|request| !request.is_overdue(now)),
+                group_floor,
+                ..ReplicaGuard::default()
+            },
+            Role::Idle => ReplicaGuard::default(),
+        }
+    }
+}
+
+/// Lets the next fetches of a follower ask for a log that starts at `to`.
+pub(crate) fn ask_for_trim(state: &mut State, partition: &PartitionId, to: Offset) {
+    let now = state.now();
+    let Some((replica, log)) = state.replicas.get_mut(partition).zip(state.volume.log(partition)) else {
+        return;
+    };
+    let Role::Follows(follower) = &mut replica.role else { return };
+    let request = TrimRequest::new(follower.trim, (log.log_start, to), replica.settings.min_retention, now);
+    if follower.trim.replace(request).is_none() {
+        // A fetch may wait at the leader for new records. This ends the wait.
+        state.context.shared.wake_fetchers();
+    }
+}
+
+/// Drops the requests that are fulfilled, and the overdue ones that have lost their reason.
+pub(crate) fn review_trim_requests(state: &mut State, now: Duration) {
+    let is_short = state.volume.is_short();
+    for (partition, replica) in &mut state.replicas {
+        let Role::Follows(follower) = &mut replica.role else { continue };
+        follower.trim.take_if(|request| {
+            let is_done = state.volume.log(partition).is_none_or(|log| log.log_start >= request.to());
+            let is_outdated = !is_short || request.age() != replica.settings.min_retention;
+            is_done || (is_outdated && request.is_overdue(now))
+        });
+    }
+}
+
+/// True if the follower takes no records until its leader has made room. Otherwise a fast producer could fill the
+/// volume first.
+pub(crate) fn waits_for_trim(state: &State, request: Option<TrimRequest>) -> bool {
+    request.is_some_and(|request| {
+        state.volume.level().level >= DiskLevel::Throttle && !request.is_overdue(state.now())
+    })
+}
+
+/// Trims a log that this replica leads, if the follower at `position` asks for it. If the follower gets all that it
+/// has asked for, the `answer` is ready at once.
+pub(crate) fn trim_as_asked(
+    state: &mut State,
+    partition: &PartitionId,
+    position: &v1::ReplicaPosition,
+    answer: &mut v1::ReplicaBatches,
+) {
+    let Some(replica) = state.replicas.get(partition).filter(|_| position.trim_to > 0) else { return };
+    let guard = guard(state)(partition, &replica.role);
+    // The follower's log must still continue this one.
+    let to = offset(position.trim_to.min(position.log_end));
+    state.volume.trim_for_follower(partition, (to, Duration::from_millis(position.trim_age_ms)), guard);
+    answer.log_start = state.volume.log(partition).map_or(answer.log_start, |log| log.log_start.get());
+    if answer.log_start >= position.trim_to {
+        answer.result = Some(v1::replica_batches::Result::Batches(bytes::Bytes::new()));
+    }
+}

@@ -1,0 +1,154 @@
+//! The volume and its replicas. Every part of a worker works on them, and keeps the rest of its state to itself.
+
+pub(crate) mod context;
+mod due;
+pub(crate) mod replica;
+#[cfg(test)]
+pub(crate) mod testing;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
+use plimsoll_proto::v1::ErrorDetail;
+use plimsoll_storage::fs::DiskError;
+use plimsoll_storage::log::{FlushPolicy, LogSettings, LogView};
+use plimsoll_storage::space::Refusal;
+use plimsoll_storage::volume::{LogChange, Volume};
+
+use self::context::Context;
+use self::due::Due;
+use self::replica::{Replica, Role};
+use crate::replica::Leader;
+use crate::runtime::meter::survey::Tracked;
+
+/// The one thing that the parts of a worker share.
+pub(crate) struct State {
+    pub(crate) context: Context,
+    pub(crate) volume: Volume,
+    pub(crate) replicas: BTreeMap<PartitionId, Replica>,
+    pub(crate) due: Due,
+    has_failed: bool,
+}
+
+impl State {
+    /// Takes an opened volume with all its replicas.
+    pub(crate) fn new(context: Context, volume: Volume) -> Self {
+        let mut state =
+            Self { context, volume, replicas: BTreeMap::new(), due: Due::default(), has_failed: false };
+        state.adopt(&state.volume.partitions());
+        state
+    }
+
+    /// Forgets all roles, because the failed volume was opened again.
+    pub(crate) fn begin_again(&mut self) {
+        self.replicas.clear();
+        self.due.take_unsettled();
+        self.adopt(&self.volume.partitions());
+        self.has_failed = false;
+        self.check_failed();
+    }
+
+    /// Takes the replicas that were found on the volume. They have no role yet, but already serve reads that
+    /// accept any replica.
+    pub(crate) fn adopt(&mut self, partitions: &[PartitionId]) {
+        for partition in partitions {
+            let settings = LogSettings { flush: FlushPolicy::Os, ..Default::default() };
+            let tracked = Tracked::new(self.context.shared.meter.topics.of(partition.topic_id));
+            let replica = Replica { is_unproven: true, ..Replica::new(settings, tracked) };
+            self.replicas.insert(*partition, replica);
+        }
+    }
+
+    pub(crate) fn now(&self) -> Duration {
+        self.context.clock.now()
+    }
+
+    pub(crate) fn leader(&mut self, partition: &PartitionId) -> Option<&mut Leader> {
+        match &mut self.replicas.get_mut(partition)?.role {
+            Role::Leads(leader) => Some(leader),
+            _ => None,
+        }
+    }
+
+    /// True if the device has failed, and all appends that waited then were answered.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Checks after a disk error whether the volume has failed. If so, answers all appends that wait.
+    pub(crate) fn check_failed(&mut self) {
+        let facts = self.volume.facts();
+        if facts.failure.is_none() || self.has_failed {
+            return;
+        }
+        self.has_failed = true;
+        let detail = self.context.place.failed(&facts);
+        self.replicas.values_mut().for_each(|replica| replica.give_up_appends(&detail));
+    }
+
+    /// Converts a refusal into the error that producers get: DISK_FULL or VOLUME_FAILED.
+    pub(crate) fn refused(&self, refusal: Refusal) -> ErrorDetail {
+        let facts = self.volume.facts();
+        match refusal {
+            Refusal::Failed(_) => self.context.place.failed(&facts),
+            Refusal::Full(shortage) => {
+                let retry_after = self.volume.level().retry_after(self.now());
+                self.context
+                    .place
+                    .disk_full(&facts, shortage.cause, shortage.needed_bytes)
+                    .retry_after(retry_after)
+            }
+        }
+    }
+
+    /// Syncs a log, now or by a job. Returns false if that has failed.
+    pub(crate) fn flush(&mut self, partition: &PartitionId) -> bool {
+        self.volume.sync_soon(partition) || self.sync(partition)
+    }
+
+    /// Returns whether the sync succeeded. A failed sync is final for the volume.
+    pub(crate) fn sync(&mut self, partition: &PartitionId) -> bool {
+        let began = self.now();
+        let synced = self.volume.sync(partition);
+        self.context.meter().sync.observe(self.now().saturating_sub(began));
+        match synced {
+            Ok(_) => true,
+            Err(error) => {
+                self.context.report_disk_error("the node can't sync a log", &error);
+                self.check_failed();
+                false
+            }
+        }
+    }
+
+    /// Changes a log now, or begins the exclusive job that does it.
+    pub(crate) fn change(&mut self, partition: &PartitionId, change: LogChange) -> Result<(), DiskError> {
+        let log_end = self.volume.log(partition).map(|log| log.log_end);
+        if self.volume.change_soon(partition, change) {
+            let keeps_end = matches!(change, LogChange::Trim(to) if Some(to) <= log_end);
+            self.replicas.entry(*partition).and_modify(|replica| replica.is_end_unknown = !keeps_end);
+            return Ok(());
+        }
+        match change {
+            LogChange::Truncate(to) => self.volume.truncate_tail(partition, to),
+            LogChange::SetAside(to) => self.volume.set_aside(partition, to),
+            LogChange::Trim(to) => self.volume.trim_head(partition, to).map(drop),
+            LogChange::Skip(to) => self.volume.skip(partition, to),
+            LogChange::Sync => self.volume.sync(partition).map(drop),
+        }
+    }
+
+    /// Epoch of the last record; `None` for an empty log. The log may also know later epochs, in which a
+    /// former leader wrote no record. They say nothing about its content.
+    pub(crate) fn last_record_epoch(&self, partition: &PartitionId, log: &LogView) -> Option<LeaderEpoch> {
+        let mut last = log.last_epoch.filter(|_| log.log_start < log.log_end)?;
+        while let Some(before) = last.0.checked_sub(1).map(LeaderEpoch) {
+            match self.volume.epoch_end(partition, before) {
+                Some((epoch, end)) if end >= log.log_end => last = epoch,
+                Some(_) | None => break,
+            }
+        }
+        Some(last)
+    }
+}

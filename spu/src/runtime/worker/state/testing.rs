@@ -1,0 +1,29 @@
+//! A [`State`] without a worker, for the tests of single parts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_host::Clock;
+use plimsoll_host::log_budget::LogBudget;
+use plimsoll_proto::ids::{SpuId, VolumeId};
+use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
+use plimsoll_storage::log::LogSettings;
+use plimsoll_storage::volume::{Volume, VolumeSettings};
+use tokio::sync::mpsc;
+
+use super::State;
+use super::context::Context;
+use crate::runtime::refusal::Place;
+use crate::runtime::shared::Shared;
+use crate::runtime::testing::{CLUSTER, PARTITION};
+
+/// Node 1 with an empty replica of [`PARTITION`] that has no role. Its clock is that of the test's runtime.
+pub(crate) fn with_one_replica() -> State {
+    let place = Place { spu: SpuId(1), volume: VolumeId([1; 16]), path: "memory".to_owned() };
+    let disk = Arc::new(MemoryDisk::new(MemoryDiskSettings::plain(64 << 20)));
+    let settings = VolumeSettings::new(CLUSTER, place.spu, place.volume);
+    let (mut volume, _) = Volume::open(disk, settings, Duration::ZERO, None).expect("an empty disk");
+    volume.create_partition(PARTITION, LogSettings::default(), Duration::ZERO).expect("room");
+    let shared = Arc::new(Shared::new(place.spu, CLUSTER, Vec::new()));
+    State::new(Context::new(Clock::simulated(0), shared, place, mpsc::channel(1).0, LogBudget::new()), volume)
+}

@@ -1,0 +1,203 @@
+//! The size limit of a whole topic, as a size limit for each of its logs (`docs/rfcs/0025-topic-size-limit.md`).
+//!
+//! ```text
+//!   sizes of the logs --+--> share by this volume alone ---------------------------+--> the lower one --> logs
+//!                       +--> exchange --> heartbeat --> share by the controller ---+
+//! ```
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::share::share;
+use plimsoll_proto::v1;
+use plimsoll_storage::log::LogSettings;
+
+use super::state::State;
+use super::state::replica::Role;
+use crate::runtime::shared::topic_sizes::LedSizes;
+
+/// The pause between two measurements grows with the number of logs, up to [`PAUSE_MAX`].
+const PAUSE_PER_LOG: Duration = Duration::from_micros(50);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// Shares are rounded up to this many leading bits, so that a small append does not configure every log again.
+const SHARE_BITS: u32 = 8;
+
+/// One log, as the worker sees it.
+#[derive(Clone, Copy, Debug)]
+struct LogSize {
+    bytes: u64,
+    leads: bool,
+}
+
+/// Result of [`Shares::measure`].
+#[derive(Debug, Default)]
+struct Measured {
+    led: LedSizes,
+    /// Logs with their new size limits.
+    changed: Vec<(PartitionId, u64)>,
+}
+
+#[derive(Debug)]
+struct Limited {
+    limit: u64,
+    /// The topic's limit for each partition; `u64::MAX` without one.
+    partition_limit: u64,
+    share: u64,
+    /// Partitions that the metadata assigns to this volume.
+    partitions: Vec<u32>,
+}
+
+impl Limited {
+    fn bytes_max(&self) -> u64 {
+        self.share.min(self.partition_limit)
+    }
+}
+
+/// Topics with a size limit that have replicas on one volume.
+#[derive(Debug, Default)]
+pub(crate) struct Shares {
+    topics: BTreeMap<TopicId, Limited>,
+    due: Duration,
+}
+
+impl Shares {
+    /// Takes the replicas of the volume from new metadata. A share ends with the limit from which it was computed.
+    pub(crate) fn assign<'a>(&mut self, replicas: impl Iterator<Item = (PartitionId, &'a v1::TopicConfig)>) {
+        let before = std::mem::take(&mut self.topics);
+        for (partition, config) in replicas.filter(|(_, config)| config.retention_topic_bytes > 0) {
+            let limit = config.retention_topic_bytes;
+            let new = || Limited {
+                limit,
+                partition_limit: if config.retention_bytes == 0 { u64::MAX } else { config.retention_bytes },
+                share: before
+                    .get(&partition.topic_id)
+                    .filter(|old| old.limit == limit)
+                    .map_or(limit, |old| old.share),
+                partitions: Vec::new(),
+            };
+            self.topics.entry(partition.topic_id).or_insert_with(new).partitions.push(partition.index);
+        }
+    }
+
+    /// Lowers the size limit in `settings` to the share, if the topic has one.
+    pub(crate) fn limited(&self, topic: TopicId, settings: LogSettings) -> LogSettings {
+        let shared = self.topics.get(&topic).map(Limited::bytes_max);
+        LogSettings { retention_bytes_max: shared.or(settings.retention_bytes_max), ..settings }
+    }
+
+    fn is_due(&self, now: Duration) -> bool {
+        !self.topics.is_empty() && now >= self.due
+    }
+
+    /// Computes all shares again. `told` returns the controller's share for a topic and its limit, if that is still valid.
+    fn measure(
+        &mut self,
+        now: Duration,
+        size: impl Fn(&PartitionId) -> Option<LogSize>,
+        told: impl Fn(TopicId, u64) -> Option<u64>,
+    ) -> Measured {
+        let (mut measured, mut pause) = (Measured::default(), Duration::ZERO);
+        for (topic_id, topic) in &mut self.topics {
+            let id = |index: &u32| PartitionId { topic_id: *topic_id, index: *index };
+            let logs: Vec<(u32, LogSize)> =
+                topic.partitions.iter().filter_map(|index| Some((*index, size(&id(index))?))).collect();
+            let here = share(topic.limit, logs.iter().map(|(_, log)| log.bytes));
+            let lowest = told(*topic_id, topic.limit).map_or(here, |told| told.min(here));
+            let before = topic.bytes_max();
+            topic.share = rounded_up(lowest).min(topic.limit);
+            if topic.bytes_max() != before {
+                measured.changed.extend(logs.iter().map(|(index, _)| (id(index), topic.bytes_max())));
+            }
+            let led = logs.iter().filter(|(_, log)| log.leads).map(|(index, log)| (*index, log.bytes));
+            measured.led.insert(*topic_id, led.collect());
+            pause = pause
+                .saturating_add(PAUSE_PER_LOG.saturating_mul(u32::try_from(logs.len()).unwrap_or(u32::MAX)));
+        }
+        self.due = now.saturating_add(pause.min(PAUSE_MAX));
+        measured
+    }
+
+    /// Measures the logs of topics with a limit, and gives them their new shares.
+    pub(crate) fn tick(&mut self, state: &mut State, now: Duration) {
+        if !self.is_due(now) {
+            return;
+        }
+        let size = |partition: &PartitionId| {
+            let leads = matches!(state.replicas.get(partition)?.role, Role::Leads(_));
+            Some(LogSize { bytes: state.volume.log(partition)?.bytes, leads })
+        };
+        let exchange = &state.context.shared.topic_sizes;
+        let measured = self.measure(now, size, |topic, limit| exchange.share(topic, limit, now));
+        exchange.publish(state.context.place.volume, measured.led, now);
+        for (partition, bytes_max) in measured.changed {
+            if let Some(replica) = state.replicas.get_mut(&partition) {
+                replica.settings.retention_bytes_max = Some(bytes_max);
+                state.volume.configure(&partition, replica.settings.clone());
+            }
+        }
+    }
+}
+
+fn rounded_up(bytes: u64) -> u64 {
+    let step = 1 << (u64::BITS - bytes.leading_zeros()).saturating_sub(SHARE_BITS);
+    bytes.checked_next_multiple_of(step).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOPIC: TopicId = TopicId([1; 16]);
+
+    fn assign(shares: &mut Shares, partitions: u32, retention_topic_bytes: u64, retention_bytes: u64) {
+        let config = v1::TopicConfig { retention_topic_bytes, retention_bytes, ..Default::default() };
+        shares.assign((0..partitions).map(|index| (PartitionId { topic_id: TOPIC, index }, &config)));
+    }
+
+    /// The node leads partition 0.
+    fn measure(shares: &mut Shares, sizes: &[u64], told: Option<u64>) -> Measured {
+        let size =
+            |id: &PartitionId| Some(LogSize { bytes: *sizes.get(id.index as usize)?, leads: id.index == 0 });
+        shares.measure(Duration::ZERO, size, |_, _| told)
+    }
+
+    fn bytes_max(shares: &Shares) -> Option<u64> {
+        shares.limited(TOPIC, LogSettings::default()).retention_bytes_max
+    }
+
+    #[test]
+    fn the_lowest_limit_counts_and_a_share_that_is_gone_no_longer_does() {
+        let mut shares = Shares::default();
+        for (partition_limit, told, expected) in
+            [(0, None, 80), (0, Some(30), 30), (0, None, 80), (0, Some(90), 80), (25, Some(30), 25)]
+        {
+            assign(&mut shares, 2, 100, partition_limit);
+            let measured = measure(&mut shares, &[200, 20, 999], told);
+            assert_eq!(bytes_max(&shares), Some(expected), "{partition_limit} {told:?}");
+            assert_eq!(measured.led[&TOPIC], [(0, 200)]);
+            assert!(measured.changed.iter().all(|(_, bytes)| *bytes == expected));
+        }
+    }
+
+    #[test]
+    fn a_share_outlasts_new_partitions_but_not_its_limit() {
+        let mut shares = Shares::default();
+        assign(&mut shares, 2, 100, 0);
+        assert_eq!(measure(&mut shares, &[90, 90], None).changed.len(), 2);
+        assign(&mut shares, 4, 100, 0);
+        assert_eq!(bytes_max(&shares), Some(50));
+        assert_eq!(measure(&mut shares, &[50, 50, 0, 0], None).changed, [], "empty partitions take nothing");
+        assign(&mut shares, 4, 1000, 0);
+        assert_eq!(bytes_max(&shares), Some(1000));
+        assign(&mut shares, 4, 0, 0);
+        assert_eq!(bytes_max(&shares), None);
+    }
+
+    #[test]
+    fn rounding_adds_less_than_one_percent() {
+        for bytes in [1, 255, 257, (1 << 30) + 1, 200_000_000_000, u64::MAX - 1] {
+            assert!((bytes..=bytes.saturating_add(bytes / 100)).contains(&rounded_up(bytes)), "{bytes}");
+        }
+    }
+}
