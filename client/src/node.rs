@@ -201,6 +201,7 @@ impl Node {
             partition: partition.index,
             any_replica: true,
             timestamp_ms: None,
+            read_committed: false,
         };
         let connections = &self.client.shared.connections;
         let mut spu = connections.spu(&address).map_err(|error| self.lost(&address, error.to_string()))?;

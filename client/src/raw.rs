@@ -164,6 +164,7 @@ impl RawProducer {
                 timeout_ms: 10_000,
                 batch: batch.clone(),
                 maybe_written: false,
+                transactional_id: String::new(),
                 client_id: self.client.shared.client_id.clone(),
             };
             if requests.try_send(request).is_err() {

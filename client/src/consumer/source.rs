@@ -130,6 +130,7 @@ impl Source {
             partition: self.partition.index,
             any_replica,
             timestamp_ms,
+            read_committed: false,
         };
         let lost = |invalid: Invalid| LastCause::ConnectionLost { spu: place.spu, why: invalid.to_string() };
         let mut spu = self.client.shared.connections.spu(&place.address).map_err(lost)?;

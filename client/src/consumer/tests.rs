@@ -31,6 +31,7 @@ fn batches(base: u64, count: u64) -> Answer {
         high_watermark: base + count,
         log_start: 0,
         next_offset: base + count,
+        ..v1::FetchBatches::default()
     })
 }
 

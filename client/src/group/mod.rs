@@ -187,6 +187,7 @@ impl Client {
                     partition: partition.index,
                     any_replica: false,
                     timestamp_ms,
+                    read_committed: false,
                 };
                 match clock.timeout(crate::connections::ANSWER_MAX, spu.list_offsets(request)).await {
                     Ok(Ok(answer)) => return Ok(answer.into_inner()),

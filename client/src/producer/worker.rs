@@ -353,6 +353,7 @@ impl Worker {
             acks: self.core.settings.acks.wire().into(),
             timeout_ms: u32::try_from(SERVER_WAIT_MAX.as_millis()).unwrap_or(u32::MAX),
             batch: bytes,
+            transactional_id: String::new(),
             maybe_written: self.window.is_maybe_written(request),
             client_id: self.core.client.shared.client_id.clone(),
         };

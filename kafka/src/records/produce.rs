@@ -157,6 +157,9 @@ fn job(
     let rules = TopicRules::of(topic.config.as_ref(), now_ms).at(image.feature_level);
     let batch = CheckedBatch::for_topic(records.batch.clone(), rules)
         .map_err(|error| refused_batch(&error, &records.batch))?;
+    if batch.header().transactional {
+        return Err(Refused::ByDoor(Code::InvalidRecord, "transactions are not supported"));
+    }
     Ok(ProduceJob { partition, leader_epoch: LeaderEpoch(known.leader_epoch), acks, timeout, batch })
 }
 

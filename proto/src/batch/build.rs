@@ -46,6 +46,8 @@ impl<K: AsRef<[u8]>> RecordParts<'_, K> {
 pub struct BatchBuilder {
     compression: Compression,
     producer: Option<ProducerSequence>,
+    transactional: bool,
+    control: bool,
     base_timestamp_ms: i64,
     max_timestamp_ms: i64,
     count: u32,
@@ -63,7 +65,16 @@ impl BatchBuilder {
     pub fn with_capacity(compression: Compression, bytes: usize) -> Self {
         let mut out = Growing::with_capacity(HEADER_BYTES.saturating_add(bytes));
         out.extend(&[0; HEADER_BYTES]);
-        Self { compression, producer: None, base_timestamp_ms: -1, max_timestamp_ms: -1, count: 0, out }
+        Self {
+            compression,
+            producer: None,
+            transactional: false,
+            control: false,
+            base_timestamp_ms: -1,
+            max_timestamp_ms: -1,
+            count: 0,
+            out,
+        }
     }
 
     /// Sets the expected size of the batch before compression, in bytes. The batch is then copied less often
@@ -86,6 +97,16 @@ impl BatchBuilder {
     pub fn set_producer(&mut self, producer: Option<ProducerSequence>) -> &mut Self {
         self.producer = producer;
         self
+    }
+
+    /// Makes the batch a part of the open transaction of its producer.
+    pub fn set_transactional(&mut self, transactional: bool) -> &mut Self {
+        self.transactional = transactional;
+        self
+    }
+
+    pub(super) fn set_control(&mut self) {
+        (self.transactional, self.control) = (true, true);
     }
 
     /// Number of records in the batch.
@@ -182,8 +203,8 @@ impl BatchBuilder {
             crc: 0,
             compression: self.compression,
             log_append_time: false,
-            transactional: false,
-            control: false,
+            transactional: self.transactional,
+            control: self.control,
             has_deadline: false,
             last_offset_delta,
             base_timestamp_ms: self.base_timestamp_ms,

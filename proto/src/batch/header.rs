@@ -83,7 +83,7 @@ pub struct BatchHeader {
     pub compression: Compression,
     /// True if the timestamps show the time of the append. Never accepted from clients.
     pub log_append_time: bool,
-    /// True if the batch belongs to a transaction. Never accepted from clients.
+    /// True if the batch belongs to a transaction.
     pub transactional: bool,
     /// True if the batch contains control records. Never accepted from clients.
     pub control: bool,

@@ -23,7 +23,7 @@ pub struct Limits {
     /// Largest ratio of decompressed to compressed size. Does not apply to the first MiB of decompressed
     /// records. By default there is none.
     pub ratio_max: usize,
-    /// True if the batch comes from a client. Then LogAppendTime, transactions, control batches and
+    /// True if the batch comes from a client. Then LogAppendTime, control batches and
     /// cleaned batches are refused.
     pub from_client: bool,
     /// True if every record is checked. This decompresses the batch. If false, only the header and the CRC
@@ -263,8 +263,8 @@ fn check_fields(header: &BatchHeader, limits: &Limits) -> Result<(), BatchError>
         if header.log_append_time {
             return wrong("attributes", "ask for LogAppendTime, which only the leader may set");
         }
-        if header.transactional {
-            return wrong("attributes", "name a transaction, which is not supported");
+        if header.transactional && header.producer.is_none() {
+            return wrong("attributes", "name a transaction, but the batch has no producer id");
         }
         if header.control {
             return wrong("attributes", "name a control batch, which clients may not send");

@@ -241,6 +241,7 @@ impl Session {
             high_watermark: fetched.high_watermark.get(),
             log_start: fetched.log_start.get(),
             next_offset: fetched.next_offset.get(),
+            ..v1::FetchBatches::default()
         };
         let response = self.response(Answer::Batches(batches), fetched.leader_epoch.0);
         Some((Ok(response), State::Serving(self, position)))

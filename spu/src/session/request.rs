@@ -37,6 +37,9 @@ pub(super) fn produce(request: v1::ProduceRequest, rules: TopicRules) -> Result<
         return Err(invalid("the batch is empty"));
     }
     let batch = CheckedBatch::for_topic(request.batch, rules).map_err(refused_batch)?;
+    if batch.header().transactional {
+        return Err(invalid("the batch names a transaction, which is not supported"));
+    }
     let batch =
         if request.maybe_written { batch.with_if_unknown(IfUnknown::AcceptFirstOfNew) } else { batch };
     Ok(ProduceJob {

@@ -257,6 +257,8 @@ pub(crate) fn list_offsets(
         spu_id: state.context.spu().0,
         incarnation: state.context.incarnation().map_or(0, |incarnation| incarnation.0),
         bytes: readable.log.bytes,
+        last_stable_offset: None,
+        records_end: None,
     })
 }
 
