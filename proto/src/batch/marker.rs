@@ -77,8 +77,12 @@ mod tests {
     use super::*;
     use crate::batch::{CheckedBatch, Limits, TopicRules, records, verify};
 
-    const MARKER: Marker =
-        Marker { producer: ProducerId(7), epoch: ProducerEpoch(3), decision: Decision::Commit, number: 0x0102 };
+    const MARKER: Marker = Marker {
+        producer: ProducerId(7),
+        epoch: ProducerEpoch(3),
+        decision: Decision::Commit,
+        number: 0x0102,
+    };
 
     #[test]
     fn the_header_and_the_record_tell_the_same() {
@@ -95,7 +99,8 @@ mod tests {
 
     #[test]
     fn numbers_wrap_around() {
-        let stored = |number| Marker::of(&BatchHeader::parse(&Marker { number, ..MARKER }.encode(0)).unwrap());
+        let stored =
+            |number| Marker::of(&BatchHeader::parse(&Marker { number, ..MARKER }.encode(0)).unwrap());
         let last = i32::MAX.cast_unsigned();
         assert!(Marker::is_after(0, stored(last).unwrap().number));
         assert!(Marker::is_after(last, stored(last - 1).unwrap().number));

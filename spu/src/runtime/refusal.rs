@@ -117,7 +117,12 @@ impl Place {
                 detail.limit = limit;
                 detail
             }
-            AppendError::NotContiguous { .. } | AppendError::OffsetsExhausted => {
+            AppendError::TransactionsUnknown => {
+                ErrorDetail::not_written(Reason::NotEnoughInSync, error.to_string()).retry_after(SHORT_RETRY)
+            }
+            AppendError::TransactionOpen { .. }
+            | AppendError::NotContiguous { .. }
+            | AppendError::OffsetsExhausted => {
                 ErrorDetail::not_written(Reason::InvalidArgument, error.to_string())
             }
             AppendError::NotFound => ErrorDetail::not_written(Reason::UnknownPartition, error.to_string()),

@@ -51,6 +51,7 @@ impl PartitionLog {
                 SequenceCheck::Duplicate(kept) => return Ok(self.repeated(&kept)),
             }
         }
+        self.transactions().admit(header)?;
         let base_offset = self.log_end();
         if base_offset.checked_add(u64::from(header.record_count)).is_none() {
             return Err(AppendError::OffsetsExhausted.into());
@@ -107,7 +108,7 @@ impl PartitionLog {
     }
 
     /// Appends bytes that come in two pieces.
-    fn append_stamped(
+    pub(super) fn append_stamped(
         &mut self,
         env: &mut Env<'_>,
         pieces: [&[u8]; 2],
@@ -125,7 +126,20 @@ impl PartitionLog {
             file_end,
             uncut: false,
         })?;
-        self.segments.append(env, (pieces, headers), segment_bytes)?;
+        let marker_bytes = self.marker_bytes_after(headers);
+        let mut appended = self.segments.append(env, (pieces, headers), (segment_bytes, marker_bytes));
+        if let Err(AppendFailure::Disk { error: DiskError::OutOfSpace { .. }, uncut: false, .. }) = appended
+            && self.segments.active().size > 0
+            && headers.iter().all(|header| self.is_ending(header))
+        {
+            // A truncation or a power loss has freed the room for these markers. A spare file takes its place.
+            appended = match self.roll(env) {
+                Ok(()) => self.segments.append(env, (pieces, headers), (segment_bytes, marker_bytes)),
+                Err(error) => Err(AppendFailure::Disk { error, needed_bytes, file_end, uncut: false }),
+            };
+        }
+        appended?;
+        self.record_transactions(headers, env.wall_ms);
         for header in headers {
             if let Some(epoch) = header.leader_epoch {
                 self.epochs.wrote(epoch, header.base_offset);
@@ -173,6 +187,10 @@ impl PartitionLog {
         // The job that syncs a segment also frees its unused blocks. No job syncs a distrusted log.
         let frees_unused_blocks = self.is_distrusted();
         if self.segments.roll(env, segment_bytes, frees_unused_blocks)? {
+            // A log whose transactions have stopped takes large steps again.
+            if self.holds_needless_room() && self.transactions.has_no_marker_from(base) {
+                self.segments.release_room();
+            }
             self.unwritten.keep_tail(base, size);
             self.pace.rolled(env.now);
             self.checkpoint.outdate();

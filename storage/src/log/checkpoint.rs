@@ -7,8 +7,10 @@
 //!   active base 8, first append 8, last append 8
 //!   [ cut: segment base 8, offset 8, position 8 ]
 //!   count 4, { leader epoch 4, start 8 }*
-//!   forgotten to 8 (-1 = none), count 4, { producer id 8, epoch 2, has older 1, count 1,
+//!   forgotten to 8 (-1 = none), count 4, { producer id 8, epoch 2, flags 1 (1 = has older, 2 = is in a transaction,
+//!                                          4 = a marker follows), count 1, [ marker: end 8, epoch 2, number 4 ],
 //!                                          { sequence 4, records 4, offset 8 }* }*
+//!   { tag 1 (1 = transactions), section }*
 //! ```
 //!
 //! All integers are big-endian. The slot around it holds the version and the CRC.
@@ -19,9 +21,9 @@ use bytes::{Buf, BufMut};
 use plimsoll_proto::batch::Sequence;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
 
-use super::TrimmedBy;
 use super::epochs::Epochs;
-use super::producers::{BATCHES_KEPT, KeptBatch, Producer, Producers};
+use super::producers::{BATCHES_KEPT, KeptBatch, KeptMarker, Producer, Producers};
+use super::{Transactions, TrimmedBy};
 use crate::segment::Cut;
 use crate::slots::PAYLOAD_BYTES_MAX;
 
@@ -36,6 +38,12 @@ const TRIMMED_BY_BITS: u8 = 0b111;
 const MARKS_TRACES: u8 = 64;
 /// From feature level 2 on.
 const HAS_CUT: u8 = 128;
+/// Tag of the section with the transactions. Only a log that has had one has it.
+const TRANSACTIONS: u8 = 1;
+/// Flags of a producer.
+const HAS_OLDER: u8 = 1;
+const IS_IN_TRANSACTION: u8 = 2;
+const HAS_MARKER: u8 = 4;
 /// Number of epochs in a checkpoint that must fit without new disk space.
 const EPOCHS_SHORT: usize = 128;
 
@@ -70,6 +78,8 @@ pub(crate) struct Checkpoint {
     pub(crate) epochs: Epochs,
     /// State of the producers at `written_end`.
     pub(crate) producers: Producers,
+    /// State of the transactions at `written_end`.
+    pub(crate) transactions: Transactions,
     /// True if `producers` is incomplete and the log must be read to complete it. Either there was no room
     /// for all producers, or a cut removed the batches by which some were known.
     pub(crate) read_log: bool,
@@ -78,9 +88,13 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// Encodes everything. If that does not fit into the largest slot, encodes the short form.
+    /// Encodes everything. If that does not fit into the largest slot, leaves out the transactions, or encodes the short form.
     pub(crate) fn encode(&self) -> Vec<u8> {
-        let full = self.encode_parts(self.epochs.starts(), &self.producers, self.read_log);
+        let (starts, producers) = (self.epochs.starts(), &self.producers);
+        let mut full = self.encode_parts(starts, (producers, &self.transactions), self.read_log);
+        if full.len() > PAYLOAD_BYTES_MAX {
+            full = self.encode_parts(starts, (producers, &Transactions::unknown()), self.read_log);
+        }
         if full.len() <= PAYLOAD_BYTES_MAX { full } else { self.encode_short() }
     }
 
@@ -90,13 +104,14 @@ impl Checkpoint {
         // If the log still has its first record, reading it finds every producer again. Otherwise a producer
         // may have written only records that are trimmed by now.
         let producers = self.producers.to_be_read(self.log_start > Offset::ZERO);
-        self.encode_parts(&starts[starts.len().saturating_sub(EPOCHS_SHORT)..], &producers, true)
+        let starts = &starts[starts.len().saturating_sub(EPOCHS_SHORT)..];
+        self.encode_parts(starts, (&producers, &Transactions::unknown()), true)
     }
 
     fn encode_parts(
         &self,
         epochs: &[(LeaderEpoch, Offset)],
-        producers: &Producers,
+        (producers, transactions): (&Producers, &Transactions),
         read_log: bool,
     ) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
@@ -123,6 +138,10 @@ impl Checkpoint {
             out.put_u64(start.get());
         }
         encode_producers(&mut out, producers);
+        if self.transactions.is_used() {
+            out.put_u8(TRANSACTIONS);
+            transactions.encode(&mut out);
+        }
         out
     }
 
@@ -155,9 +174,16 @@ impl Checkpoint {
             false => Producers::new(producers_max),
             true => decode_producers(from, producers_max)?,
         };
+        let mut transactions = Transactions::default();
+        while let Ok(tag) = from.try_get_u8() {
+            match tag {
+                TRANSACTIONS => transactions = Transactions::decode(from)?,
+                _ => return None,
+            }
+        }
         let sane = log_start <= high_watermark && high_watermark <= written_end && durable_end <= written_end;
         let sane = sane && cut.is_none_or(|cut| cut.base < cut.offset && cut.offset <= log_start);
-        (sane && from.is_empty()).then_some(Self {
+        sane.then_some(Self {
             partition,
             deleted: flags & DELETED != 0,
             log_start,
@@ -169,6 +195,7 @@ impl Checkpoint {
             cut,
             epochs: Epochs::from_starts(starts)?,
             producers,
+            transactions,
             read_log: !has_producers || flags & READ_LOG != 0,
             marks_traces: flags & MARKS_TRACES != 0,
         })
@@ -181,8 +208,15 @@ fn encode_producers(out: &mut Vec<u8>, producers: &Producers) {
     for (id, producer) in producers.iter() {
         out.put_i64(id.0);
         out.put_i16(producer.epoch.0);
-        out.put_u8(u8::from(producer.has_older));
+        let has_older = if producer.has_older { HAS_OLDER } else { 0 };
+        let is_in_transaction = if producer.is_in_transaction { IS_IN_TRANSACTION } else { 0 };
+        out.put_u8(has_older | is_in_transaction | producer.marker.map_or(0, |_| HAS_MARKER));
         out.put_u8(u8::try_from(producer.batches.len()).expect("five batches at most"));
+        if let Some(marker) = producer.marker {
+            out.put_u64(marker.end_offset.get());
+            out.put_i16(marker.epoch.0);
+            out.put_u32(marker.number);
+        }
         for batch in &producer.batches {
             out.put_i32(batch.base_sequence.to_i32());
             out.put_u32(batch.records);
@@ -198,11 +232,19 @@ fn decode_producers(from: &mut &[u8], producers_max: usize) -> Option<Producers>
     for _ in 0..from.try_get_u32().ok()? {
         let id = ProducerId(from.try_get_i64().ok()?);
         let epoch = ProducerEpoch(from.try_get_i16().ok()?);
-        let has_older = from.try_get_u8().ok()? != 0;
+        let flags = from.try_get_u8().ok()?;
         let kept = usize::from(from.try_get_u8().ok()?);
         if kept > BATCHES_KEPT {
             return None;
         }
+        let marker = match flags & HAS_MARKER {
+            0 => None,
+            _ => Some(KeptMarker {
+                end_offset: offset(from)?,
+                epoch: ProducerEpoch(from.try_get_i16().ok()?),
+                number: from.try_get_u32().ok()?,
+            }),
+        };
         let mut batches = VecDeque::with_capacity(kept);
         for _ in 0..kept {
             batches.push_back(KeptBatch {
@@ -211,7 +253,8 @@ fn decode_producers(from: &mut &[u8], producers_max: usize) -> Option<Producers>
                 base_offset: offset(from)?,
             });
         }
-        producers.insert(id, Producer { epoch, has_older, batches });
+        let (has_older, is_in_transaction) = (flags & HAS_OLDER != 0, flags & IS_IN_TRANSACTION != 0);
+        producers.insert(id, Producer { epoch, has_older, batches, marker, is_in_transaction });
     }
     Some(producers)
 }
@@ -238,7 +281,8 @@ mod tests {
             records: 3,
             base_offset: Offset::new(5).unwrap(),
         }]);
-        producers.insert(ProducerId(7), Producer { epoch: ProducerEpoch(1), has_older: true, batches });
+        producers
+            .insert(ProducerId(7), Producer { has_older: true, batches, ..Producer::new(ProducerEpoch(1)) });
         let checkpoint = Checkpoint {
             partition: PartitionId { topic_id: TopicId([9; 16]), index: 2 },
             deleted: false,
@@ -251,6 +295,7 @@ mod tests {
             cut: None,
             epochs,
             producers,
+            transactions: Transactions::default(),
             read_log: false,
             marks_traces: true,
         };
@@ -288,6 +333,7 @@ mod tests {
             cut: None,
             epochs: Epochs::default(),
             producers: Producers::new(10),
+            transactions: Transactions::default(),
             read_log: true,
             marks_traces: false,
         };

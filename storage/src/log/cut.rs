@@ -52,6 +52,7 @@ impl PartitionLog {
     fn move_start(&mut self, to: Offset) {
         (self.log_start, self.high_watermark) = (to, self.high_watermark.max(to));
         self.epochs.trim_head(to);
+        self.trim_transactions();
         self.checkpoint.outdate();
     }
 
@@ -111,24 +112,30 @@ impl PartitionLog {
         self.lower_ends(to);
         unless_full(self.write_checkpoint_ending(env, to))?;
         self.checkpoint.outdate();
-        self.segments.truncate(env, to, self.start())?;
+        let truncated = self.segments.truncate(env, to, self.start());
+        self.transactions.truncate_tail(self.log_end());
+        truncated?;
         self.epochs.truncate_tail(self.log_end());
         self.lower_ends(self.log_end());
         let lost = self.producers.truncate_tail(self.log_end());
         if !lost.is_empty() {
             self.rebuild_producers(env, &lost)?;
         }
+        let restored = self.restore_transactions(env);
         if self.durability.failure().is_none() {
             self.sync_cut(env)?;
         } else if self.log_end() <= was_durable_to {
             self.durability.forget_failure();
         }
         let _ = self.offsets();
-        Ok(())
+        restored
     }
 
     fn lower_ends(&mut self, to: Offset) {
         self.high_watermark = self.high_watermark.min(to);
+        if !self.transactions.has_no_marker_from(to) {
+            self.transactions.has_missed();
+        }
         self.durability.truncate(to);
         self.checkpoint.outdate();
     }
@@ -179,8 +186,9 @@ impl PartitionLog {
     /// Takes the result of a search. Returns the end of the oldest segment if the search has found batches to delete,
     /// and the segment still has them at that place.
     pub(crate) fn end_search(&mut self, search: &HeadSearch) -> Option<Offset> {
-        let Self { segments, settings, high_watermark, head, .. } = self;
-        head.end_search(Overrun { segments, settings, high_watermark: *high_watermark }, search)
+        let high_watermark = self.transactions().settled_end();
+        let Self { segments, settings, head, .. } = self;
+        head.end_search(Overrun { segments, settings, high_watermark }, search)
     }
 
     /// Deletes the batches that a search has found, after [`Self::end_search`]. Some batches of the segment must stay.

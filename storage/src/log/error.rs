@@ -50,6 +50,15 @@ pub enum AppendError {
     /// producer epoch.
     #[error("the log does not know this producer")]
     UnknownProducer,
+    /// The producer has an open transaction that this batch does not belong to. Its marker must come first.
+    #[error("the producer's transaction from offset {first_offset} is still open in this partition")]
+    TransactionOpen {
+        /// Start of the open transaction.
+        first_offset: Offset,
+    },
+    /// The log lacks records that may begin or end a transaction. Retry; a repair or another leader ends this.
+    #[error("the replica must be repaired before it knows its transactions")]
+    TransactionsUnknown,
     /// The log has a newer leader epoch. Refresh the metadata.
     #[error("leader epoch {given} is older than {current}")]
     StaleEpoch {

@@ -2,8 +2,8 @@
 //!
 //! A log knows nothing of other logs, of the disk level or of leaders; [`crate::volume`] does.
 //!
-//! [`PartitionLog`] keeps the order between its parts: the segments, their durability, the epochs, the producers and the
-//! checkpoint. Each part has private state and its own rules.
+//! [`PartitionLog`] keeps the order between its parts: the segments, their durability, the epochs, the producers, the
+//! transactions and the checkpoint. Each part has private state and its own rules.
 
 mod append;
 mod buffers;
@@ -18,6 +18,7 @@ mod head;
 mod holes;
 mod jobs;
 mod limits;
+mod markers;
 mod pace;
 mod persist;
 mod producers;
@@ -28,6 +29,8 @@ mod segments;
 mod set_aside;
 mod settings;
 mod times;
+mod transaction_view;
+mod transactions;
 mod trimmed_by;
 mod view;
 mod write_back;
@@ -64,6 +67,9 @@ pub(crate) use set_aside::copy_tail;
 pub use settings::{FlushPolicy, LogSettings, OnPressure};
 pub use times::Copied;
 pub(crate) use times::{UNKNOWN as TIME_UNKNOWN, last_append_after_crash};
+pub use transaction_view::{KnownProducer, TransactionView};
+pub(crate) use transactions::Transactions;
+pub use transactions::{AbortedTransaction, OpenTransaction};
 pub use trimmed_by::TrimmedBy;
 pub use view::{Appended, LogView, Offsets};
 pub(crate) use write_back::FileRange;
@@ -106,6 +112,7 @@ pub(crate) struct PartitionLog {
     epochs: Epochs,
     producers: Producers,
     producers_max: usize,
+    transactions: Transactions,
     checkpoint: Checkpointer,
     head: Head,
     pace: RollPace,
@@ -126,6 +133,7 @@ pub(crate) struct RecoveredLog {
     pub(crate) epochs: Epochs,
     pub(crate) producers: Producers,
     pub(crate) producers_max: usize,
+    pub(crate) transactions: Transactions,
     pub(crate) checkpoint: SlotFile,
     pub(crate) must_roll: bool,
     /// The directory has traces, which the next checkpoint must remove.
@@ -151,6 +159,7 @@ impl PartitionLog {
             epochs: parts.epochs,
             producers: parts.producers,
             producers_max: parts.producers_max,
+            transactions: parts.transactions,
             checkpoint: Checkpointer::new(parts.checkpoint, parts.has_traces),
             head: Head::UNFREED,
             pace: RollPace::NEW,
@@ -200,6 +209,7 @@ impl PartitionLog {
         let to = to.min(self.log_end());
         if to > self.high_watermark {
             self.high_watermark = to;
+            self.transactions.commit_to(to);
             self.checkpoint.outdate();
         }
     }
@@ -228,7 +238,8 @@ impl PartitionLog {
     }
 
     pub(crate) fn overrun(&self) -> Overrun<'_> {
-        Overrun { segments: &self.segments, settings: &self.settings, high_watermark: self.high_watermark }
+        let high_watermark = self.transactions().settled_end();
+        Overrun { segments: &self.segments, settings: &self.settings, high_watermark }
     }
 
     pub(crate) fn pace(&self) -> &RollPace {
@@ -237,6 +248,7 @@ impl PartitionLog {
 
     /// Corrects append times that lie after `now_ms`.
     pub(crate) fn bound_times(&mut self, now_ms: u64) {
+        self.transactions.bound_times(now_ms);
         let is_changed = self.segments.bound_times(now_ms);
         self.checkpoint.outdate_if(is_changed);
     }
@@ -275,6 +287,9 @@ impl PartitionLog {
     /// Frees what an idle log does not need: unused preallocation, its open file, and the in-memory index if
     /// the index files hold it. Needs no space.
     pub(crate) fn rest(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
+        if self.holds_needless_room() {
+            self.segments.release_room();
+        }
         self.give_back(env)?;
         self.segments.persist_index(env.disk)?;
         self.close_file();

@@ -128,6 +128,7 @@ impl PartitionLog {
         let mut checkpoint = self.to_checkpoint(false);
         checkpoint.written_end = to;
         checkpoint.epochs.truncate_tail(to);
+        checkpoint.transactions.truncate_tail(to);
         let lost = checkpoint.producers.truncate_tail(to);
         checkpoint.read_log = !lost.is_empty();
         if self.log_start > Offset::ZERO {
@@ -164,6 +165,7 @@ impl PartitionLog {
             cut: self.segments.cut(),
             epochs: self.epochs.clone(),
             producers: self.producers.clone(),
+            transactions: self.transactions.clone(),
             read_log: false,
             marks_traces: true,
         }

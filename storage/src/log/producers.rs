@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 
-use plimsoll_proto::batch::{BatchHeader, IfUnknown, ProducerSequence, Sequence};
+use plimsoll_proto::batch::{BatchHeader, IfUnknown, Marker, ProducerSequence, Sequence};
 use plimsoll_proto::ids::{Offset, ProducerEpoch, ProducerId};
 
 use super::AppendError;
@@ -17,9 +17,10 @@ const STEP_MS: u64 = 3_600_000;
 /// Size to which the state shrinks when it is too large, in bytes of a checkpoint. That is 2,500 producers with five
 /// batches each. A sixteenth more still fits into the largest checkpoint, beside all leader epochs.
 const STATE_BYTES_KEPT: usize = 225 << 10;
-/// Bytes of a producer and of a batch in a checkpoint.
+/// Bytes of a producer, a batch and a marker in a checkpoint.
 const PRODUCER_BYTES: usize = 12;
 const BATCH_BYTES: usize = 16;
+const MARKER_BYTES: usize = 14;
 
 /// A batch that was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,24 +40,62 @@ impl KeptBatch {
     }
 }
 
+/// The last marker of a producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeptMarker {
+    pub(crate) end_offset: Offset,
+    pub(crate) epoch: ProducerEpoch,
+    /// Number of the transaction that it has ended.
+    pub(crate) number: u32,
+}
+
 /// State of one producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Producer {
+    /// Epoch of its batches.
     pub(crate) epoch: ProducerEpoch,
     /// Earlier batches of this epoch are in the log but not in `batches`.
     pub(crate) has_older: bool,
     /// Oldest first.
     pub(crate) batches: VecDeque<KeptBatch>,
+    pub(crate) marker: Option<KeptMarker>,
+    /// Neither its age nor the number of producers makes the log forget it then.
+    pub(crate) is_in_transaction: bool,
 }
 
 impl Producer {
-    fn state_bytes(&self) -> usize {
-        PRODUCER_BYTES + self.batches.len() * BATCH_BYTES
+    pub(crate) fn new(epoch: ProducerEpoch) -> Self {
+        Self { epoch, has_older: false, batches: VecDeque::new(), marker: None, is_in_transaction: false }
     }
 
-    /// End of its last batch.
+    /// The log refuses lower epochs.
+    pub(crate) fn latest_epoch(&self) -> ProducerEpoch {
+        self.marker.map_or(self.epoch, |marker| marker.epoch.max(self.epoch))
+    }
+
+    fn take_batch(&mut self, batch: ProducerSequence, header: &BatchHeader) {
+        if self.epoch != batch.epoch {
+            *self = Self { marker: self.marker, ..Self::new(batch.epoch) };
+        }
+        if self.batches.len() == BATCHES_KEPT {
+            self.batches.pop_front();
+            self.has_older = true;
+        }
+        self.batches.push_back(KeptBatch {
+            base_sequence: batch.base,
+            records: header.record_count,
+            base_offset: header.base_offset,
+        });
+    }
+
+    fn state_bytes(&self) -> usize {
+        PRODUCER_BYTES + self.batches.len() * BATCH_BYTES + self.marker.map_or(0, |_| MARKER_BYTES)
+    }
+
+    /// End of its last batch or marker.
     fn end_offset(&self) -> Offset {
-        self.batches.back().map_or(Offset::ZERO, KeptBatch::end_offset)
+        let of_batches = self.batches.back().map_or(Offset::ZERO, KeptBatch::end_offset);
+        self.marker.map_or(of_batches, |marker| marker.end_offset.max(of_batches))
     }
 }
 
@@ -100,6 +139,15 @@ impl Producers {
         self.known.iter().map(|(id, producer)| (*id, producer))
     }
 
+    pub(crate) fn get(&self, id: ProducerId) -> Option<&Producer> {
+        self.known.get(&id)
+    }
+
+    /// Notes which producers have an open transaction, after the log was opened or shortened.
+    pub(crate) fn keep_only_open(&mut self, is_open: impl Fn(ProducerId) -> bool) {
+        self.known.iter_mut().for_each(|(id, producer)| producer.is_in_transaction = is_open(*id));
+    }
+
     pub(crate) fn forgotten_to(&self) -> Option<ProducerId> {
         self.forgotten_to
     }
@@ -137,7 +185,18 @@ impl Producers {
         records: u32,
         if_unknown: IfUnknown,
     ) -> Result<SequenceCheck, AppendError> {
-        let Some(known) = self.known.get(&batch.id) else {
+        let known = self.known.get(&batch.id);
+        if let Some(known) = known.filter(|known| batch.epoch == known.epoch) {
+            let same = |kept: &&KeptBatch| kept.base_sequence == batch.base && kept.records == records;
+            if let Some(kept) = known.batches.iter().find(same) {
+                return Ok(SequenceCheck::Duplicate(*kept));
+            }
+        }
+        if known.is_some_and(|known| batch.epoch < known.latest_epoch()) {
+            return Err(AppendError::ProducerFenced);
+        }
+        // A marker tells nothing about sequences.
+        let Some(known) = known.filter(|known| !known.batches.is_empty()) else {
             let may_be_forgotten = self.forgotten_to.is_some_and(|to| batch.id <= to);
             return match (if_unknown, batch.base) {
                 (IfUnknown::AcceptAny, _) | (IfUnknown::AcceptFirst, Sequence::ZERO) => {
@@ -148,19 +207,10 @@ impl Producers {
                 _ => Err(AppendError::OutOfOrderSequence { expected: Sequence::ZERO }),
             };
         };
-        if batch.epoch < known.epoch {
-            return Err(AppendError::ProducerFenced);
-        }
         let expected = match known.batches.back() {
             Some(last) if batch.epoch == known.epoch => last.next_sequence(),
             _ => Sequence::ZERO,
         };
-        if batch.epoch == known.epoch {
-            let same = |kept: &&KeptBatch| kept.base_sequence == batch.base && kept.records == records;
-            if let Some(kept) = known.batches.iter().find(same) {
-                return Ok(SequenceCheck::Duplicate(*kept));
-            }
-        }
         if batch.base == expected {
             Ok(SequenceCheck::Next)
         } else {
@@ -171,21 +221,15 @@ impl Producers {
     /// Remembers a batch that was appended.
     pub(crate) fn record(&mut self, header: &BatchHeader) {
         let Some(batch) = header.producer else { return };
-        let fresh = || Producer { epoch: batch.epoch, has_older: false, batches: VecDeque::new() };
         let known = self.known.entry(batch.id).and_modify(|known| self.state_bytes -= known.state_bytes());
-        let known = known.or_insert_with(fresh);
-        if known.epoch != batch.epoch {
-            *known = fresh();
+        let known = known.or_insert_with(|| Producer::new(batch.epoch));
+        match Marker::of(header) {
+            Some(Marker { epoch, number, .. }) => {
+                known.marker = Some(KeptMarker { end_offset: header.end_offset(), epoch, number });
+            }
+            None => known.take_batch(batch, header),
         }
-        if known.batches.len() == BATCHES_KEPT {
-            known.batches.pop_front();
-            known.has_older = true;
-        }
-        known.batches.push_back(KeptBatch {
-            base_sequence: batch.base,
-            records: header.record_count,
-            base_offset: header.base_offset,
-        });
+        known.is_in_transaction = header.transactional && !header.control;
         self.state_bytes += known.state_bytes();
         self.bound();
     }
@@ -199,7 +243,7 @@ impl Producers {
         while let Some(&(_, end)) = self.ends.front().filter(|(at, _)| since(*at, now_ms) >= REMEMBERED_MS) {
             self.ends.pop_front();
             self.known.retain(|id, producer| {
-                let stays = producer.end_offset() > end;
+                let stays = producer.end_offset() > end || producer.is_in_transaction;
                 self.forgotten_to = self.forgotten_to.max((!stays).then_some(*id));
                 stays
             });
@@ -215,7 +259,8 @@ impl Producers {
         {
             return;
         }
-        let mut by_age: Vec<_> = self.iter().map(|(id, producer)| (producer.end_offset(), id)).collect();
+        let idle = self.iter().filter(|(_, producer)| !producer.is_in_transaction);
+        let mut by_age: Vec<_> = idle.map(|(id, producer)| (producer.end_offset(), id)).collect();
         by_age.sort_unstable();
         for (_, id) in by_age {
             if self.known.len() <= self.producers_max && self.state_bytes <= STATE_BYTES_KEPT {
@@ -236,11 +281,19 @@ impl Producers {
     pub(crate) fn truncate_tail(&mut self, to: Offset) -> Vec<ProducerId> {
         let mut lost = Vec::new();
         self.known.retain(|id, producer| {
+            let had_batches = !producer.batches.is_empty();
             producer.batches.retain(|b| b.end_offset() <= to);
-            if producer.batches.is_empty() {
+            let cut = producer.marker.as_mut().filter(|marker| marker.end_offset > to);
+            let keeps_marker = cut.is_none();
+            if let Some(marker) = cut {
+                // A transaction begins only after the one before it has ended.
+                let number = marker.number.wrapping_sub(1);
+                *marker = KeptMarker { end_offset: Offset::ZERO, epoch: producer.epoch, number };
+            }
+            if had_batches && producer.batches.is_empty() {
                 lost.push(*id);
             }
-            !producer.batches.is_empty()
+            if had_batches { !producer.batches.is_empty() } else { keeps_marker }
         });
         self.count_bytes();
         self.ends.iter_mut().for_each(|(_, end)| *end = to.min(*end));

@@ -27,6 +27,9 @@ impl PartitionLog {
             let start = self.start();
             refill::skip(&mut self.segments, env, to, start)?;
             self.checkpoint.outdate();
+            if self.transactions.is_used() {
+                self.transactions.has_missed();
+            }
         }
         Ok(())
     }
@@ -78,6 +81,7 @@ impl PartitionLog {
             refill::leave_file(&mut self.segments, log_start, hole);
             hole.from = from;
         }
+        self.expect_repair(env, headers).map_err(|error| failed(error, 0))?;
         let refill = Refill { copied, headers, hole, log_start, settings: &self.settings };
         let needed_bytes = u64::try_from(refill.bytes().len()).expect("usize is at most 64 bits");
         if !refill.write(&mut self.segments, env, old_bytes).map_err(|error| failed(error, needed_bytes))? {

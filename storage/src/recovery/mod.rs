@@ -27,6 +27,7 @@ pub(crate) use open::open_log;
 use crate::fs::{Disk, DiskError};
 use crate::log::{
     CHECKPOINT_MAGIC, Env, Epochs, Holes, LogSettings, Offsets, PartitionLog, Producers, RecoveredLog,
+    Transactions,
 };
 use crate::segment::ActiveSegment;
 use crate::slots::SlotFile;
@@ -71,6 +72,7 @@ pub(crate) fn create_log(
         epochs: Epochs::default(),
         producers: Producers::new(producers_max),
         producers_max,
+        transactions: Transactions::default(),
         checkpoint,
         must_roll: false,
         has_traces: false,

@@ -9,7 +9,7 @@ use super::{CHECKPOINT_NAME, dir_of};
 use crate::fs::{DirEntry, DiskError, DiskFile, FailureCause, OpenMode};
 use crate::log::{
     CHECKPOINT_MAGIC, Checkpoint, Env, Epochs, Hole, Holes, LogSettings, Offsets, PartitionLog, Producers,
-    RecoveredLog, TIME_UNKNOWN, last_append_after_crash, load_indexes, remove_partition_files,
+    RecoveredLog, TIME_UNKNOWN, Transactions, last_append_after_crash, load_indexes, remove_partition_files,
 };
 use crate::segment::trace;
 use crate::segment::{
@@ -112,6 +112,7 @@ struct Opening {
     epochs: Epochs,
     producers: Producers,
     producers_max: usize,
+    transactions: Transactions,
     /// The state of the producers has gaps and must be rebuilt from the whole log.
     rebuild: bool,
     /// Producers that the checkpoint knew only by batches beyond `known_end`.
@@ -133,14 +134,17 @@ impl Opening {
             known.as_ref().map_or(Offset::ZERO, |c| trusted_end.max(c.log_start).min(c.written_end));
         let mut epochs = Epochs::default();
         let mut producers = Producers::new(producers_max);
+        let mut transactions = Transactions::default();
         let mut rebuild = false;
         let mut lost = Vec::new();
         if let Some(checkpoint) = &known {
             epochs = checkpoint.epochs.clone();
             producers = checkpoint.producers.clone();
+            transactions = checkpoint.transactions.clone();
             rebuild = checkpoint.read_log;
             if known_end < checkpoint.written_end {
                 epochs.truncate_tail(known_end);
+                transactions.truncate_tail(known_end);
                 lost = producers.truncate_tail(known_end);
                 rebuild |= !lost.is_empty();
             }
@@ -157,6 +161,7 @@ impl Opening {
             epochs,
             producers,
             producers_max,
+            transactions,
             rebuild,
             lost,
             must_roll: false,
@@ -384,7 +389,10 @@ impl Opening {
             self.cut_bytes += size - end.position;
             self.lost_end |= !is_broken_off(&*file, end, size)?;
         }
-        if unused_bytes(&*file, self.cut_of(base), end.position)? > 0 || size > end.position {
+        // Unused blocks may be the room for markers.
+        let has_unused =
+            !self.transactions.is_used() && unused_bytes(&*file, self.cut_of(base), end.position)? > 0;
+        if has_unused || size > end.position {
             active.give_back(&*file)?;
         }
         active.close();
@@ -409,7 +417,8 @@ impl Opening {
             trusted_end,
             page_cache_lost: self.page_cache_lost,
         };
-        let (epochs, producers) = (&mut self.epochs, &mut self.producers);
+        let (epochs, producers, transactions) =
+            (&mut self.epochs, &mut self.producers, &mut self.transactions);
         let scanned = scan_segment(file, &known, &mut |header, trust| {
             max_timestamp_ms = max_timestamp_ms.max(header.max_timestamp_ms);
             // A batch may begin before the known end and reach beyond it. Its state from the checkpoint was
@@ -419,6 +428,7 @@ impl Opening {
                     epochs.wrote(epoch, header.base_offset);
                 }
                 producers.record(header);
+                transactions.record(header, env.wall_ms);
             }
         })?;
         Ok((scanned, max_timestamp_ms))
@@ -457,6 +467,14 @@ impl Opening {
         let durable_end = self.known.as_ref().map_or(first, |c| c.durable_end).min(log_end);
         let mut epochs = self.epochs;
         epochs.truncate_above(log_end);
+        let mut transactions = self.transactions;
+        transactions.commit_to(high_watermark);
+        // The checkpoint has seen the batches that are missing below its end, unless it knew no transaction.
+        let seen_to =
+            self.known.as_ref().filter(|c| c.transactions.is_used()).map_or(log_start, |_| self.known_end);
+        if transactions.is_used() && self.holes.iter().any(|hole| hole.to > seen_to) {
+            transactions.has_missed();
+        }
         let mut log = PartitionLog::from_recovery(RecoveredLog {
             id: partition,
             dir: self.dir,
@@ -470,12 +488,18 @@ impl Opening {
             epochs,
             producers: self.producers,
             producers_max: self.producers_max,
+            transactions,
             checkpoint,
             must_roll,
             has_traces: self.has_traces,
         });
         if self.rebuild {
             log.rebuild_producers(env, &self.lost)?;
+        }
+        let was_open = log.is_open();
+        log.restore_transactions(env)?;
+        if !was_open {
+            log.close_file();
         }
         if self.cut_bytes > 0 {
             // Otherwise the next power loss could bring the old tail back in place of records that are

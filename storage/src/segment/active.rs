@@ -263,6 +263,39 @@ impl ActiveSegment {
         }
     }
 
+    /// As [`Self::reserve`], but a failure frees nothing. Also takes `spare_bytes` if the disk has them.
+    pub(crate) fn hold(
+        &mut self,
+        file: &dyn DiskFile,
+        (bytes, spare_bytes): (u64, u64),
+        room: Option<&Room>,
+    ) -> Result<(), DiskError> {
+        let (need, wish) = (whole_blocks(self.size + bytes), whole_blocks(self.size + bytes + spare_bytes));
+        if wish <= self.allocated_end {
+            return Ok(());
+        }
+        let ahead = room.map_or(0, |room| {
+            self.adapt_step(room.now);
+            self.step.min(room.extra_max) / BLOCK_BYTES * BLOCK_BYTES
+        });
+        let from = self.allocated_end;
+        match file.allocate(from, wish + ahead - from) {
+            Ok(()) => self.allocated_end = wish + ahead,
+            Err(error @ DiskError::VolumeFailed { .. }) => return Err(error),
+            Err(_) if need <= from => {}
+            Err(_) => file.allocate(from, need - from).map(|()| self.allocated_end = need)?,
+        }
+        Ok(())
+    }
+
+    /// Counts the blocks for `bytes` more as allocated, if a file that occupies `file_bytes` has them.
+    pub(crate) fn trust_blocks(&mut self, bytes: u64, file_bytes: u64) {
+        let need = whole_blocks(self.size + bytes);
+        if need <= file_bytes {
+            self.allocated_end = self.allocated_end.max(need);
+        }
+    }
+
     fn adapt_step(&mut self, now: Duration) {
         let lasted = now.saturating_sub(self.last_step_at);
         if lasted < STEP_LASTS {

@@ -70,7 +70,7 @@ pub struct ReplicaFacts {
     pub leads: bool,
     /// The replica's own log start, or the leader's if that is higher.
     pub log_start: Offset,
-    /// End of the committed records.
+    /// End of the committed records, or the start of the oldest transaction without a committed marker.
     pub high_watermark: Offset,
     /// End of the records that `min_in_sync` replicas have. `None` if the high watermark is already this
     /// limit.

@@ -64,7 +64,7 @@ pub use settings::VolumeSettings;
 
 use crate::fs::{DiskError, LockGuard};
 use context::{Context, LevelRequest};
-use logs::{Logs, give_back, pool, repair, syncs};
+use logs::{Logs, give_back, markers, pool, repair, syncs};
 use partitions::Partitions;
 
 /// A data directory in use. It can move to another thread but can't be shared: one worker owns it.
@@ -119,6 +119,7 @@ impl Volume {
         let is_disk_busy = self.page_cache.writes_back(now);
         self.on_partitions(|Partitions { logs, stores, deletions, .. }, cx| {
             deletions.retry(cx);
+            markers::read_unknown(logs, cx);
             syncs::flush_intervals(logs, cx);
             syncs::sync_sealed_segments(logs, cx);
             pool::keep_filled(logs, is_disk_busy, cx);

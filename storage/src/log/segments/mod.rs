@@ -8,6 +8,7 @@
 
 pub(super) mod cold;
 mod directory;
+mod held;
 pub(super) mod read;
 pub(super) mod refill;
 pub(super) mod shorten;
@@ -41,6 +42,8 @@ pub(crate) struct Segments {
     holes: Holes,
     /// A new file that fills a hole from its beginning and is not complete yet.
     growing: Option<ActiveSegment>,
+    /// Bytes that the active segment keeps allocated for markers. `None` if the log has had no transaction lately.
+    held: Option<u64>,
     sums: Sums,
     hints: read::Hints,
     cuts: Cuts,
@@ -65,8 +68,20 @@ impl Segments {
     ) -> Self {
         let (dir, sums, hints, cuts) =
             (Directory::new(dir), Sums::default(), read::Hints::default(), Cuts::default());
-        let mut segments =
-            Self { id, dir, sealed, active, must_roll, cut, holes, growing: None, sums, hints, cuts };
+        let mut segments = Self {
+            id,
+            dir,
+            sealed,
+            active,
+            must_roll,
+            cut,
+            holes,
+            growing: None,
+            held: None,
+            sums,
+            hints,
+            cuts,
+        };
         segments.sum_up();
         segments
     }
@@ -238,20 +253,21 @@ impl Segments {
     }
 
     pub(crate) fn preallocated(&self) -> u64 {
-        self.active.preallocated() + self.sums.unused_bytes
+        self.sums.unused_bytes + if self.holds_room() { 0 } else { self.active.preallocated() }
     }
 
-    /// Frees the unused blocks of all segments. Needs no space.
+    /// Frees the unused blocks of all segments, except the room for markers. Needs no space.
     ///
     /// A roll leaves the unused blocks of a sealed segment to its sync, because freeing them waits for writes in progress. Until
     /// then they count as preallocation: as free space that the log gives back when room gets short.
     pub(super) fn give_back(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {
         self.give_back_sealed(disk)?;
-        if self.active.preallocated() == 0 && !self.active.is_torn() {
+        if (self.holds_room() || self.active.preallocated() == 0) && !self.active.is_torn() {
             return Ok(());
         }
         let file = self.active_file(disk)?;
-        self.active.give_back(&*file)
+        self.active.give_back(&*file)?;
+        self.hold_room_again(disk)
     }
 
     fn give_back_sealed(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {

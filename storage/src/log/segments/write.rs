@@ -13,12 +13,12 @@ impl Segments {
         self.must_roll
     }
 
-    /// Allocates blocks for stamped batches that come in two pieces, and writes them.
+    /// Allocates blocks for stamped batches that come in two pieces, and writes them. `marker_bytes` stay allocated behind them.
     pub(in crate::log) fn append(
         &mut self,
         env: &Env<'_>,
         (pieces, headers): ([&[u8]; 2], &[BatchHeader]),
-        segment_bytes: u64,
+        (segment_bytes, marker_bytes): (u64, Option<u64>),
     ) -> Result<(), AppendFailure> {
         let needed_bytes = bytes_of(pieces);
         let file_end = self.active.size + needed_bytes;
@@ -28,8 +28,17 @@ impl Segments {
             self.active.give_back(&*file).map_err(|error| failed(error, false))?;
         }
         let room = Room { now: env.now, extra_max: env.extra_max, segment_bytes };
+        let held = self.held;
+        if let Some(marker_bytes) = marker_bytes {
+            let reserved = self.reserve_with_markers(env.disk, (needed_bytes, marker_bytes), room);
+            reserved.map_err(|error| failed(error, false))?;
+        }
         self.active.reserve(&*file, needed_bytes, &room).map_err(|error| failed(error, false))?;
-        self.active.write(&*file, pieces).map_err(|failure| failed(failure.error, failure.uncut))?;
+        if let Err(failure) = self.active.write(&*file, pieces) {
+            self.held = held;
+            let error = self.hold_room_again(env.disk).err().unwrap_or(failure.error);
+            return Err(failed(error, failure.uncut));
+        }
         headers.iter().for_each(|header| self.active.advance(header, segment_bytes, env.wall_ms));
         Ok(())
     }
@@ -42,7 +51,12 @@ impl Segments {
         segment_bytes: u64,
         frees_unused_blocks: bool,
     ) -> Result<bool, DiskError> {
-        let next = self.next_segment(env, segment_bytes)?;
+        let mut next = self.next_segment(env, segment_bytes)?;
+        if let Err(error) = self.pass_room_on(env.disk, &mut next) {
+            drop(next);
+            let _ = SealedSegment::remove(env.disk, self.dir.path(), self.end());
+            return Err(error);
+        }
         // Without a file, the sealed segments and the holes already cover the offsets before the next segment.
         let seals = !self.active.is_absent();
         if seals {

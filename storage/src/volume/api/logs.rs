@@ -13,7 +13,7 @@ use crate::log::{
     TrimmedBy,
 };
 use crate::volume::logs::append::{self, bytes_of, verified_headers};
-use crate::volume::logs::{give_back, prepare};
+use crate::volume::logs::{give_back, markers, prepare};
 use crate::volume::{LogChange, OpenReport, Volume, unread};
 
 /// The state of logs.
@@ -306,7 +306,7 @@ impl Volume {
     }
 
     /// Appends batches that a leader has stamped. They must continue the log, and their CRCs must be correct.
-    /// The batches are durable only after [`Volume::sync`].
+    /// The batches are durable only after [`Volume::sync`]. On a full disk, a log with transactions may take only the first ones.
     ///
     /// # Errors
     /// Nothing was appended, except after `VolumeFailed{written: true}`. `NotContiguous` tells the end of the
@@ -327,11 +327,19 @@ impl Volume {
             });
         }
         let (headers, bytes) = (verified_headers(&batches)?, bytes_of(&batches));
-        self.retention.hold_append(bytes, &self.partitions.logs, &self.cx)?;
-        self.append(partition, (WriteClass::FollowerCatchUp, bytes, Duration::MAX), |log, env| {
-            env.wall_ms = appended_ms;
-            log.append_as_follower(env, &batches, &headers)
+        let appended = self.retention.hold_append(bytes, &self.partitions.logs, &self.cx).and_then(|()| {
+            self.append(partition, (WriteClass::FollowerCatchUp, bytes, Duration::MAX), |log, env| {
+                env.wall_ms = appended_ms;
+                log.append_as_follower(env, &batches, &headers)
+            })
+        });
+        if !matches!(appended, Err(AppendError::OutOfSpace(_) | AppendError::Later { .. })) {
+            return appended;
+        }
+        self.on_logs(|logs, cx| {
+            markers::follow_when_full(logs, partition, (&batches, &headers), appended_ms, cx)
         })
+        .unwrap_or(appended)
     }
 
     fn batch_bytes_max(&self, partition: &PartitionId) -> Result<usize, AppendError> {

@@ -4,3 +4,4 @@ mod logs;
 mod offsets;
 mod repairs;
 mod space;
+mod transactions;

@@ -72,7 +72,8 @@ pub(crate) fn close_idle_logs(logs: &mut Logs, is_disk_busy: bool, cx: &mut Cont
     let is_used_up = extra_max < cx.space.usage().preallocated;
     let is_due = |entry: &Entry| {
         let log = entry.log();
-        (entry.idle_for(now) >= IDLE_AFTER && (log.preallocated() > 0 || log.is_open()))
+        (entry.idle_for(now) >= IDLE_AFTER
+            && (log.preallocated() > 0 || log.is_open() || log.holds_needless_room()))
             || (is_used_up && log.has_blocks_left_over())
     };
     for partition in logs.select(IDLE_A_TICK, is_due) {

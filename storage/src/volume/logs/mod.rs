@@ -7,6 +7,7 @@ pub(crate) mod changes;
 mod entry;
 pub(crate) mod exclusive;
 pub(crate) mod give_back;
+pub(crate) mod markers;
 pub(crate) mod page_cache;
 pub(crate) mod pool;
 pub(crate) mod prepare;

@@ -244,7 +244,7 @@ fn facts_of(partition: PartitionId, entry: &Entry, guards: &ReplicaGuards, cx: &
         partition,
         leads: guard.leads || guard.asks_leader,
         log_start: offsets.log_start(),
-        high_watermark: offsets.high_watermark(),
+        high_watermark: entry.log().transactions().settled_end(),
         replicated_to: guard.replicated_to,
         group_floor: guard.group_floor,
         ages_trusted: cx.time.knows_cluster_time(),

@@ -3,9 +3,13 @@
 //! A killed process loses nothing that was acknowledged. A power loss loses nothing that was synced. After
 //! neither of them can a refused record be read.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_proto::batch::Decision;
+
+use super::transactions::end;
 use super::world::*;
 use crate::fs::SharedDisk;
 use crate::fs::faulty::{Fault, FaultKind, FaultyDisk, Then};
@@ -52,7 +56,35 @@ fn live(volume: &mut Driver) -> (Promises, Promises) {
     (acked, synced)
 }
 
-fn run(call: Option<u64>, loss: Option<PowerLoss>, order: JobOrder) -> u64 {
+/// As [`live`], with transactions of three producers.
+fn live_with_transactions(volume: &mut Driver) -> (Promises, Promises) {
+    let (mut acked, log) = (Promises::default(), partition(0));
+    acked.send(volume, 3, 100);
+    let mut synced = BTreeMap::new();
+    for round in 1..=6_u32 {
+        acked.send(volume, 1, 20_000);
+        acked.send(volume, 2, 100);
+        let _ = end(volume, 1, if round % 2 == 0 { Decision::Abort } else { Decision::Commit });
+        let committed = volume.log(&log).unwrap().log_end;
+        volume.set_high_watermark(&log, committed);
+        if round % 3 == 1 && volume.sync(&log).is_ok() {
+            synced = acked.acked.clone();
+        }
+        let _ = end(volume, 2, Decision::Abort);
+        let clock = u64::from(round) * 11_000;
+        volume.tick(ms(clock), WALL_MS + clock, &ReplicaGuards::new());
+        if round == 4 {
+            let _ = volume.truncate_tail(&log, committed);
+        }
+    }
+    let mut durable = acked.clone();
+    durable.acked = synced;
+    (acked, durable)
+}
+
+type Life = fn(&mut Driver) -> (Promises, Promises);
+
+fn run(live: Life, call: Option<u64>, loss: Option<PowerLoss>, order: JobOrder) -> u64 {
     let memory = MemoryDisk::new(MemoryDiskSettings::plain(64 << 20));
     let (disk, faults) = FaultyDisk::new(shared(&memory));
     let disk: SharedDisk = Arc::new(disk);
@@ -95,13 +127,13 @@ fn run(call: Option<u64>, loss: Option<PowerLoss>, order: JobOrder) -> u64 {
 }
 
 /// Lets the disk die at each call in turn, with each of its `losses`. Returns the number of cases.
-fn prove(losses: impl Fn(u64) -> Vec<Option<PowerLoss>>) -> u64 {
+fn prove(live: Life, losses: impl Fn(u64) -> Vec<Option<PowerLoss>>) -> u64 {
     let mut cases = 0;
     for (order, step) in orders() {
-        let calls = run(None, losses(0)[0], order);
+        let calls = run(live, None, losses(0)[0], order);
         for call in (1..=calls).step_by(step) {
             for loss in losses(call) {
-                run(Some(call), loss, order);
+                run(live, Some(call), loss, order);
                 cases += 1;
             }
         }
@@ -111,18 +143,25 @@ fn prove(losses: impl Fn(u64) -> Vec<Option<PowerLoss>>) -> u64 {
 
 #[test]
 fn a_killed_process_loses_nothing_acknowledged() {
-    println!("CASES crash kill cases={}", prove(|_| vec![None]));
+    println!("CASES crash kill cases={}", prove(live, |_| vec![None]));
 }
 
 #[test]
 fn a_power_loss_loses_nothing_synced() {
-    println!("CASES crash power-loss cases={}", prove(|_| vec![Some(PowerLoss::LosesAllUnsynced)]));
+    println!("CASES crash power-loss cases={}", prove(live, |_| vec![Some(PowerLoss::LosesAllUnsynced)]));
 }
 
 #[test]
 fn a_power_loss_that_tears_loses_nothing_synced() {
     let seeds = if in_full() { 20 } else { 2 };
-    let cases =
-        prove(|call| (0..seeds).map(|seed| Some(PowerLoss::Tears { seed: call * 31 + seed })).collect());
+    let cases = prove(live, |call| {
+        (0..seeds).map(|seed| Some(PowerLoss::Tears { seed: call * 31 + seed })).collect()
+    });
     println!("CASES crash torn cases={cases}");
+}
+
+#[test]
+fn no_crash_changes_the_outcome_of_a_transaction() {
+    let losses = |seed| vec![None, Some(PowerLoss::LosesAllUnsynced), Some(PowerLoss::Tears { seed })];
+    println!("CASES crash transactions cases={}", prove(live_with_transactions, losses));
 }

@@ -28,6 +28,7 @@ mod shapes;
 mod short_of_room;
 mod soon;
 mod taken;
+mod transactions;
 mod trimmed_by;
 mod unused;
 mod upkeep;

@@ -12,6 +12,7 @@ use plimsoll_proto::ids::{
     ClusterId, LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, SpuId, TopicId, VolumeId,
 };
 
+use super::transactions;
 use crate::fs::SharedDisk;
 use crate::log::{AppendError, Appended, LogSettings, ReadError};
 use crate::volume::{Driver, JobOrder, OpenReport, VolumeSettings};
@@ -83,6 +84,8 @@ pub(super) struct Promises {
     pub(super) acked: BTreeMap<PartitionId, BTreeMap<u64, Vec<u8>>>,
     /// Refused values. They must never be readable.
     pub(super) refused: BTreeSet<Vec<u8>>,
+    /// True if partition 0 may have transactions.
+    has_transactions: bool,
     next: u64,
 }
 
@@ -117,6 +120,17 @@ impl Promises {
         result
     }
 
+    /// Appends one record to the transaction of a producer in partition 0, and notes the result.
+    pub(super) fn send(&mut self, volume: &mut Driver, id: i64, bytes: usize) {
+        self.has_transactions = true;
+        let value = self.value(bytes);
+        match transactions::send(volume, id, &value) {
+            Ok(at) => drop(self.acked.entry(partition(0)).or_default().insert(at.base_offset.get(), value)),
+            Err(AppendError::VolumeFailed { written: true, .. }) => {}
+            Err(_) => drop(self.refused.insert(value)),
+        }
+    }
+
     pub(super) fn cut(&mut self, partition: &PartitionId, to: u64) {
         if let Some(acked) = self.acked.get_mut(partition) {
             for (_, value) in acked.split_off(&to) {
@@ -135,6 +149,9 @@ impl Promises {
     /// Checks that all acknowledged records from the log start on can be read, that no refused one can, and
     /// that the offsets are consistent.
     pub(super) fn check(&self, volume: &mut Driver, what: &str) {
+        if self.has_transactions {
+            transactions::check(volume, what);
+        }
         for partition in volume.partitions() {
             let view = volume.log(&partition).unwrap();
             assert!(view.log_start <= view.high_watermark && view.high_watermark <= view.log_end, "{what}");

@@ -431,6 +431,8 @@ fn append_failed(state: &mut State, partition: &PartitionId, error: &AppendError
         AppendError::OutOfOrderSequence { .. }
         | AppendError::ProducerFenced
         | AppendError::UnknownProducer
+        | AppendError::TransactionOpen { .. }
+        | AppendError::TransactionsUnknown
         | AppendError::Corrupt(_)
         | AppendError::TooLarge { .. }
         | AppendError::OffsetsExhausted => {

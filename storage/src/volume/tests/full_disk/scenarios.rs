@@ -171,3 +171,27 @@ fn checkpoint() {
         }
     });
 }
+
+/// Transactions begin, cross a roll, end, and lose markers to truncations.
+#[test]
+fn transactions() {
+    use plimsoll_proto::batch::Decision;
+
+    use crate::volume::tests::transactions::end;
+
+    prove("transactions", nothing, |volume, promises| {
+        for (id, bytes) in [(1, 100), (2, 40_000), (1, 40_000)] {
+            promises.send(volume, id, bytes);
+        }
+        let _ = end(volume, 1, Decision::Abort);
+        let committed = volume.log(&partition(0)).unwrap().log_end;
+        volume.set_high_watermark(&partition(0), committed);
+        let _ = end(volume, 2, Decision::Abort);
+        volume.tick(ms(20_000), WALL_MS + 20_000, &ReplicaGuards::new());
+        for to in [committed.get(), committed.get() - 1] {
+            let _ = volume.truncate_tail(&partition(0), offset(to));
+            promises.forget(&partition(0), to);
+        }
+        let _ = end(volume, 1, Decision::Commit);
+    });
+}

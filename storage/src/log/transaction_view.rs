@@ -1,0 +1,136 @@
+//! Answers questions about the transactions of a log, from their state, the producers and the holes.
+
+use bytes::Bytes;
+use plimsoll_proto::batch::{BatchHeader, Marker, Sequence, iter_batches};
+use plimsoll_proto::ids::{Offset, ProducerEpoch, ProducerId};
+
+use super::transactions::{AbortedTransaction, OpenTransaction, Seen};
+use super::{AppendError, PartitionLog};
+
+/// A producer that a log remembers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KnownProducer {
+    /// Its id.
+    pub id: ProducerId,
+    /// The log refuses lower epochs.
+    pub epoch: ProducerEpoch,
+    /// Sequence of its last record in this epoch.
+    pub last_sequence: Option<Sequence>,
+    /// Number of the transaction that its last marker has ended.
+    pub last_number: Option<u32>,
+    /// Its open transaction.
+    pub open: Option<OpenTransaction>,
+}
+
+/// The transactions of a log at one moment.
+#[derive(Clone, Copy)]
+pub struct TransactionView<'a>(pub(super) &'a PartitionLog);
+
+impl<'a> TransactionView<'a> {
+    /// False while records are missing that may begin or end a transaction. No other answer counts then. If no copy has
+    /// these records, the log goes on with what it knows.
+    pub fn is_certain(self) -> bool {
+        match self.0.transactions.seen() {
+            Seen::NoTransaction | Seen::All => true,
+            Seen::AllBut(lacked) => lacked == self.lacking() && !self.awaits_repair(),
+            Seen::Unknown => false,
+        }
+    }
+
+    /// True if reading the log would tell more than is known.
+    pub(crate) fn wants_reading(self) -> bool {
+        !self.is_certain() && (self.0.transactions.seen() == Seen::Unknown || !self.awaits_repair())
+    }
+
+    fn awaits_repair(self) -> bool {
+        self.0.lacks().any(|hole| !hole.lost)
+    }
+
+    pub(super) fn lacking(self) -> u64 {
+        self.0.lacks().map(|hole| hole.to.get() - hole.from.get()).sum()
+    }
+
+    /// The last stable offset at this high watermark. `None` unless [`Self::is_certain`].
+    ///
+    /// A marker counts as soon as it is appended, because the coordinator has stored its decision before. So readers go on
+    /// even while the marker can't be committed.
+    pub fn stable_end(self, high_watermark: Offset) -> Option<Offset> {
+        self.is_certain().then(|| self.0.transactions.stable_end(high_watermark).max(self.0.log_start))
+    }
+
+    /// Every transaction that begins below this offset has a committed marker. Retention, reclaim and compaction stay below it.
+    pub fn settled_end(self) -> Offset {
+        let log = self.0;
+        let end = self.is_certain().then(|| log.transactions.settled_end(log.high_watermark));
+        end.unwrap_or(Offset::ZERO).max(log.log_start)
+    }
+
+    /// This high watermark without the markers directly before it.
+    pub fn records_end(self, high_watermark: Offset) -> Offset {
+        self.0.transactions.records_end(high_watermark).max(self.0.log_start)
+    }
+
+    /// The aborted transactions that have a batch or their marker among these whole batches, in the order of their first offsets.
+    pub fn aborted_among(self, batches: &Bytes) -> Vec<AbortedTransaction> {
+        if !self.0.transactions.is_used() {
+            return Vec::new();
+        }
+        let headers = iter_batches(batches).filter_map(Result::ok);
+        let mut aborted: Vec<_> =
+            headers.filter_map(|(header, _)| self.0.transactions.aborted_with(&header)).collect();
+        aborted.sort_unstable_by_key(|transaction| transaction.first_offset);
+        aborted.dedup();
+        aborted
+    }
+
+    /// All open transactions.
+    pub fn open(self) -> impl Iterator<Item = OpenTransaction> + 'a {
+        self.0.transactions.open().values().copied()
+    }
+
+    /// The open transaction of a producer.
+    pub fn open_of(self, producer: ProducerId) -> Option<OpenTransaction> {
+        self.0.transactions.open().get(&producer).copied()
+    }
+
+    /// All producers that the log remembers, with or without transactions.
+    pub fn producers(self) -> impl Iterator<Item = KnownProducer> + 'a {
+        self.0.producers.iter().map(move |(id, producer)| {
+            let epoch = producer.latest_epoch();
+            let last = producer.batches.back().filter(|_| producer.epoch == epoch);
+            KnownProducer {
+                id,
+                epoch,
+                last_sequence: last.map(|last| last.base_sequence.advance(last.records.saturating_sub(1))),
+                last_number: producer.marker.map(|marker| marker.number),
+                open: self.open_of(id),
+            }
+        })
+    }
+
+    /// True if the log has seen the end of this transaction or of a later one, or a higher epoch of its producer.
+    pub fn is_over(self, producer: ProducerId, epoch: ProducerEpoch, number: u32) -> bool {
+        self.0.producers.get(producer).is_some_and(|known| {
+            let ended = known.marker.filter(|last| epoch <= last.epoch);
+            epoch < known.latest_epoch() || ended.is_some_and(|last| !Marker::is_after(number, last.number))
+        })
+    }
+
+    /// End of the last marker of a producer.
+    pub fn marker_end(self, producer: ProducerId) -> Option<Offset> {
+        Some(self.0.producers.get(producer)?.marker?.end_offset)
+    }
+
+    /// Checks that the batch of a producer does not mix with an open transaction that it does not belong to.
+    pub(super) fn admit(self, header: &BatchHeader) -> Result<(), AppendError> {
+        if header.transactional && !self.is_certain() {
+            return Err(AppendError::TransactionsUnknown);
+        }
+        match header.producer.and_then(|batch| Some((batch, self.open_of(batch.id)?))) {
+            Some((batch, open)) if !header.transactional || batch.epoch != open.epoch => {
+                Err(AppendError::TransactionOpen { first_offset: open.first_offset })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
+}
