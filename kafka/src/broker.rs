@@ -4,16 +4,19 @@ use std::sync::Arc;
 
 use plimsoll_host::Host;
 use plimsoll_host::log_budget::{Key, LogBudget};
+use plimsoll_proto::buffer_pool::{BufferPool, PoolSizes};
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_spu::group::Groups;
 use plimsoll_spu::runtime::NodeHandle;
 
 use crate::controllers::Controllers;
-use crate::frames::Frames;
 use crate::limits::{Budget, Intake};
 use crate::missing_topics::MissingTopics;
 use crate::wire;
+
+/// Buffers for the large requests of all connections.
+const REQUEST_BUFFERS: PoolSizes = PoolSizes { step_bytes: 64 << 10, unused_bytes_max: 8 << 20 };
 
 /// Bytes of requests in memory, on all connections.
 const REQUEST_BYTES_MAX: u32 = 256 << 20;
@@ -32,7 +35,7 @@ pub(crate) struct Broker {
     /// Partitions of a new topic if the client gives no number.
     pub(crate) default_partitions: u32,
     pub(crate) requests: Intake,
-    pub(crate) frames: Frames,
+    pub(crate) buffers: BufferPool,
     pub(crate) answers: Budget,
     log: LogBudget,
 }
@@ -49,7 +52,7 @@ impl Broker {
             missing_topics: MissingTopics::default(),
             default_partitions: 1,
             requests: Intake::new(REQUEST_BYTES_MAX, wire::BYTES_MAX),
-            frames: Frames::default(),
+            buffers: BufferPool::lasting(REQUEST_BUFFERS),
             answers: Budget::new(ANSWER_BYTES_MAX),
             log: LogBudget::new(),
         }

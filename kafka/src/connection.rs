@@ -13,13 +13,13 @@ use std::time::Duration;
 use bytes::{BufMut as _, Bytes};
 use plimsoll_host::Clock;
 use plimsoll_host::net::Io;
+use plimsoll_proto::buffer_pool::BufferPool;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::sync::{mpsc, watch};
 
 use crate::answer::{self, Due};
 use crate::broker::Broker;
 use crate::client::Client;
-use crate::frames::Frames;
 use crate::limits::{Budget, Intake, Share, Taken};
 use crate::oversized;
 use crate::wire::{self, Broken, Call};
@@ -147,7 +147,7 @@ impl Reader {
         let (frame, taken) = if is_oversized {
             oversized::arrive(clock, read, bytes, &broker.requests).await?
         } else {
-            arrive(clock, read, bytes, &broker.requests, &broker.frames).await?
+            arrive(clock, read, bytes, &broker.requests, &broker.buffers).await?
         };
         Ok((frame, (own, taken)))
     }
@@ -160,9 +160,9 @@ async fn arrive(
     read: &mut (impl AsyncRead + Unpin),
     bytes: usize,
     memory: &Intake,
-    frames: &Frames,
+    buffers: &BufferPool,
 ) -> Result<(Bytes, Taken), Ended> {
-    let mut frame = frames.take(bytes).map_err(|_| Ended::Memory(bytes))?;
+    let mut frame = buffers.try_take(bytes).map_err(|_| Ended::Memory(bytes))?;
     let (mut taken, mut left) = (Taken::default(), TRANSFER_MAX);
     while frame.len() < bytes {
         let step = STEP.min(bytes - frame.len());
@@ -172,7 +172,7 @@ async fn arrive(
         filled.map_err(|_| Ended::Slow)??;
         left = left.saturating_sub(clock.now().saturating_sub(began));
     }
-    Ok((frames.give(frame), taken))
+    Ok((buffers.share(frame), taken))
 }
 
 /// Reads the next `bytes` into room that the frame already has.
@@ -248,7 +248,7 @@ mod tests {
             let (ours, mut theirs) = tokio::io::duplex(1 << 20);
             let began = clock.now();
             let arrives = async move {
-                let arrived = arrive(clock, &mut theirs, bytes, memory, &Frames::default()).await;
+                let arrived = arrive(clock, &mut theirs, bytes, memory, &BufferPool::default()).await;
                 let took = (clock.now() - began).as_secs();
                 match arrived {
                     Ok((frame, _)) if frame.len() == bytes => Ok(took),

@@ -12,7 +12,6 @@ mod broker;
 mod client;
 mod connection;
 mod controllers;
-mod frames;
 #[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 mod groups;

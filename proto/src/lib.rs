@@ -7,6 +7,7 @@
 
 pub mod access;
 pub mod batch;
+pub mod buffer_pool;
 pub mod compaction;
 pub mod copies;
 pub mod disk;

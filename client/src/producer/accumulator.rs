@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_proto::batch::{BatchBuilder, BatchError, Compression, RecordParts, Spares};
+use plimsoll_proto::batch::{BatchBuilder, BatchError, Compression, RecordParts};
+use plimsoll_proto::buffer_pool::BufferPool;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::delivery::{Completion, Delivery};
@@ -33,7 +34,7 @@ pub(crate) struct Accumulator {
     /// Size of the last batch if it was sealed because it was full, otherwise 0. The next batch will probably
     /// have the same size.
     likely_bytes: usize,
-    spares: Spares,
+    buffers: BufferPool,
 }
 
 /// The result of [`Accumulator::push`].
@@ -54,7 +55,12 @@ pub(crate) enum NotTaken {
 }
 
 impl Accumulator {
-    pub(crate) fn new(partition: u32, compression: Compression, batch_bytes: usize, spares: Spares) -> Self {
+    pub(crate) fn new(
+        partition: u32,
+        compression: Compression,
+        batch_bytes: usize,
+        buffers: BufferPool,
+    ) -> Self {
         Self {
             partition,
             compression,
@@ -64,7 +70,7 @@ impl Accumulator {
             popped: 0,
             closed: false,
             likely_bytes: 0,
-            spares,
+            buffers,
         }
     }
 
@@ -93,7 +99,7 @@ impl Accumulator {
         let open = self.open.get_or_insert_with(|| {
             wake = true;
             SealedBatch {
-                builder: BatchBuilder::new(self.compression).likely(likely).reusing(self.spares.clone()),
+                builder: BatchBuilder::new(self.compression).likely(likely).reusing(self.buffers.clone()),
                 completion: Completion::new(self.partition),
                 since: now(),
                 permit: None,
@@ -192,7 +198,7 @@ mod tests {
 
     #[test]
     fn timestamps_that_are_too_far_apart_go_into_different_batches() {
-        let mut accumulator = Accumulator::new(0, Compression::None, 1 << 20, Spares::default());
+        let mut accumulator = Accumulator::new(0, Compression::None, 1 << 20, BufferPool::default());
         for timestamp_ms in [i64::MIN, -1, 0] {
             let record = NewRecord { timestamp_ms, ..NewRecord::default() };
             accumulator.push(&record, None, || Duration::ZERO).expect("taken");
@@ -202,7 +208,7 @@ mod tests {
 
     #[test]
     fn an_open_batch_waits_for_linger_or_flush() {
-        let mut accumulator = Accumulator::new(0, Compression::None, 1000, Spares::default());
+        let mut accumulator = Accumulator::new(0, Compression::None, 1000, BufferPool::default());
         assert!(accumulator.pop(ms(0), LINGER, true).is_none());
         let first = accumulator.push(&record(b"a"), None, || ms(10)).expect("taken");
         let second = accumulator.push(&record(b"b"), None, || ms(12)).expect("taken");
@@ -219,7 +225,7 @@ mod tests {
 
     #[test]
     fn a_full_batch_does_not_wait() {
-        let mut accumulator = Accumulator::new(0, Compression::None, 300, Spares::default());
+        let mut accumulator = Accumulator::new(0, Compression::None, 300, BufferPool::default());
         let value = [7u8; 150];
         let first = accumulator.push(&record(&value), None, || ms(0)).expect("taken");
         let second = accumulator.push(&record(&value), None, || ms(0)).expect("taken");
@@ -230,7 +236,7 @@ mod tests {
 
     #[test]
     fn records_of_one_size_leave_none_behind_a_full_batch() {
-        let mut accumulator = Accumulator::new(0, Compression::None, 64 << 10, Spares::default());
+        let mut accumulator = Accumulator::new(0, Compression::None, 64 << 10, BufferPool::default());
         while !accumulator.push(&record(&[7; 1000]), None, || ms(0)).expect("taken").sealed {}
         assert_eq!(accumulator.pop(ms(0), LINGER, false).map(|b| b.builder.len()), Some(64));
         assert!(accumulator.is_empty());
@@ -238,7 +244,7 @@ mod tests {
 
     #[test]
     fn a_closed_one_takes_no_more_and_gives_what_it_has() {
-        let mut accumulator = Accumulator::new(0, Compression::None, 300, Spares::default());
+        let mut accumulator = Accumulator::new(0, Compression::None, 300, BufferPool::default());
         let _first = accumulator.push(&record(b"a"), None, || ms(0)).expect("taken");
         accumulator.close();
         assert!(matches!(accumulator.push(&record(b"b"), None, || ms(0)), Err(NotTaken::Closed)));

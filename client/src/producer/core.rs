@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
 
 use plimsoll_host::Shortcut;
-use plimsoll_proto::batch::Spares;
+use plimsoll_proto::buffer_pool::BufferPool;
 use plimsoll_proto::ids::TopicId;
 use tokio::sync::{Notify, broadcast, watch};
 
@@ -34,7 +34,7 @@ pub(crate) struct Core {
     pub(crate) flushing: AtomicUsize,
     pub(crate) pace: Pace,
     pub(crate) streams: Streams,
-    spares: Spares,
+    buffers: BufferPool,
     pub(crate) counters: Counters,
     pub(crate) events: broadcast::Sender<ProducerEvent>,
 }
@@ -81,7 +81,7 @@ impl Core {
             flushing: 0.into(),
             pace: Pace::default(),
             streams: Streams::default(),
-            spares: Spares::default(),
+            buffers: BufferPool::default(),
             counters: Counters::default(),
             events: broadcast::Sender::new(EVENTS_MAX),
         }
@@ -105,8 +105,12 @@ impl Core {
         let known = u32::try_from(partitions.queues.len()).unwrap_or(u32::MAX);
         let added: Vec<_> = (known..count)
             .map(|index| {
-                let accumulator =
-                    Accumulator::new(index, self.settings.compression, self.batch_bytes, self.spares.clone());
+                let accumulator = Accumulator::new(
+                    index,
+                    self.settings.compression,
+                    self.batch_bytes,
+                    self.buffers.clone(),
+                );
                 (index, Arc::new(PartitionQueue::new(accumulator)))
             })
             .collect();

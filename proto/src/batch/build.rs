@@ -6,8 +6,8 @@ use super::codec::{self, Compression};
 use super::error::BatchError;
 use super::growing::Growing;
 use super::header::{BatchHeader, CRC_AT, HEADER_BYTES, ProducerSequence, crc_of, put};
-use super::spares::Spares;
 use super::varint;
+use crate::buffer_pool::BufferPool;
 use crate::ids::Offset;
 
 /// A record for a new batch. The keys of its headers are text.
@@ -86,10 +86,10 @@ impl BatchBuilder {
         self
     }
 
-    /// Takes the memory for the expected size from `spares`, and returns it there when the encoded batch is dropped.
+    /// Takes the memory for the expected size from `buffers`, and returns it there when the encoded batch is dropped.
     #[must_use]
-    pub fn reusing(mut self, spares: Spares) -> Self {
-        self.out.spares = Some(spares);
+    pub fn reusing(mut self, buffers: BufferPool) -> Self {
+        self.out.buffers = Some(buffers);
         self
     }
 
@@ -189,7 +189,7 @@ impl BatchBuilder {
         let Some(last_offset_delta) = self.count.checked_sub(1) else {
             return Err(BatchError::Encode { why: "the batch has no record" });
         };
-        let spares = self.out.spares.take();
+        let buffers = self.out.buffers.take();
         let mut out = self.out.into_vec();
         if self.compression != Compression::None {
             let packed = codec::compress(self.compression, &out[HEADER_BYTES..])?;
@@ -216,8 +216,8 @@ impl BatchBuilder {
         header.write_without_crc(room)?;
         let crc = crc_of(&out);
         put(&mut out, CRC_AT, crc.to_be_bytes());
-        Ok(match spares {
-            Some(spares) => spares.share(out),
+        Ok(match buffers {
+            Some(buffers) => buffers.share(out),
             None => out.into(),
         })
     }

@@ -3,7 +3,7 @@
 //! Callers limit the memory of many batches by the size of their records. So the memory grows only by an eighth at a
 //! time. It grows in pieces, which are joined once: a buffer that grew in such steps would copy each byte nine times.
 
-use super::spares::Spares;
+use crate::buffer_pool::BufferPool;
 
 /// When the bytes have reached 1/8 of their expected size, memory for the whole expected size is allocated.
 const LIKELY_FROM: usize = 8;
@@ -16,7 +16,7 @@ pub(super) struct Growing {
     last: Vec<u8>,
     /// Expected size. 0 if it is unknown.
     pub(super) likely_bytes: usize,
-    pub(super) spares: Option<Spares>,
+    pub(super) buffers: Option<BufferPool>,
 }
 
 impl Growing {
@@ -51,7 +51,9 @@ impl Growing {
         if (self.likely_bytes / LIKELY_FROM..=self.likely_bytes).contains(&needed) {
             let bytes = self.likely_bytes;
             self.join(
-                self.spares.as_ref().map_or_else(|| Vec::with_capacity(bytes), |spares| spares.take(bytes)),
+                self.buffers
+                    .as_ref()
+                    .map_or_else(|| Vec::with_capacity(bytes), |buffers| buffers.take(bytes)),
             );
         } else if have <= PIECE_BYTES_MIN {
             // A batch of one record stays in one piece, however large it is.

@@ -6,7 +6,6 @@
 //! transactions and the checkpoint. Each part has private state and its own rules.
 
 mod append;
-mod buffers;
 mod checkpoint;
 mod checkpointer;
 mod cut;
@@ -38,10 +37,10 @@ mod write_back;
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use plimsoll_proto::buffer_pool::BufferPool;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
 pub(crate) use append::AppendFailure;
-pub(crate) use buffers::ReadBuffers;
 pub(crate) use checkpoint::{Checkpoint, MAGIC as CHECKPOINT_MAGIC};
 use checkpointer::Checkpointer;
 pub(crate) use damaged_files::DamagedFiles;
@@ -84,7 +83,7 @@ use crate::space::SpareFiles;
 pub(crate) struct Env<'a> {
     pub(crate) disk: &'a dyn Disk,
     pub(crate) handles: &'a mut ReadHandles,
-    pub(crate) buffers: &'a mut ReadBuffers,
+    pub(crate) buffers: &'a BufferPool,
     /// Spare files for a new segment when the disk is full.
     pub(crate) spares: Option<&'a mut SpareFiles>,
     pub(crate) now: Duration,

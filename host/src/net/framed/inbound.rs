@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::buf::Limit;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures::Stream;
-use plimsoll_proto::batch::Spares;
+use plimsoll_proto::buffer_pool::BufferPool;
 use tokio::io::{AsyncReadExt as _, ReadHalf};
 use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep};
@@ -45,7 +45,7 @@ pub(super) struct Frames {
     /// A large frame that is arriving. `buffer` is empty meanwhile.
     large: Option<Limit<Vec<u8>>>,
     /// Only a server has them. A consumer would keep unused buffers for each of its partitions.
-    pub(super) spares: Option<Spares>,
+    pub(super) buffers: Option<BufferPool>,
     bytes_max: usize,
     second: Pin<Box<Sleep>>,
     pub(super) silence: Silence,
@@ -57,7 +57,7 @@ impl Frames {
     pub(super) fn new(io: ReadHalf<Io>, silent_max: u32) -> Self {
         let (second, silence) = (Box::pin(sleep(SECOND)), Silence::default());
         let (buffer, bytes_max) = (BytesMut::new(), OPENING_BYTES_MAX);
-        Self { io, buffer, large: None, spares: None, bytes_max, second, silence, silent_max }
+        Self { io, buffer, large: None, buffers: None, bytes_max, second, silence, silent_max }
     }
 
     pub(super) async fn next(&mut self) -> Result<(Kind, Bytes), Status> {
@@ -91,8 +91,8 @@ impl Frames {
         let Some(large) = self.large.take() else { return self.buffer.split_to(size).freeze() };
         let mut large = large.into_inner();
         self.buffer.extend(large.drain(size..));
-        match &self.spares {
-            Some(spares) => spares.share(large),
+        match &self.buffers {
+            Some(buffers) => buffers.share(large),
             None => large.into(),
         }
     }
@@ -101,7 +101,7 @@ impl Frames {
     fn make_room(&mut self, size: usize) {
         if size > BUFFER_BYTES {
             let room = size + HEAD_BYTES;
-            let spare = self.spares.as_ref().map(|spares| spares.take(room));
+            let spare = self.buffers.as_ref().map(|buffers| buffers.take(room));
             let mut large = spare.unwrap_or_else(|| Vec::with_capacity(room)).limit(room);
             large.put_slice(&self.buffer);
             self.buffer.clear();

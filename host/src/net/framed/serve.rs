@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::Stream;
 use http::header::AUTHORIZATION;
-use plimsoll_proto::batch::Spares;
+use plimsoll_proto::buffer_pool::{BufferPool, PoolSizes};
 use tokio::io::WriteHalf;
 use tokio::time::timeout;
 use tonic::Status;
@@ -33,7 +33,7 @@ pub struct FramedCalls<S> {
     tasks: Tasks,
     gate: Gate,
     serve: S,
-    spares: Spares,
+    buffers: BufferPool,
     running: Vec<Task>,
 }
 
@@ -44,7 +44,7 @@ where
 {
     /// `serve` gets each call that `gate` lets in.
     pub fn new(tasks: Tasks, gate: Gate, serve: S) -> Self {
-        Self { tasks, gate, serve, spares: Spares::lasting(), running: Vec::new() }
+        Self { tasks, gate, serve, buffers: BufferPool::lasting(PoolSizes::BATCHES), running: Vec::new() }
     }
 
     /// Takes a new connection of a listener if it is a framed one. Gives all others back.
@@ -57,11 +57,11 @@ where
             return None;
         }
         io.ahead.clear();
-        let (gate, serve, spares) = (self.gate.clone(), self.serve.clone(), self.spares.clone());
+        let (gate, serve, buffers) = (self.gate.clone(), self.serve.clone(), self.buffers.clone());
         self.running.retain(|task| !task.is_finished());
         self.running.push(self.tasks.spawn("framed call", async move {
             if let Ok(Some(mut call)) = timeout(OPENING_MAX, Call::admit(io, &gate)).await {
-                call.frames.spares = Some(spares);
+                call.frames.buffers = Some(buffers);
                 serve(call).await;
             }
         }));

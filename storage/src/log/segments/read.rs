@@ -402,7 +402,7 @@ impl<'a> Reader<'a> {
     ) -> Result<(Bytes, Expect), ReadError> {
         let left = usize::try_from(target.size - start.position).unwrap_or(usize::MAX);
         let want = max_bytes.max(BUFFER_BYTES_MIN).min(left);
-        let mut buffer = env.buffers.take(want);
+        let mut buffer = env.buffers.take_initialized(want);
         let mut have = target.source.file().read_at(&mut buffer[..want], start.position)?;
         let mut end = start;
         let mut cut = 0usize;
@@ -420,7 +420,7 @@ impl<'a> Reader<'a> {
             }
             if next > have {
                 // A single batch that is larger than `max_bytes` is read as a whole.
-                buffer = env.buffers.take(next);
+                buffer = env.buffers.take_initialized(next);
                 have = target.source.file().read_at(&mut buffer[..next], start.position)?;
             }
             // Readers get exactly the bytes that were written, or an error.
@@ -438,7 +438,7 @@ impl<'a> Reader<'a> {
         if cut == 0 && !good {
             return Err(self.damage(target, start)?);
         }
-        Ok((env.buffers.give(buffer, cut), end))
+        Ok((env.buffers.share_prefix(buffer, cut), end))
     }
 
     /// Notes the hole that begins with the bad bytes at `bad`.

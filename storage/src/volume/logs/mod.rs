@@ -20,6 +20,7 @@ pub(crate) mod trim;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use plimsoll_proto::buffer_pool::{BufferPool, PoolSizes};
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 pub(crate) use entry::Entry;
@@ -29,13 +30,16 @@ use super::accounts::Usage;
 use super::context::Context;
 use super::deletion::{Deleted, begin_removal};
 use crate::fs::{Disk, DiskError};
-use crate::log::{Env, LogSettings, PartitionLog, ReadBuffers, Removal};
+use crate::log::{Env, LogSettings, PartitionLog, Removal};
 use crate::segment::ReadHandles;
+
+/// Reads differ much in size, so their buffers come in few sizes.
+const READ_BUFFERS: PoolSizes = PoolSizes { step_bytes: 256 << 10, unused_bytes_max: 8 << 20 };
 
 pub(crate) struct Logs {
     entries: BTreeMap<PartitionId, Entry>,
     handles: ReadHandles,
-    buffers: ReadBuffers,
+    buffers: BufferPool,
     pool: SegmentPool,
     /// Logs with an open file for appending.
     open_files: usize,
@@ -54,7 +58,7 @@ impl Logs {
         Self {
             entries: BTreeMap::new(),
             handles: ReadHandles::new(read_handles_max),
-            buffers: ReadBuffers::default(),
+            buffers: BufferPool::lasting(READ_BUFFERS),
             pool,
             open_files: 0,
             uses: 0,
@@ -173,7 +177,7 @@ impl Logs {
         let mut env = Env {
             disk: cx.disk.as_ref(),
             handles: &mut self.handles,
-            buffers: &mut self.buffers,
+            buffers: &self.buffers,
             now: cx.time.now(),
             wall_ms: cx.time.ms(),
             capacity_bytes: cx.space.capacity_bytes(),
@@ -251,7 +255,7 @@ impl Detached {
         work(&mut Env {
             disk,
             handles: &mut ReadHandles::new(1),
-            buffers: &mut ReadBuffers::default(),
+            buffers: &BufferPool::default(),
             spares: None,
             now: self.now,
             wall_ms: self.wall_ms,
