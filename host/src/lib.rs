@@ -16,6 +16,7 @@ pub mod memory;
 pub mod metrics;
 pub mod net;
 mod open_files;
+mod percentile;
 pub mod process;
 pub mod random;
 pub mod retry;
@@ -31,6 +32,7 @@ pub use net::{
     STREAMS_PER_CHANNEL_MAX, ServerOptions, server, with_reflection,
 };
 pub use open_files::OpenFiles;
+pub use percentile::percentile;
 pub use random::Random;
 pub use tasks::{Guest, Seats, Shortcut, Task, Tasks, Thread};
 pub use tls::{HandshakeError, Tls, TlsError, TlsFiles, WebAuthorities};

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use plimsoll_host::percentile;
 use plimsoll_tests::simulation::{Report, run_with_full_follower};
 
 /// Number of partitions of the main topic.
@@ -34,13 +35,6 @@ fn set_changes(report: &Report) -> Vec<(u64, u32, String)> {
         changes.push((index, after("partition").parse().expect("a number"), after("->").to_owned()));
     }
     changes
-}
-
-/// Returns a percentile of the times, in microseconds.
-fn percentile_us(took: &mut [Duration], hundredths: usize) -> u128 {
-    assert!(took.len() > 100, "only {} acknowledgements", took.len());
-    took.sort_unstable();
-    took[took.len() * hundredths / 100].as_micros()
 }
 
 #[test]
@@ -78,11 +72,12 @@ fn a_full_follower_alone_costs_the_others_nothing() {
             report.took.iter().filter(|(at, _)| (from..to).contains(at)).map(|(_, took)| *took).collect()
         };
         let long = Duration::from_secs(8);
-        let (mut before, mut after) = (span(full - long, full), span(left + SETTLED, left + SETTLED + long));
+        let (before, after) = (span(full - long, full), span(left + SETTLED, left + SETTLED + long));
+        assert!(before.len().min(after.len()) > 100, "seed {seed}: too few acknowledgements");
         assert!(after.len() * 100 >= before.len() * 97, "seed {seed}: {} then {}", before.len(), after.len());
         for hundredths in [50, 99] {
-            let (before, after) =
-                (percentile_us(&mut before, hundredths), percentile_us(&mut after, hundredths));
+            let [before, after] =
+                [&before, &after].map(|took| percentile(took, hundredths).expect("many").as_micros());
             let left_ms = (left - full).as_millis();
             println!(
                 "FULL FOLLOWER seed={seed} left_ms={left_ms} p{hundredths}_us before={before} after={after}"

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use plimsoll_client::{Acks, RawReport, TopicConfig};
+use plimsoll_host::percentile;
 
 use super::Scenario;
 use super::bars::{Bar, EVERY_PARTITION};
 use super::many_full;
-use super::run::{Run, TOPIC, millis, percentile};
+use super::run::{Run, TOPIC, millis};
 use crate::cluster::Topology;
 use crate::hammer;
 use crate::rig::VolumeSpec;
@@ -118,11 +119,10 @@ async fn measure(run: &Run, load: usize, seconds: f64) -> (u64, u64, Duration) {
     run.pause(seconds).await;
     let (offered, to) = (run.loads[load].sent() - sent, run.now());
     run.pause(0.5).await;
-    let mut latencies: Vec<Duration> = run.loads[load].with_log(|log| {
+    let latencies: Vec<Duration> = run.loads[load].with_log(|log| {
         let within = log.latencies.iter().filter(|(at, _)| *at >= from && *at < to);
         within.map(|(_, took)| *took).collect()
     });
-    latencies.sort_unstable();
     let acked = u64::try_from(latencies.len()).unwrap_or(u64::MAX);
     (offered, acked, percentile(&latencies, 99).unwrap_or_default())
 }

@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_history::{History, Violation};
+use plimsoll_host::percentile;
 use serde::{Deserialize, Serialize};
 
 use super::bars::Bar;
-use super::run::{millis, percentile};
+use super::run::millis;
 use super::timeline::Timeline;
 
 /// With fewer refusals, a 99th percentile has no meaning.
@@ -164,9 +165,8 @@ impl Outcome {
         self.figures.push(Figure { name: name.to_owned(), value, at_most });
     }
 
-    /// Notes the durations of typed refusals. Sorts the list.
-    pub(super) fn refusals(&mut self, after: &mut [Duration]) {
-        after.sort_unstable();
+    /// Notes the durations of typed refusals.
+    pub(super) fn refusals(&mut self, after: &[Duration]) {
         match percentile(after, 99) {
             Some(p99) if after.len() >= REFUSALS_MIN => {
                 self.figure(Bar::RefusalP99.figure(), Some(millis(p99)), Some(Bar::RefusalP99.at_most()));

@@ -396,7 +396,7 @@ impl Run {
 pub(super) use healed::Whole;
 pub(super) use workloads::records_in;
 
-pub(super) use figures::{of_requests_to_full_disks, percentile};
+pub(super) use figures::of_requests_to_full_disks;
 
 /// Converts into whole milliseconds.
 pub(super) fn millis(span: Duration) -> u64 {

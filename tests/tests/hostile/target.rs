@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use plimsoll_client::{Client, Producer, Record, TopicConfig};
 use plimsoll_host::process::{self, Certificates, Server};
-use plimsoll_host::{Host, Tasks};
+use plimsoll_host::{Host, Tasks, percentile};
 use plimsoll_tests::Scratch;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
@@ -170,8 +170,7 @@ impl Target {
             }
         };
         self.server.check_alive()?;
-        times.sort_unstable();
-        let p99 = times[times.len() * 99 / 100];
+        let p99 = percentile(&times, 99).context("the good client made no call")?;
         let grown = most.saturating_sub(before);
         println!(
             "CASES hostile {misuse} cases={cases} calls={} {misuse}_p99_ms={} {misuse}_grown_kib={}",

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
+use plimsoll_host::percentile;
+
 use crate::scenario::report::{Outcome, Verdict};
 
 /// Limits for medians. The limits for single values are checked when they are measured.
@@ -48,7 +50,7 @@ impl Proof {
             values.sort_unstable();
         }
         for (name, bar) in MEDIANS {
-            if let Some(median) = proof.samples.get(name).and_then(|values| median(values))
+            if let Some(median) = proof.samples.get(name).and_then(|values| percentile(values, 50))
                 && median > bar
             {
                 proof.missed.push(format!("the median of {name} is {median}, the bar is {bar}"));
@@ -82,16 +84,11 @@ impl Proof {
             self.acked
         );
         for (name, values) in &self.samples {
-            let (Some(median), Some(worst)) = (median(values), values.last()) else { continue };
+            let (Some(median), Some(worst)) = (percentile(values, 50), values.last()) else { continue };
             let _infallible = write!(text, " {name}={median}/{worst}");
         }
         text
     }
-}
-
-/// Median of sorted values.
-fn median(sorted: &[u64]) -> Option<u64> {
-    sorted.get(sorted.len().saturating_sub(1) / 2).copied()
 }
 
 #[cfg(test)]

@@ -61,7 +61,7 @@ impl Run {
         if !reasons.is_empty() {
             self.say(&format!("refused: {reasons:?}"));
         }
-        self.outcome.refusals(&mut after);
+        self.outcome.refusals(&after);
         match refused.saturating_mul(100).checked_div(waited.as_secs()) {
             Some(rate) => self.bar(Bar::RefusedWhileWaiting, Some(rate)),
             None => self.not_applicable(Bar::RefusedWhileWaiting.figure(), "no producer waited for 5 s"),
@@ -219,12 +219,6 @@ fn most_within(times: &[u64], span: u64) -> u64 {
     u64::try_from(times.iter().map(within).max().unwrap_or(0)).unwrap_or(u64::MAX)
 }
 
-/// Returns a percentile of sorted values.
-pub(in crate::scenario) fn percentile(sorted: &[Duration], percent: usize) -> Option<Duration> {
-    let at = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
-    sorted.get(at).copied()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -286,11 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_and_spans() {
-        let values: Vec<Duration> = (1..=200).map(Duration::from_millis).collect();
-        assert_eq!(percentile(&values, 99), Some(Duration::from_millis(198)));
-        assert_eq!(percentile(&values[..1], 99), Some(Duration::from_millis(1)));
-        assert_eq!(percentile(&[], 99), None);
+    fn the_busiest_window_counts() {
         assert_eq!(most_within(&[0, 5, 9, 10, 11], 10), 4);
     }
 }
