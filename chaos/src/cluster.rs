@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use plimsoll_client::{Client, ClientBuilder};
+use plimsoll_client::Client;
 use plimsoll_host::Host;
-use plimsoll_host::process::{self, Certificates, Ended, Role, Server, ServerTemplate, Servers, index};
+use plimsoll_host::process::{
+    self, Certificates, ClusterPlan, Ended, Role, Server, ServerPlan, Servers, index,
+};
 
 use crate::nemesis::wall_clock::WallClock;
 use crate::rig::network::Lan;
@@ -51,24 +53,80 @@ pub const CONTROLLERS: u32 = 3;
 const CONTROLLER_HOST: u8 = 10;
 const SPU_HOST: u8 = 20;
 
-/// The address of a server, and the command that enters its host if it has one.
-struct Place {
-    address: String,
-    prefix: Vec<String>,
-}
-
 /// The running cluster. When it is dropped, it kills the servers and then removes the disks.
 #[derive(Debug)]
 pub struct Cluster {
     servers: Servers,
+    earlier: Option<PathBuf>,
+    machines: Machines,
+}
+
+/// The disks, clocks and hosts that the servers run on.
+#[derive(Debug)]
+struct Machines {
     controller_disks: Vec<Disk>,
     volumes: Vec<Vec<Disk>>,
     clocks: Vec<WallClock>,
     topology: Topology,
-    template: ServerTemplate,
-    earlier: Option<PathBuf>,
     lan: Option<Lan>,
     rig: Rig,
+}
+
+impl Machines {
+    /// Creates the disks and the host of the next storage node.
+    fn add_spu(&mut self, specs: &[VolumeSpec]) -> anyhow::Result<ServerPlan> {
+        let id = u32::try_from(self.volumes.len())? + 1;
+        let mut disks = Vec::new();
+        for (number, spec) in (1u32..).zip(specs) {
+            let name = if specs.len() == 1 { format!("disk-{id}") } else { format!("disk-{id}-{number}") };
+            disks.push(self.rig.volume(&name, *spec)?);
+        }
+        let mut plan = self.on_host(SPU_HOST, id, ServerPlan::with(&self.topology.spu_arguments))?;
+        plan.data_dirs = disks.iter().map(|disk| disk.data().to_owned()).collect();
+        plan.logs =
+            disks.first().filter(|_| self.topology.logs_on_disks).map(|disk| disk.folder().to_owned());
+        if self.rig.kind() == DiskKind::Simulated {
+            let limit = disks.iter().map(Disk::bytes).min().unwrap_or(0);
+            plan.flags.extend(["--byte-limit".into(), limit.to_string().into()]);
+        }
+        if self.topology.clocks {
+            let clock = WallClock::create(self.rig.root().join(format!("spu-{id}.clock")))?;
+            plan.wrapper.extend(clock.prefix().into_iter().map(Into::into));
+            self.clocks.push(clock);
+        }
+        self.volumes.push(disks);
+        Ok(plan)
+    }
+
+    /// Call it after the storage nodes have their disks, because a controller may use one of them.
+    fn add_controller(&mut self, id: u32) -> anyhow::Result<ServerPlan> {
+        let name = format!("controller-{id}");
+        let data = match self.topology.controller_disk {
+            _ if self.topology.controllers_with_spus => {
+                let data = self.volumes[index(id)][0].folder().join(&name);
+                std::fs::create_dir_all(&data).with_context(|| format!("create {}", data.display()))?;
+                data
+            }
+            Some(spec) => {
+                let disk = self.rig.volume(&name, spec)?;
+                let data = disk.data().to_owned();
+                self.controller_disks.push(disk);
+                data
+            }
+            None => self.rig.folder(&name)?,
+        };
+        let plan =
+            ServerPlan { data_dirs: vec![data], ..ServerPlan::with(&self.topology.controller_arguments) };
+        self.on_host(CONTROLLER_HOST, id, plan)
+    }
+
+    /// Gives a server a host of its own, if the topology has a network.
+    fn on_host(&mut self, first: u8, id: u32, plan: ServerPlan) -> anyhow::Result<ServerPlan> {
+        let Some(lan) = &mut self.lan else { return Ok(plan) };
+        let host = lan.add(first + u8::try_from(id)?)?;
+        let wrapper = host.prefix().into_iter().map(Into::into).collect();
+        Ok(ServerPlan { listen: Some(format!("{}:7000", host.address)), wrapper, ..plan })
+    }
 }
 
 impl Cluster {
@@ -83,35 +141,25 @@ impl Cluster {
         let encrypted = topology.encrypted || is_encrypted();
         let encrypted = encrypted && earlier.as_deref().is_none_or(has_certificates);
         let certificates = encrypted.then(|| certificates(&binary, &rig, "certs")).transpose()?;
-        let mut cluster = Self {
-            servers: Servers::default(),
+        let mut machines = Machines {
             controller_disks: Vec::new(),
             volumes: Vec::new(),
             clocks: Vec::new(),
             topology: topology.clone(),
-            template: ServerTemplate { binary, logs, controllers: Vec::new(), certificates },
-            earlier,
             lan: if topology.network { Some(Lan::create()?) } else { None },
             rig,
         };
-        let places = (1..=CONTROLLERS).map(|id| cluster.place(CONTROLLER_HOST, id));
-        let places = places.collect::<anyhow::Result<Vec<_>>>()?;
-        cluster.template.controllers = process::numbered(places.iter().map(|place| &place.address));
-        // Create the disks of the storage nodes first, because controllers may use them.
-        for (id, specs) in (1u32..).zip(&topology.spus) {
-            cluster.make_disks(id, specs)?;
-        }
-        for (id, place) in (1u32..).zip(places) {
-            cluster.make_controller(id, place)?;
-        }
-        for id in (1u32..).take(topology.spus.len()) {
-            cluster.make_spu(id)?;
-        }
-        if let Some(earlier) = &cluster.earlier {
-            cluster.servers.all().for_each(|server| server.set_binary(earlier));
-        }
-        cluster.servers.start()?;
-        Ok(cluster)
+        let spus =
+            topology.spus.iter().map(|disks| machines.add_spu(disks)).collect::<anyhow::Result<_>>()?;
+        let controllers =
+            (1..=CONTROLLERS).map(|id| machines.add_controller(id)).collect::<anyhow::Result<_>>()?;
+        let plan = ClusterPlan::new(&binary, machines.rig.root(), controllers, spus);
+        let mut plan = ClusterPlan { logs, certificates, ..plan };
+        plan.controllers
+            .iter_mut()
+            .chain(&mut plan.spus)
+            .for_each(|server| server.binary.clone_from(&earlier));
+        Ok(Self { servers: plan.start()?, earlier, machines })
     }
 
     /// Adds and starts another storage node with these disks. Returns its id.
@@ -119,72 +167,7 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::start`].
     pub fn add_spu(&mut self, disks: &[VolumeSpec]) -> anyhow::Result<u32> {
-        let id = u32::try_from(self.servers.spus.len())? + 1;
-        self.make_disks(id, disks)?;
-        self.make_spu(id)?;
-        self.spu(id).start()?;
-        Ok(id)
-    }
-
-    fn make_disks(&mut self, id: u32, specs: &[VolumeSpec]) -> anyhow::Result<()> {
-        let mut disks = Vec::new();
-        for (number, spec) in (1u32..).zip(specs) {
-            let name = if specs.len() == 1 { format!("disk-{id}") } else { format!("disk-{id}-{number}") };
-            disks.push(self.rig.volume(&name, *spec)?);
-        }
-        self.volumes.push(disks);
-        Ok(())
-    }
-
-    fn make_controller(&mut self, id: u32, place: Place) -> anyhow::Result<()> {
-        let name = format!("controller-{id}");
-        let data = match self.topology.controller_disk {
-            _ if self.topology.controllers_with_spus => {
-                let data = self.disk(id).folder().join(&name);
-                std::fs::create_dir_all(&data).with_context(|| format!("create {}", data.display()))?;
-                data
-            }
-            Some(spec) => {
-                let disk = self.rig.volume(&name, spec)?;
-                let data = disk.data().to_owned();
-                self.controller_disks.push(disk);
-                data
-            }
-            None => self.rig.folder(&name)?,
-        };
-        let server =
-            self.template.server(Role::Controller, id, &place.address, &[&data]).behind(place.prefix);
-        let server = server.with(["--bootstrap"]).with(&self.topology.controller_arguments);
-        self.servers.controllers.push(server);
-        Ok(())
-    }
-
-    fn make_spu(&mut self, id: u32) -> anyhow::Result<()> {
-        let place = self.place(SPU_HOST, id)?;
-        let logs = if self.topology.logs_on_disks { self.disk(id).folder() } else { &self.template.logs };
-        let template = ServerTemplate { logs: logs.to_owned(), ..self.template.clone() };
-        let data: Vec<&Path> = self.disks(id).iter().map(Disk::data).collect();
-        let server = template.server(Role::Spu, id, &place.address, &data).behind(place.prefix);
-        let mut server = server.with(&self.topology.spu_arguments);
-        if self.rig.kind() == DiskKind::Simulated {
-            let limit = self.disks(id).iter().map(Disk::bytes).min().unwrap_or(0);
-            server = server.with(["--byte-limit", &limit.to_string()]);
-        }
-        if self.topology.clocks {
-            let clock = WallClock::create(self.rig.root().join(format!("spu-{id}.clock")))?;
-            server = server.behind(clock.prefix());
-            self.clocks.push(clock);
-        }
-        self.servers.spus.push(server);
-        Ok(())
-    }
-
-    fn place(&mut self, first: u8, id: u32) -> anyhow::Result<Place> {
-        let Some(lan) = &mut self.lan else {
-            return Ok(Place { address: process::free_address()?, prefix: Vec::new() });
-        };
-        let host = lan.add(first + u8::try_from(id)?)?;
-        Ok(Place { address: format!("{}:7000", host.address), prefix: host.prefix() })
+        Ok(self.servers.add(Role::Spu, self.machines.add_spu(disks)?)?)
     }
 
     /// Returns the network.
@@ -192,7 +175,7 @@ impl Cluster {
     /// # Errors
     /// If the topology has none.
     pub fn lan(&self) -> anyhow::Result<&Lan> {
-        self.lan.as_ref().context("this cluster has no network of its own")
+        self.machines.lan.as_ref().context("this cluster has no network of its own")
     }
 
     /// Address of a storage node on that network.
@@ -210,7 +193,7 @@ impl Cluster {
     /// # Errors
     /// If the topology does not allow changing clocks.
     pub fn wall_clock(&self, id: u32) -> anyhow::Result<&WallClock> {
-        self.clocks.get(index(id)).context("the clocks of this cluster are right")
+        self.machines.clocks.get(index(id)).context("the clocks of this cluster are right")
     }
 
     /// Connects, and waits until every node is online.
@@ -219,31 +202,17 @@ impl Cluster {
     /// The end of a log, if a server has ended or a node is not online in time.
     pub async fn connect(&mut self, host: &Host) -> anyhow::Result<Client> {
         const LIMIT: Duration = Duration::from_secs(40);
-        let settings = self.client_settings(host);
-        let client = settings.build_online(self.servers.spus.len(), LIMIT, || self.check_alive()).await?;
-        client.with_context(|| {
-            let logs = self.servers.last_lines(15);
-            format!("not every node is online after {} s:\n{logs}", LIMIT.as_secs())
-        })
+        Ok(Client::builder().host(host.clone()).build_for(&mut self.servers, LIMIT).await?)
     }
 
     /// The controllers, each as `ID@HOST:PORT`.
     pub fn controller_addresses(&self) -> &[String] {
-        &self.template.controllers
-    }
-
-    fn client_settings(&self, host: &Host) -> ClientBuilder {
-        let settings = Client::builder().host(host.clone());
-        let settings = settings.controllers(self.controller_addresses().iter().cloned());
-        match &self.template.certificates {
-            Some(certificates) => settings.tls(certificates.client()),
-            None => settings,
-        }
+        &self.servers.template().controllers
     }
 
     /// Certificates of an encrypted cluster. They can be replaced while it runs.
     pub fn certificates(&self) -> Option<&Certificates> {
-        self.template.certificates.as_ref()
+        self.servers.template().certificates.as_ref()
     }
 
     /// Makes certificates of another authority for the same servers and clients. No server uses them yet.
@@ -251,7 +220,7 @@ impl Cluster {
     /// # Errors
     /// If they can't be made.
     pub fn make_next_certificates(&self) -> anyhow::Result<Certificates> {
-        certificates(&self.template.binary, &self.rig, "next-certs")
+        certificates(&self.servers.template().binary, &self.machines.rig, "next-certs")
     }
 
     /// Returns a client with its own connections.
@@ -259,7 +228,7 @@ impl Cluster {
     /// # Errors
     /// If no controller answers.
     pub async fn another_client(&self, host: &Host) -> anyhow::Result<Client> {
-        self.client_settings(host).build().await.context("another client")
+        Client::builder().host(host.clone()).of_cluster(&self.servers).build().await.context("another client")
     }
 
     /// Checks that no server has ended by itself.
@@ -282,14 +251,16 @@ impl Cluster {
 
     /// Selects the build for the next start of a storage node: this build, or the earlier one.
     pub fn change_build_of_spu(&mut self, id: u32, earlier: bool) {
-        let build = self.earlier.as_ref().filter(|_| earlier).unwrap_or(&self.template.binary);
-        self.servers.spu(id).set_binary(build);
+        let build =
+            self.earlier.as_ref().filter(|_| earlier).unwrap_or(&self.servers.template().binary).clone();
+        self.servers.spu(id).set_binary(&build);
     }
 
     /// As [`Cluster::change_build_of_spu`], for a controller.
     pub fn change_build_of_controller(&mut self, id: u32, earlier: bool) {
-        let build = self.earlier.as_ref().filter(|_| earlier).unwrap_or(&self.template.binary);
-        self.servers.controller(id).set_binary(build);
+        let build =
+            self.earlier.as_ref().filter(|_| earlier).unwrap_or(&self.servers.template().binary).clone();
+        self.servers.controller(id).set_binary(&build);
     }
 
     /// Kills a controller (`kill -9`) without waiting for its end. Call [`Server::kill`] later to clean up.
@@ -299,17 +270,17 @@ impl Cluster {
 
     /// The first disk of a storage node.
     pub fn disk(&self, id: u32) -> &Disk {
-        &self.volumes[index(id)][0]
+        &self.machines.volumes[index(id)][0]
     }
 
     /// All disks of a storage node.
     pub fn disks(&self, id: u32) -> &[Disk] {
-        &self.volumes[index(id)]
+        &self.machines.volumes[index(id)]
     }
 
     /// The controller's own disk. `None` if the topology gives it none.
     pub fn controller_disk(&self, id: u32) -> Option<&Disk> {
-        self.controller_disks.get(index(id))
+        self.machines.controller_disks.get(index(id))
     }
 
     /// Ids of the storage nodes.
@@ -324,17 +295,17 @@ impl Cluster {
 
     /// Folder of the run.
     pub fn root(&self) -> &Path {
-        self.rig.root()
+        self.machines.rig.root()
     }
 
     /// The kind of the disks.
     pub fn disk_kind(&self) -> DiskKind {
-        self.rig.kind()
+        self.machines.rig.kind()
     }
 
     /// The binary that all servers run.
     pub fn binary(&self) -> &Path {
-        &self.template.binary
+        &self.servers.template().binary
     }
 
     /// Starts a `plimsoll` command and ignores its output. The command is killed when the result is dropped.
@@ -348,9 +319,9 @@ impl Cluster {
     }
 
     fn command(&self, arguments: &[&str]) -> tokio::process::Command {
-        let mut command = tokio::process::Command::new(&self.template.binary);
+        let mut command = tokio::process::Command::new(&self.servers.template().binary);
         command.args(arguments).kill_on_drop(true).stdin(std::process::Stdio::null());
-        command.envs(self.template.certificates.iter().flat_map(Certificates::variables));
+        command.envs(self.servers.template().certificates.iter().flat_map(Certificates::variables));
         for address in self.controller_addresses() {
             command.args(["--controller", address]);
         }

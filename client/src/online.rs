@@ -4,6 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use plimsoll_host::Clock;
+use plimsoll_host::process::{NotOnline, Servers};
 use plimsoll_proto::v1::SpuState;
 
 use crate::client::{Client, ClientBuilder};
@@ -12,10 +13,32 @@ use crate::client::{Client, ClientBuilder};
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
 impl ClientBuilder {
+    /// Sets the addresses and the certificates of a test cluster.
+    #[doc(hidden)]
+    pub fn of_cluster(self, servers: &Servers) -> Self {
+        let template = servers.template();
+        let settings = self.controllers(template.controllers.clone());
+        match &template.certificates {
+            Some(certificates) => settings.tls(certificates.client()),
+            None => settings,
+        }
+    }
+
+    /// Connects to a test cluster, and waits until all its storage nodes are online.
+    ///
+    /// # Errors
+    /// A server has ended, or `limit` has passed.
+    #[doc(hidden)]
+    pub async fn build_for(self, servers: &mut Servers, limit: Duration) -> Result<Client, NotOnline> {
+        let (settings, spus) = (self.of_cluster(servers), servers.spus.len());
+        let client = settings.build_online(spus, limit, || servers.check_alive()).await?;
+        client.ok_or_else(|| NotOnline::TimedOut(servers.last_lines(20)))
+    }
+
     /// Connects, and waits until the controllers have a leader and `spus` storage nodes are online. Returns `None`
     /// after `limit`. Meanwhile it calls `look` again and again, and stops at its first error.
     ///
-    /// For `plimsoll cluster start` and for test clusters, whose servers are child processes.
+    /// For `plimsoll cluster start`, and for tests whose servers are child processes.
     ///
     /// # Errors
     /// The error of `look`.

@@ -7,9 +7,11 @@ mod local_cluster;
 mod one_shot;
 mod scratch;
 pub mod simulation;
+mod standalone;
 mod waiting;
 
 pub use local_cluster::{Layout, LocalCluster};
 pub use one_shot::{Ended, run_to_end};
 pub use scratch::{Scratch, skip};
+pub use standalone::encrypted_standalone;
 pub use waiting::eventually;

@@ -1,12 +1,12 @@
 //! A cluster of real processes on this machine.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use plimsoll_client::Client;
 use plimsoll_host::Clock;
-use plimsoll_host::process::{self, Role, Server, ServerTemplate, Servers, index};
+use plimsoll_host::process::{self, ClusterPlan, Role, Server, ServerPlan, Servers, index};
 
 use crate::one_shot::{Ended, run_to_end};
 use crate::scratch::Scratch;
@@ -39,10 +39,7 @@ pub struct Layout {
 #[derive(Debug)]
 pub struct LocalCluster {
     servers: Servers,
-    template: ServerTemplate,
     controller_addresses: Vec<String>,
-    spu_addresses: Vec<String>,
-    data: Vec<PathBuf>,
     // The last field, so that processes are gone before their folders.
     scratch: Scratch,
 }
@@ -83,58 +80,28 @@ impl LocalCluster {
     /// # Errors
     /// As [`LocalCluster::start`].
     pub fn start_named(
-        scratch: Scratch,
+        mut scratch: Scratch,
         layout: Layout,
         name: &str,
         for_controllers: &[&str],
         for_spus: &[&str],
     ) -> anyhow::Result<Self> {
-        let (binary, logs) = (process::find_binary()?, scratch.folder("logs")?);
-        let controller_addresses = free_addresses(layout.controllers, name)?;
-        let controllers = process::numbered(&controller_addresses);
-        let mut cluster = Self {
-            servers: Servers::default(),
-            template: ServerTemplate { binary, logs, controllers, certificates: None },
-            controller_addresses,
-            spu_addresses: free_addresses(layout.spus, name)?,
-            data: Vec::new(),
-            scratch,
-        };
-        for id in 1..=layout.controllers {
-            let server = cluster.make_controller(id)?.with(["--bootstrap"]).with(for_controllers);
-            cluster.servers.controllers.push(server);
+        let mut spus = ServerPlan::with(for_spus).times(layout.spus);
+        for (id, spu) in (1..).zip(&mut spus) {
+            // The free space of this machine must not change the result of a test.
+            match layout.disk_bytes {
+                Some(bytes) => spu.data_dirs.push(scratch.tmpfs(&format!("spu-{id}"), bytes)?),
+                None => spu.flags.extend(["--byte-limit".into(), FOLDER_LIMIT.into()]),
+            }
         }
-        for id in 1..=layout.spus {
-            let server = cluster.make_spu(id, layout.disk_bytes)?.with(for_spus);
-            cluster.servers.spus.push(server);
-        }
-        cluster.servers.start()?;
-        Ok(cluster)
-    }
-
-    fn make_controller(&self, id: u32) -> anyhow::Result<Server> {
-        let data = self.scratch.folder(&format!("controller-{id}"))?;
-        Ok(self.server(Role::Controller, id, &self.controller_addresses[index(id)], &data))
-    }
-
-    fn server(&self, role: Role, id: u32, address: &str, data: &Path) -> Server {
-        let port = address.rsplit(':').next().unwrap_or_default();
-        let server = self.template.server(role, id, &format!("{LOOPBACK}:{port}"), &[data]);
-        let advertise = !address.starts_with(LOOPBACK);
-        server.with(advertise.then_some(["--advertise", address]).into_iter().flatten())
-    }
-
-    fn make_spu(&mut self, id: u32, disk_bytes: Option<u64>) -> anyhow::Result<Server> {
-        let name = format!("spu-{id}");
-        let data = match disk_bytes {
-            Some(bytes) => self.scratch.tmpfs(&name, bytes)?,
-            None => self.scratch.folder(&name)?,
+        let controllers = ServerPlan::with(for_controllers).times(layout.controllers);
+        let plan = ClusterPlan {
+            logs: scratch.folder("logs")?,
+            name: Some(name.to_owned()),
+            ..ClusterPlan::new(&process::find_binary()?, scratch.root(), controllers, spus)
         };
-        let server = self.server(Role::Spu, id, self.spu_address(id), &data);
-        self.data.push(data);
-        // The free space of this machine must not change the result of a test.
-        let limit = disk_bytes.is_none().then_some(["--byte-limit", FOLDER_LIMIT]);
-        Ok(server.with(limit.into_iter().flatten()))
+        let servers = plan.start()?;
+        Ok(Self { controller_addresses: controller_addresses(&servers), servers, scratch })
     }
 
     /// Connects, and waits until every node is online.
@@ -142,10 +109,7 @@ impl LocalCluster {
     /// # Errors
     /// With the end of a server's log when one ended or they are not online in time.
     pub async fn online(&mut self) -> anyhow::Result<Client> {
-        let settings = Client::builder().controllers(self.template.controllers.iter().cloned());
-        let spus = self.servers.spus.len();
-        let client = settings.build_online(spus, ONLINE_LIMIT, || self.check_alive()).await?;
-        client.with_context(|| format!("not every node is online:\n{}", self.logs()))
+        Ok(Client::builder().build_for(&mut self.servers, ONLINE_LIMIT).await?)
     }
 
     /// Stops every server in order, storage nodes first, and gives back the folder.
@@ -205,12 +169,12 @@ impl LocalCluster {
 
     /// The address of a storage node.
     pub fn spu_address(&self, id: u32) -> &str {
-        &self.spu_addresses[index(id)]
+        &self.servers.places(Role::Spu)[index(id)].address
     }
 
     /// The data directory of a storage node.
     pub fn data(&self, id: u32) -> &Path {
-        &self.data[index(id)]
+        &self.servers.places(Role::Spu)[index(id)].data_dirs[0]
     }
 
     /// The addresses of the controllers.
@@ -220,7 +184,12 @@ impl LocalCluster {
 
     /// `--controller ID@HOST:PORT` for every controller.
     pub fn members(&self) -> Vec<String> {
-        self.template.controllers.iter().flat_map(|at| ["--controller".to_owned(), at.clone()]).collect()
+        self.servers
+            .template()
+            .controllers
+            .iter()
+            .flat_map(|at| ["--controller".to_owned(), at.clone()])
+            .collect()
     }
 
     /// Starts a controller that joins, with the next number; it is to be added by `controller add`.
@@ -228,13 +197,9 @@ impl LocalCluster {
     /// # Errors
     /// When no folder can be made or the process can't be started.
     pub fn start_joining_controller(&mut self) -> anyhow::Result<String> {
-        let id = u32::try_from(self.servers.controllers.len())? + 1;
-        self.controller_addresses.extend(free_addresses(1, LOOPBACK)?);
-        self.template.controllers = process::numbered(&self.controller_addresses);
-        let mut joining = self.make_controller(id)?.with(["--join"]);
-        joining.start()?;
-        self.servers.controllers.push(joining);
-        Ok(self.template.controllers[index(id)].clone())
+        let id = self.servers.add(Role::Controller, ServerPlan::default())?;
+        self.controller_addresses = controller_addresses(&self.servers);
+        Ok(self.servers.template().controllers[index(id)].clone())
     }
 
     /// The folder of this test.
@@ -253,6 +218,6 @@ impl LocalCluster {
     }
 }
 
-fn free_addresses(count: u32, name: &str) -> anyhow::Result<Vec<String>> {
-    (0..count).map(|_| Ok(format!("{name}:{}", process::free_port()?))).collect()
+fn controller_addresses(servers: &Servers) -> Vec<String> {
+    servers.places(Role::Controller).iter().map(|place| place.address.clone()).collect()
 }

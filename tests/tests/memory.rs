@@ -13,7 +13,7 @@ use anyhow::{Context as _, ensure};
 use plimsoll_chaos::nemesis::memory_group::MemoryGroup;
 use plimsoll_chaos::rig::Missing;
 use plimsoll_client::{Client, Record, TopicConfig};
-use plimsoll_host::process::{Role, Server, ServerTemplate, find_binary, free_address, numbered};
+use plimsoll_host::process::{ClusterPlan, ServerPlan, Servers, find_binary, free_address};
 use plimsoll_host::{Host, config::ByteSize};
 use plimsoll_tests::{Scratch, skip};
 
@@ -27,8 +27,7 @@ const WAITING_MAX: usize = 512;
 
 /// One controller and one storage node. The node may be in a group.
 struct Pair {
-    spu: Server,
-    controller: Server,
+    servers: Servers,
     client: Client,
     /// Address of the node's metrics.
     http: String,
@@ -38,26 +37,13 @@ struct Pair {
 impl Pair {
     async fn start(group: Option<&MemoryGroup>) -> anyhow::Result<Self> {
         let scratch = Scratch::new()?;
-        let (controller, node, http) = (free_address()?, free_address()?, free_address()?);
-        let template = ServerTemplate {
-            binary: find_binary()?,
-            logs: scratch.folder("logs")?,
-            controllers: numbered([&controller]),
-            certificates: None,
-        };
-        let data = [scratch.folder("controller-1")?, scratch.folder("spu-1")?];
-        let mut controller =
-            template.server(Role::Controller, 1, &controller, &[&data[0]]).with(["--bootstrap"]);
-        let mut spu = template.server(Role::Spu, 1, &node, &[&data[1]]).with(["--http-listen", &http]);
-        if let Some(group) = group {
-            spu = spu.behind(group.wrapper());
-        }
-        controller.start()?;
-        spu.start()?;
-        let settings = Client::builder().controllers(template.controllers);
-        let client = settings.build_online(1, ONLINE_LIMIT, || spu.check_alive()).await?;
-        let client = client.with_context(|| format!("not online:\n{}", spu.last_lines(20)))?;
-        Ok(Self { spu, controller, client, http, _scratch: scratch })
+        let http = free_address()?;
+        let wrapper = group.into_iter().flat_map(MemoryGroup::wrapper).map(Into::into).collect();
+        let spu = ServerPlan { wrapper, ..ServerPlan::with(["--http-listen", &http]) };
+        let plan = ClusterPlan::new(&find_binary()?, scratch.root(), vec![ServerPlan::default()], vec![spu]);
+        let mut servers = plan.start()?;
+        let client = Client::builder().build_for(&mut servers, ONLINE_LIMIT).await?;
+        Ok(Self { servers, client, http, _scratch: scratch })
     }
 
     /// Appends so many bytes and returns the MiB per second. Calls `look` now and then.
@@ -88,7 +74,7 @@ impl Pair {
 
     /// Resident size of the node.
     fn resident_bytes(&self) -> anyhow::Result<u64> {
-        let pid = self.spu.pid().context("it runs")?;
+        let pid = self.servers.spus[0].pid().context("it runs")?;
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
         let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("a resident size")?;
         Ok(line.split_whitespace().next().context("a number")?.parse::<u64>()? * 1024)
@@ -168,7 +154,7 @@ async fn a_node_with_little_memory_appends_nearly_as_fast() {
             ByteSize(limit),
             ByteSize(dirty)
         );
-        small.spu.check_alive()?;
+        small.servers.spus[0].check_alive()?;
         ensure!(group.kills() == 0, "the kernel killed a process: {figures}");
         ensure!(dirty <= 64 * MIB, "too many bytes waited for the disk: {figures}");
         ensure!(percent >= 70.0 && gap <= 1.0, "too slow: {figures}");
@@ -210,8 +196,7 @@ async fn a_node_on_a_machine_out_of_memory_stays_online() {
         let (gap_max, gap) = pair.heartbeat_gaps()?;
         let now = pair.client.metadata().spus.values().next().map(|spu| spu.incarnation);
         let figures = format!("seconds={seconds} level_max={level} gap_max_s={gap_max} gap_p999_s={gap}");
-        pair.spu.check_alive()?;
-        pair.controller.check_alive()?;
+        pair.servers.check_alive()?;
         ensure!(run == now, "the node had to register again: {figures}");
         ensure!(gap <= 1.0 && level >= 1.0, "{figures}");
         Ok(figures)

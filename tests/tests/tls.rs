@@ -10,7 +10,6 @@
 //!
 //! A server that is given the certificate of a client does not start.
 
-use std::ffi::OsString;
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -20,7 +19,7 @@ use std::time::Duration;
 use plimsoll_client::Client;
 use plimsoll_host::process::{self, Certificates, Server};
 use plimsoll_host::{Clock, TlsFiles};
-use plimsoll_tests::Scratch;
+use plimsoll_tests::{Scratch, encrypted_standalone};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, date_time_ymd};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -87,7 +86,8 @@ impl Cluster {
                 answers: |answer| answer == b"HTTP/1.1",
             },
         ];
-        let server = serve(&binary, &scratch, &ports, &certificates.server())?;
+        let server =
+            encrypted_standalone(&scratch, ports.each_ref().map(|port| port.number), &certificates.server())?;
         let mut cluster = Self { ports, certificates, server, scratch };
         cluster.server.start()?;
         let controller = format!("127.0.0.1:{}", cluster.ports[0].number);
@@ -101,21 +101,6 @@ impl Cluster {
     fn ca(&self) -> PathBuf {
         self.certificates.client().ca
     }
-}
-
-fn serve(binary: &Path, scratch: &Scratch, ports: &[Port; 4], files: &TlsFiles) -> anyhow::Result<Server> {
-    let data = scratch.folder("data")?;
-    let mut arguments: Vec<OsString> =
-        vec!["standalone".into(), "--byte-limit=256MiB".into(), "--data-dir".into(), data.into()];
-    let flags = ["--listen", "--spu-listen", "--kafka-listen", "--http-listen"];
-    for (flag, port) in flags.iter().zip(ports) {
-        arguments.extend([(*flag).into(), format!("127.0.0.1:{}", port.number).into()]);
-    }
-    arguments.extend(["--tls-ca".into(), files.ca.clone().into_os_string()]);
-    for (flag, file) in [("--tls-cert", &files.cert), ("--tls-key", &files.key)] {
-        arguments.extend(file.iter().flat_map(|file| [flag.into(), file.clone().into_os_string()]));
-    }
-    Ok(Server::new("standalone", binary, arguments, scratch.root().join("log")))
 }
 
 /// A certificate and its key, in PEM form.
@@ -236,16 +221,8 @@ async fn each_port_serves_those_whom_the_authority_vouches_for() {
 async fn a_server_with_the_certificate_of_a_client_does_not_start() {
     let (scratch, binary) = (Scratch::new().expect("a folder"), process::find_binary().expect("the binary"));
     let certificates = Certificates::make(&binary, &scratch.root().join("certs"), &[]).expect("certificates");
-    let free = |name| Port {
-        name,
-        number: process::free_port().expect("a port"),
-        offered: &[],
-        agreed: None,
-        question: LIVE,
-        answers: |_| false,
-    };
-    let ports = ["controller", "storage node", "Kafka", "HTTP"].map(free);
-    let mut server = serve(&binary, &scratch, &ports, &certificates.client()).expect("a folder");
+    let ports = [(); 4].map(|()| process::free_port().expect("a port"));
+    let mut server = encrypted_standalone(&scratch, ports, &certificates.client()).expect("a folder");
     server.start().expect("the binary runs");
     let ended = server.ended_within(LIMIT).await.expect("a child").expect("it ends");
     assert_eq!(ended.code(), Some(7), "{}", server.last_lines(10));

@@ -3,37 +3,29 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use plimsoll_client::{Client, Record};
-use plimsoll_host::process::{Role, Server};
+use plimsoll_host::process::{Role, ServerPlan, Servers};
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::v1::{self, admin_client::AdminClient};
 use serde_json::{Value, json};
 
-use crate::process::{Folder, WAIT_MAX, block_on, free_addresses, plimsoll};
+use crate::process::{Folder, WAIT_MAX, block_on, plimsoll};
 
 const MIB: u64 = 1 << 20;
 
 /// One controller, and storage nodes of 64 MiB.
 struct Cluster {
-    _servers: Vec<Server>,
+    _servers: Servers,
     _folder: Folder,
     controller: String,
 }
 
 impl Cluster {
     fn start(name: &str, feature_level: &str, spus: u32) -> Self {
-        let (folder, controllers) = (Folder::new(name), free_addresses::<1>());
-        let members = [format!("1@{}", controllers[0])];
-        let flags = ["--bootstrap", "--feature-level", feature_level];
-        let mut servers = vec![folder.member(&members, (Role::Controller, 1), &controllers[0], &flags)];
-        for id in 1..=spus {
-            let [listen] = free_addresses();
-            let flags = ["--byte-limit", "64MiB", "--retention-check-interval", "1s"];
-            servers.push(folder.member(&controllers, (Role::Spu, id), &listen, &flags));
-        }
-        let settings = Client::builder().controllers(&controllers);
-        let alive = || servers.iter_mut().try_for_each(Server::check_alive);
-        block_on(settings.build_online(spus.try_into().unwrap(), WAIT_MAX, alive)).unwrap().unwrap();
-        let [controller] = controllers;
+        let folder = Folder::new(name);
+        let spu = ServerPlan::with(["--byte-limit", "64MiB", "--retention-check-interval", "1s"]);
+        let servers =
+            folder.cluster(vec![ServerPlan::with(["--feature-level", feature_level])], spu.times(spus));
+        let controller = servers.places(Role::Controller)[0].address.clone();
         Self { _servers: servers, _folder: folder, controller }
     }
 

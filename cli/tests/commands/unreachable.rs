@@ -6,9 +6,9 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::process::{Folder, Running, command, free_addresses, plimsoll};
+use crate::process::{Folder, Running, command, plimsoll};
 use plimsoll_host::Host;
-use plimsoll_host::process::{Role, Server, numbered};
+use plimsoll_host::process::{Role, ServerPlan, Servers};
 
 const NO_CONNECTION: i32 = 3;
 const TIMED_OUT: i32 = 124;
@@ -39,24 +39,19 @@ impl Deaf {
 
 /// Three controllers and a storage node, each a process.
 struct Cluster {
-    controllers: [String; 3],
-    voters: Vec<Server>,
-    spu: Option<Server>,
+    controllers: Vec<String>,
+    servers: Servers,
     folder: Folder,
 }
 
 impl Cluster {
     fn start(name: &str) -> Self {
         let folder = Folder::new(name);
-        let controllers: [String; 3] = free_addresses();
-        let [spu] = free_addresses();
-        let named = numbered(&controllers);
-        let start = |of, listen: &str, more| folder.member(&named, of, listen, more);
-        let voters =
-            (1..).zip(&controllers).map(|(id, at)| start((Role::Controller, id), at, &["--bootstrap"]));
-        let voters = voters.collect();
-        let node = start((Role::Spu, 1), &spu, &["--byte-limit", "64MiB"]);
-        Self { voters, spu: Some(node), controllers, folder }
+        let spu = ServerPlan::with(["--byte-limit", "64MiB"]);
+        let servers = folder.cluster(ServerPlan::default().times(3), vec![spu]);
+        let controllers =
+            servers.places(Role::Controller).iter().map(|place| place.address.clone()).collect();
+        Self { controllers, servers, folder }
     }
 
     fn arguments<'a>(&'a self, arguments: &[&'a str]) -> Vec<&'a str> {
@@ -99,8 +94,8 @@ fn commands_for_records_end_typed_and_say_what_they_waited_for() {
     let (_, status, err) = cluster.ask(&["cluster", "status", "-o", "json"]);
     let status: serde_json::Value = serde_json::from_str(&status).unwrap();
     let leader = status["leader"].as_u64().unwrap_or_else(|| panic!("{status:#}{err}"));
-    let survivor = cluster.voters.swap_remove(usize::try_from(leader % 3).unwrap());
-    cluster.voters = vec![survivor];
+    let survivor = cluster.servers.controllers.swap_remove(usize::try_from(leader % 3).unwrap());
+    cluster.servers.controllers = vec![survivor];
     let leaderless = || cluster.ask(&["topic", "list"]).0 == NO_CONNECTION;
     assert!((0..100).any(|_| leaderless()), "the one that is left does not lead");
     let brief = ["--timeout", "3s"];
@@ -114,7 +109,7 @@ fn commands_for_records_end_typed_and_say_what_they_waited_for() {
     cluster.ends(&["bench", "consume", "orders"], 0, &[]);
 
     // Without the only storage node either: a leader may come back, so it is waited for, and said who is missing.
-    cluster.spu = None;
+    cluster.servers.spus.clear();
     let lost = [&*format!("no connection to spu 1: {address}: nothing listens there")];
     for read in [
         &["consume", "orders", "--until-end"][..],
@@ -138,7 +133,7 @@ fn commands_for_records_end_typed_and_say_what_they_waited_for() {
     drop(deaf);
 
     // Nothing listens at all.
-    cluster.voters.clear();
+    cluster.servers.controllers.clear();
     for arguments in [
         &produce[..],
         &bench,

@@ -39,7 +39,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use plimsoll_host::TlsFiles;
-use plimsoll_host::process::{self, Certificates, Role, ServerTemplate};
+use plimsoll_host::process::{self, Certificates, ClusterPlan, NotOnline, Server, ServerPlan, Servers};
 
 use self::files::Folder;
 use crate::client::Client;
@@ -158,45 +158,44 @@ impl TestClusterBuilder {
 
     async fn start_once(&self, binary: &Path) -> Result<TestCluster, TestkitError> {
         let folder = Folder::new()?;
-        let (controllers, spus) = (self.free_addresses(self.controllers)?, self.free_addresses(self.spus)?);
-        let template = ServerTemplate {
-            binary: binary.to_owned(),
-            logs: folder.path().to_owned(),
-            controllers: process::numbered(&controllers),
-            certificates: self.tls.then(|| self.certificates(binary, &folder)).transpose()?,
+        let limit = ["--byte-limit".to_owned(), self.byte_limit.to_string()];
+        let spus = ServerPlan::with(limit.iter().chain(&self.spu_flags)).times(self.spus);
+        let controllers = ServerPlan::default().times(self.controllers);
+        let certificates = self.tls.then(|| self.certificates(binary, &folder)).transpose()?;
+        let plan = ClusterPlan {
+            name: Some(self.name.clone()),
+            certificates: certificates.clone(),
+            ..ClusterPlan::new(binary, folder.path(), controllers, spus)
         };
-        let start = |role, addresses| {
-            let server = |(id, address)| TestServer::start_new(&template, role, id, address, self);
-            (1..).zip(addresses).map(server).collect::<Result<Vec<_>, _>>()
-        };
-        let mut controllers = start(Role::Controller, controllers)?;
-        let mut spus = start(Role::Spu, spus)?;
-        let (settings, count) = (Client::builder().controllers(template.controllers.clone()), spus.len());
-        let settings = match &template.certificates {
-            Some(certificates) => settings.tls(certificates.client()),
-            None => settings,
-        };
-        let look = || controllers.iter_mut().chain(&mut spus).try_for_each(TestServer::check);
-        let client = settings.build_online(count, self.limit, look).await?;
-        let client = client.ok_or_else(|| TestkitError::NotOnline {
-            waited: self.limit,
-            logs: controllers.iter().chain(&spus).map(|server| server.log_end(8)).collect(),
+        let mut servers = plan.start().map_err(|error| match error.kind() {
+            std::io::ErrorKind::AddrInUse => TestkitError::PortTaken,
+            _ => TestkitError::host("start", binary, &error),
         })?;
-        Ok(TestCluster { controllers, spus, client, certificates: template.certificates, folder })
+        let online = Client::builder().build_for(&mut servers, self.limit).await;
+        let client = online.map_err(|error| self.not_online(error, &mut servers))?;
+        let [controllers, spus] = TestServer::take_all(servers);
+        Ok(TestCluster { controllers, spus, client, certificates, folder })
+    }
+
+    fn not_online(&self, error: NotOnline, servers: &mut Servers) -> TestkitError {
+        let log_end = |server: &mut Server| format!("{}: {}", server.name(), server.last_lines(8));
+        match error {
+            NotOnline::Ended(ended) if ended.port_was_taken() => TestkitError::PortTaken,
+            NotOnline::Ended(ended) => TestkitError::Ended {
+                log: format!("{}: {}", ended.name, ended.log),
+                name: ended.name,
+                status: ended.status.to_string(),
+            },
+            NotOnline::TimedOut(_) => {
+                TestkitError::NotOnline { waited: self.limit, logs: servers.all().map(log_end).collect() }
+            }
+        }
     }
 
     fn certificates(&self, binary: &Path, folder: &Folder) -> Result<Certificates, TestkitError> {
         let certs = folder.path().join("certs");
         let made = Certificates::make(binary, &certs, std::slice::from_ref(&self.name));
         made.map_err(|error| TestkitError::host("make certificates in", &certs, &error))
-    }
-
-    fn free_addresses(&self, count: u32) -> Result<Vec<String>, TestkitError> {
-        let address = |_| match process::free_port() {
-            Ok(port) => Ok(format!("{}:{port}", self.name)),
-            Err(_) => Err(TestkitError::PortTaken),
-        };
-        (0..count).map(address).collect()
     }
 }
 

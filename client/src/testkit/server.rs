@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use plimsoll_host::process::{Role, Server, ServerTemplate};
+use plimsoll_host::process::{Place, Role, Server, Servers};
 
-use super::TestClusterBuilder;
 use super::error::TestkitError;
 
 /// A controller or a storage node of a [`TestCluster`](super::TestCluster): a process that can be killed, stopped,
@@ -29,26 +28,17 @@ pub struct TestServer {
 }
 
 impl TestServer {
-    pub(super) fn start_new(
-        template: &ServerTemplate,
-        role: Role,
-        id: u32,
-        address: String,
-        settings: &TestClusterBuilder,
-    ) -> Result<Self, TestkitError> {
-        let data = template.logs.join(format!("{role}-{id}"));
-        std::fs::create_dir(&data).map_err(|error| TestkitError::host("make a folder", &data, &error))?;
-        let port = address.rsplit(':').next().unwrap_or_default();
-        let server = template.server(role, id, &format!("127.0.0.1:{port}"), &[&data]);
-        let server = match role {
-            Role::Controller => server.with(["--bootstrap"]),
-            Role::Spu => server
-                .with(["--byte-limit", &settings.byte_limit.to_string(), "--advertise", &address])
-                .with(&settings.spu_flags),
+    /// Returns the controllers and the storage nodes.
+    pub(super) fn take_all(mut servers: Servers) -> [Vec<Self>; 2] {
+        let (controllers, spus) =
+            (std::mem::take(&mut servers.controllers), std::mem::take(&mut servers.spus));
+        let one = |(server, place): (Server, &Place)| Self {
+            server,
+            address: place.address.clone(),
+            data: place.data_dirs[0].clone(),
         };
-        let mut server = Self { server, address, data };
-        server.start()?;
-        Ok(server)
+        [(controllers, Role::Controller), (spus, Role::Spu)]
+            .map(|(list, role)| list.into_iter().zip(servers.places(role)).map(one).collect())
     }
 
     /// Such as `spu-2`.
@@ -114,17 +104,5 @@ impl TestServer {
     /// The last lines of its log, after its name.
     pub fn log_end(&self, lines: usize) -> String {
         format!("{}: {}", self.name(), self.server.last_lines(lines))
-    }
-
-    /// Fails when it has ended by itself.
-    pub(super) fn check(&mut self) -> Result<(), TestkitError> {
-        self.server.check_alive().map_err(|ended| match ended.port_was_taken() {
-            true => TestkitError::PortTaken,
-            false => TestkitError::Ended {
-                log: format!("{}: {}", ended.name, ended.log),
-                name: ended.name,
-                status: ended.status.to_string(),
-            },
-        })
     }
 }

@@ -1,9 +1,10 @@
 //! Controllers and storage nodes as processes of this machine.
 //!
-//! `plimsoll cluster start --local`, the test kit of the SDK and all tests with real clusters start their
-//! servers with this module. A [`ServerTemplate`] makes each [`Server`] of a cluster, and [`Servers`] holds them all.
+//! A [`ServerTemplate`] makes the command line of each [`Server`], also for `plimsoll cluster start --local`. The test kit
+//! of the SDK, tests, chaos runs and benchmarks describe their cluster in a [`ClusterPlan`], and get its [`Servers`].
 
 mod certificates;
+mod plan;
 mod ports;
 mod server;
 mod servers;
@@ -14,9 +15,10 @@ use std::io;
 use std::path::PathBuf;
 
 pub use certificates::Certificates;
+pub use plan::{ClusterPlan, Place, ServerPlan};
 pub use ports::{free_address, free_port, free_ports};
 pub use server::{Ended, Server, last_lines};
-pub use servers::{Servers, index};
+pub use servers::{NotOnline, Servers, index};
 pub use template::{Role, ServerTemplate, numbered};
 
 /// Returns the `plimsoll` binary that the variable `PLIMSOLL_BINARY` names, or the one beside this program.

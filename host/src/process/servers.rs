@@ -2,18 +2,62 @@
 
 use std::io;
 
+use super::plan::{Place, ServerMaker, ServerPlan};
 use super::server::{Ended, Server};
+use super::template::{Role, ServerTemplate};
 
 /// The controllers and storage nodes of a cluster. Their processes are killed when this is dropped.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Servers {
     /// In order of id, from 1 on.
     pub controllers: Vec<Server>,
     /// In order of id, from 1 on.
     pub spus: Vec<Server>,
+    maker: ServerMaker,
+}
+
+/// A cluster did not begin to serve.
+#[derive(Debug, thiserror::Error)]
+pub enum NotOnline {
+    /// A server has ended.
+    #[error(transparent)]
+    Ended(#[from] Ended),
+    /// The time limit has passed. The text has the end of each log.
+    #[error("not every node is online in time:\n{0}")]
+    TimedOut(String),
 }
 
 impl Servers {
+    pub(super) fn new(maker: ServerMaker, controllers: Vec<Server>, spus: Vec<Server>) -> Self {
+        Self { controllers, spus, maker }
+    }
+
+    /// Starts another server, and returns its id. A controller waits until `plimsoll controller add` names it.
+    ///
+    /// # Errors
+    /// As [`ClusterPlan::start`](super::ClusterPlan::start).
+    pub fn add(&mut self, role: Role, plan: ServerPlan) -> io::Result<u32> {
+        let placed = self.maker.place(role, plan)?;
+        let (server, id) = (self.maker.server(placed.clone()), placed.0.id);
+        let (list, server) = match role {
+            Role::Controller => (&mut self.controllers, server.with(["--join"])),
+            Role::Spu => (&mut self.spus, server),
+        };
+        list.push(server);
+        list.last_mut().map_or(Ok(()), Server::start)?;
+        Ok(id)
+    }
+
+    /// The settings that the servers share, with the addresses of the controllers.
+    pub fn template(&self) -> &ServerTemplate {
+        &self.maker.template
+    }
+
+    /// The addresses and directories of the controllers or of the storage nodes, in order of id.
+    pub fn places(&self, role: Role) -> Vec<&Place> {
+        self.maker.places(role).collect()
+    }
+
     /// The controllers, then the storage nodes.
     pub fn all(&mut self) -> impl Iterator<Item = &mut Server> {
         self.controllers.iter_mut().chain(&mut self.spus)
@@ -70,29 +114,59 @@ pub fn index(id: u32) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
+    use std::path::{Path, PathBuf};
 
     use super::*;
+    use crate::process::ClusterPlan;
+
+    /// Servers that print their arguments and wait.
+    fn plan(test: &str) -> (PathBuf, ClusterPlan) {
+        let folder = std::env::temp_dir().join(format!("plimsoll-{test}-{}", std::process::id()));
+        let wrapper = ["sh", "-c", "echo $@; exec sleep 60"].map(Into::into).to_vec();
+        let shell = ServerPlan { wrapper, ..ServerPlan::with(["--more"]) };
+        (
+            folder.clone(),
+            ClusterPlan::new(Path::new("plimsoll"), &folder, shell.clone().times(2), vec![shell]),
+        )
+    }
+
+    fn arguments(server: &Server) -> String {
+        let command = server.command().expect("the log can be opened");
+        command.get_args().skip(3).map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+    }
 
     #[test]
-    fn servers_start_together_and_the_one_that_cannot_is_named() {
-        let log =
-            |name: &str| std::env::temp_dir().join(format!("plimsoll-{name}-{}.log", std::process::id()));
-        let server = |name: &str, binary: &str| Server::new(name, Path::new(binary), ["60"], log(name));
-        let (first, second) = (server("together-1", "sleep"), server("together-2", "/nonexistent/plimsoll"));
-        let mut servers = Servers { controllers: vec![first], spus: vec![second] };
-        let error = servers.start().expect_err("there is no such binary").to_string();
-        assert!(error.starts_with("start together-2 with /nonexistent/plimsoll: "), "{error}");
-        assert!(servers.controller(1).pid().is_some() && servers.spu(1).pid().is_none());
-        servers.spu(1).set_binary(Path::new("sleep"));
-        servers.start().expect("both can run");
-        assert!(servers.spu(1).pid().is_some());
-        assert!(servers.check_alive().is_ok());
-        assert_eq!(servers.last_lines(1), "--- together-1\n\n--- together-2\n\n");
-        for server in servers.all() {
-            server.kill();
-            #[expect(clippy::disallowed_methods, reason = "a file of the test")]
-            std::fs::remove_file(server.log()).expect("the log is there");
+    fn servers_start_together_and_know_all_controllers() {
+        let (folder, plan) = plan("together");
+        let joining = plan.controllers[0].clone();
+        let mut servers =
+            ClusterPlan { name: Some("logs.test".to_owned()), ..plan }.start().expect("a shell");
+        assert_eq!(servers.add(Role::Controller, joining).expect("a shell"), 3);
+        assert!(servers.all().all(|server| server.pid().is_some()) && servers.check_alive().is_ok());
+        let members = servers.template().controllers.clone();
+        for (server, how, known) in [
+            (&servers.controllers[0], "--more --bootstrap", 2),
+            (&servers.controllers[2], "--more --join", 3),
+            (&servers.spus[0], "--more", 2),
+        ] {
+            let named =
+                format!("--controller {} --advertise logs.test:", members[..known].join(" --controller "));
+            let arguments = arguments(server);
+            assert!(arguments.contains(&named) && arguments.ends_with(how), "{arguments}");
         }
+        assert_eq!(servers.places(Role::Spu)[0].data_dirs, [folder.join("spu-1")]);
+        assert_eq!(servers.last_lines(0).matches("--- ").count(), 4);
+        drop(servers);
+        std::fs::remove_dir_all(folder).expect("the folder is there");
+    }
+
+    #[test]
+    fn the_server_that_cannot_start_is_named() {
+        let (folder, mut plan) = plan("apart");
+        plan.spus =
+            vec![ServerPlan { binary: Some("/nonexistent/plimsoll".into()), ..ServerPlan::default() }];
+        let error = plan.start().expect_err("there is no such binary").to_string();
+        assert!(error.starts_with("start spu-1 with /nonexistent/plimsoll: "), "{error}");
+        std::fs::remove_dir_all(folder).expect("the folder is there");
     }
 }

@@ -1,13 +1,12 @@
 //! The server that strangers misuse, and its good client.
 
-use std::ffi::OsString;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use plimsoll_client::{Client, Producer, Record, TopicConfig};
 use plimsoll_host::process::{self, Certificates, Server};
 use plimsoll_host::{Host, Tasks, percentile};
-use plimsoll_tests::Scratch;
+use plimsoll_tests::{Scratch, encrypted_standalone};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -49,26 +48,10 @@ fn server(
     ports: Ports,
     files_max: u64,
 ) -> anyhow::Result<Server> {
-    let data = scratch.folder("data")?.into_os_string();
-    let mut arguments: Vec<OsString> =
-        vec!["standalone".into(), "--byte-limit=256MiB".into(), "--data-dir".into(), data];
-    for (flag, port) in [
-        ("--listen", ports.controller),
-        ("--spu-listen", ports.spu),
-        ("--kafka-listen", ports.kafka),
-        ("--http-listen", ports.http),
-    ] {
-        arguments.extend([flag.into(), format!("127.0.0.1:{port}").into()]);
-    }
-    let files = certificates.server();
-    arguments.extend(["--tls-optional".into(), "--tls-ca".into(), files.ca.into_os_string()]);
-    for (flag, file) in [("--tls-cert", files.cert), ("--tls-key", files.key)] {
-        let file = file.context("servers have a certificate and a key")?;
-        arguments.extend([flag.into(), file.into_os_string()]);
-    }
+    let ports = [ports.controller, ports.spu, ports.kafka, ports.http];
+    let server = encrypted_standalone(scratch, ports, &certificates.server())?.with(["--tls-optional"]);
     // The shell becomes the server, which can't raise this limit again.
     let limited = format!("ulimit -n {files_max} && exec \"$@\"");
-    let server = Server::new("standalone", &process::find_binary()?, arguments, scratch.root().join("log"));
     Ok(server.behind(["sh", "-c", limited.as_str(), "sh"]))
 }
 

@@ -8,7 +8,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 
-use plimsoll_host::process::{Role, Server, ServerTemplate, free_address, free_ports};
+use plimsoll_client::Client;
+use plimsoll_host::process::{
+    ClusterPlan, Role, Server, ServerPlan, ServerTemplate, Servers, free_address, free_ports,
+};
 
 /// Longest wait on a machine that is busy.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(120);
@@ -38,7 +41,16 @@ impl Folder {
         server
     }
 
-    /// Starts a server of a cluster with these controllers. Its data directory and its log are here.
+    /// Starts a cluster here, and waits until its storage nodes are online.
+    pub(crate) fn cluster(&self, controllers: Vec<ServerPlan>, spus: Vec<ServerPlan>) -> Servers {
+        let plan = ClusterPlan::new(Path::new(env!("CARGO_BIN_EXE_plimsoll")), &self.0, controllers, spus);
+        let mut servers = plan.start().expect("the binary runs");
+        block_on(Client::builder().build_for(&mut servers, WAIT_MAX))
+            .unwrap_or_else(|error| panic!("{error}"));
+        servers
+    }
+
+    /// Starts one server, for tests of how servers come and go. Its data directory and its log are here.
     pub(crate) fn member(
         &self,
         controllers: &[String],
