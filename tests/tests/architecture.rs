@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Crates of the workspace that each crate may use. `tests` may use all of them.
-const ARROWS: [(&str, &[&str]); 10] = [
+const ARROWS: [(&str, &[&str]); 11] = [
     ("proto", &[]),
     ("host", &["proto"]),
     ("storage", &["proto"]),
@@ -19,6 +19,7 @@ const ARROWS: [(&str, &[&str]); 10] = [
     ("cli", &["proto", "host", "spu", "kafka", "controller", "client"]),
     ("history", &["proto"]),
     ("chaos", &["proto", "host", "client", "history"]),
+    ("bench", &["proto", "host", "storage", "client"]),
 ];
 
 /// External crates that only one crate of the workspace may use.

@@ -136,7 +136,7 @@ fn links(text: &str) -> Vec<String> {
 /// Returns the text in single backquotes that looks like a file of the workspace: it starts with one of the
 /// workspace's directories and contains no placeholders.
 fn paths_in_code(text: &str) -> Vec<String> {
-    const FOLDERS: [&str; 12] = [
+    const FOLDERS: [&str; 13] = [
         "proto",
         "host",
         "storage",
@@ -145,6 +145,7 @@ fn paths_in_code(text: &str) -> Vec<String> {
         "client",
         "cli",
         "chaos",
+        "bench",
         "tests",
         "docs",
         "deploy",

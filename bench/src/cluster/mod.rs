@@ -1,0 +1,64 @@
+//! Benchmarks of clusters of real processes, some beside other servers.
+
+mod connection;
+mod costs;
+mod device;
+mod echo;
+mod growth;
+mod kafka;
+mod latencies;
+mod minimal;
+mod nats;
+mod operations;
+mod ours;
+mod paced;
+mod pauses;
+mod peer;
+mod peers;
+mod plain;
+mod processes;
+mod rabbit;
+mod recovery;
+mod redis;
+mod replicated;
+mod round;
+mod sdk;
+mod stalls;
+mod synced;
+mod turns;
+
+use std::path::Path;
+
+pub(crate) use ours::Result;
+use tokio::runtime::{Builder, Runtime};
+
+/// Runs the benchmark with this name.
+pub(crate) fn run(name: &str) -> Result<()> {
+    let one_thread = || Builder::new_current_thread().enable_all().build();
+    match name {
+        "peers" => with_workers(2)?.block_on(peers::run()),
+        "latencies" => with_workers(2)?.block_on(latencies::run()),
+        "pauses" => with_workers(2)?.block_on(pauses::run()),
+        "scrub" => with_workers(2)?.block_on(costs::scrub()),
+        "write-back" => with_workers(2)?.block_on(costs::write_back()),
+        "kafka" => with_workers(2)?.block_on(kafka::run()),
+        "growth" => with_workers(2)?.block_on(growth::run()),
+        "sdk" => with_workers(1)?.block_on(sdk::run()),
+        "idle" => Ok(one_thread()?.block_on(operations::idle())?),
+        "round-trip" => Ok(one_thread()?.block_on(operations::round_trip())?),
+        "cli" => Ok(one_thread()?.block_on(operations::cli())?),
+        "group-rebalance" => Ok(one_thread()?.block_on(operations::group_rebalance())?),
+        _ => Err(format!("no benchmark is called {name}; scripts/bench --help lists the names").into()),
+    }
+}
+
+/// Runs the server of the echo, if the arguments of the program ask for it.
+pub(crate) fn serve_echo(arguments: &[String]) -> Option<Result<()>> {
+    let [first, address, folder, followers @ ..] = arguments else { return None };
+    (first == echo::SERVER)
+        .then(|| with_workers(2)?.block_on(echo::serve(address, Path::new(folder), followers)))
+}
+
+fn with_workers(threads: usize) -> std::io::Result<Runtime> {
+    Builder::new_multi_thread().worker_threads(threads).enable_all().build()
+}
