@@ -95,7 +95,7 @@ async fn measure<const N: usize>(load: Load, name: &str, rows: [Row; N]) -> Resu
 /// Returns the results in the order of [`SERVERS`].
 async fn round(load: Load, with_grpc: bool) -> Result<[Times; 6]> {
     let node = async |framed| -> Result<_> {
-        let mut ours = Ours::start(VOLUME_BYTES).await?.framed(framed).await?;
+        let mut ours = Ours::start_polling(VOLUME_BYTES).await?.framed(framed).await?;
         ours.topic("load", TopicConfig { partitions: 1, ..Default::default() }).await?;
         let producer = ours.client.producer("load").build().await?;
         Ok((ours.pid(), ours, producer))

@@ -46,7 +46,7 @@ struct Cluster {
 
 async fn start(controllers: u32, spus: u32) -> anyhow::Result<(Cluster, Client)> {
     let (lab, controllers) = (Lab::on_disk(), ServerPlan::default().times(controllers));
-    let spus = ServerPlan::with(["--byte-limit", "256MiB"]).times(spus);
+    let spus = ServerPlan::with(["--byte-limit", "256MiB", "--busy-poll"]).times(spus);
     let mut servers = ClusterPlan::new(&process::find_binary()?, lab.path(), controllers, spus).start()?;
     let client = Client::builder().build_for(&mut servers, FORM_MAX).await?;
     Ok((Cluster { servers, _lab: lab }, client))

@@ -39,6 +39,11 @@ impl Ours {
         Self::start_nodes(1, byte_limit).await
     }
 
+    /// Starts one storage node with `busy_poll`, for the latencies of single records.
+    pub(crate) async fn start_polling(byte_limit: u64) -> Result<Self> {
+        Self::start_with(TestCluster::builder().byte_limit(byte_limit).spu_flag("--busy-poll")).await
+    }
+
     /// Starts several storage nodes, each with this byte limit.
     pub(crate) async fn start_nodes(nodes: u32, byte_limit: u64) -> Result<Self> {
         Self::start_with(TestCluster::builder().spus(nodes).byte_limit(byte_limit)).await

@@ -18,7 +18,7 @@ const REDIS: &str = "redis with syncs";
 pub(crate) async fn run(ceilings: &[Ceiling]) -> Result<()> {
     let (mut rounds, mut many, mut redis_many) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        let mut ours = Ours::start(VOLUME_BYTES).await?;
+        let mut ours = Ours::start_polling(VOLUME_BYTES).await?;
         let config = TopicConfig { partitions: 1, flush: FlushPolicy::Ack.into(), ..Default::default() };
         ours.topic("load", config).await?;
         let producer = ours.client.producer("load").build().await?;

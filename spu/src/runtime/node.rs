@@ -76,7 +76,7 @@ impl Default for VolumeTuning {
             dirty_bytes_max: 64 << 20,
             open_logs_max: 256,
             scrub: ScrubSettings::default(),
-            busy_poll: true,
+            busy_poll: false,
         }
     }
 }

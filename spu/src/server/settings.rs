@@ -83,7 +83,9 @@ pub struct SpuSettings {
     pub scrub_rate: ByteSize,
     /// Bytes that may wait in the page cache for the disks of a node. Default "64MiB"; minimum "16MiB".
     pub dirty_bytes_max: ByteSize,
-    /// Lets the thread of a volume sleep between small batches, even if they come quickly. Default no.
+    /// Keeps the thread of a volume awake between small batches that come quickly. Default no.
+    pub busy_poll: bool,
+    /// Turns `busy_poll` off, even if it is set. Default no.
     pub no_busy_poll: bool,
     /// Time for which an offset is kept if no member of its group reads its topic. Default "7d"; minimum
     /// "1s", maximum "3650d".
@@ -155,6 +157,7 @@ impl Default for SpuSettings {
             scrub_interval: Span(ScrubSettings::default().interval),
             dirty_bytes_max: ByteSize(VolumeTuning::default().dirty_bytes_max),
             scrub_rate: ByteSize(ScrubSettings::default().bytes_a_second),
+            busy_poll: false,
             no_busy_poll: false,
             offsets_retention: Span(Duration::from_secs(7 * 24 * 3600)),
             heartbeat_interval: Span(Duration::from_millis(500)),
@@ -347,7 +350,7 @@ impl SpuSettings {
             reserve_bytes: self.reserve.map(|reserve| reserve.0),
             retention_interval: self.retention_check_interval.0,
             dirty_bytes_max: self.dirty_bytes_max.0,
-            busy_poll: !self.no_busy_poll,
+            busy_poll: self.busy_poll && !self.no_busy_poll,
             scrub: ScrubSettings { interval: self.scrub_interval.0, bytes_a_second: self.scrub_rate.0 },
             ..VolumeTuning::default()
         }
@@ -457,6 +460,17 @@ mod tests {
             let error = settings.validate().expect_err(named);
             assert!(error.to_string().contains(named), "{named}: {error}");
             assert_eq!(error.exit_code(), 7);
+        }
+    }
+
+    #[test]
+    fn busy_polling_is_off_unless_it_is_asked_for_and_the_old_key_wins() {
+        assert!(!good().tuning().busy_poll);
+        for (busy_poll, no_busy_poll, polls) in
+            [(true, false, true), (false, true, false), (true, true, false)]
+        {
+            let settings = SpuSettings { busy_poll, no_busy_poll, ..good() };
+            assert_eq!((settings.validate().is_ok(), settings.tuning().busy_poll), (true, polls));
         }
     }
 

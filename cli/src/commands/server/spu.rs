@@ -131,11 +131,12 @@ const KEYS: &[Key] = &[
         "Bytes that may wait in the page cache for the disks of a node",
     ),
     key(
-        "no_busy_poll",
+        "busy_poll",
         Kind::Switch,
         "",
-        "Lets the thread of a volume sleep between small batches that come quickly; saves processor time, adds latency",
+        "Keeps the thread of a volume awake between small batches that come quickly; lowers latency, but can take a whole core",
     ),
+    key("no_busy_poll", Kind::Switch, "", "Turns `busy_poll` off, even if it is set"),
     key(
         "offsets_retention",
         Kind::Span,

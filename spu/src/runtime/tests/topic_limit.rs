@@ -17,7 +17,7 @@ const STEP: Duration = Duration::from_millis(100);
 async fn node() -> TestCluster {
     let config =
         v1::TopicConfig { retention_topic_bytes: TOPIC_BYTES, segment_bytes: SEGMENT_BYTES, ..config(1, 1) };
-    let tuning = VolumeTuning { retention_interval: STEP, busy_poll: false, ..VolumeTuning::default() };
+    let tuning = VolumeTuning { retention_interval: STEP, ..VolumeTuning::default() };
     TestCluster::on(simulated(), 1, 64 << 20, config, tuning).await
 }
 

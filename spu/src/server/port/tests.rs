@@ -8,6 +8,7 @@ use plimsoll_proto::v1::{self, Acks, fetch_request, fetch_response, produce_resp
 use tokio::sync::mpsc;
 
 use super::*;
+use crate::runtime::VolumeTuning;
 use crate::runtime::testing::{LIMIT, PARTITION, TestCluster, batch, config, job, produce, produce_when_led};
 use crate::session::SessionSettings;
 
@@ -30,7 +31,8 @@ type Fetching = Stream<v1::FetchRequest, v1::FetchResponse>;
 impl Served {
     async fn start() -> Self {
         let synced = v1::TopicConfig { flush: v1::FlushPolicy::Ack.into(), ..config(1, 1) };
-        let cluster = TestCluster::new(1, 256 << 20, synced).await;
+        let tuning = VolumeTuning { busy_poll: true, ..VolumeTuning::default() };
+        let cluster = TestCluster::on(Host::real(), 1, 256 << 20, synced, tuning).await;
         produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"first"))).await;
         let (host, node) = (cluster.host.clone(), cluster.node(1).handle.clone());
         let listener = host.network.bind("127.0.0.1:0").await.unwrap();
