@@ -30,7 +30,7 @@ const GAP_FROM: Duration = Duration::from_micros(100);
 const BAR_MS: f64 = 20.0;
 
 pub(crate) async fn run() -> Result<()> {
-    // As in the servers: a pause of the client for a page of its own code would count against them.
+    // A pause of the client for a page of its own code would count against the servers.
     let _refused = mlockall(MlockAllFlags::CURRENT);
     // The default interval is longer than the load.
     let settings = TestCluster::builder().byte_limit(VOLUME_BYTES).spu_flag("--retention-check-interval=1s");

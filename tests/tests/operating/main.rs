@@ -5,7 +5,7 @@ mod controllers;
 mod copies;
 mod damaged_disks;
 mod earlier_data;
-mod locked_code;
+mod libraries;
 mod missing_disks;
 mod moved_hosts;
 mod old_copies;

@@ -1,9 +1,9 @@
 //! Runs servers: settings from file, environment and flags, then signals and an orderly stop.
 
-mod code;
 mod controller;
 mod http;
 mod keys;
+mod libraries;
 mod limits;
 mod secured;
 mod settings;
@@ -57,7 +57,7 @@ enum LogFormat {
 }
 
 impl LogArgs {
-    /// Starts logging, raises the limits of the process, and keeps only the code that it needs in memory.
+    /// Starts logging, raises the limits of the process, and releases the libraries that it never calls.
     fn init(&self) -> Outcome {
         let format = match self.log_format {
             LogFormat::Text => logging::Format::Text,
@@ -65,8 +65,7 @@ impl LogArgs {
         };
         logging::init(&self.filter, format)?;
         limits::raise_open_files();
-        code::release_unused_libraries();
-        code::lock();
+        libraries::release_unused();
         Ok(())
     }
 }

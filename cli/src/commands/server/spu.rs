@@ -13,7 +13,7 @@ use super::http::Endpoint;
 use super::keys::{Key, KeyArgs, Keys, Kind, key, tls};
 use super::secured::{named, secured};
 use super::signals::Signals;
-use super::{KILLED_WAIT_MAX, LogArgs, code};
+use super::{KILLED_WAIT_MAX, LogArgs};
 use crate::exit::{Code, Failure, Outcome};
 
 /// Longest wait for the port after a restart within the process.
@@ -257,7 +257,6 @@ pub(super) async fn serve(
             () = signals.stop_asked() => return Ok(()),
         };
         endpoint.spu(Some(spu.node()));
-        let _code = code::load_after(host, spu.node());
         let back = async {
             spu.directory_back().await;
             host.clock.sleep(pauses.next_pause()).await;

@@ -18,7 +18,6 @@ use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use futures::stream::{FuturesUnordered, StreamExt as _};
 use plimsoll_host::memory::MemoryLevel;
 use plimsoll_host::{Clock, Host, Seats};
 use plimsoll_proto::disk::DiskLevel;
@@ -355,26 +354,6 @@ impl NodeHandle {
     /// halves all budgets without a change of their size.
     pub fn memory_weight(&self) -> usize {
         if self.shared().memory.borrow().level > MemoryLevel::Ok { 2 } else { 1 }
-    }
-
-    /// Returns when memory is not short. Cancel safe.
-    pub async fn memory_ok(&self) {
-        // The sender lives as long as this handle.
-        drop(self.shared().memory.subscribe().wait_for(|found| found.level == MemoryLevel::Ok).await);
-    }
-
-    /// Returns when a disk is slower than its producers. A read from such a disk may take long. Cancel safe.
-    pub async fn disk_behind(&self) {
-        let behind =
-            async |worker: &WorkerHandle| worker.view.clone().wait_for(|view| view.is_behind).await.is_ok();
-        let mut volumes: FuturesUnordered<_> = self.workers().values().map(behind).collect();
-        while let Some(is_behind) = volumes.next().await {
-            if is_behind {
-                return;
-            }
-        }
-        // All workers have ended.
-        std::future::pending().await
     }
 
     /// Returns the reasons why this node is not ready; none if it is.

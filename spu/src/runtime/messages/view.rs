@@ -20,8 +20,6 @@ pub(crate) struct VolumeView {
     pub(crate) reserve_bytes: u64,
     /// Bytes of records that the disk was not asked to write yet.
     pub(crate) unwritten_bytes: u64,
-    /// True while so many records wait for the disk that producers slow down.
-    pub(crate) is_behind: bool,
     pub(crate) samples_rejected: u64,
     /// Time of the last answer to the question for the free space.
     pub(crate) sampled_at: Duration,

@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use futures::FutureExt as _;
 use plimsoll_host::memory::{GroupTexts, SimulatedMemory, Texts};
 use plimsoll_host::metrics::{Format, Page};
 use plimsoll_host::{Host, Memory};
 use plimsoll_proto::v1::{Acks, MemoryLevel, Outcome, ProcessFacts, Reason};
 
-use crate::runtime::testing::{LIMIT, TestCluster, batch, config, job, produce_when_led};
+use crate::runtime::testing::{LIMIT, TestCluster, batch, config, job};
 use crate::runtime::{NodeMetrics, ProduceResult, VolumeTuning};
 
 /// A machine with a group whose limit is 1000 MiB.
@@ -25,21 +24,6 @@ fn texts(used_mib: u64) -> Texts {
 async fn produce(cluster: &TestCluster, epoch: u32) -> ProduceResult {
     let job = job(epoch, Acks::All, batch(b"value"));
     cluster.node(1).handle.produce(job).await.await.expect("every produce is answered")
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_tells_when_its_disk_is_behind() {
-    let tuning = VolumeTuning { dirty_bytes_max: 16 << 20, ..VolumeTuning::default() };
-    let cluster = TestCluster::on(Host::real(), 1, 1 << 30, config(1, 1), tuning).await;
-    let (node, half_mib) = (cluster.node(1), job(1, Acks::Leader, batch(&vec![b'v'; 512 << 10])));
-    produce_when_led(node, half_mib.clone()).await;
-    let write_back = node.disk.hold_write_back();
-    for _ in 0..15 {
-        assert!(node.handle.disk_behind().now_or_never().is_none());
-        produce_when_led(node, half_mib.clone()).await;
-    }
-    cluster.host.clock.timeout(LIMIT, node.handle.disk_behind()).await.unwrap();
-    write_back.set(()).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -68,11 +52,9 @@ async fn only_new_records_are_refused_and_only_while_memory_is_out() {
     let led = async { while !matches!(produce(&cluster, 1).await, ProduceResult::Ack(_)) {} };
     cluster.host.clock.timeout(LIMIT, led).await.expect("it leads");
     assert_eq!(handle.memory_weight(), 1);
-    assert!(handle.memory_ok().now_or_never().is_some());
     level_is(900, "1").await;
     assert!(matches!(produce(&cluster, 1).await, ProduceResult::Ack(_)));
     assert_eq!(handle.memory_weight(), 2);
-    assert!(handle.memory_ok().now_or_never().is_none());
 
     level_is(990, "2").await;
     // Its heartbeats name the limit that binds.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use plimsoll_proto::disk::{DiskLevel, WriteClass};
 use plimsoll_proto::v1;
 use plimsoll_storage::space::Verdict;
-use plimsoll_storage::volume::{Backlog, VolumeFacts};
+use plimsoll_storage::volume::VolumeFacts;
 use tokio::sync::watch;
 
 use self::survey::Surveyor;
@@ -46,7 +46,6 @@ impl Publisher {
             survey: Arc::default(),
             reserve_bytes: facts.reserve_bytes,
             unwritten_bytes: 0,
-            is_behind: false,
             samples_rejected: 0,
             sampled_at: now,
         };
@@ -115,7 +114,6 @@ impl Publisher {
             survey: self.surveyor.survey(state, now),
             reserve_bytes: facts.reserve_bytes,
             unwritten_bytes: state.volume.unwritten_bytes(),
-            is_behind: state.volume.backlog() != Backlog::Small,
             samples_rejected: facts.samples_rejected,
             sampled_at,
         };
