@@ -34,7 +34,7 @@ pub use net::{
 pub use open_files::OpenFiles;
 pub use percentile::percentile;
 pub use random::Random;
-pub use tasks::{Guest, Seats, Shortcut, Task, Tasks, Thread};
+pub use tasks::{MigrationTarget, Shortcut, Task, TaskGroup, Tasks, Thread};
 pub use tls::{HandshakeError, Tls, TlsError, TlsFiles, WebAuthorities};
 
 /// Time, tasks, randomness, network and memory figures of one process, passed in at its start. Cheap to clone.

@@ -1,15 +1,15 @@
 //! The only module that spawns tasks and threads.
 
+pub(crate) mod migration;
 mod shortcut;
-pub(crate) mod visit;
 
 use std::future::Future;
 use std::pin::Pin;
 
 use tokio::sync::watch;
 
+pub use migration::{MigrationTarget, TaskGroup};
 pub use shortcut::Shortcut;
-pub use visit::{Guest, Seats};
 
 const LOWEST_PRIORITY: i32 = 19;
 
@@ -129,12 +129,12 @@ impl Tasks {
         self.spawn_thread_at(name, LOWEST_PRIORITY, make)
     }
 
-    /// As [`Tasks::spawn_thread`], for a thread with [`Seats`]. Its future waits in one queue with the guests. Otherwise the
-    /// runtime would look at its sockets and timers between each guest and the future.
+    /// As [`Tasks::spawn_thread`], for a [`MigrationTarget`]. Its future waits in one queue with the migrated tasks. Otherwise the
+    /// runtime would look at its sockets and timers between each of them and the future.
     ///
     /// # Panics
     /// As [`Tasks::spawn_thread`].
-    pub fn spawn_thread_for_guests(
+    pub fn spawn_migration_target(
         &self,
         name: &str,
         future: impl Future<Output = ()> + Send + 'static,
@@ -146,10 +146,10 @@ impl Tasks {
         })
     }
 
-    /// Creates the seats of the thread that calls it. A thread without a thread of its own has none.
-    pub fn seats(&self) -> Seats {
-        Seats::here(match self.mode {
-            Mode::Threads => visit::SEATS,
+    /// Makes the calling thread a target. In a simulation no task migrates.
+    pub fn migration_target(&self) -> MigrationTarget {
+        MigrationTarget::here(match self.mode {
+            Mode::Threads => migration::GROUPS_MAX,
             Mode::OneThread => 0,
         })
     }
@@ -211,14 +211,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_thread_and_its_guests_run_in_the_order_of_their_wakes() {
+    async fn a_target_and_its_migrated_tasks_run_in_the_order_of_their_wakes() {
         let (tell, mut told) = tokio::sync::mpsc::channel(2);
-        let mut thread = Tasks::threads().spawn_thread_for_guests("t", async move {
+        let mut thread = Tasks::threads().spawn_migration_target("t", async move {
             let (wake, woken) = tokio::sync::oneshot::channel();
             let later = tell.clone();
-            let _guest = Tasks::threads().spawn("guest", async move {
+            let _migrated = Tasks::threads().spawn("migrated", async move {
                 wake.send(()).unwrap();
-                Tasks::threads().spawn("later", async move { later.try_send("guest").unwrap() }).detach();
+                Tasks::threads().spawn("later", async move { later.try_send("migrated").unwrap() }).detach();
             });
             woken.await.unwrap();
             tell.try_send("thread").unwrap();

@@ -54,15 +54,15 @@ struct SharedStream {
     _task: Task,
 }
 
-/// The partitions on one stream, each with a seat, and their requests.
+/// The partitions on one stream, each with a slot, and their requests.
 #[derive(Debug, Default)]
 struct Traffic {
-    seats: BTreeMap<u64, Seat>,
+    slots: BTreeMap<u64, Slot>,
     /// Requests that the transport has not taken yet. The window of each partition limits their number.
     queued: VecDeque<(u64, ProduceRequest)>,
-    /// The seat and the partition's own request id, by the request id on the stream.
+    /// The slot and the partition's own request id, by the request id on the stream.
     in_flight: BTreeMap<u64, (u64, u64)>,
-    /// The last number that a seat or a request got.
+    /// The last number that a slot or a request got.
     numbered: u64,
     transport: Option<Waker>,
     to_transport: Shortcut,
@@ -70,17 +70,17 @@ struct Traffic {
 }
 
 #[derive(Debug)]
-struct Seat {
+struct Slot {
     connection: u64,
     sent: bool,
     incoming: mpsc::Sender<Incoming>,
 }
 
-/// The seat of one partition on a stream. Requests that have not left when it is dropped never do.
+/// The slot of one partition on a stream. Requests that have not left when it is dropped never do.
 #[derive(Debug)]
 pub(crate) struct Connection {
     pub(crate) number: u64,
-    seat: u64,
+    slot: u64,
     stream: Arc<SharedStream>,
 }
 
@@ -101,18 +101,18 @@ impl Streams {
         if let Some(stream) = streams.get(&to).and_then(Weak::upgrade) {
             let mut traffic = lock(&stream.traffic);
             if !traffic.ended {
-                let seat = traffic.join(number, incoming);
-                return Ok(Connection { number, seat, stream: Arc::clone(&stream) });
+                let slot = traffic.join(number, incoming);
+                return Ok(Connection { number, slot, stream: Arc::clone(&stream) });
             }
         }
         let node = client.connections.spu_stream(&to.address)?;
         let traffic = Arc::<Mutex<Traffic>>::default();
-        let seat = lock(&traffic).join(number, incoming);
+        let slot = lock(&traffic).join(number, incoming);
         let task = client.host.tasks.spawn("produce", run(client.host.clone(), node, Arc::clone(&traffic)));
         let stream = Arc::new(SharedStream { traffic, _task: task });
         streams.retain(|_, stream| stream.strong_count() > 0);
         streams.insert(to, Arc::downgrade(&stream));
-        Ok(Connection { number, seat, stream })
+        Ok(Connection { number, slot, stream })
     }
 }
 
@@ -120,7 +120,7 @@ impl Connection {
     /// Queues a request. If the stream has ended, the worker gets [`Incoming::Lost`] instead of an answer.
     pub(crate) fn send(&self, request: ProduceRequest) {
         let mut traffic = lock(&self.stream.traffic);
-        traffic.queued.push_back((self.seat, request));
+        traffic.queued.push_back((self.slot, request));
         let Some(transport) = traffic.transport.take() else { return };
         // A request on an idle stream leaves at once. Others wait for the transport, so that they share a write.
         let shortcut =
@@ -133,7 +133,7 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        lock(&self.stream.traffic).leave(self.seat);
+        lock(&self.stream.traffic).leave(self.slot);
     }
 }
 
@@ -146,14 +146,14 @@ impl Drop for SharedStream {
 impl Traffic {
     fn join(&mut self, connection: u64, incoming: &mpsc::Sender<Incoming>) -> u64 {
         self.numbered += 1;
-        self.seats.insert(self.numbered, Seat { connection, sent: false, incoming: incoming.clone() });
+        self.slots.insert(self.numbered, Slot { connection, sent: false, incoming: incoming.clone() });
         self.numbered
     }
 
-    fn leave(&mut self, seat: u64) {
-        self.seats.remove(&seat);
-        self.queued.retain(|(of, _)| *of != seat);
-        self.in_flight.retain(|_, (of, _)| *of != seat);
+    fn leave(&mut self, slot: u64) {
+        self.slots.remove(&slot);
+        self.queued.retain(|(of, _)| *of != slot);
+        self.in_flight.retain(|_, (of, _)| *of != slot);
     }
 
     /// Gives the next request to the transport.
@@ -161,28 +161,28 @@ impl Traffic {
         if self.ended {
             return Poll::Ready(None);
         }
-        let Some((seat, request)) = self.queued.pop_front() else {
+        let Some((slot, request)) = self.queued.pop_front() else {
             self.transport = Some(context.waker().clone());
             return Poll::Pending;
         };
-        self.seats.entry(seat).and_modify(|seat| seat.sent = true);
+        self.slots.entry(slot).and_modify(|slot| slot.sent = true);
         self.numbered += 1;
-        self.in_flight.insert(self.numbered, (seat, request.request_id));
+        self.in_flight.insert(self.numbered, (slot, request.request_id));
         Poll::Ready(Some(ProduceRequest { request_id: self.numbered, ..request }))
     }
 
     /// Gives an answer the partition's own request id, and returns the way to its worker. `None` if it has left.
     fn address(&mut self, answer: &mut ProduceResponse) -> Option<mpsc::Sender<Incoming>> {
-        let (seat, request_id) = self.in_flight.remove(&answer.request_id)?;
+        let (slot, request_id) = self.in_flight.remove(&answer.request_id)?;
         answer.request_id = request_id;
-        Some(self.seats.get(&seat)?.incoming.clone())
+        Some(self.slots.get(&slot)?.incoming.clone())
     }
 
-    /// From now on no request leaves. Returns all seats.
-    fn end(&mut self) -> BTreeMap<u64, Seat> {
+    /// From now on no request leaves. Returns all slots.
+    fn end(&mut self) -> BTreeMap<u64, Slot> {
         self.ended = true;
         self.transport.take().into_iter().for_each(Waker::wake);
-        std::mem::take(&mut self.seats)
+        std::mem::take(&mut self.slots)
     }
 }
 
@@ -193,8 +193,8 @@ async fn run(host: Host, mut node: SpuStream, traffic: Arc<Mutex<Traffic>>) {
     };
     // The next stream may need its framed connection.
     drop(node);
-    let seats = lock(&traffic).end();
-    for Seat { connection, sent, incoming } in seats.into_values() {
+    let slots = lock(&traffic).end();
+    for Slot { connection, sent, incoming } in slots.into_values() {
         // Sending fails only if the worker is gone. The same applies below.
         drop(incoming.send(Incoming::Lost(Lost { number: connection, why: why.clone(), sent })).await);
     }
@@ -225,15 +225,15 @@ mod tests {
     /// Three partitions, each with a request of the id 7 in the queue.
     fn three() -> (Traffic, [(u64, mpsc::Sender<Incoming>); 3]) {
         let mut traffic = Traffic::default();
-        let seats = [0, 1, 2].map(|partition| {
+        let slots = [0, 1, 2].map(|partition| {
             let worker = mpsc::channel(1).0;
-            let seat = traffic.join(1, &worker);
+            let slot = traffic.join(1, &worker);
             traffic
                 .queued
-                .push_back((seat, ProduceRequest { partition, request_id: 7, ..Default::default() }));
-            (seat, worker)
+                .push_back((slot, ProduceRequest { partition, request_id: 7, ..Default::default() }));
+            (slot, worker)
         });
-        (traffic, seats)
+        (traffic, slots)
     }
 
     fn take(traffic: &mut Traffic) -> Option<ProduceRequest> {
@@ -249,11 +249,11 @@ mod tests {
 
     #[test]
     fn answers_in_any_order_reach_their_partitions_once() {
-        let (mut traffic, seats) = three();
+        let (mut traffic, slots) = three();
         let sent = [(); 3].map(|()| take(&mut traffic).unwrap());
         for at in [2, 0, 1] {
             let mut answer = answer_to(&sent[at]);
-            assert!(traffic.address(&mut answer).unwrap().same_channel(&seats[at].1));
+            assert!(traffic.address(&mut answer).unwrap().same_channel(&slots[at].1));
             assert_eq!(answer.request_id, 7);
             assert!(traffic.address(&mut answer_to(&sent[at])).is_none());
         }
@@ -261,11 +261,11 @@ mod tests {
 
     #[test]
     fn a_partition_that_has_left_sends_nothing_and_gets_nothing() {
-        let (mut traffic, seats) = three();
+        let (mut traffic, slots) = three();
         let first = take(&mut traffic).unwrap();
-        traffic.leave(seats[0].0);
-        traffic.leave(seats[1].0);
-        traffic.join(2, &seats[0].1);
+        traffic.leave(slots[0].0);
+        traffic.leave(slots[1].0);
+        traffic.join(2, &slots[0].1);
         assert!(traffic.address(&mut answer_to(&first)).is_none());
         assert_eq!(take(&mut traffic).map(|request| request.partition), Some(2));
         assert_eq!(take(&mut traffic), None);
@@ -275,7 +275,7 @@ mod tests {
     fn a_request_that_counts_as_not_sent_never_leaves() {
         let (mut traffic, _) = three();
         take(&mut traffic).unwrap();
-        let sent: Vec<bool> = traffic.end().values().map(|seat| seat.sent).collect();
+        let sent: Vec<bool> = traffic.end().values().map(|slot| slot.sent).collect();
         assert_eq!(sent, [true, false, false]);
         assert_eq!(take(&mut traffic), None);
     }

@@ -1,4 +1,4 @@
-//! An accepted socket. It wakes the thread on which its tasks run, also while they [visit a thread](crate::Guest).
+//! An accepted socket. It wakes the thread on which its tasks run, also after they [have migrated](crate::TaskGroup).
 
 use std::io;
 use std::pin::Pin;
@@ -8,12 +8,12 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
 
-use crate::tasks::visit::{is_visiting, visited};
+use crate::tasks::migration::{has_migrated, target_runtime};
 
 pub(super) struct Socket {
     /// `None` after a move has failed.
     stream: Option<TcpStream>,
-    /// The thread of the thread that watches the socket. `None` at home.
+    /// The thread that watches the socket. `None` while its tasks are on their own runtime.
     thread: Option<std::thread::ThreadId>,
     /// The tasks that wait to read and to write. A move loses their wakers.
     waiting: [Option<Waker>; 2],
@@ -43,12 +43,12 @@ impl Socket {
 
     /// Moves the socket to the runtime that polls it.
     fn here(&mut self) -> io::Result<&mut TcpStream> {
-        let thread = is_visiting().then(|| std::thread::current().id());
+        let thread = has_migrated().then(|| std::thread::current().id());
         if std::mem::replace(&mut self.thread, thread) != thread
             && let Some(stream) = self.stream.take()
         {
             self.waiting.iter_mut().filter_map(Option::take).for_each(Waker::wake);
-            let runtime = visited();
+            let runtime = target_runtime();
             let _entered = runtime.as_ref().map(Handle::enter);
             self.stream = Some(TcpStream::from_std(stream.into_std()?)?);
         }

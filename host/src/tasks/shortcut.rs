@@ -21,7 +21,7 @@ struct Shared {
     /// `None` after its end.
     future: Option<BoxFuture<'static, ()>>,
     /// The runtime of the task. `None` before its first poll.
-    home: Option<Handle>,
+    runtime: Option<Handle>,
     relay: Arc<Relay>,
 }
 
@@ -54,12 +54,12 @@ impl Shared {
 impl Shortcut {
     /// Returns the shortcut to `future`, and the future for its task.
     pub fn to(future: impl Future<Output = ()> + Send + 'static) -> (Self, impl Future<Output = ()> + Send) {
-        let shared = Shared { future: Some(Box::pin(future)), home: None, relay: Arc::default() };
+        let shared = Shared { future: Some(Box::pin(future)), runtime: None, relay: Arc::default() };
         let shared = Arc::new(Mutex::new(shared));
         let shortcut = Self(Arc::downgrade(&shared));
         let task = poll_fn(move |cx| {
             let mut shared = shared.lock().unwrap_or_else(PoisonError::into_inner);
-            shared.home.get_or_insert_with(Handle::current);
+            shared.runtime.get_or_insert_with(Handle::current);
             shared.relay.task.register(cx.waker());
             shared.poll()
         });
@@ -78,19 +78,19 @@ impl Shortcut {
         if tokio::task::try_id().is_some() {
             return wake();
         }
-        self.run_if(|home| home.runtime_flavor() == RuntimeFlavor::MultiThread, wake);
+        self.run_if(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread, wake);
     }
 
     fn run_if(&self, pays: impl FnOnce(&Handle) -> bool, wake: impl FnOnce()) {
         let shared = self.0.upgrade();
         let free = shared.as_ref().and_then(|shared| shared.try_lock().ok());
-        let home = free.as_ref().and_then(|shared| shared.home.clone()).filter(pays);
-        let Some((mut shared, home)) = free.zip(home) else { return wake() };
+        let runtime = free.as_ref().and_then(|shared| shared.runtime.clone()).filter(pays);
+        let Some((mut shared, runtime)) = free.zip(runtime) else { return wake() };
         shared.relay.is_muted.store(true, Ordering::Release);
         wake();
         shared.relay.is_muted.swap(false, Ordering::AcqRel);
         // New timers and tasks belong to the runtime of the task.
-        let _home = home.enter();
+        let _runtime = runtime.enter();
         // If the caller's budget ran out, the future would go on only after the caller has yielded. It may never do so.
         let ended = tokio::task::unconstrained(poll_fn(|_| shared.poll())).now_or_never();
         // A task whose future has ended must wake up, too, in order to end.

@@ -158,7 +158,7 @@ impl Node {
                 control: control.clone(),
                 log_budget: log_budget.clone(),
             };
-            host.tasks.spawn_thread_for_guests(&format!("volume-{number}"), start.run(tell));
+            host.tasks.spawn_migration_target(&format!("volume-{number}"), start.run(tell));
             opening.push(told);
         }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use plimsoll_host::net::framed::{Call, FramedCalls};
-use plimsoll_host::{Gate, Guest, Host, Listener, ServerOptions};
+use plimsoll_host::{Gate, Host, Listener, ServerOptions, TaskGroup};
 use plimsoll_proto::methods;
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -32,8 +32,8 @@ impl Port {
         let Self { gate, routes, clients, peers } = self;
         let stopped = async move { drop(stopping.wait_for(|stopping| *stopping).await) };
         let mut framed = FramedCalls::new(host.tasks, gate.clone(), move |call| {
-            let guest = Guest::new(host.clock);
-            guest.clone().run(answer(call, guest, clients, peers))
+            let task_group = TaskGroup::new(host.clock);
+            task_group.clone().run(answer(call, task_group, clients, peers))
         });
         let others =
             listener.into_incoming().filter_map(|io| ready(io.map(|io| framed.take(io)).transpose()));
@@ -49,14 +49,14 @@ impl Port {
     }
 }
 
-async fn answer(call: Call, guest: Guest, clients: SpuService, peers: Arc<PeerService>) {
+async fn answer(call: Call, task_group: TaskGroup, clients: SpuService, peers: Arc<PeerService>) {
     let most = MESSAGE_BYTES_MAX;
     match call.path() {
         methods::PRODUCE => {
-            call.answer(most, |permit, asks| clients.open_produce(guest, permit, asks.boxed())).await
+            call.answer(most, |permit, asks| clients.open_produce(task_group, permit, asks.boxed())).await
         }
         methods::FETCH => {
-            call.answer(most, |permit, asks| clients.open_fetch(guest, permit, asks.boxed())).await
+            call.answer(most, |permit, asks| clients.open_fetch(task_group, permit, asks.boxed())).await
         }
         methods::REPLICATE => call.answer(most, move |_, asks| peers.open_replicate(asks.boxed())).await,
         _ => {}

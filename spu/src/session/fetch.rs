@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream, TryStreamExt as _};
 use plimsoll_host::net::framed::Messages;
-use plimsoll_host::{Guest, Host};
+use plimsoll_host::{Host, TaskGroup};
 use plimsoll_proto::quota::Direction;
 use plimsoll_proto::v1::fetch_request::Request;
 use plimsoll_proto::v1::fetch_response::Result as Answer;
@@ -17,7 +17,7 @@ use tonic::Status;
 
 use super::credit::Credit;
 use super::request::{self, Opening};
-use super::{older, visit};
+use super::{migration, older};
 use crate::runtime::{Allowance, AllowedTopics, FetchFrom, FetchJob, Fetched, NodeHandle};
 
 /// Timeout for the message with which a client opens its stream.
@@ -27,7 +27,7 @@ const OPEN_WAIT_MAX: Duration = Duration::from_secs(10);
 /// that does not read costs nothing.
 pub(super) fn open(
     host: Host,
-    guest: Guest,
+    task_group: TaskGroup,
     node: NodeHandle,
     allowed: AllowedTopics,
     bytes_max: usize,
@@ -38,7 +38,7 @@ pub(super) fn open(
     let input = Input::Open;
     let session = Session {
         host,
-        guest,
+        task_group,
         node,
         allowed,
         bytes_max,
@@ -82,7 +82,7 @@ enum Input {
 
 struct Session {
     host: Host,
-    guest: Guest,
+    task_group: TaskGroup,
     node: NodeHandle,
     allowed: AllowedTopics,
     bytes_max: usize,
@@ -135,10 +135,10 @@ impl Session {
             }
             let event = self.event(&mut position).await;
             match &event {
-                Event::Fetched(Ok(fetched)) if visit::is_small(&fetched.batches) => {
-                    visit::step(&self.guest, &self.node, &position.opening.partition);
+                Event::Fetched(Ok(fetched)) if migration::is_small(&fetched.batches) => {
+                    migration::step(&self.task_group, &self.node, &position.opening.partition);
                 }
-                Event::Fetched(_) => self.guest.go_home().await,
+                Event::Fetched(_) => self.task_group.migrate_back().await,
                 Event::Message(_) | Event::Stopping => {}
             }
             // Permissions may have changed since the last message. Nothing is sent without one.

@@ -9,13 +9,13 @@ mod budget;
 mod credit;
 mod fetch;
 mod health;
+mod migration;
 mod older;
 mod produce;
 mod request;
 mod service;
 mod slowed;
 mod throttle;
-mod visit;
 mod volumes;
 
 pub use budget::{Budget, BudgetLimits};

@@ -13,7 +13,7 @@ use std::task::{Context, Poll};
 use futures::StreamExt as _;
 use futures::stream::{FuturesUnordered, Stream};
 use plimsoll_host::net::framed::Messages;
-use plimsoll_host::{Clock, Guest, Host, Task};
+use plimsoll_host::{Clock, Host, Task, TaskGroup};
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::quota::Direction;
 use plimsoll_proto::v1::produce_response::Result as Answer;
@@ -25,7 +25,7 @@ use tonic::Status;
 use super::budget::{Budget, BudgetLimits, Share};
 use super::slowed::{Slowed, named};
 use super::throttle::{PAUSE_MAX, Throttle};
-use super::{request, visit};
+use super::{migration, request};
 use crate::runtime::{Allowance, AllowedTopics, NodeHandle, ProduceResult};
 
 /// Pause after which a producer may retry a batch for which the node had no memory.
@@ -34,7 +34,7 @@ const MEMORY_RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Opens a produce stream.
 pub(super) fn open(
     host: &Host,
-    guest: Guest,
+    task_group: TaskGroup,
     node: NodeHandle,
     allowed: AllowedTopics,
     node_budget: Budget,
@@ -47,7 +47,7 @@ pub(super) fn open(
     let stream_budget = Budget::new(stream_limits);
     let slowed = Slowed::new(usize::try_from(stream_limits.bytes_max).unwrap_or(usize::MAX));
     let reader = Reader {
-        guest: guest.clone(),
+        task_group: task_group.clone(),
         clock: host.clock.clone(),
         node: node.clone(),
         allowed,
@@ -57,7 +57,7 @@ pub(super) fn open(
         throttle: Throttle::default(),
         out,
     };
-    let task = host.tasks.spawn("produce reader", guest.run(reader.run(inbound, stopping)));
+    let task = host.tasks.spawn("produce reader", task_group.run(reader.run(inbound, stopping)));
     Answers { node, read, waiting: FuturesUnordered::new(), end: None, closed: false, _reader: task }
 }
 
@@ -69,7 +69,7 @@ enum Read {
 
 struct Reader {
     clock: Clock,
-    guest: Guest,
+    task_group: TaskGroup,
     node: NodeHandle,
     allowed: AllowedTopics,
     node_budget: Budget,
@@ -112,9 +112,9 @@ impl Reader {
 
     /// Checks one request and queues it. Returns once the request has its place in the order.
     async fn take(&mut self, request: v1::ProduceRequest) -> Waiting {
-        let is_light = self.stream_budget.is_unused() && visit::is_quick_to_check(&request.batch);
+        let is_light = self.stream_budget.is_unused() && migration::is_quick_to_check(&request.batch);
         if !is_light {
-            self.guest.go_home().await;
+            self.task_group.migrate_back().await;
         }
         let bytes = request.batch.len().saturating_mul(self.node.memory_weight());
         let stream_share = self.stream_budget.take(bytes).await;
@@ -149,7 +149,7 @@ impl Reader {
             Ok(job) => {
                 waiting.partition = Some(job.partition);
                 if is_light {
-                    visit::step(&self.guest, &self.node, &job.partition);
+                    migration::step(&self.task_group, &self.node, &job.partition);
                 }
                 let (answer, delay) = self.node.begin_produce(job).await;
                 waiting.answer = Due::Later(answer);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_host::net::framed::Messages;
-use plimsoll_host::{Guest, Host, Permit};
+use plimsoll_host::{Host, Permit, TaskGroup};
 use plimsoll_proto::v1::{self, Operation};
 use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
@@ -60,13 +60,13 @@ impl SpuService {
     /// Serves a produce stream, whichever kind of connection carries it.
     pub(crate) fn open_produce(
         &self,
-        guest: Guest,
+        task_group: TaskGroup,
         permit: Permit,
         requests: Messages<v1::ProduceRequest>,
     ) -> produce::Answers {
         produce::open(
             &self.host,
-            guest,
+            task_group,
             self.node.clone(),
             AllowedTopics::new(self.node.clone(), permit, Operation::Produce),
             self.budget.clone(),
@@ -79,13 +79,13 @@ impl SpuService {
     /// Serves a fetch stream, whichever kind of connection carries it.
     pub(crate) fn open_fetch(
         &self,
-        guest: Guest,
+        task_group: TaskGroup,
         permit: Permit,
         requests: Messages<v1::FetchRequest>,
     ) -> Messages<v1::FetchResponse> {
         Box::pin(fetch::open(
             self.host.clone(),
-            guest,
+            task_group,
             self.node.clone(),
             AllowedTopics::new(self.node.clone(), permit, Operation::Consume),
             self.settings.fetch_bytes_max,
@@ -105,7 +105,7 @@ impl v1::spu_server::Spu for SpuService {
         request: Request<Streaming<v1::ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
         let permit = Permit::of(&request)?;
-        Ok(Response::new(self.open_produce(Guest::default(), permit, Box::pin(request.into_inner()))))
+        Ok(Response::new(self.open_produce(TaskGroup::default(), permit, Box::pin(request.into_inner()))))
     }
 
     type FetchStream = Messages<v1::FetchResponse>;
@@ -115,7 +115,7 @@ impl v1::spu_server::Spu for SpuService {
         request: Request<Streaming<v1::FetchRequest>>,
     ) -> Result<Response<Self::FetchStream>, Status> {
         let permit = Permit::of(&request)?;
-        Ok(Response::new(self.open_fetch(Guest::default(), permit, Box::pin(request.into_inner()))))
+        Ok(Response::new(self.open_fetch(TaskGroup::default(), permit, Box::pin(request.into_inner()))))
     }
 
     async fn list_offsets(

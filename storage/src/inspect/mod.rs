@@ -19,7 +19,7 @@ use crate::fs::{Disk, DiskError, SharedDisk, with_late_renames};
 use crate::log::{CHECKPOINT_MAGIC, Checkpoint};
 use crate::offsets::is_store;
 use crate::recovery::{CHECKPOINT_NAME, PARTITIONS_DIR};
-use crate::segment::{FileKind, parse_name, resume_ahead};
+use crate::segment::{FileKind, parse_name, resume_pool_renames};
 use crate::slots::SlotFile;
 
 /// Most producers that are read from a checkpoint. The others are ignored.
@@ -44,7 +44,7 @@ pub struct LogFiles {
 /// The error of the disk.
 pub fn with_newest_segments(disk: SharedDisk) -> Result<SharedDisk, DiskError> {
     let disk = with_late_renames(disk);
-    resume_ahead(disk.as_ref())?;
+    resume_pool_renames(disk.as_ref())?;
     Ok(disk)
 }
 

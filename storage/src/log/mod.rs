@@ -75,7 +75,7 @@ pub(crate) use write_back::FileRange;
 use write_back::Unwritten;
 
 use crate::fs::{Disk, DiskError};
-use crate::segment::{ActiveSegment, AheadSegments, Cut, ReadHandles, SealedSegment};
+use crate::segment::{ActiveSegment, Cut, PooledSegments, ReadHandles, SealedSegment};
 use crate::slots::SlotFile;
 use crate::space::SpareFiles;
 
@@ -94,7 +94,7 @@ pub(crate) struct Env<'a> {
     /// Bytes that may be preallocated beyond the need.
     pub(crate) extra_max: u64,
     /// Segments that were created in advance.
-    pub(crate) ahead: Option<&'a mut AheadSegments>,
+    pub(crate) pool: Option<&'a mut PooledSegments>,
     /// Collects files for a job to remove.
     pub(crate) removals: &'a mut Vec<Removal>,
 }

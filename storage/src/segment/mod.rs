@@ -12,20 +12,17 @@
 //! costs time, never data. So no append ever fails because an index could not grow.
 
 mod active;
-mod ahead;
 mod cut;
 mod handles;
 mod index;
 mod jobs;
 mod name;
+mod pooled;
 mod sealed;
 pub(crate) mod trace;
 mod walk;
 
 pub(crate) use active::{ActiveSegment, INDEX_ENTRIES, Room};
-pub(crate) use ahead::{
-    AHEAD_MAX, AheadSegment, AheadSegments, recover as recover_ahead, resume_all as resume_ahead,
-};
 pub(crate) use cut::Cut;
 pub(crate) use handles::{ReadHandles, SegmentReader};
 pub(crate) use index::{
@@ -33,6 +30,9 @@ pub(crate) use index::{
 };
 pub(crate) use jobs::IndexUpdate;
 pub(crate) use name::{FileKind, parse_name, path_of};
+pub(crate) use pooled::{
+    POOLED_MAX, PooledSegment, PooledSegments, recover as recover_pool, resume_all as resume_pool_renames,
+};
 pub(crate) use sealed::SealedSegment;
 pub(crate) use walk::{Anchors, Expect, Found, WalkEnd, find_next, verify_from, walk_headers};
 

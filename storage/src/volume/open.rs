@@ -27,7 +27,7 @@ use super::{OpenError, OpenReport, Volume, VolumeIdentity, VolumeSettings};
 use crate::fs::{Disk, DiskError, LockGuard, SharedDisk, over_bad_blocks, unless_full, with_late_renames};
 use crate::log::{PartitionLog, TIME_UNKNOWN};
 use crate::recovery::PARTITIONS_DIR;
-use crate::segment::recover_ahead;
+use crate::segment::recover_pool;
 use crate::space::{Canary, PhysicalReserve, Repeat, canary};
 
 /// A process that uses the directory holds a lock on this file.
@@ -88,7 +88,7 @@ impl Volume {
         let registrations = Registrations::open(disk.as_ref()).map_err(failed)?;
         // Also after a failure of the device: recovery checks such a segment like all others that no sync covers.
         let was_killed = !before.clean && disk.mount_identity().has_cache_of(&before.mount);
-        let pool = SegmentPool::after(recover_ahead(disk.as_ref(), was_killed).map_err(failed)?);
+        let pool = SegmentPool::after(recover_pool(disk.as_ref(), was_killed).map_err(failed)?);
         let kept = KeptFiles::open(disk.as_ref()).map_err(failed)?;
         let (recovered, is_recorded) =
             recover(disk.as_ref(), &settings, (now, wall_ms), &mut report).map_err(failed)?;

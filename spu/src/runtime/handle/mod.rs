@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use plimsoll_host::memory::MemoryLevel;
-use plimsoll_host::{Clock, Host, Seats};
+use plimsoll_host::{Clock, Host, MigrationTarget};
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Incarnation, Offset, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
@@ -309,9 +309,9 @@ impl NodeHandle {
         Some(self.volume_of(partition)?.view.borrow().level)
     }
 
-    /// Seats on the thread of that volume.
-    pub(crate) fn seats_of(&self, partition: &PartitionId) -> Option<&Seats> {
-        Some(&self.volume_of(partition)?.seats)
+    /// The thread of that volume, as a target for sessions.
+    pub(crate) fn migration_target_of(&self, partition: &PartitionId) -> Option<&MigrationTarget> {
+        Some(&self.volume_of(partition)?.migration_target)
     }
 
     fn volume_of(&self, partition: &PartitionId) -> Option<&WorkerHandle> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use plimsoll_host::Seats;
+use plimsoll_host::MigrationTarget;
 use plimsoll_proto::ids::VolumeId;
 use plimsoll_proto::v1;
 use tokio::sync::{mpsc, watch};
@@ -27,7 +27,7 @@ pub(crate) struct WorkerHandle {
     pub(crate) work: mpsc::Sender<Work>,
     pub(crate) view: watch::Receiver<Arc<VolumeView>>,
     pub(crate) activity: Activity,
-    pub(crate) seats: Seats,
+    pub(crate) migration_target: MigrationTarget,
 }
 
 /// Counts that stay current even while the worker is stuck.

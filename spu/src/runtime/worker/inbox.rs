@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_host::{Clock, Seats};
+use plimsoll_host::{Clock, MigrationTarget};
 use plimsoll_storage::volume::JobKind;
 use tokio::sync::{mpsc, watch};
 
@@ -19,7 +19,7 @@ pub(crate) struct Inbox {
     pub(crate) work: mpsc::Receiver<Work>,
     pub(crate) routes: watch::Receiver<Arc<Routes>>,
     pub(crate) samples: watch::Receiver<Option<SampleSeen>>,
-    pub(crate) seats: Seats,
+    pub(crate) migration_target: MigrationTarget,
     /// `None` if the settings forbid it.
     pub(crate) busy_poll: Option<BusyPoll>,
 }
@@ -47,7 +47,7 @@ impl Inbox {
     ) -> Wake {
         let began = clock.now();
         let sleeping = async {
-            if let Some(poll) = self.busy_poll.as_mut().filter(|_| self.seats.taken() > 0) {
+            if let Some(poll) = self.busy_poll.as_mut().filter(|_| self.migration_target.groups() > 0) {
                 poll.stay_awake(clock).await;
             }
             clock.sleep_until(deadline).await;
@@ -70,9 +70,9 @@ impl Inbox {
     }
 
     /// Lets the other tasks of the thread run. Without more work the worker waits, and they run anyway.
-    pub(crate) async fn give_way(&self) {
+    pub(crate) async fn yield_to_migrated(&self) {
         if !(self.produce.is_empty() && self.work.is_empty()) {
-            self.seats.give_way().await;
+            self.migration_target.yield_to_migrated().await;
         }
     }
 }

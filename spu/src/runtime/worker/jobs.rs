@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use plimsoll_host::{Clock, Host, Seats};
+use plimsoll_host::{Clock, Host, MigrationTarget};
 use plimsoll_storage::volume::{Job, JobKind};
 use tokio::sync::mpsc;
 
@@ -35,20 +35,20 @@ pub(crate) struct BackgroundJobs {
 
 impl BackgroundJobs {
     /// Starts one thread for each kind of job. The threads end with the worker. The one for flushes may stay awake
-    /// while the worker has `guests`.
+    /// while sessions have migrated to the worker, which is `polls_for`.
     pub(crate) fn start(
         host: &Host,
         worker: &mpsc::Sender<Work>,
         activity: &Activity,
-        guests: Option<&Seats>,
+        polls_for: Option<&MigrationTarget>,
     ) -> Self {
         let thread = |kind, name| {
             let (queue, jobs) = mpsc::channel(QUEUE);
             // The worker ends when its queue has no sender left. This weak sender does not keep it alive.
             let worker = worker.downgrade();
             let (clock, activity) = (host.clock.clone(), activity.clone());
-            let guests = guests.filter(|_| kind == JobKind::Flush).cloned();
-            host.tasks.spawn_thread(name, move || Box::pin(run(jobs, worker, clock, activity, guests)));
+            let polls_for = polls_for.filter(|_| kind == JobKind::Flush).cloned();
+            host.tasks.spawn_thread(name, move || Box::pin(run(jobs, worker, clock, activity, polls_for)));
             JobThread { queue, later: VecDeque::new() }
         };
         let threads = JobKind::ALL.iter().map(|(kind, name)| (*kind, thread(*kind, name))).collect();
@@ -94,12 +94,12 @@ async fn run(
     worker: mpsc::WeakSender<Work>,
     clock: Clock,
     activity: Activity,
-    guests: Option<Seats>,
+    polls_for: Option<MigrationTarget>,
 ) {
     let mut poll = BusyPoll::default();
     loop {
-        let has_guests = guests.as_ref().is_some_and(|seats| seats.taken() > 0);
-        let job = if has_guests { poll.receive(&clock, &mut jobs).await } else { jobs.recv().await };
+        let has_sessions = polls_for.as_ref().is_some_and(|worker| worker.groups() > 0);
+        let job = if has_sessions { poll.receive(&clock, &mut jobs).await } else { jobs.recv().await };
         let Some(job) = job else { return };
         let (kind, began) = (job.kind(), clock.now());
         let Some(done) = job.run() else { return };

@@ -119,7 +119,7 @@ impl Worker {
                 let _ = done.send(());
                 return;
             }
-            self.inbox.give_way().await;
+            self.inbox.yield_to_migrated().await;
         }
     }
 

@@ -132,13 +132,13 @@ impl Start {
             Box::pin(sample_space(thread, sampler, sampled, limit, samples, pause_seen))
         });
         let place = Place { spu: shared.spu, volume: volume.id(), path: disk.label() };
-        let seats = host.tasks.seats();
+        let migration_target = host.tasks.migration_target();
         let inbox = Inbox {
             produce: produce_queue,
             work: work_queue,
             routes: shared.routes.subscribe(),
             samples: samples_seen,
-            seats: seats.clone(),
+            migration_target: migration_target.clone(),
             busy_poll: self.busy_poll.then(BusyPoll::default),
         };
         let context = Context::new(host.clock.clone(), shared, place.clone(), self.control, self.log_budget);
@@ -159,7 +159,7 @@ impl Start {
             scrubbing: Scrubbing::start(&host, disk, &work, self.scrub),
             disk: DiskWatch::new(&state, sample_pause, now),
             rebuilding: Rebuilding::default(),
-            jobs: BackgroundJobs::start(&host, &work, &activity, self.busy_poll.then_some(&seats)),
+            jobs: BackgroundJobs::start(&host, &work, &activity, self.busy_poll.then_some(&migration_target)),
             shares: Shares::default(),
             retry: Retry::new(now),
             publisher: Publisher::new(&state.volume.facts(), now),
@@ -169,6 +169,6 @@ impl Start {
         worker.repairs.after_open(&worker.state, &recovery.damaged);
         worker.publish(now);
         let view = worker.publisher.subscribe();
-        (worker, WorkerHandle { id: place.volume, place, produce, work, view, activity, seats })
+        (worker, WorkerHandle { id: place.volume, place, produce, work, view, activity, migration_target })
     }
 }

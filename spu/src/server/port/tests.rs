@@ -1,4 +1,4 @@
-//! Sessions on framed connections that visit the thread of their volume.
+//! Sessions on framed connections that migrate to the thread of their volume.
 
 use bytes::Bytes;
 use plimsoll_host::Task;
@@ -76,18 +76,18 @@ impl Served {
         stream
     }
 
-    fn guests(&self) -> usize {
-        self.cluster.node(1).handle.seats_of(&PARTITION).unwrap().taken()
+    fn migrated(&self) -> usize {
+        self.cluster.node(1).handle.migration_target_of(&PARTITION).unwrap().groups()
     }
 
-    /// Repeats `step` until the thread has so many guests.
-    async fn until_guests(&self, count: usize, mut step: impl AsyncFnMut()) {
+    /// Repeats `step` until the thread has so many sessions.
+    async fn until_migrated(&self, count: usize, mut step: impl AsyncFnMut()) {
         let stepping = async {
-            while self.guests() != count {
+            while self.migrated() != count {
                 step().await;
             }
         };
-        self.cluster.host.clock.timeout(LIMIT, stepping).await.expect("no visit has begun");
+        self.cluster.host.clock.timeout(LIMIT, stepping).await.expect("no session has migrated");
     }
 }
 
@@ -129,10 +129,10 @@ async fn a_producer_leaves_the_thread_for_a_large_or_compressed_batch() {
     let served = Served::start().await;
     let mut producer: Producing = served.open(methods::PRODUCE).await;
     for heavy in [batch(&[0; 20_000]), compressed.build_shared().unwrap()] {
-        served.until_guests(1, async || producer.one(batch(b"small")).await).await;
+        served.until_migrated(1, async || producer.one(batch(b"small")).await).await;
         for _ in 0..40 {
             producer.one(heavy.clone()).await;
-            assert_eq!(served.guests(), 0);
+            assert_eq!(served.migrated(), 0);
         }
     }
 }
@@ -145,10 +145,10 @@ async fn a_consumer_leaves_the_thread_for_a_large_answer() {
         produce(served.cluster.node(1), job(1, Acks::All, batch(&vec![0; bytes]))).await;
         consumer.records().await.unwrap();
     };
-    served.until_guests(1, async || passes(100).await).await;
+    served.until_migrated(1, async || passes(100).await).await;
     for _ in 0..40 {
         passes(20_000).await;
-        assert_eq!(served.guests(), 0);
+        assert_eq!(served.migrated(), 0);
     }
 }
 
@@ -161,7 +161,7 @@ async fn a_volume_that_hangs_does_not_silence_the_connections_on_its_thread() {
         producer.one(batch(b"small")).await;
         consumer.records().await.unwrap();
     };
-    served.until_guests(2, passes).await;
+    served.until_migrated(2, passes).await;
     let held = served.cluster.node(1).disk.hold_writes();
     producer.send(batch(b"hangs")).await;
     let refusal = consumer.records().await.expect_err("the record is not written");

@@ -68,8 +68,8 @@ impl Segments {
                     return Err(error);
                 }
             }
-            if let Some(ahead) = env.ahead.as_deref_mut().filter(|ahead| !ahead.taken.is_empty()) {
-                ahead.replaced.extend(self.active_file(env.disk).ok());
+            if let Some(pool) = env.pool.as_deref_mut().filter(|pool| !pool.taken.is_empty()) {
+                pool.replaced.extend(self.active_file(env.disk).ok());
             }
             self.sum_up();
             self.hints.clear();
@@ -82,13 +82,13 @@ impl Segments {
     /// Returns the next segment: one created in advance, else a new one. If the disk is full, spare files of
     /// the physical reserve become the segment.
     fn next_segment(&self, env: &mut Env<'_>, bytes: u64) -> Result<ActiveSegment, DiskError> {
-        if let Some(ahead) = env.ahead.as_deref_mut()
-            && let Some(at) = ahead.ready.iter().position(|segment| segment.bytes == bytes)
+        if let Some(pool) = env.pool.as_deref_mut()
+            && let Some(at) = pool.ready.iter().position(|segment| segment.bytes == bytes)
         {
-            let segment = ahead.ready.remove(at);
+            let segment = pool.ready.remove(at);
             match segment.take(env.disk, self.dir.path(), self.end(), env.wall_ms) {
                 Ok(next) => {
-                    ahead.taken.push(segment);
+                    pool.taken.push(segment);
                     return Ok(next);
                 }
                 Err(error) => only_failure(Err(error))?,

@@ -183,7 +183,7 @@ impl Logs {
             capacity_bytes: cx.space.capacity_bytes(),
             extra_max: cx.space.extra_max(),
             spares: cx.space.reserve().spares(),
-            ahead: Some(self.pool.segments()),
+            pool: Some(self.pool.segments()),
             removals: &mut removals,
         };
         let result = work(entry, &mut env);
@@ -227,7 +227,7 @@ impl Logs {
     }
 
     #[cfg(test)]
-    pub(crate) fn pool(&mut self) -> &mut crate::segment::AheadSegments {
+    pub(crate) fn pool(&mut self) -> &mut crate::segment::PooledSegments {
         self.pool.segments()
     }
 }
@@ -261,7 +261,7 @@ impl Detached {
             wall_ms: self.wall_ms,
             capacity_bytes: self.capacity_bytes,
             extra_max: 0,
-            ahead: None,
+            pool: None,
             removals,
         })
     }

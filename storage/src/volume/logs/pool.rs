@@ -7,7 +7,7 @@ use plimsoll_proto::ids::Offset;
 
 use super::{Entry, Logs};
 use crate::fs::{Disk, DiskError, DiskFile};
-use crate::segment::{AHEAD_MAX, AheadSegment, AheadSegments};
+use crate::segment::{POOLED_MAX, PooledSegment, PooledSegments};
 use crate::volume::Volume;
 use crate::volume::accounts::Usage;
 use crate::volume::context::Context;
@@ -20,21 +20,21 @@ const LASTS: Duration = Duration::from_secs(3);
 /// The blocks of its segments count as taken but not used, like any preallocation.
 #[derive(Default)]
 pub(crate) struct SegmentPool {
-    segments: AheadSegments,
+    segments: PooledSegments,
     /// Segments of logs whose renames have failed. The next tick tries again.
-    unnamed: Vec<AheadSegment>,
+    unnamed: Vec<PooledSegment>,
     is_making: bool,
     made: u64,
 }
 
 impl SegmentPool {
     /// Goes on with the segments that the last run has left `unnamed`.
-    pub(crate) fn after(unnamed: Vec<AheadSegment>) -> Self {
+    pub(crate) fn after(unnamed: Vec<PooledSegment>) -> Self {
         let made = unnamed.iter().map(|segment| segment.number.get()).max().unwrap_or(0);
         Self { unnamed, made, ..Self::default() }
     }
 
-    pub(super) fn segments(&mut self) -> &mut AheadSegments {
+    pub(super) fn segments(&mut self) -> &mut PooledSegments {
         &mut self.segments
     }
 
@@ -70,7 +70,7 @@ impl SegmentPool {
     fn make(&mut self, bytes: u64, cx: &mut Context) {
         (self.is_making, self.made) = (true, self.made + 1);
         cx.space.account(Usage::NONE, Usage::unwritten(bytes));
-        cx.jobs.push(Make(AheadSegment { number: Offset::new(self.made).unwrap_or(Offset::ZERO), bytes }));
+        cx.jobs.push(Make(PooledSegment { number: Offset::new(self.made).unwrap_or(Offset::ZERO), bytes }));
     }
 }
 
@@ -102,7 +102,7 @@ fn demand(logs: &Logs, is_disk_busy: bool, cx: &Context) -> Option<(usize, u64)>
     }
     let is_next =
         |entry: &&Entry| entry.idle_for(now) < LASTS && entry.log().is_about_to_roll(capacity_bytes);
-    let next: Vec<u64> = logs.entries().filter(is_next).map(bytes).take(AHEAD_MAX as usize).collect();
+    let next: Vec<u64> = logs.entries().filter(is_next).map(bytes).take(POOLED_MAX as usize).collect();
     next.first().map(|bytes| (next.len(), *bytes))
 }
 
@@ -111,7 +111,7 @@ fn demand(logs: &Logs, is_disk_busy: bool, cx: &Context) -> Option<(usize, u64)>
 fn wanted(every: Duration, filled: u32) -> usize {
     let lasting =
         LASTS.as_millis().checked_div(every.as_millis()).and_then(|count| u32::try_from(count).ok());
-    let count = lasting.unwrap_or(AHEAD_MAX).min(filled).clamp(1, AHEAD_MAX);
+    let count = lasting.unwrap_or(POOLED_MAX).min(filled).clamp(1, POOLED_MAX);
     usize::try_from(count).unwrap_or(usize::MAX)
 }
 
@@ -120,13 +120,13 @@ fn remove_misfit(logs: &mut Logs, wanted_bytes: u64, cx: &mut Context) {
     let capacity_bytes = cx.space.capacity_bytes();
     let sizes = || logs.entries().map(|entry| entry.log().settings().effective_segment_bytes(capacity_bytes));
     let fits =
-        |ready: &AheadSegment| ready.bytes == wanted_bytes || sizes().any(|bytes| bytes == ready.bytes);
+        |ready: &PooledSegment| ready.bytes == wanted_bytes || sizes().any(|bytes| bytes == ready.bytes);
     if let Some(at) = logs.pool.segments.ready.iter().position(|ready| !fits(ready)) {
         cx.jobs.push(Remove(logs.pool.segments.ready.remove(at)));
     }
 }
 
-struct Make(AheadSegment);
+struct Make(PooledSegment);
 
 impl Task for Make {
     fn kind(&self) -> JobKind {
@@ -148,7 +148,7 @@ impl Task for Make {
     }
 }
 
-struct Remove(AheadSegment);
+struct Remove(PooledSegment);
 
 impl Task for Remove {
     fn kind(&self) -> JobKind {
@@ -167,7 +167,7 @@ impl Task for Remove {
 }
 
 /// Renames the files of a segment that a log has taken.
-struct Rename(AheadSegment);
+struct Rename(PooledSegment);
 
 impl Task for Rename {
     fn kind(&self) -> JobKind {

@@ -48,7 +48,7 @@ fn durable(volume: &Driver) -> u64 {
 }
 
 /// Number of files in each directory for segments that are made in advance.
-fn files_ahead(disk: &MemoryDisk) -> Vec<usize> {
+fn pooled_files(disk: &MemoryDisk) -> Vec<usize> {
     let files = |name: &str| disk.list(&format!("ahead/{name}")).unwrap().len();
     disk.list("ahead").unwrap().iter().map(|dir| files(&dir.name)).collect()
 }
@@ -108,16 +108,16 @@ fn a_log_that_fills_segments_quickly_finds_the_next_ones_made() {
     let (disk, mut volume) = helped(small_segments());
     append(&mut volume, 200, S);
     while run_all(&mut volume, 2 * S) {}
-    let ahead = || files_ahead(&disk).iter().sum::<usize>();
+    let pooled = || pooled_files(&disk).iter().sum::<usize>();
     let before = volume.log(&partition(0)).unwrap().segments;
     let made = (before - 1).min(16);
-    assert_eq!(ahead(), made * 4, "four files for each segment");
-    assert!(files_ahead(&disk).iter().all(|files| *files == 4), "a directory for each");
+    assert_eq!(pooled(), made * 4, "four files for each segment");
+    assert!(pooled_files(&disk).iter().all(|files| *files == 4), "a directory for each");
     while volume.log(&partition(0)).unwrap().segments < before + 2 {
         append(&mut volume, 1, 2 * S);
     }
     volume.take_jobs().into_iter().for_each(|job| volume.job_done(job.run().unwrap()));
-    assert_eq!(ahead(), (made - 2) * 4);
+    assert_eq!(pooled(), (made - 2) * 4);
     let free = disk.available_bytes() + volume.facts().preallocated_bytes;
     volume.sync(&partition(0)).unwrap();
     let synced = volume.log(&partition(0)).unwrap().log_end;
@@ -132,7 +132,7 @@ fn a_log_that_fills_segments_quickly_finds_the_next_ones_made() {
             volume.job_done(job.run().unwrap());
         }
     }
-    assert_eq!(ahead(), 0);
+    assert_eq!(pooled(), 0);
     assert!(disk.available_bytes() + volume.facts().preallocated_bytes >= free);
     drop(volume);
     disk.power_loss(PowerLoss::LosesAllUnsynced);
@@ -146,10 +146,10 @@ fn the_next_run_removes_segments_that_were_made_in_advance() {
     let (disk, mut volume) = helped(small_segments());
     append(&mut volume, 200, S);
     while run_all(&mut volume, 2 * S) {}
-    assert!(files_ahead(&disk).contains(&4));
+    assert!(pooled_files(&disk).contains(&4));
     drop(volume);
     drop(open(shared(&disk), S));
-    assert!(files_ahead(&disk).iter().all(|files| *files == 0));
+    assert!(pooled_files(&disk).iter().all(|files| *files == 0));
 }
 
 #[test]

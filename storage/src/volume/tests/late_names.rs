@@ -57,7 +57,7 @@ impl Rolled {
         assert_eq!(read_all(volume, &partition(LOG), None).len() as u64, self.end, "{what}");
     }
 
-    fn files_ahead(&self) -> usize {
+    fn pooled_files(&self) -> usize {
         let files = |name: &str| self.memory.list(&format!("ahead/{name}")).unwrap().len();
         self.memory.list("ahead").unwrap().iter().map(|dir| files(&dir.name)).sum()
     }
@@ -71,9 +71,9 @@ fn a_roll_changes_no_directory_and_closes_no_segment() {
         matches!(call, Operation::Rename | Operation::Create | Operation::RemoveFile | Operation::SyncDir)
     };
     assert_eq!(rolled.faults.trace().iter().find(changes), None);
-    let (files, handles) = (rolled.files_ahead(), rolled.memory.open_handles());
+    let (files, handles) = (rolled.pooled_files(), rolled.memory.open_handles());
     finish(&mut volume);
-    assert_eq!((rolled.files_ahead(), rolled.memory.open_handles()), (files - 8, handles - 2));
+    assert_eq!((rolled.pooled_files(), rolled.memory.open_handles()), (files - 8, handles - 2));
     rolled.has_all(&mut volume, "with the names");
 }
 
@@ -94,7 +94,7 @@ fn a_kill_at_any_call_of_the_job_or_of_the_next_start_loses_nothing() {
             rolled.faults.disarm();
             let what = format!("call {call}, in the start: {in_start}");
             rolled.has_all(&mut rolled.opened(&what), &what);
-            assert_eq!(rolled.files_ahead(), 0, "{what}");
+            assert_eq!(rolled.pooled_files(), 0, "{what}");
             if !has_died {
                 assert!(call > 8, "{what}");
                 break;
@@ -107,10 +107,10 @@ fn a_kill_at_any_call_of_the_job_or_of_the_next_start_loses_nothing() {
 fn the_offline_tools_see_all_records_after_a_kill_and_change_nothing() {
     let (rolled, volume) = rolled();
     drop(volume);
-    let before = rolled.files_ahead();
+    let before = rolled.pooled_files();
     let disk = inspect::with_newest_segments(shared(&rolled.memory)).unwrap();
     let found = inspect::find_logs(disk.as_ref()).unwrap()[0].verify(disk.as_ref()).unwrap();
-    assert_eq!((found.records, found.is_damaged(), rolled.files_ahead()), (rolled.end, false, before));
+    assert_eq!((found.records, found.is_damaged(), rolled.pooled_files()), (rolled.end, false, before));
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn without_room_for_the_names_the_records_stay_readable_and_are_not_called_durab
     volume.set_order(JobOrder::ByOwner);
     volume.configure(&partition(LOG), small_segments());
     upkeep(&mut volume);
-    assert_eq!(rolled.files_ahead(), 0);
+    assert_eq!(rolled.pooled_files(), 0);
     rolled.end = volume.sync(&partition(LOG)).unwrap().get();
     drop(volume);
     rolled.memory.power_loss(PowerLoss::LosesAllUnsynced);
@@ -157,7 +157,7 @@ fn records_that_were_cut_or_deleted_do_not_come_back() {
     finish(&mut volume);
     drop(volume);
     rolled.faults.disarm();
-    assert_eq!((rolled.opened("deleted").partitions(), rolled.files_ahead()), (vec![], 0));
+    assert_eq!((rolled.opened("deleted").partitions(), rolled.pooled_files()), (vec![], 0));
 }
 
 #[test]

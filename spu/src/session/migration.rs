@@ -1,6 +1,6 @@
-//! Decides when a session on a framed connection runs on the thread of its volume (`docs/rfcs/0022-visits.md`).
+//! Decides when a session on a framed connection runs on the thread of its volume (`docs/rfcs/0022-task-migration.md`).
 
-use plimsoll_host::Guest;
+use plimsoll_host::TaskGroup;
 use plimsoll_proto::batch::{BatchHeader, Compression};
 use plimsoll_proto::ids::PartitionId;
 
@@ -19,8 +19,8 @@ pub(super) fn is_quick_to_check(batch: &[u8]) -> bool {
 }
 
 /// Notes a small message of this partition.
-pub(super) fn step(guest: &Guest, node: &NodeHandle, partition: &PartitionId) {
-    if let Some(seats) = node.seats_of(partition) {
-        guest.step(seats);
+pub(super) fn step(task_group: &TaskGroup, node: &NodeHandle, partition: &PartitionId) {
+    if let Some(target) = node.migration_target_of(partition) {
+        task_group.step(target);
     }
 }

@@ -1,4 +1,4 @@
-//! Guests on threads that work, hang and end.
+//! Task groups on threads that work, hang and end.
 
 use std::sync::OnceLock;
 
@@ -15,52 +15,52 @@ const LIMIT: Duration = Duration::from_secs(30);
 enum Order {
     /// Blocks the thread until the lock is set.
     Hang(Arc<OnceLock<()>>),
-    /// Works without a pause, and only gives way.
+    /// Works without a pause, and only yields.
     Spin,
 }
 
 /// It ends when `orders` is dropped.
 struct TestThread {
-    seats: Seats,
+    target: MigrationTarget,
     orders: mpsc::Sender<Order>,
 }
 
 async fn thread() -> TestThread {
     let ((tell, told), (orders, mut ordered)) = (oneshot::channel(), mpsc::channel(1));
     let work = async move {
-        let seats = Tasks::threads().seats();
-        tell.send(seats.clone()).unwrap();
+        let target = Tasks::threads().migration_target();
+        tell.send(target.clone()).unwrap();
         while let Some(order) = ordered.recv().await {
             match order {
                 Order::Hang(until) => *until.wait(),
                 Order::Spin => {
-                    while seats.taken() > 0 {
-                        seats.give_way().await;
+                    while target.groups() > 0 {
+                        target.yield_to_migrated().await;
                     }
                 }
             }
         }
     };
-    Tasks::threads().spawn_thread("visited", move || Box::pin(work));
-    TestThread { seats: told.await.unwrap(), orders }
+    Tasks::threads().spawn_thread("target", move || Box::pin(work));
+    TestThread { target: told.await.unwrap(), orders }
 }
 
-async fn arrive(guest: &Guest, seats: &Seats) {
-    while !is_visiting() {
-        guest.step(seats);
+async fn migrate(group: &TaskGroup, target: &MigrationTarget) {
+    while !has_migrated() {
+        group.step(target);
         tokio::task::yield_now().await;
     }
 }
 
-/// Runs a test as the only task of a guest.
-async fn as_guest<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(Guest) -> F) {
-    let (guest, (done, is_done)) = (Guest::new(Clock::real()), oneshot::channel());
-    let test = test(guest.clone());
-    let running = guest.run(async move {
+/// Runs a test as the only task of a group.
+async fn in_group<F: Future<Output = ()> + Send + 'static>(test: impl FnOnce(TaskGroup) -> F) {
+    let (group, (done, is_done)) = (TaskGroup::new(Clock::real()), oneshot::channel());
+    let test = test(group.clone());
+    let running = group.run(async move {
         test.await;
         done.send(()).unwrap();
     });
-    Clock::real().timeout(LIMIT, running).await.expect("the guest was left behind");
+    Clock::real().timeout(LIMIT, running).await.expect("the group was left behind");
     is_done.await.expect("the test has failed on the thread");
 }
 
@@ -82,53 +82,54 @@ fn thread_name() -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_guest_runs_on_the_thread_of_the_thread_until_it_goes_home() {
-    let (TestThread { seats, orders: _orders }, home) = (thread().await, thread_name());
-    as_guest(async move |guest| {
+async fn a_task_runs_on_the_target_until_it_migrates_back() {
+    let (TestThread { target, orders: _orders }, own) = (thread().await, thread_name());
+    in_group(async move |group| {
         for _ in 0..3 {
-            arrive(&guest, &seats).await;
-            assert_eq!(thread_name().as_deref(), Some("visited"));
-            guest.go_home().await;
-            assert_eq!((thread_name(), seats.taken()), (home.clone(), 0));
+            migrate(&group, &target).await;
+            assert_eq!(thread_name().as_deref(), Some("target"));
+            group.migrate_back().await;
+            assert_eq!((thread_name(), target.groups()), (own.clone(), 0));
         }
     })
     .await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_steps_in_a_row_for_one_thread_get_a_seat_and_seats_are_few() {
-    let (clock, seats, other) = (Clock::real(), Tasks::threads().seats(), Tasks::threads().seats());
-    let steps = |guest: &Guest, seats, count| (0..count).for_each(|_| guest.step(seats));
-    let guest = Guest::new(clock.clone());
-    steps(&guest, &seats, STEPS_MIN - 1);
+async fn only_steps_in_a_row_for_one_thread_migrate_a_group_and_only_a_few() {
+    let (clock, target, other) =
+        (Clock::real(), Tasks::threads().migration_target(), Tasks::threads().migration_target());
+    let steps = |group: &TaskGroup, target, count| (0..count).for_each(|_| group.step(target));
+    let group = TaskGroup::new(clock.clone());
+    steps(&group, &target, STEPS_MIN - 1);
     clock.sleep(PAUSE_MAX).await;
-    steps(&guest, &seats, STEPS_MIN - 1);
-    guest.go_home().await;
-    steps(&guest, &seats, STEPS_MIN - 1);
-    steps(&guest, &other, 1);
-    steps(&guest, &seats, STEPS_MIN - 1);
-    steps(&Guest::default(), &seats, STEPS_MIN);
-    assert_eq!(seats.taken(), 0);
-    steps(&guest, &seats, 1);
-    assert_eq!(seats.taken(), 1);
-    steps(&guest, &other, 1);
-    assert_eq!(seats.taken(), 0);
+    steps(&group, &target, STEPS_MIN - 1);
+    group.migrate_back().await;
+    steps(&group, &target, STEPS_MIN - 1);
+    steps(&group, &other, 1);
+    steps(&group, &target, STEPS_MIN - 1);
+    steps(&TaskGroup::default(), &target, STEPS_MIN);
+    assert_eq!(target.groups(), 0);
+    steps(&group, &target, 1);
+    assert_eq!(target.groups(), 1);
+    steps(&group, &other, 1);
+    assert_eq!(target.groups(), 0);
 
-    let crowd: Vec<_> = (0..2 * SEATS).map(|_| Guest::new(clock.clone())).collect();
-    crowd.iter().for_each(|guest| steps(guest, &seats, STEPS_MIN));
-    assert_eq!(seats.taken(), SEATS);
+    let crowd: Vec<_> = (0..2 * GROUPS_MAX).map(|_| TaskGroup::new(clock.clone())).collect();
+    crowd.iter().for_each(|group| steps(group, &target, STEPS_MIN));
+    assert_eq!(target.groups(), GROUPS_MAX);
     drop(crowd);
-    assert_eq!(seats.taken(), 0);
+    assert_eq!(target.groups(), 0);
 }
 
 #[tokio::test]
-async fn a_thread_that_hangs_or_ends_keeps_neither_a_guest_nor_its_timer_nor_its_socket() {
+async fn a_thread_that_hangs_or_ends_keeps_neither_a_task_nor_its_timer_nor_its_socket() {
     for hangs in [true, false] {
-        let (TestThread { seats, orders }, (mut near, mut far)) = (thread().await, connection().await);
+        let (TestThread { target, orders }, (mut near, mut far)) = (thread().await, connection().await);
         let release = Arc::new(OnceLock::new());
         let hang = Order::Hang(Arc::clone(&release));
-        as_guest(async move |guest| {
-            arrive(&guest, &seats).await;
+        in_group(async move |group| {
+            migrate(&group, &target).await;
             near.write_u8(1).await.unwrap();
             if hangs {
                 assert!(orders.try_send(hang).is_ok());
@@ -136,7 +137,7 @@ async fn a_thread_that_hangs_or_ends_keeps_neither_a_guest_nor_its_timer_nor_its
             drop(orders);
             Clock::real().sleep(2 * PAUSE_MAX).await;
             far.write_u8(2).await.unwrap();
-            assert_eq!((near.read_u8().await.unwrap(), seats.taken()), (2, 0));
+            assert_eq!((near.read_u8().await.unwrap(), target.groups()), (2, 0));
         })
         .await;
         release.set(()).unwrap();
@@ -144,17 +145,17 @@ async fn a_thread_that_hangs_or_ends_keeps_neither_a_guest_nor_its_timer_nor_its
 }
 
 #[tokio::test]
-async fn an_aborted_guest_is_dropped_although_its_thread_hangs() {
-    let (TestThread { seats, orders }, guest) = (thread().await, Guest::new(Clock::real()));
+async fn an_aborted_task_is_dropped_although_its_thread_hangs() {
+    let (TestThread { target, orders }, group) = (thread().await, TaskGroup::new(Clock::real()));
     let (release, (alive, mut is_alive)) = (Arc::new(OnceLock::new()), mpsc::channel(1));
     let hang = Order::Hang(Arc::clone(&release));
-    let visit = guest.clone().run(async move {
-        arrive(&guest, &seats).await;
+    let running = group.clone().run(async move {
+        migrate(&group, &target).await;
         assert!(orders.try_send(hang).is_ok());
         alive.send(orders).await.unwrap();
         std::future::pending().await
     });
-    let task = Tasks::threads().spawn("guest", visit);
+    let task = Tasks::threads().spawn("task", running);
     let orders = is_alive.recv().await.unwrap();
     // The thread has taken the order when the queue has room again.
     drop(orders.reserve().await.unwrap());
@@ -163,21 +164,21 @@ async fn an_aborted_guest_is_dropped_although_its_thread_hangs() {
     release.set(()).unwrap();
 }
 
-/// The visit never times out, so only the thread can serve the guest.
+/// The task never returns to its own runtime, so only the target can serve it.
 #[tokio::test]
-async fn a_thread_that_never_rests_still_serves_the_sockets_of_its_guests() {
-    let (TestThread { seats, orders }, (mut near, mut far)) = (thread().await, connection().await);
-    let guest = Guest::new(Clock::real());
-    let serving = guest.clone().run(async move {
-        arrive(&guest, &seats).await;
-        lock(&guest.0.as_ref().unwrap().steps).last_at += 2 * LIMIT;
+async fn a_thread_that_never_rests_still_serves_the_sockets_of_migrated_tasks() {
+    let (TestThread { target, orders }, (mut near, mut far)) = (thread().await, connection().await);
+    let group = TaskGroup::new(Clock::real());
+    let serving = group.clone().run(async move {
+        migrate(&group, &target).await;
+        lock(&group.0.as_ref().unwrap().steps).last_at += 2 * LIMIT;
         assert!(orders.try_send(Order::Spin).is_ok());
         for _ in 0..100 {
             let byte = near.read_u8().await.unwrap();
             near.write_u8(byte).await.unwrap();
         }
     });
-    let _task = Tasks::threads().spawn("guest", serving);
+    let _task = Tasks::threads().spawn("task", serving);
     for byte in 0..100 {
         far.write_u8(byte).await.unwrap();
         assert_eq!(Clock::real().timeout(LIMIT, far.read_u8()).await.unwrap().unwrap(), byte);
@@ -188,16 +189,16 @@ async fn a_thread_that_never_rests_still_serves_the_sockets_of_its_guests() {
 async fn a_reader_and_a_writer_lose_no_byte_while_they_move() {
     const PIECE: usize = 32 << 10;
     const PIECES: usize = 1024;
-    let (TestThread { seats, orders: _orders }, (near, far)) = (thread().await, connection().await);
+    let (TestThread { target, orders: _orders }, (near, far)) = (thread().await, connection().await);
     let ((mut input, mut out), (mut answers, mut requests)) = (split(near), split(far));
-    let (guest, (read, mut to_write)) = (Guest::new(Clock::real()), mpsc::channel(PIECES));
-    let (moving, (all_read, is_all_read)) = (guest.clone(), oneshot::channel());
-    let reader = guest.clone().run(async move {
+    let (group, (read, mut to_write)) = (TaskGroup::new(Clock::real()), mpsc::channel(PIECES));
+    let (moving, (all_read, is_all_read)) = (group.clone(), oneshot::channel());
+    let reader = group.clone().run(async move {
         for number in 0..PIECES {
             if number % 2 == 0 {
-                arrive(&moving, &seats).await
+                migrate(&moving, &target).await
             } else {
-                moving.go_home().await
+                moving.migrate_back().await
             }
             let mut piece = vec![0; PIECE];
             input.read_exact(&mut piece).await.unwrap();
@@ -205,7 +206,7 @@ async fn a_reader_and_a_writer_lose_no_byte_while_they_move() {
         }
         all_read.send(()).unwrap();
     });
-    let writer = guest.run(async move {
+    let writer = group.run(async move {
         while let Some(piece) = to_write.recv().await {
             out.write_all(&piece).await.unwrap();
         }

@@ -1,4 +1,4 @@
-//! Segment files that are created before a log needs them.
+//! The segment pool: files that are created before a log needs them.
 //!
 //! While the disk writes, the filesystem may take long to find room for a segment. A log that fills segments
 //! quickly takes an existing one. A rename may take long, too. So the log only writes the new name into the segment's
@@ -12,9 +12,9 @@ use super::{ActiveSegment, BLOCK_BYTES, FileKind, IndexFile, IndexKind, SealedSe
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 
 /// Directory of these files.
-pub(crate) const AHEAD_DIR: &str = "ahead";
+pub(crate) const POOL_DIR: &str = "ahead";
 /// Most segments that are kept ready.
-pub(crate) const AHEAD_MAX: u32 = 16;
+pub(crate) const POOLED_MAX: u32 = 16;
 /// Blocks for the index entries of a whole segment.
 const INDEX_BYTES: u64 = 24 * 1024;
 const INDEXES: [(FileKind, IndexKind); 2] =
@@ -26,27 +26,27 @@ const OWNER_BYTES_MAX: usize = 256;
 
 /// The segments of one volume that were created in advance.
 #[derive(Default)]
-pub(crate) struct AheadSegments {
-    pub(crate) ready: Vec<AheadSegment>,
+pub(crate) struct PooledSegments {
+    pub(crate) ready: Vec<PooledSegment>,
     /// Logs have taken these, and nobody has begun to rename their files.
-    pub(crate) taken: Vec<AheadSegment>,
+    pub(crate) taken: Vec<PooledSegment>,
     /// Files of the segments that these have replaced. Closing one may wait while its records are written to the device.
     pub(crate) replaced: Vec<Arc<dyn DiskFile>>,
 }
 
 /// A segment that was created for no particular log. Its file names contain a number instead of an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct AheadSegment {
+pub(crate) struct PooledSegment {
     pub(crate) number: Offset,
     /// Bytes allocated for its log file.
     pub(crate) bytes: u64,
 }
 
-impl AheadSegment {
+impl PooledSegment {
     /// A rename may have to wait while its directory is synced. So the segment that is being made has another directory
     /// than the ready ones.
     fn dir(&self) -> String {
-        format!("{AHEAD_DIR}/{}", self.number.get() % u64::from(AHEAD_MAX + 1))
+        format!("{POOL_DIR}/{}", self.number.get() % u64::from(POOLED_MAX + 1))
     }
 
     /// Creates the files, which may take long. On an error it removes them again.
@@ -60,7 +60,7 @@ impl AheadSegment {
 
     fn make_files(&self, disk: &dyn Disk) -> Result<(), DiskError> {
         let dir = self.dir();
-        disk.create_dir(AHEAD_DIR)?;
+        disk.create_dir(POOL_DIR)?;
         disk.create_dir(&dir)?;
         let make = |kind| disk.open(&path_of(&dir, self.number, kind), OpenMode::CreateNew);
         // The files stay empty. To change a part of a written block, the filesystem may have to read it first.
@@ -70,7 +70,7 @@ impl AheadSegment {
         make(FileKind::Log)?.allocate(0, self.bytes)?;
         disk.open(&self.owner_path(), OpenMode::CreateNew)?.allocate(0, BLOCK_BYTES)?;
         // The names must be durable before a log can take the files for good.
-        [&dir, AHEAD_DIR, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))
+        [&dir, POOL_DIR, ""].into_iter().try_for_each(|dir| disk.sync_dir(dir))
     }
 
     pub(crate) fn remove(&self, disk: &dyn Disk) -> Result<(), DiskError> {
@@ -163,12 +163,12 @@ impl AheadSegment {
 }
 
 /// Calls [`Disk::rename_later`] for the files of all segments that logs have taken, and returns these segments.
-pub(crate) fn resume_all(disk: &dyn Disk) -> Result<Vec<AheadSegment>, DiskError> {
+pub(crate) fn resume_all(disk: &dyn Disk) -> Result<Vec<PooledSegment>, DiskError> {
     let mut taken = Vec::new();
-    for path in files_in(disk, AHEAD_DIR)? {
+    for path in files_in(disk, POOL_DIR)? {
         let number = path.strip_suffix(OWNER_SUFFIX).and_then(|rest| rest.rsplit_once('/')?.1.parse().ok());
         let segment = number.and_then(|number| Offset::new(number).ok());
-        let segment = segment.map(|number| AheadSegment { number, bytes: 0 });
+        let segment = segment.map(|number| PooledSegment { number, bytes: 0 });
         if let Some(segment) = segment.filter(|segment| segment.owner_path() == path)
             && segment.resume(disk)?
         {
@@ -183,13 +183,13 @@ pub(crate) fn resume_all(disk: &dyn Disk) -> Result<Vec<AheadSegment>, DiskError
 ///
 /// After a power loss or a normal stop, every record that counts is in the directory of its log, because a sync renames
 /// first. The files here may then be old ones whose removal was never synced.
-pub(crate) fn recover(disk: &dyn Disk, was_killed: bool) -> Result<Vec<AheadSegment>, DiskError> {
-    let files = files_in(disk, AHEAD_DIR)?;
+pub(crate) fn recover(disk: &dyn Disk, was_killed: bool) -> Result<Vec<PooledSegment>, DiskError> {
+    let files = files_in(disk, POOL_DIR)?;
     let mut taken = if was_killed { resume_all(disk)? } else { Vec::new() };
     if disk.finish_renames().is_ok() {
         taken.clear();
     }
-    let is_of = |segment: &AheadSegment, path: &String| {
+    let is_of = |segment: &PooledSegment, path: &String| {
         let is_file = |kind| path_of(&segment.dir(), segment.number, kind) == *path;
         segment.owner_path() == *path || RENAMED.into_iter().any(is_file)
     };
@@ -217,7 +217,7 @@ fn files_in(disk: &dyn Disk, dir: &str) -> Result<Vec<String>, DiskError> {
         let path = format!("{dir}/{}", entry.name);
         if !entry.is_dir {
             files.push(path);
-        } else if dir == AHEAD_DIR {
+        } else if dir == POOL_DIR {
             files.extend(files_in(disk, &path)?);
         }
     }
