@@ -7,7 +7,7 @@
 //! reach the replicas.
 //!
 //! ```text
-//! replica (pure) <- runtime <- { session | peer | control | group } <- server
+//! replica (pure) <- runtime <- { session | peer | control | group <- transaction } <- server
 //! ```
 
 pub mod control;
@@ -18,5 +18,6 @@ pub mod replica;
 pub mod runtime;
 pub mod server;
 pub mod session;
+pub mod transaction;
 
 pub use server::{Spu, SpuSettings, StartError, StoppedVolume};

@@ -11,7 +11,9 @@ use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::reasons::passes_at_controllers;
 use plimsoll_proto::v1::control_client::ControlClient;
-use plimsoll_proto::v1::{ErrorDetail, Reason};
+use plimsoll_proto::v1::admin_client::AdminClient;
+use plimsoll_proto::ids::ProducerId;
+use plimsoll_proto::v1::{ErrorDetail, InitProducerRequest, Reason};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -19,6 +21,8 @@ use super::endpoints::Endpoints;
 
 /// If a controller has not answered after this time, the node also asks the next one.
 const HEDGE_AFTER: Duration = Duration::from_millis(300);
+/// Timeout for getting a producer id.
+const PRODUCER_ID_MAX: Duration = Duration::from_secs(3);
 
 /// Shorter problems are not logged: an election among the controllers takes less time.
 const LASTING: Duration = Duration::from_secs(3);
@@ -123,6 +127,25 @@ impl Controllers {
         F: Fn(ControlClient<Channel>) -> A,
         A: Future<Output = Result<Response<R>, Status>>,
     {
+        self.call_on(limit, |channel| ask(ControlClient::new(channel))).await
+    }
+
+    /// Gets a producer id that nobody has used.
+    pub(crate) async fn producer_id(&self) -> Result<ProducerId, ErrorDetail> {
+        let ask = |channel| async { AdminClient::new(channel).init_producer(InitProducerRequest {}).await };
+        match self.call_on(PRODUCER_ID_MAX, ask).await {
+            Ok(given) => Ok(ProducerId(given.producer_id)),
+            Err(CallError::Refused(detail)) => Err(*detail),
+            Err(error) => Err(ErrorDetail::not_written(Reason::NoQuorum, error.to_string())),
+        }
+    }
+
+    /// As [`Controllers::call`], for any service.
+    async fn call_on<R, F, A>(&self, limit: Duration, ask: F) -> Result<R, CallError>
+    where
+        F: Fn(Channel) -> A,
+        A: Future<Output = Result<Response<R>, Status>>,
+    {
         let mut left: VecDeque<String> = self.in_order().into();
         let mut tried: Vec<String> = Vec::new();
         let mut asked = FuturesUnordered::new();
@@ -171,11 +194,11 @@ impl Controllers {
 
     async fn ask_one<R, F, A>(&self, address: String, ask: &F) -> (String, Result<R, Status>)
     where
-        F: Fn(ControlClient<Channel>) -> A,
+        F: Fn(Channel) -> A,
         A: Future<Output = Result<Response<R>, Status>>,
     {
         let answer = match self.channel(&address) {
-            Ok(channel) => ask(ControlClient::new(channel)).await.map(Response::into_inner),
+            Ok(channel) => ask(channel).await.map(Response::into_inner),
             Err(status) => Err(status),
         };
         (address, answer)

@@ -145,7 +145,7 @@ mod tests {
         };
         let group =
             changed.map(|(changed_ms, has_members)| GroupValue { has_members, changed_ms, session_ms: 0 });
-        GroupOffsets { group, members: None, offsets: (0..).zip(committed).map(offset).collect() }
+        GroupOffsets { group, offsets: (0..).zip(committed).map(offset).collect(), ..GroupOffsets::default() }
     }
 
     #[test]

@@ -62,7 +62,7 @@ impl Groups {
         answer.await.map_err(|_| gone())
     }
 
-    async fn ask_kafka<T>(
+    pub(super) async fn ask_kafka<T>(
         &self,
         group: &str,
         job: impl FnOnce(oneshot::Sender<Result<T, GroupError>>) -> KafkaJob,
@@ -231,13 +231,7 @@ impl Groups {
         let change = |(partition, commit): (&PartitionId, &request::Commit)| Change::Offset {
             group: group.to_owned(),
             partition: *partition,
-            value: Some(OffsetValue {
-                offset: commit.offset,
-                leader_epoch: commit.leader_epoch,
-                owner_epoch: since(partition),
-                committed_ms,
-                metadata: commit.metadata.clone(),
-            }),
+            value: Some(commit.stored(since(partition), committed_ms)),
         };
         commits.iter().map(change).collect()
     }
@@ -261,11 +255,16 @@ impl Groups {
         self.node.offsets().store_offsets(led, changes, request::timeout(asked.timeout_ms)).await
     }
 
-    /// Stored offsets of one group.
-    async fn kept(&self, group: &str) -> Result<(LedOffsets, Option<GroupOffsets>), ErrorDetail> {
+    /// The partition here that coordinates a group.
+    pub(super) async fn led(&self, group: &str) -> Result<LedOffsets, ErrorDetail> {
         request::name(group)?;
         let (reply, answer) = oneshot::channel();
-        let led = self.ask(Job::Led { group: group.to_owned(), reply }, answer).await??;
+        self.ask(Job::Led { group: group.to_owned(), reply }, answer).await?
+    }
+
+    /// Stored offsets of one group.
+    async fn kept(&self, group: &str) -> Result<(LedOffsets, Option<GroupOffsets>), ErrorDetail> {
+        let led = self.led(group).await?;
         let mut kept = self.node.offsets().read_offsets(led, Some(group.to_owned()), READ_MAX).await?;
         Ok((led, kept.remove(group)))
     }
@@ -278,11 +277,22 @@ impl Groups {
         &self,
         asked: v1::FetchOffsetsRequest,
     ) -> Result<v1::FetchOffsetsResponse, ErrorDetail> {
+        Ok(self.fetch_with_pending(asked).await?.0)
+    }
+
+    /// As [`Groups::fetch`]. Also returns those of the partitions whose offset a transaction may still change.
+    ///
+    /// # Errors
+    /// [`ErrorDetail`].
+    pub async fn fetch_with_pending(
+        &self,
+        asked: v1::FetchOffsetsRequest,
+    ) -> Result<(v1::FetchOffsetsResponse, BTreeSet<PartitionId>), ErrorDetail> {
         let wanted = request::partitions(&asked.partitions)?;
-        let (_, kept) = self.kept(&asked.group).await?;
-        let all = kept.map(|kept| kept.offsets).unwrap_or_default();
-        let offsets = all.iter().filter(|(partition, _)| wanted.is_empty() || wanted.contains(*partition));
-        Ok(v1::FetchOffsetsResponse { offsets: offsets.map(on_wire).collect() })
+        let is_wanted = |partition: &PartitionId| wanted.is_empty() || wanted.contains(partition);
+        let kept = self.kept(&asked.group).await?.1.unwrap_or_default();
+        let offsets = kept.offsets.iter().filter(|(partition, _)| is_wanted(partition)).map(on_wire).collect();
+        Ok((v1::FetchOffsetsResponse { offsets }, kept.pending.partitions().filter(is_wanted).collect()))
     }
 
     /// The groups of every partition coordinated here, with their members.

@@ -29,6 +29,7 @@ mod kafka_tests;
 mod lag;
 mod membership;
 mod membership_log;
+mod participant;
 mod request;
 mod service;
 mod thread;
@@ -40,3 +41,8 @@ pub use description::{ClassicGroup, ClassicGroupMember, ConsumerGroup, ConsumerG
 pub use groups::{GroupError, Groups};
 pub use kafka_groups::KafkaMember;
 pub use service::GroupService;
+pub use participant::Committer;
+pub(crate) use participant::GroupParticipant;
+pub(crate) use request::{by_topic, partitions};
+pub(crate) use service::{may_commit, named};
+pub(crate) use thread::{elsewhere, partition_of};

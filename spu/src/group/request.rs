@@ -6,6 +6,7 @@ use std::time::Duration;
 use plimsoll_proto::group;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
+use plimsoll_storage::offsets::OffsetValue;
 
 use super::group::Heartbeat;
 
@@ -24,6 +25,14 @@ pub(super) struct Commit {
     pub(super) offset: Offset,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) metadata: String,
+}
+
+impl Commit {
+    /// The value for the store. The committing member has owned the partition since `owner_epoch`.
+    pub(super) fn stored(&self, owner_epoch: u64, committed_ms: u64) -> OffsetValue {
+        let Self { offset, leader_epoch, metadata } = self.clone();
+        OffsetValue { offset, leader_epoch, owner_epoch, committed_ms, metadata }
+    }
 }
 
 fn invalid(message: impl Into<String>) -> ErrorDetail {
@@ -75,7 +84,7 @@ pub(super) fn heartbeat(request: v1::GroupHeartbeatRequest) -> Result<(String, H
     Ok((request.group, beat))
 }
 
-pub(super) fn partitions(listed: &[v1::TopicPartitions]) -> Result<BTreeSet<PartitionId>, ErrorDetail> {
+pub(crate) fn partitions(listed: &[v1::TopicPartitions]) -> Result<BTreeSet<PartitionId>, ErrorDetail> {
     let mut partitions = BTreeSet::new();
     for topic in listed {
         let topic_id = TopicId::from_slice(&topic.topic_id).map_err(|error| invalid(error.to_string()))?;
@@ -87,7 +96,7 @@ pub(super) fn partitions(listed: &[v1::TopicPartitions]) -> Result<BTreeSet<Part
     Ok(partitions)
 }
 
-pub(super) fn by_topic(partitions: &BTreeSet<PartitionId>) -> Vec<v1::TopicPartitions> {
+pub(crate) fn by_topic(partitions: &BTreeSet<PartitionId>) -> Vec<v1::TopicPartitions> {
     let mut topics: BTreeMap<TopicId, Vec<u32>> = BTreeMap::new();
     for partition in partitions {
         topics.entry(partition.topic_id).or_default().push(partition.index);

@@ -42,15 +42,6 @@ impl GroupService {
         Self { host, node, groups, _thread: thread, _floors: Arc::new(floors), _lag: Arc::new(lag) }
     }
 
-    /// Checks that the caller may read the topics for which it commits offsets. Offsets of deleted topics are taken.
-    fn may_commit(&self, permit: &Permit, offsets: &[v1::CommittedOffset]) -> Result<(), ErrorDetail> {
-        let ids: BTreeSet<TopicId> =
-            offsets.iter().filter_map(|commit| TopicId::from_slice(&commit.topic_id).ok()).collect();
-        let image = self.node.metadata();
-        let mut known = ids.into_iter().filter(|id| image.topics.contains_key(id));
-        known.try_for_each(|id| self.node.check_topic(permit, Operation::Consume, id))
-    }
-
     /// Leaves out the topics that the caller may not see.
     fn only_seen(&self, scope: &Scope, described: &mut v1::DescribeGroupResponse) {
         described.offsets.retain(|commit| self.node.is_seen(scope, &commit.topic_id));
@@ -97,9 +88,18 @@ impl GroupService {
 }
 
 /// Checks a permission on the group that a request names, before anything that could tell if the group exists.
-fn named(permit: &Permit, operation: Operation, group: &str) -> Result<(), ErrorDetail> {
+pub(crate) fn named(permit: &Permit, operation: Operation, group: &str) -> Result<(), ErrorDetail> {
     request::name(group)?;
     permit.check(operation, Resource::Group(group))
+}
+
+/// Checks that the caller may read the topics for which it commits offsets. Offsets of deleted topics are taken.
+pub(crate) fn may_commit(node: &NodeHandle, permit: &Permit, offsets: &[v1::CommittedOffset]) -> Result<(), ErrorDetail> {
+    let ids: BTreeSet<TopicId> =
+        offsets.iter().filter_map(|commit| TopicId::from_slice(&commit.topic_id).ok()).collect();
+    let image = node.metadata();
+    let mut known = ids.into_iter().filter(|id| image.topics.contains_key(id));
+    known.try_for_each(|id| node.check_topic(permit, Operation::Consume, id))
 }
 
 /// Checks that the caller may read the topics for which a member joins. A topic with an impossible name does not exist.
@@ -138,7 +138,7 @@ impl Group for GroupService {
         let permit = Permit::of(&request)?;
         let request = request.into_inner();
         named(&permit, Operation::Group, &request.group)?;
-        self.may_commit(&permit, &request.offsets)?;
+        may_commit(&self.node, &permit, &request.offsets)?;
         self.groups.commit(request).await?;
         Ok(Response::new(v1::CommitOffsetsResponse {}))
     }

@@ -209,7 +209,7 @@ impl GroupThread {
             waiting.into_iter().for_each(|answer| self.waiting.answer(answer));
             for ticket in held {
                 if let Some(reply) = self.held.remove(&ticket) {
-                    drop(reply.send(Err(elsewhere(&image, &partition, me))));
+                    drop(reply.send(Err(elsewhere(&image, &partition, me, "group"))));
                 }
             }
         }
@@ -358,7 +358,7 @@ impl GroupThread {
                 "the new coordinator of the group is not ready yet",
             )
             .retry_after(RETRY)),
-            None => Err(elsewhere(&image, &partition, me)),
+            None => Err(elsewhere(&image, &partition, me, "group")),
         }
     }
 
@@ -460,8 +460,8 @@ async fn write_note(
     }
 }
 
-/// The partition of the internal topic that a group belongs to.
-fn partition_of(image: &MetadataImage, group: &str) -> Result<PartitionId, ErrorDetail> {
+/// The partition of the internal topic that a group or a transactional id belongs to.
+pub(crate) fn partition_of(image: &MetadataImage, group: &str) -> Result<PartitionId, ErrorDetail> {
     let none = || {
         ErrorDetail::not_written(Reason::UnknownTopic, format!("topic '{OFFSETS_TOPIC}' does not exist yet"))
     };
@@ -471,7 +471,8 @@ fn partition_of(image: &MetadataImage, group: &str) -> Result<PartitionId, Error
     Ok(PartitionId { topic_id, index: coordinator_partition(group, partitions) })
 }
 
-fn elsewhere(image: &MetadataImage, partition: &PartitionId, me: SpuId) -> ErrorDetail {
+/// The refusal of a node that does not coordinate the `subject`.
+pub(crate) fn elsewhere(image: &MetadataImage, partition: &PartitionId, me: SpuId, subject: &str) -> ErrorDetail {
     let leader = image.partition(partition).filter(|info| info.leader != 0 && info.leader != me.0);
     match leader {
         Some(info) => {
@@ -480,10 +481,10 @@ fn elsewhere(image: &MetadataImage, partition: &PartitionId, me: SpuId) -> Error
                 address: image.address(SpuId(info.leader)).unwrap_or_default().to_owned(),
                 leader_epoch: info.leader_epoch,
             };
-            ErrorDetail::not_written(Reason::NotLeader, format!("SPU {} coordinates the group", info.leader))
+            ErrorDetail::not_written(Reason::NotLeader, format!("SPU {} coordinates the {subject}", info.leader))
                 .led_by(Some(hint))
         }
-        None => ErrorDetail::not_written(Reason::NoLeader, "no node coordinates the group now"),
+        None => ErrorDetail::not_written(Reason::NoLeader, format!("no node coordinates the {subject} now")),
     }
     .retry_after(RETRY)
 }

@@ -25,6 +25,7 @@ use crate::group::{GroupService, Groups};
 use crate::peer::PeerService;
 use crate::runtime::{Node, NodeHandle, NodeSettings, OpenReport};
 use crate::session::{SpuService, VolumesService, report_health};
+use crate::transaction::{ProducerIds, TransactionService, Transactions};
 
 /// Time that streams get to end before the server is stopped.
 const STREAMS_END_MAX: Duration = Duration::from_secs(1);
@@ -38,6 +39,7 @@ pub struct Spu {
     host: Host,
     node: NodeHandle,
     groups: Groups,
+    transactions: Transactions,
     link: ControlLink,
     lookout: Lookout,
     address: SocketAddr,
@@ -106,6 +108,9 @@ impl Spu {
         let peers = Arc::new(PeerService::new(host.clone(), node.clone()));
         let group_service = GroupService::new(host.clone(), node.clone(), settings.offsets_retention.0);
         let groups = group_service.groups();
+        let transaction_service =
+            TransactionService::new(host.clone(), node.clone(), groups.clone(), producer_ids(controllers.clone()));
+        let transactions = transaction_service.transactions();
         let routes = Routes::new(health_service)
             .add_service(
                 v1::spu_server::SpuServer::new(service.clone())
@@ -117,6 +122,11 @@ impl Spu {
             )
             .add_service(
                 v1::group_server::GroupServer::new(group_service)
+                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                    .accept_compressed(CompressionEncoding::Gzip),
+            )
+            .add_service(
+                v1::transaction_server::TransactionServer::new(transaction_service)
                     .max_decoding_message_size(MESSAGE_BYTES_MAX)
                     .accept_compressed(CompressionEncoding::Gzip),
             )
@@ -150,6 +160,7 @@ impl Spu {
             host,
             node,
             groups,
+            transactions,
             link,
             lookout,
             address,
@@ -179,6 +190,11 @@ impl Spu {
     /// The consumer groups that this node coordinates.
     pub fn groups(&self) -> &Groups {
         &self.groups
+    }
+
+    /// The transactions that this node coordinates.
+    pub fn transactions(&self) -> &Transactions {
+        &self.transactions
     }
 
     /// The metadata as this node sees it.
@@ -223,6 +239,13 @@ impl Spu {
         self.link.stop().await;
         tracing::info!("stopped");
     }
+}
+
+fn producer_ids(controllers: Controllers) -> ProducerIds {
+    Arc::new(move || {
+        let controllers = controllers.clone();
+        Box::pin(async move { controllers.producer_id().await })
+    })
 }
 
 fn start_line(

@@ -73,8 +73,10 @@ fn value(from: &mut &[u8]) -> Option<OffsetValue> {
 
 #[cfg(test)]
 mod tests {
+    use plimsoll_proto::ids::ProducerId;
     use proptest::prelude::*;
 
+    use super::super::pending::TransactionSerial;
     use super::super::record::{self, Change, Entry, GroupValue};
     use super::super::table::OffsetsTable;
     use super::*;
@@ -88,7 +90,19 @@ mod tests {
             metadata,
         });
         let note = Just(GroupValue { has_members: true, changed_ms: 5, session_ms: 6 });
+        let key = (0..3u8, 0..3u32).prop_map(|(topic, index)| PartitionId { topic_id: TopicId([topic; 16]), index });
+        let pending = proptest::collection::btree_map(key, offset.clone(), 1..4);
+        let transaction = (0..2i64, 1..3u64).prop_map(|(id, serial)| TransactionSerial { producer: ProducerId(id), serial });
         prop_oneof![
+            2 => ("a{1,2}", transaction.clone(), pending).prop_map(
+                |(group, transaction, offsets)| Change::Pending { group, transaction, offsets }
+            ),
+            2 => ("a{1,2}", transaction, any::<bool>()).prop_map(
+                |(group, transaction, commit)| Change::End { group, transaction, commit }
+            ),
+            1 => ("a{1,2}", proptest::option::of("m{0,70}")).prop_map(
+                |(id, text)| Change::Transaction { id, value: text.map(Into::into) }
+            ),
             8 => ("a{1,2}", 0..3u8, 0..3u32, proptest::option::weighted(0.7, offset)).prop_map(
                 |(group, topic, index, value)| {
                     Change::Offset { group, partition: PartitionId { topic_id: TopicId([topic; 16]), index }, value }
@@ -109,7 +123,10 @@ mod tests {
             commits in proptest::collection::vec(proptest::collection::vec(change(), 1..8), 1..12),
         ) {
             let (mut plain, mut packed) = (OffsetsTable::default(), OffsetsTable::default());
-            for changes in commits {
+            // The coordinator gives each change of a transaction a batch of its own.
+            let is_plain = |change: &Change| matches!(change, Change::Offset { .. } | Change::Group { .. } | Change::Members { .. });
+            let batches = commits.iter().flat_map(|all| all.chunk_by(|a, b| is_plain(a) && is_plain(b)));
+            for changes in batches.map(<[Change]>::to_vec) {
                 let foreseen = packed.packed_bytes_after(&changes);
                 apply(&mut packed, record::encode_packed(&changes, 1).unwrap());
                 changes.into_iter().for_each(|change| plain.apply(Entry::Change(change)));

@@ -6,21 +6,28 @@
 //!           kind u8 = 2 | group name, UTF-8                                    a group
 //!           kind u8 = 3 | group name, UTF-8                                    offsets of a group, see `packed`
 //!           kind u8 = 4 | group name, UTF-8                                    the members of a group
+//!           kind u8 = 5 | transactional id, UTF-8                              a transactional id
+//!           kind u8 = 6 | producer id i64 | serial u64 | group name, UTF-8     pending offsets, as in `packed`
+//!           kind u8 = 7 | producer id i64 | serial u64 | group name, UTF-8     their transaction ends
 //!   value:  absent                                                             the key is deleted
 //!           version u8 = 1 | agreed size of the store u64                       of a snapshot, if it is packed
 //!           version u8 = 1 | offset u64 | leader epoch u32 | owner epoch u64 | committed at u64
 //!                          | metadata, UTF-8; earlier builds neither write nor read it             of an offset
 //!           version u8 = 1 | has members u8 | changed at u64 | session timeout u32                 of a group
-//!           version u8 = 1 | bytes that only the coordinator reads                                 of members
+//!           version u8 = 1 | bytes that only the coordinator reads                                 of members or of an id
+//!           version u8 = 1 | commit u8                                                             of an end
 //! ```
 //!
 //! All integers are big-endian. Times are in milliseconds since 1970.
 
+use std::collections::BTreeMap;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use plimsoll_proto::batch::{self, BatchBuilder, BatchError, Compression, Limits, NewRecord};
-use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
+use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerId, TopicId};
 
 use super::packed;
+use super::pending::TransactionSerial;
 use super::table::OffsetsTable;
 
 /// A snapshot may take at most one part in this many of a store. So there is room for the old snapshot, the
@@ -33,6 +40,9 @@ const KIND_OFFSET: u8 = 1;
 const KIND_GROUP: u8 = 2;
 const KIND_PACKED: u8 = 3;
 const KIND_MEMBERS: u8 = 4;
+const KIND_TRANSACTION: u8 = 5;
+const KIND_PENDING: u8 = 6;
+const KIND_END: u8 = 7;
 
 /// The newest committed offset of a group in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,6 +97,32 @@ pub enum Change {
         /// The members, as the coordinator encodes them.
         value: Bytes,
     },
+    /// Changes a transactional id. `None` deletes it. Needs feature level 5, as do the next two. A value that is no
+    /// longer than the stored one always has room.
+    Transaction {
+        /// The id.
+        id: String,
+        /// Its state, as the coordinator encodes it.
+        value: Option<Bytes>,
+    },
+    /// Stores offsets that count only if their transaction commits.
+    Pending {
+        /// The group.
+        group: String,
+        /// The transaction.
+        transaction: TransactionSerial,
+        /// The offsets.
+        offsets: BTreeMap<PartitionId, OffsetValue>,
+    },
+    /// Commits or drops the pending offsets of a transaction. It always has room.
+    End {
+        /// The group.
+        group: String,
+        /// The transaction.
+        transaction: TransactionSerial,
+        /// True if the offsets count.
+        commit: bool,
+    },
 }
 
 /// Content of one record.
@@ -113,10 +149,11 @@ impl Entry {
 }
 
 impl Change {
-    /// The group that this change belongs to.
+    /// The group that this change belongs to, or its transactional id.
     pub fn group(&self) -> &str {
         match self {
-            Self::Offset { group, .. } | Self::Group { group, .. } | Self::Members { group, .. } => group,
+            Self::Offset { group, .. } | Self::Group { group, .. } | Self::Members { group, .. }
+            | Self::Pending { group, .. } | Self::End { group, .. } | Self::Transaction { id: group, .. } => group,
         }
     }
 
@@ -135,6 +172,16 @@ impl Change {
             }
             Self::Members { group, .. } => {
                 key.put_u8(KIND_MEMBERS);
+                key.put_slice(group.as_bytes());
+            }
+            Self::Transaction { id, .. } => {
+                key.put_u8(KIND_TRANSACTION);
+                key.put_slice(id.as_bytes());
+            }
+            Self::Pending { group, transaction, .. } | Self::End { group, transaction, .. } => {
+                key.put_u8(if matches!(self, Self::End { .. }) { KIND_END } else { KIND_PENDING });
+                key.put_i64(transaction.producer.0);
+                key.put_u64(transaction.serial);
                 key.put_slice(group.as_bytes());
             }
         }
@@ -159,6 +206,9 @@ impl Change {
                 out.put_u32(value.session_ms);
             }
             Self::Members { value, .. } => out.put_slice(value),
+            Self::Transaction { value, .. } => out.put_slice(value.as_ref()?),
+            Self::Pending { offsets, .. } => return Some(packed::encode(offsets.iter())),
+            Self::End { commit, .. } => out.put_u8(u8::from(*commit)),
         }
         Some(out)
     }
@@ -222,6 +272,9 @@ pub(super) fn encode_packed_snapshot(
             batch.push_offsets(group, kept.offsets.iter())?;
         }
     }
+    for change in table.changes_of_transactions() {
+        batch.push(&change.key(), change.value().as_deref())?;
+    }
     batch.builder.build()
 }
 
@@ -229,7 +282,7 @@ pub(super) fn encode_packed_snapshot(
 fn set_by(change: &Change) -> Option<(&PartitionId, &OffsetValue)> {
     match change {
         Change::Offset { partition, value, .. } => Some((partition, value.as_ref()?)),
-        Change::Group { .. } | Change::Members { .. } => None,
+        Change::Group { .. } | Change::Members { .. } | Change::Transaction { .. } | Change::Pending { .. } | Change::End { .. } => None,
     }
 }
 
@@ -279,7 +332,8 @@ pub(super) fn packed_snapshot_begins(batch: &Bytes) -> Option<Entry> {
 
 fn entry(mut key: &[u8], value: Option<&[u8]>) -> Option<Entry> {
     let key = &mut key;
-    match key.try_get_u8().ok()? {
+    let kind = key.try_get_u8().ok()?;
+    match kind {
         KIND_SNAPSHOT => Some(Entry::SnapshotBegins { agreed_bytes: value.and_then(agreed_bytes) }),
         KIND_PACKED => {
             let group = std::str::from_utf8(key).ok()?.to_owned();
@@ -308,6 +362,24 @@ fn entry(mut key: &[u8], value: Option<&[u8]>) -> Option<Entry> {
             let group = std::str::from_utf8(key).ok()?.to_owned();
             let value = Bytes::copy_from_slice(value?.strip_prefix(&[VERSION])?);
             Some(Entry::Change(Change::Members { group, value }))
+        }
+        KIND_TRANSACTION => {
+            let id = std::str::from_utf8(key).ok()?.to_owned();
+            let value = match value {
+                None => None,
+                Some(bytes) => Some(Bytes::copy_from_slice(bytes.strip_prefix(&[VERSION])?)),
+            };
+            Some(Entry::Change(Change::Transaction { id, value }))
+        }
+        KIND_PENDING | KIND_END => {
+            let producer = ProducerId(key.try_get_i64().ok()?);
+            let transaction = TransactionSerial { producer, serial: key.try_get_u64().ok()? };
+            let group = std::str::from_utf8(key).ok()?.to_owned();
+            Some(Entry::Change(if kind == KIND_END {
+                Change::End { group, transaction, commit: *value?.strip_prefix(&[VERSION])?.first()? != 0 }
+            } else {
+                Change::Pending { group, transaction, offsets: packed::decode(value?)?.into_iter().collect() }
+            }))
         }
         _ => None,
     }

@@ -284,9 +284,14 @@ impl OffsetStore {
             self.table.bytes_after(changes)
         };
         let for_keys = if after > live_bytes { (after + OVERHEAD_BYTES) * SNAPSHOT_SHARE } else { 0 };
-        // Groups can work without stored members. So these leave a fifth of the room to offsets.
-        let has_members = changes.iter().any(|change| matches!(change, Change::Members { .. }));
-        let for_keys = if has_members { for_keys + for_keys / 4 } else { for_keys };
+        // Members and transactions leave a fifth of the room to offsets. New transactional ids leave a third, so that
+        // the known ids can still begin transactions.
+        let left = |change: &Change| match change {
+            Change::Transaction { id, .. } if !self.table.transactions().contains_key(id) => for_keys / 2,
+            Change::Members { .. } | Change::Transaction { .. } => for_keys / 4,
+            Change::Offset { .. } | Change::Group { .. } | Change::Pending { .. } | Change::End { .. } => 0,
+        };
+        let for_keys = for_keys + changes.iter().map(left).max().unwrap_or(0);
         let required = for_keys.max(need * SNAPSHOT_SHARE * 2);
         if required <= size {
             Ok(())

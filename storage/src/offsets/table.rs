@@ -4,10 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use plimsoll_proto::batch::NewRecord;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 
 use super::packed;
+use super::pending::{PendingOffsets, TransactionSerial};
 use super::record::{Change, Entry, GroupValue, OffsetValue};
+use super::store::wide;
 
 /// See [`metadata_bytes`].
 const METADATA_STEP: usize = 64;
@@ -21,6 +24,8 @@ pub struct GroupOffsets {
     pub members: Option<Bytes>,
     /// Its committed offsets.
     pub offsets: BTreeMap<PartitionId, OffsetValue>,
+    /// Its offsets in transactions that have not ended.
+    pub pending: PendingOffsets,
 }
 
 impl GroupOffsets {
@@ -30,10 +35,14 @@ impl GroupOffsets {
     }
 }
 
+/// The states of transactional ids, as their coordinator encodes them.
+pub type StoredTransactions = Arc<BTreeMap<String, Bytes>>;
+
 /// Groups by name. A copy shares the groups that neither of the two has changed since.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OffsetsTable {
     groups: BTreeMap<String, Arc<GroupOffsets>>,
+    transactions: StoredTransactions,
     keys: usize,
     /// Most bytes that a snapshot of this table can take.
     live_bytes: u64,
@@ -45,6 +54,11 @@ impl OffsetsTable {
     /// All groups, by name.
     pub fn groups(&self) -> &BTreeMap<String, Arc<GroupOffsets>> {
         &self.groups
+    }
+
+    /// All transactional ids.
+    pub fn transactions(&self) -> &StoredTransactions {
+        &self.transactions
     }
 
     /// One group.
@@ -71,11 +85,11 @@ impl OffsetsTable {
     /// metadata becomes much longer.
     pub(crate) fn bytes_after(&self, changes: &[Change]) -> u64 {
         let mut added: BTreeMap<(&str, Option<PartitionId>), u64> = BTreeMap::new();
-        let mut for_members = 0;
+        let mut for_others = 0;
         for change in changes {
             let (key, bytes) = match change {
-                Change::Members { group, value } => {
-                    for_members += self.members_growth(group, value);
+                Change::Members { .. } | Change::Transaction { .. } | Change::Pending { .. } | Change::End { .. } => {
+                    for_others += self.growth(change);
                     continue;
                 }
                 Change::Offset { group, partition, value } => {
@@ -94,13 +108,29 @@ impl OffsetsTable {
                 added.insert(key, bytes);
             }
         }
-        self.live_bytes.saturating_add(added.values().sum()).saturating_add(for_members)
+        self.live_bytes.saturating_add(added.values().sum()).saturating_add(for_others)
     }
 
-    /// Bytes that these members take beyond the stored ones of their group.
-    fn members_growth(&self, group: &str, members: &Bytes) -> u64 {
-        let kept = self.group(group).and_then(|kept| kept.members.as_ref());
-        members_bytes(group, members).saturating_sub(kept.map_or(0, |kept| members_bytes(group, kept)))
+    /// Bytes that a change adds, for the changes that take the same in both formats.
+    fn growth(&self, change: &Change) -> u64 {
+        let kept = self.group(change.group());
+        let (before, after) = match change {
+            Change::Members { group, value } => {
+                let kept = kept.and_then(|kept| kept.members.as_ref());
+                (kept.map_or(0, |kept| members_bytes(group, kept)), members_bytes(group, value))
+            }
+            Change::Transaction { id, value } => {
+                (transaction_bytes(id, self.transactions.get(id)), transaction_bytes(id, value.as_ref()))
+            }
+            Change::Pending { group, transaction, offsets } => {
+                let mut pending = kept.map(|kept| kept.pending.clone()).unwrap_or_default();
+                let before = pending.bytes(group);
+                pending.add(*transaction, offsets.clone());
+                (before, pending.bytes(group))
+            }
+            Change::Offset { .. } | Change::Group { .. } | Change::End { .. } => (0, 0),
+        };
+        after.saturating_sub(before)
     }
 
     /// As [`Self::live_bytes`], in the packed format.
@@ -131,7 +161,9 @@ impl OffsetsTable {
                 Change::Group { group, value: Some(_) } if kept.is_none_or(|kept| kept.group.is_none()) => {
                     bytes += group_bytes(group);
                 }
-                Change::Members { group, value } => bytes += self.members_growth(group, value),
+                Change::Members { .. } | Change::Transaction { .. } | Change::Pending { .. } | Change::End { .. } => {
+                    bytes += self.growth(change);
+                }
                 Change::Offset { .. } | Change::Group { .. } => {}
             }
         }
@@ -146,6 +178,7 @@ impl OffsetsTable {
         match entry {
             Entry::SnapshotBegins { .. } => self.clear(),
             Entry::Change(Change::Offset { group, partition, value }) => {
+                self.supersede(&group, value.iter().map(|value| (&partition, value)));
                 self.change_offsets(group, [(partition, value)]);
             }
             Entry::Change(Change::Group { group, value }) => {
@@ -154,9 +187,54 @@ impl OffsetsTable {
             }
             Entry::Change(Change::Members { group, value }) => self.change_members(group, Some(value)),
             Entry::Packed { group, offsets } => {
+                self.supersede(&group, offsets.iter().map(|(partition, value)| (partition, value)));
                 self.change_offsets(group, offsets.into_iter().map(|(key, value)| (key, Some(value))));
             }
+            Entry::Change(Change::Transaction { id, value }) => self.change_transaction(id, value),
+            Entry::Change(Change::Pending { group, transaction, offsets }) => {
+                self.change_pending(&group, |pending| pending.add(transaction, offsets));
+            }
+            Entry::Change(Change::End { group, transaction, commit }) => self.end(group, transaction, commit),
         }
+    }
+
+    fn supersede<'a>(&mut self, group: &str, by: impl Iterator<Item = (&'a PartitionId, &'a OffsetValue)>) {
+        if self.group(group).is_some_and(|kept| !kept.pending.writes().is_empty()) {
+            self.change_pending(group, |pending| by.for_each(|(partition, by)| pending.supersede(partition, by)));
+        }
+    }
+
+    fn end(&mut self, group: String, transaction: TransactionSerial, commit: bool) {
+        let mut committed = self.change_pending(&group, |pending| pending.end(transaction, commit));
+        for (partition, value) in &mut committed {
+            // Former owners stay fenced.
+            let kept = self.offset(&group, partition).map_or(0, |kept| kept.owner_epoch);
+            value.owner_epoch = value.owner_epoch.max(kept);
+        }
+        self.change_offsets(group, committed.into_iter().map(|(key, value)| (key, Some(value))));
+    }
+
+    fn change_pending<T>(&mut self, group: &str, change: impl FnOnce(&mut PendingOffsets) -> T) -> T {
+        let mut shared = self.groups.remove(group).unwrap_or_default();
+        let pending = &mut Arc::make_mut(&mut shared).pending;
+        let removed = pending.bytes(group);
+        let result = change(pending);
+        self.count(pending.bytes(group), removed);
+        self.keep(group.to_owned(), shared);
+        result
+    }
+
+    fn change_transaction(&mut self, id: String, value: Option<Bytes>) {
+        let before = Arc::make_mut(&mut self.transactions).remove(&id);
+        self.keys = self.keys + usize::from(value.is_some()) - usize::from(before.is_some());
+        self.count(transaction_bytes(&id, value.as_ref()), transaction_bytes(&id, before.as_ref()));
+        Arc::make_mut(&mut self.transactions).extend(value.map(|value| (id, value)));
+    }
+
+    /// Counts bytes that are the same in both formats.
+    fn count(&mut self, added: u64, removed: u64) {
+        self.live_bytes = self.live_bytes + added - removed;
+        self.packed_bytes = self.packed_bytes + added - removed;
     }
 
     fn change_offsets(
@@ -198,8 +276,7 @@ impl OffsetsTable {
         let before = std::mem::replace(&mut Arc::make_mut(&mut shared).group, value);
         let [added, removed] = [value, before].map(|value| value.map_or(0, |_| group_bytes(&group)));
         self.keys = self.keys + usize::from(value.is_some()) - usize::from(before.is_some());
-        self.live_bytes = self.live_bytes + added - removed;
-        self.packed_bytes = self.packed_bytes + added - removed;
+        self.count(added, removed);
         self.keep(group, shared);
     }
 
@@ -210,8 +287,7 @@ impl OffsetsTable {
         let [added, removed] =
             [&*members, &before].map(|value| value.as_ref().map_or(0, |value| members_bytes(&group, value)));
         self.keys = self.keys + usize::from(members.is_some()) - usize::from(before.is_some());
-        self.live_bytes = self.live_bytes + added - removed;
-        self.packed_bytes = self.packed_bytes + added - removed;
+        self.count(added, removed);
         self.keep(group, shared);
     }
 
@@ -236,13 +312,27 @@ impl OffsetsTable {
                 all.push(Change::Offset { group: group.clone(), partition: *partition, value });
             }
         }
+        all.extend(self.changes_of_transactions());
         all
+    }
+
+    /// The transactional ids and the pending offsets. In a snapshot, they must follow the committed offsets.
+    pub(super) fn changes_of_transactions(&self) -> impl Iterator<Item = Change> {
+        let pending = self.groups.iter().flat_map(|(group, kept)| {
+            kept.pending.writes().iter().map(|(transaction, offsets)| Change::Pending {
+                group: group.clone(),
+                transaction: *transaction,
+                offsets: offsets.clone(),
+            })
+        });
+        let ids = self.transactions.iter();
+        pending.chain(ids.map(|(id, value)| Change::Transaction { id: id.clone(), value: Some(value.clone()) }))
     }
 }
 
 /// Bytes that count for the metadata of an offset. They change in steps, so that a consumer whose texts have
 /// similar lengths can commit in a full store.
-fn metadata_bytes(value: &OffsetValue) -> u64 {
+pub(super) fn metadata_bytes(value: &OffsetValue) -> u64 {
     u64::try_from(value.metadata.len().next_multiple_of(METADATA_STEP)).unwrap_or(u64::MAX)
 }
 
@@ -263,6 +353,11 @@ fn offset_bytes(group: &str) -> u64 {
 fn group_bytes(group: &str) -> u64 {
     let value = GroupValue { has_members: false, changed_ms: 0, session_ms: 0 };
     Change::Group { group: group.to_owned(), value: Some(value) }.bytes_max()
+}
+
+fn transaction_bytes(id: &str, value: Option<&Bytes>) -> u64 {
+    // Kind and version.
+    value.map_or(0, |value| wide(NewRecord::default().bytes_max() + 2 + id.len() + value.len()))
 }
 
 /// As with metadata, the count changes in steps.

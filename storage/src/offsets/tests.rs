@@ -1,6 +1,7 @@
 //! Tests of the offset store behind a volume: full disks, failing calls, crashes, cuts, and a model.
 
 mod growth;
+mod transactions;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

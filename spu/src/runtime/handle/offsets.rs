@@ -9,11 +9,11 @@ use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, produce_response};
-use plimsoll_storage::offsets::{Change, GroupOffsets};
+use plimsoll_storage::offsets::{Change, GroupOffsets, StoredTransactions};
 use tokio::sync::oneshot;
 
 use super::NodeHandle;
-use crate::runtime::messages::work::{ReadOffsets, StoreOffsets, Work};
+use crate::runtime::messages::work::{ReadOffsets, StoreOffsets, Wanted, Work};
 use crate::runtime::meter::commits::Commits;
 use crate::runtime::refusal;
 use crate::runtime::request::{LedOffsets, ProduceResult};
@@ -25,7 +25,7 @@ pub fn keys_deleted_at_once(group: &str) -> usize {
     (6400 / group.len().max(200)).max(1)
 }
 
-/// A node, for the coordinators of consumer groups.
+/// A node, for the coordinators of consumer groups and of transactions.
 #[derive(Clone, Copy)]
 pub struct OffsetsHandle<'a> {
     pub(super) node: &'a NodeHandle,
@@ -78,7 +78,7 @@ impl<'a> OffsetsHandle<'a> {
     ) -> Result<(), ErrorDetail> {
         loop {
             let part = std::iter::from_fn(|| seen.offsets.pop_first()).take(keys_deleted_at_once(&group));
-            let part = GroupOffsets { group: seen.group, members: None, offsets: part.collect() };
+            let part = GroupOffsets { group: seen.group, offsets: part.collect(), ..GroupOffsets::default() };
             let offset = |partition: &PartitionId| Change::Offset {
                 group: group.clone(),
                 partition: *partition,
@@ -125,17 +125,36 @@ impl<'a> OffsetsHandle<'a> {
         group: Option<String>,
         timeout: Duration,
     ) -> Result<BTreeMap<String, GroupOffsets>, ErrorDetail> {
+        let groups = self.read(led, |reply| Wanted::Groups(group, reply), timeout).await?;
+        // Copied here, so that the thread of the volume does not spend the time.
+        Ok(groups.into_iter().map(|(name, kept)| (name, Arc::unwrap_or_clone(kept))).collect())
+    }
+
+    /// As [`Self::read_offsets`], for all transactional ids.
+    pub(crate) async fn read_transactions(self, led: LedOffsets, timeout: Duration) -> Result<StoredTransactions, ErrorDetail> {
+        self.read(led, Wanted::Transactions, timeout).await
+    }
+
+    async fn read<T>(
+        self,
+        led: LedOffsets,
+        wanted: impl FnOnce(oneshot::Sender<T>) -> Wanted,
+        timeout: Duration,
+    ) -> Result<T, ErrorDetail> {
         let worker = self.node.worker_of(&led.partition)?;
-        let (reply, groups) = oneshot::channel();
+        let (reply, read) = oneshot::channel();
         let (sender, answer) = oneshot::channel();
         let deadline = self.node.clock().now() + timeout;
-        let work = Work::ReadOffsets(ReadOffsets { led, group, deadline, reply, committed: sender });
+        let work = Work::ReadOffsets(ReadOffsets { led, wanted: wanted(reply), deadline, committed: sender });
         let result = self.node.ask(worker, work, answer, timeout).await.and_then(committed);
         // A read changes nothing, so its outcome is never unknown.
         result.map_err(|detail| ErrorDetail { outcome: v1::Outcome::NotWritten.into(), ..detail })?;
-        let groups = groups.await.map_err(|_| refusal::shutting_down())?;
-        // Copied here, so that the thread of the volume does not spend the time.
-        Ok(groups.into_iter().map(|(name, kept)| (name, Arc::unwrap_or_clone(kept))).collect())
+        read.await.map_err(|_| refusal::shutting_down())
+    }
+
+    /// True while the controllers can't have replaced this node for its silence.
+    pub(crate) fn has_lease(self) -> bool {
+        self.node.shared().lease.borrow().runs(self.node.clock().now())
     }
 
     /// Sets the lowest offsets that active groups still have to read. In topics with the policy `Trim`, disk

@@ -7,7 +7,7 @@ use std::time::Duration;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Incarnation, Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::{self, ErrorDetail};
-use plimsoll_storage::offsets::{Change, GroupOffsets};
+use plimsoll_storage::offsets::{Change, GroupOffsets, StoredTransactions};
 use plimsoll_storage::scrub::{NewIndexes, SegmentToScrub, Suspected};
 use plimsoll_storage::volume::JobDone;
 use tokio::sync::{Notify, oneshot};
@@ -164,11 +164,17 @@ pub(crate) struct StoreOffsets {
 #[derive(Debug)]
 pub(crate) struct ReadOffsets {
     pub(crate) led: LedOffsets,
-    /// `None` for all groups.
-    pub(crate) group: Option<String>,
+    pub(crate) wanted: Wanted,
     pub(crate) deadline: Duration,
-    pub(crate) reply: oneshot::Sender<Groups>,
     pub(crate) committed: oneshot::Sender<ProduceResult>,
+}
+
+/// A part of an offset store, and its receiver.
+#[derive(Debug)]
+pub(crate) enum Wanted {
+    /// One group, or all.
+    Groups(Option<String>, oneshot::Sender<Groups>),
+    Transactions(oneshot::Sender<StoredTransactions>),
 }
 
 /// Groups by name.

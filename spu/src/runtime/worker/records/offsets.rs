@@ -11,7 +11,7 @@ use plimsoll_storage::log::{AppendError, Appended};
 use plimsoll_storage::offsets::{Change, GroupOffsets, OffsetsError, StoreRoom, StoreSize};
 
 use super::acks::{Acknowledger, acknowledge};
-use crate::runtime::messages::work::{Groups, ReadOffsets, StoreOffsets};
+use crate::runtime::messages::work::{ReadOffsets, StoreOffsets, Wanted};
 use crate::runtime::refusal;
 use crate::runtime::request::LedOffsets;
 use crate::runtime::shared::Shared;
@@ -180,7 +180,7 @@ impl Offsets {
 }
 
 pub(crate) fn on_read_offsets(state: &mut State, acks: &mut Acknowledger, work: ReadOffsets) {
-    let ReadOffsets { led, group, deadline, reply, committed } = work;
+    let ReadOffsets { led, wanted, deadline, committed } = work;
     if let Err(detail) = leads_offsets(state, &led) {
         return drop(committed.send(produce_response::Result::Error(detail)));
     }
@@ -189,11 +189,14 @@ pub(crate) fn on_read_offsets(state: &mut State, acks: &mut Acknowledger, work: 
         let detail = offsets_error(state, &OffsetsError::Append(AppendError::NotFound));
         return drop(committed.send(produce_response::Result::Error(detail)));
     };
-    let groups: Groups = match &group {
-        None => table.groups().clone(),
-        Some(name) => table.groups().get(name).map(|kept| (name.clone(), kept.clone())).into_iter().collect(),
-    };
-    drop(reply.send(groups));
+    match wanted {
+        Wanted::Groups(None, reply) => drop(reply.send(table.groups().clone())),
+        Wanted::Groups(Some(name), reply) => {
+            let kept = table.groups().get(&name).cloned();
+            drop(reply.send(kept.map(|kept| (name, kept)).into_iter().collect()));
+        }
+        Wanted::Transactions(reply) => drop(reply.send(table.transactions().clone())),
+    }
     // The answer counts once everything that was read is committed.
     let end = log.log_end;
     let token = AckToken::internal(end, end, committed);

@@ -1,0 +1,79 @@
+//! Transactional ids and pending offsets.
+
+use plimsoll_proto::ids::ProducerId;
+
+use super::*;
+use crate::offsets::record::Entry;
+use crate::offsets::{OffsetsTable, TransactionSerial};
+
+fn transaction(producer: i64, serial: u64) -> TransactionSerial {
+    TransactionSerial { producer: ProducerId(producer), serial }
+}
+
+fn pending(transaction: TransactionSerial, indexes: std::ops::Range<u32>, to: u64) -> Change {
+    let Change::Offset { value: Some(value), .. } = set("group", 0, to) else { panic!("an offset") };
+    let offsets = indexes.map(|index| (key(index), value.clone())).collect();
+    Change::Pending { group: "group".to_owned(), transaction, offsets }
+}
+
+fn end(transaction: TransactionSerial, commit: bool) -> Change {
+    Change::End { group: "group".to_owned(), transaction, commit }
+}
+
+#[test]
+fn the_last_write_that_counts_wins() {
+    let (a, next, b) = (transaction(1, 1), transaction(1, 2), transaction(2, 1));
+    let write = |transaction, to| pending(transaction, 0..1, to);
+    // The changes, then the offset and whether it may still change.
+    for (changes, expected) in [
+        (vec![write(a, 5)], (None, true)),
+        (vec![write(a, 5), write(a, 6), end(a, true)], (Some(6), false)),
+        (vec![set("group", 0, 4), write(a, 5), end(a, false)], (Some(4), false)),
+        (vec![write(a, 5), set("group", 0, 6), end(a, true)], (Some(6), false)),
+        (vec![write(a, 5), write(b, 6), end(b, true), end(a, true)], (Some(6), false)),
+        (vec![write(a, 5), write(b, 6), end(b, false), end(a, true)], (Some(5), false)),
+        (vec![write(a, 5), write(b, 6), end(a, true)], (Some(5), true)),
+        (vec![write(a, 5), end(a, true), write(next, 6), end(a, true)], (Some(5), true)),
+        (vec![write(a, 5), end(next, true)], (None, false)),
+    ] {
+        let mut table = OffsetsTable::default();
+        changes.iter().for_each(|change| table.apply(Entry::Change(change.clone())));
+        let offset = table.offset("group", &key(0)).map(|value| value.offset.get());
+        let is_pending = table.group("group").is_some_and(|kept| kept.pending.partitions().count() > 0);
+        assert_eq!((offset, is_pending), expected, "{changes:?}");
+    }
+}
+
+#[test]
+fn a_full_store_refuses_new_ids_then_new_transactions_but_no_ending() {
+    let memory = MemoryDisk::new(MemoryDiskSettings::plain(8 << 20));
+    let (mut volume, _) = open(Arc::new(memory.clone()));
+    create(&mut volume);
+    volume.raise_feature_level(plimsoll_proto::feature::FeatureLevel::NEWEST).unwrap();
+    let mut commit = |change: Change| {
+        let done = volume.commit_offsets(&AREA, &[change], LeaderEpoch(1), Duration::ZERO, 1).map(drop);
+        let end = volume.sync(&AREA).unwrap();
+        volume.set_high_watermark(&AREA, end);
+        volume.settle_offsets(&AREA).unwrap();
+        done
+    };
+    let id = |n: u32, bytes, fill| Change::Transaction { id: format!("id{n}"), value: Some(vec![fill; bytes].into()) };
+    let is_full = |result| matches!(result, Err(OffsetsError::Full { .. }));
+    commit(pending(transaction(1, 1), 0..10, 7)).unwrap();
+    let ids = (0..1000).find(|n| is_full(commit(id(*n, 60, 0)))).unwrap();
+    let begun = (0..ids).find(|n| is_full(commit(id(*n, 200, 0)))).unwrap();
+    let offsets = (100..1000).find(|index| is_full(commit(set("group", *index, 1)))).unwrap();
+    assert!(begun > 10 && offsets > 110, "{ids} ids, {begun} transactions, offsets to {offsets}");
+    assert!(is_full(commit(pending(transaction(2, 1), 0..1, 8))));
+    // These fill the ring several times, so everything else has passed through snapshots.
+    for fill in 0..=255 {
+        commit(id(0, 200, fill)).unwrap();
+        commit(end(transaction(3, 1), true)).unwrap();
+    }
+    commit(end(transaction(1, 1), true)).unwrap();
+    drop(volume);
+    let (volume, _) = open(Arc::new(memory));
+    assert_eq!(found(&volume, 9), Some(7));
+    let stored = volume.offsets(&AREA).unwrap().transactions();
+    assert_eq!((stored.len(), &stored["id0"][..]), (ids as usize, &[255; 200][..]));
+}
