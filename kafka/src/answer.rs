@@ -21,6 +21,7 @@ use crate::limits::Share;
 use crate::metadata;
 use crate::records;
 use crate::throttle;
+use crate::transactions;
 use crate::wire::{self, Broken, Call, read};
 
 /// The answer to a request.
@@ -86,6 +87,7 @@ pub(crate) async fn begin(
     mut body: Bytes,
 ) -> Result<Due, Broken> {
     let needs = client.enter(call)?;
+    let connection = client.connection;
     let (version, body, broker) = (call.version, &mut body, broker.clone());
     /// Reads the request now, and answers it when its turn comes.
     macro_rules! later {
@@ -201,7 +203,27 @@ pub(crate) async fn begin(
         ApiKey::ListPartitionReassignments => {
             later!(|broker, request| ready(moves::list(&broker.image(), &request)))
         }
-        ApiKey::InitProducerId => later!(|broker, request| producers::init(broker, request)),
+        ApiKey::InitProducerId => later!(|broker, request| producers::init(broker, request, version)),
+        ApiKey::AddPartitionsToTxn => {
+            later!(|broker, request| transactions::producer::add_partitions(
+                broker, request, version, connection
+            ))
+        }
+        ApiKey::AddOffsetsToTxn => {
+            later!(|broker, request| transactions::producer::add_offsets(
+                broker, request, version, connection
+            ))
+        }
+        ApiKey::EndTxn => {
+            later!(|broker, request| transactions::producer::end(broker, request, version, connection))
+        }
+        ApiKey::TxnOffsetCommit => {
+            later!(|broker, request| transactions::offsets::commit(broker, request, version))
+        }
+        ApiKey::DescribeTransactions => {
+            later!(|broker, request| transactions::listing::describe(broker, request))
+        }
+        ApiKey::ListTransactions => later!(|broker, request| transactions::listing::list(broker, request)),
         ApiKey::DescribeClientQuotas => {
             later!(|broker, request| ready(quotas::describe(&broker.image(), &request)))
         }

@@ -1,6 +1,7 @@
 //! All that the answers to requests have in common.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use plimsoll_host::Host;
 use plimsoll_host::log_budget::{Key, LogBudget};
@@ -9,6 +10,7 @@ use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_spu::group::Groups;
 use plimsoll_spu::runtime::NodeHandle;
+use plimsoll_spu::transaction::{ConnectionNumber, Transactions};
 
 use crate::controllers::Controllers;
 use crate::limits::{Budget, Intake};
@@ -28,6 +30,7 @@ pub(crate) struct Broker {
     pub(crate) host: Host,
     pub(crate) node: NodeHandle,
     pub(crate) groups: Groups,
+    pub(crate) transactions: Transactions,
     pub(crate) controllers: Controllers,
     /// Creates topics that clients ask for.
     pub(crate) auto_create_topics: bool,
@@ -37,25 +40,33 @@ pub(crate) struct Broker {
     pub(crate) requests: Intake,
     pub(crate) buffers: BufferPool,
     pub(crate) answers: Budget,
+    connections: AtomicU64,
     log: LogBudget,
 }
 
 impl Broker {
     /// A node that creates no topics by itself.
-    pub(crate) fn new(host: Host, node: NodeHandle, groups: Groups) -> Self {
+    pub(crate) fn new(host: Host, node: NodeHandle, groups: Groups, transactions: Transactions) -> Self {
         Self {
             controllers: Controllers::new(host.clone(), node.clone()),
             host,
             node,
             groups,
+            transactions,
             auto_create_topics: false,
             missing_topics: MissingTopics::default(),
             default_partitions: 1,
             requests: Intake::new(REQUEST_BYTES_MAX, wire::BYTES_MAX),
             buffers: BufferPool::lasting(REQUEST_BUFFERS),
             answers: Budget::new(ANSWER_BYTES_MAX),
+            connections: AtomicU64::new(0),
             log: LogBudget::new(),
         }
+    }
+
+    /// Counts a new connection.
+    pub(crate) fn next_connection(&self) -> ConnectionNumber {
+        ConnectionNumber(self.connections.fetch_add(1, Ordering::Relaxed))
     }
 
     /// The node that answers.

@@ -13,6 +13,7 @@ use plimsoll_host::{Peer, Permit};
 use plimsoll_proto::access::table::{self, Needs};
 use plimsoll_proto::access::{Access, Caller, Credential, Denied, Resource};
 use plimsoll_proto::v1::Operation;
+use plimsoll_spu::transaction::ConnectionNumber;
 
 use crate::answer::Answer;
 use crate::broker::Broker;
@@ -33,6 +34,7 @@ const REFUSED_AFTER: Duration = Duration::from_millis(500);
 pub(crate) struct Client {
     /// Its address, for messages.
     pub(crate) address: String,
+    pub(crate) connection: ConnectionNumber,
     pub(crate) sequences: Sequences,
     pub(crate) throttle: Throttle,
     peer: Peer,
@@ -51,6 +53,7 @@ impl Client {
     pub(crate) fn new(gate: Gate, peer: &Peer) -> Self {
         Self {
             address: peer.address.map_or_else(|| "unknown".to_owned(), |address| address.ip().to_string()),
+            connection: ConnectionNumber(0),
             sequences: Sequences::default(),
             throttle: Throttle::default(),
             peer: peer.clone(),

@@ -75,7 +75,8 @@ type Memory = (Share, Taken);
 /// Serves one client until it goes, or until the listener or the node stops.
 pub(crate) async fn serve(broker: Arc<Broker>, io: Io, mut closed: watch::Receiver<bool>) {
     let peer = io.peer().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string());
-    let client = Client::new(broker.node.gate(), io.identified());
+    let mut client = Client::new(broker.node.gate(), io.identified());
+    client.connection = broker.next_connection();
     let (read, write) = tokio::io::split(io);
     let (queue, waiting) = mpsc::channel(WAITING_MAX);
     let mut stopping = broker.node.stopping();

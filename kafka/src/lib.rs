@@ -29,6 +29,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod transactions;
 mod wire;
 
 pub use listener::{KafkaListener, ListenerError, ListenerSettings, Serving};

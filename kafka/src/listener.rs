@@ -106,7 +106,7 @@ impl KafkaListener {
     /// Serves clients with the records of this node.
     pub fn serve(self, host: &Host, spu: &Spu) -> Serving {
         let (node, groups) = (spu.node().clone(), spu.groups().clone());
-        let mut broker = Broker::new(host.clone(), node, groups);
+        let mut broker = Broker::new(host.clone(), node, groups, spu.transactions().clone());
         broker.auto_create_topics = self.auto_create_topics;
         broker.default_partitions = self.default_partitions;
         let broker = Arc::new(broker);

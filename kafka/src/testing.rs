@@ -10,12 +10,13 @@ use kafka_protocol::protocol::{Decodable as _, StrBytes, encode_request_header_i
 use plimsoll_host::Host;
 use plimsoll_host::net::Io;
 use plimsoll_proto::group::OFFSETS_TOPIC;
-use plimsoll_proto::ids::{ClusterId, Incarnation, MetadataVersion, PartitionId, SpuId, TopicId};
+use plimsoll_proto::ids::{ClusterId, Incarnation, MetadataVersion, PartitionId, ProducerId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_spu::SpuSettings;
 use plimsoll_spu::group::GroupService;
 use plimsoll_spu::runtime::{ListOffsetsJob, Node, NodeSettings, VolumeTuning};
+use plimsoll_spu::transaction::{ProducerIds, TransactionService};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::watch;
 
@@ -34,6 +35,7 @@ const INCARNATION: u64 = 10;
 pub(crate) struct TestBroker {
     pub(crate) broker: Arc<Broker>,
     _groups: GroupService,
+    _transactions: TransactionService,
     closed: watch::Sender<bool>,
     folder: PathBuf,
 }
@@ -91,11 +93,31 @@ impl TestBroker {
         node.control().set_incarnation(CLUSTER, Incarnation(INCARNATION));
         node.control().heartbeat_answered(host.clock.now());
         node.control().apply_metadata(Arc::new(image(&node.volume_facts()[0].volume_id)));
-        let mut broker = Broker::new(host, node, groups.groups());
+        let random = host.random.clone();
+        let producer_ids: ProducerIds = Arc::new(move || {
+            Box::pin(std::future::ready(Ok(ProducerId(random.below(1 << 40).cast_signed()))))
+        });
+        let transactions = TransactionService::new(host.clone(), node.clone(), groups.groups(), producer_ids);
+        let mut broker = Broker::new(host, node, groups.groups(), transactions.transactions());
         broker.default_partitions = DEFAULT_PARTITIONS;
         let broker = Arc::new(broker);
         until_it_leads(&broker).await;
-        Self { broker, _groups: groups, closed: watch::Sender::new(false), folder }
+        Self {
+            broker,
+            _groups: groups,
+            _transactions: transactions,
+            closed: watch::Sender::new(false),
+            folder,
+        }
+    }
+
+    /// Changes the metadata.
+    pub(crate) fn change(&self, change: impl FnOnce(&mut MetadataImage)) {
+        let mut image = MetadataImage::clone(&self.broker.image());
+        change(&mut image);
+        image.version.0 += 1;
+        self.broker.node.control().heartbeat_answered(self.broker.host.clock.now());
+        self.broker.node.control().apply_metadata(Arc::new(image));
     }
 
     /// Opens a connection.

@@ -5,6 +5,7 @@ mod groups;
 mod new_leader;
 pub(crate) mod producing;
 mod tools;
+pub(crate) mod transactions;
 
 use bytes::Bytes;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -231,6 +232,14 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
                 OffsetForLeaderTopic::default().with_topic(topic(TOPIC)).with_partitions(vec![at(0), at(1)]);
             m::OffsetForLeaderEpochRequest::default().with_topics(vec![topic]).into()
         }
+        ApiKey::AddPartitionsToTxn => transactions::add_partitions(transactions::STRANGER, &[TOPIC]).into(),
+        ApiKey::AddOffsetsToTxn => transactions::add_offsets(transactions::STRANGER).into(),
+        ApiKey::TxnOffsetCommit => transactions::offset_commit(transactions::STRANGER, 1).into(),
+        ApiKey::EndTxn => transactions::end(transactions::STRANGER, true).into(),
+        ApiKey::DescribeTransactions => {
+            m::DescribeTransactionsRequest::default().with_transactional_ids(vec![transactions::id()]).into()
+        }
+        ApiKey::ListTransactions => m::ListTransactionsRequest::default().into(),
         _ => return crate::access::tests::sample(api),
     })
 }

@@ -46,7 +46,10 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
             "tracing::",
         ],
     ),
-    ("spu/src/group", &["crate::transaction", "crate::session", "crate::peer", "crate::control", "crate::server"]),
+    (
+        "spu/src/group",
+        &["crate::transaction", "crate::session", "crate::peer", "crate::control", "crate::server"],
+    ),
     ("spu/src/group/assign", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/group", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/coordinator", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),

@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
     DescribeQuorumResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1::{ClusterStatusRequest, ClusterStatusResponse, ControllerStatus, SpuInfo};
 
@@ -33,6 +33,8 @@ const ADDRESSES: i16 = 2;
 const FEATURES: i16 = 3;
 /// Name of the feature level for Kafka clients.
 const FEATURE_LEVEL: &str = "plimsoll.version";
+/// Kafka's feature and level with which producers raise their epoch with each transaction (KIP-890).
+const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
 
 pub(crate) fn describe(
     broker: &Broker,
@@ -72,19 +74,25 @@ pub(crate) fn with_features(
     if version < FEATURES {
         return answer;
     }
-    let name = StrBytes::from_static_str(FEATURE_LEVEL);
     let number = |level: FeatureLevel| i16::try_from(level.to_wire()).unwrap_or(i16::MAX);
-    let supported = SupportedFeatureKey::default()
-        .with_name(name.clone())
-        .with_min_version(number(FeatureLevel::FIRST))
-        .with_max_version(number(FeatureLevel::NEWEST));
-    let finalized = FinalizedFeatureKey::default()
-        .with_name(name)
-        .with_min_version_level(number(level))
-        .with_max_version_level(number(level));
+    let supported = |(name, max): (&'static str, i16)| {
+        SupportedFeatureKey::default()
+            .with_name(StrBytes::from_static_str(name))
+            .with_min_version(1)
+            .with_max_version(max)
+    };
+    let finalized = |(name, level): (&'static str, i16)| {
+        let key = FinalizedFeatureKey::default().with_name(StrBytes::from_static_str(name));
+        key.with_min_version_level(level).with_max_version_level(level)
+    };
+    let known = [(FEATURE_LEVEL, number(FeatureLevel::NEWEST)), TRANSACTION_VERSION];
+    let transactions = level.has(Feature::Transactions).then_some(TRANSACTION_VERSION);
+    let in_use = [(FEATURE_LEVEL, number(level))].into_iter().chain(transactions);
     // The level never falls, so it can serve as its own epoch.
     let answer = answer.with_finalized_features_epoch(level.to_wire().into());
-    answer.with_supported_features(vec![supported]).with_finalized_features(vec![finalized])
+    answer
+        .with_supported_features(known.map(supported).into())
+        .with_finalized_features(in_use.map(finalized).collect())
 }
 
 pub(crate) async fn quorum(

@@ -1,4 +1,4 @@
-//! FindCoordinator: the node that a group belongs to.
+//! FindCoordinator: the node that a group or a transactional id belongs to.
 
 use std::time::Duration;
 
@@ -7,6 +7,7 @@ use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka_protocol::protocol::StrBytes;
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
@@ -23,8 +24,9 @@ const SEVERAL: i16 = 4;
 /// Longest wait for the coordinator of the first group.
 const READY_MAX: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
-/// The kind of key that names a group.
+/// Kinds of keys.
 const GROUP: i8 = 0;
+pub(crate) const TRANSACTIONAL_ID: i8 = 1;
 
 /// Node and address, or the code and the reason why there is none.
 pub(crate) type Found = Result<(SpuId, StrBytes, i32), (Code, &'static str)>;
@@ -69,9 +71,18 @@ pub(crate) fn response(found: Vec<(StrBytes, Found)>, version: i16) -> FindCoord
 }
 
 async fn find(broker: &Broker, key: &str, key_type: i8) -> Found {
-    if key_type != GROUP {
-        let why = "transactions are not supported; leave out transactional.id";
-        return Err((Code::TransactionalIdAuthorizationFailed, why));
+    let none = (Code::CoordinatorNotAvailable, "no node is the coordinator now");
+    match key_type {
+        GROUP => {}
+        TRANSACTIONAL_ID if broker.image().feature_level.has(Feature::Transactions) => {}
+        // The node has no metadata yet.
+        TRANSACTIONAL_ID if broker.image().version.0 == 0 => return Err(none),
+        // Clients take this code for final, and show the message.
+        TRANSACTIONAL_ID => {
+            let why = "transactions need feature level 5; upgrade every server, then run `plimsoll cluster finalize`";
+            return Err((Code::TransactionalIdAuthorizationFailed, why));
+        }
+        _ => return Err((Code::InvalidRequest, "only groups and transactional ids have a coordinator")),
     }
     if broker.image().topic_by_name(OFFSETS_TOPIC).is_none() {
         // The first group of the cluster. Another node may create the topic at the same time.
@@ -79,7 +90,6 @@ async fn find(broker: &Broker, key: &str, key_type: i8) -> Found {
         // Clients take it for an error if the coordinator is not ready yet.
         let _ = broker.host.clock.timeout(READY_MAX, ready(broker, key)).await;
     }
-    let none = (Code::CoordinatorNotAvailable, "no node coordinates the group now");
     leader(&broker.image(), key).ok_or(none)
 }
 

@@ -144,8 +144,9 @@ pub(crate) async fn fetch(broker: &Broker, request: OffsetFetchRequest, version:
             request.topics.map(topics),
         )]
     };
+    let is_stable = request.require_stable;
     let found = groups.into_iter().map(|(group, member, asked)| async move {
-        let found = of_group(broker, &group, member, asked.clone()).await;
+        let found = of_group(broker, &group, member, asked.clone(), is_stable).await;
         match found.map_err(|error| codes::group_error(&error)) {
             // An answer without partitions would tell the client that its group has committed nothing.
             Err(code) if version < ERROR_OF_THE_GROUP => (group, Ok(refused_each(asked, code))),
@@ -177,18 +178,26 @@ fn several_topic(
     (topic.name, topic.partition_indexes)
 }
 
+/// With `is_stable`, a partition whose offset a transaction may still change gets an error. Clients then ask again.
 async fn of_group(
     broker: &Broker,
     group: &GroupId,
     member: KafkaMember,
     asked: Asked,
+    is_stable: bool,
 ) -> Result<Topics, GroupError> {
     if !member.is_outsider() {
         broker.groups.may_fetch(group, member).await?;
     }
     let request = v1::FetchOffsetsRequest { group: group.to_string(), partitions: Vec::new() };
-    let fetched = with(broker, |groups| async move { groups.fetch(request).await }).await?;
-    let known = by_name(&broker.image(), &fetched.offsets);
+    let (fetched, pending) = broker.groups.fetch_with_pending(request).await?;
+    let image = broker.image();
+    let mut known = by_name(&image, &fetched.offsets);
+    for partition in pending.iter().filter(|_| is_stable) {
+        let Some(topic) = image.topics.get(&partition.topic_id) else { continue };
+        let unstable = Committed { code: Code::UnstableOffsetCommit.code(), ..Committed::NONE };
+        known.entry(topic.name.clone()).or_default().insert(signed(partition.index), unstable);
+    }
     let Some(asked) = asked else {
         let all = known.into_iter().map(|(name, offsets)| (name_of(name), offsets.into_iter().collect()));
         return Ok(all.collect());
@@ -257,6 +266,7 @@ fn several_response((group, found): (GroupId, Result<Topics, i16>)) -> OffsetFet
     let partition = |(index, committed): (i32, Committed)| {
         OffsetFetchResponsePartitions::default()
             .with_partition_index(index)
+            .with_error_code(committed.code)
             .with_committed_offset(committed.offset)
             .with_committed_leader_epoch(committed.leader_epoch)
             .with_metadata(Some(committed.metadata))

@@ -31,8 +31,6 @@ use super::{Check, GROUP, Guarded, TOPIC, Verdict, add, change, take};
 use crate::groups::coordinator::{self, Found};
 use crate::groups::members;
 
-/// The kind of key that names a group.
-const OF_GROUP: i8 = 0;
 /// First version of FindCoordinator that can ask for several groups.
 const SEVERAL_KEYS: i16 = 4;
 /// First version of OffsetFetch that can ask for several groups.
@@ -41,17 +39,25 @@ const SEVERAL_GROUPS: i16 = 8;
 impl Guarded for FindCoordinatorRequest {
     fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
         let version = check.version;
+        let is_id = self.key_type == coordinator::TRANSACTIONAL_ID;
         let refused = |key: StrBytes| -> (StrBytes, Found) {
-            (key, Err((Code::GroupAuthorizationFailed, "the user may not see this group")))
+            match is_id {
+                true => (
+                    key,
+                    Err((
+                        Code::TransactionalIdAuthorizationFailed,
+                        "the user may not see this transactional id",
+                    )),
+                ),
+                false => (key, Err((Code::GroupAuthorizationFailed, "the user may not see this group"))),
+            }
         };
-        if self.key_type != OF_GROUP {
-            return Ok(None);
-        }
+        let mut may = |key: &str| if is_id { check.transactional_id(key) } else { check.group(key) };
         if version >= SEVERAL_KEYS {
-            let keys = take(&mut self.coordinator_keys, |key| check.group(key));
+            let keys = take(&mut self.coordinator_keys, |key| may(key));
             let answer = coordinator::response(keys.into_iter().map(refused).collect(), version);
             add!(FindCoordinator.coordinators, answer.coordinators)
-        } else if check.group(&self.key) {
+        } else if may(&self.key) {
             Ok(None)
         } else {
             Err(coordinator::response(vec![refused(self.key.clone())], version).into())

@@ -12,11 +12,12 @@ mod quotas;
 mod records;
 #[cfg(test)]
 mod tests;
+mod transactions;
 
 use std::sync::Arc;
 
 use kafka_protocol::ResponseError as Code;
-use kafka_protocol::messages::{InitProducerIdRequest, ResponseKind};
+use kafka_protocol::messages::ResponseKind;
 use plimsoll_proto::access::Resource;
 use plimsoll_proto::access::table::Needs;
 use plimsoll_proto::ids::SpuId;
@@ -30,6 +31,7 @@ use crate::client::Client;
 const TOPIC: i16 = Code::TopicAuthorizationFailed.code();
 const GROUP: i16 = Code::GroupAuthorizationFailed.code();
 const CLUSTER: i16 = Code::ClusterAuthorizationFailed.code();
+const TRANSACTIONAL_ID: i16 = Code::TransactionalIdAuthorizationFailed.code();
 
 /// Adds the refused parts to the answer for the others.
 pub(crate) type Change = Box<dyn FnOnce(&mut ResponseKind) + Send>;
@@ -44,8 +46,6 @@ pub(crate) trait Guarded {
         Ok(None)
     }
 }
-
-impl Guarded for InitProducerIdRequest {}
 
 /// The node, as far as the answers to refused parts need it.
 pub(crate) struct View {
@@ -77,6 +77,10 @@ impl Check<'_> {
 
     fn group(&mut self, name: &str) -> bool {
         self.client.may(self.operation, Resource::Group(name))
+    }
+
+    fn transactional_id(&mut self, id: &str) -> bool {
+        self.client.may(self.operation, Resource::TransactionalId(id))
     }
 
     fn cluster(&mut self) -> bool {

@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 use plimsoll_host::gate::Gate;
 use plimsoll_host::{Certificate, Host, Peer};
 use plimsoll_proto::access::{Access, table};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1::AccessRule;
 use uuid::Uuid;
 
@@ -20,7 +21,7 @@ use super::*;
 use crate::answer;
 use crate::sasl::testing::access;
 use crate::testing::{TOPIC as OWN, TOPIC_ID, TestBroker, frame};
-use crate::tests::sample;
+use crate::tests::{sample, transactions};
 use crate::wire::text::{text, topic};
 use crate::wire::{APIS, parse};
 
@@ -43,7 +44,8 @@ const CALLERS: [(&[Operation], &[Operation], &[Operation]); 14] = [
     (&[], &[], &[Operation::Admin]),
 ];
 
-/// Refusals in the answer: T of a topic (29), G of a group (30), C of the cluster (31), - none. x closes the connection.
+/// Refusals in the answer: T of a topic (29), G of a group (30), C of the cluster (31), I of a transactional id (53),
+/// - none. x closes the connection.
 #[rustfmt::skip]
 const EXPECTED: &[(ApiKey, &str)] = &[
     //                                  no login, no rule
@@ -70,6 +72,12 @@ const EXPECTED: &[(ApiKey, &str)] = &[
     (ApiKey::DeleteTopics,             "x  T  T  T  T  T  T  -  T  T  T  T  T  -"),
     (ApiKey::DeleteRecords,            "x  T  T  T  T  T  T  -  T  T  T  T  T  -"),
     (ApiKey::InitProducerId,           "x  -  -  -  -  -  -  -  -  -  -  -  -  -"),
+    (ApiKey::AddPartitionsToTxn,       "x  I  I  I  I  I  I  I  I  I  I  I  I  -"),
+    (ApiKey::AddOffsetsToTxn,          "x  I  I  I  I  I  I  I  I  I  I  I  I  -"),
+    (ApiKey::TxnOffsetCommit,          "x  I  I  I  I  I  I  I  I  I  I  I  I  -"),
+    (ApiKey::EndTxn,                   "x  I  I  I  I  I  I  I  I  I  I  I  I  -"),
+    (ApiKey::DescribeTransactions,     "x  I  I  I  I  I  I  I  I  I  I  I  I  -"),
+    (ApiKey::ListTransactions,         "x  -  -  -  -  -  -  -  -  -  -  -  -  -"),
     (ApiKey::DescribeClientQuotas,     "x  C  C  C  C  C  C  C  C  C  C  -  C  -"),
     (ApiKey::AlterClientQuotas,        "x  C  C  C  C  C  C  C  C  C  C  C  C  -"),
     (ApiKey::OffsetForLeaderEpoch,     "x  T  -  -  -  -  -  -  T  T  T  T  -  -"),
@@ -124,7 +132,7 @@ fn request_for(api: ApiKey, version: i16) -> RequestKind {
             let named = DeleteTopicState::default().with_name(Some(topic(OWN)));
             DeleteTopicsRequest::default().with_topics(vec![named]).into()
         }
-        ApiKey::InitProducerId => InitProducerIdRequest::default().into(),
+        ApiKey::InitProducerId => InitProducerIdRequest::default().with_transactional_id(None).into(),
         _ => sample(api, version).unwrap_or_else(|| panic!("{api:?} has no sample")),
     }
 }
@@ -157,7 +165,7 @@ async fn ask(
 fn refusals(answer: &Result<Option<ResponseKind>, String>) -> String {
     let Ok(response) = answer else { return "x".to_owned() };
     let text = format!("{response:?}");
-    let codes = [(TOPIC, 'T'), (GROUP, 'G'), (CLUSTER, 'C')];
+    let codes = [(TOPIC, 'T'), (GROUP, 'G'), (CLUSTER, 'C'), (TRANSACTIONAL_ID, 'I')];
     // The code may be the last field.
     let has = |code: i16| [",", " }"].iter().any(|end| text.contains(&format!("error_code: {code}{end}")));
     let found = codes.iter().filter(|(code, _)| has(*code));
@@ -168,6 +176,7 @@ fn refusals(answer: &Result<Option<ResponseKind>, String>) -> String {
 #[tokio::test]
 async fn every_api_serves_those_who_may() {
     let broker = TestBroker::start().await;
+    broker.change(|image| image.feature_level = FeatureLevel::NEWEST);
     let mut wrong = Vec::new();
     for api in APIS {
         let row = EXPECTED.iter().find(|(key, _)| *key == api.key);
@@ -185,6 +194,47 @@ async fn every_api_serves_those_who_may() {
         }
     }
     assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[tokio::test]
+async fn a_transaction_needs_its_id_and_also_its_topics_and_groups() {
+    use Operation::{Consume, Describe, Group, Produce};
+    let broker = TestBroker::start().await;
+    broker.change(|image| image.feature_level = FeatureLevel::NEWEST);
+    let find = kafka_protocol::messages::FindCoordinatorRequest::default().with_key_type(1);
+    let own = |api| (api, request_for(api, 0));
+    let requests = [
+        (ApiKey::InitProducerId, transactions::init(60_000).into()),
+        (ApiKey::FindCoordinator, find.with_key(transactions::id().0).into()),
+        own(ApiKey::AddPartitionsToTxn),
+        own(ApiKey::AddOffsetsToTxn),
+        own(ApiKey::TxnOffsetCommit),
+        own(ApiKey::EndTxn),
+        own(ApiKey::DescribeTransactions),
+    ];
+    // Operations on the id, on topics and on groups.
+    let callers: [([&[Operation]; 3], &str); 5] = [
+        ([&[], &[Produce, Consume], &[Group]], "IIIIIII"),
+        ([&[Describe], &[Produce, Consume], &[Group]], "I-IIII-"),
+        ([&[Produce], &[], &[]], "--TGG--"),
+        ([&[Produce], &[Produce], &[Group]], "----T--"),
+        ([&[Produce], &[Produce, Consume], &[Group]], "-------"),
+    ];
+    broker.broker.transactions.init(&transactions::id(), 60_000, None).await.expect("a new id");
+    for ([id, topics, groups], expected) in callers {
+        let mut client =
+            app(vec![rule("transactional-id:*", "", id), rule("*", "", topics), rule("", "*", groups)]);
+        let mut found = String::new();
+        for (api, request) in &requests {
+            let version = i16::from(*api == ApiKey::FindCoordinator);
+            found += &refusals(&ask(&broker, &mut client, version, request, *api).await);
+        }
+        assert_eq!(found, expected, "{id:?} {topics:?} {groups:?}");
+        let api = ApiKey::ListTransactions;
+        let listed = ask(&broker, &mut client, 0, &request_for(api, 0), api).await;
+        let Ok(Some(ResponseKind::ListTransactions(listed))) = listed else { panic!("another answer") };
+        assert_eq!(listed.transaction_states.len(), id.len(), "{id:?}");
+    }
 }
 
 #[tokio::test]

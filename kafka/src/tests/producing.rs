@@ -8,7 +8,6 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{ApiKey, ProduceRequest, ProduceResponse, ResponseKind};
 use plimsoll_proto::batch::{BatchBuilder, Compression, NewRecord, ProducerSequence, Sequence};
 use plimsoll_proto::ids::{ProducerEpoch, ProducerId};
-use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::quota::Quotas;
 use plimsoll_proto::v1::Quota;
 
@@ -40,17 +39,10 @@ fn results(answer: &ProduceResponse) -> Vec<(i16, i64)> {
     answer.responses[0].partition_responses.iter().map(|one| (one.error_code, one.base_offset)).collect()
 }
 
-fn change(node: &TestBroker, change: impl FnOnce(&mut MetadataImage)) {
-    let mut image = MetadataImage::clone(&node.broker.image());
-    image.version.0 += 1;
-    change(&mut image);
-    node.broker.node.control().apply_metadata(Arc::new(image));
-}
-
 fn set_quota(node: &TestBroker, produce_bytes_per_s: Option<u64>, fetch_bytes_per_s: Option<u64>) {
     let quota =
         Quota { user: None, client_id: Some("test".to_owned()), produce_bytes_per_s, fetch_bytes_per_s };
-    change(node, |image| image.quotas = Arc::new(Quotas::default().changed(&[quota]).expect("good")));
+    node.change(|image| image.quotas = Arc::new(Quotas::default().changed(&[quota]).expect("good")));
 }
 
 #[tokio::test]

@@ -143,6 +143,20 @@ pub(crate) fn group_result<T>(result: &Result<T, GroupError>) -> i16 {
     result.as_ref().err().map_or(0, group_error)
 }
 
+/// Code for a refusal by the coordinator of a transaction. A problem that may pass gets 14, 15, 16 or 51: after any other
+/// code, some clients give up a transaction that may have committed.
+pub(crate) fn transaction(detail: &ErrorDetail, knows_fenced: bool) -> i16 {
+    let code = match detail.reason() {
+        Reason::ProducerFenced if knows_fenced => Code::ProducerFenced,
+        Reason::CoordinatorBusy => Code::ConcurrentTransactions,
+        Reason::FeatureDisabled => Code::TransactionalIdAuthorizationFailed,
+        Reason::RecordTooLarge => Code::InvalidRequest,
+        Reason::TimedOut | Reason::OffsetsFull => Code::CoordinatorNotAvailable,
+        reason => codes(reason).group,
+    };
+    code.code()
+}
+
 /// Code for a refused change of a topic or of the cluster.
 pub(crate) fn admin(detail: &ErrorDetail) -> i16 {
     codes(detail.reason()).admin.code()
@@ -176,6 +190,19 @@ mod tests {
         for reason in (0..64).filter_map(|number| Reason::try_from(number).ok()) {
             let code = data(&refused(reason), ME);
             assert!(![-1, 0, 8, 89].contains(&code), "{reason:?}");
+        }
+    }
+
+    #[test]
+    fn a_problem_that_may_pass_never_ends_a_transaction() {
+        use plimsoll_proto::reasons::{Help, meaning};
+        for reason in (0..64).filter_map(|number| Reason::try_from(number).ok()) {
+            let code = transaction(&refused(reason), true);
+            let is_for_others = matches!(reason, Reason::OutOfOrderSequence | Reason::OffsetsPending);
+            if (meaning(reason).help != Help::Correction && !is_for_others) || reason == Reason::OffsetsFull {
+                assert!([14, 15, 16, 51].contains(&code), "{reason:?}: {code}");
+            }
+            assert_ne!(code, 56, "{reason:?}");
         }
     }
 

@@ -291,7 +291,8 @@ impl Groups {
         let wanted = request::partitions(&asked.partitions)?;
         let is_wanted = |partition: &PartitionId| wanted.is_empty() || wanted.contains(partition);
         let kept = self.kept(&asked.group).await?.1.unwrap_or_default();
-        let offsets = kept.offsets.iter().filter(|(partition, _)| is_wanted(partition)).map(on_wire).collect();
+        let offsets =
+            kept.offsets.iter().filter(|(partition, _)| is_wanted(partition)).map(on_wire).collect();
         Ok((v1::FetchOffsetsResponse { offsets }, kept.pending.partitions().filter(is_wanted).collect()))
     }
 

@@ -72,27 +72,33 @@ impl GroupParticipant {
         let value = |(partition, commit): (PartitionId, request::Commit)| {
             (partition, commit.stored(owner_epochs.get(&partition).copied().unwrap_or(0), committed_ms))
         };
-        let (transaction, offsets) = (TransactionSerial { producer, serial }, commits.into_iter().map(value).collect());
+        let (transaction, offsets) =
+            (TransactionSerial { producer, serial }, commits.into_iter().map(value).collect());
         let last_ended = ended.lock().await;
         if *last_ended >= serial {
             let why = "the transaction has ended in the meantime";
             return Err(ErrorDetail::not_written(Reason::InvalidTransactionState, why).into());
         }
         let change = Change::Pending { group: group.to_owned(), transaction, offsets };
-        self.node.store_offsets(led, vec![change], request::timeout(0)).await?;
+        self.node.offsets().store_offsets(led, vec![change], request::timeout(0)).await?;
         drop(last_ended);
         // A new owner may have read the offsets before that write. It would repeat the work of this transaction.
         self.check(group, committer, &partitions).await.map(drop)
     }
 
     /// Commits or drops the pending offsets of a transaction. Needs no room.
-    pub(crate) async fn end(&self, group: &str, transaction: TransactionSerial, commit: bool) -> Result<(), ErrorDetail> {
+    pub(crate) async fn end(
+        &self,
+        group: &str,
+        transaction: TransactionSerial,
+        commit: bool,
+    ) -> Result<(), ErrorDetail> {
         let led = self.groups.led(group).await?;
         let ended = self.ended(transaction.producer, group);
         let mut last_ended = ended.lock().await;
         *last_ended = transaction.serial.max(*last_ended);
         let change = Change::End { group: group.to_owned(), transaction, commit };
-        match self.node.store_offsets(led, vec![change], request::timeout(0)).await {
+        match self.node.offsets().store_offsets(led, vec![change], request::timeout(0)).await {
             // The name of the group is too long for this store. So it has no pending offsets, which take even more.
             Err(detail) if detail.reason() == Reason::RecordTooLarge => Ok(()),
             stored => stored,
@@ -116,18 +122,122 @@ impl GroupParticipant {
         match committer.clone() {
             Committer::Anyone => Ok((self.groups.led(group).await?, BTreeMap::new())),
             Committer::Sdk { id: member_id, epoch } => {
-                let (order, (reply, answer)) = (CommitOrder { member_epoch: epoch, sequence: 0 }, oneshot::channel());
+                let (order, (reply, answer)) =
+                    (CommitOrder { member_epoch: epoch, sequence: 0 }, oneshot::channel());
                 let job = Job::MayCommit { group: group.to_owned(), member_id, order, partitions, reply };
                 Ok(self.groups.ask(job, answer).await??)
             }
             // Kafka's producers take the two replaced refusals for fatal.
             Committer::Kafka(member) => {
-                match self.groups.ask_kafka(group, |reply| KafkaJob::MayCommit(member, partitions, reply)).await {
-                    Err(GroupError::Refused(Refusal::RebalanceInProgress)) => Err(Refusal::NotHeardYet.into()),
+                match self
+                    .groups
+                    .ask_kafka(group, |reply| KafkaJob::MayCommit(member, partitions, reply))
+                    .await
+                {
+                    Err(GroupError::Refused(Refusal::RebalanceInProgress)) => {
+                        Err(Refusal::NotHeardYet.into())
+                    }
                     Err(GroupError::Refused(Refusal::StaleEpoch)) => Err(Refusal::IllegalGeneration.into()),
                     checked => checked,
                 }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use plimsoll_proto::feature::FeatureLevel;
+    use plimsoll_proto::group::OFFSETS_TOPIC;
+
+    use super::*;
+    use crate::group::{GroupService, JoinRequest, SyncRequest};
+    use crate::runtime::testing::{LIMIT, PARTITION, TestCluster, config};
+
+    const FIRST: TransactionSerial = TransactionSerial { producer: ProducerId(7), serial: 1 };
+
+    async fn start() -> (TestCluster, GroupService, GroupParticipant) {
+        let config = v1::TopicConfig { offsets_area_bytes: 64 << 10, ..config(1, 1) };
+        let mut cluster = TestCluster::new(1, 16 << 20, config).await;
+        let topic = cluster.image.topics.remove(&PARTITION.topic_id).expect("the topic");
+        cluster
+            .image
+            .topics
+            .insert(PARTITION.topic_id, v1::TopicInfo { name: OFFSETS_TOPIC.to_owned(), ..topic });
+        cluster.image.feature_level = FeatureLevel::NEWEST;
+        cluster.publish();
+        let (host, node) = (cluster.host.clone(), cluster.node(1).handle.clone());
+        let service = GroupService::new(host.clone(), node.clone(), Duration::from_secs(3600));
+        let until = host.clock.now() + LIMIT;
+        while service.groups().led("g").await.is_err() {
+            assert!(host.clock.now() < until, "the node does not coordinate");
+            host.clock.sleep(Duration::from_millis(5)).await;
+        }
+        let participant = GroupParticipant::new(node, service.groups());
+        (cluster, service, participant)
+    }
+
+    async fn commit(
+        to: &GroupParticipant,
+        committer: &Committer,
+        verified: impl Future<Output = u64>,
+    ) -> Result<(), GroupError> {
+        let offsets = [v1::CommittedOffset { topic_id: vec![1; 16].into(), offset: 5, ..Default::default() }];
+        to.commit("g", committer, &offsets, FIRST.producer, async { Ok(verified.await) }).await
+    }
+
+    /// The numbers of committed and of pending offsets.
+    async fn counts(of: &GroupParticipant) -> (usize, usize) {
+        let asked = v1::FetchOffsetsRequest { group: "g".to_owned(), partitions: Vec::new() };
+        let (fetched, pending) = of.groups.fetch_with_pending(asked).await.expect("it coordinates");
+        (fetched.offsets.len(), pending.len())
+    }
+
+    /// KAFKA-15449.
+    #[tokio::test]
+    async fn offsets_are_refused_if_their_transaction_ends_between_the_check_and_the_write() {
+        let (_cluster, _service, participant) = start().await;
+        let after_the_abort = async |serial| {
+            participant.end("g", FIRST, false).await.expect("it ends");
+            serial
+        };
+        let late = commit(&participant, &Committer::Anyone, after_the_abort(1)).await;
+        assert!(
+            matches!(late, Err(GroupError::Node(detail)) if detail.reason() == Reason::InvalidTransactionState)
+        );
+        assert_eq!(counts(&participant).await, (0, 0));
+        // The end of an earlier transaction does not concern the next one, before or after the write.
+        assert_eq!(commit(&participant, &Committer::Anyone, after_the_abort(2)).await, Ok(()));
+        participant.end("g", FIRST, true).await.expect("it ends again");
+        assert_eq!(counts(&participant).await, (0, 1));
+        participant.end("g", TransactionSerial { serial: 2, ..FIRST }, true).await.expect("it ends");
+        assert_eq!(counts(&participant).await, (1, 0));
+    }
+
+    #[tokio::test]
+    async fn a_member_that_is_removed_between_the_check_and_the_write_can_not_commit() {
+        let (_cluster, _service, participant) = start().await;
+        let groups = &participant.groups;
+        let join = JoinRequest {
+            new_id: "m".to_owned(),
+            protocol_type: "consumer".to_owned(),
+            protocols: vec![("range".to_owned(), Vec::new().into())],
+            session: Duration::from_secs(600),
+            rebalance: Duration::from_secs(600),
+            ..JoinRequest::default()
+        };
+        let generation = groups.join("g", join).await.expect("it joins").generation;
+        let sync = SyncRequest { member_id: "m".to_owned(), generation, ..SyncRequest::default() };
+        groups.sync("g", sync).await.expect("it leads");
+        let member = KafkaMember { id: "m".to_owned(), instance_id: None, generation };
+        let committer = Committer::Kafka(member.clone());
+        assert_eq!(commit(&participant, &committer, async { 1 }).await, Ok(()));
+        let removed = async {
+            groups.leave("g", member).await.expect("it leaves");
+            1
+        };
+        assert_eq!(commit(&participant, &committer, removed).await, Err(Refusal::UnknownMember.into()));
     }
 }

@@ -94,7 +94,11 @@ pub(crate) fn named(permit: &Permit, operation: Operation, group: &str) -> Resul
 }
 
 /// Checks that the caller may read the topics for which it commits offsets. Offsets of deleted topics are taken.
-pub(crate) fn may_commit(node: &NodeHandle, permit: &Permit, offsets: &[v1::CommittedOffset]) -> Result<(), ErrorDetail> {
+pub(crate) fn may_commit(
+    node: &NodeHandle,
+    permit: &Permit,
+    offsets: &[v1::CommittedOffset],
+) -> Result<(), ErrorDetail> {
     let ids: BTreeSet<TopicId> =
         offsets.iter().filter_map(|commit| TopicId::from_slice(&commit.topic_id).ok()).collect();
     let image = node.metadata();

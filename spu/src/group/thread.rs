@@ -472,7 +472,12 @@ pub(crate) fn partition_of(image: &MetadataImage, group: &str) -> Result<Partiti
 }
 
 /// The refusal of a node that does not coordinate the `subject`.
-pub(crate) fn elsewhere(image: &MetadataImage, partition: &PartitionId, me: SpuId, subject: &str) -> ErrorDetail {
+pub(crate) fn elsewhere(
+    image: &MetadataImage,
+    partition: &PartitionId,
+    me: SpuId,
+    subject: &str,
+) -> ErrorDetail {
     let leader = image.partition(partition).filter(|info| info.leader != 0 && info.leader != me.0);
     match leader {
         Some(info) => {
@@ -481,8 +486,11 @@ pub(crate) fn elsewhere(image: &MetadataImage, partition: &PartitionId, me: SpuI
                 address: image.address(SpuId(info.leader)).unwrap_or_default().to_owned(),
                 leader_epoch: info.leader_epoch,
             };
-            ErrorDetail::not_written(Reason::NotLeader, format!("SPU {} coordinates the {subject}", info.leader))
-                .led_by(Some(hint))
+            ErrorDetail::not_written(
+                Reason::NotLeader,
+                format!("SPU {} coordinates the {subject}", info.leader),
+            )
+            .led_by(Some(hint))
         }
         None => ErrorDetail::not_written(Reason::NoLeader, format!("no node coordinates the {subject} now")),
     }

@@ -108,8 +108,12 @@ impl Spu {
         let peers = Arc::new(PeerService::new(host.clone(), node.clone()));
         let group_service = GroupService::new(host.clone(), node.clone(), settings.offsets_retention.0);
         let groups = group_service.groups();
-        let transaction_service =
-            TransactionService::new(host.clone(), node.clone(), groups.clone(), producer_ids(controllers.clone()));
+        let transaction_service = TransactionService::new(
+            host.clone(),
+            node.clone(),
+            groups.clone(),
+            producer_ids(controllers.clone()),
+        );
         let transactions = transaction_service.transactions();
         let routes = Routes::new(health_service)
             .add_service(

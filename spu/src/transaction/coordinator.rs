@@ -63,7 +63,11 @@ enum Work {
     #[default]
     Idle,
     /// Stores `next`. The request that caused this is answered afterwards, or else takes its next step.
-    Storing { next: Option<Entry>, cause: Option<Waiting>, answers: bool },
+    Storing {
+        next: Option<Entry>,
+        cause: Option<Waiting>,
+        answers: bool,
+    },
     Telling,
     FetchingId,
 }
@@ -77,7 +81,8 @@ struct Slot {
     save_at_ms: Option<u64>,
     work: Work,
     waiting: VecDeque<Waiting>,
-    begun_on: Option<ConnectionNumber>,
+    /// The newest connection that has added to the open transaction.
+    added_on: Option<ConnectionNumber>,
     unused_id: Option<ProducerId>,
     /// The id writes nothing by itself before this time.
     paused_until_ms: u64,
@@ -94,7 +99,10 @@ pub(super) struct Coordinator {
 
 impl Coordinator {
     /// Takes over with the contents of the store. The commands finish the transactions that are decided.
-    pub(super) fn new(entries: impl IntoIterator<Item = (String, Entry)>, now_ms: u64) -> (Self, Vec<Command>) {
+    pub(super) fn new(
+        entries: impl IntoIterator<Item = (String, Entry)>,
+        now_ms: u64,
+    ) -> (Self, Vec<Command>) {
         let (mut this, mut commands) = (Self::default(), Vec::new());
         for (id, entry) in entries {
             commands.extend(this.change(&id, now_ms, |slot, _| slot.entry = Some(entry)));
@@ -102,7 +110,13 @@ impl Coordinator {
         (this, commands)
     }
 
-    pub(super) fn request(&mut self, id: &str, request: Request, ticket: Ticket, now_ms: u64) -> Vec<Command> {
+    pub(super) fn request(
+        &mut self,
+        id: &str,
+        request: Request,
+        ticket: Ticket,
+        now_ms: u64,
+    ) -> Vec<Command> {
         self.change(id, now_ms, |slot, commands| {
             if slot.waiting.len() < WAITING_MAX {
                 slot.waiting.push_back(Waiting { ticket, request, until_ms: now_ms + WAIT_MS_MAX });
@@ -132,14 +146,20 @@ impl Coordinator {
     }
 
     /// Takes the result of a [`Command::FetchId`].
-    pub(super) fn fetched_id(&mut self, id: &str, result: Result<ProducerId, ErrorDetail>, now_ms: u64) -> Vec<Command> {
+    pub(super) fn fetched_id(
+        &mut self,
+        id: &str,
+        result: Result<ProducerId, ErrorDetail>,
+        now_ms: u64,
+    ) -> Vec<Command> {
         self.change(id, now_ms, |slot, commands| {
             assert!(matches!(std::mem::take(&mut slot.work), Work::FetchingId));
             match result {
                 Ok(unused) => slot.unused_id = Some(unused),
                 Err(detail) => {
                     let why = busy(&format!("the coordinator got no producer id: {}", detail.message));
-                    commands.extend(slot.waiting.drain(..).map(|waiting| refusal(waiting.ticket, why.clone())));
+                    commands
+                        .extend(slot.waiting.drain(..).map(|waiting| refusal(waiting.ticket, why.clone())));
                 }
             }
         })
@@ -170,12 +190,18 @@ impl Coordinator {
     }
 
     /// Changes an id, lets it go on as far as it can, and sets its timer.
-    fn change(&mut self, id: &str, now_ms: u64, change: impl FnOnce(&mut Slot, &mut Vec<Command>)) -> Vec<Command> {
+    fn change(
+        &mut self,
+        id: &str,
+        now_ms: u64,
+        change: impl FnOnce(&mut Slot, &mut Vec<Command>),
+    ) -> Vec<Command> {
         let mut commands = Vec::new();
         let slot = self.slots.entry(id.to_owned()).or_default();
         change(slot, &mut commands);
         slot.go_on(id, now_ms, &mut commands);
-        let timer_ms = slot.waiting.front().map(|first| first.until_ms).into_iter().chain(slot.own_write_ms()).min();
+        let timer_ms =
+            slot.waiting.front().map(|first| first.until_ms).into_iter().chain(slot.own_write_ms()).min();
         if let Some(at_ms) = std::mem::replace(&mut slot.timer_ms, timer_ms) {
             self.timers.remove(&(at_ms, id.to_owned()));
         }
@@ -201,11 +227,15 @@ impl Slot {
         while matches!(self.work, Work::Idle | Work::Telling)
             && let Some(waiting) = self.waiting.remove(at)
         {
-            let Self { begun_on, unused_id, .. } = *self;
-            match (Situation { entry: self.entry.as_ref(), begun_on, unused_id, now_ms }).step(&waiting.request) {
-                Ok(Step::Answer(answer)) => commands.push(Command::Answer(waiting.ticket, Ok(answer))),
+            let Self { added_on, unused_id, .. } = *self;
+            match (Situation { entry: self.entry.as_ref(), added_on, unused_id, now_ms })
+                .step(&waiting.request)
+            {
+                Ok(Step::Answer(answer)) => commands.push(self.answer(&waiting, answer)),
                 Err(detail) => commands.push(refusal(waiting.ticket, detail)),
-                Ok(Step::StoreAndAnswer(next)) => commands.push(self.store(id, Some(next), Some(waiting), true)),
+                Ok(Step::StoreAndAnswer(next)) => {
+                    commands.push(self.store(id, Some(next), Some(waiting), true))
+                }
                 Ok(Step::Store(next)) => commands.push(self.store(id, Some(next), Some(waiting), false)),
                 Ok(Step::Wait) => {
                     self.waiting.insert(at, waiting);
@@ -218,6 +248,13 @@ impl Slot {
                 }
             }
         }
+    }
+
+    fn answer(&mut self, waiting: &Waiting, answer: Answer) -> Command {
+        if let Request::Add { connection, .. } = waiting.request {
+            self.added_on = self.added_on.max(connection);
+        }
+        Command::Answer(waiting.ticket, Ok(answer))
     }
 
     fn begin(&mut self, work: Work) {
@@ -243,14 +280,14 @@ impl Slot {
             }
             return;
         }
-        let was_ongoing = self.entry.as_ref().is_some_and(|entry| entry.state == State::Ongoing);
+        if next.as_ref().is_none_or(|next| next.state != State::Ongoing) {
+            self.added_on = None;
+        }
         (self.entry, self.save_at_ms) = (next, None);
         let (Some(cause), Some(entry)) = (cause, &self.entry) else { return };
-        if let (Request::Add { connection, .. }, false) = (&cause.request, was_ongoing) {
-            self.begun_on = *connection;
-        }
         if answers {
-            commands.push(Command::Answer(cause.ticket, Ok(Answer::of(entry, true))));
+            let answer = Answer::of(entry, true);
+            commands.push(self.answer(&cause, answer));
         } else {
             self.waiting.push_front(cause);
         }
@@ -272,7 +309,9 @@ impl Slot {
         let late = self.waiting.partition_point(|waiting| waiting.until_ms <= now_ms);
         for late in self.waiting.drain(..late) {
             let why = match self.work {
-                Work::Telling => "the last transaction is still ending: a partition or a group is not available",
+                Work::Telling => {
+                    "the last transaction is still ending: a partition or a group is not available"
+                }
                 Work::FetchingId => "the coordinator waits for a controller",
                 Work::Idle | Work::Storing { .. } => "the coordinator waits for the replicas of its store",
             };

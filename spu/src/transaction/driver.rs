@@ -83,8 +83,10 @@ pub(super) async fn run(around: Surroundings, led: LedOffsets, mut queue: mpsc::
     let mut ticked_at = clock.now();
     loop {
         let (now, now_ms) = (clock.now(), driver.around.node.noted_ms());
-        let due_in = driver.coordinator.next_tick_ms().map_or(TICK_MS.1, |at_ms| at_ms.saturating_sub(now_ms));
-        let tick_at = (now + Duration::from_millis(due_in.min(TICK_MS.1))).max(ticked_at + Duration::from_millis(TICK_MS.0));
+        let due_in =
+            driver.coordinator.next_tick_ms().map_or(TICK_MS.1, |at_ms| at_ms.saturating_sub(now_ms));
+        let tick_at = (now + Duration::from_millis(due_in.min(TICK_MS.1)))
+            .max(ticked_at + Duration::from_millis(TICK_MS.0));
         tokio::select! {
             biased;
             () = clock.sleep_until(tick_at) => ticked_at = driver.tick(),
@@ -94,14 +96,19 @@ pub(super) async fn run(around: Surroundings, led: LedOffsets, mut queue: mpsc::
     }
 }
 
-async fn load(around: &Surroundings, led: LedOffsets, queue: &mut mpsc::Receiver<Job>) -> Vec<(String, Entry)> {
+async fn load(
+    around: &Surroundings,
+    led: LedOffsets,
+    queue: &mut mpsc::Receiver<Job>,
+) -> Vec<(String, Entry)> {
     let stored = loop {
-        match around.node.read_transactions(led, STORE_MAX).await {
+        match around.node.offsets().read_transactions(led, STORE_MAX).await {
             Ok(stored) => break stored,
             Err(detail) => {
                 around.host.clock.sleep(RETRY).await;
                 // A volume learns of a new leader a moment after this task does.
-                if !matches!(detail.reason(), Reason::NotLeader | Reason::NoLeader | Reason::StaleLeaderEpoch) {
+                if !matches!(detail.reason(), Reason::NotLeader | Reason::NoLeader | Reason::StaleLeaderEpoch)
+                {
                     while let Ok(job) = queue.try_recv() {
                         job.refuse(detail.clone());
                     }
@@ -122,7 +129,7 @@ impl Driver {
     fn take(&mut self, job: Job) {
         let node = &self.around.node;
         // Answers come from memory. Without the lease, another node may coordinate by now.
-        if !node.has_lease() {
+        if !node.offsets().has_lease() {
             let why = "this node has lost contact with the controllers, and may no longer be the coordinator";
             return job.refuse(ErrorDetail::not_written(Reason::NotLeader, why).retry_after(RETRY));
         }
@@ -169,7 +176,11 @@ impl Driver {
         for command in commands {
             let work: BoxFuture<'static, _> = match command {
                 Command::Answer(ticket, answer) => {
-                    drop(self.replies.remove(&ticket).map(|reply| reply.send(answer.map_err(|detail| *detail))));
+                    drop(
+                        self.replies
+                            .remove(&ticket)
+                            .map(|reply| reply.send(answer.map_err(|detail| *detail))),
+                    );
                     continue;
                 }
                 Command::Store(id, value) => {
@@ -200,7 +211,8 @@ impl Driver {
 async fn store(around: &Surroundings, led: LedOffsets, change: Change) -> Result<(), ErrorDetail> {
     let mut may_be_written = false;
     loop {
-        let Err(detail) = around.node.store_offsets(led, vec![change.clone()], STORE_MAX).await else {
+        let Err(detail) = around.node.offsets().store_offsets(led, vec![change.clone()], STORE_MAX).await
+        else {
             return Ok(());
         };
         may_be_written |= detail.outcome() != Outcome::NotWritten;

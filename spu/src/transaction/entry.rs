@@ -98,7 +98,9 @@ impl Entry {
     pub(super) fn encode(&self) -> Bytes {
         let narrow = |count: usize| u32::try_from(count).expect("participants are limited");
         let mut out = Vec::with_capacity(128);
-        out.extend((0..).zip(STATES).find_map(|(number, state): (u8, _)| (state == self.state).then_some(number)));
+        out.extend(
+            (0..).zip(STATES).find_map(|(number, state): (u8, _)| (state == self.state).then_some(number)),
+        );
         let none = Producer { id: ProducerId(-1), epoch: ProducerEpoch(-1) };
         for producer in [self.producer, self.previous.unwrap_or(none)] {
             out.put_i64(producer.id.0);
@@ -162,7 +164,10 @@ impl Entry {
 }
 
 fn producer(from: &mut &[u8]) -> Option<Producer> {
-    Some(Producer { id: ProducerId(from.try_get_i64().ok()?), epoch: ProducerEpoch(from.try_get_i16().ok()?) })
+    Some(Producer {
+        id: ProducerId(from.try_get_i64().ok()?),
+        epoch: ProducerEpoch(from.try_get_i16().ok()?),
+    })
 }
 
 fn participants(from: &mut &[u8]) -> Option<BTreeSet<Participant>> {
@@ -173,7 +178,10 @@ fn participants(from: &mut &[u8]) -> Option<BTreeSet<Participant>> {
                 let mut topic_id = TopicId([0; 16]);
                 from.try_copy_to_slice(&mut topic_id.0).ok()?;
                 for _ in 0..from.try_get_u32().ok()? {
-                    all.insert(Participant::Partition(PartitionId { topic_id, index: from.try_get_u32().ok()? }));
+                    all.insert(Participant::Partition(PartitionId {
+                        topic_id,
+                        index: from.try_get_u32().ok()?,
+                    }));
                 }
             }
             GROUP => {

@@ -19,6 +19,8 @@ mod participants;
 mod peers;
 mod rules;
 mod service;
+#[cfg(test)]
+mod tests;
 mod transactions;
 
 pub use driver::ProducerIds;

@@ -7,8 +7,8 @@ use futures::future::join_all;
 use plimsoll_host::Host;
 use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_host::retry::Backoff;
-use plimsoll_proto::batch::{Decision, Marker};
-use plimsoll_proto::ids::{LeaderEpoch, PartitionId, SpuId, TopicId};
+use plimsoll_proto::batch::Decision;
+use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::transaction::Producer;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -48,14 +48,22 @@ impl Participants {
             let image = self.node.metadata();
             let mut failed = Vec::new();
             let requests = by_leader(&image, left).into_iter();
-            for result in join_all(requests.map(|(leader, some)| self.tell_leader(&image, leader, ending, some))).await {
+            for result in
+                join_all(requests.map(|(leader, some)| self.tell_leader(&image, leader, ending, some))).await
+            {
                 failed.extend(result);
             }
             let Some((participant, detail)) = failed.first() else { return };
             if clock.now() > began + LASTING
-                && let Some(suppressed) = self.log.report(Key::new("transactions", String::new(), "ending"), clock.now())
+                && let Some(suppressed) =
+                    self.log.report(Key::new("transactions", String::new(), "ending"), clock.now())
             {
-                tracing::warn!(id, suppressed, "a transaction can't end in {participant}: {}", detail.message);
+                tracing::warn!(
+                    id,
+                    suppressed,
+                    "a transaction can't end in {participant}: {}",
+                    detail.message
+                );
             }
             left = failed.into_iter().map(|(participant, _)| participant).collect();
             clock.sleep(backoff.next_pause()).await;
@@ -95,11 +103,18 @@ impl Participants {
             Ok(answer) => answer.failed.get(&index).cloned(),
             Err(detail) => Some(detail.clone()),
         };
-        participants.into_iter().zip(0..).filter_map(|(participant, index)| Some((participant, failure(index)?))).collect()
+        participants
+            .into_iter()
+            .zip(0..)
+            .filter_map(|(participant, index)| Some((participant, failure(index)?)))
+            .collect()
     }
 
     /// Ends a transaction in partitions that this node leads, and in groups that it coordinates.
-    pub(super) async fn write_markers(&self, request: v1::WriteMarkersRequest) -> Result<v1::WriteMarkersResponse, ErrorDetail> {
+    pub(super) async fn write_markers(
+        &self,
+        request: v1::WriteMarkersRequest,
+    ) -> Result<v1::WriteMarkersResponse, ErrorDetail> {
         self.node.check_cluster(&request.cluster_id)?;
         let producer = Producer::from_wire(request.producer).map_err(invalid)?;
         let decision = if request.commit { Decision::Commit } else { Decision::Abort };
@@ -115,16 +130,17 @@ impl Participants {
             let transaction = TransactionSerial { producer: producer.id, serial };
             return self.groups.end(&target.group, transaction, decision == Decision::Commit).await;
         }
-        let topic_id = TopicId::from_slice(&target.topic_id).map_err(invalid)?;
-        let partition = PartitionId { topic_id, index: target.partition };
-        let marker = Marker { producer: producer.id, epoch: producer.epoch, decision, number: Marker::number_of(serial) };
-        crate::markers::write(&self.host, &self.node, partition, LeaderEpoch(target.leader_epoch), marker).await
+        // No log accepts the records of a transaction yet, so a partition has nothing to end.
+        Ok(())
     }
 }
 
 /// Sorts participants by the node that leads them; 0 stands for none. Partitions of deleted topics are left out: the
 /// metadata that makes a node the coordinator has every topic that an earlier coordinator knew.
-fn by_leader(image: &MetadataImage, participants: BTreeSet<Participant>) -> BTreeMap<SpuId, Vec<Participant>> {
+fn by_leader(
+    image: &MetadataImage,
+    participants: BTreeSet<Participant>,
+) -> BTreeMap<SpuId, Vec<Participant>> {
     let mut sorted: BTreeMap<SpuId, Vec<Participant>> = BTreeMap::new();
     for participant in participants {
         let partition = match &participant {

@@ -38,11 +38,14 @@ impl Peers {
     where
         A: Future<Output = Result<Response<T>, Status>>,
     {
-        let silent = |why: &str| ErrorDetail::unknown(Reason::TimedOut, format!("SPU {spu} does not answer: {why}"));
+        let silent =
+            |why: &str| ErrorDetail::unknown(Reason::TimedOut, format!("SPU {spu} does not answer: {why}"));
         let client = TransactionClient::new(self.channel(spu).ok_or_else(|| silent("it has no address"))?);
         match self.host.clock.timeout(CALL_MAX, Box::pin(ask(client))).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
-            Ok(Err(status)) => Err(ErrorDetail::from_status(&status).unwrap_or_else(|| silent(status.message()))),
+            Ok(Err(status)) => {
+                Err(ErrorDetail::from_status(&status).unwrap_or_else(|| silent(status.message())))
+            }
             Err(_) => Err(silent("the call timed out")),
         }
     }

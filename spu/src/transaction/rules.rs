@@ -40,10 +40,20 @@ pub struct End {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Request {
     /// Asks for a producer. `current` is set if the client has one, and must not take the id back from another client.
-    Init { timeout_ms: u32, current: Option<Producer> },
-    Add { producer: Producer, participants: BTreeSet<Participant>, connection: Option<ConnectionNumber> },
+    Init {
+        timeout_ms: u32,
+        current: Option<Producer>,
+    },
+    Add {
+        producer: Producer,
+        participants: BTreeSet<Participant>,
+        connection: Option<ConnectionNumber>,
+    },
     /// Checks that the open transaction has this participant.
-    Verify { producer: Producer, participant: Participant },
+    Verify {
+        producer: Producer,
+        participant: Participant,
+    },
     End(End),
     /// An operator aborts the open transaction.
     Abort,
@@ -81,8 +91,8 @@ pub(super) enum Step {
 /// An id, and all else that a step depends on.
 pub(super) struct Situation<'a> {
     pub(super) entry: Option<&'a Entry>,
-    /// The connection that began the open transaction, if this coordinator knows it.
-    pub(super) begun_on: Option<ConnectionNumber>,
+    /// The newest connection that has added to the open transaction, if this coordinator knows it.
+    pub(super) added_on: Option<ConnectionNumber>,
     pub(super) unused_id: Option<ProducerId>,
     pub(super) now_ms: u64,
 }
@@ -123,14 +133,23 @@ impl Situation<'_> {
             return Err(fenced());
         }
         Ok(match entry.state {
-            State::Ongoing => Step::Store(decided_with_next_epoch(entry, Decision::Abort, current, self.now_ms)),
+            State::Ongoing => {
+                Step::Store(decided_with_next_epoch(entry, Decision::Abort, current, self.now_ms))
+            }
             State::Ending(_) => Step::Wait,
             State::Empty | State::Ended(_) if is_repeated => self.hand_out(entry),
-            State::Empty | State::Ended(_) => self.with_next_epoch(entry, |next| empty(next, current, entry.serial)),
+            State::Empty | State::Ended(_) => {
+                self.with_next_epoch(entry, |next| empty(next, current, entry.serial))
+            }
         })
     }
 
-    fn add(&self, entry: &Entry, producer: Producer, added: &BTreeSet<Participant>) -> Result<Step, ErrorDetail> {
+    fn add(
+        &self,
+        entry: &Entry,
+        producer: Producer,
+        added: &BTreeSet<Participant>,
+    ) -> Result<Step, ErrorDetail> {
         check_producer(entry, producer)?;
         let mut next = match entry.state {
             State::Ending(_) => return Ok(Step::Wait),
@@ -177,20 +196,27 @@ impl Situation<'_> {
         match (entry.state, keeps_epoch_on) {
             (State::Ongoing, None) => {
                 let next = decided_with_next_epoch(entry, decision, Some(producer), now_ms);
-                Ok(if next.producer.epoch > EPOCH_LAST { Step::Store(next) } else { Step::StoreAndAnswer(next) })
+                Ok(if next.producer.epoch > EPOCH_LAST {
+                    Step::Store(next)
+                } else {
+                    Step::StoreAndAnswer(next)
+                })
             }
-            (State::Ongoing, Some(connection)) if Some(connection) < self.begun_on => {
-                let why = "a later connection has begun the open transaction; connect again";
+            (State::Ongoing, Some(connection)) if Some(connection) < self.added_on => {
+                let why = "a later connection has added to the open transaction; connect again";
                 Err(ErrorDetail::not_written(Reason::ExpectationFailed, why))
             }
-            (State::Ongoing, Some(_)) => {
-                Ok(Step::StoreAndAnswer(Entry { state: State::Ending(decision), changed_ms: now_ms, ..entry.clone() }))
-            }
+            (State::Ongoing, Some(_)) => Ok(Step::StoreAndAnswer(Entry {
+                state: State::Ending(decision),
+                changed_ms: now_ms,
+                ..entry.clone()
+            })),
             (_, Some(_)) if decided == Some(decision) => Ok(Step::Answer(Answer::of(entry, false))),
             // The client may have sent records that have not arrived yet. The next epoch fences them.
             (State::Empty | State::Ended(_), None) if decision == Decision::Abort => {
                 let (state, previous) = (State::Ended(Decision::Abort), Some(producer));
-                let aborted = |producer| Entry { state, producer, previous, changed_ms: now_ms, ..entry.clone() };
+                let aborted =
+                    |producer| Entry { state, producer, previous, changed_ms: now_ms, ..entry.clone() };
                 Ok(self.with_next_epoch(entry, aborted))
             }
             (State::Ending(_), None) => Ok(Step::Wait),
@@ -204,7 +230,9 @@ impl Situation<'_> {
             _ if entry.producer.epoch <= EPOCH_LAST => Step::Answer(Answer::of(entry, false)),
             // The markers need the old id.
             State::Ongoing | State::Ending(_) => Step::Wait,
-            State::Empty | State::Ended(_) => self.with_new_id(|producer| Entry { producer, ..entry.clone() }),
+            State::Empty | State::Ended(_) => {
+                self.with_new_id(|producer| Entry { producer, ..entry.clone() })
+            }
         }
     }
 
@@ -228,7 +256,12 @@ pub(super) fn timed_out(entry: &Entry, now_ms: u64) -> Entry {
 }
 
 /// Needs no new producer id, so it works without a controller.
-fn decided_with_next_epoch(entry: &Entry, decision: Decision, previous: Option<Producer>, now_ms: u64) -> Entry {
+fn decided_with_next_epoch(
+    entry: &Entry,
+    decision: Decision,
+    previous: Option<Producer>,
+    now_ms: u64,
+) -> Entry {
     assert_eq!(entry.state, State::Ongoing);
     let (state, producer) = (State::Ending(decision), raised(entry.producer));
     Entry { state, producer, previous, changed_ms: now_ms, ..entry.clone() }
@@ -250,7 +283,9 @@ fn verify(entry: &Entry, producer: Producer, participant: &Participant) -> Resul
 fn check_producer(entry: &Entry, producer: Producer) -> Result<(), ErrorDetail> {
     if producer == entry.producer && producer.epoch <= EPOCH_LAST {
         Ok(())
-    } else if producer.id == entry.producer.id || entry.previous.is_some_and(|previous| previous.id == producer.id) {
+    } else if producer.id == entry.producer.id
+        || entry.previous.is_some_and(|previous| previous.id == producer.id)
+    {
         Err(fenced())
     } else {
         let why = format!("the transactional id does not belong to producer {}", producer.id);
@@ -259,7 +294,10 @@ fn check_producer(entry: &Entry, producer: Producer) -> Result<(), ErrorDetail> 
 }
 
 pub(super) fn unknown_id() -> ErrorDetail {
-    ErrorDetail::not_written(Reason::UnknownTransactionalId, "the transactional id does not exist, or has expired")
+    ErrorDetail::not_written(
+        Reason::UnknownTransactionalId,
+        "the transactional id does not exist, or has expired",
+    )
 }
 
 fn fenced() -> ErrorDetail {

@@ -41,10 +41,16 @@ impl TransactionService {
         let peers = Peers::new(host.clone(), node.clone());
         let of_groups = GroupParticipant::new(node.clone(), groups.clone());
         let participants = Participants::new(host.clone(), node.clone(), peers.clone(), of_groups.clone());
-        let around = Surroundings { host: host.clone(), node: node.clone(), participants: participants.clone(), producer_ids };
+        let around = Surroundings {
+            host: host.clone(),
+            node: node.clone(),
+            participants: participants.clone(),
+            producer_ids,
+        };
         let coordinators = Arc::new(Coordinators::new(around));
         let transactions = Transactions::new(&coordinators, peers, of_groups);
-        let following = host.tasks.spawn("transaction coordinators", follow(host.clone(), Arc::downgrade(&coordinators)));
+        let following =
+            host.tasks.spawn("transaction coordinators", follow(host.clone(), Arc::downgrade(&coordinators)));
         Self { node, groups, participants, transactions, _running: Arc::new((coordinators, following)) }
     }
 
@@ -147,9 +153,13 @@ impl Transaction for TransactionService {
         group::named(&permit, Operation::Describe, &asked.group)?;
         let (mut fetched, pending) = self.groups.fetch_with_pending(asked).await?;
         let scope = permit.scope();
-        if let Some(partition) = pending.iter().find(|partition| self.node.is_seen(&scope, &partition.topic_id.0)) {
+        if let Some(partition) =
+            pending.iter().find(|partition| self.node.is_seen(&scope, &partition.topic_id.0))
+        {
             let why = format!("a transaction may still change the offset in partition {partition}");
-            return Err(ErrorDetail::not_written(Reason::OffsetsPending, why).retry_after(Duration::from_millis(100)).into());
+            return Err(ErrorDetail::not_written(Reason::OffsetsPending, why)
+                .retry_after(Duration::from_millis(100))
+                .into());
         }
         fetched.offsets.retain(|commit| self.node.is_seen(&scope, &commit.topic_id));
         Ok(Response::new(fetched))
@@ -161,7 +171,9 @@ impl Transaction for TransactionService {
     ) -> Result<Response<v1::ListTransactionsResponse>, Status> {
         let scope = Permit::of(&request)?.scope();
         let mut listed = self.transactions.list(request.into_inner().only_open).await?;
-        listed.transactions.retain(|info| scope.allows(Operation::Describe, Resource::TransactionalId(&info.transactional_id)));
+        listed.transactions.retain(|info| {
+            scope.allows(Operation::Describe, Resource::TransactionalId(&info.transactional_id))
+        });
         listed.transactions.iter_mut().for_each(|info| self.only_seen(&scope, info));
         Ok(Response::new(listed))
     }

@@ -40,7 +40,7 @@ impl Coordinators {
         let Surroundings { host, node, .. } = &self.around;
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let may_run = node.metadata().feature_level.has(Feature::Transactions) && !*node.stopping().borrow();
-        let wanted = if may_run { node.led_offsets() } else { Vec::new() };
+        let wanted = if may_run { node.offsets().led_offsets() } else { Vec::new() };
         running.retain(|led, _| wanted.contains(led));
         for led in wanted {
             running.entry(led).or_insert_with(|| {
@@ -85,7 +85,13 @@ pub struct Transactions {
 impl Transactions {
     pub(super) fn new(coordinators: &Arc<Coordinators>, peers: Peers, groups: GroupParticipant) -> Self {
         let Surroundings { host, node, .. } = &coordinators.around;
-        Self { clock: host.clock.clone(), node: node.clone(), peers, groups, coordinators: Arc::downgrade(coordinators) }
+        Self {
+            clock: host.clock.clone(),
+            node: node.clone(),
+            peers,
+            groups,
+            coordinators: Arc::downgrade(coordinators),
+        }
     }
 
     /// Gives the caller a producer. Aborts the open transaction of the id, and fences its producer. A caller that names
@@ -93,9 +99,18 @@ impl Transactions {
     ///
     /// # Errors
     /// `PRODUCER_FENCED`. `OFFSETS_FULL` if the store has no room for a new id.
-    pub async fn init(&self, id: &str, timeout_ms: u32, current: Option<Producer>) -> Result<Producer, ErrorDetail> {
+    pub async fn init(
+        &self,
+        id: &str,
+        timeout_ms: u32,
+        current: Option<Producer>,
+    ) -> Result<Producer, ErrorDetail> {
         if !TIMEOUT_MS.contains(&timeout_ms) {
-            return Err(invalid(format!("timeout_ms must be {} to {}", TIMEOUT_MS.start(), TIMEOUT_MS.end())));
+            return Err(invalid(format!(
+                "timeout_ms must be {} to {}",
+                TIMEOUT_MS.start(),
+                TIMEOUT_MS.end()
+            )));
         }
         Ok(self.request(id, Request::Init { timeout_ms, current }).await?.producer)
     }
@@ -116,7 +131,8 @@ impl Transactions {
             match participant {
                 Participant::Group(group) => check_name(group).map_err(invalid)?,
                 Participant::Partition(partition) => {
-                    let topic = image.topics.get(&partition.topic_id).filter(|topic| !is_internal(&topic.name));
+                    let topic =
+                        image.topics.get(&partition.topic_id).filter(|topic| !is_internal(&topic.name));
                     if topic.and(image.partition(partition)).is_none() {
                         let why = format!("the coordinator does not know {participant}");
                         return Err(ErrorDetail::not_written(Reason::UnknownPartition, why));
@@ -131,7 +147,7 @@ impl Transactions {
     ///
     /// # Errors
     /// `PRODUCER_FENCED`, `UNKNOWN_TRANSACTIONAL_ID`, `INVALID_TRANSACTION_STATE`. `EXPECTATION_FAILED` if a later
-    /// connection has begun the open transaction.
+    /// connection has added to the open transaction.
     pub async fn end(&self, id: &str, end: End) -> Result<Producer, ErrorDetail> {
         Ok(self.request(id, Request::End(end)).await?.producer)
     }
@@ -171,7 +187,13 @@ impl Transactions {
     /// # Errors
     /// `COORDINATOR_BUSY` for every problem that may pass. Any other error is final. The outcome is always
     /// `NOT_WRITTEN`, for the batch that waits.
-    pub async fn verify(&self, id: &str, producer: Producer, partition: PartitionId, adds: bool) -> Result<u64, ErrorDetail> {
+    pub async fn verify(
+        &self,
+        id: &str,
+        producer: Producer,
+        partition: PartitionId,
+        adds: bool,
+    ) -> Result<u64, ErrorDetail> {
         self.verify_anywhere(id, producer, Participant::Partition(partition), adds).await
     }
 
@@ -185,7 +207,13 @@ impl Transactions {
         self.groups.commit(&group, &committer, &offsets, producer.id, verified).await
     }
 
-    async fn verify_anywhere(&self, id: &str, producer: Producer, participant: Participant, adds: bool) -> Result<u64, ErrorDetail> {
+    async fn verify_anywhere(
+        &self,
+        id: &str,
+        producer: Producer,
+        participant: Participant,
+        adds: bool,
+    ) -> Result<u64, ErrorDetail> {
         let image = self.node.metadata();
         check_id(id).map_err(invalid)?;
         image.feature_level.require(Feature::Transactions).map_err(|detail| *detail)?;
@@ -202,26 +230,41 @@ impl Transactions {
                 match participant {
                     Participant::Group(group) => request.group = group,
                     Participant::Partition(partition) => {
-                        (request.topic_id, request.partition) = (partition.topic_id.to_bytes(), partition.index);
+                        (request.topic_id, request.partition) =
+                            (partition.topic_id.to_bytes(), partition.index);
                     }
                 }
-                let call = self.peers.call(leader, |mut client| async move { client.verify_transaction(request).await });
+                let call = self
+                    .peers
+                    .call(leader, |mut client| async move { client.verify_transaction(request).await });
                 call.await.map(|answer| answer.serial)
             }
             Some(_) | None => self.verify_here(id, producer, participant, adds).await,
         };
         verified.map_err(|detail| match detail.reason() {
-            Reason::ProducerFenced | Reason::InvalidTransactionState | Reason::UnknownTransactionalId | Reason::InvalidArgument => detail,
+            Reason::ProducerFenced
+            | Reason::InvalidTransactionState
+            | Reason::UnknownTransactionalId
+            | Reason::InvalidArgument => detail,
             // The client must not take this for a batch that is too large, and split it.
-            Reason::RecordTooLarge => ErrorDetail::not_written(Reason::InvalidTransactionState, detail.message),
+            Reason::RecordTooLarge => {
+                ErrorDetail::not_written(Reason::InvalidTransactionState, detail.message)
+            }
             _ => {
-                let why = format!("the coordinator of the transaction can't confirm it now: {}", detail.message);
+                let why =
+                    format!("the coordinator of the transaction can't confirm it now: {}", detail.message);
                 ErrorDetail { outcome: v1::Outcome::NotWritten.into(), ..busy(&why) }
             }
         })
     }
 
-    pub(super) async fn verify_here(&self, id: &str, producer: Producer, participant: Participant, adds: bool) -> Result<u64, ErrorDetail> {
+    pub(super) async fn verify_here(
+        &self,
+        id: &str,
+        producer: Producer,
+        participant: Participant,
+        adds: bool,
+    ) -> Result<u64, ErrorDetail> {
         if adds {
             self.add(id, producer, [participant].into(), None).await
         } else {
@@ -251,7 +294,11 @@ impl Transactions {
         self.queues()?.remove(&partition).ok_or_else(|| elsewhere(&image, &partition, me, "transactional id"))
     }
 
-    async fn ask<T>(&self, queue: &mpsc::Sender<Job>, job: impl FnOnce(Reply<T>) -> Job) -> Result<T, ErrorDetail> {
+    async fn ask<T>(
+        &self,
+        queue: &mpsc::Sender<Job>,
+        job: impl FnOnce(Reply<T>) -> Job,
+    ) -> Result<T, ErrorDetail> {
         let moved = || {
             let why = "this node has stopped coordinating the transactional id";
             ErrorDetail::unknown(Reason::NotLeader, why).retry_after(Duration::from_millis(100))

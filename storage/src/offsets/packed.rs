@@ -90,9 +90,11 @@ mod tests {
             metadata,
         });
         let note = Just(GroupValue { has_members: true, changed_ms: 5, session_ms: 6 });
-        let key = (0..3u8, 0..3u32).prop_map(|(topic, index)| PartitionId { topic_id: TopicId([topic; 16]), index });
+        let key = (0..3u8, 0..3u32)
+            .prop_map(|(topic, index)| PartitionId { topic_id: TopicId([topic; 16]), index });
         let pending = proptest::collection::btree_map(key, offset.clone(), 1..4);
-        let transaction = (0..2i64, 1..3u64).prop_map(|(id, serial)| TransactionSerial { producer: ProducerId(id), serial });
+        let transaction = (0..2i64, 1..3u64)
+            .prop_map(|(id, serial)| TransactionSerial { producer: ProducerId(id), serial });
         prop_oneof![
             2 => ("a{1,2}", transaction.clone(), pending).prop_map(
                 |(group, transaction, offsets)| Change::Pending { group, transaction, offsets }

@@ -42,7 +42,11 @@ impl PendingOffsets {
         self.writes.iter().map(|(_, offsets)| write_bytes(group, offsets)).sum()
     }
 
-    pub(super) fn add(&mut self, transaction: TransactionSerial, offsets: BTreeMap<PartitionId, OffsetValue>) {
+    pub(super) fn add(
+        &mut self,
+        transaction: TransactionSerial,
+        offsets: BTreeMap<PartitionId, OffsetValue>,
+    ) {
         for (_, earlier) in self.writes.iter_mut().filter(|(of, _)| *of == transaction) {
             earlier.retain(|partition, _| !offsets.contains_key(partition));
         }
@@ -62,7 +66,11 @@ impl PendingOffsets {
 
     /// Removes the offsets of a transaction, and returns those that count now. Later transactions of the producer
     /// stay: the end may be a late duplicate.
-    pub(super) fn end(&mut self, ended: TransactionSerial, commit: bool) -> BTreeMap<PartitionId, OffsetValue> {
+    pub(super) fn end(
+        &mut self,
+        ended: TransactionSerial,
+        commit: bool,
+    ) -> BTreeMap<PartitionId, OffsetValue> {
         let mut committed = BTreeMap::new();
         for (transaction, offsets) in self.writes.iter_mut().rev() {
             offsets.retain(|partition, _| !committed.contains_key(partition));

@@ -152,8 +152,12 @@ impl Change {
     /// The group that this change belongs to, or its transactional id.
     pub fn group(&self) -> &str {
         match self {
-            Self::Offset { group, .. } | Self::Group { group, .. } | Self::Members { group, .. }
-            | Self::Pending { group, .. } | Self::End { group, .. } | Self::Transaction { id: group, .. } => group,
+            Self::Offset { group, .. }
+            | Self::Group { group, .. }
+            | Self::Members { group, .. }
+            | Self::Pending { group, .. }
+            | Self::End { group, .. }
+            | Self::Transaction { id: group, .. } => group,
         }
     }
 
@@ -282,7 +286,11 @@ pub(super) fn encode_packed_snapshot(
 fn set_by(change: &Change) -> Option<(&PartitionId, &OffsetValue)> {
     match change {
         Change::Offset { partition, value, .. } => Some((partition, value.as_ref()?)),
-        Change::Group { .. } | Change::Members { .. } | Change::Transaction { .. } | Change::Pending { .. } | Change::End { .. } => None,
+        Change::Group { .. }
+        | Change::Members { .. }
+        | Change::Transaction { .. }
+        | Change::Pending { .. }
+        | Change::End { .. } => None,
     }
 }
 

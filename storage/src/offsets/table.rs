@@ -88,7 +88,10 @@ impl OffsetsTable {
         let mut for_others = 0;
         for change in changes {
             let (key, bytes) = match change {
-                Change::Members { .. } | Change::Transaction { .. } | Change::Pending { .. } | Change::End { .. } => {
+                Change::Members { .. }
+                | Change::Transaction { .. }
+                | Change::Pending { .. }
+                | Change::End { .. } => {
                     for_others += self.growth(change);
                     continue;
                 }
@@ -161,7 +164,10 @@ impl OffsetsTable {
                 Change::Group { group, value: Some(_) } if kept.is_none_or(|kept| kept.group.is_none()) => {
                     bytes += group_bytes(group);
                 }
-                Change::Members { .. } | Change::Transaction { .. } | Change::Pending { .. } | Change::End { .. } => {
+                Change::Members { .. }
+                | Change::Transaction { .. }
+                | Change::Pending { .. }
+                | Change::End { .. } => {
                     bytes += self.growth(change);
                 }
                 Change::Offset { .. } | Change::Group { .. } => {}
@@ -200,7 +206,9 @@ impl OffsetsTable {
 
     fn supersede<'a>(&mut self, group: &str, by: impl Iterator<Item = (&'a PartitionId, &'a OffsetValue)>) {
         if self.group(group).is_some_and(|kept| !kept.pending.writes().is_empty()) {
-            self.change_pending(group, |pending| by.for_each(|(partition, by)| pending.supersede(partition, by)));
+            self.change_pending(group, |pending| {
+                by.for_each(|(partition, by)| pending.supersede(partition, by))
+            });
         }
     }
 
@@ -326,7 +334,8 @@ impl OffsetsTable {
             })
         });
         let ids = self.transactions.iter();
-        pending.chain(ids.map(|(id, value)| Change::Transaction { id: id.clone(), value: Some(value.clone()) }))
+        pending
+            .chain(ids.map(|(id, value)| Change::Transaction { id: id.clone(), value: Some(value.clone()) }))
     }
 }
 

@@ -131,7 +131,11 @@ impl<'a> OffsetsHandle<'a> {
     }
 
     /// As [`Self::read_offsets`], for all transactional ids.
-    pub(crate) async fn read_transactions(self, led: LedOffsets, timeout: Duration) -> Result<StoredTransactions, ErrorDetail> {
+    pub(crate) async fn read_transactions(
+        self,
+        led: LedOffsets,
+        timeout: Duration,
+    ) -> Result<StoredTransactions, ErrorDetail> {
         self.read(led, Wanted::Transactions, timeout).await
     }
 

@@ -57,7 +57,10 @@ fn a_full_store_refuses_new_ids_then_new_transactions_but_no_ending() {
         volume.settle_offsets(&AREA).unwrap();
         done
     };
-    let id = |n: u32, bytes, fill| Change::Transaction { id: format!("id{n}"), value: Some(vec![fill; bytes].into()) };
+    let id = |n: u32, bytes, fill| Change::Transaction {
+        id: format!("id{n}"),
+        value: Some(vec![fill; bytes].into()),
+    };
     let is_full = |result| matches!(result, Err(OffsetsError::Full { .. }));
     commit(pending(transaction(1, 1), 0..10, 7)).unwrap();
     let ids = (0..1000).find(|n| is_full(commit(id(*n, 60, 0)))).unwrap();
