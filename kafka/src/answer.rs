@@ -125,6 +125,8 @@ pub(crate) async fn begin(
         }
         ApiKey::ListOffsets => later!(|broker, request| records::ends::answer(broker, request, version)),
         ApiKey::DeleteRecords => later!(|broker, request| records::deletes::answer(broker, request)),
+        ApiKey::DescribeProducers => later!(|broker, request| records::open::describe(broker, request)),
+        ApiKey::WriteTxnMarkers => later!(|broker, request| records::open::abort(broker, request)),
         ApiKey::Metadata => {
             let sight = client.sight();
             later!(|broker, request| metadata::answer(broker, request, version, sight))

@@ -98,6 +98,8 @@ fn is_request(input: &[u8]) -> bool {
         CreateTopics => CreateTopicsRequest,
         DeleteTopics => DeleteTopicsRequest,
         DeleteRecords => DeleteRecordsRequest,
+        DescribeProducers => DescribeProducersRequest,
+        WriteTxnMarkers => WriteTxnMarkersRequest,
         InitProducerId => InitProducerIdRequest,
         AddPartitionsToTxn => AddPartitionsToTxnRequest,
         AddOffsetsToTxn => AddOffsetsToTxnRequest,

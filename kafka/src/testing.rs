@@ -15,7 +15,7 @@ use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_spu::SpuSettings;
 use plimsoll_spu::group::GroupService;
-use plimsoll_spu::runtime::{ListOffsetsJob, Node, NodeSettings, VolumeTuning};
+use plimsoll_spu::runtime::{ListOffsetsJob, Node, NodeHandle, NodeSettings, VolumeTuning};
 use plimsoll_spu::transaction::{ProducerIds, TransactionService};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::watch;
@@ -49,10 +49,15 @@ impl Drop for TestBroker {
 
 impl TestBroker {
     pub(crate) async fn start() -> Self {
+        Self::start_with(|_| {}).await
+    }
+
+    /// `prepare` gets the node before its services do.
+    pub(crate) async fn start_with(prepare: impl FnOnce(&NodeHandle)) -> Self {
         let folder =
             std::env::temp_dir().join(format!("plimsoll-kafka-{:x}", Host::real().random.next_u64()));
         std::fs::create_dir_all(&folder).expect("a folder");
-        Self::start_in(folder).await
+        Self::start_in(folder, prepare).await
     }
 
     /// Stops the node in order, and starts it again with the same files.
@@ -60,7 +65,7 @@ impl TestBroker {
         self.broker.node.shut_down().await;
         let folder = std::mem::take(&mut self.folder);
         drop(self);
-        Self::start_in(folder).await
+        Self::start_in(folder, |_| {}).await
     }
 
     /// As [`Self::restart`], and changes this byte of the first segment while the node is stopped.
@@ -74,10 +79,10 @@ impl TestBroker {
         let mut bytes = std::fs::read(&segment).expect("the segment");
         bytes[at] ^= 1;
         std::fs::write(&segment, bytes).expect("the segment");
-        Self::start_in(folder).await
+        Self::start_in(folder, |_| {}).await
     }
 
-    async fn start_in(folder: PathBuf) -> Self {
+    async fn start_in(folder: PathBuf, prepare: impl FnOnce(&NodeHandle)) -> Self {
         let host = Host::real();
         let disks = SpuSettings { data_dirs: vec![folder.clone()], ..SpuSettings::default() }.open_disks();
         let settings = NodeSettings {
@@ -89,6 +94,7 @@ impl TestBroker {
             tuning: VolumeTuning::default(),
         };
         let (node, _) = Node::open(host.clone(), settings).await.expect("the node opens");
+        prepare(&node);
         let groups = GroupService::new(host.clone(), node.clone(), Duration::from_secs(3600));
         node.control().set_incarnation(CLUSTER, Incarnation(INCARNATION));
         node.control().heartbeat_answered(host.clock.now());

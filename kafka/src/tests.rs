@@ -2,6 +2,7 @@
 
 mod fetching;
 mod groups;
+mod markers;
 mod new_leader;
 pub(crate) mod producing;
 mod tools;
@@ -90,6 +91,8 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
             let topic = topic.with_partitions(vec![to(0), to(-1), to(-2)]);
             m::DeleteRecordsRequest::default().with_timeout_ms(1000).with_topics(vec![topic]).into()
         }
+        ApiKey::DescribeProducers => markers::describe().into(),
+        ApiKey::WriteTxnMarkers => markers::abort(7, 0).into(),
         ApiKey::Metadata => {
             let wanted = |name: &str| MetadataRequestTopic::default().with_name(Some(topic(name.to_owned())));
             let topics = Some(vec![wanted(TOPIC), wanted("missing"), wanted("__offsets")]);

@@ -14,6 +14,8 @@ impl v1::VolumeFacts {
     pub const SET_ASIDE_MAX: usize = 64;
     /// Largest number of logs with held tombstones that the facts of one volume name.
     pub const HELD_LOGS_MAX: usize = 16;
+    /// Largest number of open transactions that the facts of one volume name.
+    pub const OPEN_TRANSACTIONS_MAX: usize = 16;
     /// Largest number of nonces from earlier registrations that a directory remembers.
     pub const KNOWN_NONCES_MAX: usize = 8;
 }

@@ -12,6 +12,7 @@
 
 pub mod control;
 pub mod group;
+pub mod markers;
 pub mod offline;
 pub mod peer;
 pub mod replica;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, PartitionId, SpuId};
 use plimsoll_proto::v1;
 
@@ -70,13 +71,16 @@ impl ClusterState {
     }
 
     /// Checks the proposed members. Each must be named with its current run. A new member also needs a live
-    /// node and a volume that takes writes.
+    /// node and a volume that takes writes. A full volume is enough while the set is too small, because it takes markers.
     fn checked_members(
         &self,
         rules: election::Rules,
         partition: &Partition,
         members: &[v1::InSyncMember],
     ) -> Result<BTreeSet<SpuId>, Mismatch> {
+        let is_short = u32::try_from(partition.in_sync.len()).is_ok_and(|count| count < rules.min_in_sync);
+        let takes_full = is_short && self.feature_level.has(Feature::Transactions);
+        let rules = election::Rules { in_reserve: rules.in_reserve || takes_full, ..rules };
         let mut set = BTreeSet::new();
         for member in members {
             let spu = SpuId(member.spu_id);

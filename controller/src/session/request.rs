@@ -109,6 +109,13 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
         {
             return Err(answer::invalid("the list of damaged replicas or nonces of a volume is too long"));
         }
+        if volume.open_transactions.len() > v1::VolumeFacts::OPEN_TRANSACTIONS_MAX
+            || volume.open_transactions.iter().any(|open| open.topic_id.len() != 16)
+        {
+            return Err(answer::invalid(
+                "the list of open transactions of a volume is too long, or names no topic",
+            ));
+        }
         if volume.set_aside.len() > v1::VolumeFacts::SET_ASIDE_MAX
             || volume.set_aside.iter().any(|kept| kept.directory.len() > 256 || kept.topic_id.len() > 16)
         {

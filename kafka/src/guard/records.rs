@@ -1,9 +1,12 @@
 //! Permissions for records: Produce, Fetch, DeleteRecords and the offsets of partitions.
 
+use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::delete_records_request::DeleteRecordsTopic;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::describe_producers_response::{PartitionResponse, TopicResponse};
 use kafka_protocol::messages::list_offsets_request::ListOffsetsTopic;
 use kafka_protocol::messages::list_offsets_response::ListOffsetsTopicResponse;
 use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderTopic;
@@ -12,20 +15,25 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
 };
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{
-    DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
+    DeleteRecordsRequest, DescribeProducersRequest, FetchRequest, ListOffsetsRequest,
+    OffsetForLeaderEpochRequest, WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use plimsoll_proto::access::Resource;
 
-use super::{Check, Guarded, TOPIC, Verdict, add, take};
-use crate::records::{ends, fetch};
+use super::{CLUSTER, Check, Guarded, TOPIC, Verdict, add, take};
+use crate::records::{READ_COMMITTED, ends, fetch, open};
 use crate::wire::{Produce, Records};
 
 impl Guarded for Produce {
     fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
-        let refused = take(&mut self.topics, |(name, _)| check.topic(name));
+        let may_use = |id: &StrBytes| check.client.may(check.operation, Resource::TransactionalId(id));
+        let is_allowed = self.transactional_id.as_ref().is_none_or(may_use);
+        let code = if is_allowed { TOPIC } else { Code::TransactionalIdAuthorizationFailed.code() };
+        let refused = take(&mut self.topics, |(name, _)| is_allowed && check.topic(name));
         let partition = |records: &Records| {
             let answer = PartitionProduceResponse::default().with_index(records.partition);
-            answer.with_error_code(TOPIC).with_base_offset(-1)
+            answer.with_error_code(code).with_base_offset(-1)
         };
         let topic = |(name, all): (StrBytes, Vec<Records>)| {
             let partitions = all.iter().map(partition).collect();
@@ -48,7 +56,7 @@ impl Guarded for FetchRequest {
             let partitions = partitions.collect();
             (topic.topic, partitions)
         });
-        let committed_only = self.isolation_level == 1;
+        let committed_only = self.isolation_level == READ_COMMITTED;
         let refused = fetch::response(topics.collect(), committed_only, check.version);
         add!(Fetch.responses, refused.responses)
     }
@@ -92,5 +100,26 @@ impl Guarded for DeleteRecordsRequest {
             DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(partitions)
         };
         add!(DeleteRecords.topics, refused.into_iter().map(topic).collect())
+    }
+}
+
+impl Guarded for DescribeProducersRequest {
+    fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
+        let refused = take(&mut self.topics, |topic| check.topic(&topic.name));
+        let partition =
+            |index| PartitionResponse::default().with_partition_index(index).with_error_code(TOPIC);
+        let topic = |topic: TopicRequest| {
+            let partitions = topic.partition_indexes.into_iter().map(partition).collect();
+            TopicResponse::default().with_name(topic.name).with_partitions(partitions)
+        };
+        add!(DescribeProducers.topics, refused.into_iter().map(topic).collect())
+    }
+}
+
+impl Guarded for WriteTxnMarkersRequest {
+    fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
+        let refused = if check.cluster() { Vec::new() } else { std::mem::take(&mut self.markers) };
+        let refused = refused.iter().map(|marker| open::result(marker, std::iter::repeat(CLUSTER)));
+        add!(WriteTxnMarkers.markers, refused.collect())
     }
 }

@@ -71,6 +71,8 @@ const EXPECTED: &[(ApiKey, &str)] = &[
     (ApiKey::CreateTopics,             "x  T  T  T  T  -  T  T  T  T  T  T  T  -"),
     (ApiKey::DeleteTopics,             "x  T  T  T  T  T  T  -  T  T  T  T  T  -"),
     (ApiKey::DeleteRecords,            "x  T  T  T  T  T  T  -  T  T  T  T  T  -"),
+    (ApiKey::DescribeProducers,        "x  T  T  -  T  T  T  T  T  T  T  T  -  -"),
+    (ApiKey::WriteTxnMarkers,          "x  C  C  C  C  C  C  C  C  C  C  C  C  -"),
     (ApiKey::InitProducerId,           "x  -  -  -  -  -  -  -  -  -  -  -  -  -"),
     (ApiKey::AddPartitionsToTxn,       "x  I  I  I  I  I  I  I  I  I  I  I  I  -"),
     (ApiKey::AddOffsetsToTxn,          "x  I  I  I  I  I  I  I  I  I  I  I  I  -"),

@@ -11,7 +11,7 @@ use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::ErrorDetail;
 use plimsoll_spu::runtime::ListOffsetsJob;
 
-use super::{epochs, times};
+use super::{READ_COMMITTED, epochs, times};
 use crate::broker::Broker;
 use crate::wire::codes;
 use crate::wire::text::{signed, signed_long};
@@ -48,8 +48,10 @@ pub(crate) async fn answer(
     request: ListOffsetsRequest,
     version: i16,
 ) -> ListOffsetsResponse {
+    let read_committed = request.isolation_level == READ_COMMITTED;
     let topics = request.topics.into_iter().map(|topic| async move {
-        let partitions = topic.partitions.iter().map(|asked| one(broker, &topic.name, asked, version));
+        let partitions =
+            topic.partitions.iter().map(|asked| one(broker, &topic.name, asked, read_committed, version));
         let partitions = join_all(partitions).await;
         ListOffsetsTopicResponse::default().with_name(topic.name.clone()).with_partitions(partitions)
     });
@@ -60,15 +62,16 @@ async fn one(
     broker: &Broker,
     topic: &str,
     asked: &ListOffsetsPartition,
+    read_committed: bool,
     version: i16,
 ) -> ListOffsetsPartitionResponse {
     let (index, me) = (asked.partition_index, broker.me());
     let image = broker.image();
     let found = match super::find_in_epoch(&image, me, topic, index, asked.current_leader_epoch) {
         Ok(_) if !is_known(asked.timestamp, version) => Err(Code::UnsupportedVersion.code()),
-        Ok((partition, _)) => {
-            find(broker, partition, asked.timestamp).await.map_err(|detail| codes::data(&detail, me))
-        }
+        Ok((partition, _)) => find(broker, partition, asked.timestamp, read_committed)
+            .await
+            .map_err(|detail| codes::data(&detail, me)),
         Err(code) => Err(code),
     };
     response(index, found, version)
@@ -86,15 +89,25 @@ pub(crate) fn response(index: i32, found: Result<Found, i16>, version: i16) -> L
     }
 }
 
-async fn find(broker: &Broker, partition: PartitionId, timestamp: i64) -> Result<Found, ErrorDetail> {
+async fn find(
+    broker: &Broker,
+    partition: PartitionId,
+    timestamp: i64,
+    read_committed: bool,
+) -> Result<Found, ErrorDetail> {
     let time = (timestamp >= 0).then_some(timestamp);
     let job = ListOffsetsJob { partition, any_replica: false, timestamp_ms: time };
-    let ends = broker.node.list_offsets(job).await?;
+    let (ends, latest) = match read_committed {
+        true => broker.node.transactions().stable_offsets(job).await?,
+        false => broker.node.list_offsets(job).await.map(|ends| (ends, ends.high_watermark))?,
+    };
     let found = match timestamp {
-        LATEST => Some((ends.high_watermark, -1)),
+        LATEST => Some((latest, -1)),
         EARLIEST | EARLIEST_LOCAL => Some((ends.log_start, -1)),
         LATEST_TIERED => None,
-        LARGEST_TIME => times::newest(broker, partition).await?,
+        LARGEST_TIME => {
+            times::newest(broker, partition).await?.filter(|(offset, _)| !read_committed || *offset < latest)
+        }
         _ => match ends.offset_at_timestamp {
             Some(offset) => Some((offset, times::of_record(broker, partition, offset).await?)),
             None => None,

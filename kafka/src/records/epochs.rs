@@ -87,6 +87,7 @@ pub(super) async fn epoch_at(
         bytes_max: 1,
         any_replica: false,
         leader_epoch: None,
+        read_committed: false,
         wait_max: Duration::ZERO,
     };
     let fetched = super::reading::fetch(broker, job).await?;

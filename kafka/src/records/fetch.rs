@@ -5,13 +5,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::FetchPartition;
-use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::fetch_response::{AbortedTransaction, FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
 use plimsoll_proto::ids::{LeaderEpoch, Offset, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{ErrorDetail, PartitionInfo, Reason};
 use plimsoll_spu::runtime::{FetchFrom, FetchJob, Fetched};
 
+use super::READ_COMMITTED;
 use super::reading::{self, Bounds};
 use crate::answer::Answer;
 use crate::broker::Broker;
@@ -44,7 +45,7 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
     let asked =
         request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |asked| (topic, asked)));
     let wanted: Vec<Wanted> =
-        asked.map(|(topic, asked)| wanted(&image, me, &topic.topic, asked, &request.rack_id)).collect();
+        asked.map(|(topic, asked)| wanted(&image, me, &topic.topic, asked, &request)).collect();
     let is_due = wanted.iter().any(|one| one.job.is_err() || one.nearer.is_some());
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).clamp(1, BYTES_MAX);
@@ -63,7 +64,7 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
         let indexes = topic.partitions.iter().map(|partition| partition.partition);
         (topic.topic, indexes.zip(results.by_ref()).collect())
     });
-    let mut response = response(topics.collect(), request.isolation_level == 1, version);
+    let mut response = response(topics.collect(), request.isolation_level == READ_COMMITTED, version);
     send_elsewhere(&mut response, wanted.iter().map(|one| one.nearer).collect());
     Answer { response: Some(response.into()), share }
 }
@@ -91,7 +92,14 @@ fn nearer(image: &MetadataImage, me: SpuId, partition: &PartitionInfo, rack: &st
     partition.in_sync.iter().map(|id| SpuId(*id)).find(|id| is_near(*id))
 }
 
-fn wanted(image: &MetadataImage, me: SpuId, topic: &str, asked: &FetchPartition, rack: &str) -> Wanted {
+fn wanted(
+    image: &MetadataImage,
+    me: SpuId,
+    topic: &str,
+    asked: &FetchPartition,
+    request: &FetchRequest,
+) -> Wanted {
+    let rack = &*request.rack_id;
     let found = super::find_in_epoch(image, me, topic, asked.partition, asked.current_leader_epoch);
     let nearer = found.ok().and_then(|(_, known)| nearer(image, me, known, rack));
     let job = found.and_then(|(partition, known)| {
@@ -103,6 +111,7 @@ fn wanted(image: &MetadataImage, me: SpuId, topic: &str, asked: &FetchPartition,
             // A replica that is not in sync may never get the next records. The client then asks the leader.
             any_replica: !rack.is_empty() && known.leader != me.0 && known.in_sync.contains(&me.0),
             leader_epoch: u32::try_from(asked.current_leader_epoch).ok().map(LeaderEpoch),
+            read_committed: request.isolation_level == READ_COMMITTED,
             wait_max: Duration::ZERO,
         })
     });
@@ -134,14 +143,17 @@ pub(crate) fn response(
 ) -> FetchResponse {
     let one = |(index, result): (i32, Result<Fetched, i16>)| {
         let data = PartitionData::default().with_partition_index(index);
-        // Without transactions, nothing is ever aborted. Only clients that ask get a list.
-        let data = data.with_aborted_transactions(committed_only.then(Vec::new));
+        let aborted = result.iter().flat_map(|fetched| &fetched.aborted).map(|aborted| {
+            let named = AbortedTransaction::default().with_producer_id(aborted.producer.0.into());
+            named.with_first_offset(signed_long(aborted.first_offset.get()))
+        });
+        // Only clients that ask get a list.
+        let data = data.with_aborted_transactions(committed_only.then(|| aborted.collect()));
         match result {
             Ok(fetched) => {
-                let high_watermark = signed_long(fetched.high_watermark.get());
                 let data = data
-                    .with_high_watermark(high_watermark)
-                    .with_last_stable_offset(high_watermark)
+                    .with_high_watermark(signed_long(fetched.high_watermark.get()))
+                    .with_last_stable_offset(signed_long(fetched.last_stable_offset.get()))
                     .with_records(Some(fetched.batches));
                 let log_start = signed_long(fetched.log_start.get());
                 if version >= 5 { data.with_log_start_offset(log_start) } else { data }

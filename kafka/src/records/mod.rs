@@ -6,6 +6,7 @@ pub(crate) mod deletes;
 pub(crate) mod ends;
 pub(crate) mod epochs;
 pub(crate) mod fetch;
+pub(crate) mod open;
 mod outlook;
 pub(crate) mod produce;
 mod reading;
@@ -21,6 +22,9 @@ use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 
 use crate::wire::codes;
+
+/// The isolation level of readers that stop at the last stable offset.
+pub(crate) const READ_COMMITTED: i8 = 1;
 
 /// Finds a partition by the name of its topic.
 ///

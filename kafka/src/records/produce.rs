@@ -15,7 +15,7 @@ use plimsoll_proto::batch::{self, BatchError, CheckedBatch, IfUnknown, TopicRule
 use plimsoll_proto::ids::{LeaderEpoch, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{Acks, ErrorDetail, ProduceAck, Reason, TopicConfig};
-use plimsoll_spu::runtime::{ProduceJob, ProduceResult};
+use plimsoll_spu::runtime::{ProduceJob, ProduceResult, TransactionName};
 use tokio::sync::oneshot;
 
 use super::outlook::{self, Outlook};
@@ -38,6 +38,10 @@ const MESSAGES: i16 = 8;
 const RECORDS_NAMED_MAX: usize = 1000;
 /// First version that names the new leader.
 const LEADERS: i16 = 10;
+/// First version whose clients know TRANSACTION_ABORTABLE. They can go on after it, but not after INVALID_TXN_STATE.
+const ABORTABLE: i16 = 11;
+/// First version whose batches add their partitions to their transaction (KIP-890).
+const ADDS_PARTITIONS: i16 = 12;
 
 /// The result for one partition.
 pub(crate) type Outcome = Result<ProduceAck, Refused>;
@@ -67,21 +71,19 @@ enum Begun {
 
 /// Puts the batches in the order of their partitions. The answer then waits for the acknowledgements.
 pub(crate) async fn begin(broker: Arc<Broker>, sequences: Sequences, request: Produce, version: i16) -> Due {
-    let Produce { transactional, acks, timeout_ms, topics } = request;
+    let Produce { transactional_id, acks, timeout_ms, topics } = request;
     let timeout = match u64::try_from(timeout_ms) {
         Ok(ms) if ms > 0 => Duration::from_millis(ms).min(TIMEOUT_MAX),
         Ok(_) | Err(_) => TIMEOUT_DEFAULT,
     };
     let asked = match acks {
-        _ if transactional => Err(Refused::ByDoor(
-            Code::TransactionalIdAuthorizationFailed,
-            "transactions are not supported; leave out transactional.id",
-        )),
         -1 => Ok(Acks::All),
         0 => Ok(Acks::None),
         1 => Ok(Acks::Leader),
         _ => Err(Refused::ByDoor(Code::InvalidRequiredAcks, "acks must be 0, 1 or -1")),
     };
+    let adds_partition = version >= ADDS_PARTITIONS;
+    let transaction = transactional_id.map(|id| TransactionName { id: id.as_str().into(), adds_partition });
     let mut yield_at = broker.host.clock.now() + CHECKS_MAX;
     let mut begun = Vec::with_capacity(topics.len());
     for (name, partitions) in topics {
@@ -89,7 +91,9 @@ pub(crate) async fn begin(broker: Arc<Broker>, sequences: Sequences, request: Pr
         for records in partitions {
             let index = records.partition;
             let one = match &asked {
-                Ok(acks) => queue(&broker, &sequences, &name, records, *acks, timeout).await,
+                Ok(acks) => {
+                    queue(&broker, &sequences, &name, records, (*acks, timeout), transaction.as_ref()).await
+                }
                 Err(refused) => Begun::Refused(refused.clone()),
             };
             all.push((index, one));
@@ -131,12 +135,17 @@ async fn queue(
     sequences: &Sequences,
     topic: &str,
     records: Records,
-    acks: Acks,
-    timeout: Duration,
+    (acks, timeout): (Acks, Duration),
+    transaction: Option<&TransactionName>,
 ) -> Begun {
     let place = sequences.begin(topic, records.partition, &records.batch);
     match job(&broker.image(), topic, records, acks, timeout, broker.host.clock.wall_ms()) {
+        Ok(job) if job.batch.header().transactional && transaction.is_none() => {
+            let why = "a batch of a transaction needs a transactional id";
+            Begun::Refused(Refused::ByDoor(Code::TransactionalIdAuthorizationFailed, why))
+        }
         Ok(mut job) => {
+            job.transaction = transaction.cloned();
             job.batch = job.batch.with_if_unknown(place.map(|place| place.if_unknown).unwrap_or_default());
             Begun::Waits(broker.node.produce(job).await, place)
         }
@@ -157,10 +166,14 @@ fn job(
     let rules = TopicRules::of(topic.config.as_ref(), now_ms).at(image.feature_level);
     let batch = CheckedBatch::for_topic(records.batch.clone(), rules)
         .map_err(|error| refused_batch(&error, &records.batch))?;
-    if batch.header().transactional {
-        return Err(Refused::ByDoor(Code::InvalidRecord, "transactions are not supported"));
-    }
-    Ok(ProduceJob { partition, leader_epoch: LeaderEpoch(known.leader_epoch), acks, timeout, batch })
+    Ok(ProduceJob {
+        partition,
+        leader_epoch: LeaderEpoch(known.leader_epoch),
+        acks,
+        timeout,
+        batch,
+        transaction: None,
+    })
 }
 
 /// Finds the first records without a key, in a batch that was refused for them.
@@ -294,6 +307,11 @@ fn with_refusal(
         Refused::ByNode(_) | Refused::ByDoor(..) | Refused::WithoutKeys(_) => answer,
     };
     let (code, message, records) = match refused {
+        Refused::ByNode(detail)
+            if detail.reason() == Reason::InvalidTransactionState && version >= ABORTABLE =>
+        {
+            (Code::TransactionAbortable.code(), text(detail.message), Vec::new())
+        }
         Refused::ByNode(detail) => {
             (codes::produce(&detail, me, config.fail_when_full), text(detail.message), Vec::new())
         }

@@ -44,7 +44,10 @@ impl Part {
 
     /// True if the log has more records than the result.
     fn has_more(&self) -> bool {
-        self.needs_read || self.result.as_ref().is_ok_and(|read| read.next_offset < read.high_watermark)
+        let end = |read: &Fetched| {
+            if self.job.read_committed { read.last_stable_offset } else { read.high_watermark }
+        };
+        self.needs_read || self.result.as_ref().is_ok_and(|read| read.next_offset < end(read))
     }
 
     /// Bytes that count towards the minimum. As in Apache Kafka, a backlog counts up to the limit of its partition.
@@ -57,7 +60,7 @@ impl Part {
         if let Ok(fetched) = &mut self.result
             && !fetched.batches.is_empty()
         {
-            (fetched.batches, self.needs_read) = (Bytes::new(), true);
+            (fetched.batches, fetched.aborted, self.needs_read) = (Bytes::new(), Vec::new(), true);
         }
     }
 }
@@ -90,6 +93,8 @@ pub(super) fn nothing() -> Fetched {
     Fetched {
         batches: Bytes::new(),
         high_watermark: Offset::ZERO,
+        last_stable_offset: Offset::ZERO,
+        aborted: Vec::new(),
         log_start: Offset::ZERO,
         next_offset: Offset::ZERO,
         leader_epoch: Default::default(),

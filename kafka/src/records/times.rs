@@ -22,6 +22,7 @@ pub(super) async fn of_record(
         bytes_max: 1,
         any_replica: false,
         leader_epoch: None,
+        read_committed: false,
         wait_max: Duration::ZERO,
     };
     let fetched = broker.node.fetch(job).await?;

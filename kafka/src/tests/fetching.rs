@@ -108,6 +108,7 @@ async fn a_consumer_goes_on_behind_a_lost_batch() {
         bytes_max: 1,
         any_replica: false,
         leader_epoch: None,
+        read_committed: false,
         wait_max: Duration::ZERO,
     };
     let (node, clock) = (&broker.broker.node, &broker.broker.host.clock);

@@ -11,7 +11,7 @@ const COMPACT: i16 = 9;
 /// A Produce request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Produce {
-    pub(crate) transactional: bool,
+    pub(crate) transactional_id: Option<StrBytes>,
     pub(crate) acks: i16,
     pub(crate) timeout_ms: i32,
     /// Topics with their partitions, in the order of the request.
@@ -25,7 +25,7 @@ pub(crate) struct Records {
     pub(crate) batch: Bytes,
 }
 
-/// Reads versions 3 to 11.
+/// Reads versions 3 to 12.
 pub(crate) fn produce(body: &mut Bytes, version: i16) -> Result<Produce, Broken> {
     let mut reader = Reader { rest: body, compact: version >= COMPACT };
     reader.produce().ok_or_else(|| Broken::Malformed("a produce request ends too early".to_owned()))
@@ -39,7 +39,7 @@ struct Reader<'a> {
 
 impl Reader<'_> {
     fn produce(&mut self) -> Option<Produce> {
-        let transactional = self.text()?.is_some();
+        let transactional_id = self.text()?;
         let acks = self.rest.try_get_i16().ok()?;
         let timeout_ms = self.rest.try_get_i32().ok()?;
         let topics = self.list(|this| {
@@ -47,7 +47,7 @@ impl Reader<'_> {
             let partitions = this.list(Self::records)?;
             Some((name, partitions))
         })?;
-        Some(Produce { transactional, acks, timeout_ms, topics })
+        Some(Produce { transactional_id, acks, timeout_ms, topics })
     }
 
     fn records(&mut self) -> Option<Records> {
@@ -141,9 +141,9 @@ mod tests {
 
     #[test]
     fn every_version_is_read_as_it_was_written() {
-        for version in 3..=11 {
+        for version in 3..=12 {
             let read = produce(&mut encoded(version), version).expect("good");
-            assert_eq!((read.transactional, read.acks, read.timeout_ms), (false, -1, 500_000));
+            assert_eq!((&read.transactional_id, read.acks, read.timeout_ms), (&None, -1, 500_000));
             let batches: Vec<_> = read
                 .topics
                 .iter()

@@ -66,6 +66,11 @@ impl Marker {
         builder.push(&record).and_then(|()| builder.build_shared()).expect("one small record makes a batch")
     }
 
+    /// The number of the transaction that its coordinator counts as `serial`.
+    pub fn number_of(serial: u64) -> u32 {
+        u32::try_from(serial % u64::from(NUMBERS)).expect("the remainder has 30 bits")
+    }
+
     /// True if the transaction with the number `later` began after the one with the number `earlier`. Numbers wrap around.
     pub fn is_after(later: u32, earlier: u32) -> bool {
         (1..NUMBERS / 2).contains(&(later.wrapping_sub(earlier) % NUMBERS))

@@ -22,6 +22,9 @@ const OWN_PAUSE_MIN: Duration = Duration::from_millis(500);
 /// Pause before the next proposal, after a proposal was refused or got no answer.
 const PROPOSAL_PAUSE: Duration = Duration::from_secs(1);
 
+/// For this long after a marker, full followers may join a set that is too small. Coordinators repeat markers more often.
+const MARKER_WAITS: Duration = Duration::from_secs(10);
+
 /// State of a leader. Made anew for each leader epoch.
 #[derive(Clone, Debug)]
 pub struct Leader {
@@ -41,6 +44,8 @@ pub struct Leader {
     /// See [`Leader::unproven`].
     is_unproven: bool,
     handover: Handover,
+    /// See [`Leader::expect_marker`].
+    marker_waits_until: Duration,
 }
 
 /// Progress of a follower in this epoch.
@@ -99,6 +104,7 @@ impl Leader {
             term_since: now,
             is_unproven: false,
             handover: Handover::new(ends.log_end),
+            marker_waits_until: Duration::ZERO,
         };
         leader.term.in_sync.insert(leader.term.me);
         leader.follow_assignment(now);
@@ -274,6 +280,12 @@ impl Leader {
         })
     }
 
+    /// Notes that the end of a transaction waits for the in-sync set. Full followers take markers, so they may join a set
+    /// that is too small, for example after their restart.
+    pub fn expect_marker(&mut self, now: Duration) {
+        self.marker_waits_until = now + MARKER_WAITS;
+    }
+
     /// Returns whether the committed set has enough members. If it has too few, the high watermark stands
     /// still, and appends below it are not acknowledged as replicated.
     pub fn acknowledges(&self) -> bool {
@@ -389,13 +401,14 @@ impl Leader {
     /// removal at once. A follower that stopped fetching could seem to have caught up, because the high
     /// watermark stands still in a set below its minimum.
     fn expand(&self, now: Duration) -> Option<Proposal> {
+        let takes_full = !self.acknowledges() && now < self.marker_waits_until;
         let joins = |(spu, peer): (&SpuId, &Peer)| {
             let progress = self.followers.get(spu)?;
             let fetch = progress.fetched?;
             let ready = !self.term.in_sync.contains(spu)
-                && peer.writable
                 && peer.incarnation == Some(fetch.incarnation)
-                && !self.is_full(*spu)
+                && ((peer.writable && !self.is_full(*spu))
+                    || (takes_full && progress.level == DiskLevel::ReadOnly))
                 && now.saturating_sub(fetch.at) <= self.lag_max
                 && !self.is_late(*spu, now)
                 && !self.lacks(*spu)

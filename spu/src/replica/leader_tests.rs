@@ -428,3 +428,18 @@ fn a_leader_confirms_its_set_a_minute_after_a_member_has_left() {
     leader.on_term(term(3, &[1], 1), s(161));
     assert_eq!(proposed(&mut leader, 161, 300), None);
 }
+
+#[test]
+fn a_full_follower_joins_only_a_set_that_is_too_small_for_a_marker() {
+    for (in_sync, has_marker, joined) in
+        [(&[1][..], true, true), (&[1], false, false), (&[1, 3], true, false)]
+    {
+        let mut leader = leader(in_sync, 2);
+        if has_marker {
+            leader.expect_marker(s(0));
+        }
+        fetch(&mut leader, 2, 10, DiskLevel::ReadOnly, s(0));
+        let proposal = leader.tick(s(0)).map(|proposal| proposal.in_sync);
+        assert_eq!(proposal, joined.then(|| set(&[1, 2])), "{in_sync:?} {has_marker}");
+    }
+}

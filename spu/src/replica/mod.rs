@@ -9,6 +9,7 @@
 //! - [`Share`] divides an answer among partitions.
 //! - [`TrimRequest`] asks a leader for room on a follower's volume.
 //! - [`WaitingAcks`] holds appends that wait for the high watermark.
+//! - [`Verified`] lets no batch open a transaction behind its marker.
 //! - [`Lease`] stops a leader that is cut off.
 
 mod follower;
@@ -18,6 +19,7 @@ mod position;
 mod share;
 mod term;
 mod trim;
+mod verified;
 mod waiting;
 
 #[cfg(test)]
@@ -38,4 +40,5 @@ pub use term::{
     LogEnds, Peer, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
 };
 pub use trim::TrimRequest;
+pub use verified::{Passage, Verified, Writer};
 pub use waiting::WaitingAcks;

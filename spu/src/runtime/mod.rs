@@ -38,13 +38,16 @@ pub use handle::repair::RepairHandle;
 pub use handle::replication::{POSITIONS_MAX, ReplicationHandle};
 pub(crate) use handle::throttle::Transfer;
 pub use handle::throttle::{ReplicationThrottle, Side};
+pub use handle::transactions::TransactionsHandle;
 pub use meter::commits::{Commits, lag_counter};
 pub use metrics::{Next, NodeMetrics, Step, VolumeMetrics, upcoming};
 pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeTuning};
+pub use plimsoll_storage::log::{AbortedTransaction, KnownProducer};
 pub use request::{
     ChangeInSync, ChangeVolume, ControlRequest, FetchFrom, FetchJob, Fetched, Following, Found, Lacking,
-    LedOffsets, ListOffsetsJob, ProduceJob, ProduceResult,
+    LedOffsets, ListOffsetsJob, ProduceJob, ProduceResult, TransactionName, Verification,
 };
+pub(crate) use request::{Ending, Unmarked};
 pub use shared::cluster_time::TimeHeard;
 pub use shared::floors::GroupFloors;
 pub use shared::missing::MissingVolume;

@@ -117,12 +117,11 @@ impl Place {
                 detail.limit = limit;
                 detail
             }
-            AppendError::TransactionsUnknown => {
-                ErrorDetail::not_written(Reason::NotEnoughInSync, error.to_string()).retry_after(SHORT_RETRY)
+            AppendError::TransactionsUnknown => transactions_unknown(),
+            AppendError::TransactionOpen { .. } => {
+                ErrorDetail::not_written(Reason::InvalidTransactionState, error.to_string())
             }
-            AppendError::TransactionOpen { .. }
-            | AppendError::NotContiguous { .. }
-            | AppendError::OffsetsExhausted => {
+            AppendError::NotContiguous { .. } | AppendError::OffsetsExhausted => {
                 ErrorDetail::not_written(Reason::InvalidArgument, error.to_string())
             }
             AppendError::NotFound => ErrorDetail::not_written(Reason::UnknownPartition, error.to_string()),
@@ -243,6 +242,12 @@ pub(crate) fn unknown(partition: &PartitionId, topic_known: bool) -> ErrorDetail
 /// INVALID_ARGUMENT.
 pub(crate) fn invalid(message: impl Into<String>) -> ErrorDetail {
     ErrorDetail::not_written(Reason::InvalidArgument, message)
+}
+
+/// The replica lacks records that may begin or end a transaction. Clients try again, as they do without a leader.
+pub(crate) fn transactions_unknown() -> ErrorDetail {
+    ErrorDetail::not_written(Reason::NoLeader, AppendError::TransactionsUnknown.to_string())
+        .retry_after(SHORT_RETRY)
 }
 
 /// SHUTTING_DOWN.

@@ -1,13 +1,15 @@
 //! Requests of sessions, peers and the control link to the node, and their results. Requests of the node to
 //! the controllers.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_proto::batch::CheckedBatch;
+use plimsoll_proto::batch::{CheckedBatch, Marker};
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionEpoch, PartitionId, SpuId, VolumeId};
+use plimsoll_proto::transaction::Producer;
 use plimsoll_proto::v1;
-use plimsoll_storage::log::Copied;
+use plimsoll_storage::log::{AbortedTransaction, Copied};
 use tokio::sync::oneshot;
 
 /// One batch for one partition.
@@ -23,6 +25,68 @@ pub struct ProduceJob {
     pub timeout: Duration,
     /// The records.
     pub batch: CheckedBatch,
+    /// Needed for a batch of a transaction.
+    pub transaction: Option<TransactionName>,
+}
+
+/// The transaction that a producer names with its batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TransactionName {
+    /// The transactional id.
+    pub id: Arc<str>,
+    /// True if the batch adds its partition to the transaction. Otherwise the producer has done that before.
+    pub adds_partition: bool,
+}
+
+/// A leader's question to a coordinator, before the first batch of a transaction in a partition.
+#[derive(Debug)]
+pub struct Verification {
+    /// The transaction.
+    pub transaction: TransactionName,
+    /// The sender of the batch.
+    pub producer: Producer,
+    /// The partition of the batch.
+    pub partition: PartitionId,
+    /// Receives the serial of the open transaction, or the refusal for the producer. Batches wait until it is used or dropped.
+    pub answer: oneshot::Sender<Result<u64, v1::ErrorDetail>>,
+}
+
+/// The end of a transaction in one partition.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Ending {
+    /// Its coordinator has stored the decision.
+    Decided(Marker),
+    /// An operator aborts the open transaction that begins here.
+    Forced { first_offset: Offset },
+}
+
+impl Ending {
+    pub(crate) fn not_open(first_offset: Offset) -> v1::ErrorDetail {
+        let why = format!("no open transaction begins at offset {first_offset} of this partition");
+        v1::ErrorDetail::not_written(v1::Reason::InvalidTransactionState, why)
+    }
+}
+
+/// A transaction has no records in the leader's log, and there is no room for its marker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Unmarked {
+    /// The other in-sync replicas. Each must confirm the leadership.
+    pub(crate) members: Vec<SpuId>,
+    /// End of the log, if it may be an old copy. No member may have more then.
+    pub(crate) log_end: Option<Offset>,
+}
+
+impl Unmarked {
+    pub(crate) fn is_confirmed_by(
+        &self,
+        member: SpuId,
+        epoch: LeaderEpoch,
+        answer: &v1::StandingResponse,
+    ) -> bool {
+        answer.spu_id == member.0
+            && answer.leader_epoch == epoch.0
+            && self.log_end.is_none_or(|end| answer.log_end <= end.get())
+    }
 }
 
 /// The answer to one produce.
@@ -35,7 +99,7 @@ pub enum FetchFrom {
     Offset(Offset),
     /// At the start of the log.
     Earliest,
-    /// At the high watermark.
+    /// At the high watermark, or at the last stable offset for a read of committed records.
     Latest,
 }
 
@@ -53,6 +117,8 @@ pub struct FetchJob {
     /// Leader epoch that the client knows. If it is not the current one, the read is refused. `None` if the
     /// client knows no epoch.
     pub leader_epoch: Option<LeaderEpoch>,
+    /// Stop at the last stable offset, and list the aborted transactions.
+    pub read_committed: bool,
     /// Longest wait for the first record. With zero, the answer comes at once.
     pub wait_max: Duration,
 }
@@ -64,6 +130,10 @@ pub struct Fetched {
     pub batches: Bytes,
     /// End of committed records.
     pub high_watermark: Offset,
+    /// Start of the oldest open transaction, at most the high watermark.
+    pub last_stable_offset: Offset,
+    /// With `read_committed`: the aborted transactions that have a batch here.
+    pub aborted: Vec<AbortedTransaction>,
     /// First offset in the log.
     pub log_start: Offset,
     /// Offset at which the next fetch continues.

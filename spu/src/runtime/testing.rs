@@ -368,7 +368,14 @@ pub(crate) fn sequenced(base: i32, value: &[u8]) -> Bytes {
 pub(crate) fn job(epoch: u32, acks: Acks, batch: Bytes) -> ProduceJob {
     let timeout = Duration::from_secs(30);
     let batch = CheckedBatch::new(batch, 1 << 20).expect("a good batch");
-    ProduceJob { partition: PARTITION, leader_epoch: LeaderEpoch(epoch), acks, timeout, batch }
+    ProduceJob {
+        partition: PARTITION,
+        leader_epoch: LeaderEpoch(epoch),
+        acks,
+        timeout,
+        batch,
+        transaction: None,
+    }
 }
 
 /// Produces and waits for the answer.
@@ -399,6 +406,7 @@ pub(crate) async fn read(
         bytes_max: 1 << 20,
         any_replica,
         leader_epoch: None,
+        read_committed: false,
         wait_max: Duration::ZERO,
     };
     node.handle.fetch(job).await

@@ -18,7 +18,9 @@ use tonic::Status;
 use super::credit::Credit;
 use super::request::{self, Opening};
 use super::{migration, older};
-use crate::runtime::{Allowance, AllowedTopics, FetchFrom, FetchJob, Fetched, NodeHandle};
+use crate::runtime::{
+    AbortedTransaction, Allowance, AllowedTopics, FetchFrom, FetchJob, Fetched, NodeHandle,
+};
 
 /// Timeout for the message with which a client opens its stream.
 const OPEN_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -195,6 +197,7 @@ impl Session {
             bytes_max: usize::try_from(to_read.unwrap_or(0)).unwrap_or(usize::MAX).min(bytes_max),
             any_replica: position.opening.any_replica,
             leader_epoch: position.opening.leader_epoch,
+            read_committed: position.opening.read_committed,
             wait_max: heartbeat,
         };
         let asked = *position;
@@ -241,7 +244,8 @@ impl Session {
             high_watermark: fetched.high_watermark.get(),
             log_start: fetched.log_start.get(),
             next_offset: fetched.next_offset.get(),
-            ..v1::FetchBatches::default()
+            last_stable_offset: position.opening.read_committed.then_some(fetched.last_stable_offset.get()),
+            aborted: fetched.aborted.iter().map(aborted).collect(),
         };
         let response = self.response(Answer::Batches(batches), fetched.leader_epoch.0);
         Some((Ok(response), State::Serving(self, position)))
@@ -261,6 +265,14 @@ impl Session {
     }
 }
 
+fn aborted(transaction: &AbortedTransaction) -> v1::AbortedTransaction {
+    v1::AbortedTransaction {
+        producer_id: transaction.producer.0,
+        first_offset: transaction.first_offset.get(),
+        marker_offset: transaction.marker_offset.get(),
+    }
+}
+
 fn size_of_batches(fetched: &Fetched) -> u64 {
     u64::try_from(fetched.batches.len()).unwrap_or(u64::MAX)
 }
@@ -272,7 +284,11 @@ async fn ends(node: &NodeHandle, position: &Position) -> Result<Fetched, ErrorDe
         any_replica: position.opening.any_replica,
         timestamp_ms: None,
     };
-    let ends = node.list_offsets(job).await?;
+    let (ends, latest) = if position.opening.read_committed {
+        node.transactions().stable_offsets(job).await?
+    } else {
+        node.list_offsets(job).await.map(|ends| (ends, ends.high_watermark))?
+    };
     let offset = |value| {
         plimsoll_proto::ids::Offset::new(value).expect("the ends of a log never exceed the greatest offset")
     };
@@ -280,11 +296,13 @@ async fn ends(node: &NodeHandle, position: &Position) -> Result<Fetched, ErrorDe
     Ok(Fetched {
         batches: bytes::Bytes::new(),
         high_watermark,
+        last_stable_offset: ends.last_stable_offset.map_or(log_start, offset),
+        aborted: Vec::new(),
         log_start,
         next_offset: match position.from {
             FetchFrom::Offset(offset) => offset,
             FetchFrom::Earliest => log_start,
-            FetchFrom::Latest => high_watermark,
+            FetchFrom::Latest => offset(latest),
         },
         leader_epoch: plimsoll_proto::ids::LeaderEpoch(ends.leader_epoch),
     })

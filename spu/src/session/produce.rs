@@ -143,6 +143,7 @@ impl Reader {
             // The next check refuses it.
             Err(_) => Ok(()),
         };
+        let allowed = allowed.and_then(|()| self.allowed.check_transaction(&request.transactional_id));
         let partition = named(&request);
         let allowed = allowed.and_then(|()| self.charge(&request, &mut waiting.pause));
         match allowed.and_then(|()| request::produce(request, rules)) {

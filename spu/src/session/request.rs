@@ -6,9 +6,10 @@ use plimsoll_proto::batch::{BatchError, CheckedBatch, IfUnknown, TopicRules};
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::transaction::check_id;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 
-use crate::runtime::{FetchFrom, ListOffsetsJob, ProduceJob};
+use crate::runtime::{FetchFrom, ListOffsetsJob, ProduceJob, TransactionName};
 
 /// Longest time that a produce may wait for the in-sync set.
 pub(super) const TIMEOUT_MS_MAX: u32 = 60_000;
@@ -37,9 +38,8 @@ pub(super) fn produce(request: v1::ProduceRequest, rules: TopicRules) -> Result<
         return Err(invalid("the batch is empty"));
     }
     let batch = CheckedBatch::for_topic(request.batch, rules).map_err(refused_batch)?;
-    if batch.header().transactional {
-        return Err(invalid("the batch names a transaction, which is not supported"));
-    }
+    let transaction =
+        batch.header().transactional.then(|| transaction(&request.transactional_id)).transpose()?;
     let batch =
         if request.maybe_written { batch.with_if_unknown(IfUnknown::AcceptFirstOfNew) } else { batch };
     Ok(ProduceJob {
@@ -48,7 +48,13 @@ pub(super) fn produce(request: v1::ProduceRequest, rules: TopicRules) -> Result<
         acks,
         timeout: Duration::from_millis(u64::from(timeout_ms)),
         batch,
+        transaction,
     })
+}
+
+fn transaction(id: &str) -> Result<TransactionName, ErrorDetail> {
+    check_id(id).map_err(|error| invalid(error.to_string()))?;
+    Ok(TransactionName { id: id.into(), adds_partition: true })
 }
 
 /// Rules of the topic for batches. The defaults if this node does not know the topic yet.
@@ -64,6 +70,7 @@ pub(super) struct Opening {
     pub(super) from: FetchFrom,
     pub(super) credit_bytes: u64,
     pub(super) any_replica: bool,
+    pub(super) read_committed: bool,
     pub(super) leader_epoch: Option<LeaderEpoch>,
     /// The highest feature level whose batches the client can read.
     pub(super) format_level: FeatureLevel,
@@ -91,6 +98,7 @@ pub(super) fn opening(request: v1::FetchRequest) -> Result<Opening, ErrorDetail>
         from,
         credit_bytes: open.credit_bytes,
         any_replica: open.any_replica,
+        read_committed: open.read_committed,
         leader_epoch,
         format_level: FeatureLevel::from_wire(open.format_level),
     })
@@ -110,7 +118,7 @@ pub(super) fn invalid(message: impl Into<String>) -> ErrorDetail {
     ErrorDetail::not_written(Reason::InvalidArgument, message)
 }
 
-fn partition(topic_id: &[u8], index: u32) -> Result<PartitionId, ErrorDetail> {
+pub(super) fn partition(topic_id: &[u8], index: u32) -> Result<PartitionId, ErrorDetail> {
     let topic_id = TopicId::from_slice(topic_id).map_err(|error| invalid(error.to_string()))?;
     Ok(PartitionId { topic_id, index })
 }

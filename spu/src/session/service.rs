@@ -125,6 +125,9 @@ impl v1::spu_server::Spu for SpuService {
         let job = request::list_offsets(request.get_ref())?;
         let permit = Permit::of(&request)?;
         self.node.check_topic(&permit, Operation::Describe, job.partition.topic_id)?;
+        if request.get_ref().read_committed {
+            return Ok(Response::new(self.node.transactions().stable_offsets(job).await?.0));
+        }
         Ok(Response::new(self.node.list_offsets(job).await?))
     }
 }

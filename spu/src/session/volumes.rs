@@ -5,7 +5,7 @@ use std::time::Duration;
 use plimsoll_host::Permit;
 use plimsoll_proto::access::Resource;
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_proto::v1::{self, ErrorDetail, Operation};
 use tonic::{Request, Response, Status};
 
@@ -103,6 +103,17 @@ impl v1::volumes_server::Volumes for VolumesService {
     ) -> Result<Response<v1::ReplaceResponse>, Status> {
         let request = request.into_inner();
         Ok(Response::new(self.node.orders().replace_volume(&request.volume_id, request.dry_run).await?))
+    }
+
+    async fn abort_open_transaction(
+        &self,
+        request: Request<v1::AbortOpenTransactionRequest>,
+    ) -> Result<Response<v1::AbortOpenTransactionResponse>, Status> {
+        let request = request.into_inner();
+        let partition = super::request::partition(&request.topic_id, request.partition)?;
+        let first_offset = Offset::new(request.first_offset).map_err(|error| invalid(error.to_string()))?;
+        let producer = crate::markers::abort(&self.node, partition, first_offset).await?;
+        Ok(Response::new(v1::AbortOpenTransactionResponse { producer_id: producer.0 }))
     }
 
     async fn list_logs(

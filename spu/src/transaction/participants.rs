@@ -7,8 +7,8 @@ use futures::future::join_all;
 use plimsoll_host::Host;
 use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_host::retry::Backoff;
-use plimsoll_proto::batch::Decision;
-use plimsoll_proto::ids::SpuId;
+use plimsoll_proto::batch::{Decision, Marker};
+use plimsoll_proto::ids::{LeaderEpoch, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::transaction::Producer;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -130,8 +130,12 @@ impl Participants {
             let transaction = TransactionSerial { producer: producer.id, serial };
             return self.groups.end(&target.group, transaction, decision == Decision::Commit).await;
         }
-        // No log accepts the records of a transaction yet, so a partition has nothing to end.
-        Ok(())
+        let topic_id = TopicId::from_slice(&target.topic_id).map_err(invalid)?;
+        let partition = PartitionId { topic_id, index: target.partition };
+        let number = Marker::number_of(serial);
+        let marker = Marker { producer: producer.id, epoch: producer.epoch, decision, number };
+        crate::markers::write(&self.host, &self.node, partition, LeaderEpoch(target.leader_epoch), marker)
+            .await
     }
 }
 

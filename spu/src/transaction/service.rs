@@ -3,6 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::StreamExt as _;
 use plimsoll_host::{Host, Permit, Task};
 use plimsoll_proto::access::{Resource, Scope};
 use plimsoll_proto::batch::Decision;
@@ -10,6 +11,8 @@ use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::transaction::{Producer, check_id};
 use plimsoll_proto::v1::transaction_server::Transaction;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, Reason};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::driver::{ProducerIds, Surroundings};
@@ -19,7 +22,7 @@ use super::peers::Peers;
 use super::rules::End;
 use super::transactions::{Coordinators, OffsetCommit, Transactions};
 use crate::group::{self, Committer, GroupError, GroupParticipant, Groups};
-use crate::runtime::NodeHandle;
+use crate::runtime::{NodeHandle, Verification};
 
 /// Pause between two looks at the metadata. Each request looks, too.
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
@@ -32,7 +35,7 @@ pub struct TransactionService {
     groups: Groups,
     participants: Participants,
     transactions: Transactions,
-    _running: Arc<(Arc<Coordinators>, Task)>,
+    _running: Arc<(Arc<Coordinators>, [Task; 2])>,
 }
 
 impl TransactionService {
@@ -51,7 +54,15 @@ impl TransactionService {
         let transactions = Transactions::new(&coordinators, peers, of_groups);
         let following =
             host.tasks.spawn("transaction coordinators", follow(host.clone(), Arc::downgrade(&coordinators)));
-        Self { node, groups, participants, transactions, _running: Arc::new((coordinators, following)) }
+        let questions = node.transactions().verifications();
+        let verifying = host.tasks.spawn("verifications", verify(transactions.clone(), questions));
+        Self {
+            node,
+            groups,
+            participants,
+            transactions,
+            _running: Arc::new((coordinators, [following, verifying])),
+        }
     }
 
     /// The transactions that this service coordinates.
@@ -64,6 +75,18 @@ impl TransactionService {
         info.partitions.retain(|topic| self.node.is_seen(scope, &topic.topic_id));
         info.groups.retain(|group| scope.allows(Operation::Describe, Resource::Group(group)));
     }
+}
+
+/// Passes the questions of this node's leaders on to the coordinators. The workers limit their number.
+async fn verify(transactions: Transactions, questions: Option<mpsc::Receiver<Verification>>) {
+    let (Some(questions), transactions) = (questions, &transactions) else { return };
+    let ask = |Verification { transaction, producer, partition, answer }| async move {
+        let verified =
+            transactions.verify(&transaction.id, producer, partition, transaction.adds_partition).await;
+        // Sending fails if the worker has ended.
+        drop(answer.send(verified));
+    };
+    ReceiverStream::new(questions).for_each_concurrent(None, ask).await;
 }
 
 async fn follow(host: Host, coordinators: Weak<Coordinators>) {

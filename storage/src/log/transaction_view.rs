@@ -65,9 +65,9 @@ impl<'a> TransactionView<'a> {
         end.unwrap_or(Offset::ZERO).max(log.log_start)
     }
 
-    /// This high watermark without the markers directly before it.
+    /// This high watermark without the markers directly before it. It may lie below the log start.
     pub fn records_end(self, high_watermark: Offset) -> Offset {
-        self.0.transactions.records_end(high_watermark).max(self.0.log_start)
+        self.0.transactions.records_end(high_watermark)
     }
 
     /// The aborted transactions that have a batch or their marker among these whole batches, in the order of their first offsets.

@@ -127,6 +127,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Volumes/Scrub", ADMINS, nothing),
     call("plimsoll.v1.Volumes/ListLogs", USERS, nothing),
     call("plimsoll.v1.Volumes/ListDenials", ADMINS, nothing),
+    call("plimsoll.v1.Volumes/AbortOpenTransaction", ADMINS, nothing),
     call("plimsoll.v1.Volumes/ListGroupLags", WATCHERS, nothing),
     call("plimsoll.v1.Group/GroupHeartbeat", "group admin server", |_| {
         v1::GroupHeartbeatRequest {

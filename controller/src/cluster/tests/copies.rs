@@ -108,7 +108,11 @@ fn a_topic_needs_one_volume_that_takes_writes() {
 fn a_waiting_replica_leads_only_after_it_has_caught_up() {
     let (mut cluster, facts) = cluster("rfd");
     create(&mut cluster, &facts).unwrap();
-    assert_eq!(cluster.refused(Change::SetInSync(cluster.in_sync(&[1, 2]))), Mismatch::IneligibleMember);
+    assert_eq!(cluster.refused(Change::SetInSync(cluster.in_sync(&[1, 3]))), Mismatch::IneligibleMember);
+    // From the level of transactions on, the leader decides if a full replica joins a set that is too small.
+    let mut earlier = cluster.state.clone();
+    earlier.feature_level = plimsoll_proto::feature::Feature::Compaction.level();
+    assert_eq!(earlier.with_in_sync(&cluster.in_sync(&[1, 2])).err(), Some(Mismatch::IneligibleMember));
     cluster.offline(1);
     cluster.empty(2);
     cluster.register_as(3, 2, &[]);

@@ -70,6 +70,11 @@ impl AllowedTopics {
         &self.permit.caller
     }
 
+    /// Checks that the caller may use this transactional id. An empty one names no transaction.
+    pub(crate) fn check_transaction(&self, id: &str) -> Result<(), ErrorDetail> {
+        if id.is_empty() { Ok(()) } else { self.permit.check(self.operation, Resource::TransactionalId(id)) }
+    }
+
     /// As [`NodeHandle::check_topic`], for each message of the stream.
     ///
     /// # Errors

@@ -12,6 +12,7 @@ mod readiness;
 pub(crate) mod repair;
 pub(crate) mod replication;
 pub(crate) mod throttle;
+pub(crate) mod transactions;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -35,6 +36,7 @@ use self::readiness::{Readiness, STOPPING};
 use self::repair::RepairHandle;
 use self::replication::ReplicationHandle;
 use self::throttle::{ReplicationThrottle, Side};
+use self::transactions::TransactionsHandle;
 use super::convert::millis;
 use super::messages::WorkerHandle;
 use super::messages::view::VolumeView;
@@ -127,6 +129,11 @@ impl NodeHandle {
     /// The view of the tasks that replicate.
     pub fn replication(&self) -> ReplicationHandle<'_> {
         ReplicationHandle { node: self }
+    }
+
+    /// The view for transactions.
+    pub fn transactions(&self) -> TransactionsHandle<'_> {
+        TransactionsHandle { node: self }
     }
 
     /// The limit for replicas that catch up from this node, or on it.

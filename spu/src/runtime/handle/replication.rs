@@ -213,7 +213,8 @@ impl ReplicationHandle<'_> {
             None => None,
         };
         let state = held.unwrap_or_default();
-        Ok(v1::StandingResponse { spu_id: spu.0, incarnation: incarnation.0, ..state })
+        let leader_epoch = self.node.metadata().partition(partition).map_or(0, |info| info.leader_epoch);
+        Ok(v1::StandingResponse { spu_id: spu.0, incarnation: incarnation.0, leader_epoch, ..state })
     }
 
     /// Gives a leader's answers to the replicas of a volume. `asked` holds the positions of the fetch.

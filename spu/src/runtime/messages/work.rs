@@ -5,15 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::ids::{Incarnation, Offset, PartitionId, SpuId, TopicId};
+use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::{self, ErrorDetail};
+use plimsoll_storage::log::KnownProducer;
 use plimsoll_storage::offsets::{Change, GroupOffsets, StoredTransactions};
 use plimsoll_storage::scrub::{NewIndexes, SegmentToScrub, Suspected};
 use plimsoll_storage::volume::JobDone;
 use tokio::sync::{Notify, oneshot};
 
 use crate::runtime::request::{
-    FetchJob, Fetched, Found, Lacking, LedOffsets, ListOffsetsJob, ProduceJob, ProduceResult,
+    Ending, FetchJob, Fetched, Found, Lacking, LedOffsets, ListOffsetsJob, ProduceJob, ProduceResult,
+    Unmarked,
 };
 
 pub(crate) type Reply<T> = oneshot::Sender<Result<T, ErrorDetail>>;
@@ -51,6 +53,13 @@ pub(crate) enum Work {
         partition: PartitionId,
         to: Option<Offset>,
         reply: oneshot::Sender<Result<Deletion, v1::ErrorDetail>>,
+    },
+    /// Ends a transaction in a partition that this node leads.
+    Marker(MarkerWork),
+    /// Asks for the producers of a partition that this node leads.
+    Producers {
+        partition: PartitionId,
+        reply: Reply<Vec<KnownProducer>>,
     },
     /// A follower fetches from replicas that this node leads.
     Replicate(ReplicateWork),
@@ -131,6 +140,18 @@ pub(crate) enum Deletion {
     Done(Offset),
     /// The volume must finish a job first. ScrubRequest again for this offset.
     Later(Offset),
+}
+
+#[derive(Debug)]
+pub(crate) struct MarkerWork {
+    pub(crate) partition: PartitionId,
+    pub(crate) leader_epoch: LeaderEpoch,
+    pub(crate) ending: Ending,
+    /// End of the wait for the in-sync set.
+    pub(crate) deadline: Duration,
+    pub(crate) reply: Reply<Option<Unmarked>>,
+    /// Gets a second answer when the last marker of the producer is committed.
+    pub(crate) committed: oneshot::Sender<ProduceResult>,
 }
 
 #[derive(Debug)]

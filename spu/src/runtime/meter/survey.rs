@@ -99,6 +99,7 @@ pub(crate) struct Survey {
     pub(crate) uncommitted: u64,
     /// Replicas outside the in-sync set, of partitions led here.
     pub(crate) replicas_behind: u32,
+    pub(crate) open_transactions: Vec<plimsoll_proto::v1::OpenTransaction>,
 }
 
 /// Moves `rate` towards `bytes / elapsed`, with the weight `elapsed / (elapsed + MEMORY)`.

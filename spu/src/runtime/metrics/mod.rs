@@ -13,6 +13,7 @@ mod next;
 mod node;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod volumes;
 
 pub use next::{Next, Step, upcoming};

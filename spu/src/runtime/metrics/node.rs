@@ -186,6 +186,7 @@ impl Source for NodeMetrics {
         write_replication(sheet, &seen);
         write_requests(sheet, &self.node, &seen);
         self.node.quotas().write(sheet);
+        super::transactions::write(sheet, &self.node.volume_facts(), &image);
         super::memory::write(sheet, &self.node, &spu);
         sheet.family(&READY, |rows| rows.add(&[&spu], self.node.not_ready().is_empty()));
     }

@@ -42,6 +42,7 @@ async fn a_node_shows_what_went_through_it() {
         bytes_max: 1 << 20,
         any_replica: false,
         leader_epoch: None,
+        read_committed: false,
         wait_max,
     };
     let fetched = node.fetch(fetch).await.expect("the record is committed");

@@ -8,20 +8,21 @@ pub(crate) mod open_files;
 pub(crate) mod topic_sizes;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use plimsoll_host::OpenFiles;
 use plimsoll_host::memory::Assessment;
 use plimsoll_proto::ids::{ClusterId, Incarnation, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use self::cluster_time::ClusterTime;
 use self::floors::GroupFloors;
 use self::missing::MissingVolume;
 use self::topic_sizes::SizeExchange;
 use super::meter::NodeMeter;
+use super::request::Verification;
 use crate::replica::Lease;
 
 /// The current registration of this node.
@@ -56,6 +57,8 @@ pub(crate) struct Shared {
     pub(crate) following: watch::Sender<u64>,
     /// Changes when a job has synced a follower. Its leader waits to hear that.
     pub(crate) followers_synced: watch::Sender<()>,
+    /// Set when a task serves the questions to the coordinators of transactions.
+    pub(crate) verifications: OnceLock<mpsc::Sender<Verification>>,
     pub(crate) stopping: watch::Sender<bool>,
     pub(crate) memory: watch::Sender<Assessment>,
     /// Zeros while they are not known.
@@ -81,6 +84,7 @@ impl Shared {
             group_floors: watch::Sender::new(GroupFloors::default()),
             following: watch::Sender::new(0),
             followers_synced: watch::Sender::new(()),
+            verifications: OnceLock::new(),
             stopping: watch::Sender::new(false),
             memory: watch::Sender::new(Assessment::default()),
             open_files: watch::Sender::new(OpenFiles::default()),

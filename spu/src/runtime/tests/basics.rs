@@ -35,6 +35,7 @@ async fn one_node_appends_acknowledges_and_serves() {
         bytes_max: 1 << 20,
         any_replica: false,
         leader_epoch: Some(LeaderEpoch(1)),
+        read_committed: false,
         wait_max: LIMIT,
     };
     let (waiting, second) =

@@ -51,6 +51,7 @@ impl Clocked {
             bytes_max: 1,
             any_replica: true,
             leader_epoch: None,
+            read_committed: false,
             wait_max: Duration::ZERO,
         };
         let fetched = self.cluster.node(1).handle.fetch(look).await.expect("reads go on");

@@ -86,6 +86,7 @@ pub(super) fn one_batch(from: FetchFrom) -> FetchJob {
         bytes_max: 1,
         any_replica: false,
         leader_epoch: None,
+        read_committed: false,
         wait_max: 2 * LIMIT,
     }
 }

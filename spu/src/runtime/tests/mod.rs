@@ -18,6 +18,7 @@ mod repair;
 mod repeated;
 mod stop;
 mod topic_limit;
+mod transactions;
 mod trim;
 mod unproven;
 mod volume;

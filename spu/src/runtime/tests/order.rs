@@ -28,6 +28,7 @@ async fn no_request_overtakes_the_metadata_that_the_node_has() {
                     bytes_max: 1 << 20,
                     any_replica: false,
                     leader_epoch: Some(LeaderEpoch(epoch)),
+                    read_committed: false,
                     wait_max: LIMIT,
                 };
                 cluster.node(1).handle.fetch(fetch).await.unwrap();

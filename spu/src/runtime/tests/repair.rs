@@ -369,6 +369,7 @@ async fn the_records_that_a_reader_has_waited_for_longest_are_fetched_first() {
                 bytes_max: 1,
                 any_replica: true,
                 leader_epoch: None,
+                read_committed: false,
                 wait_max: Duration::ZERO,
             };
             let refused = node.handle.fetch(job).await.expect_err("the record is missing");

@@ -80,6 +80,7 @@ async fn a_failed_sync_is_of_its_volume_only() {
             bytes_max: 1 << 20,
             any_replica: true,
             leader_epoch: None,
+            read_committed: false,
             wait_max: Duration::ZERO,
         };
         let before = node.handle.fetch(look).await.map(end).expect("reads go on");

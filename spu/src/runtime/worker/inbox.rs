@@ -9,6 +9,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::busy_poll::BusyPoll;
 use super::disk::samples::SampleSeen;
+use super::records::transactions::{Answer, Verifier};
 use super::replication::leaders::{Leaders, ProposalAnswer};
 use crate::runtime::messages::work::{QueuedProduce, Work};
 use crate::runtime::shared::Routes;
@@ -31,6 +32,7 @@ pub(crate) enum Wake {
     Routes,
     Sample,
     Proposal(ProposalAnswer),
+    Verified(Box<Answer>),
     Time,
     /// All handles are gone, so no more requests can come.
     Abandoned,
@@ -41,7 +43,7 @@ impl Inbox {
     pub(crate) async fn wait(
         &mut self,
         clock: &Clock,
-        leaders: &mut Leaders,
+        (leaders, verifier): (&mut Leaders, &mut Verifier),
         deadline: Duration,
         takes_produce: bool,
     ) -> Wake {
@@ -58,6 +60,7 @@ impl Inbox {
             Ok(()) = self.routes.changed() => Wake::Routes,
             Ok(()) = self.samples.changed() => Wake::Sample,
             Some(answer) = leaders.next_answer() => Wake::Proposal(answer),
+            Some(answer) = verifier.next_answer() => Wake::Verified(Box::new(answer)),
             () = sleeping => Wake::Time,
         };
         if let Some(poll) = &mut self.busy_poll {

@@ -48,6 +48,7 @@ use self::records::acks::{Acknowledger, settle, settle_dirty, step_down};
 use self::records::appends::Appends;
 use self::records::offsets::{Offsets, on_read_offsets};
 use self::records::reads::{Reads, delete_records, list_offsets};
+use self::records::transactions::producers;
 use self::repair::scrub::Scrubbing;
 use self::repair::{Repairs, read_copy};
 use self::replication::followers::{Followers, on_changed, replica_state};
@@ -108,8 +109,8 @@ impl Worker {
             let now = self.state.now();
             let (deadline, takes_produce) =
                 (self.next_deadline(now), self.appends.takes_more(&self.state, now));
-            let wake =
-                self.inbox.wait(&self.state.context.clock, &mut self.leaders, deadline, takes_produce).await;
+            let asking = (&mut self.leaders, self.appends.verifier());
+            let wake = self.inbox.wait(&self.state.context.clock, asking, deadline, takes_produce).await;
             if matches!(wake, Wake::Abandoned) {
                 return;
             }
@@ -167,6 +168,7 @@ impl Worker {
                 self.disk.on_sample(&mut self.state, &mut self.repairs, seen);
             }
             Wake::Proposal(answer) => on_proposal(&mut self.state, answer),
+            Wake::Verified(answer) => self.appends.on_verified(&self.state, *answer),
             Wake::Time | Wake::Abandoned => {}
         }
         None
@@ -182,6 +184,8 @@ impl Worker {
             Work::DeleteRecords { partition, to, reply } => {
                 drop(reply.send(delete_records(state, &partition, to)))
             }
+            Work::Marker(work) => self.appends.verifier().on_marker(state, acks, doubts, work),
+            Work::Producers { partition, reply } => drop(reply.send(producers(state, &partition))),
             Work::StoreOffsets(work) => offsets.store(state, acks, work),
             Work::ReadOffsets(work) => on_read_offsets(state, acks, work),
             Work::Replicate(work) => self.leaders.on_replicate(state, reads, offsets, work),
@@ -274,6 +278,7 @@ impl Worker {
             self.reconcile();
         }
         self.leaders.tick(&mut self.state, now);
+        self.appends.verifier().tick(&self.state);
     }
 
     /// Goes on with the requests that waited for jobs.

@@ -1,7 +1,10 @@
 //! Requests that would wait for the disk. A job does that instead, and the worker takes other work meanwhile.
 
+use plimsoll_proto::batch::Marker;
+
+use super::records::appends::{is_handing_over, is_with_job};
 use super::state::State;
-use crate::runtime::messages::work::{ScrubRequest, Work};
+use crate::runtime::messages::work::{MarkerWork, ScrubRequest, Work};
 use crate::runtime::refusal;
 
 /// Largest number of postponed requests. The worker refuses further ones of clients and other nodes.
@@ -26,6 +29,7 @@ impl Postponed {
             Work::ListOffsets { reply, .. } if is_full => drop(reply.send(Err(busy()))),
             Work::Fetch { reply, .. } if is_full => drop(reply.send(Err(busy()))),
             Work::ReadCopy { reply, .. } if is_full => drop(reply.send(Err(busy()))),
+            Work::Marker(MarkerWork { reply, .. }) if is_full => drop(reply.send(Err(busy()))),
             // The node itself has only one request of each other kind at a time.
             work => self.requests.push(work),
         }
@@ -48,6 +52,13 @@ fn must_wait(state: &mut State, work: &Work) -> bool {
         }
         Work::ReadCopy { partition, from, bytes_max, .. } => {
             state.volume.read_soon(partition, *from, *bytes_max)
+        }
+        Work::Marker(MarkerWork { partition, .. }) => {
+            let (now, wall_ms) = (state.now(), state.context.cluster_ms());
+            is_with_job(state, partition)
+                || is_handing_over(state, partition)
+                || (state.leader(partition).is_some()
+                    && state.volume.prepare_soon(partition, Marker::BYTES, now, wall_ms))
         }
         Work::Found { lacking, .. } => state.volume.is_lent(&lacking.partition),
         Work::RunStored { .. } => state.volume.is_saving_runs(),

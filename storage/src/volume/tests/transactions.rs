@@ -99,7 +99,7 @@ pub(super) fn check(volume: &mut Driver, what: &str) {
     let committed = all.iter().rev().filter(|(header, _)| header.base_offset < log.high_watermark);
     let last_record = committed.map(|(header, _)| header).find(|header| !header.control);
     assert_eq!(
-        view.records_end(log.high_watermark),
+        view.records_end(log.high_watermark).max(log.log_start),
         last_record.map_or(log.log_start, BatchHeader::end_offset),
         "{what}"
     );

@@ -115,7 +115,8 @@ impl DiskWatch {
                     self.levels.reclaimed(bytes);
                     state.context.meter().reclaimed(reason, bytes);
                     let (image, me) = (state.context.image(), state.context.spu());
-                    state.context.shared.meter.commits.deleted(&image, me, &partition, (from, to));
+                    let records = (from, state.records_end(&partition, to));
+                    state.context.shared.meter.commits.deleted(&image, me, &partition, records);
                     tracing::debug!(%partition, %from, %to, bytes, ?reason, "the node deleted records");
                 }
                 VolumeEvent::TrimWanted { partition, to } => ask_for_trim(state, &partition, to),

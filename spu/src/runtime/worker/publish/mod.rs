@@ -106,12 +106,14 @@ impl Publisher {
             let view = self.view.borrow();
             (view.replicas.clone(), view.facts.log_ends_total)
         };
+        let survey = self.surveyor.survey(state, now);
+        shown.open_transactions.clone_from(&survey.open_transactions);
         let view = VolumeView {
             facts: shown,
             level: facts.level,
             gate,
             replicas,
-            survey: self.surveyor.survey(state, now),
+            survey,
             reserve_bytes: facts.reserve_bytes,
             unwritten_bytes: state.volume.unwritten_bytes(),
             samples_rejected: facts.samples_rejected,

@@ -1,21 +1,25 @@
 //! One pass over the replicas of a volume every few seconds, for metrics that cost too much for each request.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::batch::BatchHeader;
 use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::v1;
 use plimsoll_storage::log::LogView;
 
 use crate::runtime::meter::survey::{GroupLag, Survey};
 use crate::runtime::worker::state::State;
-use crate::runtime::worker::state::replica::Role;
+use crate::runtime::worker::state::replica::{Replica, Role};
 
 /// Pause between two surveys.
 const PAUSE: Duration = Duration::from_secs(5);
 /// Time that one survey may spend on reading. A slow disk then answers for a few logs at a time.
 const READING_MAX: Duration = Duration::from_millis(5);
+/// Younger transactions are not reported. There are many, and each has other labels.
+const OPEN_MS_MIN: u64 = 10_000;
 
 /// The surveys of one volume.
 #[derive(Debug, Default)]
@@ -77,7 +81,30 @@ fn look(state: &mut State, now: Duration, since: Duration) -> Survey {
         }
     }
     survey.groups = lags(state, now);
+    survey.open_transactions = open_transactions(state);
     survey
+}
+
+/// The oldest open transaction of each partition that is led here, if it is old.
+fn open_transactions(state: &State) -> Vec<v1::OpenTransaction> {
+    let now_ms = state.context.cluster_ms();
+    let oldest_of = |(partition, replica): (&PartitionId, &Replica)| {
+        let Role::Leads(leader) = &replica.role else { return None };
+        let open = state.volume.transactions(partition)?.open().min_by_key(|open| open.first_offset)?;
+        Some(v1::OpenTransaction {
+            topic_id: partition.topic_id.to_bytes(),
+            partition: partition.index,
+            producer_id: open.producer.0,
+            producer_epoch: open.epoch.0.into(),
+            first_offset: open.first_offset.get(),
+            age_ms: now_ms.checked_sub(open.began_ms).filter(|age_ms| *age_ms >= OPEN_MS_MIN)?,
+            held_offsets: leader.high_watermark().get().saturating_sub(open.first_offset.get()),
+        })
+    };
+    let mut oldest: Vec<_> = state.replicas.iter().filter_map(oldest_of).collect();
+    oldest.sort_by_key(|open| Reverse(open.age_ms));
+    oldest.truncate(v1::VolumeFacts::OPEN_TRANSACTIONS_MAX);
+    oldest
 }
 
 /// Lag of groups in the partitions of this volume that this node counts.
@@ -87,8 +114,13 @@ fn lags(state: &State, now: Duration) -> BTreeMap<(Arc<str>, TopicId), GroupLag>
         let Some(replica) = state.replicas.get(&commit.partition) else { return };
         let Some(log) = state.volume.log(&commit.partition) else { return };
         let lag = groups.entry((commit.group.clone(), commit.partition.topic_id)).or_default();
-        let unread = log.high_watermark.get().saturating_sub(commit.offset.get());
-        lag.time = lag.time.max(replica.tracked.age(now, commit.offset));
+        let unread = state
+            .records_end(&commit.partition, log.high_watermark)
+            .get()
+            .saturating_sub(commit.offset.get());
+        if unread > 0 {
+            lag.time = lag.time.max(replica.tracked.age(now, commit.offset));
+        }
         lag.records += unread;
         lag.next_to_go |= unread > 0 && commit.offset <= log.log_start;
     });

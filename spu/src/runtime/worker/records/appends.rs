@@ -11,6 +11,7 @@ use plimsoll_storage::space::Refusal;
 
 use super::acks::{Acknowledger, acknowledge};
 use super::pace::Pace;
+use super::transactions::{Answer, Verifier};
 use crate::runtime::messages::work::QueuedProduce;
 use crate::runtime::meter::Stopwatch;
 use crate::runtime::refusal;
@@ -82,6 +83,7 @@ impl From<ErrorDetail> for NotAppended {
 #[derive(Default)]
 pub(crate) struct Appends {
     held: Held,
+    verifier: Verifier,
     pace: Pace,
 }
 
@@ -99,7 +101,19 @@ impl Appends {
     }
 
     pub(crate) fn take_held(&mut self) -> VecDeque<QueuedProduce> {
-        self.held.take_all()
+        self.verifier.take_held().into_iter().chain(self.held.take_all()).collect()
+    }
+
+    pub(crate) fn verifier(&mut self) -> &mut Verifier {
+        &mut self.verifier
+    }
+
+    /// Puts the batches that have waited for a coordinator before the later ones of their log.
+    pub(crate) fn on_verified(&mut self, state: &State, answer: Answer) {
+        let partition = answer.0.partition;
+        let batches = self.verifier.on_answer(state, answer);
+        self.held.bytes += batches.iter().map(|queued| queued.job.batch.bytes().len()).sum::<usize>();
+        self.held.for_jobs.entry(partition).or_default().splice(..0, batches);
     }
 
     pub(crate) fn on_produce(
@@ -171,6 +185,7 @@ impl Appends {
             self.held.until_job_ends(queued);
             return None;
         }
+        queued = self.verifier.pass(state, queued)?;
         queued.job.batch.set_append_time(state.context.clock.wall_ms());
         let outcome = match queued.refused.take() {
             Some(refused) => Err(NotAppended::Refused(refused)),
@@ -264,12 +279,12 @@ impl Appends {
 }
 
 /// True while a job has this log or creates it.
-fn is_with_job(state: &State, partition: &PartitionId) -> bool {
+pub(crate) fn is_with_job(state: &State, partition: &PartitionId) -> bool {
     state.volume.is_lent(partition) || state.due.is_being_created(partition)
 }
 
 /// True while the leader appends nothing, so that its successor can get the whole log.
-fn is_handing_over(state: &State, partition: &PartitionId) -> bool {
+pub(crate) fn is_handing_over(state: &State, partition: &PartitionId) -> bool {
     let role = state.replicas.get(partition).map(|replica| &replica.role);
     matches!(role, Some(Role::Leads(leader)) if leader.holds_batches(state.now()))
 }

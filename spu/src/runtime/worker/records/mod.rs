@@ -1,7 +1,8 @@
-//! Requests of clients: appends and their acknowledgements, reads, and the offsets of consumer groups.
+//! Requests of clients: appends and their acknowledgements, reads, transactions, and the offsets of consumer groups.
 
 pub(crate) mod acks;
 pub(crate) mod appends;
 pub(crate) mod offsets;
 mod pace;
 pub(crate) mod reads;
+pub(crate) mod transactions;

@@ -30,8 +30,24 @@ struct Readable {
     high_watermark: Offset,
     /// End of committed records, for reads from the latest offset. `None` until a new leader can confirm it.
     latest: Option<Offset>,
+    /// The last stable offset. `None` while the log does not know its transactions.
+    stable: Option<Offset>,
     epoch: LeaderEpoch,
     leads: bool,
+}
+
+impl Readable {
+    fn nothing_from(&self, next_offset: Offset) -> Fetched {
+        Fetched {
+            batches: Bytes::new(),
+            high_watermark: self.high_watermark,
+            last_stable_offset: self.stable.unwrap_or(self.log.log_start),
+            aborted: Vec::new(),
+            log_start: self.log.log_start,
+            next_offset,
+            leader_epoch: self.epoch,
+        }
+    }
 }
 
 enum Outcome {
@@ -146,12 +162,16 @@ fn read(state: &mut State, job: &FetchJob, resume: Option<Offset>) -> Outcome {
         Ok(readable) => readable,
         Err(detail) => return Outcome::Answer(Err(detail)),
     };
+    if job.read_committed && readable.stable.is_none() {
+        return Outcome::Answer(Err(refusal::transactions_unknown()));
+    }
+    let end = readable.stable.filter(|_| job.read_committed).unwrap_or(readable.high_watermark);
     let from = match (resume, job.from) {
         // The start of a log may move during a wait.
         (_, FetchFrom::Earliest) => readable.log.log_start,
         (Some(from), _) | (None, FetchFrom::Offset(from)) => from,
         (None, FetchFrom::Latest) => match readable.latest {
-            Some(latest) => latest,
+            Some(_) => end,
             None => return Outcome::Answer(Err(unconfirmed(readable))),
         },
     };
@@ -168,26 +188,22 @@ fn read(state: &mut State, job: &FetchJob, resume: Option<Offset>) -> Outcome {
         );
         return Outcome::Answer(Err(detail));
     }
-    if from >= readable.high_watermark {
+    if from >= end {
         return Outcome::AtEnd { from, readable };
     }
     if state.volume.read_soon(&job.partition, from, job.bytes_max) {
         return Outcome::OnDisk { from };
     }
-    match state.volume.read(&job.partition, from, readable.high_watermark, job.bytes_max) {
+    match state.volume.read(&job.partition, from, end, job.bytes_max) {
         Ok(batches) => {
             let next_offset = end_of(&batches).unwrap_or(from);
             if let Some(replica) = state.replicas.get(&job.partition) {
                 let bytes = u64::try_from(batches.len()).unwrap_or(u64::MAX);
                 replica.tracked.traffic.gave(bytes, next_offset.get().saturating_sub(from.get()));
             }
-            Outcome::Answer(Ok(Fetched {
-                next_offset,
-                high_watermark: readable.high_watermark,
-                log_start: readable.log.log_start,
-                leader_epoch: readable.epoch,
-                batches,
-            }))
+            let transactions = state.volume.transactions(&job.partition).filter(|_| job.read_committed);
+            let aborted = transactions.map(|log| log.aborted_among(&batches)).unwrap_or_default();
+            Outcome::Answer(Ok(Fetched { batches, aborted, ..readable.nothing_from(next_offset) }))
         }
         Err(error) => {
             state.check_failed();
@@ -207,6 +223,7 @@ fn readable(
     let not_leader = || refusal::not_leader(partition, hint(), state.context.spu());
     let replica = state.replicas.get(partition).ok_or_else(not_leader)?;
     let log = state.volume.log(partition).ok_or_else(not_leader)?;
+    let stable = |end| state.volume.transactions(partition).map_or(Some(end), |log| log.stable_end(end));
     match &replica.role {
         Role::Leads(leader) => {
             let epoch = leader.term().epoch;
@@ -214,7 +231,14 @@ fn readable(
                 return Err(refusal::stale_epoch(given.0, epoch.0, hint()));
             }
             let high_watermark = leader.high_watermark();
-            Ok(Readable { log, high_watermark, latest: leader.latest(), epoch, leads: true })
+            Ok(Readable {
+                log,
+                high_watermark,
+                latest: leader.latest(),
+                stable: stable(high_watermark),
+                epoch,
+                leads: true,
+            })
         }
         Role::Follows(_) | Role::Idle if any_replica => {
             let high_watermark = log.high_watermark;
@@ -222,6 +246,7 @@ fn readable(
                 log,
                 high_watermark,
                 latest: Some(high_watermark),
+                stable: stable(high_watermark),
                 epoch: replica.epoch,
                 leads: false,
             })
@@ -257,8 +282,8 @@ pub(crate) fn list_offsets(
         spu_id: state.context.spu().0,
         incarnation: state.context.incarnation().map_or(0, |incarnation| incarnation.0),
         bytes: readable.log.bytes,
-        last_stable_offset: None,
-        records_end: None,
+        last_stable_offset: readable.stable.map(Offset::get),
+        records_end: Some(state.records_end(&job.partition, latest).get()),
     })
 }
 
@@ -298,13 +323,7 @@ fn at_end(from: Offset, readable: Readable) -> Result<Fetched, ErrorDetail> {
     if readable.leads && readable.latest.is_none() && from > readable.high_watermark {
         return Err(unconfirmed(readable));
     }
-    Ok(Fetched {
-        batches: Bytes::new(),
-        high_watermark: readable.high_watermark,
-        log_start: readable.log.log_start,
-        next_offset: from,
-        leader_epoch: readable.epoch,
-    })
+    Ok(readable.nothing_from(from))
 }
 
 fn unconfirmed(readable: Readable) -> ErrorDetail {
@@ -337,6 +356,7 @@ mod tests {
                 bytes_max: 1,
                 any_replica: true,
                 leader_epoch: None,
+                read_committed: false,
                 wait_max,
             };
             reads.on_fetch(&mut state, job, wait_max, reply);

@@ -9,7 +9,7 @@ pub(crate) mod testing;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
+use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::v1::ErrorDetail;
 use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{FlushPolicy, LogSettings, LogView};
@@ -137,6 +137,11 @@ impl State {
             LogChange::Skip(to) => self.volume.skip(partition, to),
             LogChange::Sync => self.volume.sync(partition).map(drop),
         }
+    }
+
+    /// Returns `end` without the markers directly before it, if these are the last committed ones. They are no lag.
+    pub(crate) fn records_end(&self, partition: &PartitionId, end: Offset) -> Offset {
+        self.volume.transactions(partition).map_or(end, |log| log.records_end(end))
     }
 
     /// Epoch of the last record; `None` for an empty log. The log may also know later epochs, in which a

@@ -1,0 +1,198 @@
+//! The transactions that leaders have verified with their coordinators, and the batches that wait for that.
+//!
+//! A batch that opens a transaction behind its marker would leave it open for ever. So a leader asks first, and sees every
+//! marker that comes meanwhile:
+//!
+//! ```text
+//!   first batch --> Asking --answer--> Verified --marker--> (nothing)
+//!                     |  ^
+//!                     +--+ marker: the answer counts only for a later transaction
+//! ```
+
+use std::collections::BTreeMap;
+
+use plimsoll_proto::batch::Marker;
+use plimsoll_proto::ids::{LeaderEpoch, PartitionId, ProducerEpoch, ProducerId};
+
+/// The sender of a batch, and the leadership under which it came.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Writer {
+    /// The partition of the batch.
+    pub partition: PartitionId,
+    /// Epoch of its leader.
+    pub leader_epoch: LeaderEpoch,
+    /// The producer.
+    pub producer: ProducerId,
+    /// Its epoch.
+    pub epoch: ProducerEpoch,
+}
+
+impl Writer {
+    fn key(&self) -> (PartitionId, ProducerId) {
+        (self.partition, self.producer)
+    }
+}
+
+/// The way of a batch.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Passage<T> {
+    /// Append it now.
+    Free(T),
+    /// It waits for an answer.
+    Held,
+    /// It waits, and the caller must ask the coordinator.
+    Ask,
+    /// A higher epoch of its producer was verified.
+    Fenced(T),
+}
+
+#[derive(Debug)]
+enum Stage<T> {
+    Asking {
+        /// Number of the latest transaction whose marker has come since the question.
+        ended: Option<u32>,
+        held: Vec<T>,
+    },
+    Verified {
+        number: u32,
+    },
+}
+
+/// See the module. `T` is a batch.
+#[derive(Debug)]
+pub struct Verified<T>(BTreeMap<(PartitionId, ProducerId), (Writer, Stage<T>)>);
+
+impl<T> Default for Verified<T> {
+    fn default() -> Self {
+        Self(BTreeMap::new())
+    }
+}
+
+impl<T> Verified<T> {
+    /// Takes a batch of a transaction. `is_known` is true if the log has that transaction open, or has the batch already.
+    pub fn on_batch(&mut self, writer: Writer, is_known: bool, batch: T) -> Passage<T> {
+        match self.0.get_mut(&writer.key()) {
+            // No batch overtakes an earlier one of its producer.
+            Some((_, Stage::Asking { held, .. })) => {
+                held.push(batch);
+                Passage::Held
+            }
+            _ if is_known => Passage::Free(batch),
+            Some((verified, _)) if *verified == writer => Passage::Free(batch),
+            Some((verified, _)) if verified.epoch > writer.epoch => Passage::Fenced(batch),
+            Some(_) | None => {
+                self.0.insert(writer.key(), (writer, Stage::Asking { ended: None, held: vec![batch] }));
+                Passage::Ask
+            }
+        }
+    }
+
+    /// Takes the answer to [`Passage::Ask`]: the number of the transaction, or `None` for a refusal. Returns whether it is
+    /// verified, and the batches that have waited, in their order. Each must pass [`Self::on_batch`] again before it is appended.
+    pub fn on_answer(&mut self, writer: Writer, number: Option<u32>) -> (bool, Vec<T>) {
+        let Some((_, Stage::Asking { ended, held })) = self.0.remove(&writer.key()) else {
+            return (false, Vec::new());
+        };
+        let number = number.filter(|number| ended.is_none_or(|ended| Marker::is_after(*number, ended)));
+        self.0.extend(number.map(|number| (writer.key(), (writer, Stage::Verified { number }))));
+        (number.is_some(), held)
+    }
+
+    /// Takes a marker, whether or not it will be written. Returns false if a later transaction of its producer was verified.
+    pub fn on_marker(&mut self, partition: PartitionId, marker: &Marker) -> bool {
+        let key = (partition, marker.producer);
+        match self.0.get_mut(&key) {
+            Some((_, Stage::Asking { ended, .. })) => {
+                let later = ended.filter(|ended| Marker::is_after(*ended, marker.number));
+                *ended = later.or(Some(marker.number));
+            }
+            Some((writer, Stage::Verified { number })) => {
+                if marker.epoch <= writer.epoch && Marker::is_after(*number, marker.number) {
+                    return false;
+                }
+                self.0.remove(&key);
+            }
+            None => {}
+        }
+        true
+    }
+
+    /// Forgets the verified transactions of leaderships that have ended.
+    pub fn retain_led(&mut self, leads: impl Fn(&Writer) -> bool) {
+        self.0.retain(|_, (writer, stage)| matches!(stage, Stage::Asking { .. }) || leads(writer));
+    }
+
+    /// Forgets everything, and returns the batches that wait.
+    pub fn take_held(&mut self) -> Vec<T> {
+        let held = |(_, stage)| match stage {
+            Stage::Asking { held, .. } => held,
+            Stage::Verified { .. } => Vec::new(),
+        };
+        std::mem::take(&mut self.0).into_values().flat_map(held).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::batch::Decision;
+    use plimsoll_proto::ids::TopicId;
+
+    use super::*;
+
+    const WRITER: Writer = Writer {
+        partition: PartitionId { topic_id: TopicId([1; 16]), index: 0 },
+        leader_epoch: LeaderEpoch(1),
+        producer: ProducerId(7),
+        epoch: ProducerEpoch(2),
+    };
+
+    fn on_marker(verified: &mut Verified<u8>, epoch: i16, number: u32) -> bool {
+        let marker = Marker {
+            producer: WRITER.producer,
+            epoch: ProducerEpoch(epoch),
+            decision: Decision::Abort,
+            number,
+        };
+        verified.on_marker(WRITER.partition, &marker)
+    }
+
+    #[test]
+    fn only_a_marker_of_this_transaction_or_a_later_one_spoils_an_answer() {
+        for (markers, holds) in
+            [(&[][..], true), (&[4], true), (&[5], false), (&[5, 4], false), (&[6], false)]
+        {
+            let mut verified = Verified::default();
+            assert_eq!(verified.on_batch(WRITER, false, 1), Passage::Ask);
+            assert_eq!(verified.on_batch(WRITER, true, 2), Passage::Held);
+            assert!(markers.iter().all(|number| on_marker(&mut verified, 2, *number)));
+            assert_eq!(verified.on_answer(WRITER, Some(5)), (holds, vec![1, 2]), "{markers:?}");
+            let expected = if holds { Passage::Free(1) } else { Passage::Ask };
+            assert_eq!(verified.on_batch(WRITER, false, 1), expected, "{markers:?}");
+        }
+    }
+
+    #[test]
+    fn an_answer_holds_for_one_transaction_one_epoch_and_one_leadership() {
+        let with_answer = || {
+            let mut verified = Verified::default();
+            verified.on_batch(WRITER, false, 1);
+            verified.on_answer(WRITER, Some(5));
+            verified
+        };
+        for (writer, expected) in [
+            (Writer { leader_epoch: LeaderEpoch(3), ..WRITER }, Passage::Ask),
+            (Writer { epoch: ProducerEpoch(3), ..WRITER }, Passage::Ask),
+            (Writer { epoch: ProducerEpoch(1), ..WRITER }, Passage::Fenced(1)),
+        ] {
+            assert_eq!(with_answer().on_batch(writer, false, 1), expected);
+        }
+        for (epoch, number, ends) in [(2, 4, false), (2, 5, true), (3, 0, true)] {
+            let mut verified = with_answer();
+            assert_eq!(on_marker(&mut verified, epoch, number), ends);
+            assert_eq!(
+                verified.on_batch(WRITER, false, 1),
+                if ends { Passage::Ask } else { Passage::Free(1) }
+            );
+        }
+    }
+}

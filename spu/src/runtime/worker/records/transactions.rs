@@ -1,0 +1,265 @@
+//! The leader's part of transactions: it verifies each before its first append, and appends the markers that end them.
+
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use plimsoll_proto::batch::{Decision, Marker};
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerEpoch};
+use plimsoll_proto::transaction::Producer;
+use plimsoll_proto::v1::{Acks, ErrorDetail, Reason};
+use plimsoll_storage::log::{AppendError, KnownProducer, TransactionView};
+use tokio::sync::oneshot;
+
+use super::acks::Acknowledger;
+use crate::replica::{Leader, Passage, Verified, Writer};
+use crate::runtime::messages::work::{MarkerWork, QueuedProduce};
+use crate::runtime::refusal;
+use crate::runtime::request::{Ending, ProduceJob, Unmarked, Verification};
+use crate::runtime::shared::Shared;
+use crate::runtime::worker::doubts::Doubts;
+use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::replica::{AckToken, Role};
+
+/// Largest number of batches that wait for coordinators. The budgets of the sessions limit their bytes.
+const HELD_MAX: usize = 16_384;
+/// Pause after which a producer may retry a batch that no coordinator has verified.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+/// The answer of a coordinator: the serial of the transaction.
+pub(crate) type Answer = (Writer, Result<u64, ErrorDetail>);
+
+/// Holds the first batches of transactions until their coordinators have answered.
+#[derive(Default)]
+pub(crate) struct Verifier {
+    verified: Verified<QueuedProduce>,
+    answers: FuturesUnordered<BoxFuture<'static, Answer>>,
+    held: usize,
+}
+
+impl Verifier {
+    /// Gives the batch back if it can be appended or refused now. No marker may come between this call and the append.
+    pub(crate) fn pass(&mut self, state: &State, mut queued: QueuedProduce) -> Option<QueuedProduce> {
+        let job = &queued.job;
+        let is_led = |writer: &Writer| leader_of(state, &writer.partition, writer.leader_epoch).is_ok();
+        let Some(writer) = writer_of(job).filter(|writer| queued.refused.is_none() && is_led(writer)) else {
+            return Some(queued);
+        };
+        let (answer, answered) = oneshot::channel();
+        let question = match self.question(state, job, writer, answer) {
+            Ok(question) => question,
+            Err(detail) => {
+                queued.refused = Some(Box::new(detail));
+                return Some(queued);
+            }
+        };
+        let open = state.volume.transactions(&job.partition).and_then(|log| log.open_of(writer.producer));
+        let is_known = open.is_some_and(|open| open.epoch == writer.epoch)
+            || state.volume.appended_before(&job.partition, &job.batch).is_some();
+        match self.verified.on_batch(writer, is_known, queued) {
+            Passage::Free(queued) => return Some(queued),
+            Passage::Fenced(mut queued) => {
+                let why = AppendError::ProducerFenced.to_string();
+                queued.refused = Some(Box::new(ErrorDetail::not_written(Reason::ProducerFenced, why)));
+                return Some(queued);
+            }
+            Passage::Held => {}
+            Passage::Ask => {
+                // Without a place in the queue, the question is dropped together with `answer`.
+                drop(state.context.shared.verifications.get().map(|queue| queue.try_send(question)));
+                self.answers.push(Box::pin(async move {
+                    let why = "the coordinator of the transaction did not answer";
+                    let silent = |_| {
+                        Err(ErrorDetail::not_written(Reason::CoordinatorBusy, why).retry_after(RETRY_AFTER))
+                    };
+                    (writer, answered.await.unwrap_or_else(silent))
+                }));
+            }
+        }
+        self.held += 1;
+        None
+    }
+
+    fn question(
+        &self,
+        state: &State,
+        job: &ProduceJob,
+        writer: Writer,
+        answer: oneshot::Sender<Result<u64, ErrorDetail>>,
+    ) -> Result<Verification, ErrorDetail> {
+        check_level(state)?;
+        let transaction = job.transaction.clone().filter(|_| job.acks == Acks::All).ok_or_else(|| {
+            let why = "a batch of a transaction needs its transactional id, and acks=all";
+            ErrorDetail::not_written(Reason::InvalidArgument, why)
+        })?;
+        if self.held >= HELD_MAX {
+            return Err(refusal::busy("batches wait for the coordinators of their transactions"));
+        }
+        let producer = Producer { id: writer.producer, epoch: writer.epoch };
+        Ok(Verification { transaction, producer, partition: writer.partition, answer })
+    }
+
+    /// Waits for the next answer of a coordinator. `None` if no question is open. Cancel safe.
+    pub(crate) async fn next_answer(&mut self) -> Option<Answer> {
+        self.answers.next().await
+    }
+
+    /// Returns the batches that have waited for this answer, in their order. Some may be refused now.
+    pub(crate) fn on_answer(&mut self, state: &State, (writer, answer): Answer) -> Vec<QueuedProduce> {
+        let log = state.volume.transactions(&writer.partition);
+        let number = answer.as_ref().ok().map(|serial| Marker::number_of(*serial));
+        let is_over =
+            |number: &u32| log.is_some_and(|log| log.is_over(writer.producer, writer.epoch, *number));
+        let (is_verified, mut held) =
+            self.verified.on_answer(writer, number.filter(|number| !is_over(number)));
+        self.held -= held.len();
+        if !is_verified {
+            let why = "the transaction has ended before this batch was appended";
+            let detail = answer
+                .err()
+                .unwrap_or_else(|| ErrorDetail::not_written(Reason::InvalidTransactionState, why));
+            for queued in held.iter_mut().filter(|queued| writer_of(&queued.job) == Some(writer)) {
+                queued.refused = Some(Box::new(detail.clone()));
+            }
+        }
+        held
+    }
+
+    /// Forgets what was verified for leaderships that have ended.
+    pub(crate) fn tick(&mut self, state: &State) {
+        self.verified.retain_led(|writer| leader_of(state, &writer.partition, writer.leader_epoch).is_ok());
+    }
+
+    pub(crate) fn take_held(&mut self) -> Vec<QueuedProduce> {
+        (self.answers, self.held) = (FuturesUnordered::new(), 0);
+        self.verified.take_held()
+    }
+
+    /// Appends a marker if it is needed and possible, and answers when it is committed.
+    pub(crate) fn on_marker(
+        &mut self,
+        state: &mut State,
+        acks: &mut Acknowledger,
+        doubts: &Doubts,
+        work: MarkerWork,
+    ) {
+        let MarkerWork { partition, leader_epoch, ending, deadline, reply, committed } = work;
+        let (end, unmarked) = match self.end(state, doubts, (&partition, leader_epoch), ending) {
+            Ok(ended) => ended,
+            // Sending fails if the caller no longer waits.
+            Err(detail) => return drop(reply.send(Err(detail))),
+        };
+        drop(reply.send(Ok(unmarked)));
+        acks.await_in_sync(state, partition, deadline, AckToken::internal(end, end, committed));
+    }
+
+    /// Returns the offset that the high watermark must reach, and the proof that is still needed if no marker was written.
+    fn end(
+        &mut self,
+        state: &mut State,
+        doubts: &Doubts,
+        (partition, epoch): (&PartitionId, LeaderEpoch),
+        ending: Ending,
+    ) -> Result<(Offset, Option<Unmarked>), ErrorDetail> {
+        check_level(state)?;
+        let has_room = leader_of(state, partition, epoch)?.admit(Acks::All, true).is_ok();
+        let log = certain(state, partition)?;
+        let marker = match ending {
+            Ending::Decided(marker) => marker,
+            Ending::Forced { first_offset } => forced(log, first_offset)?,
+        };
+        let last_end = log.marker_end(marker.producer).unwrap_or(Offset::ZERO);
+        let is_open = log.open_of(marker.producer).is_some();
+        let is_over = log.is_over(marker.producer, marker.epoch, marker.number);
+        let (now, wall_ms) = (state.now(), state.context.cluster_ms());
+        state.leader(partition).into_iter().for_each(|leader| leader.expect_marker(now));
+        if is_over || !self.verified.on_marker(*partition, &marker) {
+            return Ok((last_end, None));
+        }
+        // No follower holds room for a marker that ends nothing. A full one would commit nothing behind it.
+        if is_open || has_room {
+            match state.volume.append_marker(partition, marker, epoch, now, wall_ms) {
+                Ok(appended) => return Ok((appended.map_or(last_end, |at| at.end_offset), None)),
+                Err(AppendError::OutOfSpace(_) | AppendError::Later { .. }) if !is_open => {}
+                Err(error) => return Err(state.context.place.append_error(&error, &state.volume.facts())),
+            }
+        }
+        let leader = leader_of(state, partition, epoch)?;
+        // A replica outside a set that is too small may have become the leader.
+        if !leader.acknowledges() || doubts.is_uncertain(state, partition) {
+            let why = "too few replicas can confirm that the transaction has no records in this partition";
+            return Err(ErrorDetail::not_written(Reason::NotEnoughInSync, why).retry_after(RETRY_AFTER));
+        }
+        let members = leader.term().peers.keys().copied().filter(|spu| leader.counts(*spu)).collect();
+        let log_end = state.volume.log(partition).map(|log| log.log_end);
+        let unmarked = Unmarked { members, log_end: log_end.filter(|_| leader.is_in_doubt()) };
+        Ok((last_end, Some(unmarked)))
+    }
+}
+
+fn writer_of(job: &ProduceJob) -> Option<Writer> {
+    let header = job.batch.header();
+    let batch = header.producer.filter(|_| header.transactional)?;
+    Some(Writer {
+        partition: job.partition,
+        leader_epoch: job.leader_epoch,
+        producer: batch.id,
+        epoch: batch.epoch,
+    })
+}
+
+fn leader_of<'a>(
+    state: &'a State,
+    partition: &PartitionId,
+    epoch: LeaderEpoch,
+) -> Result<&'a Leader, ErrorDetail> {
+    let hint = || Shared::hint(&state.context.image(), partition);
+    match state.replicas.get(partition).map(|replica| &replica.role) {
+        Some(Role::Leads(leader)) if leader.term().epoch == epoch => Ok(leader),
+        Some(Role::Leads(leader)) => Err(refusal::stale_epoch(epoch.0, leader.term().epoch.0, hint())),
+        Some(Role::Idle | Role::Follows(_)) | None => {
+            Err(refusal::not_leader(partition, hint(), state.context.spu()))
+        }
+    }
+}
+
+/// The directory must have the level first, so that no earlier version opens a log with transactions.
+fn check_level(state: &State) -> Result<(), ErrorDetail> {
+    if state.volume.feature_level().has(Feature::Transactions) {
+        return Ok(());
+    }
+    state.context.image().feature_level.require(Feature::Transactions).map_err(|detail| *detail)?;
+    let why = "the volume has not stored the feature level of the cluster yet";
+    Err(ErrorDetail::not_written(Reason::CoordinatorBusy, why).retry_after(RETRY_AFTER))
+}
+
+fn certain<'a>(state: &'a State, partition: &PartitionId) -> Result<TransactionView<'a>, ErrorDetail> {
+    match state.volume.transactions(partition) {
+        Some(log) if log.is_certain() => Ok(log),
+        Some(_) => Err(refusal::transactions_unknown()),
+        None => Err(ErrorDetail::not_written(
+            Reason::InvalidTopic,
+            "the system's own topics have no transactions",
+        )),
+    }
+}
+
+/// The marker for an operator's abort. It raises the epoch, so that a producer that still lives learns of the abort.
+fn forced(log: TransactionView<'_>, first_offset: Offset) -> Result<Marker, ErrorDetail> {
+    let open = log
+        .open()
+        .find(|open| open.first_offset == first_offset)
+        .ok_or_else(|| Ending::not_open(first_offset))?;
+    let last_number =
+        log.producers().find(|known| known.id == open.producer).and_then(|known| known.last_number);
+    let epoch = ProducerEpoch(open.epoch.0.saturating_add(1));
+    Ok(Marker { producer: open.producer, epoch, decision: Decision::Abort, number: last_number.unwrap_or(0) })
+}
+
+/// The producers of a log that this node leads.
+pub(crate) fn producers(state: &State, partition: &PartitionId) -> Result<Vec<KnownProducer>, ErrorDetail> {
+    let epoch = state.replicas.get(partition).map(|replica| replica.epoch);
+    leader_of(state, partition, epoch.unwrap_or_default())?;
+    Ok(certain(state, partition)?.producers().collect())
+}
