@@ -17,7 +17,7 @@ use crate::markers;
 use crate::runtime::testing::{PARTITION, TestCluster, config, job, restart, simulated};
 use crate::runtime::{
     ControlRequest, Ending, FetchFrom, FetchJob, Fetched, ListOffsetsJob, NodeHandle, ProduceJob,
-    ProduceResult, TransactionName, Unmarked, Verification, VolumeTuning,
+    ProduceResult, TimeHeard, TransactionName, Unmarked, Verification, VolumeTuning,
 };
 
 const STEP: Duration = Duration::from_millis(50);
@@ -326,6 +326,7 @@ simulation! {
 simulation! {
     async fn a_transaction_that_hangs_is_reported_and_an_operator_aborts_it() {
         let mut setup = Setup::new(1, 1).await;
+        setup.leader().control().hear_time(TimeHeard::Agreed(setup.cluster.host.clock.wall_ms()));
         assert_eq!(setup.begin((1, 4, 0), 1).await, Ok(0));
         assert_eq!(setup.begin((2, 0, 0), 1).await, Ok(1));
         let reported = async |setup: &Setup, seconds| {
