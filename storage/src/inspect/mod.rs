@@ -16,6 +16,7 @@ pub use verify::{Finding, FindingKind, Verified};
 pub use walk::{BadBytes, Seen, SeenBatch, SeenSegment};
 
 use crate::fs::{Disk, DiskError, SharedDisk, with_late_renames};
+use crate::log::cleaning::swap::Overlaps;
 use crate::log::{CHECKPOINT_MAGIC, Checkpoint};
 use crate::offsets::is_store;
 use crate::recovery::{CHECKPOINT_NAME, PARTITIONS_DIR};
@@ -90,8 +91,24 @@ impl LogFiles {
         let mut base_offsets: Vec<Offset> =
             logs.filter(|(_, kind)| *kind == FileKind::Log).map(|(base, _)| base).collect();
         base_offsets.sort_unstable();
+        let left_over = overlaps(disk, &dir, &base_offsets, checkpoint_of(disk, &dir)?.as_ref())?.left_over;
+        base_offsets.retain(|base| !left_over.contains(base));
         Ok(Self { partition, is_store: is_store(disk, &dir)?, dir, base_offsets })
     }
+}
+
+/// The parts of a cleaned log that a crash has left twice. The next start removes them, so they are not shown.
+fn overlaps(
+    disk: &dyn Disk,
+    dir: &str,
+    bases: &[Offset],
+    checkpoint: Option<&Checkpoint>,
+) -> Result<Overlaps, DiskError> {
+    let cleaned = checkpoint.filter(|checkpoint| checkpoint.cleaning.is_some());
+    cleaned.map_or_else(
+        || Ok(Overlaps::default()),
+        |checkpoint| Overlaps::find(disk, dir, bases, checkpoint.cut),
+    )
 }
 
 /// `None` if there is no file, or no valid content in it.

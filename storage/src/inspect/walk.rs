@@ -6,7 +6,7 @@ use bytes::{Bytes, BytesMut};
 use plimsoll_proto::batch::{self, BatchError, BatchHeader, HEADER_BYTES, Limits, Records};
 use plimsoll_proto::ids::Offset;
 
-use super::{LogFiles, area, checkpoint_of};
+use super::{LogFiles, area, checkpoint_of, overlaps};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::segment::{Cut, FileKind, IndexFile, IndexKind, path_of};
 
@@ -89,13 +89,18 @@ impl LogFiles {
         if self.is_store {
             return area::walk(self, disk, visit);
         }
-        let cut = checkpoint_of(disk, &self.dir)?.and_then(|checkpoint| checkpoint.cut);
+        let checkpoint = checkpoint_of(disk, &self.dir)?;
+        let too_long = overlaps(disk, &self.dir, &self.base_offsets, checkpoint.as_ref())?.too_long;
+        let cut = checkpoint.and_then(|checkpoint| checkpoint.cut);
         for &base_offset in &self.base_offsets {
             let path = path_of(&self.dir, base_offset, FileKind::Log);
             let file = disk.open(&path, OpenMode::Read)?;
             let segment = SeenSegment {
                 base_offset,
-                size_bytes: file.len()?,
+                size_bytes: match too_long.iter().find(|(base, _)| *base == base_offset) {
+                    Some((_, size_bytes)) => *size_bytes,
+                    None => file.len()?,
+                },
                 allocated_bytes: file.allocated_bytes()?,
                 sealed_end: sealed_end(disk, &self.dir, base_offset)?,
                 file: path,

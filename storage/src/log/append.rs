@@ -104,6 +104,9 @@ impl PartitionLog {
             epoch = header.leader_epoch;
             next = header.end_offset();
         }
+        if headers.iter().any(BatchHeader::is_cleaned) {
+            self.cleaning.mark_cleaned();
+        }
         self.append_stamped(env, [bytes, &[]], headers)
     }
 

@@ -10,7 +10,7 @@
 //!   forgotten to 8 (-1 = none), count 4, { producer id 8, epoch 2, flags 1 (1 = has older, 2 = is in a transaction,
 //!                                          4 = a marker follows), count 1, [ marker: end 8, epoch 2, number 4 ],
 //!                                          { sequence 4, records 4, offset 8 }* }*
-//!   { tag 1 (1 = transactions), section }*
+//!   { tag 1 (1 = transactions, 2 = cleaning), section }*
 //! ```
 //!
 //! All integers are big-endian. The slot around it holds the version and the CRC.
@@ -23,7 +23,7 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, Produ
 
 use super::epochs::Epochs;
 use super::producers::{BATCHES_KEPT, KeptBatch, KeptMarker, Producer, Producers};
-use super::{Transactions, TrimmedBy};
+use super::{Progress, Transactions, TrimmedBy};
 use crate::segment::Cut;
 use crate::slots::PAYLOAD_BYTES_MAX;
 
@@ -44,6 +44,8 @@ const TRANSACTIONS: u8 = 1;
 const HAS_OLDER: u8 = 1;
 const IS_IN_TRANSACTION: u8 = 2;
 const HAS_MARKER: u8 = 4;
+/// Tag of the section on cleaning. From feature level 4 on.
+const CLEANING: u8 = 2;
 /// Number of epochs in a checkpoint that must fit without new disk space.
 const EPOCHS_SHORT: usize = 128;
 
@@ -85,6 +87,8 @@ pub(crate) struct Checkpoint {
     pub(crate) read_log: bool,
     /// False if an earlier build wrote the checkpoint. Its [traces](crate::segment::trace) are empty files.
     pub(crate) marks_traces: bool,
+    /// Set if the log may have cleaned batches.
+    pub(crate) cleaning: Option<Progress>,
 }
 
 impl Checkpoint {
@@ -142,6 +146,10 @@ impl Checkpoint {
             out.put_u8(TRANSACTIONS);
             transactions.encode(&mut out);
         }
+        if let Some(progress) = &self.cleaning {
+            out.put_u8(CLEANING);
+            progress.encode(&mut out);
+        }
         out
     }
 
@@ -174,10 +182,11 @@ impl Checkpoint {
             false => Producers::new(producers_max),
             true => decode_producers(from, producers_max)?,
         };
-        let mut transactions = Transactions::default();
+        let (mut transactions, mut cleaning) = (Transactions::default(), None);
         while let Ok(tag) = from.try_get_u8() {
             match tag {
                 TRANSACTIONS => transactions = Transactions::decode(from)?,
+                CLEANING => cleaning = Some(Progress::decode(from)?),
                 _ => return None,
             }
         }
@@ -198,6 +207,7 @@ impl Checkpoint {
             transactions,
             read_log: !has_producers || flags & READ_LOG != 0,
             marks_traces: flags & MARKS_TRACES != 0,
+            cleaning,
         })
     }
 }
@@ -298,6 +308,7 @@ mod tests {
             transactions: Transactions::default(),
             read_log: false,
             marks_traces: true,
+            cleaning: None,
         };
         let bytes = checkpoint.encode();
         assert_eq!(Checkpoint::decode(&bytes, 10), Some(checkpoint));
@@ -336,6 +347,7 @@ mod tests {
             transactions: Transactions::default(),
             read_log: true,
             marks_traces: false,
+            cleaning: None,
         };
         const FLAGS: usize = 20;
         let earlier = checkpoint.encode();

@@ -97,6 +97,8 @@ impl PartitionLog {
     /// The high watermark and the durable end are lowered as needed. An earlier sync failure is cleared if no
     /// records at or above the durable end are left.
     ///
+    /// If the cut removes records in whose favour cleaning has removed others, it removes all records.
+    ///
     /// # Errors
     /// The error of the disk. Only a part may be cut then, but never more than requested.
     pub(crate) fn truncate_tail(&mut self, env: &mut Env<'_>, to: Offset) -> Result<(), DiskError> {
@@ -104,7 +106,10 @@ impl PartitionLog {
         if to >= self.log_end() {
             return Ok(());
         }
+        let loses_values = to < self.cleaning.progress().replaced_to;
+        let to = if loses_values { self.log_start } else { to };
         let to = self.reader().batch_start(env, to)?.max(self.log_start);
+        self.cleaning.make_dirty(env.disk, to)?;
         self.segments.cuts().note();
         // Write the checkpoint with the lower ends first. If a crash leaves a part of the tail, that part
         // lies beyond them.
@@ -126,6 +131,10 @@ impl PartitionLog {
             self.sync_cut(env)?;
         } else if self.log_end() <= was_durable_to {
             self.durability.forget_failure();
+        }
+        if loses_values {
+            self.cleaning.begin_again(Offset::ZERO);
+            self.checkpoint.outdate();
         }
         let _ = self.offsets();
         restored
@@ -159,6 +168,7 @@ impl PartitionLog {
     /// no space.
     pub(crate) fn mark_deleted(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
         unless_full(self.checkpoint.file().put(env.disk, &self.to_checkpoint(true)))?;
+        self.cleaning.swap().cancel();
         env.removals.push(self.removal(What::Log, self.disk_bytes()));
         env.handles.close_partition(self.segments.id());
         self.close_file();

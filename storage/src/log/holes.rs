@@ -108,6 +108,14 @@ impl Holes {
         }
     }
 
+    /// Notes that the batches behind `hole`, up to `end`, have moved to the beginning of a file of their own.
+    pub(crate) fn divide_file(&mut self, hole: Hole, end: Offset) {
+        for later in self.0.iter_mut().filter(|later| hole.from <= later.from && later.from < end) {
+            later.resume =
+                later.resume.zip(hole.resume).map(|(at, by)| at - by).filter(|_| later.from != hole.from);
+        }
+    }
+
     /// Removes the holes of files that end at or below `to`, because these files are gone. In the first
     /// remaining file all holes are kept, even below the log start: a walk through the file has to know its
     /// bad bytes.

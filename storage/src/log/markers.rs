@@ -107,12 +107,18 @@ impl PartitionLog {
     /// Reads whole batches and not only their headers, because a wrong bit could turn an abort into a commit.
     fn read_transactions(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
         let (mut found, mut from, end) = (Transactions::default(), self.log_start, self.log_end());
+        // All copies have removed the aborted records below this offset. A repair may have brought committed ones without
+        // their markers.
+        let cleaned = self.cleaning.progress();
+        let decided_to = cleaned.dropped_to.min(cleaned.replaced_to);
         while from < end {
             let before = from;
             match self.reader().read(env, from, end, READ_BYTES) {
                 Ok(batches) => {
                     for (header, _) in iter_batches(&batches).filter_map(Result::ok) {
-                        found.record(&header, env.wall_ms);
+                        if header.control || header.end_offset() > decided_to {
+                            found.record(&header, env.wall_ms);
+                        }
                         from = header.end_offset();
                     }
                     found.commit_to(self.high_watermark);

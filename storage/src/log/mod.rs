@@ -8,6 +8,7 @@
 mod append;
 mod checkpoint;
 mod checkpointer;
+pub(crate) mod cleaning;
 mod cut;
 mod damaged_files;
 mod durability;
@@ -43,6 +44,9 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 pub(crate) use append::AppendFailure;
 pub(crate) use checkpoint::{Checkpoint, MAGIC as CHECKPOINT_MAGIC};
 use checkpointer::Checkpointer;
+use cleaning::state::CleaningState;
+pub(crate) use cleaning::state::Progress;
+pub use cleaning::{Cleaned, CleaningBounds, CleaningHold, CleaningPolicy, CleaningView};
 pub(crate) use damaged_files::DamagedFiles;
 use durability::Durability;
 pub(crate) use epochs::Epochs;
@@ -59,6 +63,7 @@ pub(crate) use segments::Segments;
 pub(crate) use segments::cold::ColdRead;
 use segments::read::Reader;
 pub(crate) use segments::read::Rechecked;
+pub(crate) use segments::replace::REST_NAME;
 use segments::shorten::Start;
 pub(crate) use segments::shorten::load_indexes;
 pub use set_aside::SetAside;
@@ -113,6 +118,7 @@ pub(crate) struct PartitionLog {
     producers_max: usize,
     transactions: Transactions,
     checkpoint: Checkpointer,
+    cleaning: CleaningState,
     head: Head,
     pace: RollPace,
     unwritten: Unwritten,
@@ -134,6 +140,7 @@ pub(crate) struct RecoveredLog {
     pub(crate) producers_max: usize,
     pub(crate) transactions: Transactions,
     pub(crate) checkpoint: SlotFile,
+    pub(crate) cleaning: Option<Progress>,
     pub(crate) must_roll: bool,
     /// The directory has traces, which the next checkpoint must remove.
     pub(crate) has_traces: bool,
@@ -149,7 +156,7 @@ impl PartitionLog {
         );
         assert_eq!(segments.end(), parts.offsets.log_end(), "the active segment ends where the log ends");
         Self {
-            settings: parts.settings,
+            settings: parts.settings.in_force(),
             log_start: parts.offsets.log_start(),
             trimmed_by: parts.trimmed_by,
             high_watermark: parts.offsets.high_watermark(),
@@ -160,6 +167,7 @@ impl PartitionLog {
             producers_max: parts.producers_max,
             transactions: parts.transactions,
             checkpoint: Checkpointer::new(parts.checkpoint, parts.has_traces),
+            cleaning: CleaningState::recovered(parts.cleaning, parts.offsets.log_end()),
             head: Head::UNFREED,
             pace: RollPace::NEW,
             unwritten: Unwritten::default(),
@@ -184,7 +192,7 @@ impl PartitionLog {
     }
 
     pub(crate) fn configure(&mut self, settings: LogSettings) {
-        self.settings = settings;
+        self.settings = settings.in_force();
     }
 
     pub(crate) fn view(&self) -> LogView {
@@ -239,6 +247,10 @@ impl PartitionLog {
     pub(crate) fn overrun(&self) -> Overrun<'_> {
         let high_watermark = self.transactions().settled_end();
         Overrun { segments: &self.segments, settings: &self.settings, high_watermark }
+    }
+
+    pub(crate) fn cleaning(&self) -> &CleaningState {
+        &self.cleaning
     }
 
     pub(crate) fn pace(&self) -> &RollPace {

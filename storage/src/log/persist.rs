@@ -168,6 +168,7 @@ impl PartitionLog {
             transactions: self.transactions.clone(),
             read_log: false,
             marks_traces: true,
+            cleaning: self.cleaning.stored(),
         }
     }
 

@@ -83,7 +83,7 @@ impl Producer {
         }
         self.batches.push_back(KeptBatch {
             base_sequence: batch.base,
-            records: header.record_count,
+            records: header.offset_count(),
             base_offset: header.base_offset,
         });
     }

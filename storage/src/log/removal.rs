@@ -89,7 +89,7 @@ fn free_head(disk: &dyn Disk, dir: &str, cut: Cut) -> Result<(), DiskError> {
 
 /// Frees the blocks of a removed file step by step. Only a failure of the device is an error: the file is unlinked
 /// already, and the rest is freed when it is closed.
-fn free(file: &dyn DiskFile) -> Result<(), DiskError> {
+pub(super) fn free(file: &dyn DiskFile) -> Result<(), DiskError> {
     let mut length = file.len().unwrap_or(0);
     while length > 0 {
         length = length.saturating_sub(FREE_STEP_BYTES);
@@ -123,7 +123,7 @@ fn remove_but_keep_open(
     let mut foreign = 0;
     for entry in &entries {
         let is_store = entry.name == crate::offsets::AREA_NAME;
-        if is_store || crate::segment::parse_name(&entry.name).is_some() {
+        if is_store || entry.name == super::REST_NAME || crate::segment::parse_name(&entry.name).is_some() {
             let path = format!("{dir}/{}", entry.name);
             if let Some(removed) = removed.as_deref_mut() {
                 removed.extend(disk.open(&path, OpenMode::Write).ok());

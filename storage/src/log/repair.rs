@@ -4,6 +4,8 @@ use plimsoll_proto::batch::BatchHeader;
 use plimsoll_proto::ids::Offset;
 
 use super::segments::refill::{self, Refill};
+use super::segments::replace::isolate;
+use super::transactions::Seen;
 use super::{AppendError, AppendFailure, Appended, Copied, DamagedFiles, Env, Hole, PartitionLog};
 use crate::fs::DiskError;
 
@@ -74,6 +76,7 @@ impl PartitionLog {
             self.check_history(header, hole)?;
             next = header.end_offset();
         }
+        self.make_dirty(env, hole.from, headers).map_err(|error| failed(error, 0))?;
         if hole.from < from && from == log_start && self.segments.is_hole_in_file(from) {
             if self.segments.sealed().back().is_none_or(|last| last.end_offset <= log_start) {
                 self.roll(env).map_err(|error| failed(error, 0))?;
@@ -82,16 +85,64 @@ impl PartitionLog {
             hole.from = from;
         }
         self.expect_repair(env, headers).map_err(|error| failed(error, 0))?;
-        let refill = Refill { copied, headers, hole, log_start, settings: &self.settings };
-        let needed_bytes = u64::try_from(refill.bytes().len()).expect("usize is at most 64 bits");
-        if !refill.write(&mut self.segments, env, old_bytes).map_err(|error| failed(error, needed_bytes))? {
-            return Err(misplaced(first));
+        let write = |log: &mut Self, env: &mut Env<'_>, old_bytes: &mut DamagedFiles, hole| {
+            let refill = Refill { copied, headers, hole, log_start, settings: &log.settings };
+            let needed_bytes = u64::try_from(refill.bytes().len()).expect("usize is at most 64 bits");
+            refill.write(&mut log.segments, env, old_bytes).map_err(|error| failed(error, needed_bytes))
+        };
+        if !write(self, env, old_bytes, hole)? {
+            let isolated = self.isolate(env, old_bytes, hole, from).map_err(|error| failed(error, 0))?;
+            if !isolated.map_or(Ok(false), |hole| write(self, env, old_bytes, hole))? {
+                return Err(misplaced(first));
+            }
         }
         for header in headers {
             let is_new = self.epochs.found(header.leader_epoch.unwrap_or_default(), header.base_offset);
             self.checkpoint.outdate_if(is_new);
         }
         Ok(Appended { base_offset: first, end_offset: next, log_end, duplicate: false })
+    }
+
+    /// The other copy may have values that this one has cleaned away. So the records from `from` on become dirty first.
+    fn make_dirty(&mut self, env: &Env<'_>, from: Offset, headers: &[BatchHeader]) -> Result<(), DiskError> {
+        if headers.iter().any(BatchHeader::is_cleaned) {
+            self.cleaning.mark_cleaned();
+        }
+        self.cleaning.make_dirty(env.disk, from)?;
+        if self.cleaning.stored().is_none() {
+            return Ok(());
+        }
+        if self.transactions.seen() == Seen::All {
+            // That includes aborted records, which the log has forgotten.
+            self.transactions.has_missed();
+        }
+        self.write_checkpoint(env)
+    }
+
+    /// The batches of a cleaned log have another length in each copy, and may not fit into the old place. Takes the hole out of its
+    /// file, and returns the hole that then begins at `from`.
+    fn isolate(
+        &mut self,
+        env: &mut Env<'_>,
+        old_bytes: &mut DamagedFiles,
+        hole: Hole,
+        from: Offset,
+    ) -> Result<Option<Hole>, DiskError> {
+        if self.cleaning.stored().is_none() || !self.segments.is_hole_in_file(from) {
+            return Ok(None);
+        }
+        if from >= self.segments.active().base_offset {
+            self.roll(env)?;
+        }
+        let Some(swap) = isolate(&mut self.segments, env, old_bytes, self.log_start, hole)? else {
+            return Ok(None);
+        };
+        self.cleaning.begin_swap(swap);
+        self.cleaning.swap().finish(env.disk)?;
+        if hole.from < from {
+            self.set_lost(hole.from, from, hole.lost);
+        }
+        Ok(self.segments.holes().covering(from))
     }
 
     /// Checks that the leader epoch of a batch for `hole` agrees with the epochs of this log.

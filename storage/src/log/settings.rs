@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use super::CleaningPolicy;
+
 /// Time at which appended bytes are made durable.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum FlushPolicy {
@@ -51,11 +53,24 @@ pub struct LogSettings {
     /// If set, the log is an offset store of this size in bytes; see [`crate::offsets`]. Default none: an
     /// ordinary log.
     pub offsets_area_bytes: Option<u64>,
+    /// If set, the log keeps the last value of each key. Default none.
+    pub cleaning: Option<CleaningPolicy>,
 }
 
 impl LogSettings {
     /// Smallest effective segment size.
     pub const SEGMENT_BYTES_MIN: u64 = 64 * 1024;
+
+    /// Leaves out the settings that would delete the last value of a key against the cleaning policy.
+    pub(super) fn in_force(self) -> Self {
+        let Some(CleaningPolicy { deletes, .. }) = self.cleaning else { return self };
+        Self {
+            retention_bytes_max: self.retention_bytes_max.filter(|_| deletes),
+            retention_age_max: self.retention_age_max.filter(|_| deletes),
+            on_pressure: OnPressure::Refuse,
+            ..self
+        }
+    }
 
     /// Segment size on a volume of this capacity: at most 1/32 of it and at most [`Self::overshoot_bytes`], but never
     /// less than 64 KiB.
@@ -90,6 +105,7 @@ impl Default for LogSettings {
             min_retention: Duration::from_secs(60 * 60),
             on_pressure: OnPressure::Refuse,
             offsets_area_bytes: None,
+            cleaning: None,
         }
     }
 }

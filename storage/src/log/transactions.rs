@@ -141,6 +141,11 @@ impl Transactions {
         self.open.values_mut().for_each(|open| open.end_offset = open.end_offset.min(to));
     }
 
+    /// Notes that cleaning has removed all aborted records below this offset.
+    pub(super) fn forget_aborted_below(&mut self, offset: Offset) {
+        self.aborted.retain(|(_, marker), _| *marker >= offset);
+    }
+
     /// Notes that the log has batches that the state has not seen.
     pub(crate) fn has_missed(&mut self) {
         self.seen = Seen::Unknown;

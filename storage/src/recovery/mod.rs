@@ -74,6 +74,7 @@ pub(crate) fn create_log(
         producers_max,
         transactions: Transactions::default(),
         checkpoint,
+        cleaning: None,
         must_roll: false,
         has_traces: false,
     });

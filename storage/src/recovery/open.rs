@@ -7,9 +7,11 @@ use plimsoll_proto::ids::{Offset, PartitionId, ProducerId};
 use super::scan::{Known, Scanned, Trust, is_broken_off, position_of, scan_segment, unused_bytes};
 use super::{CHECKPOINT_NAME, dir_of};
 use crate::fs::{DirEntry, DiskError, DiskFile, FailureCause, OpenMode};
+use crate::log::cleaning::swap::Overlaps;
 use crate::log::{
     CHECKPOINT_MAGIC, Checkpoint, Env, Epochs, Hole, Holes, LogSettings, Offsets, PartitionLog, Producers,
-    RecoveredLog, TIME_UNKNOWN, Transactions, last_append_after_crash, load_indexes, remove_partition_files,
+    REST_NAME, RecoveredLog, TIME_UNKNOWN, Transactions, last_append_after_crash, load_indexes,
+    remove_partition_files,
 };
 use crate::segment::trace;
 use crate::segment::{
@@ -43,11 +45,14 @@ pub(crate) fn open_log(
     page_cache_lost: bool,
 ) -> Result<Option<Opened>, DiskError> {
     let dir = dir_of(partition);
-    let entries = env.disk.list(&dir)?;
+    let mut entries = env.disk.list(&dir)?;
     let (file, known) = open_checkpoint(env, &dir, partition, producers_max)?;
     if known.as_ref().is_some_and(|c| c.deleted) {
         remove_partition_files(env.disk, &dir)?;
         return Ok(None);
+    }
+    if let Some(known) = known.as_ref().filter(|known| known.cleaning.is_some()) {
+        entries = complete_swaps(env, &dir, &entries, known.cut)?;
     }
     let bases = log_bases(&entries);
     let holds = known.as_ref().is_some_and(|known| known.written_end > Offset::ZERO);
@@ -67,6 +72,20 @@ pub(crate) fn open_log(
     let mut opened = opening.finish(env, partition, file)?;
     opened.unknown_entries = u64::try_from(unknown_entries).unwrap_or(u64::MAX);
     Ok(Some(opened))
+}
+
+/// Removes what a crash has left of an exchange of files in a cleaned log. Returns the entries that are left.
+fn complete_swaps(
+    env: &Env<'_>,
+    dir: &str,
+    entries: &[DirEntry],
+    cut: Option<Cut>,
+) -> Result<Vec<DirEntry>, DiskError> {
+    if entries.iter().any(|entry| entry.name == REST_NAME) {
+        env.disk.remove_file(&format!("{dir}/{REST_NAME}"))?;
+    }
+    Overlaps::find(env.disk, dir, &log_bases(entries), cut)?.remove(env.disk, dir)?;
+    env.disk.list(dir)
 }
 
 fn open_checkpoint(
@@ -490,6 +509,7 @@ impl Opening {
             producers_max: self.producers_max,
             transactions,
             checkpoint,
+            cleaning: self.known.as_ref().and_then(|known| known.cleaning),
             must_roll,
             has_traces: self.has_traces,
         });

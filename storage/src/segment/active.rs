@@ -460,7 +460,7 @@ fn ignore_full(result: Result<(), DiskError>) -> Result<(), DiskError> {
     }
 }
 
-fn create_or_empty(disk: &dyn Disk, path: &str) -> Result<Box<dyn DiskFile>, DiskError> {
+pub(crate) fn create_or_empty(disk: &dyn Disk, path: &str) -> Result<Box<dyn DiskFile>, DiskError> {
     match disk.open(path, OpenMode::CreateNew) {
         Err(DiskError::AlreadyExists { .. }) => {
             let file = disk.open(path, OpenMode::Write)?;

@@ -124,6 +124,12 @@ impl SparseIndex {
         self.being_persisted = None;
     }
 
+    /// The entries whose value is at or beyond `value`, with their values lowered by `by`.
+    pub(crate) fn tail(&self, value: u64, by: u64) -> Self {
+        let entries = self.entries.iter().filter(|&&(_, v)| v >= value).map(|&(k, v)| (k, v - by));
+        Self { entries: entries.collect(), ..Self::default() }
+    }
+
     fn new_entries(&self) -> Option<NewEntries> {
         let bytes: Vec<u8> = self.entries[self.persisted..].iter().copied().flat_map(encode_entry).collect();
         (!bytes.is_empty()).then(|| NewEntries { at: ENTRIES_AT + entry_bytes(self.persisted), bytes })
@@ -239,7 +245,23 @@ impl IndexFile {
         self.file.write_at(&out, u64::try_from(HEADER_BYTES).expect("small"))
     }
 
-    /// Removes the seal, because the segment becomes the active one after a truncation.
+    /// Gives the file these entries and this seal. Leaves the entries out if there is no room for them.
+    pub(crate) fn replace(&self, index: &SparseIndex, seal: &Seal) -> Result<(), DiskError> {
+        let mut index = SparseIndex { entries: index.entries.clone(), ..SparseIndex::default() };
+        self.empty()?;
+        match self.persist(&mut index) {
+            Err(DiskError::OutOfSpace { .. }) => {
+                self.empty().and_then(|()| self.seal(&SparseIndex::default(), seal))
+            }
+            written => written.and_then(|()| self.seal(&index, seal)),
+        }
+    }
+
+    pub(crate) fn sync(&self) -> Result<(), DiskError> {
+        self.file.sync_data()
+    }
+
+    /// Removes the seal, because the segment is about to change.
     pub(crate) fn unseal(&self) -> Result<(), DiskError> {
         self.file.write_at(&[0; SEAL_BYTES], u64::try_from(HEADER_BYTES).expect("small"))
     }

@@ -22,7 +22,7 @@ mod sealed;
 pub(crate) mod trace;
 mod walk;
 
-pub(crate) use active::{ActiveSegment, INDEX_ENTRIES, Room};
+pub(crate) use active::{ActiveSegment, INDEX_ENTRIES, Room, create_or_empty};
 pub(crate) use cut::Cut;
 pub(crate) use handles::{ReadHandles, SegmentReader};
 pub(crate) use index::{
@@ -34,7 +34,9 @@ pub(crate) use pooled::{
     POOLED_MAX, PooledSegment, PooledSegments, recover as recover_pool, resume_all as resume_pool_renames,
 };
 pub(crate) use sealed::SealedSegment;
-pub(crate) use walk::{Anchors, Expect, Found, WalkEnd, find_next, verify_from, walk_headers};
+pub(crate) use walk::{
+    Anchors, Expect, Found, WalkEnd, check as check_header, find_next, verify_from, walk_headers,
+};
 
 /// Unit of allocation: the block size of the common filesystems.
 pub(crate) const BLOCK_BYTES: u64 = 4096;

@@ -13,7 +13,7 @@ pub(crate) enum FileKind {
 impl FileKind {
     pub(crate) const ALL: [Self; 3] = [Self::Log, Self::Index, Self::TimeIndex];
 
-    fn extension(self) -> &'static str {
+    pub(crate) fn extension(self) -> &'static str {
         match self {
             Self::Log => "log",
             Self::Index => "index",

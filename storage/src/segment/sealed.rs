@@ -2,7 +2,7 @@
 
 use plimsoll_proto::ids::Offset;
 
-use super::{BLOCK_BYTES, FileKind, path_of, whole_blocks};
+use super::{BLOCK_BYTES, FileKind, Seal, path_of, whole_blocks};
 use crate::fs::{Disk, DiskError};
 
 /// Facts about a sealed segment. Its files are opened when needed.
@@ -32,6 +32,25 @@ impl SealedSegment {
             unused_bytes: 0,
             missing: true,
         }
+    }
+
+    /// A segment without unused blocks that has this seal.
+    pub(crate) fn of(base_offset: Offset, seal: &Seal) -> Self {
+        let Seal { end_offset, size_bytes, max_timestamp_ms, last_append_ms } = *seal;
+        Self {
+            base_offset,
+            end_offset,
+            size_bytes,
+            max_timestamp_ms,
+            last_append_ms,
+            unused_bytes: 0,
+            missing: false,
+        }
+    }
+
+    pub(crate) fn seal(&self) -> Seal {
+        let Self { end_offset, size_bytes, max_timestamp_ms, last_append_ms, .. } = *self;
+        Seal { end_offset, size_bytes, max_timestamp_ms, last_append_ms }
     }
 
     /// Bytes that deleting the segment frees, including its indexes.

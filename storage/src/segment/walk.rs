@@ -42,7 +42,7 @@ impl Found {
         self.position + u64::try_from(self.header.size_bytes).expect("bounded by check")
     }
 
-    fn next(&self) -> Expect {
+    pub(crate) fn next(&self) -> Expect {
         Expect { position: self.end_position(), offset: self.header.end_offset(), epoch: self.epoch }
     }
 }
@@ -61,14 +61,28 @@ pub(crate) fn check(bytes: &[u8], expect: &Expect, end_position: u64) -> Option<
     let header = BatchHeader::parse(bytes).ok()?;
     let epoch = header.leader_epoch?;
     let good = header.base_offset == expect.offset
-        && header.record_count == header.last_offset_delta.checked_add(1)?
+        && header.record_count <= header.offset_count()
         && epoch >= expect.epoch
         && header.size_bytes <= BATCH_BYTES_MAX;
     let found = Found { position: expect.position, header, epoch };
     (good && found.end_position() <= end_position).then_some(found)
 }
 
-/// Visits the batches from `start` up to `end_position`. Reads only their headers.
+/// True if the header tells the right end. Two counts that agree show that. In a thinned batch only the CRC does.
+fn has_right_end(file: &dyn DiskFile, found: &Found, start: &[u8]) -> Result<bool, DiskError> {
+    let size = found.header.size_bytes;
+    if found.header.record_count == found.header.offset_count() {
+        return Ok(true);
+    }
+    if let Some(bytes) = start.get(..size) {
+        return Ok(batch::verify(bytes, &Limits::REPLICA).is_ok());
+    }
+    let mut bytes = vec![0; size];
+    let have = file.read_at(&mut bytes, found.position)?;
+    Ok(batch::verify(&bytes[..have], &Limits::REPLICA).is_ok())
+}
+
+/// Visits the batches from `start` up to `end_position`. Reads only their headers, unless cleaning has thinned them.
 pub(crate) fn walk_headers(
     file: &dyn DiskFile,
     start: Expect,
@@ -89,8 +103,10 @@ pub(crate) fn walk_headers(
             have = file.read_at(&mut chunk, chunk_at)?;
         }
         let within = usize::try_from(expect.position - chunk_at).expect("the chunk starts at or before");
-        let Some(found) = check(&chunk[within.min(have)..have], &expect, end_position) else {
-            return Ok(WalkEnd::Bad(expect));
+        let bytes = &chunk[within.min(have)..have];
+        let found = match check(bytes, &expect, end_position) {
+            Some(found) if has_right_end(file, &found, bytes)? => found,
+            _ => return Ok(WalkEnd::Bad(expect)),
         };
         if visit(&found).is_break() {
             return Ok(WalkEnd::Good(expect));

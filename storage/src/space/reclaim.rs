@@ -147,7 +147,7 @@ pub struct ReclaimPlan {
     pub bytes: u64,
     /// Inodes that all deletions together free, at least.
     pub inodes: u64,
-    /// Wanted bytes that no allowed deletion can free.
+    /// Wanted bytes that neither cleaning nor an allowed deletion can free.
     pub missing_bytes: u64,
 }
 

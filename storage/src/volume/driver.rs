@@ -305,6 +305,16 @@ impl Driver {
         self.change(partition, LogChange::Skip(to), |volume| volume.skip(partition, to))
     }
 
+    pub fn start_afresh(
+        &mut self,
+        partition: &PartitionId,
+        at: Offset,
+        dropped_to: Offset,
+    ) -> Result<(), DiskError> {
+        let change = LogChange::Afresh { at, dropped_to };
+        self.change(partition, change, |volume| volume.start_afresh(partition, at, dropped_to))
+    }
+
     /// Returns 0 if a job has emptied the log.
     pub fn trim_head(&mut self, partition: &PartitionId, to: Offset) -> Result<u64, DiskError> {
         self.change(partition, LogChange::Trim(to), |volume| volume.trim_head(partition, to))

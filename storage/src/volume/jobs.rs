@@ -61,6 +61,8 @@ kinds! {
     Prepare = "prepares",
     /// Brings old records into the page cache.
     Read = "reads",
+    /// Does a step of the cleaning of a compacted log.
+    Clean = "cleans",
     /// Tells the page cache what to write and what to forget.
     Advise = "page cache",
 }

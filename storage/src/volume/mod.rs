@@ -15,6 +15,7 @@
 
 mod accounts;
 mod api;
+mod cleaner;
 mod clock_file;
 mod cold_reads;
 mod context;
@@ -76,6 +77,7 @@ pub struct Volume {
     flushes: flush::Flushes,
     cold_reads: cold_reads::ColdReads,
     retention: retention::Retention,
+    cleaner: cleaner::Cleaner,
     give_back: give_back::GiveBack,
     page_cache: logs::page_cache::PageCache,
     high_watermarks: high_watermarks::HighWatermarkFile,
@@ -93,7 +95,7 @@ impl std::fmt::Debug for Volume {
 
 /// Upkeep and jobs.
 impl Volume {
-    /// Does the upkeep that is due: reclaim under pressure; retention in logs that have passed a limit; interval
+    /// Does the upkeep that is due: reclaim under pressure; retention in logs that have passed a limit; cleaning; interval
     /// flushes; checkpoints; syncs of sealed segments. The work per call is limited, and the rest waits for
     /// the next call. Returns the events since the last call.
     pub fn tick(&mut self, now: Duration, wall_ms: u64, guards: &ReplicaGuards) -> Vec<VolumeEvent> {
@@ -130,6 +132,7 @@ impl Volume {
             give_back::close_idle_logs(logs, is_disk_busy, cx);
             reserve::refill(cx);
         });
+        self.call(|volume| volume.cleaner.go_on(&mut volume.partitions.logs, &mut volume.cx));
         self.take_events()
     }
 
@@ -153,6 +156,7 @@ impl Volume {
         self.call(|volume| {
             let result = done.finish(volume);
             volume.cx.upkeep_done(result);
+            volume.cleaner.go_on(&mut volume.partitions.logs, &mut volume.cx);
         });
     }
 

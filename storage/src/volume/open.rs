@@ -8,6 +8,7 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::feature::FeatureLevel;
 
 use super::accounts::{Found, SpaceAccounts, Totals, Usage, capacity_bytes};
+use super::cleaner::Cleaner;
 use super::clock_file::ClockFile;
 use super::context::Context;
 use super::high_watermarks::HighWatermarkFile;
@@ -120,6 +121,7 @@ impl Volume {
             flushes: Default::default(),
             cold_reads: Default::default(),
             retention: Retention::new(now),
+            cleaner: Cleaner::new(),
             give_back: Default::default(),
             page_cache: PageCache::after(space.written_total()),
             high_watermarks: HighWatermarkFile::open(disk.as_ref()),

@@ -10,6 +10,7 @@ use crate::space::MarkSettings;
 const OPEN_FILES_MIN: usize = 8;
 /// Each volume may have at least this many bytes in the page cache that its device lacks.
 const DIRTY_BYTES_MIN: u64 = 4 << 20;
+const KEY_MAP_BYTES_MIN: usize = 4 << 20;
 
 /// Settings of one volume. The identities are required: a directory of another cluster or node is refused.
 #[derive(Clone, Debug)]
@@ -44,6 +45,9 @@ pub struct VolumeSettings {
     pub read_handles_max: usize,
     /// Idempotent producers remembered in each log, as far as they fit into its checkpoint. Default 8,000.
     pub producers_max: usize,
+    /// Memory for the keys of one cleaning pass, in bytes. A key takes about 30 bytes more than its length. A log with more dirty
+    /// keys needs several passes. Default 96 MiB, which the volumes share likewise.
+    pub key_map_bytes_max: usize,
 }
 
 impl VolumeSettings {
@@ -63,6 +67,7 @@ impl VolumeSettings {
             open_logs_max: 256,
             read_handles_max: 128,
             producers_max: 8000,
+            key_map_bytes_max: 96 << 20,
         }
     }
 
@@ -73,6 +78,7 @@ impl VolumeSettings {
         let share = |files: usize| (files / volumes.max(1)).max(OPEN_FILES_MIN);
         self.open_logs_max = share(self.open_logs_max);
         self.read_handles_max = share(self.read_handles_max);
+        self.key_map_bytes_max = (self.key_map_bytes_max / volumes.max(1)).max(KEY_MAP_BYTES_MIN);
         let volumes = u64::try_from(volumes.max(1)).unwrap_or(u64::MAX);
         self.dirty_bytes_max = (self.dirty_bytes_max / volumes).max(DIRTY_BYTES_MIN);
         self

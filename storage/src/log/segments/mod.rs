@@ -11,6 +11,7 @@ mod directory;
 mod held;
 pub(super) mod read;
 pub(super) mod refill;
+pub(super) mod replace;
 pub(super) mod shorten;
 pub(super) mod write;
 

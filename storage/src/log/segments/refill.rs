@@ -1,7 +1,7 @@
 //! Filling holes with records from another copy.
 //!
-//! All copies of a log hold the same bytes, batch for batch. So a bad spot within a file is overwritten in
-//! place, which needs no space. A missing file is created again, in pieces as large as segments are:
+//! All copies of a log hold the same bytes, unless they are [cleaned](super::replace). So a bad spot within a file is
+//! overwritten in place, which needs no space. A missing file is created again, in pieces as large as segments are:
 //!
 //! ```text
 //!   [ file ][           missing           ][ file ]

@@ -12,7 +12,7 @@ use crate::log::{
     AppendError, AppendFailure, Appended, Copied, Env, LogSettings, LogView, PartitionLog, ReadError,
     TrimmedBy,
 };
-use crate::volume::logs::append::{self, bytes_of, verified_headers};
+use crate::volume::logs::append::{self, bytes_of, fit_gaps, verified_headers};
 use crate::volume::logs::{give_back, markers, prepare};
 use crate::volume::{LogChange, OpenReport, Volume, unread};
 
@@ -306,7 +306,8 @@ impl Volume {
     }
 
     /// Appends batches that a leader has stamped. They must continue the log, and their CRCs must be correct.
-    /// The batches are durable only after [`Volume::sync`]. On a full disk, a log with transactions may take only the first ones.
+    /// Only a gap may begin before the log end. The batches are durable only after [`Volume::sync`]. On a full disk, a log with
+    /// transactions may take only the first ones.
     ///
     /// # Errors
     /// Nothing was appended, except after `VolumeFailed{written: true}`. `NotContiguous` tells the end of the
@@ -326,6 +327,8 @@ impl Volume {
                 partitions.stores.append_as_follower(partition, &batches, cx)
             });
         }
+        let log_end = self.partitions.logs.get(partition).map_or(Offset::ZERO, |entry| entry.log().log_end());
+        let batches = fit_gaps(batches, log_end..Offset::MAX);
         let (headers, bytes) = (verified_headers(&batches)?, bytes_of(&batches));
         let appended = self.retention.hold_append(bytes, &self.partitions.logs, &self.cx).and_then(|()| {
             self.append(partition, (WriteClass::FollowerCatchUp, bytes, Duration::MAX), |log, env| {

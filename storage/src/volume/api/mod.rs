@@ -1,5 +1,6 @@
 //! The calls of a [`Volume`](super::Volume), by subject. They forward to its parts.
 
+mod cleaning;
 mod logs;
 mod offsets;
 mod repairs;

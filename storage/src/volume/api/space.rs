@@ -6,6 +6,7 @@ use plimsoll_proto::disk::WriteClass;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use crate::space::{Borrowed, Drill, LevelView, Marks, Observation, ReclaimPlan, Verdict, Want};
+use crate::volume::cleaner::schedule;
 use crate::volume::retention::{self, followers};
 use crate::volume::{
     Backlog, Measured, ReplicaGuard, ReplicaGuards, SpaceSampler, Volume, VolumeEvent, VolumeFacts,
@@ -93,8 +94,9 @@ impl Volume {
         retention::plan(want, &self.partitions.logs, guards, &self.cx)
     }
 
-    /// Reclaims space for `want` with the next tick, by order of an operator.
+    /// Reclaims space for `want` with the next tick, by order of an operator. Also cleans all compacted logs.
     pub fn reclaim_now(&mut self, want: Want) {
+        schedule::order_all(&mut self.partitions.logs);
         self.retention.order(want);
     }
 

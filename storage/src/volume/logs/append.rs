@@ -1,9 +1,11 @@
 //! The steps that all appends to a log share.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use plimsoll_proto::batch::{self, BatchError, BatchHeader, Limits};
 use plimsoll_proto::disk::DiskCause;
-use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::Logs;
 use crate::fs::DiskError;
@@ -46,6 +48,30 @@ pub(crate) fn end(
             Err(cx.refusal(&error, needed_bytes, repeat, uncut))
         }
     }
+}
+
+/// Shortens the gaps that reach over an end of `range`. Each copy of a log joins removed batches in its own way. Leaves all other
+/// bytes as they are, also bad ones.
+pub(crate) fn fit_gaps(batches: Bytes, range: Range<Offset>) -> Bytes {
+    let fitted = |header: &BatchHeader, bytes: &[u8]| {
+        let (from, to) = (header.base_offset.max(range.start), header.end_offset().min(range.end));
+        let reaches_over = header.is_gap() && (from, to) != (header.base_offset, header.end_offset());
+        let epoch =
+            header.leader_epoch.filter(|_| reaches_over && batch::verify(bytes, &Limits::REPLICA).is_ok())?;
+        batch::gap(from, to, epoch).ok()
+    };
+    let (mut changed, mut at) = (None, 0);
+    while let Ok(header) = batch::first_batch(&batches[at..]) {
+        let place = at..at + header.size_bytes;
+        if let Some(gap) = fitted(&header, &batches[place.clone()]) {
+            changed.get_or_insert_with(|| batches.to_vec())[place].copy_from_slice(&gap);
+        }
+        at += header.size_bytes;
+        if range.end == Offset::MAX {
+            break;
+        }
+    }
+    changed.map_or(batches, Bytes::from)
 }
 
 /// Verifies batches that a leader has stamped, and returns their headers.

@@ -4,6 +4,7 @@ use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::exclusive::{Effect, lend};
 use super::{Logs, set_aside, trim};
+use crate::log::cleaning::changes::start_afresh;
 use crate::log::{Env, PartitionLog, TrimmedBy};
 use crate::volume::context::Context;
 
@@ -18,6 +19,13 @@ pub enum LogChange {
     Trim(Offset),
     /// As [`skip`](crate::volume::Volume::skip).
     Skip(Offset),
+    /// As [`start_afresh`](crate::volume::Volume::start_afresh).
+    Afresh {
+        /// The new log start.
+        at: Offset,
+        /// That of the copy from which the records will come.
+        dropped_to: Offset,
+    },
     /// As [`sync`](crate::volume::Volume::sync), for an offset store that takes no records until then.
     Sync,
 }
@@ -33,6 +41,12 @@ pub(crate) fn begin(logs: &mut Logs, partition: &PartitionId, change: LogChange,
         LogChange::Skip(to) => {
             let skip = move |log: &mut PartitionLog, env: &mut Env<'_>| log.skip(env, to);
             lend(logs, partition, Effect::ChangesRecords, skip, cx);
+            true
+        }
+        LogChange::Afresh { at, dropped_to } => {
+            let empty =
+                move |log: &mut PartitionLog, env: &mut Env<'_>| start_afresh(log, env, at, dropped_to);
+            lend(logs, partition, Effect::ChangesRecords, empty, cx);
             true
         }
         LogChange::SetAside(to) => set_aside::begin(logs, partition, to, cx),

@@ -9,6 +9,7 @@ use super::prepare::Preparation;
 use super::syncs::Schedule;
 use crate::fs::DiskError;
 use crate::log::{FileRange, LogJob, LogSettings, PartitionLog};
+use crate::volume::cleaner;
 use crate::volume::context::Context;
 
 pub(crate) struct Entry {
@@ -23,6 +24,7 @@ pub(crate) struct Entry {
     /// Number of removals, and of searches for a cut, that are in flight.
     removals: usize,
     pub(super) schedule: Schedule,
+    pub(crate) cleaning: cleaner::schedule::Schedule,
     /// The work that a job has done for the next append.
     pub(super) prepared: Option<Preparation>,
 }
@@ -48,6 +50,7 @@ impl Entry {
             appended_at: now,
             removals: 0,
             schedule: Schedule::new(now + cx.settings.checkpoint_interval),
+            cleaning: Default::default(),
             prepared: None,
         }
     }
@@ -133,13 +136,15 @@ impl Entry {
 
     /// True while a job has this log or its checkpoint. A trim or another checkpoint would wait for it.
     pub(crate) fn is_locked(&self) -> bool {
-        self.is_lent() || self.log.checkpoint_file().is_locked()
+        self.is_lent() || self.log.checkpoint_file().is_locked() || self.log.cleaning().swap().is_running()
     }
 
-    /// True while a job changes the records of the log, or still removes the segments of the last trim. Nobody knows yet
-    /// what a new trim would free.
+    /// True while a job changes the records of the log, or still removes the segments of the last trim or cleaning. Nobody
+    /// knows yet what a new trim would free.
     pub(crate) fn is_being_trimmed(&self) -> bool {
-        self.lent.as_ref().is_some_and(|lent| !lent.loan.keeps_records()) || self.removals > 0
+        self.lent.as_ref().is_some_and(|lent| !lent.loan.keeps_records())
+            || self.removals > 0
+            || self.log.cleaning().swap().is_pending()
     }
 
     /// True if retention may begin a trim now.

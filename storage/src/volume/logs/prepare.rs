@@ -56,6 +56,15 @@ pub(crate) fn begin(
     true
 }
 
+/// Begins a new segment although no append needs one. A job does it if the log can be lent.
+pub(crate) fn roll(logs: &mut Logs, partition: &PartitionId, cx: &mut Context) {
+    if may_lend(logs, partition, cx) {
+        lend(logs, partition, Effect::Prepares, Preparation::Roll, cx);
+    } else if let Some(rolled) = logs.with(partition, cx, |log, env| Preparation::Roll.run(log, env)) {
+        cx.upkeep_done(rolled);
+    }
+}
+
 fn needed(
     logs: &Logs,
     partition: &PartitionId,

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::batch::BatchHeader;
+use plimsoll_proto::batch::{self, BatchHeader};
 use plimsoll_proto::disk::WriteClass;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::Logs;
-use super::append::{self, verified_headers};
+use super::append::{self, fit_gaps, verified_headers};
 use super::exclusive::{Effect, LogTask, lend, may_lend};
 use crate::fs::DiskError;
 use crate::log::{AppendError, AppendFailure, Appended, Copied, DamagedFiles, Env, Hole, PartitionLog};
@@ -61,9 +61,14 @@ impl Repair {
     pub(crate) fn new(
         logs: &Logs,
         partition: &PartitionId,
-        copied: Copied,
+        mut copied: Copied,
         cx: &Context,
     ) -> Result<Self, AppendError> {
+        if let Ok(first) = batch::first_batch(&copied.batches)
+            && let Some(range) = damaged(logs, partition).find(|range| range.to > first.base_offset)
+        {
+            copied.batches = fit_gaps(copied.batches, range.from..range.to);
+        }
         let headers = verified_headers(&copied.batches)?;
         let in_file = logs.get(partition).zip(headers.first()).is_some_and(|(entry, first)| {
             entry.log().segments().is_hole_in_file(first.base_offset.max(entry.log().offsets().log_start()))

@@ -81,6 +81,19 @@ pub(crate) fn sync_sealed_segments(logs: &mut Logs, cx: &mut Context) {
     }
 }
 
+/// Starts a job that syncs the first sealed segment that needs it, however young. Returns false if that is not possible now.
+/// Syncs a log on this thread if no job may do it.
+pub(crate) fn sync_next_sealed(logs: &mut Logs, partition: &PartitionId, cx: &mut Context) -> bool {
+    match logs.get(partition).filter(|entry| !entry.schedule.has_job) {
+        Some(entry) if entry.log().is_distrusted() => {
+            let synced = logs.change(partition, cx, "sync", |log, env| log.sync(env).map(drop));
+            cx.upkeep_done(synced)
+        }
+        Some(_) => begin_sync(logs, partition, false, cx),
+        None => false,
+    }
+}
+
 pub(crate) fn write_checkpoints(logs: &mut Logs, cx: &mut Context) {
     let (now, bytes) = (cx.time.now(), cx.settings.checkpoint_bytes);
     let due = |entry: &Entry| {

@@ -13,6 +13,7 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::PartitionId;
 
 use super::ReplicaGuards;
+use super::cleaner::schedule;
 use super::context::Context;
 use super::logs::exclusive::has_room_to_lend;
 use super::logs::trim::delete_segments;
@@ -76,7 +77,7 @@ impl Retention {
     pub(crate) fn press(&mut self, want: Want, logs: &Logs, cx: &mut Context) {
         self.wanted = Some(Wanted { want, by: TrimmedBy::Pressure });
         let plan = reclaim::plan(&replica_facts(logs, &ReplicaGuards::new(), |_| true, cx), Want::default());
-        cx.space.expect_reclaim(plan.bytes + Limits::of(cx).bytes_to_cut(logs) + cx.space.pending_bytes());
+        cx.space.expect_reclaim(plan.bytes + coming_bytes(logs, cx));
     }
 
     pub(crate) fn end_pressure(&mut self, cx: &mut Context) {
@@ -119,9 +120,7 @@ impl Retention {
     pub(crate) fn run(&mut self, logs: &mut Logs, guards: &ReplicaGuards, cx: &mut Context) {
         let pressed = self.wanted.take().map(|wanted| still_wanted(wanted, cx));
         let pressed_by = pressed.map(|wanted| wanted.by);
-        // Files that were removed before will free a part of the wanted space, and so will cuts.
-        let coming = || cx.space.pending_bytes() + Limits::of(cx).bytes_to_cut(logs);
-        let want = pressed.map_or_else(Want::default, |wanted| wanted.want.less(coming(), 0));
+        let want = pressed.map_or_else(Want::default, |wanted| wanted.want.less(coming_bytes(logs, cx), 0));
         let of_all = self.begin_interval(logs, cx) || pressed.is_some();
         let now_ms = cx.time.ms();
         let facts = replica_facts(
@@ -144,9 +143,8 @@ impl Retention {
             self.wanted = pressed.map(|wanted| Wanted { want: wanted.want.less(freed, segments), ..wanted });
         }
         let left = if has_more { plan.bytes.saturating_sub(freed) } else { 0 };
-        let pending = cx.space.pending_bytes();
-        cx.space.expect_reclaim(left + Limits::of(cx).bytes_to_cut(logs) + pending);
-        if freed > 0 && pending == 0 {
+        cx.space.expect_reclaim(left + coming_bytes(logs, cx));
+        if freed > 0 && cx.space.pending_bytes() == 0 {
             cx.has_freed();
         }
     }
@@ -164,7 +162,13 @@ impl Retention {
 
 /// Returns the plan of a reclaim for `want` without carrying it out.
 pub(crate) fn plan(want: Want, logs: &Logs, guards: &ReplicaGuards, cx: &Context) -> ReclaimPlan {
-    reclaim::plan(&replica_facts(logs, guards, |_| true, cx), want.less(Limits::of(cx).bytes_to_cut(logs), 0))
+    let want = want.less(Limits::of(cx).bytes_to_cut(logs) + schedule::freeable_bytes(logs, cx), 0);
+    reclaim::plan(&replica_facts(logs, guards, |_| true, cx), want)
+}
+
+/// Bytes that will become free without a further deletion: by files that were removed before, by cuts, and by cleaning.
+fn coming_bytes(logs: &Logs, cx: &Context) -> u64 {
+    cx.space.pending_bytes() + Limits::of(cx).bytes_to_cut(logs) + schedule::coming_bytes(logs, cx)
 }
 
 /// Lowers a demand by the room that came since it was made. Leaders trim at any moment.

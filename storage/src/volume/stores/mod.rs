@@ -175,7 +175,7 @@ impl OffsetStores {
         let change = match change {
             // Most trims let the store take records meanwhile.
             LogChange::Trim(to) if store.get().may_trim_in_job(to, false) => return false,
-            LogChange::Skip(_) | LogChange::SetAside(_) => return false,
+            LogChange::Skip(_) | LogChange::SetAside(_) | LogChange::Afresh { .. } => return false,
             LogChange::Truncate(to) => StoreChange::Truncate(to),
             LogChange::Trim(to) => StoreChange::Trim(to),
             LogChange::Sync => StoreChange::Sync,

@@ -39,6 +39,7 @@ fn a_job_gets_the_same_result_as_the_owner() {
         LogChange::Trim(offset(100)),
         LogChange::Trim(offset(150)),
         LogChange::Skip(offset(150)),
+        LogChange::Afresh { at: offset(10), dropped_to: offset(7) },
     ] {
         let (_disk, mut alone) = filled();
         match change {
@@ -46,6 +47,7 @@ fn a_job_gets_the_same_result_as_the_owner() {
             LogChange::SetAside(to) => alone.set_aside(&log, to).unwrap(),
             LogChange::Trim(to) => drop(alone.trim_head(&log, to).unwrap()),
             LogChange::Skip(to) => alone.skip(&log, to).unwrap(),
+            LogChange::Afresh { at, dropped_to } => alone.start_afresh(&log, at, dropped_to).unwrap(),
             LogChange::Sync => unreachable!("only for areas"),
         }
         append(&mut alone, LOG, 1);
@@ -184,7 +186,7 @@ fn a_job_gets_the_same_area_as_the_owner() {
         match change {
             LogChange::Truncate(to) => alone.truncate_tail(&area, to).unwrap(),
             LogChange::Trim(to) => drop(alone.trim_head(&area, to).unwrap()),
-            LogChange::Sync | LogChange::Skip(_) | LogChange::SetAside(_) => drop(alone.sync(&area).unwrap()),
+            _ => drop(alone.sync(&area).unwrap()),
         }
         alone.set_high_watermark(&area, offset(5));
         append(&mut alone, AREA, 1);

@@ -3,6 +3,7 @@
 mod ages;
 mod bad_blocks;
 mod basics;
+mod cleaning;
 mod clocks;
 mod committed;
 mod crash;

@@ -135,6 +135,7 @@ impl State {
             LogChange::SetAside(to) => self.volume.set_aside(partition, to),
             LogChange::Trim(to) => self.volume.trim_head(partition, to).map(drop),
             LogChange::Skip(to) => self.volume.skip(partition, to),
+            LogChange::Afresh { at, dropped_to } => self.volume.start_afresh(partition, at, dropped_to),
             LogChange::Sync => self.volume.sync(partition).map(drop),
         }
     }

@@ -165,6 +165,7 @@ pub(crate) fn log_settings(config: &v1::TopicConfig) -> LogSettings {
             v1::OnPressure::TrimPastGroups => OnPressure::TrimPastActiveGroups,
         },
         offsets_area_bytes: (config.offsets_area_bytes > 0).then_some(config.offsets_area_bytes),
+        cleaning: None,
     }
 }
 

@@ -1,0 +1,63 @@
+//! Calls about the cleaning of compacted logs.
+
+use plimsoll_proto::ids::{Offset, PartitionId};
+
+use crate::fs::DiskError;
+use crate::log::cleaning::changes;
+use crate::log::{Cleaned, CleaningBounds, CleaningView};
+use crate::volume::Volume;
+use crate::volume::cleaner::schedule;
+
+/// Cleaning.
+impl Volume {
+    /// What other replicas must know about the cleaning of a log. Cheap. The default for an unknown log.
+    pub fn cleaned(&self, partition: &PartitionId) -> Cleaned {
+        self.partitions
+            .logs
+            .get(partition)
+            .map(|entry| schedule::cleaned(entry, &self.cx))
+            .unwrap_or_default()
+    }
+
+    /// The state of cleaning, for people. `None` for a log without a policy.
+    pub fn cleaning(&self, partition: &PartitionId) -> Option<CleaningView> {
+        schedule::view(self.partitions.logs.get(partition)?, &self.cx)
+    }
+
+    /// Tells a log what its other replicas allow and ask for. A log that was just opened drops no tombstone.
+    pub fn set_cleaning_bounds(&mut self, partition: &PartitionId, bounds: CleaningBounds) {
+        if let Some(entry) = self.partitions.logs.get_mut(partition) {
+            entry.cleaning.set_bounds(bounds);
+        }
+    }
+
+    /// Notes that the log gets records from a copy that has dropped tombstones up to this offset. Ignores a lower one than the
+    /// log has. Durable with the next checkpoint, and before the next repair writes.
+    pub fn adopt_dropped(&mut self, partition: &PartitionId, dropped_to: Offset) {
+        let known =
+            self.partitions.logs.get(partition).map(|entry| entry.log().cleaning().progress().dropped_to);
+        if known.is_some_and(|known| known < dropped_to) {
+            self.on_logs(|logs, cx| {
+                logs.with(partition, cx, |log, _| changes::adopt_dropped(log, dropped_to))
+            });
+        }
+    }
+
+    /// Removes all records of a log, so that it can be copied again from a copy with this `dropped_to`. The log then starts at
+    /// `at`, or at its old start if that is higher. Needs no space.
+    ///
+    /// # Errors
+    /// The error of the disk. The log then has some of its first records, and its old `dropped_to`. So it has after a crash.
+    pub fn start_afresh(
+        &mut self,
+        partition: &PartitionId,
+        at: Offset,
+        dropped_to: Offset,
+    ) -> Result<(), DiskError> {
+        self.on_logs(|logs, cx| {
+            let result = logs
+                .change(partition, cx, "empty", |log, env| changes::start_afresh(log, env, at, dropped_to));
+            cx.reported(result)
+        })
+    }
+}
