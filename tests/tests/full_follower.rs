@@ -42,6 +42,7 @@ fn a_full_follower_alone_costs_the_others_nothing() {
     for seed in [1, 2, 3] {
         let report = run_with_full_follower(seed);
         assert!(report.violations.is_empty(), "{:#?}\n{}", report.violations, report.lines.join("\n"));
+        assert!(report.situations.is_empty(), "conditions that hold too easily: {:?}", report.situations);
         let line = |wanted: &dyn Fn(&str) -> bool| {
             report.lines.iter().find(|line| wanted(line)).unwrap_or_else(|| panic!("{:#?}", report.lines))
         };

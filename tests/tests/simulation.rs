@@ -4,6 +4,7 @@
 use std::process::{Command, Output};
 
 use plimsoll_host::Random;
+use plimsoll_tests::simulation::pins::{Pins, Search, possible, situations};
 use plimsoll_tests::simulation::{Report, run};
 
 /// Seeds of two runs without operators and groups. The first run uses flush=ack, the second does not.
@@ -107,129 +108,62 @@ fn a_panic_is_told_with_its_seed() {
     assert!(last.starts_with("SIMULATION seeds=2 failed=2 steps="), "{last}");
 }
 
-#[test]
-fn replicas_leave_volumes_short_of_room() {
-    // These seeds have relief. A replica moves only if a disk is full for long enough and another disk has
-    // space. This depends on the faults, so several seeds are tried.
-    let moved = [10, 21, 64, 74, 97].into_iter().any(|seed| whole(seed).relieved > 0);
-    assert!(moved, "no run moves a replica off a volume short of room");
-    let called_off = [6, 32].into_iter().any(|seed| whole(seed).called_off > 0);
-    assert!(called_off, "no run calls off such a move while it is under way");
+fn assert_none_lost(lost: &[&str]) {
+    assert!(
+        lost.is_empty(),
+        "these situations need new seeds; find them with: scripts/simulate --repin {}",
+        lost.join(" ")
+    );
 }
 
-/// Files of storage nodes are lost, changed or replaced by old copies. At the end, every copy must be
-/// complete.
+/// Notices without a run if a change of the faults has taken a situation away from its seed.
 #[test]
-fn damaged_copies_heal() {
+fn each_situation_has_a_seed_whose_faults_allow_it() {
+    let Pins(pins) = Pins::load().expect("the pinned seeds");
+    let allowed = |name: &&str| pins.get(name).is_some_and(|seed| possible(*seed).contains(name));
+    assert_none_lost(&situations().filter(|name| !allowed(name)).collect::<Vec<_>>());
+}
+
+/// Runs the even or the odd pinned seeds. Each must lose nothing, and still reach the situation that it was pinned for.
+fn pinned(half: u64) {
+    let Pins(pins) = Pins::load().expect("the pinned seeds");
+    let mut search = Search::new(whole);
+    let pins = pins.into_iter().filter(|(_, seed)| seed % 2 == half);
+    let lost = pins.filter(|(name, seed)| !search.reaches(*seed, name));
+    assert_none_lost(&lost.map(|(name, _)| name).collect::<Vec<_>>());
+}
+
+#[test]
+fn pinned_seeds_reach_their_situations_first_half() {
+    pinned(0);
+}
+
+#[test]
+fn pinned_seeds_reach_their_situations_second_half() {
+    pinned(1);
+}
+
+/// Seeds that once found a bug, but no longer reach its situation. No seed that does is known.
+#[test]
+fn seeds_without_a_situation() {
     for seed in [
-        // The directory of a leader was replaced by an old copy, while all controllers restarted. The node
-        // stayed the leader, and the members with more records stopped for good.
-        55_000_365,
-        // The same fault. In addition, a member left the in-sync set before it could report that it had more
-        // records.
-        88_010_146,
         // A log was truncated, and found damaged bytes before that position. The damaged records were never
         // fetched from another copy.
         99_020_006,
         // Only one file contained the start of an epoch, and this file was lost. The records of other copies
         // were then taken for another history.
         110_010_002,
-        // Bytes were damaged twice, then an old copy was the leader for a moment. Batches were given up
-        // although another copy had them.
-        55_001_158,
-    ] {
-        assert!(whole(seed).damaged > 0, "seed {seed}");
-    }
-}
-
-/// Seeds that once found a bug. Each comment describes the bug.
-#[test]
-fn seeds_that_failed_once() {
-    for seed in [
-        // A leader wrote no record in its epoch and became a follower again. It refused the older records of
-        // the new leader (internally with STALE_LEADER_EPOCH), and never came back in sync.
-        1014,
-        // After a power loss, the first segment was empty and the second one was not. The log seemed to be
-        // trimmed up to the second segment, and the copy came in sync. As a leader, it would have trimmed the
-        // other copies.
-        2012,
-        // With flush=ack, followers restarted on full disks with unsynced batches. Only an append would have
-        // synced these batches, but no append came, because too few replicas were in sync. So the followers
-        // never reached the high watermark.
-        102_699_816_242,
-        // A connection was cut without notice. This was detected only after 10 s, but the producers must work
-        // again by then.
-        233_686_391_854,
-        // A framed connection was cut only towards the node, whose pings still arrived.
-        421_225_850_043,
-        // The leader lost its power, and no controller noticed. A complete member left the in-sync set. The
-        // last intact member was killed and left as well. The leader came back without its page cache, and
-        // led nevertheless (docs/rfcs/0004-eligible-leaders.md).
-        700_047,
-        // A sync of a controller failed. Its process restarted, read data from the page cache, and treated it
-        // as synced. A power loss destroyed this data, and the controller refused its journal.
-        1_032_510_354_356,
-        // A coordinator could not store the note that a group has members. It retried without a pause, so the
-        // simulated time stood still.
-        45,
-        // A coordinator moved to another node without answering the heartbeats that it held. The members
-        // noticed this only when their sessions had expired. A commit that reached the new coordinator before
-        // that was refused for good.
-        5_361_286,
-        // The syncs of a device failed for seven seconds. The node tried the device again only eight seconds
-        // after it worked.
-        431_596_370_244,
-        // All controllers lost their power. Until they had caught up, the checker (not the cluster) forgot
-        // the state that they had applied before.
-        173_734_366_898,
-        // A power loss brought trimmed records back as missing ones. They were fetched from another copy, but
-        // without their epoch. So each follower truncated them again and again.
-        120_020_586,
-        // A frozen leader wrote batches that their producer had given up. They came after batches that the
-        // producer had sent later.
-        77_001_025,
-        // Two logs of a node had blocks that its device could not read. The node lost its power while it
-        // fetched the missing records.
-        188_283_997_346,
-        // A log got a new segment whose file name was not durable yet. After a power loss, the segment was
-        // missing.
-        390_107_052_271,
-        // The leader had not learned yet that a follower had restarted with an older copy. The checker (not the
-        // cluster) counted what the former run of the follower had.
-        6_200_190,
-        // The disk of a leader damaged a record that no follower had yet. All replicas skipped the record, and its
-        // producer got an acknowledgement.
-        9_401_090,
-        // A leader came back with an old directory just before the controllers failed. Before the next leading
-        // controller heard the follower that had all records, the leader removed it from the in-sync set.
-        9_410_540,
-        // The checker took records for uncommitted because a follower had lost its directory right after its restart.
-        9_411_419,
         // Operators had left a partition two replicas. The volume of one was held back, and the checker blamed the
         // partition for the wait.
         13_903_271,
-        // A coordinator moved before a member had begun to read its new partitions. The member did not claim them, and
-        // the new coordinator refused its commit.
-        33_500_851,
-        // A leader came back with an old copy under a new leading controller. Both followers had restarted since their
-        // last checkpoint, and truncated committed records.
-        34_000_301,
-        // A member lost a partition and got it back without knowing. Its old position undid the commit of another member.
-        35_100_287,
-        // The longest copy took over from a restarted leader, but left the lead to a replica that had only caught up with
-        // that leader. It then had to set acknowledged records aside.
-        622_387_716_053,
-        // The first segment lost two files, and a power loss emptied the third. That looked like a trim on a full disk, so
-        // the copy came in sync without these records.
-        749_328_528_281,
     ] {
         whole(seed);
     }
 }
 
 /// Runs new seeds. They start at `PLIMSOLL_SEED` if it is set, otherwise at a random number. The test has
-/// four parts, so that several processors share the work. If a seed fails, replay it, find the cause, and add
-/// the seed to the list above.
+/// four parts, so that several processors share the work. If a seed fails, replay it, find the cause, and pin
+/// its situation (docs/proofs.md).
 fn many(part: u64) {
     const SEEDS: u64 = 40;
     const BOUND: u64 = 1_000_000_000_000;

@@ -1,13 +1,21 @@
 //! `simulate --seeds N --seed S`: runs the seeds S to S+N-1; a single one prints its history.
+//! `simulate --repin` finds new seeds for the situations that their pinned seeds no longer reach.
 
 use std::process::ExitCode;
 
+use plimsoll_tests::simulation::pins::{Pins, Search, situations};
 use plimsoll_tests::simulation::{Report, run, run_aloud, run_with_panic};
 
 const USAGE: &str = "usage: simulate --seeds N --seed S [--panic]
+       simulate --repin [SITUATION...] [--seed S]
   --seeds N  how many seeds to run (default 1); with 1 the history of the run is printed
   --seed S   the first of them (default 1)
-  --panic    a server of each run panics: shows what is told of a run that fails";
+  --panic    a server of each run panics: shows what is told of a run that fails
+  --repin    runs the pinned seed of each situation, or of these. If it no longer reaches its situation, searches
+             from S on for one that does, prints its line, and writes it to tests/suite/seeds.txt";
+
+/// Most runs in the search for one situation.
+const SEARCH_RUNS_MAX: usize = 60;
 
 fn main() -> ExitCode {
     if std::env::var_os("RUST_LOG").is_some() {
@@ -15,6 +23,10 @@ fn main() -> ExitCode {
         tracing_subscriber::fmt().with_env_filter(filter).without_time().with_writer(std::io::stderr).init();
     }
     match arguments(std::env::args().skip(1)) {
+        Ok(Wanted { repin: Some(names), first, .. }) => repin(&names, first).unwrap_or_else(|problem| {
+            eprintln!("simulate: {problem}");
+            ExitCode::FAILURE
+        }),
         Ok(wanted) => simulate(&wanted),
         Err(problem) => {
             eprintln!("simulate: {problem}\n{USAGE}");
@@ -27,10 +39,12 @@ struct Wanted {
     seeds: u64,
     first: u64,
     panic: bool,
+    /// Situations to pin again; all if the list is empty.
+    repin: Option<Vec<&'static str>>,
 }
 
 fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> {
-    let mut wanted = Wanted { seeds: 1, first: 1, panic: false };
+    let mut wanted = Wanted { seeds: 1, first: 1, panic: false, repin: None };
     while let Some(name) = given.next() {
         let target = match name.as_str() {
             "--seeds" => &mut wanted.seeds,
@@ -39,7 +53,18 @@ fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> 
                 wanted.panic = true;
                 continue;
             }
-            other => return Err(format!("unknown argument {other:?}")),
+            "--repin" => {
+                wanted.repin = Some(Vec::new());
+                continue;
+            }
+            other => {
+                let names = wanted.repin.as_mut().ok_or_else(|| format!("unknown argument {other:?}"))?;
+                let known = situations().find(|known| *known == other);
+                names.push(
+                    known.ok_or_else(|| format!("{other:?} is no situation in tests/suite/seeds.txt"))?,
+                );
+                continue;
+            }
         };
         let value = given.next().ok_or_else(|| format!("{name} needs a number"))?;
         *target = value.parse().map_err(|_| format!("{name} needs a number, not {value:?}"))?;
@@ -51,7 +76,7 @@ fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> 
 }
 
 fn simulate(wanted: &Wanted) -> ExitCode {
-    let Wanted { seeds, first, panic } = *wanted;
+    let Wanted { seeds, first, panic, .. } = *wanted;
     let (mut failed, mut steps, mut faults, mut excused) = (0u64, 0u64, 0u64, 0u64);
     for seed in first..first.saturating_add(seeds) {
         let report = match (panic, seeds) {
@@ -63,10 +88,12 @@ fn simulate(wanted: &Wanted) -> ExitCode {
         excused += u64::from(report.excused);
         faults += report.faults;
         println!("{}", summary(&report));
+        if seeds == 1 {
+            println!("situations: {:?}", report.situations);
+        }
         if !report.violations.is_empty() {
             failed += 1;
-            report.violations.iter().take(5).for_each(|violation| println!("  {violation}"));
-            println!("  replay with: scripts/simulate --seeds 1 --seed {seed}");
+            print_violations(&report);
         }
     }
     println!(
@@ -74,6 +101,41 @@ fn simulate(wanted: &Wanted) -> ExitCode {
     );
     println!("SIMULATION seeds={seeds} failed={failed} steps={steps} faults={faults}");
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn print_violations(report: &Report) {
+    report.violations.iter().take(5).for_each(|violation| println!("  {violation}"));
+    println!("  replay with: scripts/simulate --seeds 1 --seed {}", report.seed);
+}
+
+/// Fails if a situation stays without a seed, or if a run breaks a promise.
+fn repin(names: &[&'static str], first: u64) -> Result<ExitCode, String> {
+    let mut pins = Pins::load()?;
+    let (mut failed, mut missing) = (0, 0);
+    let mut search = Search::new(|seed| {
+        let report = run(seed);
+        eprintln!("seed {seed} reaches {:?}", report.situations);
+        if !report.violations.is_empty() {
+            failed += 1;
+            println!("{}", summary(&report));
+            print_violations(&report);
+        }
+        report
+    });
+    let wanted = situations().filter(|name| names.is_empty() || names.contains(name));
+    let lost: Vec<_> =
+        wanted.filter(|name| !pins.0.get(name).is_some_and(|seed| search.reaches(*seed, name))).collect();
+    for name in lost {
+        if let Some(seed) = search.find(name, first, SEARCH_RUNS_MAX) {
+            println!("{name} {seed}");
+            pins.0.insert(name, seed);
+            pins.save()?;
+        } else {
+            println!("no seed found for {name}: try another --seed, or check whether it can still happen");
+            missing += 1;
+        }
+    }
+    Ok(if failed + missing == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 fn summary(report: &Report) -> String {

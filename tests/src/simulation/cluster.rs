@@ -17,8 +17,10 @@ use super::injector::{DAMAGED, Injector, LATENCY_MAX};
 use super::log_lines::LogLines;
 use super::machine_clock::MachineClock;
 use super::observer::{MIN_IN_SYNC, Problem};
+use super::timeline::{Seen, Sign, Timeline};
 use super::told::{Phase, Shared, Told};
-use super::{digest, groups, network, observer, panics, producers, reader, servers};
+use super::truth::Truth;
+use super::{digest, groups, network, observer, panics, producers, reader, servers, situations};
 
 /// A run hangs if it takes longer than this in simulated time.
 const LIMIT: Duration = Duration::from_secs(240);
@@ -81,6 +83,8 @@ pub struct Report {
     pub called_off: usize,
     /// Number of times that files of a server were lost, changed or replaced by old ones.
     pub damaged: usize,
+    /// Names of the [situations](super::pins) that the run has reached.
+    pub situations: Vec<&'static str>,
     /// Number of faults in the plan.
     pub faults: u64,
     /// Number of steps of the simulation. A step is one millisecond.
@@ -174,6 +178,8 @@ fn run_here(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic:
         |kind, reason| lines.iter().filter(|line| line.contains(kind) && line.contains(reason)).count();
     let (relieved, called_off) = (told_of(MOVED, SHORT), told_of(CANCELLED, CALLED_OFF));
     let damaged = told_of(DAMAGED, "");
+    let moves = [(relieved, Sign::Relieved), (called_off, Sign::CalledOff)];
+    moves.into_iter().filter(|(times, _)| *times > 0).for_each(|(_, sign)| told.seen.sign(LAST, sign));
     let mut violations = told.broken;
     // The history is complete only if the run reached its end.
     match hang {
@@ -192,6 +198,7 @@ fn run_here(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic:
         relieved,
         called_off,
         damaged,
+        situations: situations::reached(&Timeline::new(&plan, Some(&told.seen))),
         faults: u64::try_from(plan.faults.len()).unwrap_or(u64::MAX),
         steps,
         healed_after: told.healed_after,
@@ -265,9 +272,12 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
 
     let mut due = plan.faults.iter().peekable();
     loop {
-        while let Some((_, fault)) = due.next_if(|(at, _)| *at <= sim.elapsed()) {
-            injector.inject(&mut sim, *fault);
+        while let Some((at, fault)) = due.next_if(|(at, _)| *at <= sim.elapsed()) {
+            watch(told, |seen, truth| seen.record_state(*at, truth));
+            let effect = injector.inject(&mut sim, *fault);
+            told.borrow_mut().seen.injected(effect);
         }
+        watch(told, |seen, truth| seen.follow(sim.elapsed(), truth));
         if told.borrow().phase == Phase::Safety && sim.elapsed() > LAST {
             injector.heal(&mut sim);
             let mut told = told.borrow_mut();
@@ -288,6 +298,11 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
             Err(error) => return Err(error.to_string()),
         }
     }
+}
+
+fn watch(told: &Shared, record: impl FnOnce(&mut Seen, &mut Truth)) {
+    let Told { seen, truth, .. } = &mut *told.borrow_mut();
+    record(seen, truth);
 }
 
 /// Records after the faults until when volumes are held back because they were short of space too often.

@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use plimsoll_client::{Client, GroupConsumer, GroupError, GroupEvent};
 use plimsoll_host::Host;
+use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::Reason;
-use tokio::sync::broadcast::Receiver;
 
 use super::observer::{Observer, PARTITIONS, Problem, TOPIC};
 use super::servers::controllers;
+use super::timeline::Sign;
 use super::told::{Phase, Shared};
 
 pub(super) use progress::Progress;
 
-const GROUP: &str = "g";
+pub(super) const GROUP: &str = "g";
 /// Number of members. Each runs on its own host.
 pub(super) const MEMBERS: usize = 2;
 /// Longest time that a member waits for an answer. Many faults last longer, so some commits have an unknown
@@ -51,8 +52,10 @@ pub(super) async fn take_part(host: Host, told: Shared) -> Result<(), Problem> {
     let client = connect(&host, &told).await;
     while let (Some(client), false) = (&client, is_over(&told)) {
         let before = told.borrow().group.acknowledged().clone();
+        let joined = host.clock.now();
+        told.borrow_mut().seen.sign(joined, Sign::Joining);
         match join(client).await {
-            Ok(consumer) => Member { host: &host, told: &told, consumer, before }.stay().await,
+            Ok(consumer) => Member { host: &host, told: &told, consumer, before }.stay(joined).await,
             Err(error) => {
                 told.borrow_mut().line(host.clock.now(), format!("no member: {error}"));
                 host.clock.sleep(AGAIN).await;
@@ -93,16 +96,19 @@ struct Member<'a> {
 }
 
 impl Member<'_> {
-    async fn stay(mut self) {
+    async fn stay(mut self, joined: Duration) {
         let (clock, random) = (self.host.clock.clone(), self.host.random.clone());
         let until = clock.now() + STAYS + random.jitter(STAYS_MORE);
         let mut still_at = (random.below(2) == 0).then(|| clock.now() + random.jitter(STAYS));
         let mut commit_at = clock.now() + COMMIT_EVERY;
         let mut events = self.consumer.events();
-        let mut delivered = BTreeMap::new();
+        let (mut delivered, mut lost) = (BTreeMap::new(), BTreeSet::new());
         while !is_over(self.told) && clock.now() < until {
             let next = clock.timeout(Duration::from_millis(100), self.consumer.next()).await;
-            forget_given_up(&mut events, &mut delivered);
+            while let Ok(event) = events.try_recv() {
+                self.record_signs(&event, joined, &mut lost);
+                forget_given_up(event, &mut delivered);
+            }
             match next {
                 Ok(Some(Ok(record))) => {
                     let (partition, offset) = (record.record.partition, record.record.offset.get());
@@ -125,6 +131,19 @@ impl Member<'_> {
         }
         let left = self.consumer.close().await;
         self.told.borrow_mut().line(clock.now(), format!("a member leaves: {left:?}"));
+    }
+
+    /// `lost` collects the partitions that the member has lost.
+    fn record_signs(&self, event: &GroupEvent, joined: Duration, lost: &mut BTreeSet<PartitionId>) {
+        let (at, seen) = (self.host.clock.now(), &mut self.told.borrow_mut().seen);
+        if let GroupEvent::Lost(partitions) = event {
+            lost.extend(partitions);
+        } else if let GroupEvent::Assigned(partitions) = event {
+            seen.sign(at, Sign::Assigned { joined });
+            if !lost.is_disjoint(partitions) {
+                seen.sign(at, Sign::Regained);
+            }
+        }
     }
 
     fn note_delivered(&self, partition: u32, offset: u64) {
@@ -161,11 +180,9 @@ impl Member<'_> {
 }
 
 /// Removes the partitions that the member had to give up. It must no longer commit them.
-fn forget_given_up(events: &mut Receiver<GroupEvent>, delivered: &mut BTreeMap<u32, u64>) {
-    while let Ok(event) = events.try_recv() {
-        if let GroupEvent::Revoked(partitions) | GroupEvent::Lost(partitions) = event {
-            delivered.retain(|index, _| partitions.iter().all(|partition| partition.index != *index));
-        }
+fn forget_given_up(event: GroupEvent, delivered: &mut BTreeMap<u32, u64>) {
+    if let GroupEvent::Revoked(partitions) | GroupEvent::Lost(partitions) = event {
+        delivered.retain(|index, _| partitions.iter().all(|partition| partition.index != *index));
     }
 }
 

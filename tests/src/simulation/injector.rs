@@ -17,6 +17,16 @@ pub(super) const LATENCY_MAX: Duration = Duration::from_millis(5);
 /// Prefix of a line about damage that was done.
 pub(super) const DAMAGED: &str = "  damaged: ";
 
+/// Result of injecting a fault.
+#[derive(Clone, Debug)]
+pub(super) enum Effect {
+    Done,
+    /// A disk was damaged, as the text describes.
+    Damaged(String),
+    /// No data was lost or damaged. A machine that was to lose its power was only killed.
+    Skipped,
+}
+
 /// The disks, and the state of the faults.
 pub(super) struct Injector {
     pub(super) disks: BTreeMap<Node, MemoryDisk>,
@@ -43,7 +53,7 @@ impl Injector {
         }
     }
 
-    pub(super) fn inject(&mut self, sim: &mut turmoil::Sim<'_>, fault: Fault) {
+    pub(super) fn inject(&mut self, sim: &mut turmoil::Sim<'_>, fault: Fault) -> Effect {
         {
             let mut told = self.told.borrow_mut();
             told.line(sim.elapsed(), format!("fault {fault:?}"));
@@ -84,7 +94,7 @@ impl Injector {
                     self.told.borrow_mut().damaged.insert(node);
                     self.disks[&node].set_sync_fails(true);
                 } else {
-                    self.skipped(sim);
+                    return self.skipped(sim);
                 }
             }
             Fault::SyncWorks(node) => {
@@ -107,9 +117,9 @@ impl Injector {
                     } else {
                         PowerLoss::Tears { seed }
                     };
-                    self.disks[&node].power_loss(loss);
+                    self.lose_power(sim.elapsed(), node, loss);
                 } else {
-                    self.skipped(sim);
+                    return self.skipped(sim);
                 }
             }
             Fault::Start(node) => self.start(sim, node),
@@ -139,9 +149,10 @@ impl Injector {
             Fault::CopyDisk(node) => {
                 self.copies.insert(node, self.disks[&node].copy());
             }
-            Fault::Damage(node, what) => self.damage(sim, node, what),
+            Fault::Damage(node, what) => return self.damage(sim, node, what),
             Fault::SetClock(node, seconds) => self.told.borrow().wall_clock(node).set(seconds * 1000),
         }
+        Effect::Done
     }
 
     /// Undoes every fault, also those that the plan did not end.
@@ -173,6 +184,13 @@ impl Injector {
             }
             self.start(sim, node);
         }
+    }
+
+    fn lose_power(&self, at: Duration, node: Node, loss: PowerLoss) {
+        let told = &mut *self.told.borrow_mut();
+        let before = told.truth.segments_of(node);
+        self.disks[&node].power_loss(loss);
+        told.seen.lost_power(at, node, &before, &told.truth.segments_of(node));
     }
 
     fn free(&self, node: Node) {
@@ -228,36 +246,35 @@ impl Injector {
 
     /// Damages the disk of a server. The disk of a storage node is damaged only if all other nodes have all
     /// records.
-    fn damage(&mut self, sim: &mut turmoil::Sim<'_>, node: Node, what: Damage) {
+    fn damage(&mut self, sim: &mut turmoil::Sim<'_>, node: Node, what: Damage) -> Effect {
         let forgets_votes = matches!(what, Damage::IsOld | Damage::LosesLogs);
         if Node::CONTROLLERS.contains(&node) {
             // Only the other controllers know that this one has lost votes. So they must be running: if one
             // of them were down too, there would be no majority of intact controllers.
             if forgets_votes && !self.others_answer(node) {
-                self.skipped(sim);
-                return;
+                return self.skipped(sim);
             }
             self.told.borrow_mut().may_refuse.insert(node);
             self.kill(sim, node);
         } else {
             let whole = self.told.borrow().whole && self.told.borrow().damaged.is_empty();
             if !whole || !self.may_lose(node) {
-                self.skipped(sim);
-                return;
+                return self.skipped(sim);
             }
             self.spoiled = Some(node);
             if matches!(what, Damage::LosesFile(_) | Damage::LosesLogs | Damage::IsOld) {
                 self.kill(sim, node);
             }
         }
-        let line = match damage(&self.disks[&node], what, self.copies.get(&node)) {
-            Ok(done) => format!("{DAMAGED}{done}"),
-            Err(why) => format!("  not damaged: {why}"),
+        let (line, effect) = match damage(&self.disks[&node], what, self.copies.get(&node)) {
+            Ok(done) => (format!("{DAMAGED}{done}"), Effect::Damaged(done)),
+            Err(why) => (format!("  not damaged: {why}"), Effect::Skipped),
         };
         self.told.borrow_mut().line(sim.elapsed(), line);
         if forgets_votes && Node::CONTROLLERS.contains(&node) {
             self.start(sim, node);
         }
+        effect
     }
 
     fn others_answer(&self, node: Node) -> bool {
@@ -267,10 +284,11 @@ impl Injector {
             && others.all(|other| !self.down.contains(other) && !told.ended.contains(other))
     }
 
-    fn skipped(&self, sim: &turmoil::Sim<'_>) {
+    fn skipped(&self, sim: &turmoil::Sim<'_>) -> Effect {
         self.told
             .borrow_mut()
             .line(sim.elapsed(), "  without losing anything: the others do not have everything");
+        Effect::Skipped
     }
 }
 

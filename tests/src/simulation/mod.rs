@@ -38,9 +38,12 @@ pub mod network;
 mod observer;
 mod operators;
 mod panics;
+pub mod pins;
 mod producers;
 mod reader;
 mod servers;
+mod situations;
+mod timeline;
 mod told;
 mod truth;
 

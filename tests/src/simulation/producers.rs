@@ -17,6 +17,7 @@ use plimsoll_proto::v1::Reason;
 use tokio::sync::broadcast::Receiver;
 
 use super::observer::{PARTITIONS, Problem, TOPIC, connect};
+use super::timeline::Sign;
 use super::told::{Phase, Shared};
 
 /// Number of producers.
@@ -258,6 +259,7 @@ impl Producing<'_> {
             }
             Outcome::Unknown => {
                 told.unknown += 1;
+                told.seen.sign(at, Sign::GaveUp(partition.index));
                 Answer::Unknown
             }
         };

@@ -13,6 +13,7 @@ use plimsoll_spu::runtime::NodeHandle;
 use super::faults::{Disturbed, Fault, Node};
 use super::groups::Progress;
 use super::observer::PARTITIONS;
+use super::timeline::Seen;
 use super::truth::Truth;
 
 /// After a fault of a process or a link, it takes this long until connections are open again and leaders are
@@ -58,6 +59,8 @@ pub(super) struct Told {
     pub(super) topic: Option<TopicId>,
     /// The committed offsets, as computed from outside.
     pub(super) truth: Truth,
+    /// The course of the run, from which its situations follow.
+    pub(super) seen: Seen,
     /// Running storage nodes, to read the state of their volumes.
     pub(super) nodes: BTreeMap<Node, NodeHandle>,
     /// The nodes that acknowledged records, by partition and leader epoch.

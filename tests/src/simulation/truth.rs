@@ -17,6 +17,9 @@ use super::faults::Node;
 /// docs/formats.md.
 const HEAD_BYTES: usize = 27;
 
+/// Bytes of each segment, by the folder of its log and its base offset.
+pub(super) type Segments = BTreeMap<String, BTreeMap<u64, u64>>;
+
 /// The state for this computation. It only reads, so it does not change a run.
 #[derive(Default)]
 pub(super) struct Truth {
@@ -79,7 +82,8 @@ impl Truth {
         self.committed.get(&partition).copied()
     }
 
-    fn newest(&self) -> Option<Arc<View>> {
+    /// Returns the latest state that any controller has applied.
+    pub(super) fn newest(&self) -> Option<Arc<View>> {
         let views = self.views.values().map(|view| Arc::clone(&view.borrow()));
         views.chain(self.former.clone()).max_by_key(|view| view.applied_index)
     }
@@ -114,7 +118,19 @@ impl Truth {
         self.lost.insert((spu, partition), (run, end));
     }
 
-    fn log_end(&mut self, spu: SpuId, partition: PartitionId) -> Offset {
+    /// Returns the segments on the disk of a server.
+    pub(super) fn segments_of(&self, node: Node) -> Segments {
+        let Some(disk) = self.disks.get(&node) else { return Segments::new() };
+        let bytes = |path: &str| disk.open(path, OpenMode::Read).and_then(|file| file.len()).unwrap_or(0);
+        let of_log = |name: String| {
+            let found = segments(disk, &format!("partitions/{name}")).unwrap_or_default();
+            (name, found.into_iter().map(|(base, path)| (base, bytes(&path))).collect())
+        };
+        disk.list("partitions").unwrap_or_default().into_iter().map(|entry| of_log(entry.name)).collect()
+    }
+
+    /// Returns the end of the whole batches that a replica has on its disk.
+    pub(super) fn log_end(&mut self, spu: SpuId, partition: PartitionId) -> Offset {
         let node = Node::Spu(u8::try_from(spu.0).unwrap_or(0));
         let end = self.disks.get(&node).and_then(|disk| {
             let dir = format!("partitions/{}-{}", partition.topic_id, partition.index);
