@@ -7,6 +7,7 @@ use plimsoll_proto::ids::{Offset, VolumeId};
 use plimsoll_proto::v1::{self, peer_client::PeerClient};
 use plimsoll_storage::log::Copied;
 
+use crate::replica::{cleaned_from_wire, may_copy};
 use crate::runtime::{Found, Lacking, NodeHandle};
 
 /// Wanted size of one answer in bytes. A larger batch comes whole.
@@ -62,7 +63,12 @@ async fn ask(host: &Host, node: &NodeHandle, lacking: &Lacking) -> Found {
             Some(address) => read_copy(host, address, request.clone()).await,
             None => None,
         };
-        let Some(answer) = answer else {
+        // The records of another copy must not bring deleted keys back. One of the two will clean or start afresh.
+        let fits = |answer: &v1::ReadCopyResponse| {
+            answer.batches.is_empty()
+                || may_copy(lacking.cleaned, cleaned_from_wire(answer.cleaned), lacking.from)
+        };
+        let Some(answer) = answer.filter(fits) else {
             all_answered = false;
             continue;
         };

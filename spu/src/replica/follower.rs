@@ -61,6 +61,8 @@ pub enum LeaderAnswer {
     Trimmed,
     /// No copy has the records up to this offset.
     Lost(Offset),
+    /// The follower might miss a tombstone. The leader's log may lack those before this offset.
+    Afresh(Offset),
 }
 
 /// A step for the owner of the follower. Steps must be done in order.
@@ -74,6 +76,13 @@ pub enum FollowerStep {
     SetAside(Offset),
     /// Delete the log, and start an empty one at this offset.
     Restart(Offset),
+    /// Delete the log, and copy all records of the leader again.
+    Afresh {
+        /// Start of the leader's log.
+        at: Offset,
+        /// The leader's log may lack the tombstones before this offset.
+        dropped_to: Offset,
+    },
     /// Skip the offsets up to here.
     Skip(Offset),
     /// Raise the high watermark.
@@ -148,6 +157,9 @@ impl Follower {
                 Some(FollowerStep::Restart(leader_log_start))
             }
             LeaderAnswer::Trimmed => None,
+            LeaderAnswer::Afresh(dropped_to) => {
+                Some(FollowerStep::Afresh { at: leader_log_start, dropped_to })
+            }
             LeaderAnswer::Lost(to) => (to > own.log_end).then_some(FollowerStep::Skip(to)),
         }
     }

@@ -8,6 +8,7 @@
 //! - [`Position`] tells whether a follower's log continues the leader's.
 //! - [`Share`] divides an answer among partitions.
 //! - [`TrimRequest`] asks a leader for room on a follower's volume.
+//! - [`CleaningReports`] tell which tombstones may be dropped.
 //! - [`WaitingAcks`] holds appends that wait for the high watermark.
 //! - [`Verified`] lets no batch open a transaction behind its marker.
 //! - [`Lease`] stops a leader that is cut off.
@@ -18,6 +19,7 @@ mod lease;
 mod position;
 mod share;
 mod term;
+mod tombstones;
 mod trim;
 mod verified;
 mod waiting;
@@ -39,6 +41,7 @@ pub use share::{Demand, Share};
 pub use term::{
     LogEnds, Peer, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
 };
+pub use tombstones::{CleaningReports, cleaned_from_wire, cleaned_to_wire, may_copy, must_start_afresh};
 pub use trim::TrimRequest;
 pub use verified::{Passage, Verified, Writer};
 pub use waiting::WaitingAcks;

@@ -9,7 +9,7 @@ use plimsoll_proto::batch::{CheckedBatch, Marker};
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionEpoch, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::transaction::Producer;
 use plimsoll_proto::v1;
-use plimsoll_storage::log::{AbortedTransaction, Copied};
+use plimsoll_storage::log::{AbortedTransaction, Cleaned, Copied};
 use tokio::sync::oneshot;
 
 /// One batch for one partition.
@@ -124,7 +124,7 @@ pub struct FetchJob {
 }
 
 /// Result of a fetch. `batches` is empty if no record came within `wait_max`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fetched {
     /// Whole batches in order, all of them below the high watermark.
     pub batches: Bytes,
@@ -184,6 +184,8 @@ pub struct Lacking {
     pub to: Offset,
     /// True if the records are of use only all at once.
     pub whole: bool,
+    /// How far the replica has cleaned.
+    pub cleaned: Cleaned,
     /// The other replicas, the leader first, with their addresses if known.
     pub others: Vec<(SpuId, Option<String>)>,
 }

@@ -39,3 +39,31 @@ fn cleaned(header: &BatchHeader) -> ErrorDetail {
     );
     ErrorDetail::not_written(Reason::UnsupportedProtocol, why)
 }
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::batch::{gap, stamp};
+    use plimsoll_proto::ids::{LeaderEpoch, Offset};
+
+    use super::*;
+    use crate::runtime::testing::batch;
+
+    #[test]
+    fn an_older_client_gets_all_batches_before_a_cleaned_one_and_then_a_refusal() {
+        let at = |offset| Offset::new(offset).expect("small");
+        let mut whole = batch(b"x").to_vec();
+        stamp(&mut whole, at(4), LeaderEpoch(1)).expect("a batch");
+        let removed = gap(at(5), at(9), LeaderEpoch(1)).expect("a short range");
+        let fetched =
+            |batches: Vec<u8>| Fetched { batches: batches.into(), next_offset: at(9), ..Fetched::default() };
+        let both = [&whole[..], &removed].concat();
+
+        let cut = readable(fetched(both.clone()), FeatureLevel::FIRST).expect("the first batch is whole");
+        assert_eq!((&cut.batches[..], cut.next_offset), (&whole[..], at(5)));
+        let refusal =
+            readable(fetched(removed.to_vec()), FeatureLevel::FIRST).expect_err("it would stop there");
+        assert_eq!(refusal.reason(), Reason::UnsupportedProtocol);
+        let all = readable(fetched(both.clone()), Feature::Compaction.level()).expect("it reads both");
+        assert_eq!((&all.batches[..], all.next_offset), (&both[..], at(9)));
+    }
+}

@@ -134,6 +134,30 @@ const ROWS: &[Row] = &[
         Some(volume.lost_records_total.into())
     }),
     of(
+        "plimsoll_cleaning_log_bytes",
+        "Bytes of compacted topics; absent if the volume has none.",
+        |volume| Some(volume.cleaning.as_ref()?.bytes.into()),
+    ),
+    of("plimsoll_cleaning_dirty_bytes", "Bytes of compacted topics that are not cleaned yet.", |volume| {
+        Some(volume.cleaning.as_ref()?.dirty_bytes.into())
+    }),
+    of("plimsoll_cleaning_cleanable_bytes", "Estimate of the bytes that cleaning would free.", |volume| {
+        Some(volume.cleaning.as_ref()?.cleanable_bytes.into())
+    }),
+    of(
+        "plimsoll_cleaning_wait",
+        "What cleaning waits for: 0 nothing, 1 new records, 2 the dirty ratio, 3 the minimum lag, 4 room, 5 a repair, 6 a transaction.",
+        |volume| Some(Value::Whole(volume.cleaning.as_ref()?.waits_for.into())),
+    ),
+    of(
+        "plimsoll_cleaning_held_partitions",
+        "Partitions that this volume leads, and whose expired tombstones wait for another replica.",
+        |volume| Some(volume.cleaning.as_ref()?.logs_held.into()),
+    ),
+    total("plimsoll_cleaning_freed_bytes", "Bytes that cleaning has freed.", |volume| {
+        Some(volume.cleaning.as_ref()?.freed_bytes_total.into())
+    }),
+    of(
         "plimsoll_scrub_read_bytes",
         "Bytes that the current scrub has read, or the last one if none runs.",
         |volume| Some(volume.scrubbed_bytes.into()),

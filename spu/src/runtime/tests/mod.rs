@@ -4,6 +4,7 @@ mod alone;
 mod basics;
 mod catch_up;
 mod clock;
+mod compaction;
 mod deleted;
 mod handover;
 mod jobs;

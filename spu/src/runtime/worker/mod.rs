@@ -55,6 +55,7 @@ use self::replication::followers::{Followers, on_changed, replica_state};
 use self::replication::handovers::Handovers;
 use self::replication::leaders::{Leaders, on_proposal};
 use self::replication::surplus::check_surplus;
+use self::replication::tombstones::review_reports;
 use self::state::State;
 use self::state::replica::{Replica, Role};
 use self::topic_limits::Shares;
@@ -279,6 +280,8 @@ impl Worker {
         }
         self.leaders.tick(&mut self.state, now);
         self.appends.verifier().tick(&self.state);
+        review_reports(&mut self.state, now);
+        self.state.cleaning.renew(&self.state.volume, &self.state.replicas, now);
     }
 
     /// Goes on with the requests that waited for jobs.

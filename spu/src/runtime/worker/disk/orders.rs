@@ -9,7 +9,7 @@ use plimsoll_proto::v1::{self, ErrorDetail};
 use plimsoll_storage::space::operator::{borrowable, drill_bytes};
 use plimsoll_storage::space::reclaim::Deletion;
 use plimsoll_storage::space::{Borrowed, Drill, ReclaimPlan, ReclaimReason, Want};
-use plimsoll_storage::volume::{ReplicaGuards, Volume};
+use plimsoll_storage::volume::ReplicaGuards;
 
 use crate::runtime::convert::millis;
 use crate::runtime::messages::work::Order;
@@ -17,11 +17,12 @@ use crate::runtime::meter::survey::Tracked;
 use crate::runtime::refusal;
 use crate::runtime::worker::repair::scrub::Scrubbing;
 use crate::runtime::worker::replication::trims::guards;
-use crate::runtime::worker::state::State;
-use crate::runtime::worker::state::replica::Replica;
+use crate::runtime::worker::state::{State, cleaning};
 
 /// Largest number of logs in one answer. They take half a megabyte.
 const LOGS_MAX: usize = 10_000;
+/// Largest number of compacted logs in a plan.
+const CLEANINGS_MAX: usize = 1000;
 
 pub(crate) fn on_order(state: &mut State, scrubbing: &mut Scrubbing, order: Order) {
     // Sending fails if the caller no longer waits. The order is carried out anyway.
@@ -31,7 +32,7 @@ pub(crate) fn on_order(state: &mut State, scrubbing: &mut Scrubbing, order: Orde
             drop(reply.send(Ok(reclaim_to(state, target_free_bytes, execute))));
         }
         Order::Logs { topic, after, reply } => {
-            let logs = sizes(&state.volume, &state.replicas, topic, after, LOGS_MAX);
+            let logs = sizes(state, topic, after, LOGS_MAX);
             drop(reply.send(Ok(logs)));
         }
         Order::Borrow { bytes, ttl, dry_run, reply } => {
@@ -54,7 +55,10 @@ fn reclaim_to(state: &mut State, target_free_bytes: u64, execute: bool) -> v1::P
         );
     }
     let starts = |partition: &PartitionId| state.volume.log(partition).map_or(0, |log| log.log_start.get());
+    let mut cleanings = cleaning::by_gain(&state.volume, &state.replicas, state.now());
+    cleanings.truncate(CLEANINGS_MAX);
     v1::PlanReclaimResponse {
+        cleanings,
         free_bytes: facts.free_bytes,
         capacity_bytes: facts.capacity_bytes,
         // A drill pretends that space is taken. With the real number here, that space would seem to
@@ -151,12 +155,12 @@ fn may_drill(wanted: DiskLevel, present: DiskLevel, is_short: bool) -> Result<()
 
 /// Returns the logs in order, so that the next request can continue behind the last one.
 fn sizes(
-    volume: &Volume,
-    replicas: &BTreeMap<PartitionId, Replica>,
+    state: &State,
     topic: Option<TopicId>,
     after: Option<PartitionId>,
     most: usize,
 ) -> v1::ListLogsResponse {
+    let State { volume, replicas, .. } = state;
     let mut partitions = volume.partitions();
     partitions
         .retain(|id| topic.is_none_or(|topic| id.topic_id == topic) && after.is_none_or(|after| *id > after));
@@ -176,7 +180,9 @@ fn sizes(
             log_end: log.log_end.get(),
             fill_bytes_per_s: tracked.map_or(0, Tracked::fill_bytes_per_s),
             oldest_ms: tracked.and_then(Tracked::oldest_ms).unwrap_or(0),
-            cleaning: None,
+            cleaning: replicas
+                .get(&id)
+                .and_then(|replica| cleaning::of_log(volume, &id, replica, state.now())),
         });
     }
     let topics = topics.into_iter().map(|(id, logs)| v1::LogsOfTopic { topic_id: id.to_bytes(), logs });

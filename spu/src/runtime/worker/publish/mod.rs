@@ -130,6 +130,7 @@ fn wire_facts(state: &State, facts: &VolumeFacts, now: Duration) -> v1::VolumeFa
     shown.leaders = u32::try_from(leads).unwrap_or(u32::MAX);
     shown.replicas = u32::try_from(state.replicas.len()).unwrap_or(u32::MAX);
     shown.filesystem = state.volume.filesystem();
+    shown.cleaning = state.cleaning.facts().cloned();
     (shown.stopped_replicas, shown.replicas_stopped) = stopped_replicas(state, now);
     (shown.set_aside, shown.records_set_aside) = records_set_aside(state);
     (shown.offsets_bytes, shown.offsets_limit_bytes) = fullest_offsets(state);

@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 
 use super::doubts::Doubts;
 use super::state::State;
+use crate::replica::cleaned_to_wire;
 use crate::runtime::convert::millis;
 use crate::runtime::refusal;
 use crate::runtime::request::{Found, Lacking};
@@ -132,6 +133,7 @@ impl Repairs {
             from: damage.end_from.unwrap_or(range.from),
             to: range.to,
             whole: damage.end_from.is_some(),
+            cleaned: state.volume.cleaned(partition),
             others: others.into_iter().map(|spu| (spu, image.address(spu).map(str::to_owned))).collect(),
         })
     }
@@ -373,7 +375,8 @@ pub(crate) fn read_copy(
     match state.volume.read(partition, from, end, bytes_max) {
         Ok(batches) if !batches.is_empty() => {
             let appended_ms = state.volume.appended_ms(partition, from).unwrap_or(0);
-            Ok(v1::ReadCopyResponse { batches, next_offset: from.get(), appended_ms, ..nothing })
+            let cleaned = cleaned_to_wire(state.volume.cleaned(partition));
+            Ok(v1::ReadCopyResponse { batches, next_offset: from.get(), appended_ms, cleaned, ..nothing })
         }
         Err(ReadError::Disk(error)) if !matches!(error, DiskError::NotFound { .. }) => {
             Err(refusal::unread(state.context.spu()))

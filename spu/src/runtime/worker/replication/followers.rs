@@ -6,13 +6,14 @@ use std::time::Duration;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, SpuId};
 use plimsoll_proto::v1::{self, Reason, replica_batches};
 use plimsoll_storage::fs::DiskError;
-use plimsoll_storage::log::{AppendError, Copied};
+use plimsoll_storage::log::{AppendError, CleaningBounds, Copied};
 use plimsoll_storage::volume::{Backlog, LogChange};
 use tokio::sync::oneshot;
 
 use super::surplus::{FULL_PAUSE, REFUSED_PAUSE, followed_log, own_log, protect, set_aside};
+use super::tombstones::follow_bounds;
 use super::trims::waits_for_trim;
-use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, StopReason};
+use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, StopReason, cleaned_to_wire};
 use crate::runtime::convert::{offset, partition_of};
 use crate::runtime::worker::doubts::{Doubts, can_wait_to_lead, counts_as_complete, may_take_over};
 use crate::runtime::worker::records::reads::Reads;
@@ -127,14 +128,22 @@ impl Followers {
                     LeaderAnswer::Trimmed
                 }
             }
-            Some(replica_batches::Result::Error(_) | replica_batches::Result::StartAfresh(_)) | None => {
+            Some(replica_batches::Result::StartAfresh(dropped_to)) => {
+                LeaderAnswer::Afresh(offset(dropped_to))
+            }
+            Some(replica_batches::Result::Error(_)) | None => {
                 replica.fetch_not_before = now + REFUSED_PAUSE;
                 return;
             }
         };
         let batches = matches!(told, LeaderAnswer::Batches(_));
         // After one truncation the log may still differ from the leader's, so the leader's ends say nothing about it.
-        let continues = !matches!(told, LeaderAnswer::Diverging(_));
+        let continues = !matches!(told, LeaderAnswer::Diverging(_) | LeaderAnswer::Afresh(_));
+        if batches {
+            let bounds =
+                CleaningBounds { drop_below: offset(answer.drop_below), clean_to: offset(answer.clean_to) };
+            follow_bounds(state, partition, bounds);
+        }
         if batches && state.volume.is_offset_store(partition) {
             // An offset store is a ring. First trim it as the leader did, so that the new records fit.
             self.follow_ends(state, doubts, partition, high_watermark, log_start);
@@ -248,6 +257,17 @@ impl Followers {
                 );
                 state.change(partition, LogChange::Trim(at))
             }
+            FollowerStep::Afresh { at, dropped_to } => {
+                if state.volume.log(partition).is_some_and(|log| log.log_start < log.log_end) {
+                    state.context.tell(
+                        partition,
+                        "the replica copies its log again, because it may have missed deletions of keys",
+                    );
+                    doubts.created_again(*partition);
+                    state.due.report();
+                }
+                state.change(partition, LogChange::Afresh { at, dropped_to })
+            }
             FollowerStep::Skip(to) => {
                 state.context.tell(partition, "the replica skipped records that no replica has");
                 state.change(partition, LogChange::Skip(to))
@@ -336,7 +356,7 @@ fn positions(state: &State, leader: SpuId) -> Vec<v1::ReplicaPosition> {
             paused: is_full || awaits_sync || is_lent,
             incomplete: log.damaged,
             has_more: follower.has_more,
-            cleaned: None,
+            cleaned: cleaned_to_wire(state.volume.cleaned(partition)),
             trim_to: trim.map_or(0, |request| request.to().get()),
             trim_age_ms: trim
                 .map_or(0, |request| u64::try_from(request.age().as_millis()).unwrap_or(u64::MAX)),

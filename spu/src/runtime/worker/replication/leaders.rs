@@ -11,6 +11,7 @@ use plimsoll_storage::log::LogView;
 use plimsoll_storage::offsets::StoreSize;
 use tokio::sync::oneshot;
 
+use super::tombstones::hear_report;
 use super::trims::trim_as_asked;
 use crate::replica::{Demand, LogEnds, Position, Proposal, ProposalOutcome, ReportedPosition, Share};
 use crate::runtime::convert::offset;
@@ -203,8 +204,11 @@ fn replicate_one(
             answer.result = Some(replica_batches::Result::Diverging(diverging));
         }
         Ok(Compared::Continues) => {
-            trim_as_asked(state, partition, position, &mut answer);
-            wanted = demand(state, spu, partition, position, at);
+            answer.result = hear_report(state, spu, partition, position, &mut answer);
+            if answer.result.is_none() {
+                trim_as_asked(state, partition, position, &mut answer);
+                wanted = demand(state, spu, partition, position, at);
+            }
         }
         Err(detail) => answer.result = Some(replica_batches::Result::Error(detail)),
     }

@@ -4,4 +4,5 @@ pub(crate) mod followers;
 pub(crate) mod handovers;
 pub(crate) mod leaders;
 pub(crate) mod surplus;
+pub(crate) mod tombstones;
 pub(crate) mod trims;

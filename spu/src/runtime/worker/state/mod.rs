@@ -1,5 +1,6 @@
 //! The volume and its replicas. Every part of a worker works on them, and keeps the rest of its state to itself.
 
+pub(crate) mod cleaning;
 pub(crate) mod context;
 mod due;
 pub(crate) mod replica;
@@ -16,6 +17,7 @@ use plimsoll_storage::log::{FlushPolicy, LogSettings, LogView};
 use plimsoll_storage::space::Refusal;
 use plimsoll_storage::volume::{LogChange, Volume};
 
+use self::cleaning::CleaningSummary;
 use self::context::Context;
 use self::due::Due;
 use self::replica::{Replica, Role};
@@ -28,14 +30,21 @@ pub(crate) struct State {
     pub(crate) volume: Volume,
     pub(crate) replicas: BTreeMap<PartitionId, Replica>,
     pub(crate) due: Due,
+    pub(crate) cleaning: CleaningSummary,
     has_failed: bool,
 }
 
 impl State {
     /// Takes an opened volume with all its replicas.
     pub(crate) fn new(context: Context, volume: Volume) -> Self {
-        let mut state =
-            Self { context, volume, replicas: BTreeMap::new(), due: Due::default(), has_failed: false };
+        let mut state = Self {
+            context,
+            volume,
+            replicas: BTreeMap::new(),
+            due: Due::default(),
+            cleaning: CleaningSummary::default(),
+            has_failed: false,
+        };
         state.adopt(&state.volume.partitions());
         state
     }
@@ -94,10 +103,12 @@ impl State {
             Refusal::Failed(_) => self.context.place.failed(&facts),
             Refusal::Full(shortage) => {
                 let retry_after = self.volume.level().retry_after(self.now());
-                self.context
-                    .place
-                    .disk_full(&facts, shortage.cause, shortage.needed_bytes)
-                    .retry_after(retry_after)
+                let mut detail = self.context.place.disk_full(&facts, shortage.cause, shortage.needed_bytes);
+                if let Some(cleaning) = self.cleaning.facts() {
+                    let (bytes, wait) = (cleaning.bytes, cleaning.waits_for().in_words());
+                    detail.message += &format!("; compacted topics take {bytes} bytes: {wait}");
+                }
+                detail.retry_after(retry_after)
             }
         }
     }

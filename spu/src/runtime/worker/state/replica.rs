@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_proto::compaction::{self, CleaningSettings};
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, SpuId};
 use plimsoll_proto::v1;
-use plimsoll_storage::log::{FlushPolicy, LogSettings, OnPressure};
+use plimsoll_storage::log::{CleaningPolicy, FlushPolicy, LogSettings, OnPressure};
 use plimsoll_storage::volume::Volume;
 use tokio::sync::{Notify, oneshot};
 
-use crate::replica::{EpochEnd, Follower, Leader, StopReason, WaitingAcks};
+use crate::replica::{CleaningReports, EpochEnd, Follower, Leader, StopReason, WaitingAcks};
 use crate::runtime::meter::Stopwatch;
 use crate::runtime::meter::survey::Tracked;
 use crate::runtime::request::ProduceResult;
@@ -55,6 +56,8 @@ pub(crate) struct Replica {
     pub(crate) paused_until: Duration,
     /// Time of the last stop. [`Self::stopped`] tells whether the replica is stopped now.
     pub(crate) stopped_at: Duration,
+    /// What the followers have reported while this replica led.
+    pub(crate) cleaning_reports: CleaningReports,
     pub(crate) tracked: Tracked,
 }
 
@@ -76,6 +79,7 @@ impl Replica {
             fetch_not_before: Duration::ZERO,
             paused_until: Duration::ZERO,
             stopped_at: Duration::ZERO,
+            cleaning_reports: CleaningReports::default(),
             tracked,
         }
     }
@@ -165,7 +169,19 @@ pub(crate) fn log_settings(config: &v1::TopicConfig) -> LogSettings {
             v1::OnPressure::TrimPastGroups => OnPressure::TrimPastActiveGroups,
         },
         offsets_area_bytes: (config.offsets_area_bytes > 0).then_some(config.offsets_area_bytes),
-        cleaning: None,
+        cleaning: compaction::is_cleaned(config).then(|| cleaning_policy(config)),
+    }
+}
+
+fn cleaning_policy(config: &v1::TopicConfig) -> CleaningPolicy {
+    let settings = CleaningSettings::of(config);
+    CleaningPolicy {
+        is_on: true,
+        deletes: config.cleanup_policy() == v1::CleanupPolicy::CompactDelete,
+        delete_retention: settings.delete_retention,
+        lag_min: settings.min_lag,
+        lag_max: settings.max_lag,
+        dirty_ratio_ppm: settings.dirty_ppm,
     }
 }
 
