@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
+use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::ids::Offset;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
 use plimsoll_spu::runtime::{FetchFrom, FetchJob, Fetched};
@@ -134,7 +135,25 @@ async fn read_within(broker: &Broker, parts: &mut [Part], limit: usize) -> Optio
 
 async fn read_one(broker: &Broker, part: &mut Part, bytes_max: usize) {
     let job = FetchJob { bytes_max: part.job.bytes_max.min(bytes_max), ..part.job };
-    (part.result, part.needs_read) = (fetch(broker, job).await, false);
+    (part.result, part.needs_read) = (fetch_records(broker, job).await, false);
+}
+
+/// As [`fetch`], but goes on behind batches that cleaning has emptied. Some clients do not advance after an answer without
+/// a record, and Apache Kafka gives one only at the end of a log.
+async fn fetch_records(broker: &Broker, job: FetchJob) -> Result<Fetched, ErrorDetail> {
+    let mut fetched = fetch(broker, job).await?;
+    let is_emptied = |batches: &Bytes| {
+        !batches.is_empty()
+            && iter_batches(batches).all(|batch| batch.is_ok_and(|(it, _)| it.record_count == 0))
+    };
+    while fetched.next_offset < fetched.high_watermark && is_emptied(&fetched.batches) {
+        let from = FetchFrom::Offset(fetched.next_offset);
+        match fetch(broker, FetchJob { from, wait_max: Duration::ZERO, ..job }).await {
+            Ok(behind) if !behind.batches.is_empty() => fetched = behind,
+            Ok(_) | Err(_) => break,
+        }
+    }
+    Ok(fetched)
 }
 
 /// Asks only for the ends of a partition whose records find no room in the answer.
