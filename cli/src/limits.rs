@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use plimsoll_client::{Client, ClusterStatusResponse, TopicConfig, TopicInfo};
 use plimsoll_host::config::ByteSize;
+use plimsoll_proto::compaction::is_cleaned;
 use plimsoll_proto::group::is_internal;
 
 use crate::output::say;
@@ -92,9 +93,13 @@ pub(crate) fn overbooked(topics: &[TopicInfo], status: &ClusterStatusResponse) -
     found
 }
 
-/// Names the topics that have a limit neither by size nor by age; `None` if there are none.
+/// Names the topics that are not cleaned, and have a limit neither by size nor by age; `None` if there are none.
 pub(crate) fn unlimited(topics: &[TopicInfo]) -> Option<String> {
-    match names(topics, |config| bytes_max(config, 1).is_none() && config.retention_ms == 0).as_slice() {
+    match names(topics, |config| {
+        bytes_max(config, 1).is_none() && config.retention_ms == 0 && !is_cleaned(config)
+    })
+    .as_slice()
+    {
         [] => None,
         [one] => Some(format!("topic {one} has no limit by size or age, so it can fill a disk")),
         many => {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_client::{Client, LogSize, LogsOfTopic, NodeError, PartitionId, SpuId, TopicId};
+use plimsoll_client::{Cleaning, Client, LogSize, LogsOfTopic, NodeError, PartitionId, SpuId, TopicId};
 use plimsoll_host::Host;
 use plimsoll_proto::v1::SpuState;
 
@@ -39,6 +39,8 @@ pub(crate) struct Size {
     pub(crate) bytes: u64,
     /// Size of all known copies, including preallocated space.
     pub(crate) disk_bytes: u64,
+    /// Absent unless the topic is compacted.
+    pub(crate) cleaning: Option<Cleaning>,
 }
 
 impl Copy {
@@ -108,6 +110,7 @@ impl Sizes {
             high_watermark: log.high_watermark,
             log_end: log.log_end,
             bytes: log.bytes,
+            cleaning: log.cleaning,
             disk_bytes: copies.iter().map(Copy::disk_bytes).sum(),
         })
     }

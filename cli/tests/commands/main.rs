@@ -2,6 +2,7 @@
 
 mod certificates;
 mod command_line;
+mod compaction;
 mod disks;
 mod documents;
 mod dry_runs;

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use super::{Chosen, VolumeArgs, chosen};
 use crate::change::{Change, ChangeArgs};
+use crate::commands::topic::cleanup::LogCleaning;
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
 use crate::output::{ShowArgs, print, say, table};
@@ -65,6 +66,17 @@ struct Plan {
     /// Wanted space that can't be freed, because nothing more may be deleted.
     missing_bytes: u64,
     logs: Vec<Log>,
+    /// Estimate of the bytes that cleaning would free. `bytes` does not include them.
+    cleanable_bytes: u64,
+    cleanings: Vec<CompactedLog>,
+}
+
+#[derive(Serialize)]
+struct CompactedLog {
+    topic: String,
+    partition: u32,
+    bytes: u64,
+    cleaning: LogCleaning,
 }
 
 #[derive(Serialize)]
@@ -160,12 +172,32 @@ fn readers(log: &ReclaimOfLog, committed: &Committed) -> Vec<Reader> {
 /// If other files use more than this part of the capacity (one tenth), the plan mentions them.
 const OTHERS_PART: u64 = 10;
 
+impl CompactedLog {
+    fn line(&self) -> String {
+        format!(
+            "{}/{} is compacted and has {}: {}",
+            self.topic,
+            self.partition,
+            ByteSize(self.bytes),
+            self.cleaning.in_words
+        )
+    }
+}
+
 impl Plan {
     /// Describes the records that a reclaim deletes.
     fn deletes(&self) -> String {
         let records = self.logs.iter().map(|log| log.records).sum::<u64>();
         let (bytes, segments) = (ByteSize(self.bytes), self.segments);
-        format!("{records} records, {bytes} in {segments} segments on spu {} {}", self.spu, self.volume)
+        let replaced = match self.cleanable_bytes {
+            0 => String::new(),
+            bytes => format!(", and about {} of replaced records,", ByteSize(bytes)),
+        };
+        let cleanings: String = self.cleanings.iter().map(|log| format!("\n{}", log.line())).collect();
+        format!(
+            "{records} records, {bytes} in {segments} segments{replaced} on spu {} {}{cleanings}",
+            self.spu, self.volume
+        )
     }
 
     fn new(
@@ -174,8 +206,18 @@ impl Plan {
         image: &MetadataImage,
         committed: Option<&Committed>,
     ) -> Self {
+        let name = |topic_id: &[u8]| {
+            let topic = TopicId::from_slice(topic_id).ok().and_then(|id| image.topics.get(&id));
+            topic.map_or_else(|| crate::words::hex(topic_id), |topic| topic.name.clone())
+        };
+        let cleanings = plan.cleanings.iter().map(|log| CompactedLog {
+            topic: name(&log.topic_id),
+            partition: log.partition,
+            bytes: log.bytes,
+            cleaning: log.cleaning.unwrap_or_default().into(),
+        });
+        let cleanings: Vec<CompactedLog> = cleanings.collect();
         let logs = plan.logs.into_iter().map(|log| {
-            let topic = TopicId::from_slice(&log.topic_id).ok().and_then(|id| image.topics.get(&id));
             let group_floor = log.group_floor_plus_1.checked_sub(1);
             let reason = match log.reason() {
                 ReclaimReason::Unspecified => "unknown",
@@ -185,7 +227,7 @@ impl Plan {
                 ReclaimReason::Pressure => "pressure",
             };
             Log {
-                topic: topic.map_or_else(|| crate::words::hex(&log.topic_id), |topic| topic.name.clone()),
+                topic: name(&log.topic_id),
                 partition: log.partition,
                 segments: log.segments,
                 bytes: log.bytes,
@@ -210,6 +252,8 @@ impl Plan {
             inodes: plan.inodes,
             missing_bytes: plan.missing_bytes,
             logs: logs.collect(),
+            cleanable_bytes: cleanings.iter().map(|log| log.cleaning.cleanable_bytes).sum(),
+            cleanings,
         }
     }
 
@@ -263,6 +307,7 @@ impl Plan {
             ];
             text.push_str(&table(&header, &rows));
         }
+        text.extend(self.cleanings.iter().map(|log| log.line() + "\n"));
         text.push_str(&self.readers_table());
         text
     }

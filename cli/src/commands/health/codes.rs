@@ -207,6 +207,16 @@ codes! {
         effect "Fewer full disks or lost nodes than usual stop the topic, or lose its records."
         remedy "Unless the number is intended, add replicas: to one topic, or to all such topics with --all. The disks need room for the new copies."
         next "plimsoll topic add-replicas TOPIC --dry-run";
+    CompactionNotStarted "COMPACTION_NOT_STARTED" Note
+        cause "A topic got a policy that compacts before feature level 4, or has only needs_keys. Its settings for cleaning may have been dropped."
+        effect "It keeps every record and grows."
+        remedy "Set the lags that its readers need, and then the policy again."
+        next "plimsoll topic alter TOPIC --cleanup-policy POLICY --dry-run";
+    TombstonesHeld "TOMBSTONES_HELD" Note
+        cause "A replica of a compacted partition is away, full or damaged, and has not cleaned up to tombstones that have expired."
+        effect "All replicas keep these tombstones, so that no deleted key comes back. Replaced values are still removed."
+        remedy "Bring that replica back, or move the partition to another node."
+        next "plimsoll spu describe SPU";
     ReplicaStopped "REPLICA_STOPPED" Critical
         cause "A replica has stopped copying from its leader, because the leader's log lacks records that are committed in the replica."
         effect "The partition has one copy less. Consumers can't read the records that the leader lacks; the stopped replica keeps them."

@@ -10,7 +10,7 @@ use plimsoll_proto::v1::{PartitionInfo, SpuDuty, SpuInfo, SpuState, SpuStatus, V
 use serde::Serialize;
 
 use super::codes::{CODES, Code, Severity};
-use super::{copies, offsets, plaintext, process, trimming};
+use super::{compaction, copies, offsets, plaintext, process, trimming};
 use crate::words;
 
 /// All reports that are evaluated.
@@ -118,12 +118,14 @@ pub(crate) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
                 copies::damaged(picture, info.spu_id, facts, &mut found);
                 copies::set_aside(picture, info.spu_id, facts, &mut found);
                 offsets::look(info.spu_id, facts, &mut found);
+                compaction::held(picture, facts, &mut found);
             }
         }
     }
     copies::lost(picture, &mut found);
     partitions(picture, &mut found);
     super::few_copies::look(picture, &mut found);
+    compaction::not_started(picture, &mut found);
     headroom(picture, &mut found);
     found.findings()
 }
@@ -320,7 +322,7 @@ fn volume(
             let inodes = format!("{} of {} inodes free", facts.free_inodes, facts.capacity_inodes);
             add(Code::DiskInodes, inodes);
         }
-        (DiskLevel::ReadOnly, _) => add(Code::DiskFull, room.clone()),
+        (DiskLevel::ReadOnly, _) => add(Code::DiskFull, room.clone() + &compaction::obstacle(facts)),
         (DiskLevel::Reclaim | DiskLevel::Throttle, _) => {
             add(Code::DiskNearFull, format!("{}, {room}{rate}", words::level(facts.level())));
         }
@@ -330,7 +332,7 @@ fn volume(
     let pressed = matches!(facts.level(), DiskLevel::Reclaim | DiskLevel::Throttle | DiskLevel::ReadOnly);
     if pressed && facts.reclaim_missing_bytes > 0 {
         let missing = ByteSize(facts.reclaim_missing_bytes);
-        let why = trimming::obstacle(picture.topics, id, &known.volume_id);
+        let why = compaction::obstacle(facts) + &trimming::obstacle(picture.topics, id, &known.volume_id);
         add(Code::ReclaimBlocked, format!("reclaim needs {missing} more than it may delete{why}"));
     } else if pressed && facts.level() != DiskLevel::ReadOnly && (1..SOON_MS).contains(&facts.time_to_full_ms)
     {

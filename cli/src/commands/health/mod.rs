@@ -2,6 +2,7 @@
 
 mod audit;
 mod codes;
+mod compaction;
 mod copies;
 mod evaluate;
 mod few_copies;

@@ -19,7 +19,10 @@ pub(super) fn obstacle(topics: &[TopicInfo], spu: u32, volume_id: &[u8]) -> Stri
             matches!(config.on_pressure(), OnPressure::Trim | OnPressure::TrimPastGroups)
         })
     };
-    let (trimmed, kept): (Vec<&TopicInfo>, Vec<&TopicInfo>) = topics.iter().filter(is_here).partition(trims);
+    let is_compacted = |topic: &&TopicInfo| topic.config.is_some_and(|config| config.needs_keys);
+    let (compacted, others): (Vec<&TopicInfo>, Vec<&TopicInfo>) =
+        topics.iter().filter(is_here).partition(is_compacted);
+    let (trimmed, kept): (Vec<&TopicInfo>, Vec<&TopicInfo>) = others.into_iter().partition(trims);
     if !kept.is_empty() {
         let names: Vec<&str> = kept.iter().take(NAMED_MAX).map(|topic| topic.name.as_str()).collect();
         let more = match kept.len().saturating_sub(NAMED_MAX) {
@@ -32,7 +35,8 @@ pub(super) fn obstacle(topics: &[TopicInfo], spu: u32, volume_id: &[u8]) -> Stri
         );
     }
     if trimmed.is_empty() {
-        return "; it holds no topic, so other files fill it".to_owned();
+        let why = if compacted.is_empty() { "; it holds no topic, so other files fill it" } else { "" };
+        return why.to_owned();
     }
     "; its topics are trimmed already, so check other files, min-retention, groups that lag and leaders that are away"
         .to_owned()

@@ -136,6 +136,8 @@ struct Partition {
     /// As in [`Topic`].
     bytes: Option<u64>,
     disk_bytes: Option<u64>,
+    /// Absent unless the topic is compacted.
+    cleaning: Option<cleanup::LogCleaning>,
 }
 
 pub(crate) async fn run(command: TopicCommand, host: &Host) -> Outcome {
@@ -247,6 +249,7 @@ impl Topic {
             partition.log_end = Some(size.log_end);
             partition.bytes = Some(size.bytes);
             partition.disk_bytes = Some(size.disk_bytes);
+            partition.cleaning = size.cleaning.map(Into::into);
             let add = |sum: &mut Option<u64>, more: u64| *sum = Some(sum.unwrap_or(0).saturating_add(more));
             add(&mut topic.records, size.high_watermark.saturating_sub(size.log_start));
             add(&mut topic.bytes, size.bytes);
@@ -281,6 +284,7 @@ impl From<TopicInfo> for Topic {
             log_end: None,
             bytes: None,
             disk_bytes: None,
+            cleaning: None,
         });
         Self {
             cleanup: cleanup::Cleanup::of(&info.name, &config),
@@ -405,6 +409,9 @@ fn describe_table(topic: &Topic) -> String {
             format!("partition {} also waits for its former members: spu {}\n", at.index, list(&at.former))
         })
         .collect();
+    let cleaning =
+        |at: &Partition| Some(format!("partition {}: {}\n", at.index, at.cleaning.as_ref()?.in_words));
+    let cleanings: String = topic.partitions.iter().filter_map(cleaning).collect();
     let header =
         ["partition", "leader", "epoch", "replicas", "in sync", "eligible", "from", "to", "on disks"];
     format!(
@@ -418,6 +425,6 @@ fn describe_table(topic: &Topic) -> String {
         topic.on_pressure,
         timestamp_rules(topic),
         topic.cleanup.line,
-        table(&header, &rows) + &waits + &topic.missing
+        table(&header, &rows) + &waits + &cleanings + &topic.missing
     )
 }
