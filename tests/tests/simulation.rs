@@ -198,3 +198,16 @@ fn many_seeds_lose_nothing_third_part() {
 fn many_seeds_lose_nothing_fourth_part() {
     many(3);
 }
+
+/// The same faults with a compacted topic: every replica must fold into the map of the acknowledged writes.
+#[test]
+fn many_seeds_lose_nothing_with_a_compacted_topic() {
+    let first = Random::from_system().below(1_000_000_000_000);
+    for seed in first..first + 20 {
+        let replay = format!("replay with: scripts/simulate --compacted --seed {seed}");
+        eprintln!("{replay}");
+        let report = plimsoll_tests::simulation::run_compacted(seed, false);
+        assert!(report.violations.is_empty(), "{:#?}\n{replay}", report.violations);
+        assert!(report.lines.iter().any(|line| line.contains("fold alike everywhere")), "{replay}");
+    }
+}

@@ -6,6 +6,7 @@
 
 mod bars;
 mod certificates;
+mod compaction;
 mod controllers;
 mod damage;
 mod drill;
@@ -92,6 +93,7 @@ pub fn all() -> Vec<Scenario> {
         kafka::scenarios(),
         space::scenarios(),
         retention::scenarios(),
+        compaction::scenarios(),
         shapes::scenarios(),
         full_start::scenarios(),
         kills::scenarios(),

@@ -14,12 +14,16 @@
 //!
 //! A [`Payload`] identifies a record. So all records that are sent to a partition must be different. The
 //! checker verifies that ([`Violation::Reused`]).
+//!
+//! A compacted partition has gaps and loses records by design. A [`KeyedHistory`] has its rules.
 
 mod event;
+mod keys;
 mod rules;
 pub mod transactions;
 mod violation;
 
 pub use event::{Answer, Event, Held, History, Payload, Promise, Regained};
+pub use keys::{KeyViolation, KeyedCopy, KeyedHistory, KeyedRecord};
 pub use rules::{LIVE_WITHIN, check};
 pub use violation::Violation;

@@ -4,12 +4,13 @@
 use std::process::ExitCode;
 
 use plimsoll_tests::simulation::pins::{Pins, Search, situations};
-use plimsoll_tests::simulation::{Report, run, run_aloud, run_with_panic};
+use plimsoll_tests::simulation::{Report, run, run_aloud, run_compacted, run_with_panic};
 
-const USAGE: &str = "usage: simulate --seeds N --seed S [--panic]
+const USAGE: &str = "usage: simulate --seeds N --seed S [--compacted] [--panic]
        simulate --repin [SITUATION...] [--seed S]
   --seeds N  how many seeds to run (default 1); with 1 the history of the run is printed
   --seed S   the first of them (default 1)
+  --compacted  each run also has a compacted topic
   --panic    a server of each run panics: shows what is told of a run that fails
   --repin    runs the pinned seed of each situation, or of these. If it no longer reaches its situation, searches
              from S on for one that does, prints its line, and writes it to tests/suite/seeds.txt";
@@ -39,16 +40,21 @@ struct Wanted {
     seeds: u64,
     first: u64,
     panic: bool,
+    compacted: bool,
     /// Situations to pin again; all if the list is empty.
     repin: Option<Vec<&'static str>>,
 }
 
 fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> {
-    let mut wanted = Wanted { seeds: 1, first: 1, panic: false, repin: None };
+    let mut wanted = Wanted { seeds: 1, first: 1, panic: false, compacted: false, repin: None };
     while let Some(name) = given.next() {
         let target = match name.as_str() {
             "--seeds" => &mut wanted.seeds,
             "--seed" => &mut wanted.first,
+            "--compacted" => {
+                wanted.compacted = true;
+                continue;
+            }
             "--panic" => {
                 wanted.panic = true;
                 continue;
@@ -76,11 +82,12 @@ fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> 
 }
 
 fn simulate(wanted: &Wanted) -> ExitCode {
-    let Wanted { seeds, first, panic, .. } = *wanted;
+    let Wanted { seeds, first, panic, compacted, .. } = *wanted;
     let (mut failed, mut steps, mut faults, mut excused) = (0u64, 0u64, 0u64, 0u64);
     for seed in first..first.saturating_add(seeds) {
         let report = match (panic, seeds) {
             (true, _) => run_with_panic(seed),
+            (false, _) if compacted => run_compacted(seed, seeds == 1),
             (false, 1) => run_aloud(seed),
             (false, _) => run(seed),
         };
@@ -93,7 +100,7 @@ fn simulate(wanted: &Wanted) -> ExitCode {
         }
         if !report.violations.is_empty() {
             failed += 1;
-            print_violations(&report);
+            print_violations(&report, if compacted { " --compacted" } else { "" });
         }
     }
     println!(
@@ -103,9 +110,9 @@ fn simulate(wanted: &Wanted) -> ExitCode {
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn print_violations(report: &Report) {
+fn print_violations(report: &Report, flags: &str) {
     report.violations.iter().take(5).for_each(|violation| println!("  {violation}"));
-    println!("  replay with: scripts/simulate --seeds 1 --seed {}", report.seed);
+    println!("  replay with: scripts/simulate --seeds 1 --seed {}{flags}", report.seed);
 }
 
 /// Fails if a situation stays without a seed, or if a run breaks a promise.
@@ -118,7 +125,7 @@ fn repin(names: &[&'static str], first: u64) -> Result<ExitCode, String> {
         if !report.violations.is_empty() {
             failed += 1;
             println!("{}", summary(&report));
-            print_violations(&report);
+            print_violations(&report, "");
         }
         report
     });

@@ -116,6 +116,11 @@ pub fn run_with_full_follower(seed: u64) -> Report {
     run_and(seed, |_, _| full_follower(), false, false)
 }
 
+/// Like [`run`], with a compacted topic beside the others. With `aloud` it prints each line at once.
+pub fn run_compacted(seed: u64, aloud: bool) -> Report {
+    run_and(seed, |seed, random| Plan { compacted: true, ..plan(seed, random) }, aloud, false)
+}
+
 /// Like [`run`], but a task of a server panics. Tests use it to check the report of a failed run.
 pub fn run_with_panic(seed: u64) -> Report {
     run_and(seed, plan, false, true)
@@ -150,6 +155,7 @@ fn run_here(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic:
         told.relieved = plan.relieved;
         told.grouped = plan.grouped;
         told.clocked = plan.clocked;
+        told.compacted = plan.compacted.then_some(seed);
         told.wall_clocks = Node::SERVERS.map(|node| (node, WallSteps::default())).into();
         told.copy_on_write = plan.copy_on_write;
         told.plant_panic = plant_panic;

@@ -228,6 +228,8 @@ pub(super) struct Plan {
     pub(super) grouped: bool,
     /// True if wall clocks are set in this run, and retention by age is active.
     pub(super) clocked: bool,
+    /// True if the run has a compacted topic. No seed draws this.
+    pub(super) compacted: bool,
 }
 
 /// Returns a plan in which the only fault is a full disk of one follower. The disk fills at [`FULL_FROM`],
@@ -243,6 +245,7 @@ pub(super) fn full_follower() -> Plan {
         relieved: false,
         grouped: false,
         clocked: false,
+        compacted: false,
     }
 }
 
@@ -288,5 +291,6 @@ pub(super) fn plan(seed: u64, random: &Random) -> Plan {
         relieved,
         grouped,
         clocked,
+        compacted: false,
     }
 }

@@ -24,9 +24,12 @@
 //! | 1/4 | The disk of a storage node changes bytes, loses files, or becomes an old copy. |
 //! | 1/4 | The disk of a storage node can't read some blocks, or writes to the wrong place. |
 //! | 1/4 | The disk of a controller is damaged, or files of a storage node that hold no records. |
+//!
+//! [`run_compacted`] adds a compacted topic to the run of a seed, under the same faults.
 
 mod clocks;
 mod cluster;
+mod compacted;
 mod damage;
 mod digest;
 mod faults;
@@ -47,4 +50,4 @@ mod timeline;
 mod told;
 mod truth;
 
-pub use cluster::{Report, run, run_aloud, run_with_full_follower, run_with_panic};
+pub use cluster::{Report, run, run_aloud, run_compacted, run_with_full_follower, run_with_panic};

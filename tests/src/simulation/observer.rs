@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use plimsoll_client::{AdminError, Client, Record, StartAt};
 use plimsoll_history::{Event, Held, Payload, Regained};
 use plimsoll_host::Host;
@@ -10,6 +11,7 @@ use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, SpuId, 
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{FlushPolicy, TopicConfig};
 
+use super::compacted::{self, Compacted};
 use super::faults::{LAST, Node};
 use super::servers::{EPOCH_MS, controllers};
 use super::told::{Phase, Shared};
@@ -92,6 +94,9 @@ pub(super) async fn observe(
     let admin = client.admin().timeout(FORM_MAX);
     let topic = admin.create_topic(TOPIC, config).await?;
     admin.create_topic(DOOMED, config).await?;
+    if told.borrow().compacted.is_some() {
+        admin.create_topic(compacted::TOPIC, compacted::config(&config)).await?;
+    }
     if told.borrow().clocked {
         admin.create_topic(clocks::BRIEF, clocks::brief(&config)).await?;
     }
@@ -102,12 +107,16 @@ pub(super) async fn observe(
         told.line(host.clock.now(), format!("topic created, {flush:?}"));
     }
     let observer = Observer { host, client, topic, told };
+    let compacted = Compacted::of(&observer);
     let run = async {
         observer.wait_until_healed().await?;
         observer.drain().await?;
         observer.read_back().await?;
         groups::judge(&observer).await?;
         clocks::judge(&observer).await?;
+        if let Some(compacted) = &compacted {
+            compacted.judge().await?;
+        }
         observer.committed_events().await
     };
     tokio::select! {
@@ -118,6 +127,7 @@ pub(super) async fn observe(
         () = observer.watch() => Ok(()),
         () = groups::watch(&observer) => Ok(()),
         () = clocks::produce(&observer) => Ok(()),
+        Some(result) = OptionFuture::from(compacted.as_ref().map(Compacted::work)) => result,
     }
 }
 

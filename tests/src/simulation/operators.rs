@@ -8,6 +8,7 @@ use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::SpuDuty;
 
+use super::compacted;
 use super::faults::{EVERYWHERE, Fault, Node};
 use super::observer::{Observer, PARTITIONS, Problem, TOPIC};
 
@@ -89,7 +90,10 @@ async fn deed_done(observer: &Observer, deed: Fault) -> Result<(), AdminError> {
     let admin = observer.client.admin().timeout(PATIENCE);
     match deed {
         Fault::Reassign { partition, to } => {
-            let to = to.iter().copied().map(SpuId).collect();
+            let to: Vec<SpuId> = to.iter().copied().map(SpuId).collect();
+            if partition == 0 && observer.told.borrow().compacted.is_some() {
+                admin.reassign(compacted::TOPIC, partition, to.clone(), false).await?;
+            }
             admin.reassign(TOPIC, partition, to, false).await.map(drop)
         }
         Fault::Drain(Node::Spu(n)) => {

@@ -96,6 +96,8 @@ pub(super) struct Told {
     pub(super) grouped: bool,
     /// True if wall clocks are set in this run, and retention by age is active.
     pub(super) clocked: bool,
+    /// Seed of the workload on a compacted topic, if this run has one.
+    pub(super) compacted: Option<u64>,
     /// Number of records written to the topic with short retention.
     pub(super) brief: u64,
     /// Wall clock of each server's machine. It survives a restart of the process.
