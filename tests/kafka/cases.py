@@ -279,6 +279,28 @@ def compacted(given: Given) -> None:
         raise AssertionError("a record without a key was accepted")
 
 
+def cleaned(given: Given) -> None:
+    """A client passes batches that have lost their first records, their last ones, or all, with every codec."""
+    flags = ["--cleanup-policy", "compact", "--max-compaction-lag", "100ms", "--delete-retention", "0s"]
+    given.cluster.plimsoll("topic", "create", given.topic, *flags)
+    until("the new topic", lambda: given.topic in given.client.topics())
+    kept = [Record(codec.encode() * 50, codec.encode()) for codec in given.client.codecs]
+    replaced = [Record(b"old" * 50, b"k")] * 20
+    for codec, record in zip(given.client.codecs, kept, strict=True):
+        given.client.produce(given.topic, replaced, codec=codec, idempotent=True)
+        given.client.produce(given.topic, [*replaced, record, *replaced], codec=codec)
+    given.client.produce(given.topic, [Record(None, b"k")])
+
+    def left() -> int:
+        return len(given.cluster.plimsoll("consume", given.topic, "--from", "earliest", "--until-end").splitlines())
+
+    until("the cleaning", lambda: left() == len(kept))
+    kept.append(Record(b"new", b"behind the gap"))
+    given.client.produce(given.topic, kept[-1:])
+    for start in ("earliest", 1):
+        expect(values(given.client.read(given.topic, len(kept), start=start)), values(kept))
+
+
 def left_to_the_cluster(given: Given) -> None:
     """Kafka Connect makes three topics that keep everything, and can leave all numbers to the cluster."""
     wanted = {f"{given.topic}.{name}": 1 for name in ("configs", "offsets", "status")}
@@ -303,6 +325,7 @@ CASES: tuple[Callable[[Given], None], ...] = (
     offsets_over_restart,
     administration,
     compacted,
+    cleaned,
     left_to_the_cluster,
     one_full_disk,
     every_disk_full,

@@ -26,11 +26,19 @@ class Cluster:
     """One controller and some storage nodes."""
 
     def __init__(
-        self, binary: Path, folder: Path, nodes: int, *, auto_create: bool = True, partitions: int = 1
+        self,
+        binary: Path,
+        folder: Path,
+        nodes: int,
+        *,
+        auto_create: bool = True,
+        partitions: int = 1,
+        byte_limit: int | None = None,
     ) -> None:
         self.binary, self.folder, self.auto_create = binary, folder, auto_create
         # Those of a topic for which the client gives no number.
         self.partitions = partitions
+        self.byte_limit = byte_limit
         folder.mkdir()
         controller, *ports = free_ports(1 + 2 * nodes)
         self.controller = f"127.0.0.1:{controller}"
@@ -73,6 +81,7 @@ class Cluster:
         # A test of librdkafka wants these names.
         args += ["--rack", f"RACK{node + 1}", "--default-partitions", str(self.partitions)]
         args += ["--auto-create-topics"] if self.auto_create else []
+        args += ["--byte-limit", str(self.byte_limit)] if self.byte_limit else []
         self.start(f"spu-{node + 1}", args)
 
     def stop(self, name: str) -> None:

@@ -2,6 +2,7 @@
 
 import os
 import re
+import shlex
 import shutil
 import socket
 import subprocess
@@ -16,6 +17,8 @@ from pathlib import Path
 
 from builds import franz_go, kafka_python_source, librdkafka
 from cluster import Cluster
+from oracle.apache import JAVA, class_path
+from tools import CLASSES
 
 HERE = Path(__file__).parent
 # The features of our nodes are those of this version of Apache Kafka.
@@ -28,6 +31,8 @@ PARTITIONS = 4
 # Ports at which cases of librdkafka expect no answer, by the number of the case. The script holds them
 # meanwhile, so that no other program gets the requests.
 SILENT_PORTS = {"0019": 65531}
+# Cases of librdkafka that create their topics with `kafka-topics.sh`.
+WITH_TOPIC_TOOL = ("0052", "0077")
 # Records and partitions of franz-go's long cases. Its own numbers are 500,000 and up to 31.
 FRANZ_GO_SIZES = {"KGO_TEST_RECORDS": "5000", "KGO_TEST_MAX_TOPIC_PARTS": "11"}
 FRANZ_GO_CASE_MAX_S = 150
@@ -104,6 +109,7 @@ def run_librdkafka(binary: Path, builds: Path, folder: Path, left_out: Mapping[s
     """Runs the tests of librdkafka: those that need a broker, and those that bring a model of one."""
     tests = librdkafka(builds) / "tests"
     batches = read_batches((tests / "test.c").read_text())
+    write_topic_tool(builds, folder)
     for scenario in ("default", "noautocreate"):
         creates = scenario == "default"
         with Cluster(
@@ -118,6 +124,15 @@ def run_librdkafka(binary: Path, builds: Path, folder: Path, left_out: Mapping[s
             with ThreadPoolExecutor(AT_ONCE) as pool:
                 for found in pool.map(run, [batch for batch in batches if batch.scenario == scenario]):
                     yield from found
+
+
+def write_topic_tool(builds: Path, folder: Path) -> None:
+    """Writes the script that starts the tool of Apache Kafka, whose jars come without it."""
+    command = shlex.join([*JAVA, "-cp", class_path(builds, "kafka-tools"), CLASSES["topics"]])
+    script = folder / "bin/kafka-topics.sh"
+    script.parent.mkdir(parents=True)
+    script.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+    script.chmod(0o755)
 
 
 def silent_port(batch: Batch) -> AbstractContextManager[object]:
@@ -148,6 +163,9 @@ def run_process(tests: Path, batch: Batch, settings: Path) -> list[Found]:
         "RDKAFKA_TEST_CONF": str(settings),
         "LD_LIBRARY_PATH": "../src:../src-cpp",
     }
+    if batch.number in WITH_TOPIC_TOOL:
+        servers = settings.read_text().strip().removeprefix("bootstrap.servers=")
+        variables |= {"KAFKA_PATH": str(settings.parent), "BROKERS": servers}
     log = settings.with_name(f"{batch.number}-{'broker' if batch.needs_broker else 'local'}.log")
     with log.open("wb") as output:
         # Without stdbuf, the table at the end is lost if the process aborts.

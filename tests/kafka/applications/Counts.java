@@ -11,6 +11,8 @@ import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThr
  */
 final class Counts {
     private static KafkaStreams streams;
+    /** Makes each value in the store longer. If there is any, the store is RocksDB. */
+    private static final String PADDING = ".".repeat(Integer.getInteger("state.bytes", 0));
 
     public static void main(String[] args) throws Exception {
         Thread.setDefaultUncaughtExceptionHandler((thread, error) -> Numbers.end(error));
@@ -21,13 +23,17 @@ final class Counts {
         settings.put("default.key.serde", Serdes.StringSerde.class);
         settings.put("default.value.serde", Serdes.StringSerde.class);
         // A store in memory can only be restored from its changelog. Without a cache, each update is written.
-        settings.put("dsl.store.suppliers.class", "org.apache.kafka.streams.state.BuiltInDslStoreSuppliers$InMemoryDslStoreSuppliers");
+        if (PADDING.isEmpty()) {
+            settings.put("dsl.store.suppliers.class", "org.apache.kafka.streams.state.BuiltInDslStoreSuppliers$InMemoryDslStoreSuppliers");
+        }
         settings.put("statestore.cache.max.bytes", 0);
         settings.put("commit.interval.ms", 300);
         settings.put("repartition.purge.interval.ms", 1000);
         start(settings);
         Numbers.produce(args[0], "all", () -> {
             streams.close(CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP));
+            // Deletes the state directory.
+            streams.cleanUp();
             start(settings);
         });
     }
@@ -36,8 +42,9 @@ final class Counts {
         var builder = new StreamsBuilder();
         builder.<String, String>stream(Numbers.TOPIC)
             .groupBy((key, number) -> number.substring(number.length() - 1))
-            .aggregate(() -> "- 0", (digit, number, last) -> number + " " + (Long.parseLong(last.split(" ")[1]) + 1))
+            .aggregate(() -> "- 0", (digit, number, last) -> number + " " + (Long.parseLong(last.split(" ")[1]) + 1) + " " + PADDING)
             .toStream()
+            .mapValues(state -> state.substring(0, state.lastIndexOf(' ')))
             .to("counts");
         streams = new KafkaStreams(builder.build(), settings);
         streams.setUncaughtExceptionHandler(error -> {

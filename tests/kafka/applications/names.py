@@ -10,6 +10,7 @@ from pathlib import Path
 from client import Missing
 from cluster import Cluster
 
+from .compaction import DISK_BYTES, lost_state
 from .connect import connect, offset_reset
 from .faults import FAULTS, Fault
 from .members import java_members, kafkajs_members
@@ -42,7 +43,7 @@ APPLICATIONS: dict[str, dict[str, Case]] = {
     "java-consumer": trials(partial(java_members, protocol="consumer")),
     "java-acks-1": trials(partial(java_members, protocol="classic", acks="1")),
     "kafkajs": trials(kafkajs_members),
-    "streams": trials(streams),
+    "streams": trials(streams) | {lost_state.__name__: lost_state},
     "connect": trials(connect, offset_reset),
     "mirror-maker": {moving_from_kafka.__name__: moving_from_kafka},
 }
@@ -57,7 +58,8 @@ def run_application(name: str, binary: Path, builds: Path, folder: Path, only: S
             continue
         began, outcome, why = time.monotonic(), "passed", ""
         try:
-            with Cluster(binary, folder / title, nodes=3, auto_create=False) as cluster:
+            limit = DISK_BYTES if case is lost_state else None
+            with Cluster(binary, folder / title, nodes=3, auto_create=False, byte_limit=limit) as cluster:
                 case(Place(cluster, Observer(cluster.servers), builds, cluster.folder))
             # The nodes have allocated some hundred megabytes.
             shutil.rmtree(cluster.folder)

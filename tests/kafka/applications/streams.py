@@ -48,9 +48,11 @@ class Streams:
 
 
 @contextlib.contextmanager
-def streams(place: Place) -> Iterator[Streams]:
+def streams(place: Place, state_bytes: int = 0) -> Iterator[Streams]:
+    """With `state_bytes`, each count takes this much, in a store on the disk."""
     place.observer.create(OUTPUT, 1)
-    command = [*java(place.builds), "Counts", place.cluster.servers, GROUP, str(place.folder / "state")]
+    command = [*java(place.builds), f"-Dstate.bytes={state_bytes}", "Counts"]
+    command += [place.cluster.servers, GROUP, str(place.folder / "state")]
     with running(command, place.folder) as program, place.observer.reader(OUTPUT) as output:
         application = Streams(program, output)
         application.until_running()
