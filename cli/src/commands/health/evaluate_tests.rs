@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_client::TopicConfig;
+use plimsoll_client::{Cleaning, CleaningOfLog, CleaningWait, TopicConfig, VolumeCleaning};
 use plimsoll_proto::v1::{
     ControllerStatus, DamagedReplica, MemoryLevel, MendingStop, ProcessFacts, ReplicaAssignment, SpuInfo,
     StoppedReplica,
@@ -224,6 +224,15 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             });
         }),
         (Code::OffsetsNearFull, |w| (w.facts().offsets_bytes, w.facts().offsets_limit_bytes) = (80, 100)),
+        (Code::CompactionNotStarted, |w| {
+            w.status.feature_level = 4;
+            w.topics[0].config.get_or_insert_default().needs_keys = true;
+        }),
+        (Code::TombstonesHeld, |w| {
+            let cleaning = Some(Cleaning { tombstones_held_by: 2, ..Default::default() });
+            let log = CleaningOfLog { topic_id: vec![9; 16].into(), cleaning, ..Default::default() };
+            w.facts().cleaning.get_or_insert_default().held.push(log);
+        }),
         (Code::ReplicaRepair, |w| damage(w, 0, lacking(40, 80))),
         (Code::ClusterHeadroom, |w| w.facts().used_bytes = 51 * GIB),
         (Code::ClocksDiffer, |w| w.status.spus[0].clock_ahead_ms = -300_001),
@@ -264,6 +273,21 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
     }
     let of_users = [Code::GroupLag, Code::Watchdog];
     assert_eq!(seen.len() + of_users.len(), CODES.len(), "a code has no case");
+}
+
+#[test]
+fn a_disk_that_is_full_of_live_keys_gets_no_advice_to_trim() {
+    let mut world = well();
+    world.topics[0].config.get_or_insert_default().needs_keys = true;
+    let facts = world.facts();
+    (facts.level, facts.reclaim_missing_bytes) = (DiskLevel::ReadOnly.into(), GIB);
+    facts.cleaning =
+        Some(VolumeCleaning { bytes: GIB, waits_for: CleaningWait::Records.into(), ..Default::default() });
+    let findings = world.findings();
+    for code in ["DISK_FULL", "RECLAIM_BLOCKED"] {
+        let summary = &findings.iter().find(|finding| finding.code == code).expect(code).summary;
+        assert!(summary.ends_with("compacted topics take 1GiB: only live keys are left"), "{summary}");
+    }
 }
 
 #[test]
