@@ -37,17 +37,17 @@ pub(crate) async fn run(ceilings: &[Ceiling]) -> Result<()> {
         let time = redis.and_then(|redis| or_skipped(REDIS, redis.produce(RECORDS, 1024)));
         redis_many.extend(time.map(|time| mib_s(RECORDS, 1024, time)));
     }
-    let [one, echo_one, lane_one, redis_one] =
+    let [one, echo_one, worker_one, redis_one] =
         [0, 1, 2, 3].map(|server| of_rounds(&rounds, server, |times| median(&times.latencies_us)));
-    for (server, values) in [("ours", &one), ("echo", &echo_one), ("echo_lane", &lane_one)] {
+    for (server, values) in [("ours", &one), ("echo", &echo_one), ("echo_worker", &worker_one)] {
         figure(&format!("{server}_synced_one_in_flight_p50_us"), values, Bar::None);
     }
     figure("ours_synced_mib_s", &many, Bar::None);
     figure("synced_one_in_flight_to_redis", &ratios(&one, &redis_one), Bar::AtMost(1.0));
     figure("synced_to_redis", &ratios(&many, &redis_many), Bar::AtLeast(5.0));
-    figure("synced_one_in_flight_to_echo_lane", &ratios(&one, &lane_one), Bar::None);
+    figure("synced_one_in_flight_to_echo_worker", &ratios(&one, &worker_one), Bar::None);
     figure("echo_synced_one_in_flight_to_redis", &ratios(&echo_one, &redis_one), Bar::None);
-    figure("echo_lane_synced_one_in_flight_to_redis", &ratios(&lane_one, &redis_one), Bar::None);
+    figure("echo_worker_synced_one_in_flight_to_redis", &ratios(&worker_one, &redis_one), Bar::None);
     let echo_many: Vec<f64> = ceilings.iter().map(|echo| echo.synced_mib_s).collect();
     figure("synced_to_echo", &ratios(&many, &echo_many), Bar::None);
     Ok(())

@@ -47,7 +47,7 @@ const STARTED_WITHIN: Duration = Duration::from_secs(10);
 enum Work {
     None,
     /// Hands the message to another thread and back.
-    Lane,
+    Worker,
     /// Appends the batch to a file. The other thread does so for large batches.
     Write,
     /// Also syncs the file.
@@ -57,7 +57,7 @@ enum Work {
     /// Like `Write`, and a third thread writes the file to the disk after each 8 MiB, as a storage node does.
     WriteBack,
     /// Like `Sync`, always on the other thread.
-    LaneSync,
+    WorkerSync,
     /// Appends the batch to a file, and sends it to the consumers that wait on other connections.
     Tail,
 }
@@ -66,12 +66,12 @@ impl Work {
     fn partition(self) -> u32 {
         match self {
             Self::None => 0,
-            Self::Lane => 1,
+            Self::Worker => 1,
             Self::Write => 2,
             Self::Sync => 3,
             Self::Read => 4,
             Self::WriteBack => 5,
-            Self::LaneSync => 6,
+            Self::WorkerSync => 6,
             Self::Tail => 7,
         }
     }
@@ -81,7 +81,7 @@ impl Work {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ceiling {
     one_p50_us: f64,
-    lane_p50_us: f64,
+    worker_p50_us: f64,
     pub(crate) produce_mib_s: f64,
     pub(crate) file_mib_s: f64,
     pub(crate) read_mib_s: f64,
@@ -95,7 +95,7 @@ type Row = (&'static str, fn(&Ceiling) -> f64);
 
 const ROWS: [Row; 9] = [
     ("bare_one_in_flight_p50_us", |echo| echo.one_p50_us),
-    ("lane_one_in_flight_p50_us", |echo| echo.lane_p50_us),
+    ("worker_one_in_flight_p50_us", |echo| echo.worker_p50_us),
     ("produce_mib_s", |echo| echo.produce_mib_s),
     ("file_mib_s", |echo| echo.file_mib_s),
     ("read_mib_s", |echo| echo.read_mib_s),
@@ -191,7 +191,7 @@ impl Process {
     /// Sends one record of 1 KiB after the other. The server syncs each, `beside` the connection or on its thread. Returns
     /// the latency of each in microseconds.
     pub(crate) async fn synced(&self, records: u32, beside: bool) -> Result<Vec<f64>> {
-        let work = if beside { Work::LaneSync } else { Work::Sync };
+        let work = if beside { Work::WorkerSync } else { Work::Sync };
         self.measure(true, move |mut client| async move { client.one_by_one(work, records, 1024).await })
             .await
     }
@@ -219,7 +219,7 @@ impl Drop for Process {
 
 async fn measure(mut client: Client) -> Result<Ceiling> {
     let one = client.one_by_one(Work::None, CALLS, 100).await?;
-    let lane = client.one_by_one(Work::Lane, CALLS, 100).await?;
+    let worker = client.one_by_one(Work::Worker, CALLS, 100).await?;
     let produce_mib_s = client.produce(Work::None, BATCHES).await?;
     let read_mib_s = client.read(Work::None, CHUNKS).await?;
     let synced_mib_s = client.produce(Work::Sync, SYNCED_BATCHES).await?;
@@ -233,7 +233,7 @@ async fn measure(mut client: Client) -> Result<Ceiling> {
     let gib = f64::from(WRITTEN_BATCHES * BATCH_BYTES) / f64::from(1 << 30);
     Ok(Ceiling {
         one_p50_us: median(&one),
-        lane_p50_us: median(&lane),
+        worker_p50_us: median(&worker),
         produce_mib_s,
         read_mib_s,
         synced_mib_s,
@@ -370,7 +370,7 @@ impl Client {
     async fn longest_pause_ms(&mut self, lasts: Duration) -> Result<f64> {
         let (requests, outgoing) = mpsc::channel(1);
         let mut answers = self.open_produce(outgoing.into()).await?;
-        let request = request(Work::Lane, usize::try_from(BATCH_BYTES)?);
+        let request = request(Work::Worker, usize::try_from(BATCH_BYTES)?);
         for _ in 1..IN_FLIGHT {
             requests.send(request.clone()).await?;
         }

@@ -43,7 +43,7 @@ struct Job {
 
 #[derive(Clone)]
 struct Echo {
-    lane: mpsc::Sender<Job>,
+    worker: mpsc::Sender<Job>,
     /// The message that is sent to consumers again and again.
     chunk: v1::FetchResponse,
     file: Arc<File>,
@@ -58,12 +58,12 @@ pub(crate) async fn serve(address: &str, folder: &Path, followers: &[String]) ->
     let host = Host::real();
     let file = Arc::new(create(&folder.join("echo"))?);
     let written = Arc::clone(&file);
-    let (lane, jobs) = mpsc::channel(QUEUE);
+    let (worker, jobs) = mpsc::channel(QUEUE);
     drop(host.tasks.spawn_thread("echo", move || Box::pin(work(written, jobs))));
     let chunk = chunk_of(value(usize::try_from(CHUNK_BYTES)?));
     let listener = host.network.bind(address).await?;
     let echo =
-        Echo { lane, chunk, file, followers: followers.into(), tail: broadcast::Sender::new(TAIL_BATCHES) };
+        Echo { worker, chunk, file, followers: followers.into(), tail: broadcast::Sender::new(TAIL_BATCHES) };
     let gate = Gate::new(&host, Arc::new(Arc::default));
     let service = SpuServer::new(echo.clone());
     let mut framed = FramedCalls::new(host.tasks, gate, move |call| echo.serve(call));
@@ -95,7 +95,7 @@ async fn work(file: Arc<File>, mut jobs: mpsc::Receiver<Job>) {
 }
 
 fn store(mut file: &File, partition: u32, batch: &[u8]) -> std::io::Result<()> {
-    let syncs = [Work::Sync, Work::LaneSync].map(Work::partition).contains(&partition);
+    let syncs = [Work::Sync, Work::WorkerSync].map(Work::partition).contains(&partition);
     if syncs || [Work::Write, Work::WriteBack, Work::Tail].map(Work::partition).contains(&partition) {
         file.write_all(batch)?;
     }
@@ -138,8 +138,8 @@ type Begun = (u64, Option<oneshot::Receiver<()>>);
 
 async fn begin(echo: &Echo, request: tonic::Result<v1::ProduceRequest>) -> tonic::Result<Begun> {
     let v1::ProduceRequest { request_id, partition, batch, .. } = request?;
-    let is_for_lane = [Work::Lane, Work::LaneSync].map(Work::partition).contains(&partition);
-    let is_small = batch.len() <= SMALL_BYTES_MAX && !is_for_lane;
+    let is_for_worker = [Work::Worker, Work::WorkerSync].map(Work::partition).contains(&partition);
+    let is_small = batch.len() <= SMALL_BYTES_MAX && !is_for_worker;
     if is_small || partition == Work::None.partition() {
         store(&echo.file, partition, &batch)?;
         if partition == Work::Tail.partition() {
@@ -150,7 +150,7 @@ async fn begin(echo: &Echo, request: tonic::Result<v1::ProduceRequest>) -> tonic
     }
     let (done, finished) = oneshot::channel();
     // If the thread has ended, `finished` tells it.
-    drop(echo.lane.send(Job { partition, batch, done }).await);
+    drop(echo.worker.send(Job { partition, batch, done }).await);
     Ok((request_id, Some(finished)))
 }
 
