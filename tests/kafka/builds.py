@@ -50,10 +50,10 @@ def need(**packages: str) -> None:
             raise Missing(f"{program} is not here (package {package})")
 
 
-def jars(builds: Path, versions: Mapping[str, str]) -> str:
-    """Returns the class path of these jars of Apache Kafka, of all that they need, and of a logger."""
+def jars(builds: Path, versions: Mapping[str, str], group: str = "org.apache.kafka") -> str:
+    """Returns the class path of these jars, of all that they need, and of a logger."""
     need(java="default-jre-headless")
-    wanted = [("org.apache.kafka", *jar) for jar in versions.items()]
+    wanted = [(group, *jar) for jar in versions.items()]
     wanted.append(("org.slf4j", "slf4j-simple", "1.7.36"))
     names = "<groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version>"
     listed = "".join(f"<dependency>{names.format(*jar)}</dependency>" for jar in wanted)

@@ -93,6 +93,11 @@ class Cluster:
             process.kill()
             process.wait()
 
+    def kill(self, name: str) -> None:
+        process = self.running.pop(name)
+        process.kill()
+        process.wait()
+
     def stop_all(self) -> None:
         for name in reversed(list(self.running)):
             self.stop(name)

@@ -7,7 +7,8 @@ import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThr
 
 /**
  * Counts numbers by their last digit with Kafka Streams, which needs a repartition topic and a changelog.
- * For each number it writes "NUMBER COUNT" to the topic "counts". Arguments: servers, group, folder.
+ * For each number it writes "NUMBER COUNT" to the topic "counts". Arguments: servers, group, folder, and optionally
+ * the processing guarantee.
  */
 final class Counts {
     private static KafkaStreams streams;
@@ -29,6 +30,12 @@ final class Counts {
         settings.put("statestore.cache.max.bytes", 0);
         settings.put("commit.interval.ms", 300);
         settings.put("repartition.purge.interval.ms", 1000);
+        if (args.length > 3) {
+            settings.put("processing.guarantee", args[3]);
+            // The next instance must wait until the group has given up the one that was killed.
+            settings.put("session.timeout.ms", 6000);
+            settings.put("heartbeat.interval.ms", 1000);
+        }
         start(settings);
         Numbers.produce(args[0], "all", () -> {
             streams.close(CloseOptions.groupMembershipOperation(CloseOptions.GroupMembershipOperation.LEAVE_GROUP));

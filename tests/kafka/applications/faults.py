@@ -1,9 +1,14 @@
 """Things that happen to a cluster while an application runs."""
 
+import contextlib
 import json
-from collections.abc import Callable
+import os
+import subprocess
+from collections.abc import Callable, Iterator
+from pathlib import Path
 
 from cases import expect
+from cluster import Cluster
 
 from .trial import NUMBERS_PER_S, Trial
 
@@ -29,8 +34,7 @@ def full_disks(trial: Trial) -> None:
     refused = trial.count + 1
     trial.until("more input", lambda: trial.count >= refused + WAITING)
     expect([number for number in trial.application.results() if number >= refused], [])
-    for spu in nodes(trial):
-        trial.cluster.plimsoll("disk", "drill", "--spu", str(spu), "--end")
+    make_room(trial)
 
 
 def nodes(trial: Trial) -> range:
@@ -44,13 +48,58 @@ def start_again(trial: Trial, spu: int) -> None:
     trial.cluster.plimsoll("cluster", "upgrade", "--check", "--wait", "50s")
 
 
+@contextlib.contextmanager
+def own_disks(cluster: Cluster) -> Iterator[None]:
+    """Gives each node a small filesystem, if this process may mount one."""
+    with contextlib.ExitStack() as mounts:
+        for spu in range(1, len(cluster.kafka) + 1):
+            folder = cluster.folder / f"spu-{spu}"
+            folder.mkdir()
+            mount = ["mount", "-t", "tmpfs", "-o", "size=768m", "tmpfs", str(folder)]
+            if subprocess.run(mount, capture_output=True).returncode == 0:
+                mounts.callback(subprocess.run, ["umount", "--lazy", str(folder)], check=True)
+        yield
+
+
+def filler(trial: Trial, spu: int) -> Path:
+    return trial.cluster.folder / f"spu-{spu}" / "filler"
+
+
+def fill_for_real(trial: Trial) -> None:
+    """Takes the last byte of each filesystem of `own_disks`. Without them, it begins a drill."""
+    if not all(filler(trial, spu).parent.is_mount() for spu in nodes(trial)):
+        print("note: no filesystem could be mounted, so the disks are full by a drill", flush=True)
+        return fill(trial, list(nodes(trial)))
+    for spu in nodes(trial):
+        with filler(trial, spu).open("wb") as file:
+            while (room := os.statvfs(file.fileno())).f_bavail:
+                # The node may allocate at the same time.
+                with contextlib.suppress(OSError):
+                    os.posix_fallocate(
+                        file.fileno(), file.seek(0, os.SEEK_END), room.f_bavail * room.f_frsize
+                    )
+    return until_full(trial, list(nodes(trial)))
+
+
+def make_room(trial: Trial) -> None:
+    for spu in nodes(trial):
+        if filler(trial, spu).exists():
+            filler(trial, spu).unlink()
+        else:
+            trial.cluster.plimsoll("disk", "drill", "--spu", str(spu), "--end")
+
+
 def fill(trial: Trial, spus: list[int]) -> None:
+    for spu in spus:
+        trial.cluster.plimsoll("disk", "drill", "--spu", str(spu), "--ttl", "10min")
+    until_full(trial, spus)
+
+
+def until_full(trial: Trial, spus: list[int]) -> None:
     def are_full() -> bool:
         volumes = json.loads(trial.cluster.plimsoll("disk", "-o", "json"))["volumes"]
         return {volume["spu"] for volume in volumes if volume["level"] == "read-only"} >= set(spus)
 
-    for spu in spus:
-        trial.cluster.plimsoll("disk", "drill", "--spu", str(spu), "--ttl", "10min")
     trial.until(f"full disks on {spus}", are_full)
 
 

@@ -1,5 +1,6 @@
 """The applications and their cases by name."""
 
+import contextlib
 import shutil
 import time
 from collections import Counter
@@ -12,7 +13,8 @@ from cluster import Cluster
 
 from .compaction import DISK_BYTES, lost_state
 from .connect import connect, offset_reset
-from .faults import FAULTS, Fault
+from .exactly_once import EXACTLY_ONCE_FAULTS, disks_full_for_20_s, flink_exactly_once, streams_exactly_once
+from .faults import FAULTS, Fault, own_disks
 from .members import java_members, kafkajs_members
 from .mirror import moving_from_kafka
 from .observer import Observer
@@ -38,12 +40,19 @@ def trials(start: Start, *more: Fault) -> dict[str, Case]:
     return {fault.__name__: partial(run_trial, start, fault) for fault in (*FAULTS, *more)}
 
 
+def exact_trials(start: Start) -> dict[str, Case]:
+    return {fault.__name__: partial(run_trial, start, fault) for fault in EXACTLY_ONCE_FAULTS}
+
+
 APPLICATIONS: dict[str, dict[str, Case]] = {
     "java-classic": trials(partial(java_members, protocol="classic")),
     "java-consumer": trials(partial(java_members, protocol="consumer")),
     "java-acks-1": trials(partial(java_members, protocol="classic", acks="1")),
     "kafkajs": trials(kafkajs_members),
     "streams": trials(streams) | {lost_state.__name__: lost_state},
+    "streams-exactly-once": exact_trials(streams_exactly_once),
+    "flink": exact_trials(partial(flink_exactly_once, naming="INCREMENTING")),
+    "flink-pooling": exact_trials(partial(flink_exactly_once, naming="POOLING")),
     "connect": trials(connect, offset_reset),
     "mirror-maker": {moving_from_kafka.__name__: moving_from_kafka},
 }
@@ -59,7 +68,9 @@ def run_application(name: str, binary: Path, builds: Path, folder: Path, only: S
         began, outcome, why = time.monotonic(), "passed", ""
         try:
             limit = DISK_BYTES if case is lost_state else None
-            with Cluster(binary, folder / title, nodes=3, auto_create=False, byte_limit=limit) as cluster:
+            cluster = Cluster(binary, folder / title, nodes=3, auto_create=False, byte_limit=limit)
+            disks = own_disks(cluster) if title == disks_full_for_20_s.__name__ else contextlib.nullcontext()
+            with disks, cluster:
                 case(Place(cluster, Observer(cluster.servers), builds, cluster.folder))
             # The nodes have allocated some hundred megabytes.
             shutil.rmtree(cluster.folder)

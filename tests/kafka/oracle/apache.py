@@ -4,7 +4,7 @@ import contextlib
 import socket
 import subprocess
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from builds import jars
@@ -56,16 +56,23 @@ def wait_for_port(port: int, process: subprocess.Popen[bytes], folder: Path) -> 
 
 
 @contextlib.contextmanager
-def apache_kafka(builds: Path, folder: Path) -> Iterator[list[str]]:
-    """Runs two brokers, and yields their addresses."""
-    java = [*JAVA, "-cp", class_path(builds)]
+def apache_kafka(
+    builds: Path,
+    folder: Path,
+    brokers: int = 2,
+    changed: Mapping[str, object] | None = None,
+    command: Sequence[str] = JAVA,
+) -> Iterator[list[str]]:
+    """Runs brokers, and yields their addresses. `changed` overrides their settings."""
+    java = [*command, "-cp", class_path(builds)]
     folder.mkdir()
-    controller, *ports = free_ports(3)
+    controller, *ports = free_ports(1 + brokers)
     with contextlib.ExitStack() as stack:
         processes = []
         for node, port in enumerate(ports, 1):
             file = folder / f"{node}.properties"
-            file.write_text(settings(node, folder, port, controller))
+            more = "".join(f"{key}={value}\n" for key, value in (changed or {}).items())
+            file.write_text(settings(node, folder, port, controller) + more)
             log = stack.enter_context((folder / f"{node}.log").open("wb"))
             storage = ["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(file)]
             subprocess.run([*java, *storage], stdout=log, stderr=log, check=True)
