@@ -14,6 +14,7 @@ use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::group_client::GroupClient;
 use plimsoll_proto::v1::metadata_client::MetadataClient;
 use plimsoll_proto::v1::spu_client::SpuClient;
+use plimsoll_proto::v1::transaction_client::TransactionClient;
 use plimsoll_proto::v1::volumes_client::VolumesClient;
 use tokio::sync::Semaphore;
 
@@ -117,6 +118,10 @@ impl Connections {
 
     pub(crate) fn group(&self, authority: &str) -> Result<GroupClient<Channel>, Invalid> {
         Ok(GroupClient::new(self.channel(authority)?).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    pub(crate) fn transaction(&self, authority: &str) -> Result<TransactionClient<Channel>, Invalid> {
+        Ok(TransactionClient::new(self.channel(authority)?).max_decoding_message_size(MESSAGE_BYTES_MAX))
     }
 
     pub(crate) fn admin(&self, authority: &str) -> Result<AdminClient<Channel>, Invalid> {

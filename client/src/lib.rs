@@ -68,6 +68,7 @@ mod streams;
 #[cfg(feature = "testkit")]
 pub mod testkit;
 mod trace;
+mod transaction;
 mod words;
 
 pub use admin::Admin;
@@ -87,6 +88,9 @@ pub use record::{ConsumedRecord, Record};
 pub use refusal::{Outcome, Refusal};
 pub use retry::{RetryAdvice, Space};
 pub use trace::{InvalidTraceContext, TraceContext};
+pub use transaction::{
+    TransactionError, TransactionErrorKind, TransactionalProducer, TransactionalProducerBuilder, Transactions,
+};
 
 pub use words::access::{
     AccessRule, ChangeAccessResponse, Denial, Enforcement, ListDenialsResponse, Operation, ScramMechanism,
@@ -121,3 +125,4 @@ pub use words::topics::{
     FlushPolicy, ListOffsetsResponse, MoveCause, OnPressure, PartitionInfo, PartitionMove, Reassignment,
     ReplicaAssignment, TopicConfig, TopicInfo,
 };
+pub use words::transactions::{TransactionInfo, TransactionState};

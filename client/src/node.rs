@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
+use plimsoll_proto::ids::{PartitionId, PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::volumes_client::VolumesClient;
 use plimsoll_proto::v1::{self, ErrorDetail};
 use tonic::{Response, Status};
@@ -125,6 +125,17 @@ impl Node {
         let request = v1::ListGroupLagsRequest { volume_id };
         let answer = self.ask(async |mut volumes| volumes.list_group_lags(request.clone()).await).await?;
         Ok(answer.lags)
+    }
+
+    /// Aborts the transaction that is open at `first_offset` of a partition that this node leads, and only there. Use it for a
+    /// transaction that no coordinator knows. Any other one would be torn: see [`Transactions::abort`](crate::Transactions::abort).
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn abort_open_transaction(&self, partition: PartitionId, first_offset: u64) -> Result<(), NodeError> {
+        let (topic_id, partition) = (partition.topic_id.to_bytes(), partition.index);
+        let request = v1::AbortOpenTransactionRequest { topic_id, partition, first_offset };
+        self.ask(async |mut volumes| volumes.abort_open_transaction(request).await).await.map(drop)
     }
 
     /// Returns the requests to this node that no permission allows. Controllers have lists of their own:

@@ -77,6 +77,13 @@ impl ConsumerBuilder {
         self
     }
 
+    /// Leaves out the records of aborted transactions, and waits at the first record of an open one. All later records of that
+    /// partition wait, too. [`until_end`](Self::until_end) and [`StartAt::Latest`] then stand for that offset.
+    pub fn read_committed(mut self) -> Self {
+        self.settings.read_committed = true;
+        self
+    }
+
     /// Reads the copy on this node, leader or not, up to the high watermark that the node knows. Use it to
     /// verify copies.
     pub fn replica(mut self, spu: SpuId) -> Self {

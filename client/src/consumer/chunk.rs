@@ -5,6 +5,7 @@ use plimsoll_proto::batch::{self, BatchError, Batches, Limits};
 use plimsoll_proto::ids::{LeaderEpoch, Offset};
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::aborted::Aborted;
 use super::gap::Gap;
 use crate::error::ConsumeError;
 use crate::record::ConsumedRecord;
@@ -86,11 +87,17 @@ pub(crate) struct Decoder {
     partition: u32,
     next: Offset,
     end: Option<Offset>,
+    aborted: Aborted,
 }
 
 impl Decoder {
     pub(crate) fn new(bytes: &Bytes, partition: u32, next: Offset, end: Option<Offset>) -> Self {
-        Self { batches: batch::iter_batches(bytes), partition, next, end }
+        Self { batches: batch::iter_batches(bytes), partition, next, end, aborted: Aborted::default() }
+    }
+
+    /// Leaves out the records of these transactions.
+    pub(super) fn without(self, aborted: Aborted) -> Self {
+        Self { aborted, ..self }
     }
 
     /// Decodes batches until their records take at least `bytes_max`. Returns `None` when no batch is left.
@@ -105,7 +112,7 @@ impl Decoder {
             let into =
                 decoded.get_or_insert_with(|| Decoded { records: Vec::new(), bytes: 0, next: self.next });
             // Control batches take offsets but contain no records for applications.
-            if !header.control && header.end_offset() > self.next {
+            if !header.control && !self.aborted.contains(&header) && header.end_offset() > self.next {
                 let leader_epoch = header.leader_epoch.unwrap_or(LeaderEpoch(0));
                 let (from, end) = (self.next, self.end);
                 // `verify` has checked the count. Growing in steps would need up to twice the memory for a

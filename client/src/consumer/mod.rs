@@ -1,5 +1,6 @@
 //! Consuming one topic.
 
+mod aborted;
 mod beyond;
 mod builder;
 mod chunk;
@@ -38,9 +39,12 @@ pub use self::settings::{ConsumerEvent, OnTrimmed, StartAt};
 /// [`until_end`](ConsumerBuilder::until_end), after the last record.
 ///
 /// # Isolation
-/// The only level is *read committed*: the consumer never delivers records beyond the high watermark, which
+/// The consumer never delivers records beyond the high watermark, which
 /// is the end of the records that every in-sync copy has. A record that was read can't disappear again as
 /// long as one of these copies stays intact.
+///
+/// By default, it also delivers the records of open and aborted transactions: see
+/// [`read_committed`](ConsumerBuilder::read_committed). The marker that ends a transaction takes an offset, and is never delivered.
 ///
 /// ```
 /// use plimsoll_client::{Client, StartAt};

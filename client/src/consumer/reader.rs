@@ -13,6 +13,7 @@ use plimsoll_proto::v1::{
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::aborted::Aborted;
 use super::beyond::BeyondEnd;
 use super::chunk::{Chunk, Decoder, Item, News};
 use super::gap::Gap;
@@ -25,7 +26,7 @@ use crate::metadata::why_at;
 use crate::refusal::Refusal;
 
 /// The highest feature level whose batches the decoder reads.
-const FORMAT_LEVEL: FeatureLevel = Feature::Compaction.level();
+const FORMAT_LEVEL: FeatureLevel = Feature::Transactions.level();
 /// After this long without a message, the stream is opened again. Servers send heartbeats more often.
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 /// Number of damaged batches in a row after which the consumer ends.
@@ -200,6 +201,7 @@ impl Reader {
             any_replica: self.source.settings.replica.is_some(),
             client_id: self.source.client.shared.client_id.clone(),
             format_level: FORMAT_LEVEL.to_wire(),
+            read_committed: self.source.settings.read_committed,
         };
         FetchRequest { request: Some(fetch_request::Request::Open(open)) }
     }
@@ -294,9 +296,10 @@ impl Reader {
             Err(LastCause::ConnectionLost { why, .. }) => return Err(Stop::Again { why, pause: true }),
             Err(_) => return Err(Stop::Again { why: "no answer".to_owned(), pause: true }),
         };
+        let end = self.source.settings.end(&ends);
         let offset = match start {
-            StartAt::Last(count) => ends.high_watermark.saturating_sub(count).max(ends.log_start),
-            _ => ends.offset_at_timestamp.unwrap_or(ends.high_watermark),
+            StartAt::Last(count) => end.min(ends.records_end.unwrap_or(end)).saturating_sub(count).max(ends.log_start),
+            _ => ends.offset_at_timestamp.unwrap_or(end),
         };
         match Offset::new(offset) {
             Ok(offset) => self.starts(offset).await,
@@ -340,7 +343,8 @@ impl Reader {
             }
         }
         let Position::At(next) = self.position else { return ControlFlow::Break(malformed()) };
-        let mut decoder = Decoder::new(&answer.batches, self.source.partition.index, next, self.end);
+        let decoder = Decoder::new(&answer.batches, self.source.partition.index, next, self.end);
+        let mut decoder = decoder.without(Aborted::new(&answer.aborted));
         loop {
             let Ok(turn) = Arc::clone(&self.decoding).acquire_owned().await else {
                 return ControlFlow::Break(Stop::Done);

@@ -1,6 +1,7 @@
 //! Settings and events of a consumer.
 
 use plimsoll_proto::ids::{Offset, SpuId};
+use plimsoll_proto::v1::ListOffsetsResponse;
 
 /// The position at which a consumer starts in each partition.
 ///
@@ -115,6 +116,7 @@ pub(crate) struct Settings {
     pub(crate) on_trimmed: OnTrimmed,
     pub(crate) replica: Option<SpuId>,
     pub(crate) until_end: bool,
+    pub(crate) read_committed: bool,
     /// For all partitions together.
     pub(crate) prefetch_bytes: usize,
 }
@@ -127,6 +129,7 @@ impl Default for Settings {
             on_trimmed: OnTrimmed::Earliest,
             replica: None,
             until_end: false,
+            read_committed: false,
             prefetch_bytes: 32 * 1024 * 1024,
         }
     }
@@ -138,6 +141,11 @@ const CREDIT_MIN: usize = 64 * 1024;
 const CREDIT_MAX: usize = 2 * 1024 * 1024;
 
 impl Settings {
+    /// The offset at which the records for this consumer end now.
+    pub(crate) fn end(&self, ends: &ListOffsetsResponse) -> u64 {
+        ends.last_stable_offset.filter(|_| self.read_committed).unwrap_or(ends.high_watermark)
+    }
+
     /// Bytes of decoded records that may wait for the application: half of the prefetch. Most of the other
     /// half is in flight; the rest is being decoded.
     pub(crate) fn waiting_bytes(&self) -> usize {

@@ -130,7 +130,7 @@ impl Source {
             partition: self.partition.index,
             any_replica,
             timestamp_ms,
-            read_committed: false,
+            read_committed: self.settings.read_committed,
         };
         let lost = |invalid: Invalid| LastCause::ConnectionLost { spu: place.spu, why: invalid.to_string() };
         let mut spu = self.client.shared.connections.spu(&place.address).map_err(lost)?;
@@ -172,7 +172,7 @@ impl Source {
             let last = match hint.take().or_else(|| place(self)).inspect(|at| retry.tries(at.leader_epoch)) {
                 None => LastCause::NoLeader,
                 Some(place) => match self.offsets(&place, any_replica, None).await {
-                    Ok(answer) => match Offset::new(answer.high_watermark) {
+                    Ok(answer) => match Offset::new(self.settings.end(&answer)) {
                         Ok(end) => return Ok(end),
                         Err(invalid) => {
                             LastCause::ConnectionLost { spu: place.spu, why: invalid.to_string() }

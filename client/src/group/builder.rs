@@ -40,6 +40,7 @@ pub struct GroupBuilder {
     idle_max: Duration,
     name: String,
     prefetch_bytes: usize,
+    read_committed: bool,
 }
 
 impl GroupBuilder {
@@ -58,6 +59,7 @@ impl GroupBuilder {
             idle_max: Duration::from_secs(300),
             name: String::new(),
             prefetch_bytes: 32 << 20,
+            read_committed: false,
         }
     }
 
@@ -72,6 +74,13 @@ impl GroupBuilder {
     /// [`OnTrimmed::Earliest`].
     pub fn on_trimmed(mut self, policy: OnTrimmed) -> Self {
         self.on_trimmed = policy;
+        self
+    }
+
+    /// Reads as [`ConsumerBuilder::read_committed`](crate::ConsumerBuilder::read_committed) says. Before the member starts in a
+    /// partition, it also waits for the end of a transaction that has an offset of the group for it.
+    pub fn read_committed(mut self) -> Self {
+        self.read_committed = true;
         self
     }
 
@@ -175,23 +184,22 @@ impl GroupBuilder {
         let mut consumers = BTreeMap::new();
         for topic in &self.topics {
             let wrong = |error| GroupError::Consume { topic: topic.clone(), error };
-            let consumer = self
+            let settings = self
                 .client
                 .consumer(topic.clone())
                 .unassigned()
                 .start(self.start)
                 .on_trimmed(self.on_trimmed)
-                .prefetch_bytes(self.prefetch_bytes / self.topics.len().max(1))
-                .build()
-                .await
-                .map_err(wrong)?;
+                .prefetch_bytes(self.prefetch_bytes / self.topics.len().max(1));
+            let settings = if self.read_committed { settings.read_committed() } else { settings };
+            let consumer = settings.build().await.map_err(wrong)?;
             let unknown = || wrong(crate::error::ConsumeError::UnknownTopic(topic.clone()));
             let topic_id = partition_of(&self.client, topic, 0).ok_or_else(unknown)?.topic_id;
             consumers.insert(topic_id, (topic.as_str().into(), consumer));
         }
         let known: Vec<_> =
             consumers.keys().map(|topic_id| PartitionId { topic_id: *topic_id, index: 0 }).collect();
-        calls::fetch(&self.client, &self.group, &known).await?;
+        calls::fetch(&self.client, &self.group, &known, false).await?;
         let random: String =
             self.client.shared.host.random.id16().iter().map(|byte| format!("{byte:02x}")).collect();
         let settings = MemberSettings {
@@ -211,7 +219,7 @@ impl GroupBuilder {
             consumers,
             membership,
             self.start,
-            CommitPolicy { interval: self.auto_commit, on_revoke: self.on_revoke },
+            CommitPolicy { interval: self.auto_commit, on_revoke: self.on_revoke, read_committed: self.read_committed },
         ))
     }
 }

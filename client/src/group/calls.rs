@@ -7,6 +7,7 @@ use std::time::Duration;
 use plimsoll_host::retry::Backoff;
 use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
+use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::reasons::{Help, meaning};
 use plimsoll_proto::v1::group_client::GroupClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
@@ -15,10 +16,11 @@ use tracing::Instrument as _;
 
 use super::error::GroupError;
 use crate::client::Client;
-use crate::connections::Connections;
+use crate::connections::{ANSWER_MAX, Connections};
 use crate::error::{AdminError, LastCause};
 use crate::login::Channel;
 use crate::refusal::{Outcome, Refusal};
+use crate::transaction;
 
 /// Time for one attempt, in addition to the time that the request itself may wait at the server.
 pub(super) const ATTEMPT_MAX: Duration = Duration::from_secs(3);
@@ -73,6 +75,62 @@ where
     F: Fn(GroupClient<Channel>) -> A,
     A: Future<Output = Result<Response<T>, Status>>,
 {
+    call_service(client, group, Connections::group, ask).await
+}
+
+/// Makes the client of a service at an address.
+type Connect<S> = fn(&Connections, &str) -> Result<S, Invalid>;
+
+/// Asks every coordinator for a list. `ask` also returns the partitions of the offsets topic that the answer covers.
+pub(crate) async fn call_all<S, T, A>(client: &Client, connect: Connect<S>, ask: impl Fn(S) -> A) -> Result<Vec<T>, GroupError>
+where
+    A: Future<Output = Result<(Vec<T>, Vec<u32>), Status>>,
+{
+        let clock = &client.shared.host.clock;
+        let deadline = clock.now().saturating_add(client.shared.call_timeout);
+        loop {
+            let image = client.metadata();
+            let Some(topic) = image.topic_by_name(OFFSETS_TOPIC) else { return Ok(Vec::new()) };
+            let mut all = Vec::new();
+            let mut last = Some(LastCause::NoLeader);
+            let mut missing: Vec<u32> = topic.partitions.iter().map(|info| info.index).collect();
+            let mut leaders: Vec<u32> = topic.partitions.iter().map(|info| info.leader).collect();
+            leaders.sort_unstable();
+            leaders.dedup();
+            for leader in leaders {
+                let Some(address) = image.address(SpuId(leader)) else { continue };
+                let Ok(service) = connect(&client.shared.connections, address) else { continue };
+                match clock.timeout(ANSWER_MAX, ask(service)).await {
+                    Ok(Ok((found, partitions))) => {
+                        missing.retain(|index| !partitions.contains(index));
+                        all.extend(found);
+                    }
+                    Ok(Err(status)) => match refusal_of(&status) {
+                        Some(refusal) if !passes(&refusal) => {
+                            return Err(GroupError::Refused(refusal));
+                        }
+                        Some(refusal) => last = Some(LastCause::Refused(refusal)),
+                        None => last = Some(LastCause::of_status(SpuId(leader), address, &status)),
+                    },
+                    Err(_) => last = Some(LastCause::Unanswered { spu: SpuId(leader) }),
+                }
+            }
+            if missing.is_empty() {
+                return Ok(all);
+            }
+            if clock.now() >= deadline {
+                let (waited, outcome) = (client.shared.call_timeout, Outcome::NotWritten);
+                return Err(GroupError::TimedOut { waited, outcome, last });
+            }
+            pause(client, Duration::from_millis(100)).await;
+        }
+    }
+
+/// As [`call`], for any service of a coordinator. `group` may also be a transactional id.
+pub(crate) async fn call_service<S, T, A>(client: &Client, group: &str, connect: Connect<S>, ask: impl Fn(S) -> A) -> Result<T, GroupError>
+where
+    A: Future<Output = Result<Response<T>, Status>>,
+{
     let shared = &client.shared;
     let (clock, waited) = (&shared.host.clock, shared.call_timeout);
     let deadline = clock.now().saturating_add(waited);
@@ -83,7 +141,7 @@ where
     loop {
         let coordinator = hint.take().or_else(|| coordinator(client, group));
         let connection = coordinator.and_then(|(spu, at)| {
-            let groups = shared.connections.group(&at).ok()?;
+            let groups = connect(&shared.connections, &at).ok()?;
             Some((spu, at, groups))
         });
         if let Some((spu, at, groups)) = connection {
@@ -133,7 +191,7 @@ pub(super) async fn pause(client: &Client, pause: Duration) {
 pub(super) fn refusal_of(status: &Status) -> Option<Refusal> {
     let typed = ErrorDetail::from_status(status);
     let old = || {
-        let why = "the storage node that coordinates the group is too old for groups; upgrade it";
+        let why = "the storage node that coordinates this is too old for it; upgrade it";
         (status.code() == tonic::Code::Unimplemented)
             .then(|| ErrorDetail::not_written(Reason::UnsupportedProtocol, why))
     };
@@ -148,7 +206,7 @@ fn refused(refusal: Refusal) -> GroupError {
 }
 
 /// Offsets by partition, each with the leader epoch of the record before it.
-pub(super) type Offsets = BTreeMap<PartitionId, (u64, u32)>;
+pub(crate) type Offsets = BTreeMap<PartitionId, (u64, u32)>;
 
 /// The member that commits, with the number of its commit. The default stands for a caller that is not a
 /// member.
@@ -170,15 +228,11 @@ pub(super) async fn commit(
     send_commits(client, group, by, offsets).instrument(span).await
 }
 
-async fn send_commits(
-    client: Client,
-    group: String,
-    by: Committer,
-    offsets: Offsets,
-) -> Result<(), GroupError> {
+/// Returns the offsets in parts, each for one request.
+pub(super) fn parts(offsets: &Offsets) -> Vec<Vec<v1::CommittedOffset>> {
     let all: Vec<v1::CommittedOffset> = offsets
-        .into_iter()
-        .map(|(partition, (offset, leader_epoch))| v1::CommittedOffset {
+        .iter()
+        .map(|(partition, &(offset, leader_epoch))| v1::CommittedOffset {
             topic_id: partition.topic_id.to_bytes(),
             partition: partition.index,
             offset,
@@ -186,11 +240,15 @@ async fn send_commits(
             ..v1::CommittedOffset::default()
         })
         .collect();
-    for part in all.chunks(COMMITTED_AT_ONCE) {
+    all.chunks(COMMITTED_AT_ONCE).map(<[_]>::to_vec).collect()
+}
+
+async fn send_commits(client: Client, group: String, by: Committer, offsets: Offsets) -> Result<(), GroupError> {
+    for part in parts(&offsets) {
         let request = v1::CommitOffsetsRequest {
             group: group.clone(),
             member_id: by.member_id.clone(),
-            offsets: part.to_vec(),
+            offsets: part,
             timeout_ms: 0,
             sequence: by.sequence,
             member_epoch: by.member_epoch,
@@ -204,11 +262,13 @@ async fn send_commits(
     Ok(())
 }
 
-/// Returns the committed offsets of these partitions. An empty list stands for all partitions.
+/// Returns the committed offsets of these partitions. An empty list stands for all partitions. With `stable`, waits until no
+/// open transaction has an offset for them.
 pub(super) async fn fetch(
     client: &Client,
     group: &str,
     partitions: &[PartitionId],
+    stable: bool,
 ) -> Result<BTreeMap<PartitionId, u64>, GroupError> {
     let mut topics: BTreeMap<TopicId, Vec<u32>> = BTreeMap::new();
     for partition in partitions {
@@ -220,11 +280,22 @@ pub(super) async fn fetch(
         group: group.to_owned(),
         partitions: topics.into_iter().map(topic).collect(),
     };
-    let answer = call(client, group, |mut groups| {
+    let plain = call(client, group, |mut groups| {
         let request = request.clone();
         async move { groups.fetch_offsets(request).await }
-    })
-    .await?;
+    });
+    let answer = if stable {
+        let asked = transaction::call(client, group, request.clone(), |mut service, request| async move {
+            service.fetch_stable_offsets(request).await
+        });
+        match asked.await {
+            // Such a cluster has no transactions.
+            Err(error) if matches!(error.reason(), Some(Reason::UnsupportedProtocol | Reason::FeatureDisabled)) => plain.await?,
+            answer => answer?,
+        }
+    } else {
+        plain.await?
+    };
     let committed = |offset: &v1::CommittedOffset| {
         let topic_id = TopicId::from_slice(&offset.topic_id).ok()?;
         Some((PartitionId { topic_id, index: offset.partition }, offset.offset))

@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{FutureExt as _, Stream, StreamExt as _};
 use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
+use plimsoll_proto::v1;
 use tokio::sync::broadcast;
 
 use super::calls::{self, Committer, Offsets};
@@ -19,8 +20,10 @@ use super::event::{GroupEvent, GroupRecord};
 use super::member::{Membership, Owned};
 use super::revoke::CommitPolicy;
 use super::step::{self, Step, StepDone};
+use super::uncommitted::Uncommitted;
 use crate::client::Client;
 use crate::consumer::{Consumer, Gap, StartAt};
+use crate::transaction::{TransactionError, TransactionErrorKind};
 
 const EVENTS_MAX: usize = 1024;
 /// Longest wait for the coordinator when the member closes.
@@ -65,6 +68,7 @@ pub struct GroupConsumer {
     epochs: BTreeMap<PartitionId, u32>,
     /// Committed offsets, as far as this member knows.
     committed: BTreeMap<PartitionId, u64>,
+    uncommitted: Uncommitted,
     step: Option<Step>,
     committing: Option<(Offsets, BoxFuture<'static, Result<(), GroupError>>)>,
     commit_due: Option<BoxFuture<'static, ()>>,
@@ -112,6 +116,7 @@ impl GroupConsumer {
             lost: 0,
             epochs: BTreeMap::new(),
             committed: BTreeMap::new(),
+            uncommitted: Uncommitted::default(),
             step: None,
             committing: None,
             commit_due: None,
@@ -214,7 +219,7 @@ impl GroupConsumer {
         for partition in &self.owned {
             let ends = self.client.partition_ends(*partition, None).await?;
             let at = self.position(partition).map_or(ends.log_start, Offset::get);
-            lag.insert(*partition, ends.high_watermark.saturating_sub(at));
+            lag.insert(*partition, ends.records_end.unwrap_or(ends.high_watermark).saturating_sub(at));
         }
         Ok(lag)
     }
@@ -265,7 +270,42 @@ impl GroupConsumer {
         }
     }
 
-    fn note_committed(&mut self, offsets: &Offsets) {
+    /// Returns the offsets that a transaction must commit for this member, and its requests without their producer.
+    pub(crate) fn offsets_for_transaction(
+        &mut self,
+    ) -> Result<(Offsets, Vec<v1::CommitTransactionOffsetsRequest>), TransactionError> {
+        if !matches!(self.commit_policy, CommitPolicy { interval: None, on_revoke: None, read_committed: true }) {
+            let why = "for a transaction, build the member with read_committed() and auto_commit(None), and without on_revoke";
+            return Err(TransactionError::new(TransactionErrorKind::Fatal, why));
+        }
+        if self.uncommitted.has_lost_some() {
+            let why = "a partition that the transaction has read from has gone to another member";
+            return Err(TransactionError::new(TransactionErrorKind::Abort, why));
+        }
+        let (offsets, by) = (self.positions(&self.owned), self.next_commit());
+        let request = |offsets| v1::CommitTransactionOffsetsRequest {
+            group: self.group.clone(),
+            member_id: by.member_id.clone(),
+            member_epoch: by.member_epoch,
+            offsets,
+            ..Default::default()
+        };
+        let requests = calls::parts(&offsets).into_iter().map(request).collect();
+        Ok((offsets, requests))
+    }
+
+    /// Goes back to the first uncommitted record of each partition.
+    pub(crate) fn rewind(&mut self) {
+        for (partition, first) in self.uncommitted.take() {
+            self.epochs.remove(&partition);
+            if let (Some((_, consumer)), Ok(first)) = (self.consumers.get_mut(&partition.topic_id), Offset::new(first)) {
+                consumer.seek(partition.index, StartAt::Offset(first)).expect("the member reads this partition");
+            }
+        }
+    }
+
+    pub(crate) fn note_committed(&mut self, offsets: &Offsets) {
+        offsets.iter().for_each(|(partition, (offset, _))| self.uncommitted.committed(*partition, *offset));
         self.committed.extend(offsets.iter().map(|(partition, (offset, _))| (*partition, *offset)));
     }
 
@@ -361,7 +401,7 @@ impl GroupConsumer {
         }
         let new: Vec<PartitionId> = told.assigned.difference(&self.owned).copied().collect();
         if !new.is_empty() {
-            self.step = Some(step::find(self.client.clone(), self.group.clone(), new));
+            self.step = Some(step::find(self.client.clone(), self.group.clone(), new, self.commit_policy.read_committed));
         }
         None
     }
@@ -422,6 +462,7 @@ impl GroupConsumer {
         }
         self.epochs.remove(partition);
         self.committed.remove(partition);
+        self.uncommitted.gave_up(*partition);
     }
 
     /// Passes the partitions that this member reads to the heartbeat task.
@@ -472,6 +513,9 @@ impl GroupConsumer {
                     self.turn = nth + 1;
                     let partition = PartitionId { topic_id: *topic_id, index: record.partition };
                     self.epochs.insert(partition, record.leader_epoch.0);
+                    if self.commit_policy.read_committed {
+                        self.uncommitted.returned(partition, record.offset.get());
+                    }
                     return Some(Ok(GroupRecord { topic: Arc::clone(topic), record }));
                 }
                 Poll::Ready(Some(Err(error))) => {

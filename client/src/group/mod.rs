@@ -1,20 +1,21 @@
 //! Consumer groups: the members of a group share the partitions of topics, and the cluster stores how far the
 //! group has read.
 //!
-//! Processing is not exactly-once: if a member dies, another member reads its uncommitted records again.
+//! If a member dies, another member reads its uncommitted records again. For outputs exactly once, commit in a transaction:
+//! see [`TransactionalProducer::commit_with`](crate::TransactionalProducer::commit_with).
 
 mod builder;
-mod calls;
+pub(crate) mod calls;
 mod consumer;
 mod error;
 mod event;
 mod member;
 mod revoke;
 mod step;
+mod uncommitted;
 
 use std::collections::BTreeMap;
 
-use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1;
 
@@ -23,6 +24,7 @@ pub use self::consumer::GroupConsumer;
 pub use self::error::GroupError;
 pub use self::event::{GroupEvent, GroupRecord};
 use crate::client::Client;
+use crate::connections::Connections;
 use crate::error::LastCause;
 
 /// One consumer group, by name. Created by [`Client::group`].
@@ -78,7 +80,7 @@ impl Group {
     /// # Errors
     /// [`GroupError`].
     pub async fn committed(&self) -> Result<BTreeMap<PartitionId, Offset>, GroupError> {
-        let committed = calls::fetch(&self.client, &self.name, &[]).await?;
+        let committed = calls::fetch(&self.client, &self.name, &[], false).await?;
         let known = |(partition, offset)| Some((partition, Offset::new(offset).ok()?));
         Ok(committed.into_iter().filter_map(known).collect())
     }
@@ -120,46 +122,12 @@ impl Client {
     /// [`GroupError::TimedOut`] when a coordinator does not answer, because the list would be incomplete.
     /// [`GroupError::Refused`] when a coordinator refuses and a retry can't help.
     pub async fn list_groups(&self) -> Result<Vec<v1::GroupInfo>, GroupError> {
-        let clock = &self.shared.host.clock;
-        let deadline = clock.now().saturating_add(self.shared.call_timeout);
-        loop {
-            let image = self.metadata();
-            let Some(topic) = image.topic_by_name(OFFSETS_TOPIC) else { return Ok(Vec::new()) };
-            let mut groups = BTreeMap::new();
-            let mut last = Some(LastCause::NoLeader);
-            let mut missing: Vec<u32> = topic.partitions.iter().map(|info| info.index).collect();
-            let mut leaders: Vec<u32> = topic.partitions.iter().map(|info| info.leader).collect();
-            leaders.sort_unstable();
-            leaders.dedup();
-            for leader in leaders {
-                let Some(address) = image.address(SpuId(leader)) else { continue };
-                let Ok(mut connection) = self.shared.connections.group(address) else { continue };
-                let asked = connection.list_groups(v1::ListGroupsRequest {});
-                match clock.timeout(crate::connections::ANSWER_MAX, asked).await {
-                    Ok(Ok(answer)) => {
-                        let answer = answer.into_inner();
-                        missing.retain(|index| !answer.partitions.contains(index));
-                        groups.extend(answer.groups.into_iter().map(|info| (info.group.clone(), info)));
-                    }
-                    Ok(Err(status)) => match calls::refusal_of(&status) {
-                        Some(refusal) if !calls::passes(&refusal) => {
-                            return Err(GroupError::Refused(refusal));
-                        }
-                        Some(refusal) => last = Some(LastCause::Refused(refusal)),
-                        None => last = Some(LastCause::of_status(SpuId(leader), address, &status)),
-                    },
-                    Err(_) => last = Some(LastCause::Unanswered { spu: SpuId(leader) }),
-                }
-            }
-            if missing.is_empty() {
-                return Ok(groups.into_values().collect());
-            }
-            if clock.now() >= deadline {
-                let (waited, outcome) = (self.shared.call_timeout, crate::refusal::Outcome::NotWritten);
-                return Err(GroupError::TimedOut { waited, outcome, last });
-            }
-            calls::pause(self, std::time::Duration::from_millis(100)).await;
-        }
+        let found = calls::call_all(self, Connections::group, |mut groups| async move {
+            let answer = groups.list_groups(v1::ListGroupsRequest {}).await?.into_inner();
+            Ok((answer.groups, answer.partitions))
+        });
+        let by_name: BTreeMap<_, _> = found.await?.into_iter().map(|info| (info.group.clone(), info)).collect();
+        Ok(by_name.into_values().collect())
     }
 
     /// Returns the start and end offsets of a partition. With `timestamp_ms` (milliseconds since 1970), the

@@ -16,6 +16,8 @@ use super::calls::Offsets;
 pub(super) struct CommitPolicy {
     pub(super) interval: Option<Duration>,
     pub(super) on_revoke: Option<OnRevoke>,
+    /// True if the member reads committed records only. Only then may a transaction commit for it.
+    pub(super) read_committed: bool,
 }
 
 /// The next offset to read, by partition.

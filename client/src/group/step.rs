@@ -46,10 +46,10 @@ pub(super) fn give_up(
     step.instrument(span).boxed()
 }
 
-pub(super) fn find(client: Client, group: String, partitions: Vec<PartitionId>) -> Step {
+pub(super) fn find(client: Client, group: String, partitions: Vec<PartitionId>, stable: bool) -> Step {
     let span = tracing::debug_span!("rebalance", group = %group, assigned = partitions.len());
     let step = async move {
-        let offsets = calls::fetch(&client, &group, &partitions).await;
+        let offsets = calls::fetch(&client, &group, &partitions, stable).await;
         StepDone::Found { partitions, offsets }
     };
     step.instrument(span).boxed()

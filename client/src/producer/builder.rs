@@ -11,7 +11,7 @@ use super::core::Core;
 use super::growing;
 use super::partitioner::Partitioner;
 use super::settings::{Acks, Hook, OnFull, Settings};
-use super::{Inner, Producer, Workers};
+use super::{Inner, Producer, SharedTransaction, Workers};
 use crate::client::Client;
 use crate::error::{ProduceError, ProduceErrorKind};
 use crate::record::Record;
@@ -156,6 +156,12 @@ impl ProducerBuilder {
         self
     }
 
+    /// Makes all records a part of the running transaction.
+    pub(crate) fn in_transaction(mut self, transaction: SharedTransaction) -> Self {
+        self.settings.transaction = Some(transaction);
+        self
+    }
+
     /// Looks up the topic and, with idempotence, requests a producer id.
     ///
     /// # Errors
@@ -188,7 +194,7 @@ impl ProducerBuilder {
             );
             return failed(ProduceErrorKind::Invalid(why));
         };
-        let identity = if settings.idempotent {
+        let identity = if settings.idempotent && settings.transaction.is_none() {
             let limit = settings.deadline.min(client.shared.call_timeout);
             let identity = client.admin().timeout(limit).init_producer().await;
             Some(identity.map_err(|error| ProduceError::new(ProduceErrorKind::Admin(error)))?)

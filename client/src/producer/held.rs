@@ -80,7 +80,9 @@ pub(crate) fn hold(sealed: SealedBatch) -> Held {
 /// Encodes the same records with another producer id and sequence. A simple patch is not enough, because the
 /// CRC covers these fields.
 fn rebuild(bytes: &Bytes, stamp: Option<ProducerSequence>) -> Result<Bytes, BatchError> {
-    let mut builder = BatchBuilder::new(BatchHeader::parse(bytes)?.compression);
+    let header = BatchHeader::parse(bytes)?;
+    let mut builder = BatchBuilder::new(header.compression);
+    builder.set_transactional(header.transactional);
     for record in batch::records(bytes, &Limits::REPLICA)? {
         let record = record?;
         let text = |key: &Bytes| String::from_utf8_lossy(key).into_owned();

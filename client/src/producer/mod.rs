@@ -13,6 +13,7 @@ mod pace;
 mod partitioner;
 mod settings;
 mod sink;
+mod transaction;
 mod turns;
 mod window;
 mod worker;
@@ -39,6 +40,7 @@ pub use self::meaning::AckMeaning;
 pub use self::partitioner::partition_of_key;
 pub use self::settings::{Acks, OnFull};
 pub use self::sink::ProducerSink;
+pub(crate) use self::transaction::SharedTransaction;
 pub(crate) use self::turns::Turns;
 
 /// Sends records to one topic. The producer collects them into batches by partition, sends the batches in

@@ -7,6 +7,7 @@ use std::time::Duration;
 use plimsoll_proto::batch::Compression;
 use plimsoll_proto::v1;
 
+use super::SharedTransaction;
 use crate::record::Record;
 use crate::trace::TraceContext;
 
@@ -71,6 +72,7 @@ pub(crate) struct Settings {
     pub(crate) buffer_bytes: usize,
     pub(crate) choose: Option<Hook<Choose>>,
     pub(crate) trace: Option<Hook<CurrentTrace>>,
+    pub(crate) transaction: Option<SharedTransaction>,
 }
 
 /// Returns the partition for a record, given the number of partitions, or `None` for the default choice.
@@ -107,6 +109,7 @@ impl Default for Settings {
             buffer_bytes: 32 * 1024 * 1024,
             choose: None,
             trace: None,
+            transaction: None,
         }
     }
 }

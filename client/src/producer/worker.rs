@@ -188,10 +188,14 @@ impl Worker {
                 let linger = self.linger(&accumulator);
                 accumulator.pop(now, linger, flushing)
             };
-            let Some(sealed) = sealed else { return };
+            let Some(mut sealed) = sealed else { return };
             self.leaves_at = None;
             let deadline = self.window.deadline(sealed.since);
             let records = sealed.builder.len();
+            if let Some(transaction) = &settings.transaction {
+                sealed.builder.set_transactional(true);
+                self.window.join_transaction(transaction.identity());
+            }
             // The window may ask to send the batch at once, so the payload must be there first.
             self.held.insert(self.popped, hold(sealed));
             self.popped += 1;
@@ -356,6 +360,7 @@ impl Worker {
             transactional_id: String::new(),
             maybe_written: self.window.is_maybe_written(request),
             client_id: self.core.client.shared.client_id.clone(),
+            transactional_id: self.core.settings.transaction.as_ref().map(|it| it.id().to_owned()).unwrap_or_default(),
         };
         if let Some(open) = &self.connection {
             open.send(request);
@@ -392,6 +397,9 @@ impl Worker {
     fn failed(&mut self, batch: BatchNo, kind: ProduceErrorKind) {
         let Some(held) = self.held.remove(&batch) else { return };
         count(&self.core.counters.failed_records, u64::from(held.records));
+        if let Some(transaction) = &self.core.settings.transaction {
+            transaction.note_failure(&kind);
+        }
         held.give_up(kind);
     }
 

@@ -12,3 +12,4 @@ pub(crate) mod groups;
 pub(crate) mod ids;
 pub(crate) mod quotas;
 pub(crate) mod topics;
+pub(crate) mod transactions;

@@ -8,6 +8,9 @@ use super::{TOPIC, cluster};
 #[path = "../../examples/consumer_group.rs"]
 #[allow(dead_code, reason = "its main is for people")]
 mod consumer_group;
+#[path = "../../examples/exactly_once.rs"]
+#[allow(dead_code, reason = "its main is for people")]
+mod exactly_once;
 #[path = "../../examples/first_steps.rs"]
 #[allow(dead_code, reason = "its main is for people")]
 mod first_steps;
@@ -66,4 +69,20 @@ async fn the_members_of_a_group_read_everything_once() {
     assert_eq!(rest.expect("no error"), 600);
     let committed = client.group("billing").committed().await.expect("no error");
     assert_eq!(committed.values().map(|offset| offset.get()).sum::<u64>(), 1000);
+}
+
+#[tokio::test]
+async fn two_runs_of_the_copy_write_each_record_once() {
+    let Some((cluster, client)) = cluster(1, 1).await else { return };
+    super::fill(&client, 0, 250).await;
+    let config = plimsoll_client::TopicConfig { partitions: 1, replicas: 1, ..Default::default() };
+    client.admin().create_topic("capitals", config).await.expect("a topic");
+    for count in [130, 120] {
+        let copied = exactly_once::run(cluster.controller_addresses(), "id", TOPIC, "capitals", count).await;
+        copied.expect("no error");
+    }
+    let mut reader = client.consumer("capitals").read_committed().build().await.expect("a consumer");
+    for number in 0..250 {
+        assert_eq!(super::next(&mut reader).await, format!("V{number}"));
+    }
 }

@@ -13,6 +13,7 @@ mod python;
 mod quotas;
 mod servers;
 mod spans;
+mod transactions;
 mod users;
 
 use std::time::Duration;

@@ -4,17 +4,23 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use plimsoll_proto::batch::Sequence;
+use plimsoll_proto::v1::{ErrorDetail, Reason};
 
 use super::Window;
 use super::parts::{BatchNo, Cause, Command, Entry, EntryState, Identity, Phase, Renewal, Route};
 use crate::error::{LastCause, ProduceErrorKind};
 use crate::producer::event::ProducerEvent;
-use crate::refusal::Outcome;
+use crate::refusal::{Outcome, Refusal};
 
 impl Window {
     /// Called when every batch in flight is answered. Only then can the producer switch to a new epoch or id.
     pub(super) fn drained(&mut self, now: Duration, out: &mut Vec<Command>) {
         let Some(renewal) = self.renewal.take() else { return };
+        if matches!(self.identity, Identity::OfTransaction { .. }) {
+            let why = "the leader can't tell which records of the transaction it has";
+            let refusal = Refusal::new(ErrorDetail::not_written(Reason::OutOfOrderSequence, why));
+            return self.stop(ProduceErrorKind::Refused(refusal), now, out);
+        }
         self.disorder.0 = 0;
         self.identity = self.identity.renewed(renewal);
         self.next_sequence = Sequence::ZERO;

@@ -229,6 +229,14 @@ impl Window {
         self.pump(now, out);
     }
 
+    /// Takes the id and epoch of the running transaction, before one of its batches. Each epoch begins at sequence 0.
+    pub(crate) fn join_transaction(&mut self, (id, epoch): (ProducerId, ProducerEpoch)) {
+        let identity = Identity::OfTransaction { id, epoch };
+        if std::mem::replace(&mut self.identity, identity) != identity {
+            self.next_sequence = Sequence::ZERO;
+        }
+    }
+
     /// Reports that no controller assigned a producer id. The window asks again after a pause.
     pub(crate) fn no_identity(&mut self, now: Duration, out: &mut Vec<Command>) {
         if self.identity == Identity::Asked {

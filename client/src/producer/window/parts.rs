@@ -141,6 +141,8 @@ pub(super) enum Identity {
     Absent,
     Asked,
     Known { id: ProducerId, epoch: ProducerEpoch },
+    /// Only the coordinator of the transaction may change it.
+    OfTransaction { id: ProducerId, epoch: ProducerEpoch },
 }
 
 impl Identity {
@@ -149,6 +151,7 @@ impl Identity {
             Self::Known { id, epoch: ProducerEpoch(epoch) } if by == Renewal::Epoch && epoch < i16::MAX => {
                 Self::Known { id, epoch: ProducerEpoch(epoch + 1) }
             }
+            Self::OfTransaction { .. } => self,
             Self::NotNeeded | Self::Absent | Self::Asked | Self::Known { .. } => Self::Absent,
         }
     }

@@ -20,8 +20,8 @@ impl Window {
         if let Phase::Draining { until, cause } = self.phase
             && self.in_flight() == 0
         {
-            self.drained(now, out);
             self.phase = Phase::Waiting { until, cause };
+            self.drained(now, out);
         }
         if matches!(self.phase, Phase::Waiting { until, .. } if until <= now) {
             let ask = self.probing && !self.called && !self.queue.is_empty();
@@ -76,7 +76,7 @@ impl Window {
         entry.state = EntryState::Sent { request, at: now };
         entry.sent_before = true;
         let stamp = match self.identity {
-            Identity::Known { id, epoch } => {
+            Identity::Known { id, epoch } | Identity::OfTransaction { id, epoch } => {
                 let base = *entry.sequence.get_or_insert_with(|| {
                     let base = self.next_sequence;
                     self.next_sequence = base.advance(entry.records);

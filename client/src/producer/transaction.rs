@@ -1,0 +1,52 @@
+//! The facts that the producers of one transaction share.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use plimsoll_proto::ids::{ProducerEpoch, ProducerId};
+
+use crate::error::{ProduceError, ProduceErrorKind};
+
+/// The running transaction of a transactional id. Clones share it.
+#[derive(Clone, Debug)]
+pub(crate) struct SharedTransaction {
+    id: Arc<str>,
+    running: Arc<Mutex<Running>>,
+}
+
+#[derive(Debug)]
+struct Running {
+    identity: (ProducerId, ProducerEpoch),
+    failure: Option<ProduceErrorKind>,
+}
+
+impl SharedTransaction {
+    pub(crate) fn new(id: &str, identity: (ProducerId, ProducerEpoch)) -> Self {
+        Self { id: id.into(), running: Arc::new(Mutex::new(Running { identity, failure: None })) }
+    }
+
+    pub(super) fn id(&self) -> &str {
+        &self.id
+    }
+
+    pub(crate) fn identity(&self) -> (ProducerId, ProducerEpoch) {
+        self.lock().identity
+    }
+
+    /// Gives the next records another epoch. All earlier records must be acknowledged.
+    pub(crate) fn begin_next(&self, identity: (ProducerId, ProducerEpoch)) {
+        self.lock().identity = identity;
+    }
+
+    /// The error of the first batch that failed.
+    pub(crate) fn failure(&self) -> Option<ProduceError> {
+        self.lock().failure.clone().map(ProduceError::new)
+    }
+
+    pub(super) fn note_failure(&self, kind: &ProduceErrorKind) {
+        self.lock().failure.get_or_insert_with(|| kind.clone());
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Running> {
+        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
