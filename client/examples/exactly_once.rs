@@ -38,7 +38,8 @@ pub(crate) async fn run(
     // This aborts the transaction that an earlier run with this id has left open.
     let mut producer = client.transactional_producer(id).build().await?;
     // Only the transactions commit the offsets of this member.
-    let mut member = client.group("capitals").topics([from]).auto_commit(None).read_committed().build().await?;
+    let mut member =
+        client.group("capitals").topics([from]).auto_commit(None).read_committed().build().await?;
     while count > 0 {
         // Wait for one record, and take those that are there already.
         let mut records = vec![member.next().await.ok_or("the member has ended")??];

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::time::Duration;
 
 use bytes::Bytes;
-use plimsoll_proto::ids::{PartitionId, PartitionId, SpuId, TopicId};
+use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::volumes_client::VolumesClient;
 use plimsoll_proto::v1::{self, ErrorDetail};
 use tonic::{Response, Status};
@@ -132,7 +132,11 @@ impl Node {
     ///
     /// # Errors
     /// [`NodeError`].
-    pub async fn abort_open_transaction(&self, partition: PartitionId, first_offset: u64) -> Result<(), NodeError> {
+    pub async fn abort_open_transaction(
+        &self,
+        partition: PartitionId,
+        first_offset: u64,
+    ) -> Result<(), NodeError> {
         let (topic_id, partition) = (partition.topic_id.to_bytes(), partition.index);
         let request = v1::AbortOpenTransactionRequest { topic_id, partition, first_offset };
         self.ask(async |mut volumes| volumes.abort_open_transaction(request).await).await.map(drop)

@@ -50,8 +50,10 @@ mod tests {
             (8, 35, true, false),
             (9, 25, true, true),
         ] {
-            let producer = Some(ProducerSequence { id: ProducerId(id), epoch: ProducerEpoch(0), base: Sequence::ZERO });
-            let batch = BatchHeader { producer, transactional, base_offset: Offset::new(offset).unwrap(), ..plain };
+            let producer =
+                Some(ProducerSequence { id: ProducerId(id), epoch: ProducerEpoch(0), base: Sequence::ZERO });
+            let batch =
+                BatchHeader { producer, transactional, base_offset: Offset::new(offset).unwrap(), ..plain };
             assert_eq!(Aborted::new(&listed).contains(&batch), aborted, "{id} at {offset}");
         }
     }

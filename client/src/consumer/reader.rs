@@ -298,7 +298,9 @@ impl Reader {
         };
         let end = self.source.settings.end(&ends);
         let offset = match start {
-            StartAt::Last(count) => end.min(ends.records_end.unwrap_or(end)).saturating_sub(count).max(ends.log_start),
+            StartAt::Last(count) => {
+                end.min(ends.records_end.unwrap_or(end)).saturating_sub(count).max(ends.log_start)
+            }
             _ => ends.offset_at_timestamp.unwrap_or(end),
         };
         match Offset::new(offset) {

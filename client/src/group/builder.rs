@@ -219,7 +219,11 @@ impl GroupBuilder {
             consumers,
             membership,
             self.start,
-            CommitPolicy { interval: self.auto_commit, on_revoke: self.on_revoke, read_committed: self.read_committed },
+            CommitPolicy {
+                interval: self.auto_commit,
+                on_revoke: self.on_revoke,
+                read_committed: self.read_committed,
+            },
         ))
     }
 }

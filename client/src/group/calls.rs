@@ -82,52 +82,61 @@ where
 type Connect<S> = fn(&Connections, &str) -> Result<S, Invalid>;
 
 /// Asks every coordinator for a list. `ask` also returns the partitions of the offsets topic that the answer covers.
-pub(crate) async fn call_all<S, T, A>(client: &Client, connect: Connect<S>, ask: impl Fn(S) -> A) -> Result<Vec<T>, GroupError>
+pub(crate) async fn call_all<S, T, A>(
+    client: &Client,
+    connect: Connect<S>,
+    ask: impl Fn(S) -> A,
+) -> Result<Vec<T>, GroupError>
 where
     A: Future<Output = Result<(Vec<T>, Vec<u32>), Status>>,
 {
-        let clock = &client.shared.host.clock;
-        let deadline = clock.now().saturating_add(client.shared.call_timeout);
-        loop {
-            let image = client.metadata();
-            let Some(topic) = image.topic_by_name(OFFSETS_TOPIC) else { return Ok(Vec::new()) };
-            let mut all = Vec::new();
-            let mut last = Some(LastCause::NoLeader);
-            let mut missing: Vec<u32> = topic.partitions.iter().map(|info| info.index).collect();
-            let mut leaders: Vec<u32> = topic.partitions.iter().map(|info| info.leader).collect();
-            leaders.sort_unstable();
-            leaders.dedup();
-            for leader in leaders {
-                let Some(address) = image.address(SpuId(leader)) else { continue };
-                let Ok(service) = connect(&client.shared.connections, address) else { continue };
-                match clock.timeout(ANSWER_MAX, ask(service)).await {
-                    Ok(Ok((found, partitions))) => {
-                        missing.retain(|index| !partitions.contains(index));
-                        all.extend(found);
-                    }
-                    Ok(Err(status)) => match refusal_of(&status) {
-                        Some(refusal) if !passes(&refusal) => {
-                            return Err(GroupError::Refused(refusal));
-                        }
-                        Some(refusal) => last = Some(LastCause::Refused(refusal)),
-                        None => last = Some(LastCause::of_status(SpuId(leader), address, &status)),
-                    },
-                    Err(_) => last = Some(LastCause::Unanswered { spu: SpuId(leader) }),
+    let clock = &client.shared.host.clock;
+    let deadline = clock.now().saturating_add(client.shared.call_timeout);
+    loop {
+        let image = client.metadata();
+        let Some(topic) = image.topic_by_name(OFFSETS_TOPIC) else { return Ok(Vec::new()) };
+        let mut all = Vec::new();
+        let mut last = Some(LastCause::NoLeader);
+        let mut missing: Vec<u32> = topic.partitions.iter().map(|info| info.index).collect();
+        let mut leaders: Vec<u32> = topic.partitions.iter().map(|info| info.leader).collect();
+        leaders.sort_unstable();
+        leaders.dedup();
+        for leader in leaders {
+            let Some(address) = image.address(SpuId(leader)) else { continue };
+            let Ok(service) = connect(&client.shared.connections, address) else { continue };
+            match clock.timeout(ANSWER_MAX, ask(service)).await {
+                Ok(Ok((found, partitions))) => {
+                    missing.retain(|index| !partitions.contains(index));
+                    all.extend(found);
                 }
+                Ok(Err(status)) => match refusal_of(&status) {
+                    Some(refusal) if !passes(&refusal) => {
+                        return Err(GroupError::Refused(refusal));
+                    }
+                    Some(refusal) => last = Some(LastCause::Refused(refusal)),
+                    None => last = Some(LastCause::of_status(SpuId(leader), address, &status)),
+                },
+                Err(_) => last = Some(LastCause::Unanswered { spu: SpuId(leader) }),
             }
-            if missing.is_empty() {
-                return Ok(all);
-            }
-            if clock.now() >= deadline {
-                let (waited, outcome) = (client.shared.call_timeout, Outcome::NotWritten);
-                return Err(GroupError::TimedOut { waited, outcome, last });
-            }
-            pause(client, Duration::from_millis(100)).await;
         }
+        if missing.is_empty() {
+            return Ok(all);
+        }
+        if clock.now() >= deadline {
+            let (waited, outcome) = (client.shared.call_timeout, Outcome::NotWritten);
+            return Err(GroupError::TimedOut { waited, outcome, last });
+        }
+        pause(client, Duration::from_millis(100)).await;
     }
+}
 
 /// As [`call`], for any service of a coordinator. `group` may also be a transactional id.
-pub(crate) async fn call_service<S, T, A>(client: &Client, group: &str, connect: Connect<S>, ask: impl Fn(S) -> A) -> Result<T, GroupError>
+pub(crate) async fn call_service<S, T, A>(
+    client: &Client,
+    group: &str,
+    connect: Connect<S>,
+    ask: impl Fn(S) -> A,
+) -> Result<T, GroupError>
 where
     A: Future<Output = Result<Response<T>, Status>>,
 {
@@ -243,7 +252,12 @@ pub(super) fn parts(offsets: &Offsets) -> Vec<Vec<v1::CommittedOffset>> {
     all.chunks(COMMITTED_AT_ONCE).map(<[_]>::to_vec).collect()
 }
 
-async fn send_commits(client: Client, group: String, by: Committer, offsets: Offsets) -> Result<(), GroupError> {
+async fn send_commits(
+    client: Client,
+    group: String,
+    by: Committer,
+    offsets: Offsets,
+) -> Result<(), GroupError> {
     for part in parts(&offsets) {
         let request = v1::CommitOffsetsRequest {
             group: group.clone(),
@@ -290,7 +304,11 @@ pub(super) async fn fetch(
         });
         match asked.await {
             // Such a cluster has no transactions.
-            Err(error) if matches!(error.reason(), Some(Reason::UnsupportedProtocol | Reason::FeatureDisabled)) => plain.await?,
+            Err(error)
+                if matches!(error.reason(), Some(Reason::UnsupportedProtocol | Reason::FeatureDisabled)) =>
+            {
+                plain.await?
+            }
             answer => answer?,
         }
     } else {

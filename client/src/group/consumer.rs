@@ -274,7 +274,10 @@ impl GroupConsumer {
     pub(crate) fn offsets_for_transaction(
         &mut self,
     ) -> Result<(Offsets, Vec<v1::CommitTransactionOffsetsRequest>), TransactionError> {
-        if !matches!(self.commit_policy, CommitPolicy { interval: None, on_revoke: None, read_committed: true }) {
+        if !matches!(
+            self.commit_policy,
+            CommitPolicy { interval: None, on_revoke: None, read_committed: true }
+        ) {
             let why = "for a transaction, build the member with read_committed() and auto_commit(None), and without on_revoke";
             return Err(TransactionError::new(TransactionErrorKind::Fatal, why));
         }
@@ -298,8 +301,12 @@ impl GroupConsumer {
     pub(crate) fn rewind(&mut self) {
         for (partition, first) in self.uncommitted.take() {
             self.epochs.remove(&partition);
-            if let (Some((_, consumer)), Ok(first)) = (self.consumers.get_mut(&partition.topic_id), Offset::new(first)) {
-                consumer.seek(partition.index, StartAt::Offset(first)).expect("the member reads this partition");
+            if let (Some((_, consumer)), Ok(first)) =
+                (self.consumers.get_mut(&partition.topic_id), Offset::new(first))
+            {
+                consumer
+                    .seek(partition.index, StartAt::Offset(first))
+                    .expect("the member reads this partition");
             }
         }
     }
@@ -401,7 +408,12 @@ impl GroupConsumer {
         }
         let new: Vec<PartitionId> = told.assigned.difference(&self.owned).copied().collect();
         if !new.is_empty() {
-            self.step = Some(step::find(self.client.clone(), self.group.clone(), new, self.commit_policy.read_committed));
+            self.step = Some(step::find(
+                self.client.clone(),
+                self.group.clone(),
+                new,
+                self.commit_policy.read_committed,
+            ));
         }
         None
     }

@@ -126,7 +126,8 @@ impl Client {
             let answer = groups.list_groups(v1::ListGroupsRequest {}).await?.into_inner();
             Ok((answer.groups, answer.partitions))
         });
-        let by_name: BTreeMap<_, _> = found.await?.into_iter().map(|info| (info.group.clone(), info)).collect();
+        let by_name: BTreeMap<_, _> =
+            found.await?.into_iter().map(|info| (info.group.clone(), info)).collect();
         Ok(by_name.into_values().collect())
     }
 

@@ -360,7 +360,13 @@ impl Worker {
             transactional_id: String::new(),
             maybe_written: self.window.is_maybe_written(request),
             client_id: self.core.client.shared.client_id.clone(),
-            transactional_id: self.core.settings.transaction.as_ref().map(|it| it.id().to_owned()).unwrap_or_default(),
+            transactional_id: self
+                .core
+                .settings
+                .transaction
+                .as_ref()
+                .map(|it| it.id().to_owned())
+                .unwrap_or_default(),
         };
         if let Some(open) = &self.connection {
             open.send(request);

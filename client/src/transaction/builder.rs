@@ -75,6 +75,10 @@ impl TransactionalProducerBuilder {
         transaction: SharedTransaction,
     ) -> Result<Producer, TransactionError> {
         let settings = self.client.producer(topic).compression(self.compression).deadline(self.timeout);
-        settings.in_transaction(transaction).build().await.map_err(|error| TransactionError::of_record(&error))
+        settings
+            .in_transaction(transaction)
+            .build()
+            .await
+            .map_err(|error| TransactionError::of_record(&error))
     }
 }

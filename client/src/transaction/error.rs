@@ -70,7 +70,11 @@ impl TransactionError {
         let (kind, why) = match &error {
             GroupError::TimedOut { waited, last, .. } => (
                 TransactionErrorKind::Repeat,
-                format!("the coordinator did not answer within {} ms{}", waited.as_millis(), told(last.as_ref())),
+                format!(
+                    "the coordinator did not answer within {} ms{}",
+                    waited.as_millis(),
+                    told(last.as_ref())
+                ),
             ),
             GroupError::Admin(_) if error.is_retryable() => (TransactionErrorKind::Repeat, error.to_string()),
             _ => (TransactionErrorKind::Fatal, error.to_string()),

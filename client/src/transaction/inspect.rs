@@ -39,7 +39,8 @@ impl Transactions {
             Ok((answer.transactions, answer.partitions))
         });
         let found = asked.await.map_err(TransactionError::of_call)?;
-        let by_id: BTreeMap<_, _> = found.into_iter().map(|info| (info.transactional_id.clone(), info)).collect();
+        let by_id: BTreeMap<_, _> =
+            found.into_iter().map(|info| (info.transactional_id.clone(), info)).collect();
         Ok(by_id.into_values().collect())
     }
 

@@ -43,5 +43,6 @@ where
     R: Clone,
     A: Future<Output = Result<Response<T>, Status>>,
 {
-    calls::call_service(client, name, Connections::transaction, move |service| ask(service, request.clone())).await
+    calls::call_service(client, name, Connections::transaction, move |service| ask(service, request.clone()))
+        .await
 }

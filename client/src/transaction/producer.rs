@@ -136,7 +136,8 @@ impl TransactionalProducer {
                 return self.commit().await;
             }
             // After a dropped call, these offsets could arrive behind later ones and replace them.
-            self.state = State::Failed(TransactionError::new(Abort, "a commit was cancelled before its decision"));
+            self.state =
+                State::Failed(TransactionError::new(Abort, "a commit was cancelled before its decision"));
             let flushing = join_all(self.producers.values().map(Producer::flush));
             let (added, _) = tokio::join!(self.add_offsets(requests), flushing);
             self.state = State::Open;
@@ -158,11 +159,14 @@ impl TransactionalProducer {
             State::Committing(_) | State::Stopped(_) => return self.check_open(),
             State::Open | State::Failed(_) => {}
         }
-        self.state = State::Failed(TransactionError::new(Abort, "the abort of the transaction is not finished"));
+        self.state =
+            State::Failed(TransactionError::new(Abort, "the abort of the transaction is not finished"));
         self.producers.clear();
         let next = match self.end(false).await {
             // The coordinator has forgotten an id that was idle for days.
-            Err(error) if error.reason() == Some(Reason::UnknownTransactionalId) => self.settings.take_id().await,
+            Err(error) if error.reason() == Some(Reason::UnknownTransactionalId) => {
+                self.settings.take_id().await
+            }
             ended => ended,
         };
         let next = next.and_then(identity).map_err(|error| self.fail(error))?;
@@ -207,7 +211,10 @@ impl TransactionalProducer {
         error
     }
 
-    async fn add_offsets(&self, requests: Vec<v1::CommitTransactionOffsetsRequest>) -> Result<(), TransactionError> {
+    async fn add_offsets(
+        &self,
+        requests: Vec<v1::CommitTransactionOffsetsRequest>,
+    ) -> Result<(), TransactionError> {
         for mut request in requests {
             (request.transactional_id, request.producer) = (self.settings.id.clone(), Some(self.on_wire()));
             let group = request.group.clone();
@@ -237,8 +244,14 @@ impl TransactionalProducer {
     /// Returns the producer id and epoch of the next transaction.
     async fn end(&self, commit: bool) -> Result<Option<v1::TransactionProducer>, TransactionError> {
         let TransactionalProducerBuilder { client, id, .. } = &self.settings;
-        let request = v1::EndTransactionRequest { transactional_id: id.clone(), producer: Some(self.on_wire()), commit };
-        let ended = call(client, id, request, |mut service, request| async move { service.end_transaction(request).await });
+        let request = v1::EndTransactionRequest {
+            transactional_id: id.clone(),
+            producer: Some(self.on_wire()),
+            commit,
+        };
+        let ended = call(client, id, request, |mut service, request| async move {
+            service.end_transaction(request).await
+        });
         Ok(ended.await.map_err(TransactionError::of_call)?.producer)
     }
 
@@ -248,7 +261,10 @@ impl TransactionalProducer {
     }
 }
 
-fn identity(producer: Option<v1::TransactionProducer>) -> Result<(ProducerId, ProducerEpoch), TransactionError> {
-    let known = producer.and_then(|it| Some((ProducerId(it.id), ProducerEpoch(i16::try_from(it.epoch).ok()?))));
+fn identity(
+    producer: Option<v1::TransactionProducer>,
+) -> Result<(ProducerId, ProducerEpoch), TransactionError> {
+    let known =
+        producer.and_then(|it| Some((ProducerId(it.id), ProducerEpoch(i16::try_from(it.epoch).ok()?))));
     known.ok_or_else(|| TransactionError::new(Fatal, "the coordinator's answer has no valid producer id"))
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use plimsoll_client::{
-    Client, GroupConsumer, Offset, PartitionId, Reason, Record, StartAt, TransactionErrorKind, TransactionalProducer,
+    Client, GroupConsumer, Offset, PartitionId, Reason, Record, StartAt, TransactionErrorKind,
+    TransactionalProducer,
 };
 use plimsoll_host::Host;
 

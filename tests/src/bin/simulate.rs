@@ -4,13 +4,16 @@
 use std::process::ExitCode;
 
 use plimsoll_tests::simulation::pins::{Pins, Search, situations};
-use plimsoll_tests::simulation::{Report, run, run_aloud, run_compacted, run_with_panic};
+use plimsoll_tests::simulation::{
+    Report, run, run_aloud, run_compacted, run_with_panic, run_with_transactions,
+};
 
-const USAGE: &str = "usage: simulate --seeds N --seed S [--compacted] [--panic]
+const USAGE: &str = "usage: simulate --seeds N --seed S [--compacted | --transactions] [--panic]
        simulate --repin [SITUATION...] [--seed S]
   --seeds N  how many seeds to run (default 1); with 1 the history of the run is printed
   --seed S   the first of them (default 1)
   --compacted  each run also has a compacted topic
+  --transactions  each run also has programs that copy the records exactly once
   --panic    a server of each run panics: shows what is told of a run that fails
   --repin    runs the pinned seed of each situation, or of these. If it no longer reaches its situation, searches
              from S on for one that does, prints its line, and writes it to tests/suite/seeds.txt";
@@ -41,12 +44,14 @@ struct Wanted {
     first: u64,
     panic: bool,
     compacted: bool,
+    transactions: bool,
     /// Situations to pin again; all if the list is empty.
     repin: Option<Vec<&'static str>>,
 }
 
 fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> {
-    let mut wanted = Wanted { seeds: 1, first: 1, panic: false, compacted: false, repin: None };
+    let mut wanted =
+        Wanted { seeds: 1, first: 1, panic: false, compacted: false, transactions: false, repin: None };
     while let Some(name) = given.next() {
         let target = match name.as_str() {
             "--seeds" => &mut wanted.seeds,
@@ -57,6 +62,10 @@ fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> 
             }
             "--panic" => {
                 wanted.panic = true;
+                continue;
+            }
+            "--transactions" => {
+                wanted.transactions = true;
                 continue;
             }
             "--repin" => {
@@ -78,16 +87,20 @@ fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> 
     if wanted.seeds == 0 {
         return Err("--seeds must be at least 1".to_owned());
     }
+    if wanted.compacted && wanted.transactions {
+        return Err("give --compacted or --transactions, not both".to_owned());
+    }
     Ok(wanted)
 }
 
 fn simulate(wanted: &Wanted) -> ExitCode {
-    let Wanted { seeds, first, panic, compacted, .. } = *wanted;
+    let Wanted { seeds, first, panic, compacted, transactions, .. } = *wanted;
     let (mut failed, mut steps, mut faults, mut excused) = (0u64, 0u64, 0u64, 0u64);
     for seed in first..first.saturating_add(seeds) {
         let report = match (panic, seeds) {
             (true, _) => run_with_panic(seed),
             (false, _) if compacted => run_compacted(seed, seeds == 1),
+            (false, _) if transactions => run_with_transactions(seed, seeds == 1),
             (false, 1) => run_aloud(seed),
             (false, _) => run(seed),
         };
@@ -100,7 +113,16 @@ fn simulate(wanted: &Wanted) -> ExitCode {
         }
         if !report.violations.is_empty() {
             failed += 1;
-            print_violations(&report, if compacted { " --compacted" } else { "" });
+            print_violations(
+                &report,
+                if compacted {
+                    " --compacted"
+                } else if transactions {
+                    " --transactions"
+                } else {
+                    ""
+                },
+            );
         }
     }
     println!(
@@ -147,11 +169,12 @@ fn repin(names: &[&'static str], first: u64) -> Result<ExitCode, String> {
 
 fn summary(report: &Report) -> String {
     format!(
-        "seed {}: {}, {} acknowledged, {} unknown, refused {:?}, {} faults, relieved {}, called off {}, damaged {}, healed after {} ms{}, events {:016x}, disks {:016x}, network {:016x}",
+        "seed {}: {}, {} acknowledged, {} unknown, {} commits, refused {:?}, {} faults, relieved {}, called off {}, damaged {}, healed after {} ms{}, events {:016x}, disks {:016x}, network {:016x}",
         report.seed,
         if report.violations.is_empty() { "ok" } else { "FAILED" },
         report.acked,
         report.unknown,
+        report.commits,
         report.refused,
         report.faults,
         report.relieved,

@@ -6,19 +6,21 @@ use std::rc::Rc;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use plimsoll_history::transactions as history_of_transactions;
 use plimsoll_history::{Event, History, LIVE_WITHIN, Regained, check};
 use plimsoll_host::{Random, WallSteps};
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1::ReplicaAssignment;
 use plimsoll_spu::runtime::NodeHandle;
 
-use super::faults::{LAST, Node, Plan, full_follower, plan};
+use super::faults::{LAST, Node, Plan, full_disks, full_follower, plan};
 use super::injector::{DAMAGED, Injector, LATENCY_MAX};
 use super::log_lines::LogLines;
 use super::machine_clock::MachineClock;
 use super::observer::{MIN_IN_SYNC, Problem};
 use super::timeline::{Seen, Sign, Timeline};
 use super::told::{Phase, Shared, Told};
+use super::transactions::{self, Transacted};
 use super::truth::Truth;
 use super::{digest, groups, network, observer, panics, producers, reader, servers, situations};
 
@@ -85,6 +87,8 @@ pub struct Report {
     pub damaged: usize,
     /// Names of the [situations](super::pins) that the run has reached.
     pub situations: Vec<&'static str>,
+    /// Number of transactions whose commit was acknowledged.
+    pub commits: usize,
     /// Number of faults in the plan.
     pub faults: u64,
     /// Number of steps of the simulation. A step is one millisecond.
@@ -119,6 +123,16 @@ pub fn run_with_full_follower(seed: u64) -> Report {
 /// Like [`run`], with a compacted topic beside the others. With `aloud` it prints each line at once.
 pub fn run_compacted(seed: u64, aloud: bool) -> Report {
     run_and(seed, |seed, random| Plan { compacted: true, ..plan(seed, random) }, aloud, false)
+}
+
+/// Like [`run`], with transactional clients. With `aloud`, it prints each line at once.
+pub fn run_with_transactions(seed: u64, aloud: bool) -> Report {
+    run_and(seed, |seed, random| Plan { transacted: Transacted::Yes, ..plan(seed, random) }, aloud, false)
+}
+
+/// Runs a seed with transactional clients, in which the only fault is that every disk fills.
+pub fn run_with_transactions_on_full_disks(seed: u64) -> Report {
+    run_and(seed, |_, _| full_disks(), false, false)
 }
 
 /// Like [`run`], but a task of a server panics. Tests use it to check the report of a failed run.
@@ -156,6 +170,7 @@ fn run_here(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic:
         told.grouped = plan.grouped;
         told.clocked = plan.clocked;
         told.compacted = plan.compacted.then_some(seed);
+        told.transacted = plan.transacted;
         told.wall_clocks = Node::SERVERS.map(|node| (node, WallSteps::default())).into();
         told.copy_on_write = plan.copy_on_write;
         told.plant_panic = plant_panic;
@@ -186,7 +201,10 @@ fn run_here(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic:
     let damaged = told_of(DAMAGED, "");
     let moves = [(relieved, Sign::Relieved), (called_off, Sign::CalledOff)];
     moves.into_iter().filter(|(times, _)| *times > 0).for_each(|(_, sign)| told.seen.sign(LAST, sign));
+    let transacted = &told.transactions.events;
+    let is_commit = |event: &&_| matches!(event, history_of_transactions::Event::Committed(_));
     let mut violations = told.broken;
+    violations.extend(history_of_transactions::check(transacted).iter().map(ToString::to_string));
     // The history is complete only if the run reached its end.
     match hang {
         Some(error) => violations.push(error),
@@ -205,6 +223,7 @@ fn run_here(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic:
         called_off,
         damaged,
         situations: situations::reached(&Timeline::new(&plan, Some(&told.seen))),
+        commits: transacted.iter().filter(is_commit).count(),
         faults: u64::try_from(plan.faults.len()).unwrap_or(u64::MAX),
         steps,
         healed_after: told.healed_after,
@@ -239,6 +258,19 @@ async fn beside_a_member(
     tokio::try_join!(work, groups::take_part(servers::host(seed), told)).map(drop)
 }
 
+/// Runs `work`, and a transactional program on the same host if the run has transactions.
+async fn beside_a_copier(
+    work: impl Future<Output = Result<(), Problem>>,
+    seed: u64,
+    told: Shared,
+    number: u64,
+) -> Result<(), Problem> {
+    if told.borrow().transacted == Transacted::No {
+        return work.await;
+    }
+    tokio::try_join!(work, Box::pin(transactions::take_part(servers::host(seed), told, number))).map(drop)
+}
+
 fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut u64) -> Result<(), String> {
     let machine = MachineClock::stopped();
     let mut sim = turmoil::Builder::new()
@@ -262,11 +294,13 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
     let of_client = Rc::clone(told);
     sim.client(Node::Producers.to_string(), async move {
         let producing = producers::produce(servers::host(client_seed), Rc::clone(&of_client));
+        let producing = beside_a_copier(producing, client_seed.rotate_left(5), Rc::clone(&of_client), 1);
         beside_a_member(producing, client_seed.rotate_left(3), of_client).await
     });
     let of_client = Rc::clone(told);
     sim.client(Node::Reader.to_string(), async move {
         let reading = reader::read(servers::host(client_seed.rotate_left(1)), Rc::clone(&of_client));
+        let reading = beside_a_copier(reading, client_seed.rotate_left(6), Rc::clone(&of_client), 0);
         beside_a_member(reading, client_seed.rotate_left(4), of_client).await
     });
     let of_client = Rc::clone(told);

@@ -14,6 +14,8 @@ use std::time::Duration;
 use plimsoll_host::Random;
 use plimsoll_proto::v1::FlushPolicy;
 
+use super::transactions::Transacted;
+
 pub(super) use damaged::Damage;
 pub(super) use operated::EVERYWHERE;
 
@@ -230,6 +232,7 @@ pub(super) struct Plan {
     pub(super) clocked: bool,
     /// True if the run has a compacted topic. No seed draws this.
     pub(super) compacted: bool,
+    pub(super) transacted: Transacted,
 }
 
 /// Returns a plan in which the only fault is a full disk of one follower. The disk fills at [`FULL_FROM`],
@@ -246,7 +249,14 @@ pub(super) fn full_follower() -> Plan {
         grouped: false,
         clocked: false,
         compacted: false,
+        transacted: Transacted::No,
     }
+}
+
+/// Returns a plan with transactions, in which the disks of all storage nodes are full from [`FULL_FROM`] on.
+pub(super) fn full_disks() -> Plan {
+    let faults = Node::SPUS.map(|node| (FULL_FROM, Fault::Fill { node, greedy: true })).into();
+    Plan { faults, transacted: Transacted::OnFullDisks, ..full_follower() }
 }
 
 /// Draws the plan of a run. The additional parts of a run, for example operators, use their own random
@@ -292,5 +302,6 @@ pub(super) fn plan(seed: u64, random: &Random) -> Plan {
         grouped,
         clocked,
         compacted: false,
+        transacted: Transacted::No,
     }
 }

@@ -26,6 +26,7 @@
 //! | 1/4 | The disk of a controller is damaged, or files of a storage node that hold no records. |
 //!
 //! [`run_compacted`] adds a compacted topic to the run of a seed, under the same faults.
+//! [`run_with_transactions`] adds programs that copy the topic exactly once to the run of a seed.
 
 mod clocks;
 mod cluster;
@@ -48,6 +49,8 @@ mod servers;
 mod situations;
 mod timeline;
 mod told;
+mod transactions;
 mod truth;
 
 pub use cluster::{Report, run, run_aloud, run_compacted, run_with_full_follower, run_with_panic};
+pub use cluster::{run_with_transactions, run_with_transactions_on_full_disks};

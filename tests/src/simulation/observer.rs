@@ -9,13 +9,14 @@ use plimsoll_history::{Event, Held, Payload, Regained};
 use plimsoll_host::Host;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::v1::{FlushPolicy, TopicConfig};
+use plimsoll_proto::v1::{FlushPolicy, TopicConfig, TopicInfo};
 
 use super::compacted::{self, Compacted};
 use super::faults::{LAST, Node};
 use super::servers::{EPOCH_MS, controllers};
 use super::told::{Phase, Shared};
-use super::{clocks, groups, operators};
+use super::transactions::{OUTPUT, Transacted};
+use super::{clocks, groups, operators, transactions};
 
 /// The main topic. The producers write to it during the whole run.
 pub(super) const TOPIC: &str = "t";
@@ -97,6 +98,9 @@ pub(super) async fn observe(
     if told.borrow().compacted.is_some() {
         admin.create_topic(compacted::TOPIC, compacted::config(&config)).await?;
     }
+    if told.borrow().transacted != Transacted::No {
+        admin.create_topic(OUTPUT, config).await?;
+    }
     if told.borrow().clocked {
         admin.create_topic(clocks::BRIEF, clocks::brief(&config)).await?;
     }
@@ -113,6 +117,7 @@ pub(super) async fn observe(
         observer.drain().await?;
         observer.read_back().await?;
         groups::judge(&observer).await?;
+        transactions::judge(&observer).await?;
         clocks::judge(&observer).await?;
         if let Some(compacted) = &compacted {
             compacted.judge().await?;
@@ -123,6 +128,7 @@ pub(super) async fn observe(
         biased;
         result = run => result,
         result = observer.delete_when_asked() => result,
+        result = transactions::watch_full_disks(&observer) => result,
         () = operators::operate(&observer) => Ok(()),
         () = observer.watch() => Ok(()),
         () = groups::watch(&observer) => Ok(()),
@@ -356,12 +362,13 @@ impl Observer {
 }
 
 fn whole(image: &MetadataImage) -> bool {
-    image.topic_by_name(TOPIC).is_some_and(|topic| {
+    let is_whole = |topic: &TopicInfo| {
         topic.partitions.iter().all(|p| {
             p.in_sync.len() == REPLICAS
                 && p.replicas.len() == REPLICAS
                 && p.reassignment.is_none()
                 && p.leader != 0
         })
-    })
+    };
+    image.topic_by_name(TOPIC).is_some_and(is_whole) && image.topic_by_name(OUTPUT).is_none_or(is_whole)
 }

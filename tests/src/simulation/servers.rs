@@ -19,6 +19,7 @@ use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use super::faults::{Node, Plan};
 use super::network;
 use super::told::Shared;
+use super::transactions::Transacted;
 
 /// Simulated wall time at the start of every run: 2026-01-01.
 pub(super) const EPOCH_MS: u64 = 1_767_225_600_000;
@@ -102,7 +103,8 @@ pub(super) async fn run(node: Node, seed: u64, disk: MemoryDisk, told: Shared) -
 /// create the internal topic early.
 fn session(told: &Shared) -> SessionSettings {
     let told = told.borrow();
-    let mut session = SessionSettings { offsets_topic_early: told.grouped, ..SessionSettings::default() };
+    let offsets_topic_early = told.grouped || told.transacted != Transacted::No;
+    let mut session = SessionSettings { offsets_topic_early, ..SessionSettings::default() };
     if told.relieved {
         session.relief_after = RELIEF_AFTER;
     }

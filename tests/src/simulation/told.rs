@@ -14,6 +14,7 @@ use super::faults::{Disturbed, Fault, Node};
 use super::groups::Progress;
 use super::observer::PARTITIONS;
 use super::timeline::Seen;
+use super::transactions::{Recorded, Transacted};
 use super::truth::Truth;
 
 /// After a fault of a process or a link, it takes this long until connections are open again and leaders are
@@ -104,6 +105,8 @@ pub(super) struct Told {
     pub(super) wall_clocks: BTreeMap<Node, WallSteps>,
     /// True if allocation reserves no space on the disks of this run.
     pub(super) copy_on_write: bool,
+    pub(super) transacted: Transacted,
+    pub(super) transactions: Recorded,
     /// Progress of the consumer group.
     pub(super) group: Progress,
     /// Number of hosts whose group members have left for good.

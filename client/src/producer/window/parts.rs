@@ -140,9 +140,15 @@ pub(super) enum Identity {
     NotNeeded,
     Absent,
     Asked,
-    Known { id: ProducerId, epoch: ProducerEpoch },
+    Known {
+        id: ProducerId,
+        epoch: ProducerEpoch,
+    },
     /// Only the coordinator of the transaction may change it.
-    OfTransaction { id: ProducerId, epoch: ProducerEpoch },
+    OfTransaction {
+        id: ProducerId,
+        epoch: ProducerEpoch,
+    },
 }
 
 impl Identity {
