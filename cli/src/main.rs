@@ -78,6 +78,9 @@ enum Command {
     /// Lists, describes, resets and deletes consumer groups
     #[command(subcommand)]
     Group(group::GroupCommand),
+    /// Lists, describes and aborts transactions
+    #[command(subcommand)]
+    Transaction(commands::transaction::TransactionCommand),
     /// Sends each line of standard input as a record
     Produce(produce::ProduceArgs),
     /// Prints records
@@ -203,6 +206,7 @@ async fn once(command: Command, host: &Host) -> Outcome {
         Command::Cluster(command) => cluster::run(command, host).await,
         Command::Topic(command) => topic::run(command, host).await,
         Command::Group(command) => group::run(command, host).await,
+        Command::Transaction(command) => commands::transaction::run(command, host).await,
         Command::Partition(command) => partition::run(command, host).await,
         Command::Produce(args) => produce::run(args, host).await,
         Command::Consume(args) => consume::run(args, host).await,
@@ -290,7 +294,7 @@ mod tests {
     }
 
     /// Required arguments of each command, so that a test can add a single wrong value.
-    const NEEDED: [(&str, &[&str]); 55] = [
+    const NEEDED: [(&str, &[&str]); 57] = [
         ("plimsoll topic create", &["t"]),
         ("plimsoll topic describe", &["t"]),
         ("plimsoll topic delete", &["t"]),
@@ -307,6 +311,8 @@ mod tests {
         ("plimsoll group describe", &["g"]),
         ("plimsoll group delete", &["g"]),
         ("plimsoll group reset", &["g", "--to=earliest", "--topic=t"]),
+        ("plimsoll transaction describe", &["id"]),
+        ("plimsoll transaction abort", &["id"]),
         ("plimsoll partition reassign", &["t/0", "--to=1"]),
         ("plimsoll partition elect", &["t/0"]),
         ("plimsoll disk reclaim", &["--spu=1", "--target-free=1GiB"]),

@@ -28,5 +28,6 @@ pub(crate) mod spu;
 pub(crate) mod top;
 pub(crate) mod topic;
 pub(crate) mod topic_change;
+pub(crate) mod transaction;
 pub(crate) mod user;
 pub(crate) mod version;

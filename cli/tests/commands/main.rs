@@ -27,5 +27,6 @@ mod surroundings;
 mod taken_at_its_word;
 mod terminal;
 mod topic_limits;
+mod transactions;
 mod undo;
 mod unreachable;

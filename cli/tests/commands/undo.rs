@@ -112,6 +112,8 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
     assert!(all.remove("disk replace"));
     // They need the files of a stopped server: `tests/tests/operating/restores.rs` and `exports.rs` have some.
     assert!(all.remove("cluster restore") && all.remove("log export"));
+    // It needs an open transaction: `transactions.rs` has one.
+    assert!(all.remove("transaction abort"));
     // It needs a receiver of alerts: `tests/tests/alerts` has some.
     assert!(all.remove("alert test"));
     // They need connections with TLS, also for a dry run.

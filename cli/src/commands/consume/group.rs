@@ -39,6 +39,7 @@ pub(super) struct GroupRun {
     pub(super) on_trimmed: OnTrimmed,
     pub(super) count: Option<u64>,
     pub(super) until_end: bool,
+    pub(super) read_committed: bool,
     pub(super) cluster: Cluster,
 }
 
@@ -158,6 +159,7 @@ pub(super) async fn run(args: GroupRun, mut printer: Printer, host: &Host) -> Ou
     let ends = if args.until_end { Some(Ends::now(&args).await?) } else { None };
     let builder = args.client.group(args.group.clone()).topics(args.topics.clone());
     let builder = builder.start(args.start.at(host.clock.wall_ms())).on_trimmed(args.on_trimmed);
+    let builder = if args.read_committed { builder.read_committed() } else { builder };
     let mut interrupts = Interrupts::listen()?;
     let building = builder.auto_commit(None).name("plimsoll consume").build();
     let Some(built) = interrupts.unless(building).await else { return Err(interrupts.ended("")) };
@@ -244,7 +246,8 @@ impl Ends {
     async fn now(args: &GroupRun) -> Result<Self, GroupError> {
         let ask = |(_, partition)| async move {
             let ends = args.client.partition_ends(partition, None).await?;
-            Ok::<_, GroupError>((partition, ends.high_watermark))
+            let end = ends.last_stable_offset.filter(|_| args.read_committed);
+            Ok::<_, GroupError>((partition, end.unwrap_or(ends.high_watermark)))
         };
         let asked =
             stream::iter(partitions(&args.client, &args.topics)).map(ask).buffer_unordered(ENDS_AT_ONCE);

@@ -40,6 +40,9 @@ pub(crate) struct ConsumeArgs {
     /// Ends at the last record committed now; with --group when its members have read that far
     #[arg(long)]
     until_end: bool,
+    /// Leaves out the records of aborted transactions, and waits for open ones
+    #[arg(long)]
+    read_committed: bool,
     /// value, key-value, json, yaml, or a template such as '%k=%s at %o\n'; overrides -o
     #[arg(short = 'f', long, value_parser = format::parse, long_help = format!("Format of each record: value, key-value, json, yaml, or a template with {}. Overrides -o, where table means value, wide means '{}', and json and yaml mean the same", format::TOKENS, format::WIDE))]
     format: Option<RecordFormat>,
@@ -103,8 +106,8 @@ async fn read(args: ConsumeArgs, client: Client, host: &Host) -> Outcome {
     let printer = Printer::new(format, args.separator.clone());
     if let Some(group) = args.group.clone().filter(|_| !args.dry_run) {
         let (topics, start, on_trimmed) = (args.topics, args.from, args.on_trimmed.into());
-        let (count, until_end, cluster) = (args.count, args.until_end, args.cluster);
-        let run = GroupRun { client, group, topics, start, on_trimmed, count, until_end, cluster };
+        let (count, until_end, read_committed, cluster) = (args.count, args.until_end, args.read_committed, args.cluster);
+        let run = GroupRun { client, group, topics, start, on_trimmed, count, until_end, read_committed, cluster };
         return group::run(run, printer, host).await;
     }
     let mut consumers = consumers(&args, &client, host).await?;
@@ -135,6 +138,9 @@ async fn consumers(args: &ConsumeArgs, client: &Client, host: &Host) -> Result<C
             .on_trimmed(args.on_trimmed.into());
         if let Some(spu) = args.replica {
             builder = builder.replica(SpuId(spu));
+        }
+        if args.read_committed {
+            builder = builder.read_committed();
         }
         if args.until_end {
             builder = builder.until_end();

@@ -6,9 +6,11 @@ use std::path::Path;
 use clap::Args;
 use plimsoll_client::{ConsumedRecord, LeaderEpoch, Offset, PartitionId};
 use plimsoll_host::Host;
+use plimsoll_proto::batch::Decision;
 use plimsoll_spu::offline::{LogFiles, Seen, SeenBatch, SetAside};
 
 use super::format::{Amount, Head};
+use super::outcomes::Outcomes;
 use super::output::{Output, ToArgs};
 use crate::commands::log::{WhereArgs, open};
 use crate::exit::{Code, Failure, Outcome};
@@ -21,6 +23,9 @@ const GAPS_TOLD: u64 = 20;
 pub(crate) struct ExportArgs {
     #[command(flatten)]
     place: WhereArgs,
+    /// Also exports the records of transactions whose end is not in these files
+    #[arg(long)]
+    undecided: bool,
     #[command(flatten)]
     to: ToArgs,
 }
@@ -39,7 +44,17 @@ pub(crate) fn run(args: &ExportArgs, host: &Host) -> Outcome {
     let head = Head { partitions: partition.index.saturating_add(1), topic: String::new() };
     let output = Output::begin(&args.to, &head, host)?;
     let next = set_aside.as_ref().map(|kept| kept.from);
-    let mut copy = Copying { output, partition: partition.index, next, gaps: 0 };
+    let mut outcomes = Outcomes::default();
+    found.walk(log, |seen| {
+        if let Seen::Batch(batch) = seen
+            && batch.sound.is_ok()
+        {
+            outcomes.note(&batch.header);
+        }
+        ControlFlow::Continue(())
+    })?;
+    let (partition, undecided) = (partition.index, args.undecided);
+    let mut copy = Copying { output, partition, next, gaps: 0, outcomes, undecided, left_out: 0 };
     let mut done = Ok(());
     found.walk(log, |seen| {
         done = copy.take(&seen);
@@ -50,6 +65,9 @@ pub(crate) fn run(args: &ExportArgs, host: &Host) -> Outcome {
         copy.reach(kept.to);
     }
     copy.output.finish()?;
+    if copy.left_out > 0 {
+        say(format!("left out {} records of transactions whose end is not in these files; --undecided keeps them", copy.left_out));
+    }
     if copy.gaps > 0 {
         let why =
             format!("{} is damaged: the export has only the records that could be read", directory.display());
@@ -88,6 +106,10 @@ struct Copying<'a> {
     /// Offset at which the next batch must begin, if it is known.
     next: Option<Offset>,
     gaps: u64,
+    outcomes: Outcomes,
+    /// True if it copies the records of transactions without a marker. Otherwise it counts them.
+    undecided: bool,
+    left_out: u64,
 }
 
 impl Copying<'_> {
@@ -108,8 +130,14 @@ impl Copying<'_> {
     fn batch(&mut self, batch: &SeenBatch) -> Outcome {
         self.reach(batch.header.base_offset);
         self.next = Some(batch.header.end_offset());
-        if batch.header.control {
-            return Ok(());
+        match self.outcomes.of(&batch.header) {
+            _ if batch.header.control => return Ok(()),
+            Some(Decision::Abort) => return Ok(()),
+            None if !self.undecided => {
+                self.left_out += u64::from(batch.header.record_count);
+                return Ok(());
+            }
+            Some(Decision::Commit) | None => {}
         }
         let unreadable =
             |error| Failure::new(Code::Failed, format!("the batch at byte {}: {error}", batch.position));

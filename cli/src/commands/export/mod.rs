@@ -3,6 +3,7 @@
 mod format;
 pub(crate) mod import;
 pub(crate) mod log;
+mod outcomes;
 mod output;
 pub(crate) mod topic;
 

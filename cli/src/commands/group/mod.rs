@@ -186,7 +186,7 @@ async fn describe(client: &Client, group: &str) -> Result<Described, Failure> {
             committed: at.map(|(offset, _)| offset),
             committed_ms: at.map(|(_, ms)| ms),
             end: ends.high_watermark,
-            lag: ends.high_watermark.saturating_sub(from),
+            lag: ends.records_end.unwrap_or(ends.high_watermark).saturating_sub(from),
         });
     }
     offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));

@@ -252,6 +252,16 @@ codes! {
         effect "At 100 %, the first offset of a new group or partition is refused with OFFSETS_FULL. Offsets that were committed before can still be updated."
         remedy "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
         next "plimsoll group list";
+    TransactionOld "TRANSACTION_OLD" Degraded
+        cause "A transaction has been open in a partition for 15 minutes or more."
+        effect "Readers of committed records wait at its first record. Nothing behind that record is compacted or trimmed."
+        remedy "Find its producer in the list of transactions, and start that program again. Otherwise abort it with `plimsoll transaction abort ID`; a Flink job then loses the records of that checkpoint. If the list lacks it, use `--hanging TOPIC/INDEX`."
+        next "plimsoll transaction list";
+    TransactionOpen "TRANSACTION_OPEN" Note
+        cause "A transaction has been open in a partition for 10 s or more."
+        effect "Readers of committed records wait at its first record. Nothing behind that record is compacted or trimmed."
+        remedy "None if its program commits rarely. Otherwise the transaction ends when the program starts again, or at its time-out."
+        next "plimsoll transaction list";
     Watchdog "WATCHDOG" Degraded
         cause "A receiver does not take notifications. The alert `WATCHDOG` always fires, so that you notice when it stops arriving."
         effect "People may not be notified of faults. Once the receiver answers, it gets the present state of all alerts."

@@ -119,6 +119,7 @@ pub(crate) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
                 copies::set_aside(picture, info.spu_id, facts, &mut found);
                 offsets::look(info.spu_id, facts, &mut found);
                 compaction::held(picture, facts, &mut found);
+                super::transactions::look(picture, facts, &mut found);
             }
         }
     }

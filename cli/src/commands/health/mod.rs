@@ -10,6 +10,7 @@ mod mute;
 mod offsets;
 mod plaintext;
 mod process;
+mod transactions;
 mod trimming;
 mod users;
 

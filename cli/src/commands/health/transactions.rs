@@ -1,0 +1,51 @@
+//! Transactions that hold back readers and cleaning.
+
+use plimsoll_client::VolumeFacts;
+
+use super::codes::Code;
+use super::evaluate::{Found, Member, Picture};
+use crate::words;
+
+/// The longest time-out that Apache Kafka allows by default.
+const OLD_MS: u64 = 15 * 60_000;
+
+/// Adds the partitions that a volume leads, and in which a transaction has been open for some time.
+pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found) {
+    for open in &facts.open_transactions {
+        let Some(topic) = picture.topics.iter().find(|topic| topic.topic_id == open.topic_id) else { continue };
+        let detail = format!(
+            "the transaction of producer {} has been open for {}, and holds back {} offsets from {} on",
+            open.producer_id,
+            words::span(open.age_ms),
+            open.held_offsets,
+            open.first_offset
+        );
+        let name = format!("{}/{}", topic.name, open.partition);
+        let code = if open.age_ms < OLD_MS { Code::TransactionOpen } else { Code::TransactionOld };
+        found.add(code, Member { name, detail, since_ms: picture.now_ms.checked_sub(open.age_ms) }, Vec::new());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::v1::{ClusterStatusResponse, OpenTransaction, TopicInfo};
+
+    use super::*;
+    use crate::commands::health::evaluate::{Verdict, verdict};
+
+    #[test]
+    fn an_open_transaction_is_named_and_an_old_one_degrades_the_cluster() {
+        let topics = [TopicInfo { name: "orders".to_owned(), ..Default::default() }];
+        let status = ClusterStatusResponse::default();
+        let picture = Picture { status: &status, topics: &topics, events: &[], encrypted: true, now_ms: 0 };
+        for (age_ms, wanted) in [(OLD_MS - 1, Verdict::Ok), (OLD_MS, Verdict::Degraded)] {
+            let open = OpenTransaction { partition: 3, producer_id: 77, age_ms, ..Default::default() };
+            let mut found = Found::default();
+            look(&picture, &VolumeFacts { open_transactions: vec![open], ..Default::default() }, &mut found);
+            let findings = found.findings();
+            let Member { name, detail, .. } = &findings[0].members[0];
+            assert!(name == "orders/3" && detail.contains("producer 77"), "{name}: {detail}");
+            assert_eq!(verdict(&findings), wanted);
+        }
+    }
+}
