@@ -1,6 +1,9 @@
 //! Simulations of a whole cluster. No acknowledged record may be lost, and the same seed must give the same
 //! run.
 
+#[path = "simulation/transactions.rs"]
+mod transactions;
+
 use std::process::{Command, Output};
 
 use plimsoll_host::Random;

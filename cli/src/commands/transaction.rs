@@ -2,7 +2,8 @@
 
 use clap::{Args, Subcommand};
 use plimsoll_client::{
-    Client, PartitionId, SpuId, TopicId, TransactionError, TransactionErrorKind, TransactionInfo, TransactionState,
+    Client, PartitionId, SpuId, TopicId, TransactionError, TransactionErrorKind, TransactionInfo,
+    TransactionState,
 };
 use plimsoll_host::Host;
 use serde::Serialize;
@@ -145,7 +146,9 @@ pub(crate) async fn run(command: TransactionCommand, host: &Host) -> Outcome {
             let client = args.connect.connect(host).await?;
             match (args.id, args.hanging) {
                 (Some(id), None) => abort(&client, &id, args.change, host).await,
-                (None, Some((topic, index))) => abort_hanging(&client, &topic, index, args.change, host).await,
+                (None, Some((topic, index))) => {
+                    abort_hanging(&client, &topic, index, args.change, host).await
+                }
                 _ => Err(Failure::new(Code::Usage, "give either a transactional id or --hanging")),
             }
         }
@@ -192,22 +195,27 @@ async fn abort_hanging(client: &Client, topic: &str, index: u32, change: ChangeA
     };
     let status = client.admin().cluster_status().await?;
     let volumes = status.spus.iter().flat_map(|spu| &spu.volumes);
-    let open = volumes.flat_map(|facts| &facts.open_transactions).find(|open| {
-        open.topic_id == partition.topic_id.to_bytes() && open.partition == index
-    });
+    let open = volumes
+        .flat_map(|facts| &facts.open_transactions)
+        .find(|open| open.topic_id == partition.topic_id.to_bytes() && open.partition == index);
     let Some(open) = open else {
         return Err(Failure::new(Code::Failed, format!("no transaction has been open in {name} for 10 s")));
     };
-    let is_its = |it: &Transaction| it.producer == open.producer_id && it.open_ms.is_some() && it.partitions.contains(&name);
+    let is_its = |it: &Transaction| {
+        it.producer == open.producer_id && it.open_ms.is_some() && it.partitions.contains(&name)
+    };
     if let Some(known) = list(client, host).await?.into_iter().find(is_its) {
         let command = change.for_cluster(Typed::new("transaction abort", &[&known.id]));
-        let why = format!("the transaction in {name} does not hang: its coordinator knows it\nabort all of it with `{command}`");
+        let why = format!(
+            "the transaction in {name} does not hang: its coordinator knows it\nabort all of it with `{command}`"
+        );
         return Err(Failure::new(Code::Failed, why));
     }
     if !change.dry_run {
         client.node(SpuId(leader)).abort_open_transaction(partition, open.first_offset).await?;
     }
-    let what = format!("the transaction of producer {} at offset {} of {name}", open.producer_id, open.first_offset);
+    let what =
+        format!("the transaction of producer {} at offset {} of {name}", open.producer_id, open.first_offset);
     Change::new(change, format!("abort {what}"), format!("aborted {what}")).print(change)
 }
 

@@ -42,7 +42,10 @@ fn commands_show_end_and_leave_out_transactions() {
     assert_eq!(must("consume t --until-end --read-committed").0, "one\n");
     assert_eq!(must("consume t --until-end --read-committed --group g").0, "one\n");
     let listed = cluster.json(&["transaction", "list"])["transactions"].clone();
-    assert_eq!((&listed[0]["id"], &listed[0]["partitions"], &listed[1]), (&json!("open"), &json!(["t/0"]), &json!(null)));
+    assert_eq!(
+        (&listed[0]["id"], &listed[0]["partitions"], &listed[1]),
+        (&json!("open"), &json!(["t/0"]), &json!(null))
+    );
 
     let copied = |name: &str, export: &str| {
         let file = cluster.folder.path(name);
@@ -62,8 +65,14 @@ fn commands_show_end_and_leave_out_transactions() {
         assert!(found == values && said.contains(words), "{export}: {found}{said}");
     }
 
-    for (line, code) in [("abort one", 1), ("abort absent", 4), ("describe absent", 4), ("abort --hanging t/0", 1)] {
-        assert_eq!(cluster.ask(&format!("transaction {line}").split(' ').collect::<Vec<_>>()).0, code, "{line}");
+    for (line, code) in
+        [("abort one", 1), ("abort absent", 4), ("describe absent", 4), ("abort --hanging t/0", 1)]
+    {
+        assert_eq!(
+            cluster.ask(&format!("transaction {line}").split(' ').collect::<Vec<_>>()).0,
+            code,
+            "{line}"
+        );
     }
     must("transaction abort open --dry-run");
     assert_eq!(cluster.json(&["transaction", "describe", "open"])["state"], "open");

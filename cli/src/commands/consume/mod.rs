@@ -106,8 +106,10 @@ async fn read(args: ConsumeArgs, client: Client, host: &Host) -> Outcome {
     let printer = Printer::new(format, args.separator.clone());
     if let Some(group) = args.group.clone().filter(|_| !args.dry_run) {
         let (topics, start, on_trimmed) = (args.topics, args.from, args.on_trimmed.into());
-        let (count, until_end, read_committed, cluster) = (args.count, args.until_end, args.read_committed, args.cluster);
-        let run = GroupRun { client, group, topics, start, on_trimmed, count, until_end, read_committed, cluster };
+        let (count, until_end, read_committed, cluster) =
+            (args.count, args.until_end, args.read_committed, args.cluster);
+        let run =
+            GroupRun { client, group, topics, start, on_trimmed, count, until_end, read_committed, cluster };
         return group::run(run, printer, host).await;
     }
     let mut consumers = consumers(&args, &client, host).await?;

@@ -66,7 +66,10 @@ pub(crate) fn run(args: &ExportArgs, host: &Host) -> Outcome {
     }
     copy.output.finish()?;
     if copy.left_out > 0 {
-        say(format!("left out {} records of transactions whose end is not in these files; --undecided keeps them", copy.left_out));
+        say(format!(
+            "left out {} records of transactions whose end is not in these files; --undecided keeps them",
+            copy.left_out
+        ));
     }
     if copy.gaps > 0 {
         let why =

@@ -18,7 +18,9 @@ impl Outcomes {
 
     /// The decision of the next marker of the batch's producer, if there is one. A batch outside of transactions counts as committed.
     pub(super) fn of(&self, batch: &BatchHeader) -> Option<Decision> {
-        let Some(producer) = batch.producer.filter(|_| batch.transactional) else { return Some(Decision::Commit) };
+        let Some(producer) = batch.producer.filter(|_| batch.transactional) else {
+            return Some(Decision::Commit);
+        };
         let (id, offset) = (producer.id.0, batch.base_offset.get());
         self.0.range((id, offset)..=(id, u64::MAX)).next().map(|(_, decision)| *decision)
     }

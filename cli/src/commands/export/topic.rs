@@ -64,7 +64,9 @@ async fn tell_open_transactions(client: &Client, topic: &str, partitions: Vec<u3
         if let Ok(ends) = client.partition_ends(PartitionId { topic_id, index }, None).await
             && let Some(open) = ends.last_stable_offset.filter(|stable| *stable < ends.high_watermark)
         {
-            say(format!("partition {index}: a transaction is open at offset {open}, so the export has no records from there on"));
+            say(format!(
+                "partition {index}: a transaction is open at offset {open}, so the export has no records from there on"
+            ));
         }
     };
     stream::iter(partitions).for_each_concurrent(ENDS_AT_ONCE, tell).await;

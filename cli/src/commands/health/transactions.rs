@@ -12,7 +12,9 @@ const OLD_MS: u64 = 15 * 60_000;
 /// Adds the partitions that a volume leads, and in which a transaction has been open for some time.
 pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found) {
     for open in &facts.open_transactions {
-        let Some(topic) = picture.topics.iter().find(|topic| topic.topic_id == open.topic_id) else { continue };
+        let Some(topic) = picture.topics.iter().find(|topic| topic.topic_id == open.topic_id) else {
+            continue;
+        };
         let detail = format!(
             "the transaction of producer {} has been open for {}, and holds back {} offsets from {} on",
             open.producer_id,
@@ -22,7 +24,11 @@ pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found
         );
         let name = format!("{}/{}", topic.name, open.partition);
         let code = if open.age_ms < OLD_MS { Code::TransactionOpen } else { Code::TransactionOld };
-        found.add(code, Member { name, detail, since_ms: picture.now_ms.checked_sub(open.age_ms) }, Vec::new());
+        found.add(
+            code,
+            Member { name, detail, since_ms: picture.now_ms.checked_sub(open.age_ms) },
+            Vec::new(),
+        );
     }
 }
 
