@@ -134,8 +134,7 @@ impl Transaction {
 pub(crate) async fn run(command: TransactionCommand, host: &Host) -> Outcome {
     match command {
         TransactionCommand::List(args) => {
-            let mut transactions = list(&args.connect.connect(host).await?, host).await?;
-            transactions.retain(|transaction| args.all || transaction.open_ms.is_some());
+            let transactions = list(&args.connect.connect(host).await?, args.all, host).await?;
             print(args.show, &Listed { transactions }, list_table)
         }
         TransactionCommand::Describe(args) => {
@@ -155,8 +154,9 @@ pub(crate) async fn run(command: TransactionCommand, host: &Host) -> Outcome {
     }
 }
 
-async fn list(client: &Client, host: &Host) -> Result<Vec<Transaction>, Failure> {
-    let found = client.transactions().list().await?;
+async fn list(client: &Client, all: bool, host: &Host) -> Result<Vec<Transaction>, Failure> {
+    let transactions = client.transactions();
+    let found = if all { transactions.list().await? } else { transactions.list_open().await? };
     let now_ms = host.clock.wall_ms();
     let mut all: Vec<_> = found.into_iter().map(|info| Transaction::of(info, client, now_ms)).collect();
     all.sort_by_key(|transaction| std::cmp::Reverse(transaction.open_ms));
@@ -201,10 +201,8 @@ async fn abort_hanging(client: &Client, topic: &str, index: u32, change: ChangeA
     let Some(open) = open else {
         return Err(Failure::new(Code::Failed, format!("no transaction has been open in {name} for 10 s")));
     };
-    let is_its = |it: &Transaction| {
-        it.producer == open.producer_id && it.open_ms.is_some() && it.partitions.contains(&name)
-    };
-    if let Some(known) = list(client, host).await?.into_iter().find(is_its) {
+    let is_its = |it: &Transaction| it.producer == open.producer_id && it.partitions.contains(&name);
+    if let Some(known) = list(client, false, host).await?.into_iter().find(is_its) {
         let command = change.for_cluster(Typed::new("transaction abort", &[&known.id]));
         let why = format!(
             "the transaction in {name} does not hang: its coordinator knows it\nabort all of it with `{command}`"

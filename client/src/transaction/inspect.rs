@@ -34,8 +34,21 @@ impl Transactions {
     /// # Errors
     /// `Repeat` when a coordinator does not answer, because the list would be incomplete.
     pub async fn list(&self) -> Result<Vec<v1::TransactionInfo>, TransactionError> {
+        self.ask_all(false).await
+    }
+
+    /// As [`Transactions::list`], without the transactions that have ended.
+    ///
+    /// # Errors
+    /// As [`Transactions::list`].
+    pub async fn list_open(&self) -> Result<Vec<v1::TransactionInfo>, TransactionError> {
+        self.ask_all(true).await
+    }
+
+    async fn ask_all(&self, only_open: bool) -> Result<Vec<v1::TransactionInfo>, TransactionError> {
         let asked = calls::call_all(&self.client, Connections::transaction, |mut service| async move {
-            let answer = service.list_transactions(v1::ListTransactionsRequest {}).await?.into_inner();
+            let answer =
+                service.list_transactions(v1::ListTransactionsRequest { only_open }).await?.into_inner();
             Ok((answer.transactions, answer.partitions))
         });
         let found = asked.await.map_err(TransactionError::of_call)?;
