@@ -197,7 +197,6 @@ impl Reader {
             start_at: start_at.into(),
             offset: offset.get(),
             credit_bytes,
-            read_committed: false,
             any_replica: self.source.settings.replica.is_some(),
             client_id: self.source.client.shared.client_id.clone(),
             format_level: FORMAT_LEVEL.to_wire(),

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use plimsoll_proto::ids::{ProducerEpoch, ProducerId};
+use plimsoll_proto::transaction::Producer;
 
 use crate::error::{ProduceError, ProduceErrorKind};
 
@@ -15,12 +15,12 @@ pub(crate) struct SharedTransaction {
 
 #[derive(Debug)]
 struct Running {
-    identity: (ProducerId, ProducerEpoch),
+    identity: Producer,
     failure: Option<ProduceErrorKind>,
 }
 
 impl SharedTransaction {
-    pub(crate) fn new(id: &str, identity: (ProducerId, ProducerEpoch)) -> Self {
+    pub(crate) fn new(id: &str, identity: Producer) -> Self {
         Self { id: id.into(), running: Arc::new(Mutex::new(Running { identity, failure: None })) }
     }
 
@@ -28,12 +28,12 @@ impl SharedTransaction {
         &self.id
     }
 
-    pub(crate) fn identity(&self) -> (ProducerId, ProducerEpoch) {
+    pub(crate) fn identity(&self) -> Producer {
         self.lock().identity
     }
 
     /// Gives the next records another epoch. All earlier records must be acknowledged.
-    pub(crate) fn begin_next(&self, identity: (ProducerId, ProducerEpoch)) {
+    pub(crate) fn begin_next(&self, identity: Producer) {
         self.lock().identity = identity;
     }
 

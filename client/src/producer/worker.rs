@@ -349,6 +349,7 @@ impl Worker {
                 }
             }
         }
+        let transaction = self.core.settings.transaction.as_ref();
         let request = ProduceRequest {
             request_id: request,
             topic_id: self.partition.topic_id.to_bytes(),
@@ -357,16 +358,9 @@ impl Worker {
             acks: self.core.settings.acks.wire().into(),
             timeout_ms: u32::try_from(SERVER_WAIT_MAX.as_millis()).unwrap_or(u32::MAX),
             batch: bytes,
-            transactional_id: String::new(),
             maybe_written: self.window.is_maybe_written(request),
             client_id: self.core.client.shared.client_id.clone(),
-            transactional_id: self
-                .core
-                .settings
-                .transaction
-                .as_ref()
-                .map(|it| it.id().to_owned())
-                .unwrap_or_default(),
+            transactional_id: transaction.map(|transaction| transaction.id().to_owned()).unwrap_or_default(),
         };
         if let Some(open) = &self.connection {
             open.send(request);

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
-use plimsoll_proto::ids::{ProducerEpoch, ProducerId};
+use plimsoll_proto::transaction::Producer as Identity;
 use plimsoll_proto::v1::{self, Reason};
 
 use super::TransactionErrorKind::{Abort, Fatal, Repeat};
@@ -216,7 +216,8 @@ impl TransactionalProducer {
         requests: Vec<v1::CommitTransactionOffsetsRequest>,
     ) -> Result<(), TransactionError> {
         for mut request in requests {
-            (request.transactional_id, request.producer) = (self.settings.id.clone(), Some(self.on_wire()));
+            (request.transactional_id, request.producer) =
+                (self.settings.id.clone(), Some(self.shared.identity().to_wire()));
             let group = request.group.clone();
             let added = call(&self.settings.client, &group, request, |mut service, request| async move {
                 service.commit_transaction_offsets(request).await
@@ -246,7 +247,7 @@ impl TransactionalProducer {
         let TransactionalProducerBuilder { client, id, .. } = &self.settings;
         let request = v1::EndTransactionRequest {
             transactional_id: id.clone(),
-            producer: Some(self.on_wire()),
+            producer: Some(self.shared.identity().to_wire()),
             commit,
         };
         let ended = call(client, id, request, |mut service, request| async move {
@@ -254,17 +255,9 @@ impl TransactionalProducer {
         });
         Ok(ended.await.map_err(TransactionError::of_call)?.producer)
     }
-
-    fn on_wire(&self) -> v1::TransactionProducer {
-        let (ProducerId(id), ProducerEpoch(epoch)) = self.shared.identity();
-        v1::TransactionProducer { id, epoch: epoch.unsigned_abs().into() }
-    }
 }
 
-fn identity(
-    producer: Option<v1::TransactionProducer>,
-) -> Result<(ProducerId, ProducerEpoch), TransactionError> {
-    let known =
-        producer.and_then(|it| Some((ProducerId(it.id), ProducerEpoch(i16::try_from(it.epoch).ok()?))));
-    known.ok_or_else(|| TransactionError::new(Fatal, "the coordinator's answer has no valid producer id"))
+fn identity(producer: Option<v1::TransactionProducer>) -> Result<Identity, TransactionError> {
+    Identity::from_wire(producer)
+        .map_err(|why| TransactionError::new(Fatal, format!("the coordinator's answer is wrong: {why}")))
 }

@@ -28,6 +28,7 @@ use plimsoll_host::Random;
 use plimsoll_host::retry::Backoff;
 use plimsoll_proto::batch::Sequence;
 use plimsoll_proto::ids::{ProducerEpoch, ProducerId, SpuId};
+use plimsoll_proto::transaction::Producer;
 use plimsoll_proto::v1::Reason;
 
 use self::parts::{Cause, Entry, EntryState, Identity, Phase, Renewal};
@@ -230,7 +231,7 @@ impl Window {
     }
 
     /// Takes the id and epoch of the running transaction, before one of its batches. Each epoch begins at sequence 0.
-    pub(crate) fn join_transaction(&mut self, (id, epoch): (ProducerId, ProducerEpoch)) {
+    pub(crate) fn join_transaction(&mut self, Producer { id, epoch }: Producer) {
         let identity = Identity::OfTransaction { id, epoch };
         if std::mem::replace(&mut self.identity, identity) != identity {
             self.next_sequence = Sequence::ZERO;
