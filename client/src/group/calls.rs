@@ -70,12 +70,16 @@ fn is_expected(refusal: &Refusal) -> bool {
 
 /// Calls the coordinator and retries until a final answer comes or the client's call timeout passes. Every
 /// call is safe to repeat.
-pub(super) async fn call<T, F, A>(client: &Client, group: &str, ask: F) -> Result<T, GroupError>
+pub(super) fn call<T, F, A>(
+    client: &Client,
+    group: &str,
+    ask: F,
+) -> impl Future<Output = Result<T, GroupError>>
 where
     F: Fn(GroupClient<Channel>) -> A,
     A: Future<Output = Result<Response<T>, Status>>,
 {
-    call_service(client, group, Connections::group, ask).await
+    call_service(client, group, Connections::group, ask)
 }
 
 /// Makes the client of a service at an address.
@@ -294,31 +298,41 @@ pub(super) async fn fetch(
         group: group.to_owned(),
         partitions: topics.into_iter().map(topic).collect(),
     };
-    let plain = call(client, group, |mut groups| {
-        let request = request.clone();
-        async move { groups.fetch_offsets(request).await }
-    });
-    let answer = if stable {
-        let asked = transaction::call(client, group, request.clone(), |mut service, request| async move {
-            service.fetch_stable_offsets(request).await
-        });
-        match asked.await {
-            // Such a cluster has no transactions.
-            Err(error)
-                if matches!(error.reason(), Some(Reason::UnsupportedProtocol | Reason::FeatureDisabled)) =>
-            {
-                plain.await?
-            }
-            answer => answer?,
+    let stable = if stable { Box::pin(fetch_stable(client, request.clone())).await? } else { None };
+    let answer = match stable {
+        Some(answer) => answer,
+        None => {
+            call(client, group, |mut groups| {
+                let request = request.clone();
+                async move { groups.fetch_offsets(request).await }
+            })
+            .await?
         }
-    } else {
-        plain.await?
     };
     let committed = |offset: &v1::CommittedOffset| {
         let topic_id = TopicId::from_slice(&offset.topic_id).ok()?;
         Some((PartitionId { topic_id, index: offset.partition }, offset.offset))
     };
     Ok(answer.offsets.iter().filter_map(committed).collect())
+}
+
+/// Returns `None` if the cluster has no transactions.
+async fn fetch_stable(
+    client: &Client,
+    request: v1::FetchOffsetsRequest,
+) -> Result<Option<v1::FetchOffsetsResponse>, GroupError> {
+    let asked =
+        transaction::call(client, &request.group, request.clone(), |mut service, request| async move {
+            service.fetch_stable_offsets(request).await
+        });
+    match asked.await {
+        Err(error)
+            if matches!(error.reason(), Some(Reason::UnsupportedProtocol | Reason::FeatureDisabled)) =>
+        {
+            Ok(None)
+        }
+        answer => answer.map(Some),
+    }
 }
 
 /// Returns separate connections for the heartbeat task.

@@ -117,7 +117,7 @@ pub(super) async fn observe(
         observer.drain().await?;
         observer.read_back().await?;
         groups::judge(&observer).await?;
-        transactions::judge(&observer).await?;
+        Box::pin(transactions::judge(&observer)).await?;
         clocks::judge(&observer).await?;
         if let Some(compacted) = &compacted {
             compacted.judge().await?;

@@ -301,7 +301,7 @@ pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
         }
     };
     host.clock.timeout(END_MAX, ending).await.map_err(|_| "a program does not end after the faults")?;
-    let copied = host.clock.timeout(END_MAX, copy_the_rest(observer)).await;
+    let copied = host.clock.timeout(END_MAX, Box::pin(copy_the_rest(observer))).await;
     copied.map_err(|_| "the last program does not reach the end after the faults")??;
     let until = host.clock.now() + END_MAX;
     while told.borrow().transactions.ends.is_none() {
