@@ -52,15 +52,19 @@ impl TransactionalProducerBuilder {
     /// `Repeat`: no coordinator answered. `Fatal`: the id or the time-out is invalid, a permission is missing, or the cluster's
     /// feature level is below 5.
     pub async fn build(self) -> Result<TransactionalProducer, TransactionError> {
-        let producer = self.take_id().await?;
+        let producer = self.take_id(None).await?;
         TransactionalProducer::new(self, producer)
     }
 
-    pub(super) async fn take_id(&self) -> Result<Option<v1::TransactionProducer>, TransactionError> {
+    /// With `current`, it fails if another producer has the id.
+    pub(super) async fn take_id(
+        &self,
+        current: Option<v1::TransactionProducer>,
+    ) -> Result<Option<v1::TransactionProducer>, TransactionError> {
         let request = v1::InitTransactionsRequest {
             transactional_id: self.id.clone(),
             timeout_ms: u32::try_from(self.timeout.as_millis()).unwrap_or(u32::MAX),
-            current: None,
+            current,
         };
         let taken = call(&self.client, &self.id, request, |mut service, request| async move {
             service.init_transactions(request).await

@@ -165,7 +165,7 @@ impl TransactionalProducer {
         let next = match self.end(false).await {
             // The coordinator has forgotten an id that was idle for days.
             Err(error) if error.reason() == Some(Reason::UnknownTransactionalId) => {
-                self.settings.take_id().await
+                self.settings.take_id(Some(self.shared.identity().to_wire())).await
             }
             ended => ended,
         };

@@ -37,3 +37,29 @@ fn many_seeds_lose_nothing_in_transactions() {
         exact(&run_with_transactions(seed, false));
     }
 }
+
+/// Each of these tests is for one mutant. So the mutant shows that the checker finds this anomaly, not only another one.
+fn lacks(anomaly: &str) {
+    let found = run_with_transactions(2, false).violations.into_iter().find(|text| text.starts_with(anomaly));
+    assert_eq!(found, None);
+}
+
+#[test]
+fn the_checker_finds_no_aborted_read() {
+    lacks("aborted read: ");
+}
+
+#[test]
+fn the_checker_finds_no_torn_transaction() {
+    lacks("torn transaction: consumer");
+}
+
+#[test]
+fn the_checker_finds_no_lost_commit() {
+    lacks("lost commit: ");
+}
+
+#[test]
+fn the_checker_finds_no_doubled_output() {
+    lacks("doubled output: ");
+}
