@@ -8,10 +8,14 @@ use serde_json::json;
 use crate::process::block_on;
 use crate::process::cluster::Cluster;
 
+async fn client(cluster: &Cluster) -> Client {
+    Client::builder().controllers([&cluster.controller]).build().await.unwrap()
+}
+
 /// Writes one transaction. `commit` is `None` for one that stays open.
 fn write(cluster: &Cluster, id: &str, commit: Option<bool>) {
     block_on(async {
-        let client = Client::builder().controllers([&cluster.controller]).build().await.unwrap();
+        let client = client(cluster).await;
         let mut producer = client.transactional_producer(id).build().await.unwrap();
         producer.send("t", Record::new(id.to_owned())).await.unwrap();
         producer.flush().await.unwrap();
@@ -54,7 +58,7 @@ fn commands_show_end_and_leave_out_transactions() {
         must(&format!("topic import {name} --file {file}"));
         (must(&format!("consume {name} --until-end")).0, said)
     };
-    let partition = format!("{}-0", cluster.json(&["topic", "describe", "t"])["id"].as_str().unwrap());
+    let partition = format!("{}-0", block_on(client(&cluster)).topic_id("t").unwrap());
     let log = format!("log export {}/spu/partitions/{partition}", cluster.folder.path("data-1"));
     for (name, export, values, words) in [
         ("a", "topic export t", "one\n", "a transaction is open at offset 4"),

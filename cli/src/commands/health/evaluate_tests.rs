@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use plimsoll_client::{Cleaning, CleaningOfLog, CleaningWait, TopicConfig, VolumeCleaning};
 use plimsoll_proto::v1::{
-    ControllerStatus, DamagedReplica, MemoryLevel, MendingStop, ProcessFacts, ReplicaAssignment, SpuInfo,
-    StoppedReplica,
+    ControllerStatus, DamagedReplica, MemoryLevel, MendingStop, OpenTransaction, ProcessFacts,
+    ReplicaAssignment, SpuInfo, StoppedReplica,
 };
 
 use super::*;
@@ -19,6 +19,10 @@ struct World {
     topics: Vec<TopicInfo>,
     events: Vec<ClusterEvent>,
     encrypted: bool,
+}
+
+fn open_for(age_ms: u64) -> OpenTransaction {
+    OpenTransaction { topic_id: vec![9; 16].into(), age_ms, ..Default::default() }
 }
 
 fn well() -> World {
@@ -233,6 +237,8 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             let log = CleaningOfLog { topic_id: vec![9; 16].into(), cleaning, ..Default::default() };
             w.facts().cleaning.get_or_insert_default().held.push(log);
         }),
+        (Code::TransactionOpen, |w| w.facts().open_transactions = vec![open_for(899_999)]),
+        (Code::TransactionOld, |w| w.facts().open_transactions = vec![open_for(900_000)]),
         (Code::ReplicaRepair, |w| damage(w, 0, lacking(40, 80))),
         (Code::ClusterHeadroom, |w| w.facts().used_bytes = 51 * GIB),
         (Code::ClocksDiffer, |w| w.status.spus[0].clock_ahead_ms = -300_001),

@@ -31,27 +31,3 @@ pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found
         );
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use plimsoll_proto::v1::{ClusterStatusResponse, OpenTransaction, TopicInfo};
-
-    use super::*;
-    use crate::commands::health::evaluate::{Verdict, verdict};
-
-    #[test]
-    fn an_open_transaction_is_named_and_an_old_one_degrades_the_cluster() {
-        let topics = [TopicInfo { name: "orders".to_owned(), ..Default::default() }];
-        let status = ClusterStatusResponse::default();
-        let picture = Picture { status: &status, topics: &topics, events: &[], encrypted: true, now_ms: 0 };
-        for (age_ms, wanted) in [(OLD_MS - 1, Verdict::Ok), (OLD_MS, Verdict::Degraded)] {
-            let open = OpenTransaction { partition: 3, producer_id: 77, age_ms, ..Default::default() };
-            let mut found = Found::default();
-            look(&picture, &VolumeFacts { open_transactions: vec![open], ..Default::default() }, &mut found);
-            let findings = found.findings();
-            let Member { name, detail, .. } = &findings[0].members[0];
-            assert!(name == "orders/3" && detail.contains("producer 77"), "{name}: {detail}");
-            assert_eq!(verdict(&findings), wanted);
-        }
-    }
-}
