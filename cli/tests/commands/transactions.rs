@@ -5,8 +5,8 @@
 use plimsoll_client::{Client, Record};
 use serde_json::json;
 
-use crate::process::block_on;
 use crate::process::cluster::Cluster;
+use crate::process::{block_on, plimsoll};
 
 async fn client(cluster: &Cluster) -> Client {
     Client::builder().controllers([&cluster.controller]).build().await.unwrap()
@@ -34,7 +34,8 @@ fn write(cluster: &Cluster, id: &str, commit: Option<bool>) {
 fn commands_show_end_and_leave_out_transactions() {
     let cluster = Cluster::start("transactions");
     let must = |line: &str| {
-        let (code, out, err) = cluster.ask(&line.split(' ').collect::<Vec<_>>());
+        let words: Vec<&str> = line.split(' ').collect();
+        let (code, out, err) = if words[0] == "log" { plimsoll(&words) } else { cluster.ask(&words) };
         assert_eq!(code, 0, "{line}: {err}");
         (out, err)
     };
