@@ -39,7 +39,7 @@ impl CleaningWait {
     /// The state of cleaning as a clause for people.
     pub fn in_words(self) -> &'static str {
         match self {
-            Self::Unspecified => "cleaning is under way",
+            Self::Unspecified => "cleaning runs, or waits for the cluster time",
             Self::Records => "only live keys are left",
             Self::DirtyRatio => "cleaning waits for the dirty ratio",
             Self::MinLag => "cleaning waits for the minimum compaction lag",

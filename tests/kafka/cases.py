@@ -292,7 +292,9 @@ def cleaned(given: Given) -> None:
     given.client.produce(given.topic, [Record(None, b"k")])
 
     def left() -> int:
-        return len(given.cluster.plimsoll("consume", given.topic, "--from", "earliest", "--until-end").splitlines())
+        return len(
+            given.cluster.plimsoll("consume", given.topic, "--from", "earliest", "--until-end").splitlines()
+        )
 
     until("the cleaning", lambda: left() == len(kept))
     kept.append(Record(b"new", b"behind the gap"))

@@ -184,7 +184,7 @@ pub struct Lacking {
     pub to: Offset,
     /// True if the records are of use only all at once.
     pub whole: bool,
-    /// How far the replica has cleaned.
+    /// Progress of the replica in cleaning.
     pub cleaned: Cleaned,
     /// The other replicas, the leader first, with their addresses if known.
     pub others: Vec<(SpuId, Option<String>)>,

@@ -56,7 +56,7 @@ pub(crate) struct Replica {
     pub(crate) paused_until: Duration,
     /// Time of the last stop. [`Self::stopped`] tells whether the replica is stopped now.
     pub(crate) stopped_at: Duration,
-    /// What the followers have reported while this replica led.
+    /// Reports of the followers, from the times when this replica led.
     pub(crate) cleaning_reports: CleaningReports,
     pub(crate) tracked: Tracked,
 }
