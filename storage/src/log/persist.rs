@@ -38,6 +38,11 @@ impl PartitionLog {
         self.durability.is_distrusted(&self.segments)
     }
 
+    /// False if only the owner may sync the log or write its checkpoint.
+    pub(crate) fn may_sync_in_job(&self) -> bool {
+        !self.checkpoint.lacks_start() && self.durability.is_sound(&self.segments)
+    }
+
     /// True if a sealed segment is not synced yet and got its last append before `before_ms` in cluster time.
     pub(crate) fn has_unsynced_segment(&self, before_ms: u64) -> bool {
         self.durability.first_unsynced(&self.segments).is_some_and(|first| first.last_append_ms < before_ms)
@@ -111,7 +116,7 @@ impl PartitionLog {
 
     /// Begins a checkpoint. `None` if only the owner may write it.
     pub(crate) fn begin_checkpoint(&mut self) -> Option<LogJob> {
-        if self.checkpoint.lacks_start() || !self.durability.is_sound(&self.segments) {
+        if !self.may_sync_in_job() {
             return None;
         }
         let index = self.segments.begin_index_update();

@@ -113,7 +113,7 @@ impl PartitionLog {
             return Ok(());
         }
         if self.transactions.seen() == Seen::All {
-            // That includes aborted records, which the log has forgotten.
+            // The other copy may also have aborted records that this log has forgotten.
             self.transactions.has_missed();
         }
         self.write_checkpoint(env)

@@ -64,14 +64,15 @@ pub(crate) fn switch(
 /// Notes the result of a pass in the checkpoint. Returns false if it had to leave a segment out.
 pub(crate) fn record(log: &mut PartitionLog, env: &Env<'_>, pass: &Pass) -> Result<bool, DiskError> {
     let (cleaned_to, passed_to, waiting) = pass.result(log);
-    log.cleaning.end_pass(cleaned_to, passed_to, waiting);
+    log.cleaning.end_pass(cleaned_to, waiting);
     log.transactions.forget_aborted_below(cleaned_to);
     put_checkpoint(log, env).map(|()| cleaned_to == passed_to)
 }
 
 /// Notes that the checkpoint of [`record`] is durable.
-pub(crate) fn recorded(log: &mut PartitionLog) {
-    log.cleaning.saved();
+pub(crate) fn recorded(log: &mut PartitionLog, pass: &Pass) {
+    let (_, passed_to, _) = pass.result(log);
+    log.cleaning.saved(passed_to);
 }
 
 /// Notes that the copy which this log follows has dropped tombstones up to this offset.

@@ -29,11 +29,9 @@ use std::time::Duration;
 
 use plimsoll_proto::ids::Offset;
 
-/// The settings of a compacted log. Pressure never trims such a log.
+/// The settings of a compacted log. Pressure never trims such a log. It is cleaned once its volume has the feature level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct CleaningPolicy {
-    /// False while nothing may be cleaned. The volume must also have the feature level for it. Default false.
-    pub is_on: bool,
     /// True if the limits of age and size apply, too. Default false.
     pub deletes: bool,
     /// A tombstone stays for this long after its first cleaning. Default 1 day.
@@ -49,7 +47,6 @@ pub struct CleaningPolicy {
 impl Default for CleaningPolicy {
     fn default() -> Self {
         Self {
-            is_on: false,
             deletes: false,
             delete_retention: Duration::from_secs(24 * 60 * 60),
             lag_min: Duration::ZERO,
@@ -59,7 +56,7 @@ impl Default for CleaningPolicy {
     }
 }
 
-/// What the other replicas of a log must know about its cleaning.
+/// The progress of a log's cleaning, for its other replicas.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Cleaned {
     /// No record below this offset has an older record of its key in this copy. Durable. Damage and repairs lower it.
@@ -70,7 +67,7 @@ pub struct Cleaned {
     pub held_to: Offset,
 }
 
-/// What the other replicas of a log allow and ask for. The default allows nothing and asks for nothing.
+/// The limits that the other replicas of a log set. The default allows nothing and asks for nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CleaningBounds {
     /// Tombstones and markers may be dropped below this offset, as far as this copy is cleaned.
@@ -101,7 +98,7 @@ pub struct CleaningView {
 /// Something that holds cleaning back.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CleaningHold {
-    /// The policy is not on, or the volume lacks the feature level.
+    /// The volume lacks the feature level.
     Off,
     /// The cluster time is not known yet.
     Clock,

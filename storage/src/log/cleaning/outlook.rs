@@ -21,12 +21,13 @@ pub(crate) enum Urge {
     Utmost,
 }
 
-/// No record below this offset has an older record of its key. A damaged segment may get such records back.
+/// No record below this offset has an older record of its key. A damaged segment may get such records back. A pass
+/// counts only when a checkpoint with its result is durable.
 pub(crate) fn cleaned_to(log: &PartitionLog) -> Offset {
     let segment_of = |offset| log.segments.sealed().iter().find(|segment| offset < segment.end_offset);
     let damaged = log.segments.holes().iter().next().and_then(|hole| segment_of(hole.from));
     let sound_to = damaged.map_or(Offset::MAX, |segment| segment.base_offset);
-    log.cleaning.progress().cleaned_to.min(sound_to).max(log.log_start)
+    log.cleaning.saved_to().min(sound_to).max(log.log_start)
 }
 
 /// Offset of the first tombstone or marker whose time is over.

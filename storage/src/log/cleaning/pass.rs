@@ -70,7 +70,7 @@ pub(crate) struct Rewrite {
     inputs: Range<usize>,
 }
 
-/// What stays of a run of batches.
+/// Size of a run of batches after cleaning, and true if cleaning changes one.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     bytes: u64,

@@ -58,7 +58,7 @@ pub(super) struct Rules {
     bare_markers: Vec<Offset>,
 }
 
-/// What becomes of a batch.
+/// The result of cleaning for one batch.
 pub(super) enum Fate<'a> {
     Stays,
     /// Its offsets become a part of a gap.

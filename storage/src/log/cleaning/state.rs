@@ -1,4 +1,4 @@
-//! What a log remembers of its cleaning.
+//! The state that a log keeps about its cleaning.
 
 use bytes::{Buf, BufMut};
 use plimsoll_proto::ids::Offset;
@@ -104,7 +104,7 @@ impl CleaningState {
         self.progress.unwrap_or_default()
     }
 
-    pub(crate) fn saved_to(&self) -> Offset {
+    pub(super) fn saved_to(&self) -> Offset {
         self.saved_to
     }
 
@@ -137,19 +137,19 @@ impl CleaningState {
         progress.dropped_to = progress.dropped_to.max(dropped_to);
     }
 
-    pub(super) fn end_pass(&mut self, cleaned_to: Offset, passed_to: Offset, waiting: Waiting) {
+    pub(super) fn end_pass(&mut self, cleaned_to: Offset, waiting: Waiting) {
         let progress = self.progress.get_or_insert_default();
         // A marker that still waits keeps its deadline.
         let marker =
             progress.waiting.marker.filter(|old| waiting.marker.is_some_and(|new| new.offset == old.offset));
         (progress.cleaned_to, progress.waiting) =
             (cleaned_to, waiting.and(Waiting { tombstone: None, marker }));
-        (self.saved_to, self.passed_to) = (self.saved_to.min(cleaned_to), passed_to);
+        self.saved_to = self.saved_to.min(cleaned_to);
     }
 
     /// Notes that a checkpoint with the result of the last pass is durable.
-    pub(super) fn saved(&mut self) {
-        self.saved_to = self.progress().cleaned_to;
+    pub(super) fn saved(&mut self, passed_to: Offset) {
+        (self.saved_to, self.passed_to) = (self.progress().cleaned_to, passed_to);
     }
 
     /// Must be called before the records from `from` on are truncated or repaired. Completes a swap first.

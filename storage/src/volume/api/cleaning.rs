@@ -10,7 +10,7 @@ use crate::volume::cleaner::schedule;
 
 /// Cleaning.
 impl Volume {
-    /// What other replicas must know about the cleaning of a log. Cheap. The default for an unknown log.
+    /// The progress of a log's cleaning, for its other replicas. Cheap. The default for an unknown log.
     pub fn cleaned(&self, partition: &PartitionId) -> Cleaned {
         self.partitions
             .logs

@@ -121,12 +121,10 @@ impl Cleaner {
 
     /// Chooses the logs for the next passes.
     fn aim(&mut self, logs: &mut Logs, cx: &Context) {
+        schedule::end_needless_waits(logs, cx);
         let due = |(partition, entry): (&PartitionId, &Entry)| {
-            let policy = schedule::policy(entry, cx)?.ok()?;
-            let schedule =
-                Some(&entry.cleaning).filter(|s| s.aim.is_none() && !s.is_paused(cx.time.now()))?;
-            let outlook = outlook_of(entry, &policy, cx);
-            let to = outlook.aim(schedule.bounds())?;
+            let is_free = entry.cleaning.aim.is_none() && !entry.cleaning.is_paused(cx.time.now());
+            let (outlook, to) = is_free.then(|| schedule::due(entry, cx))??;
             Some((Reverse(outlook.sealed_bytes + outlook.active_bytes), *partition, to))
         };
         let mut due: Vec<_> = logs.iter().filter_map(due).collect();

@@ -121,9 +121,12 @@ impl Run {
             }
             self.turn = match self.take_turn() {
                 Turn::Unsettled(swap, Some(_)) => Turn::Settle(swap),
-                Turn::Unsettled(swap, None) => Turn::Unsettled(swap, Some(cx.time.now())),
+                Turn::Unsettled(swap, None) => {
+                    self.swap_tried(false, logs, cx);
+                    Turn::Unsettled(swap, Some(cx.time.now()))
+                }
                 Turn::Settled => {
-                    cx.space.end_freeing(std::mem::take(&mut self.freeing), 0);
+                    self.swap_tried(true, logs, cx);
                     cx.has_freed();
                     Turn::Stepped(Step::More)
                 }
@@ -133,6 +136,14 @@ impl Run {
                     after_error(&error)
                 }),
             };
+        }
+    }
+
+    /// A swap that has failed promises no room, because it may need room itself: for a new name.
+    fn swap_tried(&mut self, is_done: bool, logs: &mut Logs, cx: &mut Context) {
+        cx.space.end_freeing(std::mem::take(&mut self.freeing), 0);
+        if let Some(entry) = logs.get_mut(&self.partition).filter(|entry| self.pass.is_of(entry.log())) {
+            entry.cleaning.set_lacks_room(!is_done);
         }
     }
 
@@ -188,7 +199,7 @@ impl Run {
                 Turn::Save(if is_whole { Outcome::Done } else { Outcome::Incomplete })
             }
             Turn::Saved(outcome) => {
-                logs.here(&partition).into_iter().for_each(changes::recorded);
+                logs.here(&partition).into_iter().for_each(|log| changes::recorded(log, &self.pass));
                 Turn::End(outcome)
             }
             _ => unreachable!("the other turns need no log"),

@@ -71,7 +71,11 @@ impl Schedule {
     }
 
     pub(super) fn count_freed(&mut self, bytes: u64) {
-        (self.freed_bytes, self.lacks_room) = (self.freed_bytes + bytes, false);
+        self.freed_bytes += bytes;
+    }
+
+    pub(super) fn set_lacks_room(&mut self, lacks_room: bool) {
+        self.lacks_room = lacks_room;
     }
 
     pub(super) fn end(&mut self, outcome: Outcome, now: Duration) {
@@ -113,7 +117,7 @@ fn urge(cx: &Context) -> Urge {
 /// Returns the policy of a log that may be cleaned now, or else the reason. `None` for a log without a policy.
 pub(super) fn policy(entry: &Entry, cx: &Context) -> Option<Result<CleaningPolicy, CleaningHold>> {
     let policy = entry.log().settings().cleaning?;
-    Some(if !policy.is_on || !entry.is_configured() || !cx.run.feature_level().has(Feature::Compaction) {
+    Some(if !entry.is_configured() || !cx.run.feature_level().has(Feature::Compaction) {
         Err(CleaningHold::Off)
     } else if !cx.time.knows_cluster_time() {
         Err(CleaningHold::Clock)
@@ -122,13 +126,26 @@ pub(super) fn policy(entry: &Entry, cx: &Context) -> Option<Result<CleaningPolic
     })
 }
 
+/// If a pass is due, returns the offset up to which the log should be sealed and durable before it.
+pub(super) fn due(entry: &Entry, cx: &Context) -> Option<(Outlook, Offset)> {
+    let outlook = outlook_of(entry, &policy(entry, cx)?.ok()?, cx);
+    Some((outlook, outlook.aim(entry.cleaning.bounds())?))
+}
+
+/// A log for which no pass is due any more does not wait for room.
+pub(super) fn end_needless_waits(logs: &mut Logs, cx: &Context) {
+    for entry in logs.entries_mut().filter(|entry| entry.cleaning.lacks_room) {
+        entry.cleaning.lacks_room = due(entry, cx).is_some();
+    }
+}
+
 pub(crate) fn cleaned(entry: &Entry, cx: &Context) -> Cleaned {
     let log = entry.log();
     let overdue =
         outlook::overdue(log, cx.time.ms(), urge(cx)).filter(|_| matches!(policy(entry, cx), Some(Ok(_))));
     let held = overdue.filter(|first| *first >= entry.cleaning.bounds.drop_below);
     Cleaned {
-        cleaned_to: outlook::cleaned_to(log).min(log.cleaning().saved_to()).max(log.offsets().log_start()),
+        cleaned_to: outlook::cleaned_to(log),
         dropped_to: log.cleaning().progress().dropped_to,
         held_to: held.and_then(|first| first.checked_add(1)).unwrap_or(Offset::ZERO),
     }
@@ -162,6 +179,10 @@ pub(crate) fn freeable_bytes(logs: &Logs, cx: &Context) -> u64 {
 
 /// Bytes that the passes will free that run or are due. No trim needs to free them.
 pub(crate) fn coming_bytes(logs: &Logs, cx: &Context) -> u64 {
+    // All passes wait for the one that runs, and that may wait for a trim.
+    if logs.entries().any(|entry| entry.cleaning.running.is_some() && entry.cleaning.lacks_room) {
+        return 0;
+    }
     let of_log = |entry: &Entry| {
         let outlook = outlook_of(entry, &policy(entry, cx)?.ok()?, cx);
         let schedule = Some(&entry.cleaning).filter(|schedule| !schedule.lacks_room)?;

@@ -23,7 +23,7 @@ pub enum LogChange {
     Afresh {
         /// The new log start.
         at: Offset,
-        /// That of the copy from which the records will come.
+        /// The `dropped_to` of the copy from which the records will come.
         dropped_to: Offset,
     },
     /// As [`sync`](crate::volume::Volume::sync), for an offset store that takes no records until then.

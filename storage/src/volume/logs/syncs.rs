@@ -85,7 +85,7 @@ pub(crate) fn sync_sealed_segments(logs: &mut Logs, cx: &mut Context) {
 /// Syncs a log on this thread if no job may do it.
 pub(crate) fn sync_next_sealed(logs: &mut Logs, partition: &PartitionId, cx: &mut Context) -> bool {
     match logs.get(partition).filter(|entry| !entry.schedule.has_job) {
-        Some(entry) if entry.log().is_distrusted() => {
+        Some(entry) if !entry.log().may_sync_in_job() => {
             let synced = logs.change(partition, cx, "sync", |log, env| log.sync(env).map(drop));
             cx.upkeep_done(synced)
         }

@@ -176,7 +176,6 @@ pub(crate) fn log_settings(config: &v1::TopicConfig) -> LogSettings {
 fn cleaning_policy(config: &v1::TopicConfig) -> CleaningPolicy {
     let settings = CleaningSettings::of(config);
     CleaningPolicy {
-        is_on: true,
         deletes: config.cleanup_policy() == v1::CleanupPolicy::CompactDelete,
         delete_retention: settings.delete_retention,
         lag_min: settings.min_lag,

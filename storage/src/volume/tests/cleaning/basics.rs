@@ -1,4 +1,4 @@
-//! What stays in one log, and when a pass is due.
+//! The records that stay in one log, and the reasons for a pass.
 
 use super::*;
 use crate::log::{CleaningHold, OnPressure};
@@ -51,10 +51,15 @@ fn reads_and_searches_go_on_behind_removed_records() {
 }
 
 #[test]
-fn a_log_keeps_its_bytes_unless_the_policy_is_on() {
-    let off = compacted(CleaningPolicy { is_on: false, ..policy() });
-    for (of_log, hold) in [(LogSettings { cleaning: None, ..lazy() }, None), (off, Some(CleaningHold::Off))] {
-        let (mut log, mut history) = (Replica::new(of_log), History::default());
+fn a_log_keeps_its_bytes_without_the_policy_or_the_feature_level() {
+    for (cleaning, hold) in [(None, None), (Some(policy()), Some(CleaningHold::Off))] {
+        let (mut log, mut history) = (Replica::new(LogSettings { cleaning, ..lazy() }), History::default());
+        if hold.is_some() {
+            log.memory = MemoryDisk::new(MemoryDiskSettings::plain(64 * MIB));
+            (log.volume, _) = crate::volume::tests::opened(&log.memory);
+            log.volume.create_partition(LOG, lazy(), SECOND).unwrap();
+            log.now = SECOND;
+        }
         log.write(&mut history, few_keys(400));
         log.clean(Offset::MAX);
         assert_eq!((log.records().len(), log.volume.cleaning(&LOG).and_then(|view| view.hold)), (400, hold));
@@ -63,14 +68,6 @@ fn a_log_keeps_its_bytes_unless_the_policy_is_on() {
         );
         assert!(log.memory.list("reserve").unwrap().iter().all(|entry| entry.name.starts_with("spare-")));
     }
-    let disk = MemoryDisk::new(MemoryDiskSettings::plain(64 * MIB));
-    let (mut volume, _) = crate::volume::tests::opened(&disk);
-    volume.create_partition(LOG, lazy(), SECOND).unwrap();
-    assert_eq!(
-        volume.cleaning(&LOG).unwrap().hold,
-        Some(CleaningHold::Off),
-        "the volume lacks the feature level"
-    );
 }
 
 #[test]

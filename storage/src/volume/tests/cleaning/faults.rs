@@ -92,9 +92,9 @@ fn prove<T>(
         }
         let (shown, is_whole) = (log.volume.cleaned(&LOG), name != "repair");
         let (mut log, report) = log.reopen(loss, |disk| {
-            is_whole
-                .then(|| verify(disk, matches!(loss, Some(PowerLoss::Tears { .. })), &what))
-                .unwrap_or_default()
+            if is_whole {
+                verify(disk, matches!(loss, Some(PowerLoss::Tears { .. })), &what);
+            }
         });
         assert!(report.failed.is_empty() && report.unknown_entries == 0, "{what}: {report:?}");
         if is_whole {
@@ -127,6 +127,7 @@ fn prove_pass(name: &str, prepare: fn() -> (Replica, History)) {
         |log, ()| {
             (0..3).for_each(|_| log.clean(Offset::MAX));
             assert!(log.view().only_live_keys, "{name}: {:?} {:?}", log.view(), log.faults.fired());
+            assert_eq!(log.volume.cleaned(&LOG).cleaned_to, log.end());
         },
     );
 }

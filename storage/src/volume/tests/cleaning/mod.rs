@@ -42,7 +42,7 @@ const ABORTING: i64 = 29;
 type Write = (u32, Option<usize>);
 
 fn policy() -> CleaningPolicy {
-    CleaningPolicy { is_on: true, delete_retention: RETENTION, ..CleaningPolicy::default() }
+    CleaningPolicy { delete_retention: RETENTION, ..CleaningPolicy::default() }
 }
 
 fn compacted(policy: CleaningPolicy) -> LogSettings {

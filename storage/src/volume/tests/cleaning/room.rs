@@ -3,8 +3,10 @@
 use plimsoll_proto::disk::DiskLevel;
 
 use super::*;
+use crate::fs::faulty::{Fault, FaultKind, Then};
 use crate::log::{CleaningHold, OnPressure};
 use crate::space::{ReclaimReason, Want};
+use crate::volume::cleaner::schedule;
 use crate::volume::tests::world::{batch, partition};
 
 /// Segments of 1 MiB, of which half stays, on a disk without a free byte or inode.
@@ -115,6 +117,27 @@ fn cleaning_comes_before_a_trim() {
         assert_eq!((events.iter().any(is_trim), log.view().only_live_keys), (trims, true));
         history.check(&mut log, "pressed");
     }
+}
+
+#[test]
+fn a_swap_that_fails_holds_no_trim_back() {
+    let mut failed_swaps = 0;
+    for call in 1..100 {
+        let (mut log, mut history) = (Replica::new(lazy()), History::default());
+        log.write(&mut history, few_keys(40));
+        log.faults.arm(Fault { kind: FaultKind::NoSpace, call, then: Then::StaysSo });
+        log.clean(Offset::MAX);
+        if log.view().is_running {
+            failed_swaps += 1;
+            assert_eq!((log.view().hold, log.volume.facts().pending_bytes), (Some(CleaningHold::NoRoom), 0));
+            assert_eq!(schedule::coming_bytes(&log.volume.partitions.logs, &log.volume.cx), 0);
+            history.check(&mut log, "waiting");
+            log.faults.disarm();
+            log.wait(SECOND);
+            assert!(log.view().only_live_keys);
+        }
+    }
+    assert!(failed_swaps > 0);
 }
 
 #[test]
