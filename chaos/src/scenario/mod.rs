@@ -35,6 +35,7 @@ mod shapes;
 mod soak;
 mod space;
 mod timeline;
+mod transactions;
 mod upgrade;
 mod wear;
 
@@ -91,6 +92,7 @@ pub fn all() -> Vec<Scenario> {
         real_disks::scenarios(),
         many_full::scenarios(),
         kafka::scenarios(),
+        transactions::scenarios(),
         space::scenarios(),
         retention::scenarios(),
         compaction::scenarios(),
