@@ -280,7 +280,7 @@ def compacted(given: Given) -> None:
 
 
 def cleaned(given: Given) -> None:
-    """A client passes batches that have lost their first records, their last ones, or all, with every codec."""
+    """A client passes batches that have lost their first and last records, or all, with every codec."""
     flags = ["--cleanup-policy", "compact", "--max-compaction-lag", "100ms", "--delete-retention", "0s"]
     given.cluster.plimsoll("topic", "create", given.topic, *flags)
     until("the new topic", lambda: given.topic in given.client.topics())
