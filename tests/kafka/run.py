@@ -97,7 +97,7 @@ def install(name: str, builds: Path) -> Counter[str]:
     return Counter()
 
 
-def run_suites(binary: Path, builds: Path, folder: Path, names: list[str]) -> Counter[str]:
+def run_suites(binary: Path, builds: Path, folder: Path, names: list[str], only: list[str]) -> Counter[str]:
     outcomes: Counter[str] = Counter()
     for name in names:
         try:
@@ -106,9 +106,9 @@ def run_suites(binary: Path, builds: Path, folder: Path, names: list[str]) -> Co
             elif name == APACHE_KAFKA:
                 outcomes += run_apache_kafka(binary, builds, folder / name)
             elif name == KAFKA_TOOLS:
-                outcomes += run_tools(binary, builds, folder / name)
+                outcomes += run_tools(binary, builds, folder / name, only)
             else:
-                outcomes += run_suite(name, binary, builds, folder / name)
+                outcomes += run_suite(name, binary, builds, folder / name, only)
         except Missing as why:
             outcomes += report_missing(name, why)
     return outcomes
@@ -158,7 +158,7 @@ def main() -> int:
     applications = [name for name in given.names if name in APPLICATIONS]
     outcomes += run_applications(given.binary, given.builds, folder, applications, given.case)
     suites = [name for name in given.names if name not in (*CLIENTS, *APPLICATIONS)]
-    outcomes += run_suites(given.binary, given.builds, folder, suites)
+    outcomes += run_suites(given.binary, given.builds, folder, suites, given.case)
     if outcomes["failed"]:
         print(f"the logs are in {folder}")
     else:

@@ -105,7 +105,7 @@ def read_batches(listing: str) -> list[Batch]:
     return [Batch(*about, tuple(cases)) for about, cases in batches.items()]
 
 
-def run_librdkafka(binary: Path, builds: Path, folder: Path, left_out: Mapping[str, str]) -> Iterator[Found]:
+def run_librdkafka(binary: Path, builds: Path, folder: Path, left_out: Mapping[str, str], only: list[str]) -> Iterator[Found]:
     """Runs the tests of librdkafka: those that need a broker, and those that bring a model of one."""
     tests = librdkafka(builds) / "tests"
     batches = read_batches((tests / "test.c").read_text())
@@ -122,7 +122,8 @@ def run_librdkafka(binary: Path, builds: Path, folder: Path, left_out: Mapping[s
                 return run_batch(tests, batch, settings, left_out)
 
             with ThreadPoolExecutor(AT_ONCE) as pool:
-                for found in pool.map(run, [batch for batch in batches if batch.scenario == scenario]):
+                chosen = [batch for batch in batches if not only or set(batch.cases) & set(only)]
+                for found in pool.map(run, [batch for batch in chosen if batch.scenario == scenario]):
                     yield from found
 
 
@@ -207,7 +208,7 @@ def read_summary(text: str) -> dict[str, Found]:
     return {case: Found(case, outcomes.get(state, "failed"), why.strip()) for case, state, why in rows}
 
 
-def run_kafka_python(binary: Path, builds: Path, folder: Path, _: Mapping[str, str]) -> Iterator[Found]:
+def run_kafka_python(binary: Path, builds: Path, folder: Path, _: Mapping[str, str], only: list[str]) -> Iterator[Found]:
     """Runs the integration tests of kafka-python that need neither TLS nor SASL."""
     source = folder / "source"
     shutil.copytree(kafka_python_source(builds), source)
@@ -220,6 +221,7 @@ def run_kafka_python(binary: Path, builds: Path, folder: Path, _: Mapping[str, s
         variables = {"KAFKA_URI": f"kafka://{cluster.kafka[0]}", "KAFKA_VERSION": KAFKA_VERSION}
         files = [f"test/integration/test_{part}_integration.py" for part in ("admin", "consumer", "producer")]
         pytest = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--junit-xml", "found.xml"]
+        pytest += ["-k", " or ".join(only)]
         environment = clean_environment() | variables
         subprocess.run([*pytest, *files], cwd=source, env=environment, stdout=log, stderr=log, check=False)
     for case in ET.parse(source / "found.xml").iter("testcase"):
@@ -235,7 +237,7 @@ def read_testcase(case: ET.Element) -> Found:
     return Found(case.get("name", ""), "passed")
 
 
-def run_franz_go(binary: Path, builds: Path, folder: Path, left_out: Mapping[str, str]) -> Iterator[Found]:
+def run_franz_go(binary: Path, builds: Path, folder: Path, left_out: Mapping[str, str], only: list[str]) -> Iterator[Found]:
     """Runs the tests of franz-go that use the cluster. Each is a process: a case that hangs ends it.
 
     The other tests need no broker, and some of them dial ports that this script has not opened.
@@ -263,7 +265,8 @@ def run_franz_go(binary: Path, builds: Path, folder: Path, left_out: Mapping[str
             return read_go_test(case, log.read_text(errors="replace"))
 
         with ThreadPoolExecutor(AT_ONCE) as pool:
-            for found in pool.map(run, [case for case, body in tests if "newTestClient(" in body]):
+            cases = [case for case, body in tests if "newTestClient(" in body and (not only or case in only)]
+            for found in pool.map(run, cases):
                 yield from found
 
 
@@ -290,7 +293,7 @@ def explain_go_test(name: str, outcome: str, text: str) -> Found:
     return Found(name, outcome, "" if outcome == "passed" else "".join(said[:1])[:200])
 
 
-Suite = Callable[[Path, Path, Path, Mapping[str, str]], Iterator[Found]]
+Suite = Callable[[Path, Path, Path, Mapping[str, str], list[str]], Iterator[Found]]
 SUITES: dict[str, Suite] = {
     "librdkafka-suite": run_librdkafka,
     "kafka-python-suite": run_kafka_python,
@@ -298,13 +301,13 @@ SUITES: dict[str, Suite] = {
 }
 
 
-def run_suite(name: str, binary: Path, builds: Path, folder: Path) -> Counter[str]:
-    """Runs a suite and prints a line for each case."""
+def run_suite(name: str, binary: Path, builds: Path, folder: Path, only: list[str]) -> Counter[str]:
+    """Runs a suite, or `only` these of its cases, and prints a line for each case."""
     folder.mkdir()
     outcomes: Counter[str] = Counter()
     alone = 0
     left_out = read_left_out(HERE / f"left_out/{name}.txt")
-    for one in judge(SUITES[name](binary, builds, folder, left_out), left_out):
+    for one in judge(SUITES[name](binary, builds, folder, left_out, only), left_out):
         outcomes[one.outcome] += 1
         alone += one.outcome == "passed" and not one.needs_node
         print(f"{one.outcome:8}  {name} {one.case}  {one.why}".rstrip(), flush=True)

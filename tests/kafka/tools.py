@@ -9,6 +9,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
+from confluent_kafka import Producer
+
 from cluster import Cluster
 from oracle.apache import JAVA, class_path
 from oracle.session import until
@@ -24,6 +26,7 @@ CLASSES = {
     "metadata-quorum": "org.apache.kafka.tools.MetadataQuorumCommand",
     "reassign-partitions": "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",
     "topics": "org.apache.kafka.tools.TopicCommand",
+    "transactions": "org.apache.kafka.tools.TransactionsCommand",
 }
 
 
@@ -129,6 +132,26 @@ def offsets_and_logs(tools: Tools) -> None:
     tools.run("log-dirs --describe --topic-list read", r'"partition":"read-0","size":[1-9]')
 
 
+def transactions(tools: Tools) -> None:
+    tools.cluster.plimsoll("topic", "create", "held")
+    settings = {"bootstrap.servers": tools.cluster.servers, "transaction.timeout.ms": 900_000}
+    producers = [Producer({**settings, "transactional.id": name}) for name in ("first", "second")]
+    for producer in producers:
+        producer.init_transactions(TOOL_MAX_S)
+        producer.begin_transaction()
+        producer.produce("held", b"open")
+        assert producer.flush(TOOL_MAX_S) == 0
+    partition = "--topic held --partition 0"
+    tools.run("transactions list", r"^first\s+\d\s+\d+\s+Ongoing", r"^second\s+\d\s+\d+\s+Ongoing")
+    tools.run("transactions describe --transactional-id first", r"\sOngoing\s+900000\s.*\sheld-0")
+    tools.run(f"transactions describe-producers {partition}", r"\s0\s*$", r"\s1\s*$")
+    assert "held" not in tools.run(f"transactions find-hanging {partition} --max-transaction-timeout 0")
+    tools.run("transactions forceTerminateTransaction --transactionalId first")
+    tools.run(f"transactions abort {partition} --start-offset 1")
+    tools.run(f"transactions describe-producers {partition}", r"\sNone\s*\n.*\sNone\s*$")
+    tools.run("transactions list", r"^first\s+\d\s+\d+\s+Empty")
+
+
 def the_cluster(tools: Tools) -> None:
     tools.run("cluster cluster-id", "^Cluster ID: [0-9a-f]{32}$")
     tools.run("cluster list-endpoints --include-fenced-brokers", r"^3 +127.0.0.1 +\d+ +RACK3 +unfenced")
@@ -145,15 +168,16 @@ CASES: tuple[Callable[[Tools], None], ...] = (
     node_settings,
     reassignment,
     offsets_and_logs,
+    transactions,
     the_cluster,
 )
 
 
-def run_tools(binary: Path, builds: Path, folder: Path) -> Counter[str]:
+def run_tools(binary: Path, builds: Path, folder: Path, only: list[str]) -> Counter[str]:
     outcomes: Counter[str] = Counter()
     jars = class_path(builds, "kafka-tools")
     with Cluster(binary, folder, nodes=3, auto_create=False) as cluster:
-        for case in CASES:
+        for case in (case for case in CASES if not only or case.__name__ in only):
             began, outcome, why = time.monotonic(), "passed", ""
             try:
                 case(Tools(cluster, jars))

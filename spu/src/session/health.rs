@@ -8,8 +8,15 @@ pub const PRODUCE_SERVICE: &str = "plimsoll.produce";
 /// Service name for the health of fetching. It is SERVING until the node stops.
 pub const FETCH_SERVICE: &str = "plimsoll.fetch";
 /// Services that are SERVING until the node stops. The empty name stands for the whole node.
-const NODE: [&str; 6] =
-    ["", FETCH_SERVICE, "plimsoll.v1.Spu", "plimsoll.v1.Group", "plimsoll.v1.Volumes", "plimsoll.v1.Peer"];
+const NODE: [&str; 7] = [
+    "",
+    FETCH_SERVICE,
+    "plimsoll.v1.Spu",
+    "plimsoll.v1.Group",
+    "plimsoll.v1.Transaction",
+    "plimsoll.v1.Volumes",
+    "plimsoll.v1.Peer",
+];
 
 /// Keeps the health of every service up to date until the node stops.
 pub async fn report_health(

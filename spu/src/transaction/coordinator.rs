@@ -233,8 +233,9 @@ impl Slot {
             {
                 Ok(Step::Answer(answer)) => commands.push(self.answer(&waiting, answer)),
                 Err(detail) => commands.push(refusal(waiting.ticket, detail)),
-                Ok(Step::StoreAndAnswer(next)) => {
-                    commands.push(self.store(id, Some(next), Some(waiting), true))
+                Ok(Step::StoreAndAnswer(mut next)) => {
+                    rules::add_following(&mut next, self.waiting.range(at..).map(|next| &next.request));
+                    commands.push(self.store(id, Some(next), Some(waiting), true));
                 }
                 Ok(Step::Store(next)) => commands.push(self.store(id, Some(next), Some(waiting), false)),
                 Ok(Step::Wait) => {

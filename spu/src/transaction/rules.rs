@@ -250,6 +250,23 @@ impl Situation<'_> {
     }
 }
 
+/// Lets the write of an open transaction also serve the requests that are next, as far as they only add to it. Otherwise
+/// a producer that sends to many partitions at once would wait for one synced write each.
+pub(super) fn add_following<'a>(next: &mut Entry, following: impl Iterator<Item = &'a Request>) {
+    for request in following {
+        match request {
+            Request::Add { producer, participants, .. }
+                if next.state == State::Ongoing
+                    && *producer == next.producer
+                    && next.participants.len() + participants.len() <= PARTICIPANTS_MAX =>
+            {
+                next.participants.extend(participants.iter().cloned());
+            }
+            _ => return,
+        }
+    }
+}
+
 /// The entry after a timeout. The producer may go on once it has asked for its next epoch.
 pub(super) fn timed_out(entry: &Entry, now_ms: u64) -> Entry {
     decided_with_next_epoch(entry, Decision::Abort, Some(entry.producer), now_ms)

@@ -233,3 +233,23 @@ fn participants_are_limited_and_survive_the_store() {
         [None, None, None, None]
     );
 }
+
+#[test]
+fn partitions_that_are_added_during_a_write_share_the_next_one() {
+    let mut node = Node::with(0);
+    let add = |index, epoch| Request::Add {
+        producer: producer((1, epoch)),
+        participants: [partition(index)].into(),
+        connection: None,
+    };
+    let mut commands = Vec::new();
+    for (ticket, request) in (0..).zip([add(0, 0), add(1, 0), add(2, 0), add(3, 0), add(4, 9)]) {
+        commands.extend(node.coordinator.request("id", request, ticket, 0));
+    }
+    for _ in 0..2 {
+        commands.extend(node.coordinator.stored("id", Ok(()), 0));
+    }
+    let is_added = |command: &&Command| matches!(command, Command::Answer(_, Ok(_)));
+    assert_eq!(commands.iter().filter(is_added).count(), 4);
+    assert_eq!(node.coordinator.entry("id").map(|entry| entry.participants.len()), Some(4));
+}

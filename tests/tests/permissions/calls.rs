@@ -19,11 +19,12 @@ const fn call(path: &'static str, who: &'static str, request: fn(&Bytes) -> Vec<
 }
 
 const EVERYONE: &str = "nobody guest produce consume describe create alter delete group see-group delete-group \
-                        watcher admin server";
-const USERS: &str =
-    "guest produce consume describe create alter delete group see-group delete-group watcher admin server";
+                        watcher transact see-transactions admin server";
+const USERS: &str = "guest produce consume describe create alter delete group see-group delete-group watcher \
+                     transact see-transactions admin server";
 const WITH_TOPIC: &str = "produce consume describe create alter delete admin server";
 const WITH_GROUP: &str = "group see-group delete-group admin server";
+const WITH_ID: &str = "transact admin server";
 const WATCHERS: &str = "watcher admin server";
 const ADMINS: &str = "admin server";
 const SERVERS: &str = "server";
@@ -39,6 +40,11 @@ fn absent() -> String {
 
 fn group() -> String {
     "g".to_owned()
+}
+
+/// A request with only a transactional id, which is the first field of each.
+fn transactional_id(_: &Bytes) -> Vec<u8> {
+    v1::DescribeTransactionRequest { transactional_id: "x".to_owned() }.encode_to_vec()
 }
 
 pub(crate) const CALLS: &[Call] = &[
@@ -153,4 +159,25 @@ pub(crate) const CALLS: &[Call] = &[
     }),
     call("plimsoll.v1.Group/GroupCommits", SERVERS, nothing),
     call("plimsoll.v1.Group/GroupFloors", SERVERS, nothing),
+    call("plimsoll.v1.Transaction/InitTransactions", WITH_ID, transactional_id),
+    call("plimsoll.v1.Transaction/AddToTransaction", WITH_ID, transactional_id),
+    // No user has permissions on both the id and the group.
+    call("plimsoll.v1.Transaction/CommitTransactionOffsets", ADMINS, |_| {
+        let transactional_id = "x".to_owned();
+        v1::CommitTransactionOffsetsRequest { transactional_id, group: group(), ..Default::default() }
+            .encode_to_vec()
+    }),
+    call("plimsoll.v1.Transaction/EndTransaction", WITH_ID, transactional_id),
+    call("plimsoll.v1.Transaction/FetchStableOffsets", WITH_GROUP, |_| {
+        v1::FetchOffsetsRequest { group: group(), ..Default::default() }.encode_to_vec()
+    }),
+    call("plimsoll.v1.Transaction/ListTransactions", USERS, nothing),
+    call(
+        "plimsoll.v1.Transaction/DescribeTransaction",
+        "transact see-transactions admin server",
+        transactional_id,
+    ),
+    call("plimsoll.v1.Transaction/AbortTransaction", WITH_ID, transactional_id),
+    call("plimsoll.v1.Transaction/VerifyTransaction", SERVERS, nothing),
+    call("plimsoll.v1.Transaction/WriteMarkers", SERVERS, nothing),
 ];

@@ -37,6 +37,8 @@ fn one_permission_each() -> Vec<v1::AccessRule> {
         rule("see-group", "", "g*", Describe),
         rule("delete-group", "", "g*", Delete),
         rule("watcher", "", "", Describe),
+        rule("transact", "transactional-id:x*", "", Produce),
+        rule("see-transactions", "transactional-id:x*", "", Describe),
     ]
 }
 
@@ -61,8 +63,9 @@ impl Caller {
 
     async fn ask(&self, path: &'static str, request: Vec<u8>) -> Option<Reason> {
         let service = path.split('/').next().unwrap_or_default();
-        let of_spu =
-            ["Spu", "Peer", "Volumes", "Group"].iter().any(|name| service.ends_with(&format!(".{name}")));
+        let of_spu = ["Spu", "Peer", "Volumes", "Group", "Transaction"]
+            .iter()
+            .any(|name| service.ends_with(&format!(".{name}")));
         ask(&self.host, if of_spu { &self.spu } else { &self.controller }, path, request).await
     }
 }
