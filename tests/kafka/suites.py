@@ -105,7 +105,9 @@ def read_batches(listing: str) -> list[Batch]:
     return [Batch(*about, tuple(cases)) for about, cases in batches.items()]
 
 
-def run_librdkafka(binary: Path, builds: Path, folder: Path, left_out: Mapping[str, str], only: list[str]) -> Iterator[Found]:
+def run_librdkafka(
+    binary: Path, builds: Path, folder: Path, left_out: Mapping[str, str], only: list[str]
+) -> Iterator[Found]:
     """Runs the tests of librdkafka: those that need a broker, and those that bring a model of one."""
     tests = librdkafka(builds) / "tests"
     batches = read_batches((tests / "test.c").read_text())
@@ -208,7 +210,9 @@ def read_summary(text: str) -> dict[str, Found]:
     return {case: Found(case, outcomes.get(state, "failed"), why.strip()) for case, state, why in rows}
 
 
-def run_kafka_python(binary: Path, builds: Path, folder: Path, _: Mapping[str, str], only: list[str]) -> Iterator[Found]:
+def run_kafka_python(
+    binary: Path, builds: Path, folder: Path, _: Mapping[str, str], only: list[str]
+) -> Iterator[Found]:
     """Runs the integration tests of kafka-python that need neither TLS nor SASL."""
     source = folder / "source"
     shutil.copytree(kafka_python_source(builds), source)
@@ -237,7 +241,9 @@ def read_testcase(case: ET.Element) -> Found:
     return Found(case.get("name", ""), "passed")
 
 
-def run_franz_go(binary: Path, builds: Path, folder: Path, left_out: Mapping[str, str], only: list[str]) -> Iterator[Found]:
+def run_franz_go(
+    binary: Path, builds: Path, folder: Path, left_out: Mapping[str, str], only: list[str]
+) -> Iterator[Found]:
     """Runs the tests of franz-go that use the cluster. Each is a process: a case that hangs ends it.
 
     The other tests need no broker, and some of them dial ports that this script has not opened.

@@ -32,7 +32,7 @@ CHOSEN = {
         "leader_epoch",
         "committed_leader_epoch",
     ),
-    *("topic_id", "producer_id", "member_id", "leader"),
+    *("topic_id", "producer_id", "member_id", "leader", "transaction_start_time_ms"),
 }
 # Lists of nodes. Only their lengths are compared.
 NODES = {"replica_nodes", "isr_nodes"}

@@ -40,6 +40,9 @@ def settings(node: int, folder: Path, port: int, controller: int) -> str:
         "default.replication.factor": 2,
         "offsets.topic.replication.factor": 2,
         "offsets.topic.num.partitions": 4,
+        "transaction.state.log.replication.factor": 2,
+        "transaction.state.log.min.isr": 1,
+        "transaction.state.log.num.partitions": 4,
         "group.initial.rebalance.delay.ms": 0,
     }
     return "".join(f"{key}={value}\n" for key, value in lines.items())

@@ -6,7 +6,19 @@ from pathlib import Path
 
 from cluster import Cluster
 
-from . import access, admin, answers, consumers, coordinators, differences, groups, producers, records, topics
+from . import (
+    access,
+    admin,
+    answers,
+    consumers,
+    coordinators,
+    differences,
+    groups,
+    producers,
+    records,
+    topics,
+    transactions,
+)
 from .answers import Answers
 from .apache import VERSION, apache_kafka
 from .session import Session, Versions, until, versions_of
@@ -22,7 +34,7 @@ def probe(addresses: list[str], versions: Versions, cluster: Cluster | None = No
         until("both nodes", lambda: len(session.ask("Metadata", {"topics": []})["brokers"]) == len(addresses))
         for run in (*topics.PROBES, *admin.PROBES, *records.PROBES, *producers.PROBES, *groups.PROBES):
             run(session)
-        for run in consumers.PROBES:
+        for run in (*consumers.PROBES, *transactions.PROBES):
             run(session)
         # These come last, because they leave all groups on one node.
         coordinators.probe_moves(session, cluster)

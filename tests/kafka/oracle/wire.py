@@ -81,10 +81,16 @@ class Connection:
 
 
 def batch(
-    values: list[bytes], *, producer_id: int = -1, epoch: int = -1, sequence: int = -1, time_ms: int = TIME_MS
+    values: list[bytes],
+    *,
+    producer_id: int = -1,
+    epoch: int = -1,
+    sequence: int = -1,
+    time_ms: int = TIME_MS,
+    transactional: bool = False,
 ) -> bytes:
     """Makes a record batch. Each record is one millisecond later than the one before."""
-    builder = DefaultRecordBatchBuilder(2, 0, False, producer_id, epoch, sequence, 1 << 30)
+    builder = DefaultRecordBatchBuilder(2, 0, transactional, producer_id, epoch, sequence, 1 << 30)
     for offset, value in enumerate(values):
         builder.append(offset, time_ms + offset, None, value, [])
     return bytes(builder.build())
