@@ -75,8 +75,10 @@ struct Driver {
 
 /// Reads the store, and then serves the queue.
 pub(super) async fn run(around: Surroundings, led: LedOffsets, mut queue: mpsc::Receiver<Job>) {
-    let entries = load(&around, led, &mut queue).await;
-    let (coordinator, commands) = Coordinator::new(entries, around.node.noted_ms());
+    let mut entries = load(&around, led, &mut queue).await;
+    let (is_cluster_time, now_ms) = (around.node.cluster_ms().is_some(), around.node.noted_ms());
+    entries.iter_mut().for_each(|(_, entry)| entry.take_over(now_ms, is_cluster_time));
+    let (coordinator, commands) = Coordinator::new(entries, now_ms);
     let (clock, replies, under_way) = (around.host.clock.clone(), BTreeMap::new(), FuturesUnordered::new());
     let mut driver = Driver { around, led, coordinator, replies, last_ticket: 0, under_way };
     driver.obey(commands);

@@ -80,6 +80,15 @@ impl Entry {
         matches!(self.state, State::Ongoing | State::Ending(_))
     }
 
+    /// Adapts the times to a new coordinator. While that one has only its own clock, which may be wrong, ages begin anew.
+    pub(super) fn take_over(&mut self, now_ms: u64, is_cluster_time: bool) {
+        let adapted = |at_ms: u64| if is_cluster_time { at_ms.min(now_ms) } else { at_ms.max(now_ms) };
+        self.changed_ms = adapted(self.changed_ms);
+        if self.state == State::Ongoing {
+            self.began_ms = adapted(self.began_ms);
+        }
+    }
+
     fn topics(&self) -> Vec<v1::TopicPartitions> {
         let partitions = self.participants.iter().filter_map(|participant| match participant {
             Participant::Partition(partition) => Some(*partition),

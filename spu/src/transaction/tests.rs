@@ -160,6 +160,19 @@ fn a_transaction_times_out_under_any_coordinator_and_its_producer_can_go_on() {
 }
 
 #[test]
+fn a_wrong_clock_at_a_takeover_neither_shortens_a_timeout_nor_stops_it() {
+    let year_ms = 52 * IDLE_MS_MAX;
+    for (began_ms, now_ms, is_cluster_time) in [(0, year_ms, false), (year_ms, 0, true)] {
+        let mut node = Node { now_ms: began_ms, ..Node::default() };
+        assert_eq!(node.init(None).and(node.add((1, 0))), Ok((1, 0)));
+        node.now_ms = now_ms;
+        node.store.values_mut().for_each(|entry| entry.take_over(now_ms, is_cluster_time));
+        node.restart();
+        assert_eq!(node.coordinator.next_tick_ms(), Some(now_ms + u64::from(TIMEOUT_MS)));
+    }
+}
+
+#[test]
 fn an_operator_aborts_only_an_open_transaction_and_its_producer_stays_fenced() {
     let mut node = Node::with(0);
     assert_eq!([node.ask(Request::Abort), node.add((1, 0))], [Ok((1, 0)); 2]);
