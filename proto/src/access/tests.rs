@@ -251,7 +251,7 @@ fn words(needs: table::Needs) -> String {
     match needs {
         Nothing => "none".to_owned(),
         Login => "any user; the answer has only what the user may see".to_owned(),
-        On(operation) => format!("`{}` on the topic or group", operation_name(operation)),
+        On(operation) => format!("`{}` on the topic, group or id", operation_name(operation)),
         Cluster(Operation::Admin) => "`admin`".to_owned(),
         Cluster(operation) => format!("`{}` on the cluster", operation_name(operation)),
         Server => "a certificate of a server".to_owned(),
