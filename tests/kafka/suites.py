@@ -26,7 +26,7 @@ KAFKA_VERSION = "4.0.0"
 # Most cases of librdkafka wait for time to pass.
 AT_ONCE = 4
 CASE_MAX_S = 300
-# Partitions that cases of librdkafka expect in topics that are created automatically.
+# Partitions that cases of librdkafka and kafka-python expect in topics that are created automatically.
 PARTITIONS = 4
 # Ports at which cases of librdkafka expect no answer, by the number of the case. The script holds them
 # meanwhile, so that no other program gets the requests.
@@ -221,7 +221,10 @@ def run_kafka_python(
     (source / "test/__init__.py").touch()
     (source / "test/service.py").write_text(SERVICE)
     # They expect a single broker.
-    with Cluster(binary, folder / "cluster", nodes=1) as cluster, (folder / "pytest.log").open("wb") as log:
+    with (
+        Cluster(binary, folder / "cluster", nodes=1, partitions=PARTITIONS) as cluster,
+        (folder / "pytest.log").open("wb") as log,
+    ):
         variables = {"KAFKA_URI": f"kafka://{cluster.kafka[0]}", "KAFKA_VERSION": KAFKA_VERSION}
         files = [f"test/integration/test_{part}_integration.py" for part in ("admin", "consumer", "producer")]
         pytest = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--junit-xml", "found.xml"]

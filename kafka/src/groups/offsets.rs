@@ -20,11 +20,12 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::METADATA_BYTES_MAX;
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
-use plimsoll_spu::group::{GroupError, KafkaMember};
+use plimsoll_spu::group::{GroupError, KAFKA_EPOCH_ZERO, KafkaMember};
 
 use super::with;
 use crate::broker::Broker;
@@ -57,7 +58,7 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> Off
                         topic_id: id.topic_id.to_bytes(),
                         partition: id.index,
                         offset,
-                        leader_epoch: u32::try_from(partition.committed_leader_epoch).unwrap_or(0),
+                        leader_epoch: stored_epoch(&image, partition.committed_leader_epoch),
                         committed_ms: 0,
                         metadata: metadata.to_string(),
                     });
@@ -86,6 +87,14 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> Off
             .await
     };
     committed_response(topics, codes::group_result(&committed))
+}
+
+/// The leader epoch of a commit, for the store.
+pub(crate) fn stored_epoch(image: &MetadataImage, epoch: i32) -> u32 {
+    match epoch {
+        0 if image.feature_level.has(Feature::Transactions) => KAFKA_EPOCH_ZERO,
+        epoch => u32::try_from(epoch).unwrap_or(0),
+    }
 }
 
 /// The answer to a commit. `code` is the result of the partitions that exist.
@@ -224,7 +233,11 @@ fn by_name(
         let Some(topic) = topic else { continue };
         let one = Committed {
             offset: signed_long(committed.offset),
-            leader_epoch: if committed.leader_epoch == 0 { -1 } else { signed(committed.leader_epoch) },
+            leader_epoch: match committed.leader_epoch {
+                0 => -1,
+                KAFKA_EPOCH_ZERO => 0,
+                epoch => signed(epoch),
+            },
             metadata: text(committed.metadata.clone()),
             code: 0,
         };

@@ -16,6 +16,7 @@ use plimsoll_spu::transaction::OffsetCommit;
 
 use super::producer_of;
 use crate::broker::Broker;
+use crate::groups::offsets::stored_epoch;
 use crate::records::find;
 use crate::wire::codes;
 
@@ -73,7 +74,7 @@ fn offset_of(
         topic_id: id.topic_id.to_bytes(),
         partition: id.index,
         offset: u64::try_from(asked.committed_offset).map_err(|_| Code::InvalidRequest)?,
-        leader_epoch: u32::try_from(asked.committed_leader_epoch).unwrap_or(0),
+        leader_epoch: stored_epoch(image, asked.committed_leader_epoch),
         committed_ms: 0,
         metadata: metadata.to_owned(),
     })

@@ -20,6 +20,10 @@ use super::request;
 use super::thread::Job;
 use crate::runtime::{LedOffsets, NodeHandle, keys_deleted_at_once};
 
+/// The stored leader epoch of an offset that a Kafka client has committed with the epoch 0. Otherwise 0 stands for none.
+/// Needs feature level 5.
+pub const KAFKA_EPOCH_ZERO: u32 = u32::MAX;
+
 /// Timeout for reading stored offsets.
 const READ_MAX: Duration = Duration::from_secs(10);
 

@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 use tonic::{Request, Response, Status};
 
 use super::group::Heartbeat;
-use super::groups::{Coordinated, Groups};
+use super::groups::{Coordinated, Groups, KAFKA_EPOCH_ZERO};
 use super::thread::{self, Job};
 use super::{floors, lag, request};
 use crate::runtime::NodeHandle;
@@ -44,7 +44,7 @@ impl GroupService {
 
     /// Leaves out the topics that the caller may not see.
     fn only_seen(&self, scope: &Scope, described: &mut v1::DescribeGroupResponse) {
-        described.offsets.retain(|commit| self.node.is_seen(scope, &commit.topic_id));
+        show(&self.node, scope, &mut described.offsets);
         for member in &mut described.members {
             member.topics.retain(|topic| scope.sees(topic));
             member.assigned.retain(|assigned| self.node.is_seen(scope, &assigned.topic_id));
@@ -84,6 +84,14 @@ impl GroupService {
         };
         response.floors = lowest.into_iter().map(floor).collect();
         Ok(response)
+    }
+}
+
+/// Prepares offsets for an answer: leaves out the topics that the caller may not see, and epochs that no leader has.
+pub(crate) fn show(node: &NodeHandle, scope: &Scope, offsets: &mut Vec<v1::CommittedOffset>) {
+    offsets.retain(|commit| node.is_seen(scope, &commit.topic_id));
+    for commit in offsets.iter_mut().filter(|commit| commit.leader_epoch == KAFKA_EPOCH_ZERO) {
+        commit.leader_epoch = 0;
     }
 }
 
@@ -155,8 +163,7 @@ impl Group for GroupService {
         let request = request.into_inner();
         named(&permit, Operation::Describe, &request.group)?;
         let mut fetched = self.groups.fetch(request).await?;
-        let scope = permit.scope();
-        fetched.offsets.retain(|commit| self.node.is_seen(&scope, &commit.topic_id));
+        show(&self.node, &permit.scope(), &mut fetched.offsets);
         Ok(Response::new(fetched))
     }
 

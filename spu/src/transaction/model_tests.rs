@@ -64,8 +64,11 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> Self {
-        let client =
-            |n: usize| Client { id: IDS[n % 2], keeps_epoch: (seed >> n) % 2 == 0, ..Client::default() };
+        let client = |n: usize| Client {
+            id: IDS[n % 2],
+            keeps_epoch: (seed >> n).is_multiple_of(2),
+            ..Client::default()
+        };
         let nearly_used_up = Entry {
             state: State::Empty,
             producer: Producer { id: ProducerId(0), epoch: ProducerEpoch(EPOCH_LAST.0 - 3) },

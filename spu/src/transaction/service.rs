@@ -184,7 +184,7 @@ impl Transaction for TransactionService {
                 .retry_after(Duration::from_millis(100))
                 .into());
         }
-        fetched.offsets.retain(|commit| self.node.is_seen(&scope, &commit.topic_id));
+        group::show(&self.node, &scope, &mut fetched.offsets);
         Ok(Response::new(fetched))
     }
 

@@ -19,7 +19,7 @@ fn producer((id, epoch): (i64, i16)) -> Producer {
 }
 
 pub(super) fn partition(index: u32) -> Participant {
-    Participant::Partition(PartitionId { topic_id: TopicId([u8::from(index % 2 == 0); 16]), index })
+    Participant::Partition(PartitionId { topic_id: TopicId([u8::from(index.is_multiple_of(2)); 16]), index })
 }
 
 #[derive(Default)]
