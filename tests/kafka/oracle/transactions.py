@@ -1,5 +1,7 @@
 """Probes of transactions: their coordinator, their offsets, and what readers see."""
 
+import time
+
 from .groups import committed
 from .records import fetch
 from .session import Session, other, produce, until
@@ -60,7 +62,9 @@ class Producer:
         return self.named(group_id=GROUP, topics=[{"name": topic, "partitions": partitions}], **more)
 
     def records(self, topic: str, sequence: int) -> Fields:
-        records = batch([b"a"], producer_id=self.id, epoch=self.epoch, sequence=sequence, transactional=True)
+        # Markers have the present time. After old records they would begin a new segment, which ends a fetch.
+        producer = {"producer_id": self.id, "epoch": self.epoch, "sequence": sequence}
+        records = batch([b"a"], time_ms=int(time.time() * 1000), transactional=True, **producer)
         return produce(topic, records) | {"transactional_id": self.name}
 
     def begin(self, topic: str = TOPIC) -> None:
