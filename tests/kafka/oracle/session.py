@@ -102,7 +102,9 @@ class Session:
 
     def write(self, topic: str, node: int, values: list[bytes], partition: int = 0, **more: int) -> None:
         """Writes one batch with acks=all."""
-        answer = self.ask("Produce", produce(topic, batch(values, **more), partition), node)
+        answer = self.ask(
+            "Produce", produce(topic, batch(values, transactional=False, **more), partition), node
+        )
         assert answer["responses"][0]["partition_responses"][0]["error_code"] == 0, answer
 
     def coordinator(self, group: str) -> int:

@@ -123,7 +123,7 @@ def refusals(session: Session) -> None:
         session.probe(name, "AddOffsetsToTxn", producer.named(group_id=GROUP, **more), node)
         session.probe(name, "EndTxn", producer.named(committed=True, **more), node)
         if node == producer.node:
-            session.probe(name, "TxnOffsetCommit", producer.offsets(1, **more), group_node)
+            session.probe(name, "TxnOffsetCommit", producer.offsets(1, TOPIC, **more), group_node)
 
     probe_all("unknown id", producer.node, producer_id=1 << 40, producer_epoch=0)
     for _ in range(3):
