@@ -209,7 +209,7 @@ async fn once(command: Command, host: &Host) -> Outcome {
         Command::Transaction(command) => commands::transaction::run(command, host).await,
         Command::Partition(command) => partition::run(command, host).await,
         Command::Produce(args) => produce::run(args, host).await,
-        Command::Consume(args) => consume::run(args, host).await,
+        Command::Consume(args) => Box::pin(consume::run(args, host)).await,
         Command::Disk(args) => disk::run(args, host).await,
         Command::Events(args) => events::run(args, host).await,
         Command::Retention(command) => retention::run(command, host).await,

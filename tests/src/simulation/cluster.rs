@@ -295,13 +295,13 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
     sim.client(Node::Producers.to_string(), async move {
         let producing = producers::produce(servers::host(client_seed), Rc::clone(&of_client));
         let producing = beside_a_copier(producing, client_seed.rotate_left(5), Rc::clone(&of_client), 1);
-        beside_a_member(producing, client_seed.rotate_left(3), of_client).await
+        Box::pin(beside_a_member(producing, client_seed.rotate_left(3), of_client)).await
     });
     let of_client = Rc::clone(told);
     sim.client(Node::Reader.to_string(), async move {
         let reading = reader::read(servers::host(client_seed.rotate_left(1)), Rc::clone(&of_client));
         let reading = beside_a_copier(reading, client_seed.rotate_left(6), Rc::clone(&of_client), 0);
-        beside_a_member(reading, client_seed.rotate_left(4), of_client).await
+        Box::pin(beside_a_member(reading, client_seed.rotate_left(4), of_client)).await
     });
     let of_client = Rc::clone(told);
     let (flush, segment_bytes) = (plan.flush, plan.segment_bytes);

@@ -153,7 +153,7 @@ fn damage(world: &mut World, node: usize, replica: DamagedReplica) {
 
 #[test]
 fn every_code_comes_from_the_least_that_makes_it_and_alone() {
-    let cases: [(Code, Change); 42] = [
+    let cases: [(Code, Change); _] = [
         (Code::Plaintext, |w| w.encrypted = false),
         (Code::NotEnforced, |w| w.status.enforcement = plimsoll_client::Enforcement::Audit.into()),
         (Code::ControllerNoQuorum, |w| {
