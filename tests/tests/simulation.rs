@@ -146,24 +146,6 @@ fn pinned_seeds_reach_their_situations_second_half() {
     pinned(1);
 }
 
-/// Seeds that once found a bug, but no longer reach its situation. No seed that does is known.
-#[test]
-fn seeds_without_a_situation() {
-    for seed in [
-        // A log was truncated, and found damaged bytes before that position. The damaged records were never
-        // fetched from another copy.
-        99_020_006,
-        // Only one file contained the start of an epoch, and this file was lost. The records of other copies
-        // were then taken for another history.
-        110_010_002,
-        // Operators had left a partition two replicas. The volume of one was held back, and the checker blamed the
-        // partition for the wait.
-        13_903_271,
-    ] {
-        whole(seed);
-    }
-}
-
 /// Runs new seeds. They start at `PLIMSOLL_SEED` if it is set, otherwise at a random number. The test has
 /// four parts, so that several processors share the work. If a seed fails, replay it, find the cause, and pin
 /// its situation (docs/proofs.md).

@@ -369,6 +369,9 @@ fn look_at_holds(told: &mut Told, now: Duration) {
         let mut free_at: Vec<Option<Duration>> = info.replicas.iter().map(free_at).collect();
         free_at.sort_unstable();
         if let Some(Some(until)) = free_at.get(MIN_IN_SYNC - 1) {
+            if info.replicas.len() == MIN_IN_SYNC {
+                told.seen.sign(now, Sign::PairHeldBack);
+            }
             let from = Regained::Acknowledges;
             told.events.push(Event::HeldBack { partition, from, until: *until });
         }

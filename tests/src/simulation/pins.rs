@@ -83,7 +83,8 @@ impl<R: FnMut(u64) -> Report> Search<R> {
     /// Returns a seed that reaches the situation: one that has run already, or a new one from `first` on. Gives up after
     /// `runs_max` runs.
     ///
-    /// Plans with few faults run first. Their faults seldom get in each other's way, so they also survive more changes.
+    /// Plans whose damages are likely to happen run first, and among them those with few faults. Such runs also survive
+    /// more changes.
     pub fn find(&mut self, name: &str, first: u64, runs_max: usize) -> Option<u64> {
         if let Some((seed, _)) = self.runs.iter().find(|(_, reached)| reached.contains(&name)) {
             return Some(*seed);
@@ -91,10 +92,12 @@ impl<R: FnMut(u64) -> Report> Search<R> {
         let (_, holds) = SITUATIONS.iter().find(|(known, _)| *known == name)?;
         let candidate = |seed| {
             let plan = plan(seed, &Random::seeded(seed));
-            holds(&Timeline::new(&plan, None)).then_some((plan.faults.len(), seed))
+            let best_case = Timeline::new(&plan, None);
+            holds(&best_case)
+                .then(|| (!holds(&best_case.without_unlikely_damages()), plan.faults.len(), seed))
         };
         let candidates = (first..=u64::MAX).take(PLANS_MAX).filter_map(candidate).take(CANDIDATES_MAX);
         let calm_first: BTreeSet<_> = candidates.collect();
-        calm_first.into_iter().take(runs_max).map(|(_, seed)| seed).find(|seed| self.reaches(*seed, name))
+        calm_first.into_iter().take(runs_max).map(|(.., seed)| seed).find(|seed| self.reaches(*seed, name))
     }
 }

@@ -4,6 +4,7 @@
 //! [`Timeline`], and the test fails if the pinned run no longer meets it. A condition describes the faults and the
 //! state of the cluster that led to the bug. It does not look inside a server.
 
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -31,7 +32,9 @@ pub(super) const SITUATIONS: &[Situation] = situations![
     old_follower_returns_without_controllers,
     emptied_leader_is_replaced_twice,
     follower_is_emptied_after_its_restart,
+    damaged_leader_must_truncate,
     damaged_leader_is_ahead,
+    segment_is_lost_after_an_election,
     first_segment_loses_a_file_and_then_power,
     power_fails_during_a_repair,
     power_loss_empties_the_first_segment,
@@ -41,6 +44,7 @@ pub(super) const SITUATIONS: &[Situation] = situations![
     leader_writes_nothing_in_its_epoch,
     followers_restart_on_full_disks,
     syncs_fail_for_six_seconds,
+    pair_waits_for_a_held_volume,
     leader_has_lossy_links_until_late,
     link_is_cut_only_towards_the_leader,
     producer_gives_up_on_a_frozen_leader,
@@ -132,6 +136,21 @@ fn follower_is_emptied_after_its_restart(run: &Timeline<'_>) -> bool {
     })
 }
 
+/// The truncation found damaged bytes before its position. These records were never fetched from another copy.
+fn damaged_leader_must_truncate(run: &Timeline<'_>) -> bool {
+    damages(run, changes_bytes).any(|(node, damage)| {
+        let truncates = |seen: &Seen, index| {
+            seen.elections_of(index).iter().any(|next| {
+                next.at > damage.from
+                    && next.from == node
+                    && next.replicas.end(node) > next.replicas.end(next.to)
+            })
+        };
+        outages(run, node).any(|down| down.from > damage.from && is_slow(run, down.from))
+            && run.saw(|seen| damage.partition.is_some_and(|index| truncates(seen, index)))
+    })
+}
+
 /// The damage hit a record that no follower had yet. All replicas skipped it, and its producer got an
 /// acknowledgement. The condition does not check which record is hit, because too few runs hit such a one.
 fn damaged_leader_is_ahead(run: &Timeline<'_>) -> bool {
@@ -142,6 +161,19 @@ fn damaged_leader_is_ahead(run: &Timeline<'_>) -> bool {
                     damage.partition == Some(index)
                         && others(node).all(|other| now.end(other) < now.end(node))
                 })
+            })
+    })
+}
+
+/// Only this file had the start of an epoch. The records of other copies were then taken for another history.
+fn segment_is_lost_after_an_election(run: &Timeline<'_>) -> bool {
+    damages(run, |what| matches!(what, Damage::LosesFile(_))).any(|(_, lost)| {
+        let was_full = |node| run.episodes.iter().any(|fill| fills(fill, node) && fill.until < lost.from);
+        run.plan.segment_bytes > 0
+            && Node::SPUS.into_iter().all(was_full)
+            && run.saw(|seen| {
+                let elected = |index| seen.elections_of(index).iter().any(|next| next.at < lost.from);
+                lost.damage.contains(".log ") && lost.partition.is_some_and(elected)
             })
     })
 }
@@ -239,6 +271,33 @@ fn syncs_fail_for_six_seconds(run: &Timeline<'_>) -> bool {
             if run.plan.faults.contains(&(episode.until, Fault::SyncWorks(node))))
             && episode.until >= episode.from + Duration::from_secs(6)
     })
+}
+
+/// The checker blamed the partition for the wait.
+fn pair_waits_for_a_held_volume(run: &Timeline<'_>) -> bool {
+    let flaps_in = |node, pair: &[u32]| {
+        let is_in = |node: &Node| matches!(node, Node::Spu(n) if pair.contains(&u32::from(*n)));
+        // Relief takes the replica away unless the third node is full, too.
+        let stays = |fill: &&Episode| {
+            let relief = fill.from + Duration::from_secs(1);
+            fill.until < relief
+                || others(node).any(|third| {
+                    !is_in(&third) && is_full(run, third, relief) && is_full(run, third, fill.until)
+                })
+        };
+        let episodes: Vec<_> = run.episodes.iter().filter(|fill| fills(fill, node)).collect();
+        let ends: BTreeSet<_> = episodes.iter().map(|fill| fill.until).collect();
+        is_in(&node) && ends.len() >= 3 && episodes.iter().all(stays)
+    };
+    let is_last = |moved: &Episode, index| {
+        let moves =
+            |later: &Episode| matches!(later.fault, Fault::Reassign { partition, .. } if partition == index);
+        !run.episodes.iter().any(|later| later.from > moved.from && moves(later))
+    };
+    run.episodes.iter().any(|moved| {
+        matches!(moved.fault, Fault::Reassign { partition, to: pair @ [_, _] }
+            if is_last(moved, partition) && Node::SPUS.into_iter().any(|node| flaps_in(node, pair)))
+    }) && run.saw(|seen| seen.has(Sign::PairHeldBack))
 }
 
 /// A connection was cut without notice. That was detected only after 10 s, but the producers must work again by then.

@@ -8,12 +8,16 @@ use std::time::Duration;
 use plimsoll_controller::cluster::Partition;
 use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
+use plimsoll_proto::v1::FlushPolicy;
 
-use super::faults::{Fault, LAST, Node, Plan};
+use super::faults::{Damage, Fault, LAST, Node, Plan};
 use super::groups::GROUP;
 use super::injector::Effect;
 use super::observer::TOPIC;
 use super::truth::{Segments, Truth};
+
+/// Time that a replica usually needs to be in sync again after a fault.
+const CATCHING_UP: Duration = Duration::from_millis(500);
 
 /// A fault that had its effect.
 #[derive(Clone, Debug)]
@@ -55,6 +59,8 @@ pub(super) enum Sign {
     Assigned { joined: Duration },
     /// A member got a partition back that it had lost.
     Regained,
+    /// After the faults, a partition with two replicas waits for a volume that is held back.
+    PairHeldBack,
     /// A replica has moved off a volume that was short of space.
     Relieved,
     /// An operator has cancelled such a move.
@@ -246,6 +252,34 @@ impl<'a> Timeline<'a> {
             Some(Episode { fault, from, until: end.map_or(LAST, |(at, _)| *at), damage, partition })
         };
         Self { plan, episodes: plan.faults.iter().enumerate().filter_map(episode).collect(), seen }
+    }
+
+    /// Leaves out the damages that a run would probably skip. A disk is damaged only while all copies are in sync, and
+    /// without `flush = ack` only if no other copy may have lost records.
+    pub(super) fn without_unlikely_damages(mut self) -> Self {
+        let all = self.episodes.clone();
+        let prevents = |earlier: &Episode, at: Duration| match earlier.fault {
+            Fault::Damage(Node::Spu(_), _) if self.plan.flush != FlushPolicy::Ack => true,
+            Fault::Damage(Node::Spu(_), Damage::Rot(_) | Damage::Misdirected(_) | Damage::Unreadable(_)) => {
+                false
+            }
+            Fault::Fill { node, .. }
+            | Fault::NoInodes(node)
+            | Fault::SpaceLies(node, _)
+            | Fault::SyncFails(node)
+            | Fault::Kill(node)
+            | Fault::PowerLoss(node, _)
+            | Fault::Isolate(node)
+            | Fault::Hold(node)
+            | Fault::Damage(node, _) => Node::SPUS.contains(&node) && at < earlier.until + CATCHING_UP,
+            Fault::Reassign { .. } => true,
+            _ => false,
+        };
+        self.episodes.retain(|episode| {
+            !matches!(episode.fault, Fault::Damage(Node::Spu(_), _))
+                || !all.iter().any(|earlier| earlier.from < episode.from && prevents(earlier, episode.from))
+        });
+        self
     }
 
     /// Asks a question that only a run can answer. Never negate the result.
