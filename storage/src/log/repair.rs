@@ -85,6 +85,13 @@ impl PartitionLog {
             hole.from = from;
         }
         self.expect_repair(env, headers).map_err(|error| failed(error, 0))?;
+        if (from, next) != (hole.from, hole.to) {
+            // A part would fit into the old place even with other lengths, and the index would no longer match.
+            match self.isolate(env, old_bytes, hole, from) {
+                Err(DiskError::OutOfSpace { .. }) => {}
+                isolated => hole = isolated.map_err(|error| failed(error, 0))?.unwrap_or(hole),
+            }
+        }
         let write = |log: &mut Self, env: &mut Env<'_>, old_bytes: &mut DamagedFiles, hole| {
             let refill = Refill { copied, headers, hole, log_start, settings: &log.settings };
             let needed_bytes = u64::try_from(refill.bytes().len()).expect("usize is at most 64 bits");

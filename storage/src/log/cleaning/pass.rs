@@ -237,7 +237,8 @@ impl Pass {
         else {
             self.inputs.truncate(self.at);
             self.phase = if matches!(self.phase, Phase::Learn) { Phase::Survey } else { Phase::Choose };
-            self.at = 0;
+            // The map may have become full at the first record of an input, whose scan is open then.
+            (self.at, self.scan) = (0, None);
             return Ok(());
         };
         if self.scan.is_none() && input.stage != Stage::LeftOut {

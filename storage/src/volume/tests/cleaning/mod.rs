@@ -135,7 +135,7 @@ struct Replica {
     of_log: LogSettings,
     now: Duration,
     epoch: LeaderEpoch,
-    /// A power loss has torn the writes that were not synced.
+    /// A power loss has taken writes that were not synced.
     is_torn: bool,
     /// The ends of the log after and before each crash.
     broken_ends: Vec<std::ops::RangeInclusive<Offset>>,
@@ -180,7 +180,7 @@ impl Replica {
     /// Ends the process, with or without a power loss, and lets `meanwhile` at the files.
     fn reopen(mut self, loss: Option<PowerLoss>, meanwhile: impl FnOnce(&MemoryDisk)) -> (Self, OpenReport) {
         let (order, wall_ms) = (self.volume.order(), self.wall_ms());
-        self.is_torn |= matches!(loss, Some(PowerLoss::Tears { .. }));
+        self.is_torn |= loss.is_some();
         let end = self.end();
         drop(self.volume);
         self.faults.disarm();

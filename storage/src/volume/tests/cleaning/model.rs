@@ -40,6 +40,8 @@ struct World {
     history: History,
     /// Offset and next sequence behind each batch of the idempotent producer.
     sequences: BTreeMap<Offset, i32>,
+    /// The highest high watermark, as far as the leader still has the records.
+    committed: Offset,
     random: Random,
     what: String,
 }
@@ -59,7 +61,15 @@ impl World {
             copy
         };
         let (leader, follower, what) = (copy(), copy(), format!("PLIMSOLL_SEED={seed}"));
-        Self { leader, follower, history: History::default(), sequences: BTreeMap::new(), random, what }
+        Self {
+            leader,
+            follower,
+            history: History::default(),
+            sequences: BTreeMap::new(),
+            committed: Offset::ZERO,
+            random,
+            what,
+        }
     }
 
     fn produce(&mut self) {
@@ -100,6 +110,7 @@ impl World {
     fn follow_loss(&mut self) {
         let end = self.leader.end();
         self.history.truncate(end);
+        self.committed = self.committed.min(end);
         self.sequences.retain(|behind, _| *behind <= end);
         self.follower.volume.truncate_tail(&LOG, end).unwrap();
         self.leader.epoch.0 += 1;
@@ -130,6 +141,7 @@ impl World {
     }
 
     fn step(mut self) -> Self {
+        self.committed = self.committed.max(self.leader.volume.log(&LOG).unwrap().high_watermark);
         let is_leader = self.random.below(2) == 0;
         let copy = if is_leader { &mut self.leader } else { &mut self.follower };
         match self.random.below(100) {
@@ -162,6 +174,8 @@ impl World {
             }
             92..94 => self.follower = self.follower.restart(self.random.loss(), &self.what),
             94 => {
+                // A restart may have lowered the high watermark. No leader truncates committed records.
+                self.leader.volume.set_high_watermark(&LOG, self.committed);
                 let committed = self.leader.volume.log(&LOG).unwrap().high_watermark;
                 self.leader.volume.truncate_tail(&LOG, committed).unwrap();
                 assert_eq!(self.leader.end(), committed, "{}", self.what);
@@ -200,7 +214,8 @@ impl World {
 
 #[test]
 fn each_copy_folds_into_the_map_of_the_writes() {
-    let seeds = seed().map_or(0..if in_full() { 500 } else { 4 }, |seed| seed..seed + 1);
+    // In seed 23 the key map becomes full at the first record of a segment.
+    let seeds = seed().map_or(if in_full() { 0..500 } else { 20..24 }, |seed| seed..seed + 1);
     let (mut freed_bytes, mut drops) = (0, 0);
     for seed in seeds.clone() {
         println!("PLIMSOLL_SEED={seed}");
