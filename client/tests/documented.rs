@@ -51,6 +51,8 @@ fn comment<'a>(source: &'a str, name: &str) -> Option<Vec<&'a str>> {
 
 /// Returns the public functions, fields and variants of a source, without function bodies and tests.
 fn signatures(source: &str) -> String {
+    // Hidden functions serve only the tests and tools of this workspace.
+    let source = &source.replace("#[doc(hidden)]\n    pub ", "");
     let code = source.split("#[cfg(test)]\nmod tests").next().unwrap_or_default();
     let starting = |kind| code.split(kind).skip(1);
     let functions = ["pub fn ", "pub async fn ", "pub const fn "].into_iter().flat_map(starting);

@@ -359,7 +359,8 @@ async fn bad_input_gets_typed_errors_and_changes_nothing() {
 
     let other_cluster = v1::RegisterRequest { cluster_id: vec![9; 16].into(), ..registration(2) };
     assert_eq!(reason(&control.register(other_cluster).await.unwrap_err()).0, Reason::WrongCluster);
-    let too_new = v1::RegisterRequest { protocol_min: 5, protocol_max: 9, ..registration(2) };
+    let newer = registration(2).protocol_max + 1;
+    let too_new = v1::RegisterRequest { protocol_min: newer, protocol_max: newer + 4, ..registration(2) };
     assert_eq!(reason(&control.register(too_new).await.unwrap_err()).0, Reason::UnsupportedProtocol);
     let stranger = v1::RegisterRequest { spu_id: 1, start_nonce: vec![8; 16].into(), ..registration(7) };
     assert_eq!(reason(&control.register(stranger).await.unwrap_err()).0, Reason::InvalidArgument);
