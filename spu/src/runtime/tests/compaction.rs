@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use plimsoll_proto::batch::{
-    BatchBuilder, Compression, Limits, NewRecord, ProducerSequence, Sequence, iter_batches, records,
+    BatchBuilder, Compression, Decision, Limits, Marker, NewRecord, ProducerSequence, Sequence, iter_batches,
+    records,
 };
 use plimsoll_proto::feature::FeatureLevel;
-use plimsoll_proto::ids::{ProducerEpoch, ProducerId};
+use plimsoll_proto::ids::{LeaderEpoch, ProducerEpoch, ProducerId};
 use plimsoll_proto::v1::{self, Acks, CleaningWait, Reason};
 use plimsoll_storage::fs::Disk as _;
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
@@ -16,7 +17,9 @@ use crate::replica::{cleaned_from_wire, may_copy};
 use crate::runtime::testing::{
     PARTITION, TestCluster, config, job, logs_of, produce_when_led, read, restart, simulated,
 };
-use crate::runtime::{FetchFrom, Found, ProduceResult, TimeHeard, VolumeTuning};
+use crate::runtime::{
+    Ending, FetchFrom, Found, ProduceJob, ProduceResult, TimeHeard, TransactionName, VolumeTuning,
+};
 
 const DISK_BYTES: u64 = 16 << 20;
 const STEP: Duration = Duration::from_millis(50);
@@ -49,6 +52,10 @@ async fn simulate(test: impl AsyncFnOnce(World)) {
 
 /// A batch with `a=1` as a value and `a` as a tombstone.
 fn keyed(text: &str, producer: Option<ProducerSequence>) -> Bytes {
+    keyed_builder(text, producer).build_shared().unwrap()
+}
+
+fn keyed_builder(text: &str, producer: Option<ProducerSequence>) -> BatchBuilder {
     let mut builder = BatchBuilder::new(Compression::None);
     for record in text.split(' ') {
         let (key, value) =
@@ -58,7 +65,7 @@ fn keyed(text: &str, producer: Option<ProducerSequence>) -> Bytes {
             .unwrap();
     }
     builder.set_producer(producer);
-    builder.build_shared().unwrap()
+    builder
 }
 
 impl World {
@@ -198,6 +205,52 @@ async fn a_tombstone_waits_for_a_replica_that_is_away_or_full() {
         })
         .await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn markers_wait_for_a_replica_that_has_only_their_records() {
+    simulate(async |mut world| {
+        let (leader, epoch) = (world.cluster.node(1).handle.clone(), ProducerEpoch(0));
+        let mut questions = leader.transactions().verifications().unwrap();
+        world.write("a=0").await;
+        for (id, text) in [(1, "a=1 b=1"), (2, "b=aborted c=aborted")] {
+            let base = Sequence::from_i32(0).unwrap();
+            let mut batch = keyed_builder(text, Some(ProducerSequence { id: ProducerId(id), epoch, base }));
+            batch.set_transactional(true);
+            let transaction = Some(TransactionName { id: "id".into(), adds_partition: true });
+            let answer = leader
+                .produce(ProduceJob { transaction, ..job(1, Acks::All, batch.build_shared().unwrap()) })
+                .await;
+            questions.recv().await.unwrap().answer.send(Ok(1)).unwrap();
+            world.steps(5).await;
+            assert!(matches!(answer.await, Ok(ProduceResult::Ack(_))));
+        }
+        world.present = vec![1, 2];
+        world.steps(LONG_STEPS).await;
+        world.in_sync(&[1, 2]);
+        for (id, decision) in [(1, Decision::Commit), (2, Decision::Abort)] {
+            let marker = Ending::Decided(Marker { producer: ProducerId(id), epoch, decision, number: 1 });
+            let transactions = leader.transactions();
+            let ended = transactions.end((PARTITION, LeaderEpoch(1)), marker, 40 * STEP);
+            assert_eq!(tokio::join!(ended, world.steps(10)).0, Ok(None));
+        }
+        world.write("a=2 b=2").await;
+        world.steps(LONG_STEPS).await;
+        let held = world.held(1).await.unwrap();
+        // `held` shows the binary key and value of a marker like those of a record.
+        let (markers, records): (Vec<_>, Vec<_>) =
+            held.split(' ').partition(|record| record.starts_with('\0'));
+        assert_eq!((markers.len(), records), (2, vec!["a=2", "b=2"]));
+
+        world.present = vec![1, 2, 3];
+        world.until_held(&[1, 2, 3], "a=2 b=2").await;
+        world.third_leads();
+        world.write("d=3").await;
+        world.until_held(&[3, 1, 2], "a=2 b=2 d=3").await;
+        let fetched = read(world.cluster.node(3), FetchFrom::Earliest, false).await.unwrap();
+        assert_eq!(fetched.last_stable_offset, fetched.high_watermark, "no transaction stays open");
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
