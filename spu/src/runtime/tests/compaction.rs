@@ -12,13 +12,15 @@ use plimsoll_proto::ids::{LeaderEpoch, ProducerEpoch, ProducerId};
 use plimsoll_proto::v1::{self, Acks, CleaningWait, Reason};
 use plimsoll_storage::fs::Disk as _;
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
+use tokio::sync::mpsc;
 
 use crate::replica::{cleaned_from_wire, may_copy};
 use crate::runtime::testing::{
     PARTITION, TestCluster, config, job, logs_of, produce_when_led, read, restart, simulated,
 };
 use crate::runtime::{
-    Ending, FetchFrom, Found, ProduceJob, ProduceResult, TimeHeard, TransactionName, VolumeTuning,
+    Ending, FetchFrom, Found, ProduceJob, ProduceResult, TimeHeard, TransactionName, Verification,
+    VolumeTuning,
 };
 
 const DISK_BYTES: u64 = 16 << 20;
@@ -95,7 +97,33 @@ impl World {
         assert!(matches!(answer, ProduceResult::Ack(_)), "{answer:?}");
     }
 
-    /// The committed records of a replica, in the form of [`keyed`]. `None` if it can't be read.
+    /// Writes the one record of a producer's transaction with this number. Node 1 leads, and the test is the coordinator.
+    async fn begin(
+        &self,
+        questions: &mut mpsc::Receiver<Verification>,
+        (id, number): (i64, u16),
+        text: &str,
+    ) {
+        let base = Sequence::from_i32(i32::from(number) - 1).unwrap();
+        let mut batch =
+            keyed_builder(text, Some(ProducerSequence { id: ProducerId(id), epoch: ProducerEpoch(0), base }));
+        batch.set_transactional(true);
+        let transaction = Some(TransactionName { id: "id".into(), adds_partition: true });
+        let job = ProduceJob { transaction, ..job(1, Acks::All, batch.build_shared().unwrap()) };
+        let answer = self.cluster.node(1).handle.produce(job).await;
+        questions.recv().await.unwrap().answer.send(Ok(number.into())).unwrap();
+        self.steps(5).await;
+        assert!(matches!(answer.await, Ok(ProduceResult::Ack(_))));
+    }
+
+    async fn end(&self, (id, number): (i64, u32), decision: Decision) {
+        let marker = Marker { producer: ProducerId(id), epoch: ProducerEpoch(0), decision, number };
+        let transactions = self.cluster.node(1).handle.transactions();
+        let ended = transactions.end((PARTITION, LeaderEpoch(1)), Ending::Decided(marker), 40 * STEP);
+        assert_eq!(tokio::join!(ended, self.steps(10)).0, Ok(None));
+    }
+
+    /// The committed records and markers of a replica, in the form of [`keyed`]. `None` if it can't be read.
     async fn held(&self, id: usize) -> Option<String> {
         let (mut from, mut held) = (FetchFrom::Earliest, Vec::new());
         let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
@@ -105,7 +133,12 @@ impl World {
                 return Some(held.join(" "));
             }
             for batch in iter_batches(&fetched.batches) {
-                for record in records(&batch.unwrap().1, &Limits::REPLICA).unwrap().map(Result::unwrap) {
+                let (header, batch) = batch.unwrap();
+                for record in records(&batch, &Limits::REPLICA).unwrap().map(Result::unwrap) {
+                    if let Some(marker) = Marker::of(&header) {
+                        held.push(format!("{:?}", marker.decision).to_uppercase());
+                        continue;
+                    }
                     let parts: Vec<String> = record.key.into_iter().chain(record.value).map(text).collect();
                     held.push(parts.join("="));
                 }
@@ -210,43 +243,33 @@ async fn a_tombstone_waits_for_a_replica_that_is_away_or_full() {
 #[tokio::test(start_paused = true)]
 async fn markers_wait_for_a_replica_that_has_only_their_records() {
     simulate(async |mut world| {
-        let (leader, epoch) = (world.cluster.node(1).handle.clone(), ProducerEpoch(0));
-        let mut questions = leader.transactions().verifications().unwrap();
+        let mut questions = world.cluster.node(1).handle.transactions().verifications().unwrap();
         world.write("a=0").await;
-        for (id, text) in [(1, "a=1 b=1"), (2, "b=aborted c=aborted")] {
-            let base = Sequence::from_i32(0).unwrap();
-            let mut batch = keyed_builder(text, Some(ProducerSequence { id: ProducerId(id), epoch, base }));
-            batch.set_transactional(true);
-            let transaction = Some(TransactionName { id: "id".into(), adds_partition: true });
-            let answer = leader
-                .produce(ProduceJob { transaction, ..job(1, Acks::All, batch.build_shared().unwrap()) })
-                .await;
-            questions.recv().await.unwrap().answer.send(Ok(1)).unwrap();
-            world.steps(5).await;
-            assert!(matches!(answer.await, Ok(ProduceResult::Ack(_))));
-        }
+        world.begin(&mut questions, (1, 1), "a=1").await;
+        world.begin(&mut questions, (2, 1), "c=aborted").await;
         world.present = vec![1, 2];
         world.steps(LONG_STEPS).await;
         world.in_sync(&[1, 2]);
-        for (id, decision) in [(1, Decision::Commit), (2, Decision::Abort)] {
-            let marker = Ending::Decided(Marker { producer: ProducerId(id), epoch, decision, number: 1 });
-            let transactions = leader.transactions();
-            let ended = transactions.end((PARTITION, LeaderEpoch(1)), marker, 40 * STEP);
-            assert_eq!(tokio::join!(ended, world.steps(10)).0, Ok(None));
+        // The last marker of a producer always stays, so each gets a second transaction.
+        for (id, decision, text) in [(1, Decision::Commit, "a=2"), (2, Decision::Abort, "b=2")] {
+            world.end((id, 1), decision).await;
+            world.begin(&mut questions, (id, 2), text).await;
+            world.end((id, 2), Decision::Commit).await;
         }
-        world.write("a=2 b=2").await;
-        world.steps(LONG_STEPS).await;
-        let held = world.held(1).await.unwrap();
-        // `held` shows the binary key and value of a marker like those of a record.
-        let (markers, records): (Vec<_>, Vec<_>) =
-            held.split(' ').partition(|record| record.starts_with('\0'));
-        assert_eq!((markers.len(), records), (2, vec!["a=2", "b=2"]));
+        for _ in 0..3 {
+            world.write("d=3").await;
+            world.steps(LONG_STEPS).await;
+        }
+        assert_eq!(world.held(1).await.unwrap(), "COMMIT a=2 COMMIT ABORT b=2 COMMIT d=3");
 
         world.present = vec![1, 2, 3];
-        world.until_held(&[1, 2, 3], "a=2 b=2").await;
+        world.steps(LONG_STEPS).await;
         world.third_leads();
-        world.write("d=3").await;
-        world.until_held(&[3, 1, 2], "a=2 b=2 d=3").await;
+        for _ in 0..3 {
+            world.write("d=4").await;
+            world.steps(LONG_STEPS).await;
+        }
+        world.until_held(&[3, 1, 2], "a=2 COMMIT b=2 COMMIT d=4").await;
         let fetched = read(world.cluster.node(3), FetchFrom::Earliest, false).await.unwrap();
         assert_eq!(fetched.last_stable_offset, fetched.high_watermark, "no transaction stays open");
     })
