@@ -164,7 +164,12 @@ impl Overlaps {
                 rest = &rest[1..];
             }
             let place = places.iter().find(|(offset, position)| *offset == rest[0] && *position < size);
-            found.too_long.extend(place.map(|(_, position)| (base, *position)));
+            // No swap leaves an empty file. A power loss may bring one back from a roll that was undone.
+            if let Some((next, position)) = place
+                && !disk.open(&path_of(dir, *next, FileKind::Log), OpenMode::Read)?.is_empty()?
+            {
+                found.too_long.push((base, *position));
+            }
         }
         Ok(found)
     }

@@ -132,6 +132,20 @@ fn prove_pass(name: &str, prepare: fn() -> (Replica, History)) {
     );
 }
 
+#[test]
+fn an_empty_file_of_an_undone_roll_shortens_no_segment() {
+    let (mut log, mut history) = with_room();
+    log.clean(Offset::ZERO);
+    log.write(&mut history, few_keys(1));
+    let within = log.end();
+    log.write(&mut history, few_keys(2));
+    log.volume.sync(&LOG).unwrap();
+    let (end, path) = (log.end(), path_of(&crate::recovery::dir_of(LOG), within, FileKind::Log));
+    let (mut log, report) = log.reopen(None, |disk| drop(disk.open(&path, OpenMode::CreateNew).unwrap()));
+    assert_eq!((log.end(), report.damaged), (end, Vec::new()));
+    history.check(&mut log, "after the restart");
+}
+
 /// Redpanda 15143.
 #[test]
 fn every_call_of_a_pass_may_fail() {
