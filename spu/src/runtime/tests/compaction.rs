@@ -250,17 +250,20 @@ async fn markers_wait_for_a_replica_that_has_only_their_records() {
         world.present = vec![1, 2];
         world.steps(LONG_STEPS).await;
         world.in_sync(&[1, 2]);
-        // The last marker of a producer always stays, so each gets a second transaction.
+        // The markers of the last five batches of a producer always stay.
         for (id, decision, text) in [(1, Decision::Commit, "a=2"), (2, Decision::Abort, "b=2")] {
             world.end((id, 1), decision).await;
-            world.begin(&mut questions, (id, 2), text).await;
-            world.end((id, 2), Decision::Commit).await;
+            for number in 2..=6 {
+                world.begin(&mut questions, (id, number), text).await;
+                world.end((id, number.into()), Decision::Commit).await;
+            }
         }
         for _ in 0..3 {
             world.write("d=3").await;
             world.steps(LONG_STEPS).await;
         }
-        assert_eq!(world.held(1).await.unwrap(), "COMMIT a=2 COMMIT ABORT b=2 COMMIT d=3");
+        let [a, b] = ["a=2", "b=2"].map(|record| format!("{}{record} COMMIT", "COMMIT ".repeat(4)));
+        assert_eq!(world.held(1).await.unwrap(), format!("COMMIT {a} ABORT {b} d=3"));
 
         world.present = vec![1, 2, 3];
         world.steps(LONG_STEPS).await;
@@ -269,7 +272,7 @@ async fn markers_wait_for_a_replica_that_has_only_their_records() {
             world.write("d=4").await;
             world.steps(LONG_STEPS).await;
         }
-        world.until_held(&[3, 1, 2], "a=2 COMMIT b=2 COMMIT d=4").await;
+        world.until_held(&[3, 1, 2], &format!("{a} {b} d=4")).await;
         let fetched = read(world.cluster.node(3), FetchFrom::Earliest, false).await.unwrap();
         assert_eq!(fetched.last_stable_offset, fetched.high_watermark, "no transaction stays open");
     })
