@@ -90,10 +90,12 @@ fn prove<T>(
             heal(&mut log, &mut other);
             history.check(&mut log, &what);
         }
+        // A disk that dies between the renames of a swap leaves the new segment with the old indexes.
+        log.is_torn |= !is_full;
         let (shown, is_whole) = (log.volume.cleaned(&LOG), name != "repair");
         let (mut log, report) = log.reopen(loss, |disk| {
             if is_whole {
-                verify(disk, matches!(loss, Some(PowerLoss::Tears { .. })), &what);
+                verify(disk, !is_full || matches!(loss, Some(PowerLoss::Tears { .. })), &what);
             }
         });
         assert!(report.failed.is_empty() && report.unknown_entries == 0, "{what}: {report:?}");
