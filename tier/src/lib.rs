@@ -1,0 +1,1 @@
+//! Old records in an object store.
