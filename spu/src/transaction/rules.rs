@@ -20,6 +20,8 @@ use super::entry::{Entry, Participant, State};
 pub(super) const EPOCH_LAST: ProducerEpoch = ProducerEpoch(i16::MAX - 1);
 /// Most partitions and groups of one transaction.
 pub(super) const PARTICIPANTS_MAX: usize = 16_384;
+/// Time after the end of a transaction in which a commit without a transaction counts as [early](early_commit).
+pub(super) const EARLY_COMMIT_MS: u64 = 1000;
 
 /// Counts the connections of a listener in the order in which they were opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -219,7 +221,11 @@ impl Situation<'_> {
                     |producer| Entry { state, producer, previous, changed_ms: now_ms, ..entry.clone() };
                 Ok(self.with_next_epoch(entry, aborted))
             }
-            (State::Ending(_), None) => Ok(Step::Wait),
+            (State::Ending(_), None) if decision == Decision::Abort => Ok(Step::Wait),
+            (State::Ending(_), None) => Err(early_commit()),
+            (State::Ended(_), None) if now_ms < entry.changed_ms.saturating_add(EARLY_COMMIT_MS) => {
+                Err(early_commit())
+            }
             (State::Empty | State::Ending(_) | State::Ended(_), _) => Err(not_open(entry)),
         }
     }
@@ -320,6 +326,14 @@ pub(super) fn unknown_id() -> ErrorDetail {
 fn fenced() -> ErrorDetail {
     let why = "another producer has taken over the transactional id, or the transaction has timed out";
     ErrorDetail::not_written(Reason::ProducerFenced, why)
+}
+
+/// Kafka's Java client can send a commit before the records of its transaction, if it has just ended the one before. After
+/// this refusal it sends them, and repeats the commit. After [`not_open`] it would give up. Apache Kafka refuses in this way
+/// while it writes markers; ours are often written before the request arrives.
+fn early_commit() -> ErrorDetail {
+    let why = "the last transaction has just ended, and the next one has no records yet";
+    ErrorDetail::not_written(Reason::CoordinatorBusy, why)
 }
 
 fn not_open(entry: &Entry) -> ErrorDetail {

@@ -9,7 +9,7 @@ use plimsoll_proto::v1::Reason::{self, InvalidTransactionState, ProducerFenced, 
 
 use super::coordinator::{Command, Coordinator, IDLE_MS_MAX};
 use super::entry::{Entry, Participant, State};
-use super::rules::{ConnectionNumber, EPOCH_LAST, End, PARTICIPANTS_MAX, Request};
+use super::rules::{ConnectionNumber, EARLY_COMMIT_MS, EPOCH_LAST, End, PARTICIPANTS_MAX, Request};
 
 const TIMEOUT_MS: u32 = 3_600_000;
 const LAST: i16 = EPOCH_LAST.0;
@@ -157,6 +157,27 @@ fn a_transaction_times_out_under_any_coordinator_and_its_producer_can_go_on() {
     assert_eq!([node.add((1, 0)), node.end_in_epoch((1, 0), Commit)], [Err(ProducerFenced); 2]);
     assert_eq!(node.end((1, 0), Commit), Err(InvalidTransactionState));
     assert_eq!([node.end((1, 0), Abort), node.init(Some((1, 0)))], [Ok((1, 1)); 2]);
+}
+
+#[test]
+fn a_commit_that_overtakes_its_records_may_be_repeated() {
+    for before in [Commit, Abort] {
+        let mut node = Node::with(0);
+        assert_eq!(node.add((1, 0)).and(node.end((1, 0), before)), Ok((1, 1)));
+        assert_eq!(node.end((1, 1), Commit), Err(Reason::CoordinatorBusy));
+        assert_eq!(node.add((1, 1)).and(node.end((1, 1), Commit)), Ok((1, 2)));
+        assert_eq!(node.markers, [(1, 1, before), (1, 2, Commit)]);
+        node.pass(EARLY_COMMIT_MS);
+        assert_eq!(node.end((1, 2), Commit), Err(InvalidTransactionState), "no records have come");
+    }
+    // The markers of the transaction before take long.
+    let mut node = Node::with(0);
+    assert_eq!(node.add((1, 0)), Ok((1, 0)));
+    let commit = End { producer: producer((1, 0)), decision: Commit, keeps_epoch_on: None };
+    node.coordinator.request("id", Request::End(commit), 0, 0);
+    node.coordinator.stored("id", Ok(()), 0);
+    node.pass(EARLY_COMMIT_MS);
+    assert_eq!(node.end((1, 1), Commit), Err(Reason::CoordinatorBusy));
 }
 
 #[test]
