@@ -32,8 +32,8 @@ Settings = dict[str, str]
 class SecuredCluster(Cluster):
     """A cluster with certificates, whose administrator logs in with one."""
 
-    def __init__(self, binary: Path, folder: Path, *, auto_create: bool = True) -> None:
-        super().__init__(binary, folder, nodes=1, auto_create=auto_create)
+    def __init__(self, binary: Path, folder: Path, nodes: int = 1, *, auto_create: bool = True) -> None:
+        super().__init__(binary, folder, nodes, auto_create=auto_create)
         self.certs = folder / "certs"
         for args in (["init"], ["server", "servers"], ["client", ADMIN]):
             self.run("certs", *args, "--dir", str(self.certs))
@@ -69,6 +69,7 @@ class SecuredCluster(Cluster):
     def add_users(self) -> None:
         """Turns permissions on. The user `reader` may only read, and the others may write, too."""
         self.plimsoll("acl", "add", "--user", ADMIN, "--allow", "admin")
+        self.plimsoll("acl", "add", "--user", "writer", "--transactional-id", "own-*", "--allow", "produce")
         for user, password, operations in (
             (ZOE, PASSWORD_OF_ZOE, "produce,consume"),
             ("reader", PASSWORD, "consume"),
@@ -119,7 +120,7 @@ class Confluent:
     """confluent-kafka for Python."""
 
     def write(self, settings: Settings, topic: str, value: str) -> None:
-        from confluent_kafka import Producer
+        from confluent_kafka import KafkaException, Producer
 
         told: list[str] = []
 
@@ -130,7 +131,16 @@ class Confluent:
         # Errors come to the callback, so the library need not log them, too.
         told_here = {"log_level": 0, "error_cb": lambda error: told.append(str(error))}
         producer = Producer({**settings, **told_here})
-        producer.produce(topic, value, partition=0, on_delivery=delivered)
+        is_transaction = "transactional.id" in settings
+        try:
+            if is_transaction:
+                producer.init_transactions(WAIT_S)
+                producer.begin_transaction()
+            producer.produce(topic, value, partition=0, on_delivery=delivered)
+            if is_transaction:
+                producer.commit_transaction(WAIT_S)
+        except KafkaException as error:
+            raise Refused(str(error)) from error
         left = producer.flush(WAIT_S)
         if left or any(line.startswith("not delivered") for line in told):
             raise Refused("; ".join(told))
@@ -214,6 +224,13 @@ def no_permission(given: Given) -> None:
         raise AssertionError(f"the log has {refusals}")
 
 
+def transactional_ids(given: Given) -> None:
+    """A user commits transactions only under the ids that a permission names."""
+    login = given.cluster.login("writer")
+    write_and_read(given, login | {"transactional.id": f"own-{given.topic}"})
+    expect_refusal(given, login | {"transactional.id": "other"}, "transactional id authorization failed")
+
+
 def audit_mode(given: Given) -> None:
     """The audit mode serves a user without the permission, and lists the request."""
 
@@ -233,7 +250,15 @@ def audit_mode(given: Given) -> None:
         given.cluster.plimsoll("acl", "enforce", "--force")
 
 
-CASES = (login_by_scram, login_by_plain, any_name_and_password, wrong_password, no_permission, audit_mode)
+CASES = (
+    login_by_scram,
+    login_by_plain,
+    any_name_and_password,
+    wrong_password,
+    no_permission,
+    transactional_ids,
+    audit_mode,
+)
 
 
 def until_users_are_known(client: Kcat | Confluent, cluster: SecuredCluster) -> None:
