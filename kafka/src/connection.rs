@@ -196,9 +196,9 @@ async fn write_answers(
     while let Some(Waiting { call, due, _memory }) = waiting.recv().await {
         let answer = due.await?;
         let Some(response) = answer.response else { continue };
-        let bytes = wire::encode(&call, &response)?;
+        let pieces = wire::encode(&call, &response)?;
         let writing = async {
-            write.write_all(&bytes).await?;
+            pieces.write_to(&mut write).await?;
             // An encrypted connection may hold back the end of an answer.
             write.flush().await
         };

@@ -16,6 +16,10 @@ use crate::limits::{Share, shrink};
 
 /// Partitions that are read at the same time.
 const AT_ONCE: usize = 16;
+/// Partitions whose ends are asked for at the same time.
+const ENDS_AT_ONCE: usize = 128;
+/// Smallest share of a partition in a large answer. Many small reads cost more than few large ones.
+const SHARE_BYTES_MIN: usize = 256 << 10;
 /// Longest wait for memory. After that the answer has no records, and the client asks again.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -111,13 +115,14 @@ async fn read_within(broker: &Broker, parts: &mut [Part], limit: usize) -> Optio
     let limit = limit / broker.node.memory_weight();
     let mut share = broker.host.clock.timeout(MEMORY_WAIT_MAX, broker.answers.take(limit)).await.ok();
     let (mut taken, mut is_full) = (0, share.is_none());
-    for some in parts.chunks_mut(AT_ONCE) {
-        if is_full {
-            join_all(some.iter_mut().map(|part| ends_only(broker, part))).await;
-            continue;
-        }
+    let share_min = if limit >= AT_ONCE * SHARE_BYTES_MIN { SHARE_BYTES_MIN } else { 1 };
+    let mut rest = &mut parts[..];
+    while !is_full && !rest.is_empty() {
         // Each gets the same share, so that a busy partition does not keep the others from being read.
-        let each = limit.saturating_sub(taken) / some.len();
+        let left = limit.saturating_sub(taken);
+        let some;
+        (some, rest) = rest.split_at_mut((left / share_min).clamp(1, AT_ONCE).min(rest.len()));
+        let each = left / some.len();
         join_all(some.iter_mut().map(|part| read_one(broker, part, each))).await;
         for part in some {
             if taken > 0 && taken + part.size() > limit {
@@ -126,6 +131,10 @@ async fn read_within(broker: &Broker, parts: &mut [Part], limit: usize) -> Optio
             }
             taken += part.size();
         }
+        is_full |= taken > 0 && taken + share_min > limit;
+    }
+    for some in rest.chunks_mut(ENDS_AT_ONCE) {
+        join_all(some.iter_mut().map(|part| ends_only(broker, part))).await;
     }
     if let Some(share) = &mut share {
         shrink(share, taken);

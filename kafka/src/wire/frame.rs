@@ -7,6 +7,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
 use super::apis::{APIS, Api, served};
+use super::pieces::Pieces;
 use super::{Broken, bare, read};
 
 /// Largest request, in bytes.
@@ -49,9 +50,9 @@ pub(crate) fn parse(frame: Bytes) -> Result<(Call, Bytes), Broken> {
 }
 
 /// Writes an answer with its length and header.
-pub(crate) fn encode(call: &Call, answer: &ResponseKind) -> Result<BytesMut, Broken> {
+pub(crate) fn encode(call: &Call, answer: &ResponseKind) -> Result<Pieces, Broken> {
     if let Some(bytes) = bare::encode(call, answer) {
-        return Ok(bytes);
+        return Ok(bytes.into());
     }
     let wrong = |error: &dyn std::fmt::Display| Broken::Answer {
         api: call.api,
@@ -63,15 +64,16 @@ pub(crate) fn encode(call: &Call, answer: &ResponseKind) -> Result<BytesMut, Bro
     let header = ResponseHeader::default().with_correlation_id(call.correlation);
     let header_version = call.api.response_header_version(call.version);
     header.encode(&mut bytes, header_version).map_err(|error| wrong(&error))?;
-    answer.encode(&mut bytes, call.version).map_err(|error| wrong(&error))?;
-    put_length(&mut bytes).ok_or_else(|| wrong(&"it is too long"))?;
-    Ok(bytes)
-}
-
-fn put_length(bytes: &mut BytesMut) -> Option<()> {
-    let length = u32::try_from(bytes.len().checked_sub(4)?).ok()?;
-    bytes.get_mut(..4)?.copy_from_slice(&length.to_be_bytes());
-    Some(())
+    let mut pieces = if let ResponseKind::Fetch(answer) = answer {
+        let mut pieces = Pieces::for_records(bytes, answer);
+        answer.encode(&mut pieces, call.version).map_err(|error| wrong(&error))?;
+        pieces
+    } else {
+        answer.encode(&mut bytes, call.version).map_err(|error| wrong(&error))?;
+        bytes.into()
+    };
+    pieces.put_length().ok_or_else(|| wrong(&"it is too long"))?;
+    Ok(pieces)
 }
 
 /// Answers a client that asks for the versions in a version that the listener does not speak. The client then asks

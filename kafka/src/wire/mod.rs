@@ -7,6 +7,7 @@ pub(crate) mod bare;
 pub(crate) mod codes;
 mod frame;
 mod lengths;
+mod pieces;
 mod produce_request;
 pub(crate) mod text;
 

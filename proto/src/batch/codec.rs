@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 
 use super::error::BatchError;
+use super::lz4;
 
 /// Compression method of a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Hash, PartialOrd, Ord)]
@@ -101,6 +102,21 @@ pub(super) fn decompress(codec: Compression, packed: &[u8], bytes_max: usize) ->
             read_bounded(decoder, bytes_max, failed)
         }
     }
+}
+
+/// As [`decompress`], for a caller that keeps nothing of the content. That needs no new memory for the usual batches.
+pub(super) fn with_content<T>(
+    codec: Compression,
+    packed: &[u8],
+    bytes_max: usize,
+    look: impl Fn(&[u8]) -> Result<T, BatchError>,
+) -> Result<T, BatchError> {
+    let seen = match codec {
+        Compression::None => Some(look(packed)),
+        Compression::Lz4 => lz4::with_content(packed, bytes_max, &look),
+        Compression::Gzip | Compression::Snappy | Compression::Zstd => None,
+    };
+    seen.unwrap_or_else(|| look(&decompress(codec, packed, bytes_max)?))
 }
 
 fn read_bounded(reader: impl Read, bytes_max: usize, failed: BatchError) -> Result<Vec<u8>, BatchError> {

@@ -146,14 +146,17 @@ pub(super) fn check(
     needs_keys: bool,
     timestamps: Timestamps,
 ) -> Result<i64, BatchError> {
-    let plain;
-    let mut rest = match header.compression {
-        Compression::None => body,
-        packed => {
-            plain = codec::decompress(packed, body, limits.plain_bytes_max(body.len()))?;
-            &plain[..]
-        }
-    };
+    codec::with_content(header.compression, body, limits.plain_bytes_max(body.len()), |plain| {
+        check_plain(header, plain, needs_keys, timestamps)
+    })
+}
+
+fn check_plain(
+    header: &BatchHeader,
+    mut rest: &[u8],
+    needs_keys: bool,
+    timestamps: Timestamps,
+) -> Result<i64, BatchError> {
     check_count(header, rest)?;
     let (mut latest, mut next_delta) = (i64::MIN, 0);
     for index in 0..header.record_count {

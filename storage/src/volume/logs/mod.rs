@@ -33,8 +33,8 @@ use crate::fs::{Disk, DiskError};
 use crate::log::{Env, LogSettings, PartitionLog, Removal};
 use crate::segment::ReadHandles;
 
-/// Reads differ much in size, so their buffers come in few sizes.
-const READ_BUFFERS: PoolSizes = PoolSizes { step_bytes: 256 << 10, unused_bytes_max: 8 << 20 };
+/// Reads differ much in size, so their buffers come in few sizes. The pool holds those of the largest answer to a Kafka client.
+const READ_BUFFERS: PoolSizes = PoolSizes { step_bytes: 256 << 10, unused_bytes_max: 16 << 20 };
 
 pub(crate) struct Logs {
     entries: BTreeMap<PartitionId, Entry>,
