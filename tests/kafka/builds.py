@@ -139,6 +139,15 @@ def franz_go(builds: Path) -> tuple[Path, Path]:
     return program, sources
 
 
+def go_program(builds: Path, sources: Path) -> Path:
+    """Builds a program of ours. Go builds only what has changed."""
+    need(go="golang")
+    builds.mkdir(parents=True, exist_ok=True)
+    program = builds.absolute() / sources.name
+    run(["go", "build", "-buildvcs=false", "-o", str(program), "."], sources, f"the program {sources.name}")
+    return program
+
+
 if __name__ == "__main__":
     # For other scripts: prints the path of the load generator.
     try:

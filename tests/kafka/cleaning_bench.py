@@ -8,7 +8,6 @@ import argparse
 import contextlib
 import os
 import random
-import subprocess
 import sys
 import tempfile
 import threading
@@ -21,8 +20,9 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 from client import Missing
-from cluster import Cluster, free_ports
-from oracle.apache import CLUSTER_ID, class_path, settings, wait_for_port
+from cluster import Cluster
+from figures import figure
+from oracle.apache import running
 
 TOPIC = "cleaned"
 PROBE_KEY = b"probe"
@@ -32,7 +32,7 @@ WAIT_MAX_S = 600
 QUIET_S = 4.0
 BASELINE_S = 5.0
 # Otherwise the cleaner looks for work only every 15 s.
-KAFKA_SETTINGS = "log.cleaner.backoff.ms=50\noffsets.topic.replication.factor=1\n"
+KAFKA_SETTINGS = {"log.cleaner.backoff.ms": 50, "offsets.topic.replication.factor": 1}
 
 
 @dataclass(frozen=True)
@@ -81,21 +81,9 @@ def plimsoll(binary: Path, folder: Path) -> Iterator[Server]:
 
 @contextlib.contextmanager
 def apache_kafka(builds: Path, folder: Path) -> Iterator[Server]:
-    """Unlike the oracle, this broker has the heap and the compiler of Kafka's own start script."""
-    java = ["java", "-Xmx1g", "-XX:+UseG1GC", "-cp", class_path(builds)]
-    folder.mkdir()
-    controller, port = free_ports(2)
-    file = folder / "properties"
-    file.write_text(settings(1, folder, port, controller) + KAFKA_SETTINGS)
-    with (folder / "output").open("wb") as log:
-        storage = ["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(file)]
-        subprocess.run([*java, *storage], stdout=log, stderr=log, check=True)
-        with subprocess.Popen([*java, "kafka.Kafka", file], stdout=log, stderr=log) as process:
-            try:
-                wait_for_port(port, process, folder)
-                yield Server(f"127.0.0.1:{port}", process.pid, folder / "data-1")
-            finally:
-                process.kill()
+    with running(builds, folder, 1, lambda _node, _port: KAFKA_SETTINGS) as processes:
+        [(address, process)] = processes.items()
+        yield Server(address, process.pid, folder / "data-1")
 
 
 def fill(server: Server, load: Load) -> list[int]:
@@ -192,10 +180,6 @@ def measure(server: Server, load: Load) -> Result:
     return Result(ended - began, total_mib(before), total_mib(files), idle, peak, *latencies)
 
 
-def tell(name: str, value: float, bar: float, is_met: bool) -> None:
-    print(f"FIGURE {name} value={value:.2f} bar={bar} {'ok' if is_met else 'missed'} runs=1", flush=True)
-
-
 def show(name: str, result: Result) -> Result:
     print(f"PLOT cleaning {name} " + " ".join(f"{key}={value:.2f}" for key, value in vars(result).items()))
     return result
@@ -218,8 +202,8 @@ def main() -> int:
         ours.memory_peak_mib - ours.memory_before_mib,
         ours.p99_during_ms / ours.p99_before_ms,
     )
-    tell("cleaning-memory-mib", memory_mib, 128, memory_mib <= 128)
-    tell("cleaning-producer-p99-ratio", slowdown, 2, slowdown <= 2)
+    figure("cleaning-memory-mib", [memory_mib], at_most=128)
+    figure("cleaning-producer-p99-ratio", [slowdown], at_most=2)
     try:
         with (
             tempfile.TemporaryDirectory() as folder,
@@ -230,7 +214,7 @@ def main() -> int:
         print(f"SKIPPED cleaning-speed-beside-kafka: {why}")
         return 0
     speed = (ours.before_mib / ours.seconds) / (theirs.before_mib / theirs.seconds)
-    tell("cleaning-speed-beside-kafka", speed, 1, speed >= 1)
+    figure("cleaning-speed-beside-kafka", [speed], at_least=1)
     return 0
 
 

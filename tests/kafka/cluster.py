@@ -39,7 +39,7 @@ class Cluster:
         # Those of a topic for which the client gives no number.
         self.partitions = partitions
         self.byte_limit = byte_limit
-        folder.mkdir()
+        folder.mkdir(exist_ok=True)
         controller, *ports = free_ports(1 + 2 * nodes)
         self.controller = f"127.0.0.1:{controller}"
         self.listen = [f"127.0.0.1:{port}" for port in ports[:nodes]]

@@ -1,25 +1,19 @@
-//! Benchmarks of clusters of real processes, some beside other servers.
+//! Benchmarks of clusters of real processes.
 
-mod connection;
 mod costs;
 mod device;
 mod echo;
 mod growth;
 mod kafka;
 mod latencies;
-mod minimal;
-mod nats;
 mod operations;
 mod ours;
 mod paced;
 mod pauses;
-mod peer;
-mod peers;
 mod plain;
 mod processes;
-mod rabbit;
+mod rates;
 mod recovery;
-mod redis;
 mod replicated;
 mod round;
 mod sdk;
@@ -36,7 +30,10 @@ use tokio::runtime::{Builder, Runtime};
 pub(crate) fn run(name: &str) -> Result<()> {
     let one_thread = || Builder::new_current_thread().enable_all().build();
     match name {
-        "peers" => with_workers(2)?.block_on(peers::run()),
+        "rates" => with_workers(2)?.block_on(rates::run()),
+        "peers" => {
+            Err("beside-kafka has replaced the comparison with other servers; rates measures the SDK".into())
+        }
         "latencies" => with_workers(2)?.block_on(latencies::run()),
         "pauses" => with_workers(2)?.block_on(pauses::run()),
         "scrub" => with_workers(2)?.block_on(costs::scrub()),

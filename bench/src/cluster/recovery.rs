@@ -5,11 +5,8 @@ use std::time::Duration;
 use plimsoll_bench::figure::{Bar, figure};
 use plimsoll_client::{Client, TopicConfig};
 
-use super::nats::Nats;
 use super::ours::{Ours, Result};
-use super::peer::{Peer, Protocol, measured};
 use super::plain::{create, on_thread};
-use super::redis::Redis;
 use super::round::VOLUME_BYTES;
 
 const RECORDS: u32 = 2 << 20;
@@ -35,10 +32,6 @@ pub(crate) async fn run() -> Result<()> {
     figure("ours_first_record_after_kill_s", &busy, Bar::None);
     figure("ours_killed_process_ends_s", &dying, Bar::None);
     figure("ours_first_record_after_kill_on_idle_disk_s", &idle, Bar::None);
-    let redis = measured("redis after a kill", Redis::ALONE, of_peer);
-    figure("redis_first_record_after_kill_s", redis.as_slice(), Bar::None);
-    let nats = measured("nats after a kill", Nats::ALONE, of_peer);
-    figure("nats_first_record_after_kill_s", nats.as_slice(), Bar::None);
     Ok(())
 }
 
@@ -69,9 +62,4 @@ async fn first_record(client: &Client) -> Result<()> {
     let mut consumer = client.consumer("load").build().await?;
     consumer.next().await.ok_or("the consumer has ended")??;
     Ok(())
-}
-
-fn of_peer<P: Protocol>(peer: &mut Peer<P>) -> Result<f64> {
-    peer.produce(RECORDS, 1024)?;
-    Ok(peer.recover()?.as_secs_f64())
 }

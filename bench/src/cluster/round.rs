@@ -1,11 +1,10 @@
-//! One server in one round: all figures that do not need a server of their own.
+//! One node in one round: all figures that do not need a server of their own.
 
 use plimsoll_bench::figure::Bar;
 use plimsoll_client::TopicConfig;
 use plimsoll_client::testkit::TestCluster;
 
 use super::ours::{Ours, Result};
-use super::peer::{Peer, Protocol};
 use super::processes::{
     RESIDENT, RESIDENT_OWN, RESIDENT_PEAK, libraries_mib, memory_mib, processor_time, warm_memory,
 };
@@ -24,7 +23,7 @@ pub(crate) const VOLUME_BYTES: u64 = 40 << 30;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Round {
     pub(crate) produce_mib_s: f64,
-    pub(crate) small_k_s: f64,
+    small_k_s: f64,
     pub(crate) read_mib_s: f64,
     produce_s_per_gib: f64,
     read_s_per_gib: f64,
@@ -101,7 +100,7 @@ pub(crate) async fn of_ours(framed: bool) -> Result<Round> {
 }
 
 /// Returns two rates in MiB per second that show the part of the disk in `produce_mib_s`: that of a node whose records may
-/// all wait in the page cache, as those of Redis do, and that of a plain file until the disk has all its bytes.
+/// all wait in the page cache, and that of a plain file until the disk has all its bytes.
 pub(crate) async fn without_and_only_the_disk() -> Result<(f64, f64)> {
     let settings = TestCluster::builder().byte_limit(VOLUME_BYTES).spu_flag("--dirty-bytes-max=8GiB");
     let ours = Ours::start_with(settings).await?;
@@ -114,35 +113,4 @@ pub(crate) async fn without_and_only_the_disk() -> Result<(f64, f64)> {
     drop(ours);
     warm_memory();
     Ok((mib_s(RECORDS, RECORD_BYTES, produced), super::plain::write_mib_s(1, RECORDS >> 10).await?))
-}
-
-/// Measures another server in the same way.
-pub(crate) fn of_peer<P: Protocol>(peer: &mut Peer<P>) -> Result<Round> {
-    let (records, small_records) = (RECORDS / P::SHARE, SMALL_RECORDS / P::SHARE);
-    let (idle_mib, idle_own_mib) = (memory_mib(peer.pid(), RESIDENT)?, memory_mib(peer.pid(), RESIDENT_OWN)?);
-    let idle_libraries_mib = libraries_mib(peer.pid())?;
-    peer.produce(WARM_UP, 1024)?;
-
-    warm_memory();
-    let busy = processor_time(peer.pid())?;
-    let produced = peer.produce(records, 1024)?;
-    let busy_produced = processor_time(peer.pid())?;
-    let serving_mib = memory_mib(peer.pid(), RESIDENT_PEAK)?;
-    let all = WARM_UP + records;
-    let read = peer.read(all)?;
-    let busy_read = processor_time(peer.pid())?;
-
-    warm_memory();
-    let small = peer.produce(small_records, 100)?;
-    Ok(Round {
-        produce_mib_s: mib_s(records, RECORD_BYTES, produced),
-        small_k_s: thousands_s(small_records, small),
-        read_mib_s: mib_s(all, RECORD_BYTES, read),
-        produce_s_per_gib: (busy_produced - busy) / gib(records),
-        read_s_per_gib: (busy_read - busy_produced) / gib(all),
-        idle_mib,
-        idle_own_mib,
-        idle_libraries_mib,
-        serving_mib,
-    })
 }

@@ -5,21 +5,17 @@
 //! time also includes the server if the machine has few cores. Servers are separate processes and do not
 //! count as processor time.
 
-use std::collections::VecDeque;
-
 use plimsoll_bench::figure::{Bar, figure};
 use plimsoll_client::testkit::TestCluster;
 use plimsoll_client::{Client, Record, TopicConfig};
 use plimsoll_host::Host;
 
-use super::ours::Result;
+use super::ours::{Result, send_all};
 use super::processes::processor_time;
 
 const RECORDS: u32 = 2_000_000;
 const RECORD_BYTES: usize = 100;
 const RUNS: usize = 5;
-/// Largest number of deliveries that wait to be awaited.
-const DELIVERIES_MAX: usize = 100_000;
 /// Upper limit for the processor time of a record, in nanoseconds.
 const BAR_NS: f64 = 1000.0;
 
@@ -47,23 +43,10 @@ async fn measure(client: &Client, topic: &str) -> Result<Cost> {
     client.admin().create_topic(topic, config).await?;
     let producer = client.producer(topic).build().await?;
     producer.send(Record::new("warm")).await?.await?;
-    let clock = Host::real().clock;
-    let value = bytes::Bytes::from(vec![b'x'; RECORD_BYTES]);
     let me = Some(std::process::id());
-    let (began, before) = (clock.now(), processor_time(me)?);
-    let mut deliveries = VecDeque::with_capacity(DELIVERIES_MAX);
-    for _ in 0..RECORDS {
-        if deliveries.len() == DELIVERIES_MAX {
-            for delivery in deliveries.drain(..DELIVERIES_MAX / 2) {
-                delivery.await?;
-            }
-        }
-        deliveries.push_back(producer.send(Record::new(value.clone())).await?);
-    }
-    for delivery in deliveries {
-        delivery.await?;
-    }
-    let (elapsed, busy) = (clock.now() - began, processor_time(me)? - before);
+    let before = processor_time(me)?;
+    let elapsed = send_all(&Host::real().clock, &producer, RECORDS, RECORD_BYTES).await?;
+    let busy = processor_time(me)? - before;
     producer.close().await;
     client.admin().delete_topic(topic).await?;
     let each = |seconds: f64| seconds * 1e9 / f64::from(RECORDS);

@@ -2,10 +2,9 @@
 //! servers run at once and take short turns.
 
 use futures::FutureExt as _;
-use futures::future::{LocalBoxFuture, ready};
+use futures::future::LocalBoxFuture;
 
 use super::ours::Result;
-use super::peer::{Peer, Protocol, or_skipped};
 use super::processes::{Ticks, processor_time};
 
 /// Number of turns of each server in a round.
@@ -18,7 +17,7 @@ type Latencies<'a> = LocalBoxFuture<'a, Result<Vec<f64>>>;
 /// A server in a round.
 pub(crate) struct Entrant<'a> {
     pid: Option<u32>,
-    /// Gets the number of the turn. `None` for a server that can't be measured.
+    /// Gets the number of the turn. `None` for a server that this round leaves out.
     turn: Option<Box<dyn Fn(u32) -> Latencies<'a> + 'a>>,
 }
 
@@ -41,30 +40,16 @@ impl<'a> Entrant<'a> {
     {
         Self { pid, turn: Some(Box::new(move |number| turn(number).boxed_local())) }
     }
-
-    /// If another server fails, the others are still measured.
-    pub(crate) fn peer<P: Protocol>(
-        name: &'a str,
-        peer: Option<&'a Peer<P>>,
-        turn: fn(&Peer<P>) -> Result<Vec<f64>>,
-    ) -> Self {
-        let Some(peer) = peer else { return Self::ABSENT };
-        Self::new(peer.pid(), move |_| ready(Ok(or_skipped(name, turn(peer)).unwrap_or_default())))
-    }
 }
 
 /// Measures one round.
-pub(crate) async fn in_turns<const N: usize>(mut entrants: [Entrant<'_>; N]) -> Result<[Times; N]> {
+pub(crate) async fn in_turns<const N: usize>(entrants: [Entrant<'_>; N]) -> Result<[Times; N]> {
     let mut all = [(); N].map(|()| Times::default());
     for number in 0..TURNS {
-        for (entrant, times) in entrants.iter_mut().zip(&mut all) {
+        for (entrant, times) in entrants.iter().zip(&mut all) {
             let Some(turn) = &entrant.turn else { continue };
             let (busy, ticks) = (processor_time(entrant.pid)?, Ticks::now()?);
             let latencies = turn(number).await?;
-            if latencies.is_empty() {
-                (entrant.turn, *times) = (None, Times::default());
-                continue;
-            }
             let counted = latencies.iter().skip(WARM_UP as usize);
             if !ticks.has_stolen_since()? {
                 times.without_stalls_us.extend(counted.clone());

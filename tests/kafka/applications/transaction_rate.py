@@ -3,7 +3,6 @@
 Usage: python -m applications.transaction_rate BINARY BUILDS [SECONDS]
 """
 
-import statistics
 import subprocess
 import sys
 import tempfile
@@ -11,22 +10,14 @@ from pathlib import Path
 
 from client import Missing
 from cluster import Cluster
-from oracle.apache import apache_kafka
+from figures import figure, ratios
+from oracle.apache import FAST_JAVA, THREE_COPIES, apache_kafka
 
 from .downloads import java
 from .observer import Observer
 
 NODES, ROUNDS, BAR = 3, 3, 1.5
 PRODUCERS = (1, 8)
-# Brokers and client run long enough for the optimising compiler.
-FAST_JAVA = ("java", "-Xmx1g")
-THREE_COPIES = {
-    "default.replication.factor": 3,
-    "min.insync.replicas": 2,
-    "offsets.topic.replication.factor": 3,
-    "transaction.state.log.replication.factor": 3,
-    "transaction.state.log.min.isr": 2,
-}
 
 
 def rates(builds: Path, servers: str, seconds: int) -> dict[int, list[float]]:
@@ -45,13 +36,6 @@ def rates(builds: Path, servers: str, seconds: int) -> dict[int, list[float]]:
     return {producers: [measure(producers, seconds) for _ in range(ROUNDS)] for producers in PRODUCERS}
 
 
-def figure(name: str, values: list[float], bar: float | None = None) -> None:
-    value = statistics.median(values)
-    verdict = "none ok" if bar is None else f">={bar} {'ok' if value >= bar else 'missed'}"
-    spread = f"min={min(values):.2f} max={max(values):.2f} runs={len(values)}"
-    print(f"FIGURE {name} value={value:.2f} bar={verdict} {spread}", flush=True)
-
-
 def main(binary: Path, builds: Path, seconds: int) -> None:
     with tempfile.TemporaryDirectory(prefix="plimsoll-transactions-") as folder:
         with Cluster(binary, Path(folder, "plimsoll"), NODES) as cluster:
@@ -62,8 +46,7 @@ def main(binary: Path, builds: Path, seconds: int) -> None:
         name = f"transactions_{producers}_producers"
         figure(f"{name}_per_s", ours[producers])
         figure(f"{name}_kafka_per_s", theirs[producers])
-        ratios = [one / other for one, other in zip(ours[producers], theirs[producers], strict=True)]
-        figure(f"{name}_to_kafka", ratios, BAR)
+        figure(f"{name}_to_kafka", ratios(ours[producers], theirs[producers]), at_least=BAR)
 
 
 if __name__ == "__main__":

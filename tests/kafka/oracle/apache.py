@@ -4,7 +4,7 @@ import contextlib
 import socket
 import subprocess
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from builds import jars
@@ -15,6 +15,21 @@ START_MAX_S = 180
 CLUSTER_ID = "cGxpbXNvbGwtb3JhY2xlIQ"
 # A short run is over before the optimising compiler pays off.
 JAVA = ("java", "-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC")
+# The heap, the collector and the compiler of Kafka's own start script.
+FAST_JAVA = (
+    "java",
+    "-Xmx1g",
+    "-XX:+UseG1GC",
+    "-XX:MaxGCPauseMillis=20",
+    "-XX:InitiatingHeapOccupancyPercent=35",
+)
+THREE_COPIES = {
+    "default.replication.factor": 3,
+    "min.insync.replicas": 2,
+    "offsets.topic.replication.factor": 3,
+    "transaction.state.log.replication.factor": 3,
+    "transaction.state.log.min.isr": 2,
+}
 
 
 def class_path(builds: Path, program: str = "kafka_2.13") -> str:
@@ -67,22 +82,40 @@ def apache_kafka(
     command: Sequence[str] = JAVA,
 ) -> Iterator[list[str]]:
     """Runs brokers, and yields their addresses. `changed` overrides their settings."""
+    with running(builds, folder, brokers, lambda _node, _port: changed or {}, command) as processes:
+        yield list(processes)
+
+
+@contextlib.contextmanager
+def running(
+    builds: Path,
+    folder: Path,
+    brokers: int,
+    changed: Callable[[int, int], Mapping[str, object]],
+    command: Sequence[str] = FAST_JAVA,
+) -> Iterator[dict[str, subprocess.Popen[bytes]]]:
+    """Runs brokers, and yields their processes by address.
+
+    `changed` gets the id and the port of each. In its values, `{controller}` is the controller's port.
+    """
     java = [*command, "-cp", class_path(builds)]
-    folder.mkdir()
+    folder.mkdir(exist_ok=True)
     controller, *ports = free_ports(1 + brokers)
     with contextlib.ExitStack() as stack:
         processes = []
         for node, port in enumerate(ports, 1):
             file = folder / f"{node}.properties"
-            more = "".join(f"{key}={value}\n" for key, value in (changed or {}).items())
-            file.write_text(settings(node, folder, port, controller) + more)
+            more = "".join(f"{key}={value}\n" for key, value in changed(node, port).items())
+            file.write_text(
+                settings(node, folder, port, controller) + more.replace("{controller}", str(controller))
+            )
             log = stack.enter_context((folder / f"{node}.log").open("wb"))
             storage = ["kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c", str(file)]
-            subprocess.run([*java, *storage], stdout=log, stderr=log, check=True)
+            subprocess.run([*JAVA, "-cp", class_path(builds), *storage], stdout=log, stderr=log, check=True)
             processes.append(
                 stack.enter_context(subprocess.Popen([*java, "kafka.Kafka", file], stdout=log, stderr=log))
             )
             stack.callback(processes[-1].kill)
         for port, process in zip(ports, processes, strict=True):
             wait_for_port(port, process, folder)
-        yield [f"127.0.0.1:{port}" for port in ports]
+        yield {f"127.0.0.1:{port}": process for port, process in zip(ports, processes, strict=True)}

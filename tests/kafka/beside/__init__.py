@@ -1,0 +1,1 @@
+"""Benchmarks of Plimsoll beside Apache Kafka, with the same Kafka clients."""

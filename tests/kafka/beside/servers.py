@@ -1,0 +1,113 @@
+"""A running cluster of either kind, and the clients that load it."""
+
+import contextlib
+import json
+import os
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from applications.downloads import java
+from builds import go_program
+from cluster import Cluster, free_ports
+from oracle import apache
+
+CLIENT_MAX_S = 200
+
+Result = dict[str, float]
+
+
+class Clients:
+    """franz-go and the Java client."""
+
+    def __init__(self, builds: Path) -> None:
+        self.go = str(go_program(builds, Path(__file__).parent / "load"))
+        # A short run is over before the optimising compiler pays off.
+        self.java = [*java(builds, apache.JAVA), "Load"]
+
+
+@dataclass(frozen=True)
+class Servers:
+    """The processes of a cluster, as one of its listeners shows them."""
+
+    clients: Clients
+    seeds: str
+    processes: Sequence[subprocess.Popen[bytes]]
+    authority: Path | None = None
+
+    def command(self, mode: str, **flags: object) -> list[str]:
+        if mode == "java":
+            return [*self.clients.java, self.seeds, str(flags["topic"]), str(flags["seconds"])]
+        flags |= {"seeds": self.seeds, "ca": self.authority or ""}
+        return [self.clients.go, mode, *(f"-{name}={value}" for name, value in flags.items())]
+
+    def load(self, mode: str, **flags: object) -> Result:
+        """Runs a client. `cpu_s` in the result is the processor time of all servers meanwhile."""
+        before = self.processor_s()
+        done = subprocess.run(
+            self.command(mode, **flags), capture_output=True, text=True, timeout=CLIENT_MAX_S
+        )
+        if done.returncode:
+            raise RuntimeError(f"{mode} {flags} at {self.seeds}: {done.stderr[-2000:]}")
+        return {**json.loads(done.stdout), "cpu_s": self.processor_s() - before}
+
+    def create(self, topic: str, partitions: int, replicas: int) -> None:
+        """Returns when each partition has taken a record."""
+        in_sync = f"min.insync.replicas={max(1, replicas - 1)}"
+        self.load("create", topic=topic, partitions=partitions, replicas=replicas, set=in_sync)
+
+    def wait_for_nodes(self, nodes: int) -> None:
+        """A broker of Kafka opens its port before the others know of it."""
+        ends = time.monotonic() + apache.START_MAX_S
+        while True:
+            try:
+                return self.create(f"first-{time.time_ns()}", 1, nodes)
+            except RuntimeError:
+                if time.monotonic() > ends:
+                    raise
+                time.sleep(0.2)
+
+    def processor_s(self) -> float:
+        fields = (Path(f"/proc/{it.pid}/stat").read_text().rsplit(")")[1].split() for it in self.processes)
+        return sum(int(of_one[11]) + int(of_one[12]) for of_one in fields) / os.sysconf("SC_CLK_TCK")
+
+    def resident_mib(self) -> float:
+        pages = sum(int(Path(f"/proc/{it.pid}/statm").read_text().split()[1]) for it in self.processes)
+        return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
+
+
+def of_plimsoll(clients: Clients, cluster: Cluster, authority: Path | None = None) -> Servers:
+    return Servers(clients, cluster.servers, list(cluster.running.values()), authority)
+
+
+@contextlib.contextmanager
+def of_kafka(
+    clients: Clients, builds: Path, folder: Path, nodes: int, certs: Path | None = None
+) -> Iterator[tuple[Servers, Servers]]:
+    """Yields the plain listener and, with `certs`, one with TLS. Brokers replicate without TLS."""
+    secure = dict(enumerate(free_ports(nodes), 1))
+
+    def settings(node: int, port: int) -> dict[str, object]:
+        # The controller keeps its files off the disk of its broker, as ours does.
+        ours: dict[str, object] = {"metadata.log.dir": folder / f"metadata-{node}"}
+        ours |= {"log.segment.delete.delay.ms": 0, "file.delete.delay.ms": 0}
+        if certs is None:
+            return ours
+        store = folder / "servers.pem"
+        store.write_text((certs / "servers-key.pem").read_text() + (certs / "servers.pem").read_text())
+        listeners = f"PLAINTEXT://127.0.0.1:{port},SSL://127.0.0.1:{secure[node]}"
+        return ours | {
+            "listeners": listeners + (",CONTROLLER://127.0.0.1:{controller}" if node == 1 else ""),
+            "advertised.listeners": listeners,
+            "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL",
+            "ssl.keystore.type": "PEM",
+            "ssl.keystore.location": store,
+        }
+
+    with apache.running(builds, folder, nodes, settings) as brokers:
+        plain = Servers(clients, ",".join(brokers), list(brokers.values()))
+        plain.wait_for_nodes(nodes)
+        seeds = ",".join(f"127.0.0.1:{port}" for port in secure.values())
+        yield plain, Servers(clients, seeds, plain.processes, certs / "ca.pem") if certs else plain

@@ -1,0 +1,108 @@
+"""Rates, latencies and the processor time of the servers. Both clusters run all the time, and take turns."""
+
+import os
+import time
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from cluster import Cluster
+from figures import figure, ratios
+from secured import SecuredCluster
+
+from .servers import Clients, Result, Servers, of_kafka, of_plimsoll
+
+SMALL_BATCHES = {"keyed": "true", "batch": 16384}
+# The servers count as quiet when they use less than this share of a core.
+QUIET_SHARE, QUIET_MAX_S = 0.15, 5
+
+
+@dataclass(frozen=True)
+class Workload:
+    """Records of 1 KiB. Without flags they have no keys, and a batch has up to 1 MB."""
+
+    mode: str
+    partitions: int
+    flags: Mapping[str, object] = field(default_factory=dict)
+    is_read: bool = False
+    has_tls: bool = False
+
+
+WORKLOADS = {
+    "1_partition": Workload("produce", 1, is_read=True),
+    "12_partitions": Workload("produce", 12, SMALL_BATCHES),
+    "lz4": Workload("produce", 12, {"keyed": "true", "codec": "lz4"}),
+    "500_partitions": Workload("produce", 500, SMALL_BATCHES, is_read=True),
+    "tls": Workload("produce", 12, SMALL_BATCHES, has_tls=True),
+    "java": Workload("java", 12),
+    "paced_1_partition": Workload("latency", 1),
+    "paced_100_partitions": Workload("latency", 100),
+}
+
+
+@dataclass(frozen=True)
+class Plan:
+    workloads: Sequence[str]
+    warm_rounds: int
+    rounds: int
+    seconds: float
+
+
+def until_quiet(servers: Servers) -> None:
+    """The removal of a topic must not count for the next workload."""
+    ends, pause = time.monotonic() + QUIET_MAX_S, 0.2
+    while time.monotonic() < ends:
+        before = servers.processor_s()
+        time.sleep(pause)
+        if servers.processor_s() - before <= QUIET_SHARE * pause:
+            return
+
+
+def turn(servers: Servers, name: str, nodes: int, seconds: float) -> dict[str, Result]:
+    """Returns the result for each row of a workload."""
+    workload, topic = WORKLOADS[name], f"{name}-{time.time_ns()}"
+    os.sync()
+    servers.create(topic, workload.partitions, nodes)
+    result = servers.load(workload.mode, topic=topic, seconds=seconds, **workload.flags)
+    rows = {name if workload.mode == "latency" else f"produce_{name}": result}
+    if workload.is_read:
+        rows[f"read_{name}"] = servers.load("consume", topic=topic, count=int(result["records"]))
+    servers.load("delete", topic=topic)
+    until_quiet(servers)
+    return rows
+
+
+def compare(row: str, ours: Sequence[Result], theirs: Sequence[Result]) -> None:
+    def values(results: Sequence[Result], key: str) -> list[float]:
+        return [it["cpu_s"] / it["bytes"] * 2**30 if key == "cpu_s_per_gib" else it[key] for it in results]
+
+    for key in ("p50_us", "p99_us", "cpu_s") if "p50_us" in ours[0] else ("mib_s", "cpu_s_per_gib"):
+        figure(f"{row}_{key}", values(ours, key))
+        figure(f"{row}_kafka_{key}", values(theirs, key))
+        ratio = ratios(values(ours, key), values(theirs, key))
+        at_least, at_most = {"mib_s": 1.0}.get(key), {"cpu_s_per_gib": 0.5}.get(key)
+        figure(f"{row}_{key}_to_kafka", ratio, at_least=at_least, at_most=at_most)
+
+
+def measure(binary: Path, builds: Path, folder: Path, nodes: int, plan: Plan) -> None:
+    clients = Clients(builds)
+    results: dict[str, tuple[list[Result], list[Result]]] = defaultdict(lambda: ([], []))
+    with (
+        Cluster(binary, folder / "plimsoll", nodes, auto_create=False) as plain,
+        SecuredCluster(binary, folder / "secured", nodes, auto_create=False) as secured,
+        of_kafka(clients, builds, folder / "kafka", nodes, secured.certs) as kafka,
+    ):
+        sides = (of_plimsoll(clients, plain), of_plimsoll(clients, secured, secured.certs / "ca.pem")), kafka
+        for number in range(plan.warm_rounds + plan.rounds):
+            is_warm = number >= plan.warm_rounds
+            # Only Kafka needs more than one round to get fast.
+            order = [1] if number + 1 < plan.warm_rounds else [number % 2, 1 - number % 2]
+            for name, side in ((name, side) for name in plan.workloads for side in order):
+                rows = turn(sides[side][WORKLOADS[name].has_tls], name, nodes, plan.seconds)
+                for row, result in rows.items() if is_warm else ():
+                    results[row][side].append(result)
+        figure(f"{nodes}_nodes_resident_mib", [sides[0][0].resident_mib()])
+        figure(f"{nodes}_nodes_kafka_resident_mib", [kafka[0].resident_mib()])
+    for row, (ours, theirs) in results.items():
+        compare(f"{nodes}_nodes_{row}", ours, theirs)
