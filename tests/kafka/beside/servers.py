@@ -35,12 +35,12 @@ class Servers:
     clients: Clients
     seeds: str
     processes: Sequence[subprocess.Popen[bytes]]
-    authority: Path | None = None
+    certs: Path | None = None
 
     def command(self, mode: str, **flags: object) -> list[str]:
         if mode == "java":
             return [*self.clients.java, self.seeds, str(flags["topic"]), str(flags["seconds"])]
-        flags |= {"seeds": self.seeds, "ca": self.authority or ""}
+        flags |= {"seeds": self.seeds, "certs": self.certs or ""}
         return [self.clients.go, mode, *(f"-{name}={value}" for name, value in flags.items())]
 
     def load(self, mode: str, **flags: object) -> Result:
@@ -78,8 +78,8 @@ class Servers:
         return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
-def of_plimsoll(clients: Clients, cluster: Cluster, authority: Path | None = None) -> Servers:
-    return Servers(clients, cluster.servers, list(cluster.running.values()), authority)
+def of_plimsoll(clients: Clients, cluster: Cluster, certs: Path | None = None) -> Servers:
+    return Servers(clients, cluster.servers, list(cluster.running.values()), certs)
 
 
 @contextlib.contextmanager
@@ -110,4 +110,4 @@ def of_kafka(
         plain = Servers(clients, ",".join(brokers), list(brokers.values()))
         plain.wait_for_nodes(nodes)
         seeds = ",".join(f"127.0.0.1:{port}" for port in secure.values())
-        yield plain, Servers(clients, seeds, plain.processes, certs / "ca.pem") if certs else plain
+        yield plain, Servers(clients, seeds, plain.processes, certs) if certs else plain

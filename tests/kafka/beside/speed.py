@@ -93,7 +93,7 @@ def measure(binary: Path, builds: Path, folder: Path, nodes: int, plan: Plan) ->
         SecuredCluster(binary, folder / "secured", nodes, auto_create=False) as secured,
         of_kafka(clients, builds, folder / "kafka", nodes, secured.certs) as kafka,
     ):
-        sides = (of_plimsoll(clients, plain), of_plimsoll(clients, secured, secured.certs / "ca.pem")), kafka
+        sides = (of_plimsoll(clients, plain), of_plimsoll(clients, secured, secured.certs)), kafka
         for number in range(plan.warm_rounds + plan.rounds):
             is_warm = number >= plan.warm_rounds
             # Only Kafka needs more than one round to get fast.

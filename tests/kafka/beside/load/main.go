@@ -34,7 +34,7 @@ var (
 	rate       = flag.Int("rate", 5000, "records a second")
 	count      = flag.Int64("count", 0, "records to read")
 	settings   = flag.String("set", "", "topic settings, K=V,K=V")
-	authority  = flag.String("ca", "", "file of a certificate authority; turns TLS on")
+	certs      = flag.String("certs", "", "folder with ca.pem, admin.pem and admin-key.pem; turns TLS on")
 	ctx        = context.Background()
 )
 
@@ -51,12 +51,14 @@ func client(more ...kgo.Opt) *kgo.Client {
 	codecs := map[string]kgo.CompressionCodec{"none": kgo.NoCompression(), "lz4": kgo.Lz4Compression()}
 	options := []kgo.Opt{kgo.SeedBrokers(strings.Split(*seeds, ",")...), kgo.DefaultProduceTopic(*topic), kgo.DisableClientMetrics(),
 		kgo.ProducerBatchCompression(codecs[*codec]), kgo.ProducerBatchMaxBytes(int32(*batch)), kgo.MaxBufferedRecords(32 << 20 / *size)}
-	if *authority != "" {
-		pem, err := os.ReadFile(*authority)
+	if *certs != "" {
+		pem, err := os.ReadFile(*certs + "/ca.pem")
+		must(err)
+		own, err := tls.LoadX509KeyPair(*certs+"/admin.pem", *certs+"/admin-key.pem")
 		must(err)
 		roots := x509.NewCertPool()
 		roots.AppendCertsFromPEM(pem)
-		options = append(options, kgo.DialTLSConfig(&tls.Config{RootCAs: roots}))
+		options = append(options, kgo.DialTLSConfig(&tls.Config{RootCAs: roots, Certificates: []tls.Certificate{own}}))
 	}
 	c, err := kgo.NewClient(append(options, more...)...)
 	must(err)
