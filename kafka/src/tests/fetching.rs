@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::{Either, select};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::{ApiKey, FetchRequest, ResponseKind};
-use plimsoll_proto::batch::iter_batches;
+use kafka_protocol::messages::{ApiKey, FetchRequest, RequestKind, ResponseKind};
+use plimsoll_proto::batch::{BatchBuilder, Compression, NewRecord, iter_batches};
 use plimsoll_proto::ids::{Offset, PartitionId};
 use plimsoll_spu::runtime::{FetchFrom, FetchJob, Found, ListOffsetsJob};
 
@@ -62,6 +62,19 @@ async fn only_the_first_batch_of_an_answer_exceeds_its_limit() {
             (0..40).map(|at| (1, if at < wanted { vec![0] } else { Vec::new() })).collect();
         assert_eq!(read, expected, "{max_bytes}");
     }
+}
+
+#[tokio::test]
+async fn a_large_answer_is_filled_in_order_and_has_the_ends_of_all_partitions() {
+    let (broker, mut builder) = (TestBroker::start().await, BatchBuilder::new(Compression::None));
+    builder.push(&NewRecord { value: Some(&vec![7; 100_000]), ..NewRecord::default() }).expect("a record");
+    let Some(RequestKind::Produce(mut produce)) = sample(ApiKey::Produce, 9) else { panic!("no request") };
+    produce.topic_data[0].partition_data[0].records = Some(builder.build_shared().expect("a batch"));
+    broker.connect().ask(ApiKey::Produce, 9, &produce.into()).await;
+    let read = fetched(&mut broker.connect(), request(&[0; 300], 1 << 20).with_max_bytes(5_000_000)).await;
+    // The last 256 KiB stay unused.
+    let expected: Vec<_> = (0..300).map(|at| (1, if at < 48 { vec![0] } else { Vec::new() })).collect();
+    assert_eq!(read, expected);
 }
 
 #[tokio::test]
