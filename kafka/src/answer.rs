@@ -119,8 +119,9 @@ pub(crate) async fn begin(
         }
         ApiKey::Fetch => {
             let allowance = Allowance::of(&broker.node, Direction::Fetch, &client.caller, &call.client);
+            let (session, allowed) = client.fetch_session();
             later!(|broker, request| throttle::fetch(broker, allowance, request, |request| {
-                records::fetch::answer(broker, request, version)
+                session.answer(broker, allowed, request, version)
             }))
         }
         ApiKey::ListOffsets => later!(|broker, request| records::ends::answer(broker, request, version)),

@@ -24,6 +24,8 @@ const REQUEST_BUFFERS: PoolSizes = PoolSizes { step_bytes: 64 << 10, unused_byte
 const REQUEST_BYTES_MAX: u32 = 256 << 20;
 /// Bytes of records in memory that clients have not read yet, on all connections.
 const ANSWER_BYTES_MAX: u32 = 256 << 20;
+/// Bytes of the fetch sessions of all connections. Further consumers work without a session.
+const SESSION_BYTES_MAX: u32 = 128 << 20;
 
 /// The storage node as Kafka clients see it.
 pub(crate) struct Broker {
@@ -40,6 +42,7 @@ pub(crate) struct Broker {
     pub(crate) requests: Intake,
     pub(crate) buffers: BufferPool,
     pub(crate) answers: Budget,
+    pub(crate) sessions: Budget,
     connections: AtomicU64,
     log: LogBudget,
 }
@@ -59,6 +62,7 @@ impl Broker {
             requests: Intake::new(REQUEST_BYTES_MAX, wire::BYTES_MAX),
             buffers: BufferPool::lasting(REQUEST_BUFFERS),
             answers: Budget::new(ANSWER_BYTES_MAX),
+            sessions: Budget::new(SESSION_BYTES_MAX),
             connections: AtomicU64::new(0),
             log: LogBudget::new(),
         }

@@ -18,6 +18,7 @@ use plimsoll_spu::transaction::ConnectionNumber;
 use crate::answer::Answer;
 use crate::broker::Broker;
 use crate::records::sequences::Sequences;
+use crate::records::session::{Allowed, FetchSession};
 use crate::sasl::{Login, MECHANISMS, Step, Wrong};
 use crate::throttle::Throttle;
 use crate::wire::{self, Broken, Call};
@@ -36,6 +37,7 @@ pub(crate) struct Client {
     pub(crate) address: String,
     pub(crate) connection: ConnectionNumber,
     pub(crate) sequences: Sequences,
+    fetch_session: FetchSession,
     pub(crate) throttle: Throttle,
     peer: Peer,
     gate: Gate,
@@ -55,6 +57,7 @@ impl Client {
             address: peer.address.map_or_else(|| "unknown".to_owned(), |address| address.ip().to_string()),
             connection: ConnectionNumber(0),
             sequences: Sequences::default(),
+            fetch_session: FetchSession::default(),
             throttle: Throttle::default(),
             peer: peer.clone(),
             caller: gate.caller(peer),
@@ -114,6 +117,11 @@ impl Client {
         let mut permit = self.gate.permit(&self.peer);
         permit.caller = self.caller.clone();
         permit
+    }
+
+    /// The fetch session of this connection, and the permissions of the present request.
+    pub(crate) fn fetch_session(&self) -> (FetchSession, Allowed) {
+        (self.fetch_session.clone(), Allowed { caller: self.caller.clone(), access: self.access.clone() })
     }
 
     /// Forgets permissions if users or rules have changed.

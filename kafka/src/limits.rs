@@ -58,6 +58,11 @@ impl Budget {
         Self { bytes: Arc::new(Semaphore::new(usize::try_from(max).unwrap_or(usize::MAX))), max }
     }
 
+    /// `None` if there is no room now.
+    pub(crate) fn try_take(&self, bytes: usize) -> Option<Share> {
+        self.bytes.clone().try_acquire_many_owned(u32::try_from(bytes).ok()?).ok()
+    }
+
     /// Waits for room, in the order of the callers. More than the whole budget counts as the whole. Cancel safe.
     pub(crate) async fn take(&self, bytes: usize) -> Share {
         let wanted = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.max);

@@ -5,6 +5,7 @@ mod groups;
 mod markers;
 mod new_leader;
 pub(crate) mod producing;
+mod sessions;
 mod tools;
 pub(crate) mod transactions;
 

@@ -63,12 +63,21 @@ impl FeatureLevel {
         if bytes == 0 { Ok(()) } else { self.require(Feature::TopicSizeLimit) }
     }
 
+    /// Checks that a topic may have this many partitions. Controllers of lower levels ignore an entry with more than 4,096.
+    ///
+    /// # Errors
+    /// As [`FeatureLevel::require`].
+    pub fn allow_partitions(self, partitions: u32) -> Result<(), Box<ErrorDetail>> {
+        if partitions <= 4096 { Ok(()) } else { self.require(Feature::ManyPartitions) }
+    }
+
     /// Checks that a topic may have this configuration.
     ///
     /// # Errors
     /// As [`FeatureLevel::require`].
     pub fn allow_config(self, config: &TopicConfig) -> Result<(), Box<ErrorDetail>> {
         self.allow_topic_limit(config.retention_topic_bytes)?;
+        self.allow_partitions(config.partitions)?;
         if *config != crate::compaction::without(*config) {
             self.require(Feature::Compaction)?;
         }
@@ -153,6 +162,7 @@ features! {
     FreeUserNames = 3, "a user name with any characters";
     Compaction = 4, "cleaning a compacted topic";
     Transactions = 5, "a transaction";
+    ManyPartitions = 5, "a topic with more than 4,096 partitions";
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ pub type KafkaSettings = BTreeMap<String, String>;
 /// `min_retention_ms` of a topic that never deletes records because its disk is short of space.
 pub const KEPT_FOR_EVER_MS: u64 = u64::MAX;
 /// Most partitions of one topic.
-pub const PARTITIONS_MAX: u32 = 4096;
+pub const PARTITIONS_MAX: u32 = 10_000;
 /// Most replicas of one partition.
 pub const REPLICAS_MAX: u32 = 16;
 /// Sizes that a segment can have.

@@ -22,6 +22,7 @@ mod recovery;
 mod redis;
 mod replicated;
 mod round;
+mod scale;
 mod sdk;
 mod stalls;
 mod synced;
@@ -43,6 +44,7 @@ pub(crate) fn run(name: &str) -> Result<()> {
         "write-back" => with_workers(2)?.block_on(costs::write_back()),
         "kafka" => with_workers(2)?.block_on(kafka::run()),
         "growth" => with_workers(2)?.block_on(growth::run()),
+        "scale" => with_workers(2)?.block_on(scale::run()),
         "sdk" => with_workers(1)?.block_on(sdk::run()),
         "idle" => Ok(one_thread()?.block_on(operations::idle())?),
         "round-trip" => Ok(one_thread()?.block_on(operations::round_trip())?),

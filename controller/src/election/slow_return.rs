@@ -8,6 +8,9 @@ use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
 use super::is_eligible;
 use crate::cluster::{ClusterState, Duty, Partition, Replica, SpuState};
 
+/// With one move at a time, a large cluster would need an hour after the restart of a node.
+const PARTITIONS_A_MOVE: usize = 500;
+
 /// Latest known levels of volumes. A volume without a recent report is missing.
 pub type VolumeLevels = BTreeMap<(SpuId, VolumeId), DiskLevel>;
 
@@ -24,17 +27,19 @@ pub struct LeaderMove {
     pub former_leaves: bool,
 }
 
-/// Returns the next leadership to move. Filling volumes are relieved before leaderships return to preferred
+/// Returns the next leaderships to move: one, and one more for each 500 partitions of the cluster. Filling volumes are relieved before leaderships return to preferred
 /// replicas.
 ///
 /// The new leader must be online, eligible, not `damaged`, and on a volume at level Normal or Reclaim. Otherwise it
 /// might soon have to give the leadership away again.
-pub fn next_leader_move(
+pub fn next_leader_moves(
     state: &ClusterState,
     levels: &VolumeLevels,
     damaged: &BTreeMap<PartitionId, BTreeSet<SpuId>>,
-) -> Option<LeaderMove> {
-    let mut preferred = None;
+) -> Vec<LeaderMove> {
+    let partitions: usize = state.topics().values().map(|topic| topic.partitions.len()).sum();
+    let most = 1 + partitions / PARTITIONS_A_MOVE;
+    let (mut moves, mut preferred) = (Vec::new(), Vec::new());
     for (id, topic, partition) in state.partitions() {
         let Some(leader) = partition.leader_spu().and_then(|spu| partition.replica(spu)) else { continue };
         let fits = |replica: &&Replica| {
@@ -48,23 +53,23 @@ pub fn next_leader_move(
             let emptiest =
                 partition.replicas.iter().filter(fits).min_by_key(|replica| level(levels, replica));
             if let Some(to) = emptiest.map(|replica| replica.spu) {
-                return Some(LeaderMove {
+                moves.push(LeaderMove {
                     partition: id,
                     to,
                     reason: "volume is filling",
                     former_leaves: false,
                 });
             }
-        } else if preferred.is_none() {
-            preferred = partition.replicas.first().filter(fits).map(|first| LeaderMove {
+        } else if preferred.len() < most {
+            preferred.extend(partition.replicas.first().filter(fits).map(|first| LeaderMove {
                 partition: id,
                 to: first.spu,
                 reason: "preferred replica is back",
                 former_leaves: false,
-            });
+            }));
         }
     }
-    preferred
+    moves.into_iter().chain(preferred).take(most).collect()
 }
 
 fn is_target(state: &ClusterState, levels: &VolumeLevels, partition: &Partition, replica: &Replica) -> bool {

@@ -129,7 +129,8 @@ impl Judge {
             track.held_told = true;
             commands.push(Command::Held { spu, returns: self.flaps.returns(spu, now), hold });
         }
-        if let Some((wanted, reason)) = verdict(track, record, now, (held, hold), &settings) {
+        let is_new_cluster = state.topics().is_empty() && state.deleted_topics().next().is_none();
+        if let Some((wanted, reason)) = verdict(track, record, now, (held, hold), is_new_cluster, &settings) {
             if track.ask(Subject::Node, now, &settings) {
                 let (incarnation, expected) = (track.incarnation, record.state);
                 commands.push(Command::SetSpuState { spu, incarnation, expected, wanted, reason });
@@ -169,6 +170,8 @@ impl Judge {
     }
 }
 
+/// Reason of a node that is online without waiting for `join_age`.
+pub const JOINED_NEW_CLUSTER: &str = "joined a new cluster";
 const SILENT: &str = "silent";
 /// The node answers probes but sends no heartbeats. It can't change an in-sync set and hears no decisions, so
 /// the partitions that it leads must not wait for it for ever.
@@ -196,6 +199,7 @@ fn verdict(
     record: &Spu,
     now: Duration,
     (held, back_after): (bool, Duration),
+    is_new_cluster: bool,
     settings: &LivenessSettings,
 ) -> Option<(SpuState, &'static str)> {
     let silence = track.silence(now);
@@ -219,15 +223,18 @@ fn verdict(
         return newly.then_some((SpuState::Suspect, "no heartbeat"));
     }
     let heard_for = track.heard_since.map(|since| track.last_heard.saturating_sub(since));
+    // A node that fails again at once harms nothing while there are no replicas.
+    let join_age = if is_new_cluster { Duration::ZERO } else { settings.join_age };
     match record.state {
         SpuState::Suspect if heard_for.is_some_and(|heard| heard >= back_after) => {
             Some((SpuState::Online, "it sends heartbeats again"))
         }
         SpuState::Joining
-            if heard_for.is_some_and(|heard| heard >= settings.join_age.max(back_after))
+            if heard_for.is_some_and(|heard| heard >= join_age.max(back_after))
                 && !track.all_stuck(record, settings.volume_stalled_after) =>
         {
-            let reason = if back_after.is_zero() { "joined" } else { "joined after a hold" };
+            let joined = if is_new_cluster { JOINED_NEW_CLUSTER } else { "joined" };
+            let reason = if back_after.is_zero() { joined } else { "joined after a hold" };
             Some((SpuState::Online, reason))
         }
         SpuState::Joining | SpuState::Suspect | SpuState::Online | SpuState::Draining | SpuState::Offline => {

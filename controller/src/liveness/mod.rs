@@ -26,7 +26,7 @@ use plimsoll_proto::ids::{Incarnation, SpuId, VolumeId};
 
 use crate::cluster::{SpuState, VolumeState};
 
-pub use judge::Judge;
+pub use judge::{JOINED_NEW_CLUSTER, Judge};
 pub use settings::LivenessSettings;
 
 /// Input of the judge.

@@ -16,7 +16,8 @@ pub struct LivenessSettings {
     pub mass_window: Duration,
     /// Shortest time between two probe rounds of a node. Default 500 ms.
     pub probe_interval: Duration,
-    /// Time for which a joining node must send heartbeats before it is online. Default 3 s.
+    /// Time for which a joining node must send heartbeats before it is online, unless the cluster has never had a topic.
+    /// Default 3 s.
     pub join_age: Duration,
     /// A volume is stalled if its data path has finished no turn for this time. Default 5 s.
     pub volume_stalled_after: Duration,

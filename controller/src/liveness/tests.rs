@@ -436,3 +436,15 @@ fn a_stopping_node_is_not_made_suspect_but_ends() {
     world.run_to(20_000);
     assert_eq!(world.what(), [(9000, 3, "offline: silent")]);
 }
+
+#[test]
+fn only_a_cluster_without_topics_takes_a_node_with_its_first_heartbeat() {
+    for (mut cluster, expected) in
+        [(Cluster::of(3), (500, "joined a new cluster")), (Cluster::with_topic(), (3500, "joined"))]
+    {
+        cluster.register_as(4, 1, &[]);
+        let mut world = World::of(cluster);
+        world.run_to(5000);
+        assert_eq!(world.changes, [(expected.0, 4, format!("online: {}", expected.1))]);
+    }
+}

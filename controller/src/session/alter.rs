@@ -73,6 +73,7 @@ pub(super) async fn add_partitions(
                 crate::cluster::PARTITIONS_MAX
             )));
         }
+        view.state.feature_level().allow_partitions(request.total).map_err(|detail| *detail)?;
         let since = shared.host.clock.now().saturating_sub(shared.settings.facts_fresh);
         let facts = shared.facts.volumes(since);
         let shape = (request.total - there, topic.config.replicas);

@@ -17,7 +17,7 @@ use super::loans::next_note;
 use super::offsets_topic::OffsetsTopic;
 use super::shared::{EVENTS_WAITING_MAX, Shared};
 use super::{cluster_time, holdings, probe, topics};
-use crate::election::{LeaderMove, leave_damaged, leave_short, next_leader_move};
+use crate::election::{LeaderMove, leave_damaged, leave_short, next_leader_moves};
 use crate::liveness::{Command, Event, Judge};
 use crate::placement;
 use crate::raft_runtime::View;
@@ -133,7 +133,7 @@ impl Turn {
             cluster_time::keep(&self.shared, at, view);
             self.leave_damaged(at, view);
             self.former.tick(&self.shared, at, view);
-            self.move_one_leader(at, view);
+            self.move_leaders(at, view);
             self.note_one_loan(at, view);
             self.note_holdings(at, view);
             self.make_offsets_topic(at, view);
@@ -218,22 +218,24 @@ impl Turn {
         }
     }
 
-    /// Moves one leadership at a time, back to the preferred replica or off a filling volume.
-    fn move_one_leader(&mut self, now: Duration, view: &View) {
+    /// Moves a few leaderships at a time, back to the preferred replica or off a filling volume.
+    fn move_leaders(&mut self, now: Duration, view: &View) {
         let busy = self.leader_moving.as_ref().is_some_and(|moving| !moving.is_finished());
         if busy || now < self.moves_at {
             return;
         }
         self.moves_at = now.saturating_add(self.shared.settings.leader_move_interval);
         let since = now.saturating_sub(self.shared.settings.facts_fresh);
-        let next = next_leader_move(
+        let next = next_leader_moves(
             &view.state,
             &self.shared.facts.levels(since),
             &self.shared.facts.damaged(since),
         );
-        if let Some(change) = next.and_then(|next| move_leader(view, next)) {
-            let shared = self.shared.clone();
-            self.leader_moving = Some(self.shared.host.tasks.spawn("move leader", propose(shared, change)));
+        let changes = next.into_iter().filter_map(|next| move_leader(view, next));
+        let moves: Vec<_> = changes.map(|change| propose(self.shared.clone(), change)).collect();
+        if !moves.is_empty() {
+            let moving = async { drop(futures::future::join_all(moves).await) };
+            self.leader_moving = Some(self.shared.host.tasks.spawn("move leader", moving));
         }
     }
 

@@ -28,6 +28,12 @@ use super::shared::Shared;
 use crate::cluster::{ClusterState, Topic};
 use crate::raft_runtime::{PeerStatus, View};
 
+/// An update has each changed topic as a whole. After a large one the stream pauses for this long for each partition in it, so that
+/// thousands of changes of one topic make a few updates.
+const PAUSE_PER_PARTITION: Duration = Duration::from_micros(25);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
+const PAUSED_FROM_PARTITIONS: u32 = 500;
+
 /// Service `plimsoll.v1.Metadata`; every controller serves it.
 #[derive(Clone, Debug)]
 pub struct MetadataService {
@@ -100,6 +106,7 @@ struct Watcher {
     rest: VecDeque<v1::MetadataUpdate>,
     bookmark_at: Duration,
     digest_at: Duration,
+    paused_until: Option<Duration>,
 }
 
 impl Watcher {
@@ -115,6 +122,7 @@ impl Watcher {
             rest: VecDeque::new(),
             bookmark_at: Duration::ZERO,
             digest_at: Duration::ZERO,
+            paused_until: None,
         }
     }
 
@@ -127,6 +135,10 @@ impl Watcher {
             }
             if self.ended {
                 return None;
+            }
+            if let Some(until) = self.paused_until {
+                self.shared.host.clock.sleep_until(until).await;
+                self.paused_until = None;
             }
             let view = Arc::clone(&self.views.borrow_and_update());
             if let Err(detail) = self.permit.holds() {
@@ -198,6 +210,7 @@ impl Watcher {
         update.controllers.clone_from(&controllers.all);
         update.feature_level = view.state.feature_level().to_wire();
         self.bookmark_at = now.saturating_add(self.shared.settings.bookmark_interval);
+        self.paused_until = pause_after(&update).map(|pause| now + pause);
         self.sent = Some(Sent { state: Arc::clone(&view.state), controllers, scope });
         Some(update)
     }
@@ -209,6 +222,13 @@ impl Sent {
         let older = self.state.version() > state.version();
         older || *self.scope != *scope || lost_a_node(&self.state, state)
     }
+}
+
+fn pause_after(update: &v1::MetadataUpdate) -> Option<Duration> {
+    let partitions: usize = update.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
+    (!update.full && partitions >= PAUSED_FROM_PARTITIONS)
+        .then(|| PAUSE_PER_PARTITION.saturating_mul(partitions).min(PAUSE_MAX))
 }
 
 /// Topics that the watcher may see.

@@ -23,6 +23,7 @@ mod duty;
 mod elect;
 mod facts;
 mod feature_level;
+mod first_nodes;
 mod former;
 mod handover;
 mod heartbeat;

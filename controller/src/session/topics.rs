@@ -15,7 +15,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 use prost::Message as _;
 
 use super::shared::Shared;
-use super::{answer, copies, kafka_settings, request};
+use super::{answer, cluster_time, copies, first_nodes, kafka_settings, request};
 use crate::cluster::{ClusterState, SpuState, with_defaults};
 use crate::placement;
 use crate::raft_runtime::View;
@@ -83,7 +83,10 @@ pub(super) async fn create(
             }
             Err(_) => {}
         }
-        shared.host.clock.sleep(shared.settings.tick).await;
+        let mut views = shared.raft.watch();
+        let changed = views.wait_for(|next| next.applied_index > view.applied_index);
+        // Reports of nodes change no state, so look again after a while anyway.
+        drop(shared.host.clock.timeout(shared.settings.tick, changed).await.map(drop));
     }
 }
 
@@ -111,6 +114,9 @@ fn plan(
     // The first topic of a starting cluster is spread over all nodes, not only over those that started first.
     let waits = wanted.replicas == 0 || state.topics().is_empty();
     if waits && !late && (state.spus().is_empty() || is_joining(state)) {
+        return Ok(None);
+    }
+    if !late && first_nodes::are_awaited(state, &shared.settings, &wanted, cluster_time::date_ms(shared)) {
         return Ok(None);
     }
     if !late && copies::awaits_reports(state, &facts, wanted.replicas) {

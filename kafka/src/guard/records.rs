@@ -22,6 +22,7 @@ use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::access::Resource;
 
 use super::{CLUSTER, Check, Guarded, TOPIC, Verdict, add, take};
+use crate::records::session::{NEW_SESSION, WITHOUT_SESSION};
 use crate::records::{READ_COMMITTED, ends, fetch, open};
 use crate::wire::{Produce, Records};
 
@@ -51,6 +52,11 @@ impl Guarded for FetchRequest {
         }
         // As with every other error of a partition, the client learns of it at once.
         self.max_wait_ms = 0;
+        // A session would lack these topics, and so would not repeat the error. No session has the id 0.
+        match self.session_epoch {
+            NEW_SESSION | WITHOUT_SESSION => self.session_epoch = WITHOUT_SESSION,
+            _ => self.session_id = 0,
+        }
         let topics = refused.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|asked| (asked.partition, Err(TOPIC)));
             let partitions = partitions.collect();

@@ -23,9 +23,7 @@ use crate::wire::text::{broker as id_of, signed_long};
 /// Largest size of the batches in one answer. A single larger batch comes whole.
 const BYTES_MAX: usize = 8 << 20;
 /// Longest wait that a client may ask for.
-const WAIT_MAX: Duration = Duration::from_secs(60);
-/// Session epochs that ask for all partitions of the request: without a session, and with a new one.
-const FULL: [i32; 2] = [-1, 0];
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// One partition of the request.
 struct Wanted {
@@ -37,10 +35,6 @@ struct Wanted {
 
 /// Answers when `min_bytes` have come, when a partition has an error, or after the wait of the client.
 pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16) -> Answer {
-    if !FULL.contains(&request.session_epoch) {
-        // The listener never gives out a session, so this one is of another server.
-        return FetchResponse::default().with_error_code(Code::FetchSessionIdNotFound.code()).into();
-    }
     let (image, me) = (broker.image(), broker.me());
     let asked =
         request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |asked| (topic, asked)));

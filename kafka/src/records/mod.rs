@@ -11,6 +11,7 @@ mod outlook;
 pub(crate) mod produce;
 mod reading;
 pub(crate) mod sequences;
+pub(crate) mod session;
 mod times;
 
 use std::cmp::Ordering;

@@ -67,6 +67,10 @@ struct Stream {
     answers: Messages<v1::ReplicateResponse>,
     /// Positions of the fetches in flight; at most two fetches.
     under_way: VecDeque<Vec<v1::ReplicaPosition>>,
+    /// True once the leader has kept a position. From then on a fetch without positions may bring records.
+    has_kept: bool,
+    /// True if the last answer has refused a partition. It pauses, and must not miss a whole wait afterwards.
+    was_refused: bool,
 }
 
 impl Fetcher {
@@ -121,14 +125,18 @@ impl Fetcher {
         loop {
             changes.mark_unchanged();
             self.synced.mark_unchanged();
-            let positions = self.node.replication().positions(&self.following).await;
+            let positions = match stream {
+                Some(_) => self.node.replication().next_positions(&self.following).await,
+                None => self.node.replication().positions(&self.following).await,
+            };
             let positions = positions.map_err(|detail| Ended::Refused(Box::new(detail)))?;
-            if positions.is_empty() {
+            let has_kept = stream.as_ref().is_some_and(|stream| stream.has_kept);
+            if positions.is_empty() && !has_kept {
                 // Either nothing may be fetched now, or nothing is followed. The stream stays open meanwhile.
                 self.pause(&mut changes).await;
                 continue;
             }
-            let only_paused = positions.iter().all(|position| position.paused);
+            let only_paused = !has_kept && positions.iter().all(|position| position.paused);
             let open = match &mut stream {
                 Some(open) => open,
                 closed => closed.insert(self.open().await?),
@@ -154,7 +162,7 @@ impl Fetcher {
         let (requests, outbound) = mpsc::channel(2);
         let opening = self.call(ReceiverStream::new(outbound));
         let answers = self.host.clock.timeout(ANSWER_GRACE, opening).await.map_err(|_| Ended::Silent)??;
-        Ok(Stream { requests, answers, under_way: VecDeque::new() })
+        Ok(Stream { requests, answers, under_way: VecDeque::new(), has_kept: false, was_refused: false })
     }
 
     /// Calls the leader on a framed connection if possible, otherwise over gRPC.
@@ -178,8 +186,9 @@ impl Fetcher {
     ) -> Result<(), Ended> {
         let fetches = u32::try_from(positions.len().div_ceil(POSITIONS_MAX)).unwrap_or(u32::MAX).max(1);
         self.next_position = take_turn(&mut positions, self.next_position, POSITIONS_MAX);
+        let wait = if stream.was_refused { LOOK_AGAIN } else { WAIT_MAX };
         // If the positions need several fetches, all of them are sent within one wait.
-        self.ask(stream, positions, WAIT_MAX / fetches).await
+        self.ask(stream, positions, wait / fetches).await
     }
 
     async fn ask(
@@ -199,6 +208,7 @@ impl Fetcher {
             wait_ms_max: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
             bytes_max: BYTES_MAX,
             positions,
+            may_keep: true,
         };
         self.next_fetch += 1;
         stream.requests.send(request).await.map_err(|_| Ended::Closed)
@@ -224,7 +234,7 @@ impl Fetcher {
                     continue;
                 }
                 Ok(()) = changes.changed(), if stream.under_way.len() == 1 => {
-                    let positions = self.node.replication().positions(&self.following).await.unwrap_or_default();
+                    let positions = self.node.replication().next_positions(&self.following).await.unwrap_or_default();
                     self.send(stream, positions).await?;
                     continue;
                 }
@@ -233,6 +243,10 @@ impl Fetcher {
             if let Some(detail) = answer.error {
                 return Err(Ended::Refused(Box::new(detail)));
             }
+            stream.has_kept |= answer.partitions.iter().any(|partition| partition.kept);
+            let is_error =
+                |it: &v1::ReplicaBatches| matches!(it.result, Some(v1::replica_batches::Result::Error(_)));
+            stream.was_refused = answer.partitions.iter().any(is_error);
             let me = self.node.identity().0;
             self.node
                 .replication_throttle(Side::Follower)

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::fetchers::keep_fetchers;
 use super::repairer::repair_volume;
-use crate::runtime::{NodeHandle, Side, Transfer};
+use crate::runtime::{FollowerSession, NodeHandle, Side, Transfer};
 
 /// Timeout for probing another node.
 const PROBE_MAX: Duration = Duration::from_secs(1);
@@ -147,7 +147,7 @@ async fn serve_follower(
         }
     });
     let mut stopping = node.stopping();
-    let mut taken = 0;
+    let (mut taken, mut session) = (0, FollowerSession::default());
     let throttle = node.replication_throttle(Side::Leader);
     while let Some(mut request) = queued.recv().await {
         let follower = SpuId(request.spu_id);
@@ -160,7 +160,7 @@ async fn serve_follower(
             }
         };
         let response = tokio::select! {
-            response = node.replication().replicate_until(request, next_arrived) => response,
+            response = node.replication().replicate_until(&mut session, request, next_arrived) => response,
             () = responses.closed() => break,
             _ = stopping.wait_for(|stopping| *stopping) => break,
         };

@@ -3,6 +3,7 @@
 mod doubt;
 mod former;
 mod handover;
+mod rest;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -66,6 +67,8 @@ struct Progress {
     may_object_until: Duration,
     /// Incarnation and time of its last report that it has this leader's first log and more.
     offered: Option<(Incarnation, Duration)>,
+    /// See [`Leader::let_rest`].
+    rests: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -204,7 +207,7 @@ impl Leader {
             progress.caught_up_at = progress.caught_up_at.max(at);
         }
         progress.goal.get_or_insert((leader_end, now));
-        progress.level = position.level;
+        (progress.level, progress.rests) = (position.level, false);
         (progress.may_object_until, progress.offered) = (Duration::ZERO, None);
         progress.fetched = Some(Fetch {
             incarnation: position.incarnation,
@@ -315,11 +318,12 @@ impl Leader {
         let gap = now.saturating_sub(self.ticked_at);
         self.ticked_at = now;
         if gap > OWN_PAUSE_MIN {
-            // A leader that was paused can't know whether the followers were late.
+            // A leader that was paused, or that needed no ticks, can't know whether the followers were late.
             for progress in self.followers.values_mut() {
                 progress.caught_up_at = (progress.caught_up_at + gap).min(now);
             }
         }
+        self.count_rest(now);
         if self.is_in_doubt() && self.followers.values().any(|progress| now < progress.may_object_until) {
             return None;
         }
@@ -496,6 +500,7 @@ impl Leader {
                 registered: peer.incarnation,
                 may_object_until: Duration::ZERO,
                 offered: None,
+                rests: false,
             });
             // The follower's node has restarted since, perhaps with an old copy of its directory.
             progress.fetched = progress.fetched.filter(|fetch| Some(fetch.incarnation) >= peer.incarnation);

@@ -443,3 +443,21 @@ fn a_full_follower_joins_only_a_set_that_is_too_small_for_a_marker() {
         assert_eq!(proposal, joined.then(|| set(&[1, 2])), "{in_sync:?} {has_marker}");
     }
 }
+
+#[test]
+fn a_resting_follower_has_its_whole_time_to_catch_up_and_a_silent_one_has_not() {
+    for ticks_meanwhile in [true, false] {
+        let mut leader = leader(&[1, 2, 3], 1);
+        fetch(&mut leader, 2, 10, DiskLevel::Normal, s(0));
+        assert!(!leader.let_rest(SpuId(2)) && leader.needs_ticks(s(0)), "the high watermark will still move");
+        fetch(&mut leader, 3, 10, DiskLevel::Normal, s(0));
+        assert!(leader.let_rest(SpuId(2)) && !leader.needs_ticks(s(0)));
+        if ticks_meanwhile {
+            assert_eq!(proposed(&mut leader, 0, 99), None);
+        }
+        leader.on_own_log(ends(11));
+        assert!(leader.needs_ticks(s(100)));
+        let expected = if ticks_meanwhile { (100, set(&[1, 2])) } else { (103, set(&[1])) };
+        assert_eq!(proposed(&mut leader, 100, 110), Some(expected));
+    }
+}

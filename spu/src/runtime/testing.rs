@@ -169,6 +169,7 @@ impl TestCluster {
             wait_ms_max: 0,
             bytes_max: 1 << 20,
             positions: positions.clone(),
+            may_keep: false,
         };
         let leader = self.node(following.leader.0 as usize);
         let response = leader.handle.replication().replicate(request).await;

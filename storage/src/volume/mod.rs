@@ -42,6 +42,7 @@ mod settings;
 mod stores;
 mod time;
 mod unread;
+mod watchlist;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,6 +63,7 @@ pub use report::{
 };
 pub use sampler::{Measured, SpaceSampler};
 pub use settings::VolumeSettings;
+pub use watchlist::{Watchlist, pause_between_walks};
 
 use crate::fs::{DiskError, LockGuard};
 use context::{Context, LevelRequest};
@@ -100,6 +102,7 @@ impl Volume {
     /// the next call. Returns the events since the last call.
     pub fn tick(&mut self, now: Duration, wall_ms: u64, guards: &ReplicaGuards) -> Vec<VolumeEvent> {
         self.cx.time.set(now, wall_ms);
+        self.partitions.renew_watchlist(now);
         if self.cx.space.level() == DiskLevel::Failed {
             self.cx.record_failure();
             return self.take_events();
@@ -117,7 +120,7 @@ impl Volume {
         if self.retention.is_due(now) {
             self.call(|volume| volume.retention.run(&mut volume.partitions.logs, guards, &mut volume.cx));
         }
-        self.retention.check_limits(&self.partitions.logs, &self.cx);
+        self.retention.check_limits(&mut self.partitions.logs, &self.cx);
         let is_disk_busy = self.page_cache.writes_back(now);
         self.on_partitions(|Partitions { logs, stores, deletions, .. }, cx| {
             deletions.retry(cx);
@@ -134,6 +137,11 @@ impl Volume {
         });
         self.call(|volume| volume.cleaner.go_on(&mut volume.partitions.logs, &mut volume.cx));
         self.take_events()
+    }
+
+    /// The logs that ticks look at, and those that have changed.
+    pub fn watchlist(&mut self) -> &mut Watchlist {
+        self.partitions.logs.watchlist()
     }
 
     /// Returns the events since the last call.

@@ -1,5 +1,7 @@
 //! All partitions of a volume. A partition is a log with segments or an offset store; both answer the calls here.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
@@ -23,6 +25,12 @@ impl Partitions {
     /// The open partitions. Offset stores come last.
     pub(crate) fn ids(&self) -> Vec<PartitionId> {
         self.logs.iter().map(|(id, _)| *id).chain(self.stores.iter().map(|(id, _)| *id)).collect()
+    }
+
+    /// Chooses the partitions for a tick. Offset stores are few, and always among them.
+    pub(crate) fn renew_watchlist(&mut self, now: Duration) {
+        self.logs.renew_watchlist(now);
+        self.stores.iter().for_each(|(id, _)| self.logs.watchlist().watch(*id));
     }
 
     /// True if the partition is open.

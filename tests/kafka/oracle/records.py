@@ -93,6 +93,52 @@ def fetching(session: Session) -> None:
         session.probe(name, "Fetch", fields, leader, session.versions("Fetch", 7))
 
 
+def fetch_sessions(session: Session) -> None:
+    """One session after the other request. Its id is random, so only its presence is compared."""
+    leaders = session.create("sessions", partitions=6, replicas=1)
+    node = max(leaders, key=leaders.count)
+    first, second, third = [partition for partition, leader in enumerate(leaders) if leader == node][:3]
+    # The servers place the partitions differently, so these get names.
+    names = {first: "first", second: "second", third: "third", 9: "unknown"}
+    session_id = 0
+
+    def ask(name: str, epoch: int, offsets: dict[int, int], forget: tuple[int, ...] = ()) -> None:
+        nonlocal session_id
+        asked = [{"partition": partition, "fetch_offset": offset} for partition, offset in offsets.items()]
+        fields = fetch("sessions", *asked, session_id=session_id, session_epoch=epoch)
+        fields["topics"] = fields["topics"] if asked else []
+        fields["forgotten_topics_data"] = [{"topic": "sessions", "partitions": list(forget)}] if forget else []
+        answer = session.ask("Fetch", fields, node)
+        session_id = answer["session_id"] or session_id
+        told = {
+            names[one["partition_index"]]: f"{one['error_code']} {one['high_watermark']} {offsets_in(one['records'])}"
+            for topic in answer["responses"]
+            for one in topic["partitions"]
+        }
+        summary = {"error_code": answer["error_code"], "has_session": answer["session_id"] != 0, **told}
+        session.note(f"Fetch: session, {name}", session.versions("Fetch")[-1], summary)
+
+    session.write("sessions", node, [b"a"], first)
+    ask("begins", 0, {first: 0, second: 0})
+    ask("same position", 1, {})
+    ask("new position", 2, {first: 1})
+    session.write("sessions", node, [b"b"], second)
+    ask("new record", 3, {})
+    ask("repeated epoch", 3, {})
+    ask("added partition", 4, {second: 1, third: 0})
+    session.write("sessions", node, [b"c"], third)
+    ask("forgotten partition", 5, {}, (third,))
+    ask("unknown partition", 6, {9: 0})
+    ask("error again", 7, {})
+    ask("beyond the end", 8, {first: 5}, (9,))
+    ask("after an error", 9, {first: 1})
+    ask("all forgotten", 10, {}, (first, second))
+    ask("after all were forgotten", 11, {})
+    ask("begins again", 0, {first: 1})
+    ask("ends", -1, {first: 1})
+    ask("after its end", 1, {})
+
+
 def limits_of_a_fetch(session: Session) -> None:
     """Only the first batch of an answer may exceed its limit."""
     leaders = session.create("limits", partitions=6, replicas=1)
@@ -186,4 +232,4 @@ def leader_epochs(session: Session) -> None:
         session.note(f"ListOffsets: epoch at {name}", session.versions("ListOffsets")[-1], told)
 
 
-PROBES = (producing, producers, fetching, limits_of_a_fetch, offsets_of_a_log, leader_epochs)
+PROBES = (producing, producers, fetching, fetch_sessions, limits_of_a_fetch, offsets_of_a_log, leader_epochs)

@@ -336,7 +336,7 @@ mod tests {
             ("t --replicas 2 --min-in-sync 3", &["--min-in-sync 3", "which is 2"]),
             ("t --segment-bytes 1KiB", &["--segment-bytes 1KiB", "64KiB to 2GiB"]),
             ("t --batch-bytes-max 32MiB", &["--batch-bytes-max 32MiB", "16MiB"]),
-            ("t --partitions 5000", &["--partitions 5000", "4096"]),
+            ("t --partitions 10001", &["--partitions 10001", "10000"]),
             ("t --replicas 17", &["--replicas 17", "16"]),
             ("t --flush interval --flush-interval 2h", &["--flush-interval 2h", "1h"]),
             ("t --cleanup-policy compact --retention 1h", &["compact,delete"]),

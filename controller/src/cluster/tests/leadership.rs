@@ -5,7 +5,7 @@ use plimsoll_proto::v1::{self, SpuState, entry::Change};
 
 use crate::cluster::testing::{Cluster, TOPIC, topic};
 use crate::cluster::{ClusterState, EVENTS_MAX, Effect, Mismatch};
-use crate::election::next_leader_move;
+use crate::election::next_leader_moves;
 use plimsoll_proto::disk::DiskLevel;
 
 #[test]
@@ -150,8 +150,9 @@ fn leaders_return_one_at_a_time_when_their_first_replica_is_well() {
     let mut cluster = Cluster::with_topic();
     let mut levels: crate::election::VolumeLevels =
         (1..=3).map(|spu| ((SpuId(spu), crate::cluster::testing::volume(spu)), DiskLevel::Normal)).collect();
-    let next =
-        |cluster: &Cluster, levels: &_| next_leader_move(&cluster.state, levels, &[].into()).map(|m| m.to.0);
+    let next = |cluster: &Cluster, levels: &_| {
+        next_leader_moves(&cluster.state, levels, &[].into()).pop().map(|m| m.to.0)
+    };
     assert_eq!(next(&cluster, &levels), None, "1 leads already");
     cluster.fill(1);
     assert_eq!(next(&cluster, &levels), None, "1 is full");
@@ -160,7 +161,7 @@ fn leaders_return_one_at_a_time_when_their_first_replica_is_well() {
     cluster.done(Change::SetInSync(cluster.in_sync(&[1, 2, 3])));
     assert_eq!(next(&cluster, &levels), Some(1));
     let damaged = cluster.state.partitions().map(|(id, ..)| (id, [SpuId(1)].into())).collect();
-    assert_eq!(next_leader_move(&cluster.state, &levels, &damaged), None, "1 would lose the lead again");
+    assert_eq!(next_leader_moves(&cluster.state, &levels, &damaged), [], "1 would lose the lead again");
 
     let one = (SpuId(1), crate::cluster::testing::volume(1));
     for (level, expected) in [
@@ -255,5 +256,17 @@ fn a_full_replica_joins_a_set_that_is_too_small_once_there_are_transactions() {
         let joined = cluster.state.with_in_sync(&cluster.in_sync(&[1, 2]));
         let expected = if joins { Ok(2) } else { Err(Mismatch::IneligibleMember) };
         assert_eq!(joined.map(|(_, partition)| partition.in_sync.len()), expected, "level {level}");
+    }
+}
+
+#[test]
+fn a_large_cluster_moves_several_leaderships_at_a_time() {
+    for (partitions, moves) in [(499, 1), (1000, 3)] {
+        let mut cluster = Cluster::of(3);
+        cluster.create_topic("t", crate::cluster::testing::TOPIC, &vec![&[1, 2, 3][..]; partitions], 2);
+        let level = |spu| if spu == 1 { DiskLevel::Throttle } else { DiskLevel::Normal };
+        let levels =
+            (1..=3).map(|spu| ((SpuId(spu), crate::cluster::testing::volume(spu)), level(spu))).collect();
+        assert_eq!(next_leader_moves(&cluster.state, &levels, &[].into()).len(), moves);
     }
 }

@@ -55,8 +55,8 @@ impl ControlHandle<'_> {
         self.node.clock().timeout(limit, futures::future::join_all(asked)).await.is_ok()
     }
 
-    /// State of every replica on this node, for the registration. At most half a second old, unless a volume
-    /// is stuck.
+    /// State of every replica on this node, for the registration. It is as new as the last
+    /// [`Self::announce_run`], unless a volume is stuck.
     pub fn replica_reports(self) -> Vec<v1::ReplicaReport> {
         self.node.inner.workers.values().flat_map(|worker| worker.view.borrow().replicas.to_vec()).collect()
     }

@@ -4,6 +4,7 @@
 
 pub(crate) mod access;
 pub(crate) mod control;
+pub(crate) mod follower_session;
 pub(crate) mod offsets;
 pub(crate) mod orders;
 mod produce;
@@ -11,6 +12,7 @@ pub(crate) mod quotas;
 mod readiness;
 pub(crate) mod repair;
 pub(crate) mod replication;
+pub(crate) mod subscription;
 pub(crate) mod throttle;
 pub(crate) mod transactions;
 

@@ -1,17 +1,17 @@
 //! Replication as the [`crate::peer`] module uses it: the answers of leaders, and the positions of followers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::ids::{Incarnation, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, replica_batches};
-use tokio::sync::{Notify, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
+use super::follower_session::{FollowerSession, Round};
 use super::{NodeHandle, STUCK};
 use crate::runtime::convert::partition_of;
-use crate::runtime::messages::work::{Announced, ReplicateAnswer, ReplicateWork, Work};
+use crate::runtime::messages::work::{Announced, FollowerPosition, ReplicateWork, Work};
 use crate::runtime::refusal;
 use crate::runtime::request::Following;
 
@@ -35,13 +35,15 @@ pub struct ReplicationHandle<'a> {
 impl ReplicationHandle<'_> {
     /// Answers a follower's fetch. Waits up to its `wait_ms_max` for records. Cancel safe.
     pub async fn replicate(self, request: v1::ReplicateRequest) -> v1::ReplicateResponse {
-        self.replicate_until(request, std::future::pending()).await
+        self.replicate_until(&mut FollowerSession::default(), request, std::future::pending()).await
     }
 
-    /// As [`Self::replicate`], but when `cut_short` is ready, the wait for records ends at once.
+    /// As [`Self::replicate`], for one fetch of a stream. When `cut_short` is ready, the wait for records ends at once. The
+    /// follower must get every answer of a `session`, so end the stream if this call is cancelled.
     pub async fn replicate_until(
         self,
-        request: v1::ReplicateRequest,
+        session: &mut FollowerSession,
+        mut request: v1::ReplicateRequest,
         cut_short: impl Future<Output = ()> + Send,
     ) -> v1::ReplicateResponse {
         let (spu, incarnation) = self.node.identity();
@@ -57,27 +59,32 @@ impl ReplicationHandle<'_> {
         }
         let wait = Duration::from_millis(u64::from(request.wait_ms_max)).min(WAIT_MAX);
         let deadline = self.node.clock().now() + wait;
-        let (by_volume, refused) = self.split(&request);
-        let mut cut_short = std::pin::pin!(cut_short);
-        loop {
-            let grown = Arc::new(Notify::new());
-            let mut answers = self.ask_volumes(&request, &by_volume, &grown).await;
-            let ready = !refused.is_empty() || answers.iter().any(|answer| answer.ready);
-            if ready || self.node.clock().now() >= deadline {
-                response.partitions = refused;
-                response.partitions.extend(answers.drain(..).flat_map(|answer| answer.partitions));
-                leave_out(&mut response.partitions, request.fetch_id);
-                return response;
-            }
-            tokio::select! {
-                () = grown.notified() => {}
-                () = self.node.clock().sleep_until(deadline) => {}
-                () = &mut cut_short => {
-                    response.partitions.extend(answers.drain(..).flat_map(|answer| answer.partitions));
-                    return response;
+        let mut round = Round::new(session);
+        for position in std::mem::take(&mut request.positions) {
+            match partition_of(&position.topic_id, position.partition) {
+                Some(partition) => round.name(partition, position),
+                None => {
+                    let why =
+                        ErrorDetail::not_written(Reason::InvalidArgument, "a topic id must have 16 bytes");
+                    response.partitions.push(refused(position.topic_id.clone(), &position, why));
                 }
             }
         }
+        let mut cut_short = std::pin::pin!(cut_short);
+        loop {
+            let is_ready = self.ask_volumes(&request, &mut round).await || !response.partitions.is_empty();
+            if is_ready || self.node.clock().now() >= deadline {
+                break;
+            }
+            tokio::select! {
+                () = round.watcher().woken() => {}
+                () = self.node.clock().sleep_until(deadline) => {}
+                () = &mut cut_short => break,
+            }
+        }
+        response.partitions.extend(round.end());
+        leave_out(&mut response.partitions, request.fetch_id);
+        response
     }
 
     /// Checks the whole request: its cluster, the follower's incarnation, and the number of positions.
@@ -105,45 +112,27 @@ impl ReplicationHandle<'_> {
         Ok(())
     }
 
-    fn split(self, request: &v1::ReplicateRequest) -> (PositionsByVolume, Vec<v1::ReplicaBatches>) {
+    /// Asks the volumes for the positions that are due. Leaves out stuck volumes, so that they delay no others. Returns true
+    /// if the answer should be sent now.
+    async fn ask_volumes(self, request: &v1::ReplicateRequest, round: &mut Round<'_>) -> bool {
         let routes = self.node.shared().routes.borrow().clone();
-        let mut by_volume = PositionsByVolume::new();
-        let mut refused = Vec::new();
-        for position in &request.positions {
-            let partition = partition_of(&position.topic_id, position.partition);
-            let volume = partition.and_then(|partition| routes.by_partition.get(&partition));
-            match (partition, volume) {
-                (Some(partition), Some(volume)) => {
-                    by_volume.entry(*volume).or_default().push((partition, position.clone()));
+        let mut by_volume = BTreeMap::<VolumeId, Vec<FollowerPosition>>::new();
+        let mut answers = Vec::new();
+        for due in round.due() {
+            match routes.by_partition.get(&due.partition) {
+                Some(volume) => by_volume.entry(*volume).or_default().push(due.clone()),
+                None => {
+                    let why = refusal::unknown(&due.partition, true);
+                    answers.push(refused(due.partition.topic_id.to_bytes(), &due.position, why));
                 }
-                (partition, _) => refused.push(v1::ReplicaBatches {
-                    topic_id: position.topic_id.clone(),
-                    partition: position.partition,
-                    leader_epoch: position.leader_epoch,
-                    result: Some(replica_batches::Result::Error(match partition {
-                        Some(partition) => refusal::unknown(&partition, true),
-                        None => {
-                            ErrorDetail::not_written(Reason::InvalidArgument, "a topic id must have 16 bytes")
-                        }
-                    })),
-                    ..v1::ReplicaBatches::default()
-                }),
             }
         }
-        (by_volume, refused)
-    }
-
-    /// Asks all volumes that hold requested replicas. Leaves out stuck volumes, so that they delay no others.
-    async fn ask_volumes(
-        self,
-        request: &v1::ReplicateRequest,
-        by_volume: &PositionsByVolume,
-        grown: &Arc<Notify>,
-    ) -> Vec<ReplicateAnswer> {
+        let mut is_ready = !answers.is_empty();
         let volumes = by_volume.len().max(1);
         let bytes_max = usize::try_from(request.bytes_max).unwrap_or(usize::MAX).min(BYTES_MAX) / volumes;
-        let asked = by_volume.iter().filter_map(|(volume, positions)| {
-            let worker = self.node.workers().get(volume)?;
+        let (watcher, has_kept) = (round.watcher(), round.has_kept());
+        let asked = by_volume.into_iter().filter_map(|(volume, positions)| {
+            let worker = self.node.workers().get(&volume)?;
             if worker.activity.age(self.node.clock().now()) >= STUCK {
                 return None;
             }
@@ -151,14 +140,22 @@ impl ReplicationHandle<'_> {
             let work = Work::Replicate(ReplicateWork {
                 spu: SpuId(request.spu_id),
                 incarnation: Incarnation(request.incarnation),
-                positions: positions.clone(),
+                positions,
                 bytes_max,
-                grown: grown.clone(),
+                may_keep: request.may_keep,
+                has_kept,
+                watcher: watcher.clone(),
                 reply,
             });
             Some(self.node.ask(worker, work, answer, Duration::ZERO))
         });
-        futures::future::join_all(asked).await.into_iter().filter_map(Result::ok).collect()
+        let asked = futures::future::join_all(asked);
+        for answer in asked.await.into_iter().flatten() {
+            is_ready |= answer.ready;
+            answers.extend(answer.partitions);
+        }
+        answers.into_iter().for_each(|answer| round.take(answer));
+        is_ready
     }
 
     /// The leaders that the replicas on each volume follow. Empty before the node is registered.
@@ -169,15 +166,17 @@ impl ReplicationHandle<'_> {
         }
         let routes = self.node.shared().routes.borrow().clone();
         let me = self.node.shared().spu;
-        let mut following = std::collections::BTreeSet::new();
-        for (partition, volume) in &routes.by_partition {
-            let leader = routes.image.partition(partition).map_or(0, |info| info.leader);
-            if let Some(address) = routes.image.address(SpuId(leader)).filter(|_| leader != me.0) {
-                let address = address.to_owned();
-                following.insert(Following { leader: SpuId(leader), address, volume: *volume });
-            }
-        }
-        following.into_iter().collect()
+        let leader = |partition| routes.image.partition(partition).map_or(0, |info| info.leader);
+        let pairs: BTreeSet<_> = routes
+            .by_partition
+            .iter()
+            .map(|(partition, volume)| (SpuId(leader(partition)), *volume))
+            .collect();
+        let following =
+            pairs.into_iter().filter(|(leader, _)| *leader != me).filter_map(|(leader, volume)| {
+                Some(Following { leader, address: routes.image.address(leader)?.to_owned(), volume })
+            });
+        following.collect()
     }
 
     /// Changes when the durable end of a follower has moved between two fetches.
@@ -185,15 +184,34 @@ impl ReplicationHandle<'_> {
         self.node.shared().followers_synced.subscribe()
     }
 
-    /// Positions for the next fetch from a leader.
+    /// Positions for the first fetch of a stream to a leader.
     ///
     /// # Errors
     /// VOLUME_FAILED if the volume is stuck; SHUTTING_DOWN.
     pub async fn positions(self, following: &Following) -> Result<Vec<v1::ReplicaPosition>, ErrorDetail> {
+        self.ask_positions(following, true).await
+    }
+
+    /// Positions for a later fetch: all but those that the leader keeps.
+    ///
+    /// # Errors
+    /// As [`Self::positions`].
+    pub async fn next_positions(
+        self,
+        following: &Following,
+    ) -> Result<Vec<v1::ReplicaPosition>, ErrorDetail> {
+        self.ask_positions(following, false).await
+    }
+
+    async fn ask_positions(
+        self,
+        following: &Following,
+        all: bool,
+    ) -> Result<Vec<v1::ReplicaPosition>, ErrorDetail> {
         let Some(worker) = self.node.workers().get(&following.volume) else { return Ok(Vec::new()) };
         let (reply, answer) = oneshot::channel();
         self.node
-            .ask(worker, Work::Positions { leader: following.leader, reply }, answer, Duration::ZERO)
+            .ask(worker, Work::Positions { leader: following.leader, all, reply }, answer, Duration::ZERO)
             .await
     }
 
@@ -281,7 +299,15 @@ fn leave_out(partitions: &mut [v1::ReplicaBatches], fetch_id: u64) {
     }
 }
 
-type PositionsByVolume = BTreeMap<VolumeId, Vec<(PartitionId, v1::ReplicaPosition)>>;
+fn refused(topic_id: bytes::Bytes, position: &v1::ReplicaPosition, why: ErrorDetail) -> v1::ReplicaBatches {
+    v1::ReplicaBatches {
+        topic_id,
+        partition: position.partition,
+        leader_epoch: position.leader_epoch,
+        result: Some(replica_batches::Result::Error(why)),
+        ..v1::ReplicaBatches::default()
+    }
+}
 
 #[cfg(test)]
 mod tests {

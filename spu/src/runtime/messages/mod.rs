@@ -1,6 +1,7 @@
 //! Everything that passes between the handle of a node and a worker: requests go in, and the published state comes out.
 
 pub(crate) mod view;
+pub(crate) mod watcher;
 pub(crate) mod work;
 
 use std::sync::Arc;

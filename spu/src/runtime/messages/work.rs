@@ -1,7 +1,7 @@
 //! Requests to a worker, and their answers.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
@@ -11,8 +11,9 @@ use plimsoll_storage::log::KnownProducer;
 use plimsoll_storage::offsets::{Change, GroupOffsets, StoredTransactions};
 use plimsoll_storage::scrub::{NewIndexes, SegmentToScrub, Suspected};
 use plimsoll_storage::volume::JobDone;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
+use super::watcher::Watcher;
 use crate::runtime::request::{
     Ending, FetchJob, Fetched, Found, Lacking, LedOffsets, ListOffsetsJob, ProduceJob, ProduceResult,
     Unmarked,
@@ -48,6 +49,12 @@ pub(crate) enum Work {
         job: ListOffsetsJob,
         reply: oneshot::Sender<Result<v1::ListOffsetsResponse, v1::ErrorDetail>>,
     },
+    /// Changes the partitions of whose changes a consumer is told.
+    Subscribe {
+        watcher: Weak<Watcher>,
+        added: Vec<PartitionId>,
+        removed: Vec<PartitionId>,
+    },
     /// Deletes the records before `to`, or all committed ones.
     DeleteRecords {
         partition: PartitionId,
@@ -68,6 +75,8 @@ pub(crate) enum Work {
     /// Asks for the positions of the replicas that follow `leader`.
     Positions {
         leader: SpuId,
+        /// True for a new stream. Otherwise the answer lacks the positions that the leader keeps.
+        all: bool,
         reply: oneshot::Sender<Vec<v1::ReplicaPosition>>,
     },
     /// Asks for the state of one replica. The answer is `None` if the volume does not hold it.
@@ -158,11 +167,23 @@ pub(crate) struct MarkerWork {
 pub(crate) struct ReplicateWork {
     pub(crate) spu: SpuId,
     pub(crate) incarnation: Incarnation,
-    pub(crate) positions: Vec<(PartitionId, v1::ReplicaPosition)>,
+    pub(crate) positions: Vec<FollowerPosition>,
     pub(crate) bytes_max: usize,
-    /// If there is nothing to send now, the worker notifies this when a log grows.
-    pub(crate) grown: Arc<Notify>,
+    /// True if the follower allows the leader to keep positions.
+    pub(crate) may_keep: bool,
+    /// True if the leader keeps positions of this follower. Producers of these partitions would wait for it.
+    pub(crate) has_kept: bool,
+    /// Is told when a partition changes that has nothing to send now.
+    pub(crate) watcher: Arc<Watcher>,
     pub(crate) reply: oneshot::Sender<ReplicateAnswer>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct FollowerPosition {
+    pub(crate) partition: PartitionId,
+    pub(crate) position: v1::ReplicaPosition,
+    /// True if an earlier fetch has told it. It then only says which records to send, and counts as no progress.
+    pub(crate) is_kept: bool,
 }
 
 #[derive(Debug, Default)]

@@ -76,6 +76,7 @@ async fn fetch(cluster: &TestCluster) -> (usize, usize) {
         wait_ms_max: 0,
         bytes_max: u32::try_from(ANSWER_BYTES).expect("small"),
         positions: positions.clone(),
+        may_keep: false,
     };
     let response = cluster.node(1).handle.replication().replicate(request).await;
     assert_eq!(response.error, None);

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use plimsoll_host::Host;
 use plimsoll_proto::v1::{self, Acks, replica_batches};
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
-use crate::runtime::messages::work::{ReplicateAnswer, ReplicateWork, Work};
+use crate::runtime::messages::watcher::Watcher;
+use crate::runtime::messages::work::{FollowerPosition, ReplicateAnswer, ReplicateWork, Work};
 use crate::runtime::testing::{CLUSTER, LIMIT, PARTITION, TestCluster, batch, config, job, partition};
 use crate::runtime::{ProduceJob, ProduceResult, VolumeTuning};
 
@@ -15,7 +16,7 @@ const ANSWER_MAX: usize = 16 << 20;
 const BATCH_BYTES: usize = 20 << 10;
 
 /// Two nodes. Node 1 leads `count` partitions, and node 2 follows in all of them.
-async fn partitions(count: u32) -> TestCluster {
+pub(super) async fn partitions(count: u32) -> TestCluster {
     partitions_with(count, VolumeTuning::default()).await
 }
 
@@ -28,7 +29,7 @@ async fn partitions_with(count: u32, tuning: VolumeTuning) -> TestCluster {
     cluster
 }
 
-async fn append(cluster: &TestCluster, index: u32, value: &[u8]) {
+pub(super) async fn append(cluster: &TestCluster, index: u32, value: &[u8]) {
     loop {
         // A thousand partitions may take longer than a lease.
         cluster.node(1).handle.control().heartbeat_answered(cluster.host.clock.now());
@@ -58,6 +59,7 @@ fn request(bytes_max: u32, ends: &[u64]) -> v1::ReplicateRequest {
         wait_ms_max: 0,
         bytes_max,
         positions: (0..).zip(ends).map(position).collect(),
+        may_keep: false,
     }
 }
 
@@ -105,16 +107,22 @@ async fn an_answer_is_bounded_whatever_the_number_of_partitions_and_serves_all_i
     assert!((2..=8).contains(&answers), "nobody is served twice while others wait: {answers} answers");
 }
 
-async fn ask(cluster: &TestCluster, count: u32, grown: &Arc<Notify>) -> ReplicateAnswer {
+async fn ask(cluster: &TestCluster, count: u32, watcher: &Arc<Watcher>) -> ReplicateAnswer {
     let leader = cluster.node(1);
     let (reply, answer) = oneshot::channel();
     let positions = request(0, &vec![0; count as usize]).positions;
     let work = Work::Replicate(ReplicateWork {
         spu: plimsoll_proto::ids::SpuId(2),
         incarnation: plimsoll_proto::ids::Incarnation(20),
-        positions: (0..count).map(partition).zip(positions).collect(),
+        positions: (0..count)
+            .map(partition)
+            .zip(positions)
+            .map(|(partition, position)| FollowerPosition { partition, position, is_kept: false })
+            .collect(),
         bytes_max: 1 << 20,
-        grown: grown.clone(),
+        may_keep: false,
+        has_kept: false,
+        watcher: watcher.clone(),
         reply,
     });
     leader.handle.workers()[&leader.volume].work.send(work).await.expect("the worker is there");
@@ -125,20 +133,14 @@ async fn ask(cluster: &TestCluster, count: u32, grown: &Arc<Notify>) -> Replicat
 async fn waiting_for_data_keeps_one_waiter_for_each_replica_however_often_nothing_comes() {
     const PARTITIONS: u32 = 20;
     let cluster = partitions(PARTITIONS).await;
-    let led = async { while ask(&cluster, PARTITIONS, &Arc::new(Notify::new())).await.ready {} };
+    let led = async { while ask(&cluster, PARTITIONS, &Arc::default()).await.ready {} };
     cluster.host.clock.timeout(LIMIT, led).await.expect("all are led, and none has data");
-    let fetches: Vec<Arc<Notify>> = (0..50).map(|_| Arc::new(Notify::new())).collect();
-    for grown in &fetches {
-        assert!(!ask(&cluster, PARTITIONS, grown).await.ready, "there is nothing");
+    let watcher = Arc::default();
+    for _ in 0..50 {
+        assert!(!ask(&cluster, PARTITIONS, &watcher).await.ready, "there is nothing");
     }
-    let (latest, former) = fetches.split_last().expect("some");
-    // This test holds one reference to each fetch. The leader holds the others.
-    assert!(
-        former.iter().all(|grown| Arc::strong_count(grown) == 1),
-        "of a fetch that is over nothing is kept"
-    );
-    // The worker may hold one more until its turn ends.
-    assert!(Arc::strong_count(latest) <= 2 + PARTITIONS as usize);
+    assert_eq!(Arc::weak_count(&watcher), PARTITIONS as usize);
     append(&cluster, 7, b"a").await;
-    cluster.host.clock.timeout(LIMIT, latest.notified()).await.expect("the fetch that waits is told");
+    cluster.host.clock.timeout(LIMIT, watcher.woken()).await.expect("the fetch that waits is told");
+    assert!(watcher.take().contains(&partition(7)));
 }

@@ -7,6 +7,7 @@ mod clock;
 mod compaction;
 mod deleted;
 mod handover;
+mod idle;
 mod jobs;
 mod kept;
 mod late;

@@ -25,10 +25,12 @@ pub(crate) mod start;
 mod state;
 mod topic_limits;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_storage::log::AppendError;
 use plimsoll_storage::volume::Finished;
@@ -48,16 +50,17 @@ use self::records::acks::{Acknowledger, settle, settle_dirty, step_down};
 use self::records::appends::Appends;
 use self::records::offsets::{Offsets, on_read_offsets};
 use self::records::reads::{Reads, delete_records, list_offsets};
+use self::records::subscribers::Subscribers;
 use self::records::transactions::producers;
 use self::repair::scrub::Scrubbing;
 use self::repair::{Repairs, read_copy};
 use self::replication::followers::{Followers, on_changed, replica_state};
 use self::replication::handovers::Handovers;
-use self::replication::leaders::{Leaders, on_proposal};
+use self::replication::leaders::{Leaders, on_proposal, update_followers};
 use self::replication::surplus::check_surplus;
 use self::replication::tombstones::review_reports;
 use self::state::State;
-use self::state::replica::{Replica, Role};
+use self::state::replica::Role;
 use self::topic_limits::Shares;
 use super::messages::work::Work;
 use super::refusal;
@@ -81,6 +84,7 @@ struct Worker {
     appends: Appends,
     acks: Acknowledger,
     reads: Reads,
+    subscribers: Subscribers,
     offsets: Offsets,
     postponed: Postponed,
     // Other replicas.
@@ -94,6 +98,8 @@ struct Worker {
     rebuilding: Rebuilding,
     jobs: BackgroundJobs,
     // The cluster.
+    /// The metadata that was applied last.
+    image: Arc<MetadataImage>,
     shares: Shares,
     retry: Retry,
     publisher: Publisher,
@@ -181,6 +187,10 @@ impl Worker {
         // Sending fails if the caller no longer waits.
         match self.postponed.admit(state, work)? {
             Work::Fetch { job, deadline, reply } => reads.on_fetch(state, job, deadline, reply),
+            Work::Subscribe { watcher, added, removed } => {
+                removed.into_iter().for_each(|partition| self.subscribers.remove(partition, &watcher));
+                added.into_iter().for_each(|partition| self.subscribers.add(state, partition, &watcher));
+            }
             Work::ListOffsets { job, reply } => drop(reply.send(list_offsets(state, &job))),
             Work::DeleteRecords { partition, to, reply } => {
                 drop(reply.send(delete_records(state, &partition, to)))
@@ -191,7 +201,7 @@ impl Worker {
             Work::ReadOffsets(work) => on_read_offsets(state, acks, work),
             Work::Replicate(work) => self.leaders.on_replicate(state, reads, offsets, work),
             Work::HandOver(announced) => self.handovers.begin(announced),
-            Work::Positions { leader, reply } => self.followers.on_positions(leader, reply),
+            Work::Positions { leader, all, reply } => self.followers.on_positions(leader, all, reply),
             Work::ReplicaState { partition, reply } => {
                 let _ = reply.send(replica_state(state, doubts, &partition));
             }
@@ -250,6 +260,11 @@ impl Worker {
         let state = &mut self.state;
         self.offsets.tick(state, &mut self.acks, now);
         settle_dirty(state, &mut self.reads);
+        for partition in state.volume.watchlist().take_changed() {
+            self.followers.review(state, partition);
+            update_followers(state, partition);
+            self.subscribers.tell(state, partition);
+        }
         self.followers.answer_fetchers(state);
         self.acks.answer_late(state, now);
         self.reads.answer_late(state, now);
@@ -278,9 +293,12 @@ impl Worker {
         if self.retry.is_due(now) {
             self.reconcile();
         }
-        self.leaders.tick(&mut self.state, now);
+        let watched: Vec<PartitionId> = self.state.volume.watchlist().partitions().collect();
+        watched.iter().for_each(|partition| self.followers.review(&self.state, *partition));
+        self.repairs.find_unreported(&self.state, &watched);
+        self.leaders.tick(&mut self.state, &watched, now);
         self.appends.verifier().tick(&self.state);
-        review_reports(&mut self.state, now);
+        review_reports(&mut self.state, &watched, now);
         self.state.cleaning.renew(&self.state.volume, &self.state.replicas, now);
     }
 
@@ -291,12 +309,17 @@ impl Worker {
                 Finished::NotSynced(partition) if !self.state.sync(&partition) => {}
                 Finished::Synced(partition) | Finished::NotSynced(partition) => self.flushed(&partition),
                 Finished::Read(partition) => {
-                    self.state.replicas.entry(partition).and_modify(Replica::wake_followers);
+                    self.state
+                        .replicas
+                        .entry(partition)
+                        .and_modify(|it| it.waiting_followers.wake(partition));
                     self.reads.serve(&mut self.state, &partition);
                     find_oldest_of(&mut self.state, partition);
                 }
                 Finished::Created => {
-                    self.reconcile();
+                    self.follow_routes();
+                    let created = self.state.due.take_creations();
+                    self.reconcile_with(|reconcile, image| reconcile.create_more(image, created));
                     self.appends.release_held(&mut self.state, &mut self.acks, &self.doubts);
                 }
                 Finished::Changed(partition, result) => {
@@ -347,7 +370,8 @@ impl Worker {
             self.state.context.shared.wake_fetchers();
         }
         if self.retry.is_unfinished() {
-            self.reconcile();
+            self.follow_routes();
+            self.reconcile_with(|reconcile, image| reconcile.go_on_with(image, &partition));
         }
     }
 
@@ -360,11 +384,15 @@ impl Worker {
 
     /// Applies the latest metadata.
     fn reconcile(&mut self) {
-        let image = self.inbox.routes.borrow_and_update().image.clone();
-        let Self { state, doubts, reads, repairs, shares, retry, .. } = self;
-        state.due.forget_creations();
+        self.image = self.inbox.routes.borrow_and_update().image.clone();
+        self.state.due.take_creations();
+        self.reconcile_with(|reconcile, image| reconcile.run(image));
+    }
+
+    fn reconcile_with(&mut self, work: impl FnOnce(Reconcile<'_>, &MetadataImage)) {
+        let Self { state, doubts, reads, repairs, shares, retry, image, .. } = self;
         if image.version.0 > 0 && !self.rebuilding.awaits_registration(state.context.incarnation()) {
-            Reconcile { state, doubts, reads, repairs, shares, retry }.run(&image);
+            work(Reconcile { state, doubts, reads, repairs, shares, retry }, image);
         }
     }
 
@@ -377,7 +405,6 @@ impl Worker {
             now,
             |state, facts| {
                 facts.replica_stops_total = self.followers.stops();
-                self.repairs.find_unreported(state);
                 self.repairs.show(state, &self.doubts, facts, now);
                 self.scrubbing.show(state, facts);
             },

@@ -1,9 +1,9 @@
 //! Applies the metadata to the replicas of a volume: creates or deletes them, and makes them lead or follow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, PartitionId, SpuId, VolumeId};
+use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, PartitionId, SpuId, TopicId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_storage::log::{AppendError, FlushPolicy, LogSettings};
@@ -14,6 +14,7 @@ use super::records::acks::{committed, step_down};
 use super::records::reads::Reads;
 use super::repair::Repairs;
 use super::state::State;
+use super::state::context::Context;
 use super::state::replica::{Replica, Role, log_settings};
 use super::topic_limits::Shares;
 use crate::replica::{Follower, Leader, LogEnds, Peer, Term};
@@ -30,6 +31,9 @@ const REPLICA_LAG_MAX: Duration = Duration::from_secs(3);
 /// thousands of partitions does not look like a stuck disk.
 const CREATING_MAX: Duration = Duration::from_millis(250);
 
+/// Number of replicas that the worker offers to the jobs when these have created the last ones.
+const CREATED_AT_ONCE: usize = 16;
+
 /// Pause before the worker tries again to create or delete replicas.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -39,11 +43,13 @@ pub(crate) struct Retry {
     /// True if a replica could not be created or deleted, or waits before it leads.
     unfinished: bool,
     retried_at: Duration,
+    /// Replicas that wait for a job to create them.
+    uncreated: VecDeque<PartitionId>,
 }
 
 impl Retry {
     pub(crate) fn new(now: Duration) -> Self {
-        Self { unfinished: false, retried_at: now }
+        Self { unfinished: false, retried_at: now, uncreated: VecDeque::new() }
     }
 
     pub(crate) fn is_unfinished(&self) -> bool {
@@ -69,6 +75,27 @@ struct Desired<'a> {
     always_synced: bool,
 }
 
+impl<'a> Desired<'a> {
+    /// `None` if the partition has no replica on this volume.
+    fn of(
+        context: &Context,
+        (topic_id, topic): (TopicId, &'a v1::TopicInfo),
+        info: &'a v1::PartitionInfo,
+    ) -> Option<Self> {
+        let (me, volume) = (context.spu(), context.place.volume);
+        let is_here =
+            |at: &v1::ReplicaAssignment| at.spu_id == me.0 && at.volume_id.as_ref() == volume.0.as_slice();
+        let config = topic.config.as_ref().filter(|_| info.replicas.iter().any(is_here))?;
+        let partition = PartitionId { topic_id, index: info.index };
+        Some(Self { partition, info, config, always_synced: !topic.was_not_synced })
+    }
+
+    fn find(context: &Context, image: &'a MetadataImage, partition: &PartitionId) -> Option<Self> {
+        let topic = image.topics.get(&partition.topic_id)?;
+        Self::of(context, (partition.topic_id, topic), image.partition(partition)?)
+    }
+}
+
 /// One pass over the metadata, with the parts of the worker that it changes.
 pub(crate) struct Reconcile<'a> {
     pub(crate) state: &'a mut State,
@@ -82,8 +109,9 @@ pub(crate) struct Reconcile<'a> {
 impl Reconcile<'_> {
     /// Applies the metadata.
     pub(crate) fn run(mut self, image: &MetadataImage) {
-        let desired = desired(image, self.state.context.spu(), self.state.context.place.volume);
+        let desired = desired(&self.state.context, image);
         self.retry.unfinished = false;
+        self.retry.uncreated.clear();
         self.follow_feature_level(image);
         self.delete_unwanted(image, &desired);
         self.shares.assign(desired.values().map(|wanted| (wanted.partition, wanted.config)));
@@ -95,8 +123,8 @@ impl Reconcile<'_> {
             if self.state.volume.log(&wanted.partition).is_none() && self.state.now() > ends {
                 // Go on with the next upkeep.
                 (self.retry.unfinished, self.retry.retried_at) = (true, Duration::ZERO);
-            } else if self.make_sure_it_exists(image, wanted, log_settings(wanted.config)) {
-                self.follow_metadata(image, wanted);
+            } else {
+                self.apply(image, wanted);
             }
         }
         let context = &self.state.context;
@@ -108,6 +136,39 @@ impl Reconcile<'_> {
             }
         }
         context.shared.wake_fetchers();
+    }
+
+    /// Goes on after jobs have `created` replicas. `image` must be that of the last [`Self::run`].
+    pub(crate) fn create_more(
+        mut self,
+        image: &MetadataImage,
+        created: impl IntoIterator<Item = PartitionId>,
+    ) {
+        let count = CREATED_AT_ONCE.min(self.retry.uncreated.len());
+        let next: Vec<_> = self.retry.uncreated.drain(..count).collect();
+        for partition in created.into_iter().chain(next.iter().copied()) {
+            if let Some(wanted) = Desired::find(&self.state.context, image, &partition) {
+                self.apply(image, &wanted);
+            }
+        }
+        // Without a job, nothing would call this again.
+        let has_job = next.iter().any(|partition| self.state.volume.is_being_created(partition));
+        self.retry.unfinished |= !has_job && !self.retry.uncreated.is_empty();
+        self.state.context.shared.wake_fetchers();
+    }
+
+    /// Goes on with a replica that a job has given back. `image` must be that of the last [`Self::run`].
+    pub(crate) fn go_on_with(mut self, image: &MetadataImage, partition: &PartitionId) {
+        match Desired::find(&self.state.context, image, partition) {
+            Some(wanted) => self.apply(image, &wanted),
+            None => self.run(image),
+        }
+    }
+
+    fn apply(&mut self, image: &MetadataImage, wanted: &Desired<'_>) {
+        if self.make_sure_it_exists(image, wanted, log_settings(wanted.config)) {
+            self.follow_metadata(image, wanted);
+        }
     }
 
     /// Stores the feature level of the cluster in the directory, which may then use the formats of that level.
@@ -242,6 +303,8 @@ impl Reconcile<'_> {
             if self.state.volume.create_soon(*partition, &settings) {
                 if self.state.volume.is_being_created(partition) {
                     self.state.due.await_creation(*partition);
+                } else {
+                    self.retry.uncreated.push_back(*partition);
                 }
                 return false;
             }
@@ -268,6 +331,7 @@ impl Reconcile<'_> {
                 self.state.due.settle(*partition);
             }
             self.state.volume.configure(partition, settings.clone());
+            self.state.replicas.entry(*partition).and_modify(|replica| replica.kept = None);
         }
         let damaged = self.state.volume.is_offset_store(partition)
             && self.state.volume.log(partition).is_some_and(|log| log.damaged);
@@ -333,20 +397,30 @@ impl Reconcile<'_> {
         if epoch < replica.epoch {
             return;
         }
+        if std::mem::replace(&mut replica.partition_epoch, info.partition_epoch) != info.partition_epoch {
+            // A follower reads the next answer in the light of the new in-sync set.
+            replica.kept = None;
+            self.state.volume.watchlist().note_change(partition);
+        }
         let me = self.state.context.spu();
         // Only one incarnation leads in an epoch. After a restart, the node waits for a new epoch.
         let mine = info.leader == me.0
             && self.state.context.incarnation() == Some(Incarnation(info.leader_incarnation))
             && may_lead == MayLead::Yes;
-        let hint = Shared::hint(image, &partition);
+        let not_leader = || refusal::not_leader(&partition, Shared::hint(image, &partition), me);
         let flush_ack = replica.flush_ack();
         match (&mut replica.role, mine) {
             // On a failed device no more records become committed, even if the in-sync set shrinks.
             (Role::Leads(_), true) if replica.epoch == epoch && has_failed => {}
             (Role::Leads(leader), true) if replica.epoch == epoch => {
                 let term = term(image, wanted, me, flush_ack);
-                leader.on_term(term, now);
-                committed(self.state, self.reads, &partition);
+                if *leader.term() != term {
+                    leader.on_term(term, now);
+                    // The leader may need new reports, for example from a follower that has left the in-sync set.
+                    replica.waiting_followers.wake(partition);
+                    self.state.volume.watchlist().watch(partition);
+                    committed(self.state, self.reads, &partition);
+                }
             }
             (Role::Follows(follower), false)
                 if replica.epoch == epoch && follower.leader.0 == info.leader =>
@@ -357,11 +431,11 @@ impl Reconcile<'_> {
             }
             (Role::Idle, false) if replica.epoch == epoch && (info.leader == 0 || info.leader == me.0) => {}
             (_, true) => {
-                step_down(self.state, self.reads, &partition, &refusal::not_leader(&partition, hint, me));
+                step_down(self.state, self.reads, &partition, &not_leader());
                 self.lead(image, wanted, epoch);
             }
             (_, false) => {
-                step_down(self.state, self.reads, &partition, &refusal::not_leader(&partition, hint, me));
+                step_down(self.state, self.reads, &partition, &not_leader());
                 let Some(replica) = self.state.replicas.get_mut(&partition) else { return };
                 replica.epoch = epoch;
                 replica.fetch_not_before = now;
@@ -417,23 +491,11 @@ impl Reconcile<'_> {
     }
 }
 
-fn desired(image: &MetadataImage, me: SpuId, volume: VolumeId) -> BTreeMap<PartitionId, Desired<'_>> {
-    let mut desired = BTreeMap::new();
-    for (topic_id, topic) in &image.topics {
-        let Some(config) = &topic.config else { continue };
-        for info in &topic.partitions {
-            let here = info
-                .replicas
-                .iter()
-                .any(|replica| replica.spu_id == me.0 && replica.volume_id.as_ref() == volume.0.as_slice());
-            if here {
-                let partition = PartitionId { topic_id: *topic_id, index: info.index };
-                let always_synced = !topic.was_not_synced;
-                desired.insert(partition, Desired { partition, info, config, always_synced });
-            }
-        }
-    }
-    desired
+fn desired<'a>(context: &Context, image: &'a MetadataImage) -> BTreeMap<PartitionId, Desired<'a>> {
+    let all = image.topics.iter().flat_map(|(id, topic)| {
+        topic.partitions.iter().filter_map(move |info| Desired::of(context, (*id, topic), info))
+    });
+    all.map(|wanted| (wanted.partition, wanted)).collect()
 }
 
 fn term(image: &MetadataImage, wanted: &Desired<'_>, me: SpuId, flush_ack: bool) -> Term {

@@ -27,6 +27,7 @@ use super::records::acks::Acknowledger;
 use super::records::appends::Appends;
 use super::records::offsets::Offsets;
 use super::records::reads::Reads;
+use super::records::subscribers::Subscribers;
 use super::repair::Repairs;
 use super::repair::scrub::Scrubbing;
 use super::repair::scrubber::ScrubSettings;
@@ -150,6 +151,7 @@ impl Start {
             appends: Appends::default(),
             acks: Acknowledger::default(),
             reads: Reads::default(),
+            subscribers: Subscribers::default(),
             offsets: Offsets::default(),
             postponed: Postponed::default(),
             leaders: Leaders::default(),
@@ -160,6 +162,7 @@ impl Start {
             disk: DiskWatch::new(&state, sample_pause, now),
             rebuilding: Rebuilding::default(),
             jobs: BackgroundJobs::start(&host, &work, &activity, self.busy_poll.then_some(&migration_target)),
+            image: state.context.image(),
             shares: Shares::default(),
             retry: Retry::new(now),
             publisher: Publisher::new(&state.volume.facts(), now),

@@ -26,7 +26,11 @@ impl Volume {
 
     /// Tells a log what its other replicas allow and ask for. A log that was just opened drops no tombstone.
     pub fn set_cleaning_bounds(&mut self, partition: &PartitionId, bounds: CleaningBounds) {
-        if let Some(entry) = self.partitions.logs.get_mut(partition) {
+        let logs = &mut self.partitions.logs;
+        // Equal bounds must not keep the log in the watchlist.
+        if logs.get(partition).is_some_and(|entry| !entry.cleaning.has_bounds(bounds))
+            && let Some(entry) = logs.get_mut(partition)
+        {
             entry.cleaning.set_bounds(bounds);
         }
     }

@@ -18,13 +18,14 @@ use super::accounts::Usage;
 use super::context::Context;
 use super::jobs::{JobKind, Task};
 use super::logs::{Entry, Logs, prepare, syncs};
+use super::watchlist::pause_between_walks;
 use crate::fs::{Disk, DiskError};
 use crate::log::cleaning::pass::{Pass, Scope};
 use crate::log::cleaning::workspace::Workspace;
 use run::{Next, Run};
 use schedule::{Aim, Outcome, outlook_of};
 
-/// Time between two looks at all logs, while nothing else happens.
+/// Shortest time between two looks at all logs, while nothing else happens.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// Pause before a sync or the creation of the workspace is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -98,7 +99,7 @@ impl Cleaner {
         let now = cx.time.now();
         let is_time = now >= self.look_at && cx.run.is_written();
         if is_time {
-            self.look_at = now + LOOK_EVERY;
+            self.look_at = now + pause_between_walks(logs.count(), LOOK_EVERY);
             self.aim(logs, cx);
         }
         self.aimed.retain(|partition| logs.get(partition).is_some_and(|entry| entry.cleaning.aim.is_some()));

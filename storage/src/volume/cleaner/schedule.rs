@@ -54,6 +54,10 @@ pub(crate) struct Schedule {
 }
 
 impl Schedule {
+    pub(crate) fn has_bounds(&self, bounds: CleaningBounds) -> bool {
+        self.bounds == bounds
+    }
+
     pub(crate) fn set_bounds(&mut self, bounds: CleaningBounds) {
         self.bounds = bounds;
     }

@@ -8,9 +8,12 @@ use super::exclusive::Loan;
 use super::prepare::Preparation;
 use super::syncs::Schedule;
 use crate::fs::DiskError;
-use crate::log::{FileRange, LogJob, LogSettings, PartitionLog};
+use crate::log::{FileRange, FlushPolicy, LogJob, LogSettings, PartitionLog};
 use crate::volume::cleaner;
 use crate::volume::context::Context;
+
+/// A log counts as active for this long after an append. The segment pool plans that far ahead.
+const ACTIVE_FOR: Duration = Duration::from_secs(5);
 
 pub(crate) struct Entry {
     /// While the log is lent, this is a snapshot for questions. Only this type changes the snapshot, and it makes the same
@@ -114,6 +117,15 @@ impl Entry {
     /// Time since the last append.
     pub(super) fn idle_for(&self, now: Duration) -> Duration {
         now.saturating_sub(self.appended_at)
+    }
+
+    /// True if upkeep must look at the log in each tick, even if nobody uses it.
+    pub(super) fn is_active(&self, now: Duration) -> bool {
+        let syncs_soon = matches!(self.log.settings().flush, FlushPolicy::Interval(_));
+        let is_written = self.schedule.is_unsynced() || self.log.is_open();
+        (is_written && self.idle_for(now) < ACTIVE_FOR)
+            || (syncs_soon && self.schedule.is_unsynced())
+            || self.log.transactions().wants_reading()
     }
 
     pub(super) fn appended(&mut self, bytes: u64, now: Duration) {

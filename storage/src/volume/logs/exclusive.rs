@@ -99,6 +99,7 @@ pub(crate) fn lend(
     cx: &mut Context,
 ) {
     let Some(entry) = logs.entries.get_mut(partition) else { return };
+    logs.watchlist.note_change(*partition);
     logs.freeing_blocks += usize::from(effect == Effect::FreesBlocks);
     logs.open_files -= usize::from(entry.log().is_open());
     entry.lend(|log| {

@@ -29,6 +29,7 @@ use pool::SegmentPool;
 use super::accounts::Usage;
 use super::context::Context;
 use super::deletion::{Deleted, begin_removal};
+use super::watchlist::Watchlist;
 use crate::fs::{Disk, DiskError};
 use crate::log::{Env, LogSettings, PartitionLog, Removal};
 use crate::segment::ReadHandles;
@@ -38,6 +39,7 @@ const READ_BUFFERS: PoolSizes = PoolSizes { step_bytes: 256 << 10, unused_bytes_
 
 pub(crate) struct Logs {
     entries: BTreeMap<PartitionId, Entry>,
+    watchlist: Watchlist,
     handles: ReadHandles,
     buffers: BufferPool,
     pool: SegmentPool,
@@ -57,6 +59,7 @@ impl Logs {
     pub(crate) fn new(read_handles_max: usize, pool: SegmentPool) -> Self {
         Self {
             entries: BTreeMap::new(),
+            watchlist: Watchlist::default(),
             handles: ReadHandles::new(read_handles_max),
             buffers: BufferPool::lasting(READ_BUFFERS),
             pool,
@@ -71,12 +74,16 @@ impl Logs {
     }
 
     pub(crate) fn get_mut(&mut self, partition: &PartitionId) -> Option<&mut Entry> {
-        self.entries.get_mut(partition)
+        self.entries.get_mut(partition).inspect(|_| self.watchlist.note_change(*partition))
     }
 
     /// Returns a log for a change that needs no disk. `None` while a job has it.
     pub(crate) fn here(&mut self, partition: &PartitionId) -> Option<&mut PartitionLog> {
-        self.entries.get_mut(partition)?.log_mut()
+        self.get_mut(partition)?.log_mut()
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.entries.len()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&PartitionId, &Entry)> {
@@ -87,14 +94,37 @@ impl Logs {
         self.entries.values()
     }
 
+    /// Changes that are made through this do not bring a log into the watchlist.
     pub(crate) fn entries_mut(&mut self) -> impl Iterator<Item = &mut Entry> {
         self.entries.values_mut()
     }
 
-    /// Returns at most `most` logs that are `due`, and that no job has.
+    pub(crate) fn watchlist(&mut self) -> &mut Watchlist {
+        &mut self.watchlist
+    }
+
+    /// Chooses the logs for a tick.
+    pub(crate) fn renew_watchlist(&mut self, now: Duration) {
+        self.keep_watching(|entry| entry.is_active(now));
+        self.watchlist.renew(&self.entries);
+    }
+
+    /// Lets the next tick look at some logs of the watchlist again. Returns true if there are any.
+    pub(crate) fn keep_watching(&mut self, stays: impl Fn(&Entry) -> bool) -> bool {
+        let staying: Vec<_> = self.watched().filter(|(_, entry)| stays(entry)).map(|(id, _)| id).collect();
+        staying.iter().for_each(|partition| self.watchlist.watch(*partition));
+        !staying.is_empty()
+    }
+
+    /// The logs of the watchlist. They include all that got records in the last seconds.
+    pub(crate) fn watched(&self) -> impl Iterator<Item = (PartitionId, &Entry)> {
+        self.watchlist.partitions().filter_map(|partition| Some((partition, self.entries.get(&partition)?)))
+    }
+
+    /// Returns at most `most` logs of the watchlist that are `due`, and that no job has.
     pub(crate) fn select(&self, most: usize, due: impl Fn(&Entry) -> bool) -> Vec<PartitionId> {
-        let selected = self.entries.iter().filter(|(_, entry)| !entry.is_lent() && due(entry));
-        selected.map(|(partition, _)| *partition).take(most).collect()
+        let selected = self.watched().filter(|(_, entry)| !entry.is_lent() && due(entry));
+        selected.map(|(partition, _)| partition).take(most).collect()
     }
 
     pub(crate) fn is_lent(&self, partition: &PartitionId) -> bool {
@@ -110,12 +140,13 @@ impl Logs {
         self.open_files += usize::from(log.is_open());
         let replaced = self.entries.insert(partition, Entry::new(log, self.uses, cx));
         assert!(replaced.is_none(), "a volume opens each log once");
+        self.watchlist.note_change(partition);
         cx.space.set_logs(self.entries.len());
         self.bound_open_files(&partition, cx.settings.open_logs_max);
     }
 
     pub(crate) fn configure(&mut self, partition: &PartitionId, settings: LogSettings) {
-        if let Some(entry) = self.entries.get_mut(partition) {
+        if let Some(entry) = self.get_mut(partition) {
             entry.configure(settings);
         }
     }
@@ -170,6 +201,7 @@ impl Logs {
         work: impl FnOnce(&mut Entry, &mut Env<'_>) -> T,
     ) -> Option<T> {
         let entry = self.entries.get_mut(partition)?;
+        self.watchlist.note_change(*partition);
         // A pooled segment belongs to the log as soon as the log uses it.
         let before = usage_of(entry.log()) + self.pool.usage();
         let was_open = entry.log().is_open();

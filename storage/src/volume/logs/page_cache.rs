@@ -108,8 +108,12 @@ impl PageCache {
         let waiting = self.left + new;
         let takes_all = waiting >= most / 2;
         let mut ranges = Vec::new();
-        for entry in logs.entries_mut() {
-            entry.take_unwritten(if takes_all { BLOCK_BYTES } else { LEAST_BYTES }, &mut ranges);
+        if takes_all {
+            logs.entries_mut().for_each(|entry| entry.take_unwritten(BLOCK_BYTES, &mut ranges));
+        } else {
+            for partition in logs.watchlist.partitions() {
+                logs.entries.entry(partition).and_modify(|it| it.take_unwritten(LEAST_BYTES, &mut ranges));
+            }
         }
         let mut rest = bytes_of(&ranges);
         let taken = if takes_all { waiting } else { rest.min(waiting) };

@@ -92,7 +92,8 @@ pub(crate) fn keep_filled(logs: &mut Logs, is_disk_busy: bool, cx: &mut Context)
 /// Returns the number of segments to keep ready, and their size.
 fn demand(logs: &Logs, is_disk_busy: bool, cx: &Context) -> Option<(usize, u64)> {
     let (capacity_bytes, now) = (cx.space.capacity_bytes(), cx.time.now());
-    let fast = logs.entries().filter_map(|entry| Some((entry.log().pace().if_quick(now)?, entry)));
+    let watched = || logs.watched().map(|(_, entry)| entry);
+    let fast = watched().filter_map(|entry| Some((entry.log().pace().if_quick(now)?, entry)));
     let bytes = |entry: &Entry| entry.log().settings().effective_segment_bytes(capacity_bytes);
     if let Some(((every, filled), entry)) = fast.min_by_key(|((every, _), _)| *every) {
         return Some((wanted(every, filled), bytes(entry)));
@@ -102,7 +103,7 @@ fn demand(logs: &Logs, is_disk_busy: bool, cx: &Context) -> Option<(usize, u64)>
     }
     let is_next =
         |entry: &&Entry| entry.idle_for(now) < LASTS && entry.log().is_about_to_roll(capacity_bytes);
-    let next: Vec<u64> = logs.entries().filter(is_next).map(bytes).take(POOLED_MAX as usize).collect();
+    let next: Vec<u64> = watched().filter(is_next).map(bytes).take(POOLED_MAX as usize).collect();
     next.first().map(|bytes| (next.len(), *bytes))
 }
 

@@ -32,6 +32,10 @@ impl Schedule {
         Self { unsynced_since: None, checkpoint_at, since_checkpoint_bytes: 0, has_job: false }
     }
 
+    pub(super) fn is_unsynced(&self) -> bool {
+        self.unsynced_since.is_some()
+    }
+
     pub(super) fn appended(&mut self, bytes: u64, now: Duration) {
         self.since_checkpoint_bytes += bytes;
         self.unsynced_since.get_or_insert(now);

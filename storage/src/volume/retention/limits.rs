@@ -53,7 +53,8 @@ impl Limits {
 
     /// Bytes that are about to become free because of size limits.
     pub(super) fn bytes_beyond(self, logs: &Logs, pending_bytes: u64) -> u64 {
-        let limited = || logs.entries().filter(|entry| entry.log().settings().retention_bytes_max.is_some());
+        let watched = || logs.watched().map(|(_, entry)| entry);
+        let limited = || watched().filter(|entry| entry.log().settings().retention_bytes_max.is_some());
         let due = limited().filter(|entry| self.are_passed_by(entry));
         let pending = if limited().any(Entry::is_being_trimmed) { pending_bytes } else { 0 };
         due.map(|entry| entry.log().overrun().surplus_bytes()).sum::<u64>() + pending

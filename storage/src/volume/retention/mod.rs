@@ -7,6 +7,7 @@ pub(crate) mod followers;
 mod limits;
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
@@ -92,9 +93,9 @@ impl Retention {
     }
 
     /// Finds out if the next tick has records to delete.
-    pub(crate) fn check_limits(&mut self, logs: &Logs, cx: &Context) {
+    pub(crate) fn check_limits(&mut self, logs: &mut Logs, cx: &Context) {
         let limits = Limits::of(cx);
-        self.is_limit_passed = logs.entries().any(|entry| limits.are_passed_by(entry));
+        self.is_limit_passed = logs.keep_watching(|entry| limits.are_passed_by(entry));
     }
 
     /// Delays an append of `bytes` that would take the volume below the mark of Throttle, while logs hold much more than their
@@ -219,11 +220,13 @@ fn carry_out(
 /// Groups the deletions of a plan by log: one trim per log does all of them.
 fn trims(plan: &ReclaimPlan) -> Vec<(PartitionId, Vec<Deletion>)> {
     let mut trims: Vec<(PartitionId, Vec<Deletion>)> = Vec::new();
+    let mut places = BTreeMap::new();
     for deletion in plan.deletions() {
-        match trims.iter_mut().find(|(partition, _)| *partition == deletion.partition) {
-            Some((_, deletions)) => deletions.push(*deletion),
-            None => trims.push((deletion.partition, vec![*deletion])),
-        }
+        let at = *places.entry(deletion.partition).or_insert_with(|| {
+            trims.push((deletion.partition, Vec::new()));
+            trims.len() - 1
+        });
+        trims[at].1.push(*deletion);
     }
     trims
 }

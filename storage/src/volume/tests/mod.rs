@@ -33,6 +33,7 @@ mod transactions;
 mod trimmed_by;
 mod unused;
 mod upkeep;
+mod watched;
 mod worker;
 mod world;
 

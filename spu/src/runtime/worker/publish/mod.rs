@@ -8,7 +8,7 @@ use std::time::Duration;
 use plimsoll_proto::disk::{DiskLevel, WriteClass};
 use plimsoll_proto::v1;
 use plimsoll_storage::space::Verdict;
-use plimsoll_storage::volume::VolumeFacts;
+use plimsoll_storage::volume::{VolumeFacts, pause_between_walks};
 use tokio::sync::watch;
 
 use self::survey::Surveyor;
@@ -24,7 +24,7 @@ use crate::runtime::refusal;
 
 /// Pause between two updates of the facts, if nothing changes for producers.
 const FACTS: Duration = Duration::from_millis(50);
-/// Pause between two updates of the replicas' reports. They look at every log, which takes long with 10,000 replicas.
+/// Shortest pause between two updates of the replicas' reports. They look at every log.
 const REPORTS: Duration = Duration::from_millis(500);
 
 /// Publishes the [`VolumeView`].
@@ -33,6 +33,10 @@ pub(crate) struct Publisher {
     surveyor: Surveyor,
     shown_at: Option<Duration>,
     reported_at: Option<Duration>,
+    /// Time at which the roles of the replicas were last counted.
+    counted_at: Option<Duration>,
+    /// Time at which the ends of the logs were last added up.
+    summed_at: Option<Duration>,
 }
 
 impl Publisher {
@@ -54,6 +58,8 @@ impl Publisher {
             surveyor: Surveyor::default(),
             shown_at: None,
             reported_at: None,
+            counted_at: None,
+            summed_at: None,
         }
     }
 
@@ -96,16 +102,7 @@ impl Publisher {
         let gate = gate(state, verdict);
         let mut shown = wire_facts(state, &facts, now);
         complete(state, &mut shown);
-        let reports_due =
-            state.due.take_report() || self.reported_at.is_none_or(|at| now.saturating_sub(at) >= REPORTS);
-        let replicas;
-        (replicas, shown.log_ends_total) = if reports_due {
-            self.reported_at = Some(now);
-            (Arc::new(reports(state, doubts)), log_ends_total(state))
-        } else {
-            let view = self.view.borrow();
-            (view.replicas.clone(), view.facts.log_ends_total)
-        };
+        let replicas = self.walk_replicas(state, doubts, &mut shown, now);
         let survey = self.surveyor.survey(state, now);
         shown.open_transactions.clone_from(&survey.open_transactions);
         let view = VolumeView {
@@ -121,17 +118,46 @@ impl Publisher {
         };
         self.view.send_replace(Arc::new(view));
     }
+
+    /// Returns the reports, and fills in the facts that need a look at every replica. Those that are not due stay as they were.
+    fn walk_replicas(
+        &mut self,
+        state: &mut State,
+        doubts: &Doubts,
+        shown: &mut v1::VolumeFacts,
+        now: Duration,
+    ) -> Arc<Vec<v1::ReplicaReport>> {
+        let (before, logs) = (self.view.borrow().clone(), state.replicas.len());
+        let is_urgent = state.due.take_report() || self.reported_at.is_none();
+        let begins = |last: &mut Option<Duration>, pause| {
+            let is_due = is_urgent || last.is_none_or(|at| now.saturating_sub(at) >= pause);
+            *last = if is_due { Some(now) } else { *last };
+            is_due
+        };
+        if begins(&mut self.counted_at, pause_between_walks(logs, FACTS)) {
+            shown.leaders = leaders(state);
+            (shown.stopped_replicas, shown.replicas_stopped) = stopped_replicas(state, now);
+        } else {
+            (shown.leaders, shown.replicas_stopped) = (before.facts.leaders, before.facts.replicas_stopped);
+            shown.stopped_replicas.clone_from(&before.facts.stopped_replicas);
+        }
+        // A longer pause would let a directory lose more records unnoticed.
+        shown.log_ends_total = if begins(&mut self.summed_at, REPORTS) {
+            log_ends_total(state)
+        } else {
+            before.facts.log_ends_total
+        };
+        let reports_due = begins(&mut self.reported_at, pause_between_walks(logs, REPORTS));
+        if reports_due { Arc::new(reports(state, doubts)) } else { before.replicas.clone() }
+    }
 }
 
 /// The facts that the volume and its replicas have.
 fn wire_facts(state: &State, facts: &VolumeFacts, now: Duration) -> v1::VolumeFacts {
     let mut shown = refusal::wire_facts(&state.context.place, facts, now);
-    let leads = state.replicas.values().filter(|replica| matches!(replica.role, Role::Leads(_))).count();
-    shown.leaders = u32::try_from(leads).unwrap_or(u32::MAX);
     shown.replicas = u32::try_from(state.replicas.len()).unwrap_or(u32::MAX);
     shown.filesystem = state.volume.filesystem();
     shown.cleaning = state.cleaning.facts().cloned();
-    (shown.stopped_replicas, shown.replicas_stopped) = stopped_replicas(state, now);
     (shown.set_aside, shown.records_set_aside) = records_set_aside(state);
     (shown.offsets_bytes, shown.offsets_limit_bytes) = fullest_offsets(state);
     shown.known_nonces = state.volume.known_runs().iter().map(|nonce| nonce.to_vec().into()).collect();
@@ -141,6 +167,11 @@ fn wire_facts(state: &State, facts: &VolumeFacts, now: Duration) -> v1::VolumeFa
     shown.read_only_enter_bytes = marks.bytes(DiskLevel::ReadOnly).enter;
     shown.read_only_exit_bytes = marks.bytes(DiskLevel::ReadOnly).exit;
     shown
+}
+
+fn leaders(state: &State) -> u32 {
+    let leaders = state.replicas.values().filter(|replica| matches!(replica.role, Role::Leads(_)));
+    u32::try_from(leaders.count()).unwrap_or(u32::MAX)
 }
 
 fn gate(state: &State, verdict: Verdict) -> Gate {

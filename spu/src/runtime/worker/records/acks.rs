@@ -72,7 +72,7 @@ pub(crate) fn settle_dirty(state: &mut State, reads: &mut Reads) {
 pub(crate) fn settle(state: &mut State, reads: &mut Reads, partition: &PartitionId) {
     let Some(view) = state.volume.log(partition) else { return };
     let Some(replica) = state.replicas.get_mut(partition) else { return };
-    replica.wake_followers();
+    replica.waiting_followers.wake(*partition);
     if let Role::Leads(leader) = &mut replica.role {
         leader.on_own_log(LogEnds { log_end: view.log_end, durable_end: view.durable_end });
     }
@@ -154,6 +154,8 @@ pub(crate) fn acknowledge(
 pub(crate) fn step_down(state: &mut State, reads: &mut Reads, partition: &PartitionId, why: &ErrorDetail) {
     let Some(replica) = state.replicas.get_mut(partition) else { return };
     (replica.role, replica.complete_at) = (Role::Idle, None);
-    replica.give_up_appends(why);
+    replica.kept = None;
+    replica.give_up_appends(*partition, why);
+    state.volume.watchlist().note_change(*partition);
     reads.refuse(partition, why);
 }

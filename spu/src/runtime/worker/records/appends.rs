@@ -251,6 +251,9 @@ impl Appends {
         if !appended.duplicate {
             let records = appended.end_offset.get().saturating_sub(appended.base_offset.get());
             replica.tracked.took(job.batch.size(), records);
+            if matches!(&replica.role, Role::Leads(leader) if !leader.term().peers.is_empty()) {
+                state.fresh.add(job.partition, replica.epoch, &job.batch, appended);
+            }
             self.pace.took(job.batch.size(), state.volume.backlog(), now);
         }
         let token = AckToken {

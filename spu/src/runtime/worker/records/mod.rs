@@ -5,4 +5,5 @@ pub(crate) mod appends;
 pub(crate) mod offsets;
 mod pace;
 pub(crate) mod reads;
+pub(crate) mod subscribers;
 pub(crate) mod transactions;

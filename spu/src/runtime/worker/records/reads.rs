@@ -23,6 +23,10 @@ const WAITERS_MAX: usize = 1 << 17;
 /// Pause between two checks of a consumer that waits for the disk beyond its deadline.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
+/// Pause between two checks of all deadlines, for each waiting read. With many of them, each turn would take long otherwise.
+const PAUSE_PER_WAITER: Duration = Duration::from_micros(10);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+
 /// State of a replica, as consumers may see it.
 #[derive(Clone, Copy, Debug)]
 struct Readable {
@@ -78,6 +82,9 @@ pub(crate) struct Reads {
     /// No list is empty.
     waiting: BTreeMap<PartitionId, Vec<Waiter>>,
     count: usize,
+    /// No deadline is earlier.
+    earliest: Option<Duration>,
+    check_at: Duration,
 }
 
 impl Reads {
@@ -120,12 +127,18 @@ impl Reads {
 
     /// Answers consumers whose deadline has passed, and forgets consumers that have disconnected.
     pub(crate) fn answer_late(&mut self, state: &mut State, now: Duration) {
+        if now < self.check_at {
+            return;
+        }
         let mut late = Vec::new();
         self.waiting.retain(|_, waiters| {
             late.extend(waiters.extract_if(.., |waiter| waiter.deadline <= now || waiter.reply.is_closed()));
             !waiters.is_empty()
         });
         self.count -= late.len();
+        self.earliest = self.waiting.values().flatten().map(|waiter| waiter.deadline).min();
+        let pause = PAUSE_PER_WAITER.saturating_mul(u32::try_from(self.count).unwrap_or(u32::MAX));
+        self.check_at = now + pause.min(PAUSE_MAX);
         for waiter in late {
             match read(state, &waiter.job, Some(waiter.from)) {
                 Outcome::Answer(answer) => drop(waiter.reply.send(answer)),
@@ -142,11 +155,12 @@ impl Reads {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Duration> {
-        self.waiting.values().flatten().map(|waiter| waiter.deadline).min()
+        self.earliest.map(|earliest| earliest.max(self.check_at))
     }
 
     fn wait(&mut self, waiter: Waiter) {
         self.count += 1;
+        self.earliest = Some(self.earliest.map_or(waiter.deadline, |at| at.min(waiter.deadline)));
         self.waiting.entry(waiter.job.partition).or_default().push(waiter);
     }
 

@@ -93,12 +93,12 @@ impl Repairs {
 
     /// Finds damage that nobody has reported. A read may skip bad bytes on its way to a good batch, and then
     /// returns no error.
-    pub(crate) fn find_unreported(&mut self, state: &State) {
+    pub(crate) fn find_unreported(&mut self, state: &State, watched: &[PartitionId]) {
         let is_new = |partition: &&PartitionId| {
             let lacks = state.volume.log(partition).is_some_and(|log| log.damaged);
             lacks && !self.damaged.contains_key(*partition)
         };
-        let found: Vec<_> = state.replicas.keys().filter(is_new).copied().collect();
+        let found: Vec<_> = watched.iter().filter(is_new).copied().collect();
         found.into_iter().for_each(|partition| self.add(state, partition, false));
     }
 

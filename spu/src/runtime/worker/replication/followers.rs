@@ -10,10 +10,10 @@ use plimsoll_storage::log::{AppendError, CleaningBounds, Copied};
 use plimsoll_storage::volume::{Backlog, LogChange};
 use tokio::sync::oneshot;
 
+use super::positions::{Positions, keep};
 use super::surplus::{FULL_PAUSE, REFUSED_PAUSE, followed_log, own_log, protect, set_aside};
 use super::tombstones::follow_bounds;
-use super::trims::waits_for_trim;
-use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, StopReason, cleaned_to_wire};
+use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, StopReason};
 use crate::runtime::convert::{offset, partition_of};
 use crate::runtime::worker::doubts::{Doubts, can_wait_to_lead, counts_as_complete, may_take_over};
 use crate::runtime::worker::records::reads::Reads;
@@ -27,8 +27,9 @@ const BROKEN_PAUSE: Duration = Duration::from_secs(5);
 /// The replicas of a volume that follow.
 #[derive(Debug, Default)]
 pub(crate) struct Followers {
-    /// Fetchers that wait for their positions, each with its leader.
-    fetchers: Vec<(SpuId, oneshot::Sender<Vec<v1::ReplicaPosition>>)>,
+    /// Fetchers that wait for their positions, each with its leader. True if it wants all positions.
+    fetchers: Vec<(SpuId, bool, oneshot::Sender<Vec<v1::ReplicaPosition>>)>,
+    positions: Positions,
     /// Number of times that a replica stopped because its history differs from its leader's.
     stops: u64,
 }
@@ -39,18 +40,28 @@ impl Followers {
     }
 
     /// Takes the question of a fetcher. The end of the turn answers it.
-    pub(crate) fn on_positions(&mut self, leader: SpuId, reply: oneshot::Sender<Vec<v1::ReplicaPosition>>) {
-        self.fetchers.push((leader, reply));
+    pub(crate) fn on_positions(
+        &mut self,
+        leader: SpuId,
+        all: bool,
+        reply: oneshot::Sender<Vec<v1::ReplicaPosition>>,
+    ) {
+        self.fetchers.push((leader, all, reply));
+    }
+
+    /// Must be called when the position of a replica may have changed.
+    pub(crate) fn review(&mut self, state: &State, partition: PartitionId) {
+        self.positions.review(state, partition);
     }
 
     /// Gives fetchers their positions, unless the page cache may take no more records.
-    pub(crate) fn answer_fetchers(&mut self, state: &State) {
+    pub(crate) fn answer_fetchers(&mut self, state: &mut State) {
         if state.volume.backlog() == Backlog::Full {
-            return self.fetchers.retain(|(_, reply)| !reply.is_closed());
+            return self.fetchers.retain(|(_, _, reply)| !reply.is_closed());
         }
-        for (leader, reply) in std::mem::take(&mut self.fetchers) {
+        for (leader, all, reply) in std::mem::take(&mut self.fetchers) {
             // Sending fails if the fetcher no longer waits.
-            drop(reply.send(positions(state, leader)));
+            drop(reply.send(self.positions.next(state, leader, all)));
         }
     }
 
@@ -64,22 +75,31 @@ impl Followers {
         (leader, asked): (SpuId, &[v1::ReplicaPosition]),
         answers: Vec<v1::ReplicaBatches>,
     ) {
-        let asked: BTreeMap<PartitionId, Asked> = asked
+        let asked: BTreeMap<PartitionId, &v1::ReplicaPosition> = asked
             .iter()
-            .filter_map(|position| {
-                let asked = place(position.log_end, position.last_epoch);
-                Some((partition_of(&position.topic_id, position.partition)?, asked))
-            })
+            .filter_map(|position| Some((partition_of(&position.topic_id, position.partition)?, position)))
             .collect();
+        asked.keys().for_each(|partition| self.positions.answered(state, *partition));
         for answer in answers {
-            let partition = partition_of(&answer.topic_id, answer.partition);
-            if let Some(partition) = partition.filter(|_| answer.area_wanted_bytes > 0) {
+            let Some(partition) = partition_of(&answer.topic_id, answer.partition) else { continue };
+            if answer.area_wanted_bytes > 0 {
                 state.volume.follow_offsets_growth(&partition, answer.area_wanted_bytes);
             }
-            if let Some((partition, asked)) = partition.and_then(|id| Some((id, *asked.get(&id)?))) {
-                self.follow(state, doubts, repairs, (leader, &partition), asked, answer);
-                reads.serve(state, &partition);
+            let named = asked.get(&partition);
+            let answered = match (named, answer.unasked) {
+                (Some(position), _) => place(position.log_end, position.last_epoch),
+                (None, Some(kept)) => {
+                    self.positions.answered(state, partition);
+                    place(kept.log_end, kept.last_epoch)
+                }
+                (None, None) => continue,
+            };
+            let (is_kept, ends) = (answer.kept, (offset(answer.log_start), offset(answer.high_watermark)));
+            self.follow(state, doubts, repairs, (leader, &partition), answered, answer);
+            if let Some(position) = named.filter(|_| is_kept) {
+                keep(state, partition, position, ends);
             }
+            reads.serve(state, &partition);
         }
     }
 
@@ -282,6 +302,7 @@ impl Followers {
                 if let Some(replica) = state.replicas.get_mut(partition) {
                     replica.stopped_at = now;
                 }
+                state.due.report();
                 doubts.has_more_than_leader(partition);
                 if matches!(reason, StopReason::LeaderMayBeOld { .. }) {
                     state.context.tell(
@@ -317,52 +338,6 @@ pub(crate) fn on_changed(state: &mut State, partition: &PartitionId, result: Res
 /// The end of a log, from the fields of a message.
 fn place(log_end: u64, last_epoch: u32) -> Asked {
     Asked { log_end: offset(log_end), last_epoch: (last_epoch > 0).then_some(LeaderEpoch(last_epoch)) }
-}
-
-/// Positions of the replicas that follow `leader` and may fetch now.
-fn positions(state: &State, leader: SpuId) -> Vec<v1::ReplicaPosition> {
-    let now = state.now();
-    let facts = state.volume.facts();
-    if facts.failure.is_some() {
-        // Records beyond the durable end of a failed device do not count, not even for the leader.
-        return Vec::new();
-    }
-    let level = v1::DiskLevel::from(facts.level).into();
-    let follows = |(partition, replica): (&PartitionId, &Replica)| {
-        let Role::Follows(follower) = &replica.role else { return None };
-        if follower.leader != leader || follower.stopped.is_some() || replica.fetch_not_before > now {
-            return None;
-        }
-        if replica.is_end_unknown {
-            return None;
-        }
-        // More records would keep the durable end behind the leader's high watermark.
-        let awaits_sync = replica.complete_at.is_some();
-        let log = followed_log(state, partition)?;
-        let is_lent = state.volume.is_lent(partition);
-        let trim = follower.trim.filter(|request| request.to() > log.log_start && !is_lent);
-        let is_full = replica.paused_until > now || waits_for_trim(state, trim);
-        let store = state.volume.offsets_room(partition).map(|room| room.size);
-        Some(v1::ReplicaPosition {
-            area_bytes: store.map_or(0, |store| store.bytes),
-            area_reach_bytes: store.map_or(0, |store| store.reach_bytes),
-            topic_id: partition.topic_id.to_bytes(),
-            partition: partition.index,
-            leader_epoch: follower.epoch.0,
-            log_end: log.log_end.get(),
-            durable_end: log.durable_end.get(),
-            last_epoch: state.last_record_epoch(partition, &log).map_or(0, |epoch| epoch.0),
-            level,
-            paused: is_full || awaits_sync || is_lent,
-            incomplete: log.damaged,
-            has_more: follower.has_more,
-            cleaned: cleaned_to_wire(state.volume.cleaned(partition)),
-            trim_to: trim.map_or(0, |request| request.to().get()),
-            trim_age_ms: trim
-                .map_or(0, |request| u64::try_from(request.age().as_millis()).unwrap_or(u64::MAX)),
-        })
-    };
-    state.replicas.iter().filter_map(follows).collect()
 }
 
 /// Notes that the records up to `committed_max` may be committed, and no later ones.

@@ -15,7 +15,7 @@ use super::tombstones::hear_report;
 use super::trims::trim_as_asked;
 use crate::replica::{Demand, LogEnds, Position, Proposal, ProposalOutcome, ReportedPosition, Share};
 use crate::runtime::convert::offset;
-use crate::runtime::messages::work::{ReplicateAnswer, ReplicateWork};
+use crate::runtime::messages::work::{FollowerPosition, ReplicateAnswer, ReplicateWork};
 use crate::runtime::refusal;
 use crate::runtime::request::{ChangeInSync, ControlRequest};
 use crate::runtime::shared::Shared;
@@ -24,6 +24,7 @@ use crate::runtime::worker::records::offsets::Offsets;
 use crate::runtime::worker::records::reads::Reads;
 use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::replica::{Role, epoch_lookup};
+use crate::runtime::worker::state::waiting_followers::Told;
 
 /// The controllers' answer to a proposed in-sync set: the leader's epoch, the version that it expected, and the outcome.
 pub(crate) type ProposalAnswer = (PartitionId, LeaderEpoch, PartitionEpoch, ProposalOutcome);
@@ -38,8 +39,8 @@ pub(crate) struct Leaders {
 }
 
 impl Leaders {
-    /// Answers a follower's fetch from the replicas on this volume. If there is nothing to send, notifies
-    /// `grown` later, when a log grows.
+    /// Answers a follower's fetch from the replicas on this volume. The watcher of the fetch is told when a partition changes
+    /// that had nothing to send.
     pub(crate) fn on_replicate(
         &mut self,
         state: &mut State,
@@ -47,12 +48,12 @@ impl Leaders {
         offsets: &mut Offsets,
         work: ReplicateWork,
     ) {
-        let ReplicateWork { spu, incarnation, positions, bytes_max, grown, reply } = work;
+        let ReplicateWork { spu, incarnation, positions, bytes_max, may_keep, has_kept, watcher, reply } =
+            work;
         let mut answer = ReplicateAnswer::default();
-        let (mut any_live, mut demands) = (false, Vec::new());
-        for (at, (partition, position)) in positions.iter().enumerate() {
-            let (one, demand) =
-                replicate_one(state, reads, offsets, spu, incarnation, partition, position, at);
+        let (mut any_live, mut demands) = (has_kept, Vec::new());
+        for (at, asked) in positions.iter().enumerate() {
+            let (one, demand) = replicate_one(state, reads, offsets, (spu, incarnation), asked, at);
             answer.ready |= one.result.is_some();
             any_live |= demand.is_some_and(|(_, live)| live);
             demands.extend(demand.and_then(|(demand, _)| demand));
@@ -61,11 +62,10 @@ impl Leaders {
         self.answers = self.answers.saturating_add(1);
         let mut share = Share::new(bytes_max, any_live, demands);
         while let Some((demand, bytes)) = share.next_demand() {
-            let Some((partition, position)) = positions.get(demand.at) else { continue };
-            if state.volume.read_soon(partition, offset(position.log_end), bytes) {
+            let Some(FollowerPosition { partition, position, .. }) = positions.get(demand.at) else {
                 continue;
-            }
-            let result = self.batches_for(state, spu, partition, position, bytes);
+            };
+            let Some(result) = self.batches_for(state, spu, partition, position, bytes) else { continue };
             if let replica_batches::Result::Batches(batches) = &result {
                 share.took(demand, batches.len());
             }
@@ -76,21 +76,24 @@ impl Leaders {
             }
         }
         // The other partitions get an empty answer. The follower's progress in them was counted above.
-        for one in &mut answer.partitions {
-            one.result.get_or_insert(replica_batches::Result::Batches(bytes::Bytes::new()));
-        }
-        if !answer.ready {
-            for (partition, position) in &positions {
-                // A paused follower has no room for new records, or is throttled.
-                if let Some(replica) = state.replicas.get_mut(partition).filter(|_| !position.paused) {
-                    replica.waiting_followers.insert(spu, grown.clone());
-                }
+        for (one, asked) in
+            answer.partitions.iter_mut().zip(&positions).filter(|(one, _)| one.result.is_none())
+        {
+            one.result = Some(replica_batches::Result::Batches(bytes::Bytes::new()));
+            // A paused follower has no room for new records, or is throttled.
+            if let Some(told) = told(state, &asked.partition).filter(|_| !asked.position.paused) {
+                state
+                    .replicas
+                    .entry(asked.partition)
+                    .and_modify(|it| it.waiting_followers.add(&watcher, told));
+                one.kept = may_keep && let_rest(state, spu, asked);
             }
         }
         // Sending fails if the follower has disconnected. It will ask again.
         drop(reply.send(answer));
     }
 
+    /// `None` while a job brings the records from the device.
     fn batches_for(
         &self,
         state: &mut State,
@@ -98,13 +101,24 @@ impl Leaders {
         partition: &PartitionId,
         position: &v1::ReplicaPosition,
         bytes: usize,
-    ) -> replica_batches::Result {
+    ) -> Option<replica_batches::Result> {
         let from = offset(position.log_end);
         let log = state.volume.log(partition);
         let log_end = log.map_or(from, |log| log.log_end);
-        match state.volume.read(partition, from, log_end, bytes) {
+        let fresh =
+            state.fresh.read((*partition, LeaderEpoch(position.leader_epoch)), (from, log_end), bytes);
+        // An answer has one time for the age of all its batches.
+        let is_of_one_time =
+            |last| state.volume.appended_ms(partition, last) == state.volume.appended_ms(partition, from);
+        let is_whole = log.is_some_and(|log| !log.damaged && log.log_start <= from);
+        let read = match fresh.filter(|(_, last)| is_whole && is_of_one_time(*last)) {
+            Some((batches, _)) => Ok(batches),
+            None if state.volume.read_soon(partition, from, bytes) => return None,
+            None => state.volume.read(partition, from, log_end, bytes),
+        };
+        Some(match read {
             Ok(batches) => {
-                if let Some(Role::Leads(leader)) = state.replicas.get_mut(partition).map(|r| &mut r.role) {
+                if let Some(leader) = state.leader(partition) {
                     leader.on_served(spu, self.answers);
                 }
                 replica_batches::Result::Batches(batches)
@@ -113,25 +127,24 @@ impl Leaders {
                 state.check_failed();
                 replica_batches::Result::Error(state.context.place.read_error(&error, log))
             }
-        }
+        })
     }
 
-    /// Lets every leader propose changes of its in-sync set: members that lag leave, and followers that have
-    /// caught up join.
-    pub(crate) fn tick(&mut self, state: &mut State, now: Duration) {
+    /// Lets the leaders among the `watched` replicas propose changes of their in-sync sets: members that lag leave, and
+    /// followers that have caught up join.
+    pub(crate) fn tick(&mut self, state: &mut State, watched: &[PartitionId], now: Duration) {
         if state.volume.facts().failure.is_some() {
             return;
         }
-        let mut proposals = Vec::new();
-        for (partition, replica) in &mut state.replicas {
-            if let Role::Leads(leader) = &mut replica.role
-                && let Some(proposal) = leader.tick(now)
-            {
-                proposals.push((*partition, leader.term().epoch, proposal));
+        for partition in watched {
+            let Some(leader) = state.leader(partition) else { continue };
+            let (proposal, epoch) = (leader.tick(now), leader.term().epoch);
+            if leader.needs_ticks(now) {
+                state.volume.watchlist().watch(*partition);
             }
-        }
-        for (partition, epoch, proposal) in proposals {
-            self.propose(state, partition, epoch, &proposal);
+            if let Some(proposal) = proposal {
+                self.propose(state, *partition, epoch, &proposal);
+            }
         }
     }
 
@@ -178,18 +191,45 @@ pub(crate) fn on_proposal(state: &mut State, (partition, epoch, expected, outcom
     }
 }
 
+/// Must be called when a log may have changed. Its waiting followers get the change with their next answers.
+pub(crate) fn update_followers(state: &mut State, partition: PartitionId) {
+    if state.replicas.get(&partition).is_some_and(|replica| !replica.waiting_followers.is_empty())
+        && let Some(news) = told(state, &partition)
+    {
+        state.replicas.entry(partition).and_modify(|it| it.waiting_followers.update(partition, news));
+    }
+}
+
+fn told(state: &State, partition: &PartitionId) -> Option<Told> {
+    let (replica, log) = state.replicas.get(partition).zip(state.volume.log(partition))?;
+    let Role::Leads(leader) = &replica.role else { return None };
+    let bounds = replica.cleaning_reports.bounds();
+    Some(Told { log_start: log.log_start, high_watermark: leader.high_watermark(), bounds })
+}
+
+/// Returns whether the leader keeps a position for which it has no records.
+fn let_rest(state: &mut State, spu: SpuId, asked: &FollowerPosition) -> bool {
+    let FollowerPosition { partition, position, is_kept } = asked;
+    // Offset stores report their sizes all the time.
+    let has_no_more_to_say = position.trim_to == 0 && !state.volume.is_offset_store(partition);
+    !is_kept
+        && has_no_more_to_say
+        && state.volume.log(partition).is_some_and(|log| log.log_end.get() == position.log_end)
+        && state.leader(partition).is_some_and(|leader| leader.let_rest(spu))
+}
+
 /// Returns the answer without batches. If the follower's log continues the leader's, also returns whether
 /// the partition is live (see [`Share`]), and the [`Demand`] if there are records to send.
 fn replicate_one(
     state: &mut State,
     reads: &mut Reads,
     offsets: &mut Offsets,
-    spu: SpuId,
-    incarnation: Incarnation,
-    partition: &PartitionId,
-    position: &v1::ReplicaPosition,
+    (spu, incarnation): (SpuId, Incarnation),
+    asked: &FollowerPosition,
     at: usize,
 ) -> (v1::ReplicaBatches, Option<(Option<Demand>, bool)>) {
+    let FollowerPosition { partition, position, .. } = asked;
+    state.volume.watchlist().watch(*partition);
     let mut answer = v1::ReplicaBatches {
         topic_id: partition.topic_id.to_bytes(),
         partition: partition.index,
@@ -199,7 +239,7 @@ fn replicate_one(
         ..v1::ReplicaBatches::default()
     };
     let mut wanted = None;
-    match compare(state, reads, spu, incarnation, partition, position, &mut answer) {
+    match compare(state, reads, (spu, incarnation), asked, &mut answer) {
         Ok(Compared::Diverging(diverging)) => {
             answer.result = Some(replica_batches::Result::Diverging(diverging));
         }
@@ -248,10 +288,8 @@ enum Compared {
 fn compare(
     state: &mut State,
     reads: &mut Reads,
-    spu: SpuId,
-    incarnation: Incarnation,
-    partition: &PartitionId,
-    position: &v1::ReplicaPosition,
+    (spu, incarnation): (SpuId, Incarnation),
+    FollowerPosition { partition, position, is_kept }: &FollowerPosition,
     answer: &mut v1::ReplicaBatches,
 ) -> Result<Compared, ErrorDetail> {
     let now = state.now();
@@ -304,6 +342,7 @@ fn compare(
             });
             Ok(Compared::Diverging(v1::Diverging { epoch: end.epoch.0, end_offset: end.end.get(), unproven }))
         }
+        Position::Continues if *is_kept => Ok(Compared::Continues),
         Position::Continues => {
             let moved = leader.on_fetch(spu, report, now).map_err(|stale| {
                 ErrorDetail::not_written(Reason::StaleIncarnation, format!("SPU {spu}: {stale}"))

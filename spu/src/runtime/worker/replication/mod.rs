@@ -3,6 +3,7 @@
 pub(crate) mod followers;
 pub(crate) mod handovers;
 pub(crate) mod leaders;
+mod positions;
 pub(crate) mod surplus;
 pub(crate) mod tombstones;
 pub(crate) mod trims;

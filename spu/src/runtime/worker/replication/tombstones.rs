@@ -14,10 +14,11 @@ use crate::runtime::refusal;
 use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::replica::Role;
 
-/// Lets the leaders of compacted partitions compute their bounds again.
-pub(crate) fn review_reports(state: &mut State, now: Duration) {
-    for (partition, replica) in &mut state.replicas {
-        if let Role::Leads(leader) = &replica.role
+/// Lets the leaders of the `watched` compacted partitions compute their bounds again.
+pub(crate) fn review_reports(state: &mut State, watched: &[PartitionId], now: Duration) {
+    for partition in watched {
+        if let Some(replica) = state.replicas.get_mut(partition)
+            && let Role::Leads(leader) = &replica.role
             && replica.settings.cleaning.is_some()
         {
             let assigned = leader.term().peers.keys().copied();

@@ -51,6 +51,7 @@ pub(crate) fn ask_for_trim(state: &mut State, partition: &PartitionId, to: Offse
     };
     let Role::Follows(follower) = &mut replica.role else { return };
     let request = TrimRequest::new(follower.trim, (log.log_start, to), replica.settings.min_retention, now);
+    state.volume.watchlist().note_change(*partition);
     if follower.trim.replace(request).is_none() {
         // A fetch may wait at the leader for new records. This ends the wait.
         state.context.shared.wake_fetchers();
@@ -60,13 +61,18 @@ pub(crate) fn ask_for_trim(state: &mut State, partition: &PartitionId, to: Offse
 /// Drops the requests that are fulfilled, and the overdue ones that have lost their reason.
 pub(crate) fn review_trim_requests(state: &mut State, now: Duration) {
     let is_short = state.volume.is_short();
-    for (partition, replica) in &mut state.replicas {
+    let watched: Vec<PartitionId> = state.volume.watchlist().partitions().collect();
+    for partition in &watched {
+        let Some(replica) = state.replicas.get_mut(partition) else { continue };
         let Role::Follows(follower) = &mut replica.role else { continue };
         follower.trim.take_if(|request| {
             let is_done = state.volume.log(partition).is_none_or(|log| log.log_start >= request.to());
             let is_outdated = !is_short || request.age() != replica.settings.min_retention;
             is_done || (is_outdated && request.is_overdue(now))
         });
+        if follower.trim.is_some() {
+            state.volume.watchlist().watch(*partition);
+        }
     }
 }
 

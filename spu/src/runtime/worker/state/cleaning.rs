@@ -6,12 +6,12 @@ use std::time::Duration;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{self, CleaningWait};
 use plimsoll_storage::log::{CleaningHold, CleaningView};
-use plimsoll_storage::volume::Volume;
+use plimsoll_storage::volume::{Volume, pause_between_walks};
 
 use super::replica::{Replica, Role};
 use crate::runtime::convert::millis;
 
-/// Pause between two summaries. Each looks at every segment of every compacted log.
+/// Shortest pause between two summaries. Each looks at every segment of every compacted log.
 const PAUSE: Duration = Duration::from_millis(250);
 
 type Replicas = BTreeMap<PartitionId, Replica>;
@@ -29,7 +29,10 @@ pub(crate) struct CleaningSummary {
 impl CleaningSummary {
     /// Looks at the logs again, if that is due.
     pub(crate) fn renew(&mut self, volume: &Volume, replicas: &Replicas, now: Duration) {
-        if self.renewed_at.is_some_and(|at| now.saturating_sub(at) < PAUSE) {
+        if self
+            .renewed_at
+            .is_some_and(|at| now.saturating_sub(at) < pause_between_walks(replicas.len(), PAUSE))
+        {
             return;
         }
         self.renewed_at = Some(now);

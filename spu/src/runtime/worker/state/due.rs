@@ -40,7 +40,7 @@ impl Due {
         self.creating.contains(partition)
     }
 
-    pub(crate) fn forget_creations(&mut self) {
-        self.creating.clear();
+    pub(crate) fn take_creations(&mut self) -> BTreeSet<PartitionId> {
+        std::mem::take(&mut self.creating)
     }
 }

@@ -3,9 +3,11 @@
 pub(crate) mod cleaning;
 pub(crate) mod context;
 mod due;
+mod fresh;
 pub(crate) mod replica;
 #[cfg(test)]
 pub(crate) mod testing;
+pub(crate) mod waiting_followers;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,6 +22,7 @@ use plimsoll_storage::volume::{LogChange, Volume};
 use self::cleaning::CleaningSummary;
 use self::context::Context;
 use self::due::Due;
+use self::fresh::FreshBatches;
 use self::replica::{Replica, Role};
 use crate::replica::Leader;
 use crate::runtime::meter::survey::Tracked;
@@ -31,6 +34,7 @@ pub(crate) struct State {
     pub(crate) replicas: BTreeMap<PartitionId, Replica>,
     pub(crate) due: Due,
     pub(crate) cleaning: CleaningSummary,
+    pub(crate) fresh: FreshBatches,
     has_failed: bool,
 }
 
@@ -43,6 +47,7 @@ impl State {
             replicas: BTreeMap::new(),
             due: Due::default(),
             cleaning: CleaningSummary::default(),
+            fresh: FreshBatches::default(),
             has_failed: false,
         };
         state.adopt(&state.volume.partitions());
@@ -93,7 +98,9 @@ impl State {
         }
         self.has_failed = true;
         let detail = self.context.place.failed(&facts);
-        self.replicas.values_mut().for_each(|replica| replica.give_up_appends(&detail));
+        self.replicas
+            .iter_mut()
+            .for_each(|(partition, replica)| replica.give_up_appends(*partition, &detail));
     }
 
     /// Converts a refusal into the error that producers get: DISK_FULL or VOLUME_FAILED.

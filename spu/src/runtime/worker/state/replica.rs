@@ -1,16 +1,15 @@
 //! A replica as its worker holds it: its pure state, and the requests that wait for it.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::compaction::{self, CleaningSettings};
-use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, SpuId};
+use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::v1;
 use plimsoll_storage::log::{CleaningPolicy, FlushPolicy, LogSettings, OnPressure};
 use plimsoll_storage::volume::Volume;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
+use super::waiting_followers::WaitingFollowers;
 use crate::replica::{CleaningReports, EpochEnd, Follower, Leader, StopReason, WaitingAcks};
 use crate::runtime::meter::Stopwatch;
 use crate::runtime::meter::survey::Tracked;
@@ -30,6 +29,8 @@ pub(crate) struct Replica {
     pub(crate) role: Role,
     /// Leader epoch of the metadata that set the role.
     pub(crate) epoch: LeaderEpoch,
+    /// Version of the partition in the latest metadata.
+    pub(crate) partition_epoch: u32,
     pub(crate) settings: LogSettings,
     /// True if the log was found on the disk or replaces a lost one, and has not caught up with a leader since. A leader
     /// in doubt proves nothing, and passes its doubt on to the followers that were behind.
@@ -47,9 +48,9 @@ pub(crate) struct Replica {
 
     /// Appends with acks=leader and `flush = ack`. They wait for the sync at the end of the turn.
     pub(crate) waiting_syncs: Vec<AckToken>,
-    /// Followers that wait for the log to grow: the latest fetch of each node. So there are never more
-    /// entries than replicas.
-    pub(crate) waiting_followers: BTreeMap<SpuId, Arc<Notify>>,
+    pub(crate) waiting_followers: WaitingFollowers,
+    /// The position of this follower that its leader keeps, and the time at which the follower names it again anyway.
+    pub(crate) kept: Option<Box<(v1::ReplicaPosition, Duration)>>,
     /// A follower does not fetch before this time, because its leader or its volume refused.
     pub(crate) fetch_not_before: Duration,
     /// The volume had no room at the last attempt. Until this time, the follower reports that it is paused.
@@ -66,6 +67,7 @@ impl Replica {
         Self {
             role: Role::Idle,
             epoch: LeaderEpoch(0),
+            partition_epoch: 0,
             settings,
             is_unproven: false,
             follows_doubt: false,
@@ -75,7 +77,8 @@ impl Replica {
             waiting_acks: WaitingAcks::default(),
 
             waiting_syncs: Vec::new(),
-            waiting_followers: BTreeMap::new(),
+            waiting_followers: WaitingFollowers::default(),
+            kept: None,
             fetch_not_before: Duration::ZERO,
             paused_until: Duration::ZERO,
             stopped_at: Duration::ZERO,
@@ -100,18 +103,12 @@ impl Replica {
     }
 
     /// Answers all appends that wait. Their batches are in the log, so their outcome is unknown.
-    pub(crate) fn give_up_appends(&mut self, why: &v1::ErrorDetail) {
-        self.wake_followers();
+    pub(crate) fn give_up_appends(&mut self, partition: PartitionId, why: &v1::ErrorDetail) {
+        self.waiting_followers.wake(partition);
         for token in self.waiting_acks.take_all().into_iter().chain(self.waiting_syncs.drain(..)) {
             let detail = v1::ErrorDetail { outcome: v1::Outcome::Unknown.into(), ..why.clone() };
             // Sending fails if the session has ended.
             drop(token.reply.send(ProduceResult::Error(detail)));
-        }
-    }
-
-    pub(crate) fn wake_followers(&mut self) {
-        for follower in std::mem::take(&mut self.waiting_followers).into_values() {
-            follower.notify_one();
         }
     }
 }

@@ -1,0 +1,133 @@
+//! The positions that a follower names in its next fetch: all but those that the leader keeps.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use plimsoll_proto::disk::DiskLevel;
+use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
+use plimsoll_proto::v1;
+
+use super::surplus::followed_log;
+use super::trims::waits_for_trim;
+use crate::replica::{Follower, cleaned_to_wire};
+use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::replica::{Replica, Role};
+
+/// After this time a follower names a kept position again. So a change that either side has missed is only late.
+const KEPT_MAX: Duration = Duration::from_secs(120);
+
+/// The followers of a volume that may have to name their positions.
+#[derive(Debug, Default)]
+pub(crate) struct Positions {
+    by_leader: BTreeMap<SpuId, BTreeSet<PartitionId>>,
+    /// The level that kept positions stand for. Leaders make no difference between those that take records.
+    level: Option<DiskLevel>,
+}
+
+impl Positions {
+    /// Lets the next fetch name the position of this replica, unless its leader keeps the same one.
+    pub(crate) fn review(&mut self, state: &State, partition: PartitionId) {
+        if let Some(Role::Follows(follower)) = state.replicas.get(&partition).map(|replica| &replica.role) {
+            self.by_leader.entry(follower.leader).or_default().insert(partition);
+        }
+    }
+
+    /// Positions of the replicas that follow `leader` and may fetch now. With `all`, the leader keeps none.
+    pub(crate) fn next(&mut self, state: &mut State, leader: SpuId, all: bool) -> Vec<v1::ReplicaPosition> {
+        let (now, facts) = (state.now(), state.volume.facts());
+        if facts.failure.is_some() {
+            // Records beyond the durable end of a failed device do not count, not even for the leader.
+            return Vec::new();
+        }
+        let level = Some(facts.level.max(DiskLevel::Throttle));
+        let is_new_level = std::mem::replace(&mut self.level, level) != level;
+        if all || is_new_level {
+            self.forget_kept(state, |other| is_new_level || other == leader);
+        }
+        let (level, mut named) = (v1::DiskLevel::from(facts.level).into(), Vec::new());
+        self.by_leader.entry(leader).or_default().retain(|partition| {
+            let Some(replica) = state.replicas.get(partition) else { return false };
+            let follower = match &replica.role {
+                Role::Follows(follower) if follower.leader == leader => follower,
+                Role::Follows(_) | Role::Leads(_) | Role::Idle => return false,
+            };
+            let Some(position) = position(state, partition, (replica, follower), now) else { return true };
+            if replica.kept.as_deref().is_some_and(|(kept, until)| *kept == position && now < *until) {
+                return false;
+            }
+            state.replicas.entry(*partition).and_modify(|replica| replica.kept = None);
+            named.push(v1::ReplicaPosition { topic_id: partition.topic_id.to_bytes(), level, ..position });
+            true
+        });
+        named
+    }
+
+    /// Notes that a fetch has ended for this replica. Its leader keeps no position, unless [`keep`] follows.
+    pub(crate) fn answered(&mut self, state: &mut State, partition: PartitionId) {
+        state.replicas.entry(partition).and_modify(|replica| replica.kept = None);
+        self.review(state, partition);
+    }
+
+    fn forget_kept(&mut self, state: &mut State, is_meant: impl Fn(SpuId) -> bool) {
+        for (partition, replica) in &mut state.replicas {
+            if let Role::Follows(follower) = &replica.role
+                && is_meant(follower.leader)
+            {
+                replica.kept = None;
+                self.by_leader.entry(follower.leader).or_default().insert(*partition);
+            }
+        }
+    }
+}
+
+/// Notes that the leader keeps `position`. The replica goes on asking until it has the leader's log start and high watermark.
+pub(crate) fn keep(
+    state: &mut State,
+    partition: PartitionId,
+    position: &v1::ReplicaPosition,
+    (log_start, high_watermark): (Offset, Offset),
+) {
+    let log = state.volume.log(&partition).filter(|_| !state.volume.is_lent(&partition));
+    if log.is_some_and(|log| log.log_start >= log_start && log.high_watermark >= high_watermark) {
+        let kept = v1::ReplicaPosition { topic_id: Bytes::new(), level: 0, ..position.clone() };
+        let until = state.now() + KEPT_MAX;
+        state.replicas.entry(partition).and_modify(|replica| replica.kept = Some(Box::new((kept, until))));
+    }
+}
+
+/// The position without the topic and the level. `None` if the replica may not fetch now.
+fn position(
+    state: &State,
+    partition: &PartitionId,
+    (replica, follower): (&Replica, &Follower),
+    now: Duration,
+) -> Option<v1::ReplicaPosition> {
+    if follower.stopped.is_some() || replica.fetch_not_before > now || replica.is_end_unknown {
+        return None;
+    }
+    // More records would keep the durable end behind the leader's high watermark.
+    let awaits_sync = replica.complete_at.is_some();
+    let log = followed_log(state, partition)?;
+    let is_lent = state.volume.is_lent(partition);
+    let trim = follower.trim.filter(|request| request.to() > log.log_start && !is_lent);
+    let is_full = replica.paused_until > now || waits_for_trim(state, trim);
+    let store = state.volume.offsets_room(partition).map(|room| room.size);
+    Some(v1::ReplicaPosition {
+        area_bytes: store.map_or(0, |store| store.bytes),
+        area_reach_bytes: store.map_or(0, |store| store.reach_bytes),
+        topic_id: Bytes::new(),
+        partition: partition.index,
+        leader_epoch: follower.epoch.0,
+        log_end: log.log_end.get(),
+        durable_end: log.durable_end.get(),
+        last_epoch: state.last_record_epoch(partition, &log).map_or(0, |epoch| epoch.0),
+        level: 0,
+        paused: is_full || awaits_sync || is_lent,
+        incomplete: log.damaged,
+        has_more: follower.has_more,
+        cleaned: cleaned_to_wire(state.volume.cleaned(partition)),
+        trim_to: trim.map_or(0, |request| request.to().get()),
+        trim_age_ms: trim.map_or(0, |request| u64::try_from(request.age().as_millis()).unwrap_or(u64::MAX)),
+    })
+}
