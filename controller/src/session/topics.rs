@@ -86,7 +86,7 @@ pub(super) async fn create(
         let mut views = shared.raft.watch();
         let changed = views.wait_for(|next| next.applied_index > view.applied_index);
         // Reports of nodes change no state, so look again after a while anyway.
-        drop(shared.host.clock.timeout(shared.settings.tick, changed).await.map(drop));
+        let _ = shared.host.clock.timeout(shared.settings.tick, changed).await;
     }
 }
 

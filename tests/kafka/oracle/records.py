@@ -107,11 +107,15 @@ def fetch_sessions(session: Session) -> None:
         asked = [{"partition": partition, "fetch_offset": offset} for partition, offset in offsets.items()]
         fields = fetch("sessions", *asked, session_id=session_id, session_epoch=epoch)
         fields["topics"] = fields["topics"] if asked else []
-        fields["forgotten_topics_data"] = [{"topic": "sessions", "partitions": list(forget)}] if forget else []
+        fields["forgotten_topics_data"] = (
+            [{"topic": "sessions", "partitions": list(forget)}] if forget else []
+        )
         answer = session.ask("Fetch", fields, node)
         session_id = answer["session_id"] or session_id
         told = {
-            names[one["partition_index"]]: f"{one['error_code']} {one['high_watermark']} {offsets_in(one['records'])}"
+            names[
+                one["partition_index"]
+            ]: f"{one['error_code']} {one['high_watermark']} {offsets_in(one['records'])}"
             for topic in answer["responses"]
             for one in topic["partitions"]
         }

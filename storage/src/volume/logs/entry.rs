@@ -12,7 +12,8 @@ use crate::log::{FileRange, FlushPolicy, LogJob, LogSettings, PartitionLog};
 use crate::volume::cleaner;
 use crate::volume::context::Context;
 
-/// A log counts as active for this long after an append. The segment pool plans that far ahead.
+/// A log with this many new bytes counts as active for this long after an append. It may need write-back or a new segment.
+const ACTIVE_BYTES: u64 = 64 << 10;
 const ACTIVE_FOR: Duration = Duration::from_secs(5);
 
 pub(crate) struct Entry {
@@ -122,8 +123,8 @@ impl Entry {
     /// True if upkeep must look at the log in each tick, even if nobody uses it.
     pub(super) fn is_active(&self, now: Duration) -> bool {
         let syncs_soon = matches!(self.log.settings().flush, FlushPolicy::Interval(_));
-        let is_written = self.schedule.is_unsynced() || self.log.is_open();
-        (is_written && self.idle_for(now) < ACTIVE_FOR)
+        (self.schedule.since_checkpoint_bytes() >= ACTIVE_BYTES && self.idle_for(now) < ACTIVE_FOR)
+            || self.log.pace().if_quick(now).is_some()
             || (syncs_soon && self.schedule.is_unsynced())
             || self.log.transactions().wants_reading()
     }

@@ -116,7 +116,7 @@ impl Logs {
         !staying.is_empty()
     }
 
-    /// The logs of the watchlist. They include all that got records in the last seconds.
+    /// The logs of the watchlist. They include all that are written quickly.
     pub(crate) fn watched(&self) -> impl Iterator<Item = (PartitionId, &Entry)> {
         self.watchlist.partitions().filter_map(|partition| Some((partition, self.entries.get(&partition)?)))
     }

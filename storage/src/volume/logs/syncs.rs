@@ -32,6 +32,10 @@ impl Schedule {
         Self { unsynced_since: None, checkpoint_at, since_checkpoint_bytes: 0, has_job: false }
     }
 
+    pub(super) fn since_checkpoint_bytes(&self) -> u64 {
+        self.since_checkpoint_bytes
+    }
+
     pub(super) fn is_unsynced(&self) -> bool {
         self.unsynced_since.is_some()
     }
