@@ -1,11 +1,13 @@
 //! Connects the Raft thread to the metadata store. Collects changed records, gives them to the store's own thread
 //! one batch at a time, and takes refused batches back. So a slow or hung store never blocks the Raft thread.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_host::retry::Backoff;
 use plimsoll_host::{Host, Thread};
+use plimsoll_proto::ids::TopicId;
 use tokio::sync::mpsc;
 
 use super::{Batch, Changes, MetadataError, MetadataStore};
@@ -34,6 +36,8 @@ pub(crate) struct MetadataFeed {
     next_at: Duration,
     in_flight: bool,
     pending: Changes,
+    /// Changed topics. Each is one record, which is large and may change with thousands of entries. So only a batch encodes it.
+    topics: BTreeSet<TopicId>,
     /// True if the next batch must hold the whole state, because the store lacks the state that `pending`
     /// builds on.
     replace_all: bool,
@@ -65,6 +69,7 @@ impl MetadataFeed {
             next_at: Duration::ZERO,
             in_flight: false,
             pending: Changes::new(),
+            topics: BTreeSet::new(),
             replace_all: !up_to_date,
             dirty: !up_to_date,
             unusable: false,
@@ -80,8 +85,9 @@ impl MetadataFeed {
         if self.replace_all || self.unusable {
             return;
         }
-        self.pending.extend(state.changed_records(touched));
-        if self.pending.len() > CHANGES_MAX {
+        self.topics.extend(&touched.topics);
+        self.pending.extend(state.changed_records(&Touched { topics: BTreeSet::new(), ..touched.clone() }));
+        if self.pending.len() + self.topics.len() > CHANGES_MAX {
             self.replaced();
         }
     }
@@ -89,6 +95,7 @@ impl MetadataFeed {
     /// Marks the whole state as changed.
     pub(crate) fn replaced(&mut self) {
         self.pending.clear();
+        self.topics.clear();
         self.replace_all = true;
         self.dirty = true;
     }
@@ -121,6 +128,8 @@ impl MetadataFeed {
         let changes = if self.replace_all {
             state.to_records().into_iter().map(|(key, value)| (key, Some(value))).collect()
         } else {
+            let topics = Touched { topics: std::mem::take(&mut self.topics), ..Touched::default() };
+            self.pending.extend(state.changed_records(&topics));
             std::mem::take(&mut self.pending)
         };
         let batch = Batch {

@@ -10,7 +10,8 @@ impl Leader {
     /// Returns whether the follower may stop repeating its position until the log grows. Its time to catch up then begins
     /// with the next record. Call this after [`Self::on_fetch`].
     pub fn let_rest(&mut self, spu: SpuId) -> bool {
-        let is_settled = self.term.in_sync.contains(&spu) && self.high_watermark >= self.ends.log_end;
+        let is_settled =
+            (self.counts(spu) || self.is_kept_out(spu)) && self.high_watermark >= self.ends.log_end;
         let rests = is_settled && self.followers.get(&spu).is_some_and(|progress| self.has_all(progress));
         self.followers.entry(spu).and_modify(|progress| progress.rests = rests);
         rests
@@ -22,6 +23,7 @@ impl Leader {
             let last_fetch = progress.fetched.map(|fetch| fetch.at).max(progress.offered.map(|(_, at)| at));
             match self.term.in_sync.contains(spu) {
                 true => !self.has_all(progress),
+                false if self.is_kept_out(*spu) => false,
                 false => last_fetch.is_some_and(|at| now.saturating_sub(at) <= self.lag_max),
             }
         };
@@ -36,6 +38,11 @@ impl Leader {
                 progress.caught_up_at = now;
             }
         }
+    }
+
+    /// True if only new metadata can let this follower join the in-sync set, for example because its disk is full.
+    fn is_kept_out(&self, spu: SpuId) -> bool {
+        self.acknowledges() && self.term.peers.get(&spu).is_some_and(|peer| !peer.writable)
     }
 
     fn has_all(&self, progress: &Progress) -> bool {

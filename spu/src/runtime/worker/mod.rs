@@ -75,6 +75,9 @@ const WORKS_A_TURN: usize = 64;
 const IDLE_TURN: Duration = Duration::from_millis(100);
 /// Interval of the volume's upkeep.
 const TICK: Duration = Duration::from_millis(50);
+/// The interval grows with the replicas that the upkeep looks at. It stays below a pause for which leaders excuse their followers.
+const TICK_PER_REPLICA: Duration = Duration::from_micros(40);
+const TICK_MAX: Duration = Duration::from_millis(300);
 
 struct Worker {
     state: State,
@@ -103,7 +106,7 @@ struct Worker {
     shares: Shares,
     retry: Retry,
     publisher: Publisher,
-    ticked_at: Option<Duration>,
+    tick_at: Duration,
 }
 
 impl Worker {
@@ -269,8 +272,7 @@ impl Worker {
         self.acks.answer_late(state, now);
         self.reads.answer_late(state, now);
         self.handovers.advance(&mut state.replicas, now);
-        if self.ticked_at.is_none_or(|at| now.saturating_sub(at) >= TICK) {
-            self.ticked_at = Some(now);
+        if now >= self.tick_at {
             self.tick(now);
         }
         self.jobs.hand_out(self.state.volume.take_jobs(), self.state.now());
@@ -294,6 +296,8 @@ impl Worker {
             self.reconcile();
         }
         let watched: Vec<PartitionId> = self.state.volume.watchlist().partitions().collect();
+        let pause = TICK_PER_REPLICA.saturating_mul(u32::try_from(watched.len()).unwrap_or(u32::MAX));
+        self.tick_at = now + pause.clamp(TICK, TICK_MAX);
         watched.iter().for_each(|partition| self.followers.review(&self.state, *partition));
         self.repairs.find_unreported(&self.state, &watched);
         self.leaders.tick(&mut self.state, &watched, now);

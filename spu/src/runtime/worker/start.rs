@@ -166,7 +166,7 @@ impl Start {
             shares: Shares::default(),
             retry: Retry::new(now),
             publisher: Publisher::new(&state.volume.facts(), now),
-            ticked_at: None,
+            tick_at: Duration::ZERO,
             state,
         };
         worker.repairs.after_open(&worker.state, &recovery.damaged);
