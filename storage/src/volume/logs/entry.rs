@@ -8,9 +8,13 @@ use super::exclusive::Loan;
 use super::prepare::Preparation;
 use super::syncs::Schedule;
 use crate::fs::DiskError;
-use crate::log::{FileRange, LogJob, LogSettings, PartitionLog};
+use crate::log::{FileRange, FlushPolicy, LogJob, LogSettings, PartitionLog};
 use crate::volume::cleaner;
 use crate::volume::context::Context;
+
+/// A log with this many new bytes counts as active for this long after an append. It may need write-back or a new segment.
+const ACTIVE_BYTES: u64 = 64 << 10;
+const ACTIVE_FOR: Duration = Duration::from_secs(5);
 
 pub(crate) struct Entry {
     /// While the log is lent, this is a snapshot for questions. Only this type changes the snapshot, and it makes the same
@@ -114,6 +118,15 @@ impl Entry {
     /// Time since the last append.
     pub(super) fn idle_for(&self, now: Duration) -> Duration {
         now.saturating_sub(self.appended_at)
+    }
+
+    /// True if upkeep must look at the log in each tick, even if nobody uses it.
+    pub(super) fn is_active(&self, now: Duration) -> bool {
+        let syncs_soon = matches!(self.log.settings().flush, FlushPolicy::Interval(_));
+        (self.schedule.since_checkpoint_bytes() >= ACTIVE_BYTES && self.idle_for(now) < ACTIVE_FOR)
+            || self.log.pace().if_quick(now).is_some()
+            || (syncs_soon && self.schedule.is_unsynced())
+            || self.log.transactions().wants_reading()
     }
 
     pub(super) fn appended(&mut self, bytes: u64, now: Duration) {
