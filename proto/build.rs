@@ -23,6 +23,8 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .bytes(".")
         // Equal states must have equal bytes.
         .btree_map(".")
+        // Most partitions have none.
+        .boxed(".plimsoll.v1.PartitionInfo.remote")
         // The SDK exports this request with both traits, and prost derives neither for a message that contains a map.
         .message_attribute(".plimsoll.v1.AlterTopicRequest", "#[derive(Eq, Hash)]")
         .message_attribute(".plimsoll.v1.KafkaSettingsChange", "#[derive(Eq, Hash)]")

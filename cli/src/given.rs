@@ -80,6 +80,11 @@ pub(crate) fn controllers(controllers: &[String]) -> Result<(), String> {
     })
 }
 
+/// A limit, or 0 for `forever`.
+pub(crate) fn or_forever(text: &str, limit: impl Fn(&str) -> Result<u64, String>) -> Result<u64, String> {
+    if text == "forever" { Ok(0) } else { limit(text).map_err(|why| format!("{why}; or forever")) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

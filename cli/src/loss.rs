@@ -56,7 +56,9 @@ pub(crate) async fn loss(client: &Client, host: &Host, topic: &str, keeps: Keeps
     let Some(topic_id) = client.topic_id(topic) else { return Loss::default() };
     let ask = |index| async move {
         let asked = client.partition_ends(PartitionId { topic_id, index }, keeps.since_ms);
-        host.clock.timeout(ANSWER_MAX, asked).await.ok().and_then(Result::ok)
+        let ends = host.clock.timeout(ANSWER_MAX, asked).await.ok()?.ok()?;
+        let bytes = ends.bytes.saturating_add(ends.remote.map_or(0, |remote| remote.evicted_bytes));
+        Some(ListOffsetsResponse { bytes, ..ends })
     };
     let answers = stream::iter(0..u32::try_from(partitions).unwrap_or(u32::MAX)).map(ask);
     let answers: Vec<Option<ListOffsetsResponse>> = answers.buffer_unordered(AT_ONCE).collect().await;

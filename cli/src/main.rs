@@ -24,6 +24,7 @@ mod place;
 mod profiles;
 mod sizes;
 mod typed;
+mod uploads;
 mod volume;
 mod waits;
 mod watching;

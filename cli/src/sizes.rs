@@ -41,6 +41,8 @@ pub(crate) struct Size {
     pub(crate) disk_bytes: u64,
     /// Absent unless the topic is compacted.
     pub(crate) cleaning: Option<Cleaning>,
+    /// Absent unless the topic has remote storage.
+    pub(crate) remote: Option<plimsoll_client::RemoteSize>,
 }
 
 impl Copy {
@@ -109,8 +111,9 @@ impl Sizes {
             log_start: log.log_start,
             high_watermark: log.high_watermark,
             log_end: log.log_end,
-            bytes: log.bytes,
+            bytes: log.bytes.saturating_add(log.remote.map_or(0, |remote| remote.evicted_bytes)),
             cleaning: log.cleaning,
+            remote: log.remote,
             disk_bytes: copies.iter().map(Copy::disk_bytes).sum(),
         })
     }

@@ -106,10 +106,10 @@ pub use words::cluster::{
     VolumeOutOfSync,
 };
 pub use words::disks::{
-    BorrowRequest, BorrowResponse, Cleaning, CleaningOfLog, CleaningWait, DiskCause, DiskDetail, DiskLevel,
-    DrillRequest, DrillResponse, LogSize, LogsOfTopic, PlanReclaimResponse, ReclaimOfLog, ReclaimReason,
-    ReplaceRequest, ReplaceResponse, ScrubFinding, ScrubResponse, ScrubbedFile, ScrubbedState,
-    VolumeCleaning, VolumeFacts, VolumeInfo, VolumeState,
+    BorrowRequest, BorrowResponse, CheckObjectStoreResponse, Cleaning, CleaningOfLog, CleaningWait,
+    DiskCause, DiskDetail, DiskLevel, DrillRequest, DrillResponse, LogSize, LogsOfTopic, PlanReclaimResponse,
+    ReclaimOfLog, ReclaimReason, RemoteSize, ReplaceRequest, ReplaceResponse, ScrubFinding, ScrubResponse,
+    ScrubbedFile, ScrubbedState, VolumeCleaning, VolumeFacts, VolumeInfo, VolumeRemote, VolumeState,
 };
 pub use words::errors::{ErrorDetail, LeaderHint, OutOfSync, Reason};
 pub use words::groups::{

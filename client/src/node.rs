@@ -142,6 +142,14 @@ impl Node {
         self.ask(async |mut volumes| volumes.abort_open_transaction(request).await).await.map(drop)
     }
 
+    /// Lets the node write, read, list and delete a small object in its object store.
+    ///
+    /// # Errors
+    /// [`NodeError`]. An error of the store is part of the answer.
+    pub async fn check_object_store(&self) -> Result<v1::CheckObjectStoreResponse, NodeError> {
+        self.ask(async |mut volumes| volumes.check_object_store(v1::CheckObjectStoreRequest {}).await).await
+    }
+
     /// Returns the requests to this node that no permission allows. Controllers have lists of their own:
     /// [`Admin::denials_of_controller`](crate::Admin::denials_of_controller).
     ///

@@ -167,6 +167,18 @@ groups:
           remedy: "The volume recovers automatically when its disk works again. If it does not, replace the disk, start the node with the empty directory and confirm that it is a new disk (`plimsoll disk replace --spu SPU`): its replicas are filled from the other copies. Until you have a new disk, `plimsoll spu drain SPU` moves them to other nodes."
           next: "plimsoll disk --spu {{ $labels.spu }}"
 
+      - alert: PlimsollObjectStoreFailed
+        expr: |
+          max by (cluster, subject) (plimsoll:fault{code="OBJECT_STORE_FAILED"})
+          or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollObjectStoreFailed"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: OBJECT_STORE_FAILED, from: controllers }
+        annotations:
+          summary: "Storage nodes can't use {{ $labels.subject }}"
+          remedy: "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically."
+          next: "plimsoll doctor"
+
       - record: plimsoll:out_of_sync
         expr: max by (cluster, spu, volume) (plimsoll_replicas_out_of_sync and on (cluster, instance) plimsoll:informed) > 0
 

@@ -137,6 +137,18 @@ tests:
           - { labels: '{alertname="PlimsollVolumeFailed"}', value: 1 }
           - { labels: '{alertname="PlimsollVolumeStalled"}', value: 1 }
 
+  - name: a failed object store is one page
+    interval: 1m
+    input_series:
+      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="OBJECT_STORE_FAILED", subject="the object store"}', values: 1x20 }
+    promql_expr_test:
+      - expr: *now
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="PlimsollObjectStoreFailed"}', value: 1 }
+
   - name: an alert outlives a short recovery, and a short fault is none
     interval: 1m
     input_series:

@@ -18,7 +18,7 @@ impl FeatureLevel {
     /// The level of clusters whose servers know no levels.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports. It supports all lower ones, too.
-    pub const NEWEST: Self = Self(5);
+    pub const NEWEST: Self = Self(6);
 
     /// Reads a level from a message or a file. Servers that know no levels leave the field at 0.
     pub const fn from_wire(level: u32) -> Self {
@@ -71,6 +71,9 @@ impl FeatureLevel {
         self.allow_topic_limit(config.retention_topic_bytes)?;
         if *config != crate::compaction::without(*config) {
             self.require(Feature::Compaction)?;
+        }
+        if config.remote_storage {
+            self.require(Feature::ObjectStore)?;
         }
         let limits = config.timestamp_before_ms_max > 0 || config.timestamp_after_ms_max > 0;
         if config.log_append_time || limits { self.require(Feature::TimestampRules) } else { Ok(()) }
@@ -153,6 +156,7 @@ features! {
     FreeUserNames = 3, "a user name with any characters";
     Compaction = 4, "cleaning a compacted topic";
     Transactions = 5, "a transaction";
+    ObjectStore = 6, "moving records to an object store";
 }
 
 #[cfg(test)]

@@ -45,6 +45,8 @@ pub struct MetadataImage {
     pub feature_level: FeatureLevel,
     /// Limits for the traffic of clients. Only servers get them. Not part of the digest.
     pub quotas: Arc<Quotas>,
+    /// The object store of the cluster, if it has one. Not part of the digest.
+    pub object_store: Option<v1::ObjectStoreInfo>,
 }
 
 /// An update can't be applied to this image. Subscribe again and start with a full update.
@@ -95,6 +97,7 @@ impl MetadataImage {
             access: Arc::new(Access::pending()),
             feature_level: FeatureLevel::FIRST,
             quotas: Arc::default(),
+            object_store: None,
         }
     }
 
@@ -163,10 +166,12 @@ impl MetadataImage {
         let level = FeatureLevel::from_wire(update.feature_level);
         let raised = level > self.feature_level;
         self.feature_level = self.feature_level.max(level);
+        let store_changed = update.object_store != self.object_store;
+        self.object_store = update.object_store;
         if update.digest != 0 && update.digest != self.digest() {
             return Err(ImageGap::Digest { version: update.version });
         }
-        let cluster_changed = controllers_changed || access_changed || raised;
+        let cluster_changed = controllers_changed || access_changed || raised || store_changed;
         let changed = !nothing || cluster_changed || (update.full && before != self.version);
         Ok(if changed { Changed::Yes } else { Changed::No })
     }
@@ -243,14 +248,14 @@ fn topic_in_0_1(topic: &v1::TopicInfo) -> Cow<'_, v1::TopicInfo> {
         log_append_time: false,
         timestamp_before_ms_max: 0,
         timestamp_after_ms_max: 0,
-        ..crate::compaction::without(config)
+        ..crate::compaction::without(crate::remote::without(config))
     });
-    let no_former = topic.partitions.iter().all(|partition| partition.former.is_empty());
-    if config == topic.config && topic.kafka_settings.is_empty() && no_former {
+    let are_known = topic.partitions.iter().all(|it| it.former.is_empty() && it.remote.is_none());
+    if config == topic.config && topic.kafka_settings.is_empty() && are_known {
         return Cow::Borrowed(topic);
     }
     let mut known = v1::TopicInfo { config, kafka_settings: BTreeMap::new(), ..topic.clone() };
-    known.partitions.iter_mut().for_each(|partition| partition.former.clear());
+    known.partitions.iter_mut().for_each(|it| (it.former, it.remote) = (Vec::new(), None));
     Cow::Owned(known)
 }
 

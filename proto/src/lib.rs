@@ -20,6 +20,7 @@ pub mod methods;
 pub mod parts;
 pub mod quota;
 pub mod reasons;
+pub mod remote;
 pub mod share;
 pub mod status;
 pub mod steady;

@@ -70,6 +70,15 @@ pub enum ConfigError {
     /// `min_cleanable_dirty_ppm` is out of range.
     #[error("min_cleanable_dirty_ppm must be 0 to 1000000")]
     DirtyRatio,
+    /// The topic is compacted and has `remote_storage`.
+    #[error("a compacted topic stays on the disks, so it can't have remote storage")]
+    CompactWithRemote,
+    /// The topic has a local retention, but no `remote_storage`.
+    #[error("a local retention needs remote storage")]
+    LocalWithoutRemote,
+    /// The request turns `remote_storage` off.
+    #[error("remote storage can't be turned off, because the disks may lack records of the topic")]
+    RemoteStays,
 }
 
 /// `min_in_sync` of a topic that gives none.
@@ -126,6 +135,7 @@ pub fn check(config: &v1::TopicConfig) -> Result<(), ConfigError> {
     };
     rule(interval, ConfigError::FlushInterval)?;
     rule(config.on_pressure() != OnPressure::Unspecified, ConfigError::UnknownPolicy)?;
+    crate::remote::check(config)?;
     compaction::check(config)
 }
 
@@ -137,6 +147,9 @@ pub fn altered(
     config: &v1::TopicConfig,
     request: &v1::AlterTopicRequest,
 ) -> Result<v1::TopicConfig, ConfigError> {
+    if config.remote_storage && request.remote_storage == Some(false) {
+        return Err(ConfigError::RemoteStays);
+    }
     let next = with_defaults(with_request(config, request), config.replicas)?;
     compaction::check_change(config, &next)?;
     Ok(next)
@@ -146,6 +159,7 @@ pub fn altered(
 pub fn with_request(config: &v1::TopicConfig, request: &v1::AlterTopicRequest) -> v1::TopicConfig {
     let mut next = *config;
     compaction::apply(&mut next, request);
+    crate::remote::apply(&mut next, request);
     if request.flush.is_some() && request.flush() != FlushPolicy::Interval {
         next.flush_interval_ms = 0;
     }

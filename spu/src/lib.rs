@@ -7,7 +7,7 @@
 //! reach the replicas.
 //!
 //! ```text
-//! replica (pure) <- runtime <- { session | peer | control | group <- transaction } <- server
+//! replica (pure) <- runtime <- { session | peer | control <- tiering | group <- transaction } <- server
 //! ```
 
 pub mod control;
@@ -19,6 +19,7 @@ pub mod replica;
 pub mod runtime;
 pub mod server;
 pub mod session;
+mod tiering;
 pub mod transaction;
 
 pub use server::{Spu, SpuSettings, StartError, StoppedVolume};

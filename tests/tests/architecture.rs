@@ -8,25 +8,27 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Crates of the workspace that each crate may use. `tests` may use all of them.
-const ARROWS: [(&str, &[&str]); 11] = [
+const ARROWS: [(&str, &[&str]); 12] = [
     ("proto", &[]),
     ("host", &["proto"]),
     ("storage", &["proto"]),
-    ("spu", &["proto", "host", "storage"]),
+    ("tier", &["proto", "host"]),
+    ("spu", &["proto", "host", "storage", "tier"]),
     ("kafka", &["proto", "host", "spu"]),
     ("controller", &["proto", "host", "storage"]),
     ("client", &["proto", "host"]),
     ("cli", &["proto", "host", "spu", "kafka", "controller", "client"]),
     ("history", &["proto"]),
     ("chaos", &["proto", "host", "client", "history"]),
-    ("bench", &["proto", "host", "storage", "client"]),
+    ("bench", &["proto", "host", "storage", "tier", "client"]),
 ];
 
 /// External crates that only one crate of the workspace may use.
-const ONE_USER: [(&str, &str); 6] = [
+const ONE_USER: [(&str, &str); 7] = [
     ("rocksdb", "controller"),
     ("raft", "controller"),
     ("fs2", "storage"),
+    ("object_store", "tier"),
     ("backoff", "host"),
     ("hyper", "host"),
     ("hyper-util", "host"),

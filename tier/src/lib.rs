@@ -1,1 +1,70 @@
-//! Old records in an object store.
+//! Records in an object store: uploading them, reading them, and deleting their objects (`docs/rfcs/0041-object-store.md`).
+//!
+//! This crate knows no local disk and no controller. A storage node gives it both through [`Led`].
+//!
+//! ```text
+//!   store <- names <- manifest <- cache <- manifests <- { reader | sweep <- upload }
+//! ```
+//!
+//! Start at [`Tier`], and at [`StoreSettings::open`] for its store.
+
+mod cache;
+mod manifest;
+mod manifests;
+mod names;
+mod reader;
+mod retention;
+mod store;
+mod sweep;
+#[cfg(test)]
+mod tests;
+mod upload;
+
+use std::sync::Arc;
+
+use plimsoll_proto::ids::ClusterId;
+
+pub use reader::{ReadError, Reader, Records, Wanted};
+pub use retention::Retention;
+pub use store::{Objects, Place, Store, StoreError, StoreSettings, Traffic};
+pub use sweep::Sweeper;
+pub use upload::{BLOCK_BYTES, Led, Local, Piece, Uploader};
+
+/// The users of the object store in one node. They share their limits of memory.
+pub struct Tier {
+    /// The store itself.
+    pub store: Store,
+    /// Serves consumers.
+    pub reader: Reader,
+    /// Runs for each partition that the node leads.
+    pub uploader: Uploader,
+    /// Deletes the objects of deleted topics.
+    pub sweeper: Sweeper,
+}
+
+impl Tier {
+    /// Returns the parts, and a future that does their downloads. Nothing is read unless it runs. It checks every byte, so
+    /// run it beside the uploads, on a thread that serves no client.
+    pub fn new(store: Store, cluster: ClusterId) -> (Arc<Self>, impl Future<Output = ()> + Send + use<>) {
+        let (loads, loading) = cache::loads();
+        let manifests = Arc::new(manifests::Manifests::new(store.clone(), cluster, loads.clone()));
+        let sweeper = Sweeper::new(store.clone(), cluster, manifests.clone());
+        let tier = Self {
+            reader: Reader::new(store.clone(), manifests.clone(), loads),
+            uploader: Uploader::new(store.clone(), cluster, manifests, sweeper.clone()),
+            sweeper,
+            store,
+        };
+        (Arc::new(tier), loading)
+    }
+}
+
+impl std::fmt::Debug for Tier {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Tier({})", self.store.url())
+    }
+}
+
+fn size(bytes: usize) -> u64 {
+    u64::try_from(bytes).expect("usize is at most 64 bits")
+}

@@ -21,7 +21,7 @@ const FOLLOW_PAUSE: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1000;
 
 /// Kinds of events, as the controllers name them.
-const KINDS: [&str; 20] = [
+const KINDS: [&str; 21] = [
     "cluster_restored",
     "controllers_changed",
     "feature_level_raised",
@@ -29,6 +29,7 @@ const KINDS: [&str; 20] = [
     "leader_changed",
     "mark_lowered",
     "mark_restored",
+    "object_store_state",
     "partitions_added",
     "reassignment_cancelled",
     "reassignment_finished",

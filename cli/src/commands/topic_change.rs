@@ -69,6 +69,8 @@ pub(crate) struct AlterArgs {
     #[command(flatten)]
     cleanup: CleanupArgs,
     #[command(flatten)]
+    remote: topic::remote::RemoteArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     change: ChangeArgs,
@@ -119,6 +121,7 @@ impl From<RetentionArgs> for AlterArgs {
             timestamp_before_max: None,
             timestamp_after_max: None,
             cleanup: CleanupArgs::default(),
+            remote: Default::default(),
             connect: args.connect,
             change: args.change,
         }
@@ -224,8 +227,12 @@ pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
         let described = admin.describe_topic(name.clone()).await;
         let described = described.map_err(|error| known::suggest(&client, name, error.into()))?;
         let before = described.config.unwrap_or_default();
-        if let Err(error @ (ConfigError::CompactWithLimit | ConfigError::CompactWithTrim)) =
-            altered(&before, &request)
+        if let Err(
+            error @ (ConfigError::CompactWithLimit
+            | ConfigError::CompactWithTrim
+            | ConfigError::CompactWithRemote
+            | ConfigError::LocalWithoutRemote),
+        ) = altered(&before, &request)
         {
             return Err(Failure::new(Code::Failed, format!("INVALID_ARGUMENT: topic {name}: {error}")));
         }
@@ -309,7 +316,7 @@ fn request(args: &AlterArgs) -> Result<AlterTopicRequest, Failure> {
         log_append_time: args.timestamps.map(|timestamps| timestamps == Timestamps::Append),
         timestamp_before_ms_max: args.timestamp_before_max.map(Kept::milliseconds),
         timestamp_after_ms_max: args.timestamp_after_max.map(Kept::milliseconds),
-        ..args.cleanup.request()
+        ..args.remote.added_to(args.cleanup.request())
     };
     if let Some(flush) = args.flush {
         request.set_flush(FlushPolicy::from(flush));
@@ -383,7 +390,8 @@ fn shown(config: &TopicConfig) -> [(&'static str, String); 13] {
 }
 
 fn differences(before: &TopicConfig, after: &TopicConfig) -> Vec<Difference> {
-    let all = |config| cleanup::flags(config).into_iter().chain(shown(config));
+    let all =
+        |config| cleanup::flags(config).into_iter().chain(shown(config)).chain(topic::remote::flags(config));
     let pairs = all(before).zip(all(after));
     let different = pairs.filter(|((_, before), (_, after))| before != after);
     different.map(|((key, before), (_, after))| Difference { key, before, after }).collect()
@@ -392,6 +400,7 @@ fn differences(before: &TopicConfig, after: &TopicConfig) -> Vec<Difference> {
 fn undo(name: &str, before: &TopicConfig, after: &TopicConfig) -> Option<Typed> {
     let flags: Vec<Difference> = differences(before, after)
         .into_iter()
+        .filter(|change| change.key != "remote-storage")
         // The interval follows from the flush policy, and is refused with any other policy.
         .filter(|change| change.key != "flush-interval" || before.flush() == FlushPolicy::Interval)
         .collect();

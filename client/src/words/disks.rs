@@ -347,3 +347,37 @@ pub use plimsoll_proto::v1::CleaningOfLog;
 /// ```
 #[doc(inline)]
 pub use plimsoll_proto::v1::VolumeCleaning;
+
+/// The part of one log that is in the object store. Part of a [`LogSize`](crate::LogSize).
+///
+/// ```
+/// use plimsoll_client::{LogSize, RemoteSize};
+///
+/// let remote = RemoteSize { evicted_bytes: 900, ..RemoteSize::default() };
+/// let log = LogSize { bytes: 100, remote: Some(remote), ..LogSize::default() };
+/// assert_eq!(log.bytes + log.remote.map_or(0, |remote| remote.evicted_bytes), 1000);
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::RemoteSize;
+
+/// All logs with remote storage on a volume together. Part of [`VolumeFacts`](crate::VolumeFacts).
+///
+/// ```
+/// use plimsoll_client::VolumeRemote;
+///
+/// let can_upload = |remote: &VolumeRemote| remote.failure.is_empty();
+/// assert!(can_upload(&VolumeRemote::default()));
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::VolumeRemote;
+
+/// The answer of [`Node::check_object_store`](crate::Node::check_object_store).
+///
+/// ```
+/// use plimsoll_client::CheckObjectStoreResponse;
+///
+/// let works = |answer: &CheckObjectStoreResponse| !answer.url.is_empty() && answer.failure.is_empty();
+/// assert!(!works(&CheckObjectStoreResponse::default()));
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::CheckObjectStoreResponse;

@@ -28,7 +28,7 @@ impl ClusterState {
             return Vec::new();
         }
         let volumes = spu.volumes.iter().filter_map(|(volume, record)| of_volume(id, *volume, record));
-        of_spu(id, spu).into_iter().chain(volumes).collect()
+        of_spu(id, spu).into_iter().chain(volumes).chain(super::remote::alert(self, id)).collect()
     }
 
     /// Number of replicas outside the in-sync sets of their partitions, for each volume that has some.

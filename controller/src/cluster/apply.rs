@@ -188,6 +188,7 @@ impl Applying<'_> {
             Change::NoteNotified(change) => self.note_notified(change),
             Change::SetAccess(change) => self.set_access(change),
             Change::RaiseFeatureLevel(change) => self.raise_feature_level(change),
+            Change::ChangeRemote(change) => super::remote::apply(self, change),
         }
     }
 

@@ -124,6 +124,8 @@ pub struct Partition {
     pub lossy_epoch: LeaderEpoch,
     /// The move of the partition that is under way, if any.
     pub reassignment: Option<Reassignment>,
+    /// The records in the object store. A change of them raises no epoch.
+    pub remote: Option<Box<v1::RemoteLog>>,
 }
 
 impl Partition {
@@ -176,6 +178,7 @@ impl Partition {
             eligible: self.eligible.iter().map(|spu| spu.0).collect(),
             former: self.former.iter().map(|spu| spu.0).collect(),
             lossy_epoch: self.lossy_epoch.0,
+            remote: self.remote.clone(),
             incomplete: self
                 .replicas
                 .iter()

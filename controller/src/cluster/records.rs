@@ -80,6 +80,8 @@ struct CountersRecord {
     event_counts: Vec<v1::EventCount>,
     #[prost(message, optional, tag = "10")]
     maintenance: Option<v1::SetMaintenance>,
+    #[prost(message, optional, tag = "11")]
+    object_store: Option<v1::ObjectStoreInfo>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -271,6 +273,7 @@ impl ClusterState {
             former_controllers: self.controllers.former.iter().map(|id| id.0).collect(),
             event_counts: self.event_counts(),
             maintenance: self.maintenance.to_wire(),
+            object_store: self.object_store.clone(),
         })
     }
 
@@ -291,6 +294,7 @@ impl ClusterState {
         self.version = record.version;
         self.next_producer_id = record.next_producer_id;
         self.no_ops = record.no_ops;
+        self.object_store = record.object_store;
         self.maintenance = Maintenance::from_wire(record.maintenance);
         self.event_counts = record.event_counts.into_iter().map(|count| (count.kind, count.total)).collect();
         Ok(())
@@ -398,6 +402,7 @@ fn partition_from(info: &v1::PartitionInfo) -> Result<Partition, CorruptState> {
         leader_epoch: LeaderEpoch(info.leader_epoch),
         partition_epoch: PartitionEpoch(info.partition_epoch),
         lossy_epoch: LeaderEpoch(info.lossy_epoch),
+        remote: info.remote.clone(),
         reassignment,
     })
 }

@@ -43,6 +43,7 @@ pub struct ClusterState {
     pub(super) maintenance: Maintenance,
     pub(super) quotas: Arc<Quotas>,
     pub(super) access: Arc<Access>,
+    pub(super) object_store: Option<v1::ObjectStoreInfo>,
 }
 
 /// Numbers of partitions that lack a leader or in-sync replicas.

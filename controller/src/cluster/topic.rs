@@ -59,6 +59,7 @@ impl Applying<'_> {
             partition_epoch: PartitionEpoch(0),
             lossy_epoch: LeaderEpoch(0),
             reassignment: None,
+            remote: None,
         };
         let settled = election::settle(self.state, config, &partition);
         Ok(election::raise_epochs(&partition, settled))

@@ -123,6 +123,9 @@ fn differences(from: &v1::TopicConfig, to: &v1::TopicConfig) -> String {
             ("min_compaction_lag_ms", config.min_compaction_lag_ms.to_string()),
             ("max_compaction_lag_ms", config.max_compaction_lag_ms.to_string()),
             ("min_cleanable_dirty_ppm", cleaning.dirty_ppm.to_string()),
+            ("remote_storage", config.remote_storage.to_string()),
+            ("local_retention_ms", config.local_retention_ms.to_string()),
+            ("local_retention_bytes", config.local_retention_bytes.to_string()),
         ]
     };
     let pairs = shown(from).into_iter().zip(shown(to));

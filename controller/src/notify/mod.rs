@@ -46,6 +46,7 @@ impl Severity {
     pub fn of(code: &str) -> Self {
         match code {
             "SPU_OFFLINE" | "DISK_FULL" | "VOLUME_STALLED" | "VOLUME_FAILED" | FLAPPING => Self::Critical,
+            "OBJECT_STORE_FAILED" => Self::Critical,
             WATCHDOG => Self::None,
             _ => Self::Warning,
         }

@@ -25,6 +25,7 @@ pub(super) async fn alter(
         let config = altered(&topic.config, &kafka_settings::completed(topic, &request))
             .map_err(|error| answer::invalid(error.to_string()))?;
         view.state.feature_level().allow_config(&config).map_err(|detail| *detail)?;
+        super::remote::allow(shared, &config).await?;
         let wanted = kafka_settings::after(topic, &request, &config);
         kafka_settings::check(&view.state, &wanted)?;
         if config == topic.config && wanted == topic.kafka_settings {

@@ -34,6 +34,7 @@ impl ControlService {
         request::registration(&request)?;
         feature_level::admit_node(view.state.feature_level(), &request)?;
         self.refuse_unknown(&request)?;
+        super::remote::admit_node(&view.state, &request.object_store)?;
         duplicates::refuse_beside_live_run(&self.shared, &view.state, &request).await?;
         // The ping may have taken a second.
         let view = self.shared.leading()?;
@@ -325,6 +326,13 @@ impl Control for ControlService {
         request: Request<v1::HandOverRequest>,
     ) -> Result<Response<v1::HandOverResponse>, Status> {
         Ok(Response::new(Self::hand_over(self, request.into_inner()).await?))
+    }
+
+    async fn change_remote(
+        &self,
+        request: Request<v1::ChangeRemoteRequest>,
+    ) -> Result<Response<v1::ChangeRemoteResponse>, Status> {
+        Ok(Response::new(super::remote::change(&self.shared, request.into_inner()).await?))
     }
 }
 

@@ -78,6 +78,7 @@ pub(super) fn after(
         request.batch_bytes_max.is_some() && before.segment_bytes == u64::from(before.batch_bytes_max);
     let (past, future) =
         (request.timestamp_before_ms_max.is_some(), request.timestamp_after_ms_max.is_some());
+    let opts_in = after.remote_storage && !before.remote_storage;
     let is_overridden = |name: &str| match name {
         "cleanup.policy" => policy || before.needs_keys != after.needs_keys,
         "delete.retention.ms" => request.delete_retention_ms.is_some(),
@@ -97,6 +98,9 @@ pub(super) fn after(
         "message.timestamp.before.max.ms" => past,
         "message.timestamp.after.max.ms" => future,
         "message.timestamp.difference.max.ms" => past || future,
+        "remote.storage.enable" | "remote.log.copy.disable" => opts_in,
+        "local.retention.ms" => opts_in || request.local_retention_ms.is_some(),
+        "local.retention.bytes" => opts_in || request.local_retention_bytes.is_some(),
         _ => false,
     };
     let mut settings = topic.kafka_settings.clone();

@@ -25,6 +25,7 @@ use tonic::{Request, Response, Status};
 
 use super::request;
 use super::shared::Shared;
+use crate::cluster::object_store;
 use crate::cluster::{ClusterState, Topic};
 use crate::raft_runtime::{PeerStatus, View};
 
@@ -171,7 +172,8 @@ impl Watcher {
                     delta.spus.is_empty() && delta.topics.is_empty() && delta.removed_topic_ids.is_empty();
                 let same_level = sent.state.feature_level() == view.state.feature_level();
                 let same = nothing && same_level && sent.controllers == controllers && !new_access;
-                if same && same_quotas && now < self.bookmark_at {
+                let same_store = object_store(&sent.state) == object_store(&view.state);
+                if same && same_quotas && same_store && now < self.bookmark_at {
                     return None;
                 }
                 delta
@@ -196,6 +198,7 @@ impl Watcher {
             update.controller_leader_address.clone_from(address);
         }
         update.controllers.clone_from(&controllers.all);
+        update.object_store = object_store(&view.state).cloned();
         update.feature_level = view.state.feature_level().to_wire();
         self.bookmark_at = now.saturating_add(self.shared.settings.bookmark_interval);
         self.sent = Some(Sent { state: Arc::clone(&view.state), controllers, scope });

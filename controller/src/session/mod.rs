@@ -39,6 +39,7 @@ mod offsets_topic;
 mod probe;
 mod producer_ids;
 mod quotas;
+mod remote;
 mod removal;
 mod replan;
 mod request;

@@ -46,6 +46,7 @@ pub(super) async fn create(
         let view = shared.current().await?;
         if !internal {
             check_level(&view.state, &request)?;
+            super::remote::allow(shared, &wanted).await?;
         }
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));

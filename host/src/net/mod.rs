@@ -21,6 +21,7 @@ mod socket;
 mod stall;
 mod transport;
 mod url;
+mod web_client;
 
 use std::fmt;
 use std::future::Future;
@@ -46,6 +47,7 @@ pub use peer::{Certificate, Peer};
 pub use post::{PostError, Posting};
 pub use transport::{ChannelOptions, STREAMS_PER_CHANNEL_MAX, ServerOptions, server};
 pub use url::HttpUrl;
+pub use web_client::WebClient;
 
 /// A boxed future of the network.
 pub type NetFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -49,6 +49,10 @@ impl Network {
 }
 
 impl Posting {
+    pub(super) fn into_io(self) -> Io {
+        self.io
+    }
+
     /// Sends the body as `application/json` and waits for the answer. Returns the status and the beginning of
     /// the answer. If it is dropped, the receiver may have taken the request.
     ///

@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::v1::Reason;
+use plimsoll_proto::{remote, topic};
 
 use super::settings::catalog::shown;
 use super::settings::{self, Setting, Settings, Source};
@@ -200,7 +201,8 @@ async fn alter_topic(broker: &Broker, change: &Change, only_check: bool) -> Resu
         }
         let request = settings.change(&topic, broker.image().feature_level)?;
         if only_check {
-            return Ok(());
+            let opted_in = topic::with_request(&Default::default(), &request);
+            return remote::allow(broker.image().object_store.as_ref(), &opted_in).map_err(|it| (*it).into());
         }
         let altered = broker.controllers.call(|mut admin| {
             let request = request.clone();

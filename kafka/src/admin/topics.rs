@@ -15,6 +15,7 @@ use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::ids::{TopicId, TopicName};
 use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::remote;
 use plimsoll_proto::v1::{self, TopicInfo};
 use uuid::Uuid;
 
@@ -106,6 +107,7 @@ async fn create_one(broker: &Broker, topic: &CreatableTopic, only_check: bool) -
     let likely = replicas.unwrap_or_else(|| copies::default_replicas(copies::members(image.spus.values())));
     let planned = settings.new_topic(partitions, likely, image.feature_level)?;
     if only_check {
+        remote::allow(image.object_store.as_ref(), &asked).map_err(|detail| *detail)?;
         // The controllers also wait for nodes that are just starting.
         return check_replicas(&image, likely).map(|()| planned);
     }

@@ -20,7 +20,7 @@ use crate::wire::text::{signed, signed_long};
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 const LARGEST_TIME: i64 = -3;
-/// All records are local here, and none is in tiered storage.
+/// The first offset on the disk of the leader, and the last one in the object store.
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 
@@ -103,8 +103,11 @@ async fn find(
     };
     let found = match timestamp {
         LATEST => Some((latest, -1)),
-        EARLIEST | EARLIEST_LOCAL => Some((ends.log_start, -1)),
-        LATEST_TIERED => None,
+        EARLIEST => Some((ends.log_start, -1)),
+        EARLIEST_LOCAL => Some((ends.remote.map_or(0, |remote| remote.local_start).max(ends.log_start), -1)),
+        LATEST_TIERED => {
+            ends.remote.filter(|remote| remote.end > ends.log_start).map(|remote| (remote.end - 1, -1))
+        }
         LARGEST_TIME => {
             times::newest(broker, partition).await?.filter(|(offset, _)| !read_committed || *offset < latest)
         }

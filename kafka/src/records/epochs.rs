@@ -1,8 +1,6 @@
 //! OffsetForLeaderEpoch: the end of the records of a leader's epoch. Clients find out with it whether records that
 //! they have read are gone.
 
-use std::time::Duration;
-
 use futures::future::join_all;
 use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
@@ -12,7 +10,7 @@ use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpoch
 use plimsoll_proto::batch::first_batch;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::v1::ErrorDetail;
-use plimsoll_spu::runtime::{FetchFrom, FetchJob, ListOffsetsJob};
+use plimsoll_spu::runtime::ListOffsetsJob;
 
 use crate::broker::Broker;
 use crate::wire::codes;
@@ -62,8 +60,16 @@ async fn find(
     }
     // Epochs only grow along the log. So the search halves it until it finds the first batch of a later epoch.
     let (mut epoch, mut from, mut to) = (wanted, ends.log_start, ends.high_watermark);
+    // Consumers of recent records must get their answer without the object store.
+    let image = broker.image();
+    let remote = plimsoll_proto::remote::log_of(&image, &partition);
+    if let Some(remote) = remote.filter(|it| it.last_epoch <= wanted && from < it.end && it.end <= to) {
+        (epoch, from) = (remote.last_epoch, remote.end);
+    }
+    let mut local_start =
+        ends.remote.map(|remote| remote.local_start).filter(|start| from < *start && *start < to);
     while from < to {
-        let middle = from + (to - from) / 2;
+        let middle = local_start.take().unwrap_or(from + (to - from) / 2);
         let Some((found, first, next)) = epoch_at(broker, partition, middle).await? else { break };
         if found > wanted {
             to = first.clamp(from, middle);
@@ -81,17 +87,8 @@ pub(super) async fn epoch_at(
     offset: u64,
 ) -> Result<Option<(u32, u64, u64)>, ErrorDetail> {
     let Ok(offset) = Offset::new(offset) else { return Ok(None) };
-    let job = FetchJob {
-        partition,
-        from: FetchFrom::Offset(offset),
-        bytes_max: 1,
-        any_replica: false,
-        leader_epoch: None,
-        read_committed: false,
-        wait_max: Duration::ZERO,
-    };
-    let fetched = super::reading::fetch(broker, job).await?;
-    let header = first_batch(&fetched.batches).ok();
+    let batches = super::reading::batch_at(broker, partition, offset).await?;
+    let header = first_batch(&batches).ok();
     Ok(header.map(|header| {
         let LeaderEpoch(epoch) = header.leader_epoch.unwrap_or_default();
         (epoch, header.base_offset.get(), header.end_offset().get())

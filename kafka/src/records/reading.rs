@@ -8,6 +8,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::ids::Offset;
+use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
 use plimsoll_spu::runtime::{FetchFrom, FetchJob, Fetched};
 
@@ -18,6 +19,8 @@ use crate::limits::{Share, shrink};
 const AT_ONCE: usize = 16;
 /// Longest wait for memory. After that the answer has no records, and the client asks again.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Longest wait for a single batch from the object store.
+const DOWNLOAD_WAIT_MAX: Duration = Duration::from_secs(4);
 
 /// The limits of a request.
 #[derive(Clone, Copy, Debug)]
@@ -43,12 +46,14 @@ impl Part {
         self.result.as_ref().map_or(0, |fetched| fetched.batches.len())
     }
 
-    /// True if the log has more records than the result.
+    /// True if the log has more records than the result. Those in the object store count only once they are downloaded, so
+    /// the request waits for them as it does for new ones.
     fn has_more(&self) -> bool {
         let end = |read: &Fetched| {
             if self.job.read_committed { read.last_stable_offset } else { read.high_watermark }
         };
-        self.needs_read || self.result.as_ref().is_ok_and(|read| read.next_offset < end(read))
+        self.needs_read
+            || self.result.as_ref().is_ok_and(|read| read.next_offset < end(read) && self.size() > 0)
     }
 
     /// Bytes that count towards the minimum. As in Apache Kafka, a backlog counts up to the limit of its partition.
@@ -229,6 +234,31 @@ pub(super) async fn fetch(broker: &Broker, mut job: FetchJob) -> Result<Fetched,
         broker.complain(&job.partition.to_string(), "clients skip lost records", &why);
         job.from = FetchFrom::Offset(behind);
     }
+}
+
+/// Reads the batch with a committed offset, or the next one if that is lost. Waits for it if it is in the object store.
+pub(super) async fn batch_at(
+    broker: &Broker,
+    partition: PartitionId,
+    offset: Offset,
+) -> Result<Bytes, ErrorDetail> {
+    let job = FetchJob {
+        partition,
+        from: FetchFrom::Offset(offset),
+        bytes_max: 1,
+        any_replica: false,
+        leader_epoch: None,
+        read_committed: false,
+        wait_max: Duration::ZERO,
+    };
+    let mut fetched = fetch(broker, job).await?;
+    if fetched.awaits_download(false) {
+        fetched = fetch(broker, FetchJob { wait_max: DOWNLOAD_WAIT_MAX, ..job }).await?;
+    }
+    if fetched.awaits_download(false) {
+        return Err(ErrorDetail::not_written(Reason::VolumeFailed, "the object store is slow"));
+    }
+    Ok(fetched.batches)
 }
 
 /// The first offset behind lost records, if the read began in them.

@@ -1,11 +1,9 @@
 //! Times of single records. Only these requests look into a batch.
 
-use std::time::Duration;
-
 use plimsoll_proto::batch::{Limits, iter_batches, records};
 use plimsoll_proto::ids::{Offset, PartitionId};
 use plimsoll_proto::v1::ErrorDetail;
-use plimsoll_spu::runtime::{FetchFrom, FetchJob, ListOffsetsJob};
+use plimsoll_spu::runtime::ListOffsetsJob;
 
 use crate::broker::Broker;
 
@@ -16,17 +14,8 @@ pub(super) async fn of_record(
     offset: u64,
 ) -> Result<i64, ErrorDetail> {
     let Ok(offset) = Offset::new(offset) else { return Ok(-1) };
-    let job = FetchJob {
-        partition,
-        from: FetchFrom::Offset(offset),
-        bytes_max: 1,
-        any_replica: false,
-        leader_epoch: None,
-        read_committed: false,
-        wait_max: Duration::ZERO,
-    };
-    let fetched = broker.node.fetch(job).await?;
-    let batch = iter_batches(&fetched.batches).find_map(Result::ok).map(|(_, batch)| batch);
+    let batches = super::reading::batch_at(broker, partition, offset).await?;
+    let batch = iter_batches(&batches).find_map(Result::ok).map(|(_, batch)| batch);
     let all = batch.and_then(|batch| records(&batch, &Limits::default()).ok());
     let found =
         all.and_then(|mut all| all.find_map(|record| record.ok().filter(|record| record.offset == offset)));

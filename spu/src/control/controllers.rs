@@ -11,6 +11,7 @@ use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::ids::ProducerId;
 use plimsoll_proto::reasons::passes_at_controllers;
+use plimsoll_proto::v1::ChangeRemoteRequest;
 use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::control_client::ControlClient;
 use plimsoll_proto::v1::{ErrorDetail, InitProducerRequest, Reason};
@@ -24,6 +25,7 @@ const HEDGE_AFTER: Duration = Duration::from_millis(300);
 /// Timeout for getting a producer id.
 const PRODUCER_ID_MAX: Duration = Duration::from_secs(3);
 
+const CHANGE_REMOTE_MAX: Duration = Duration::from_secs(3);
 /// Shorter problems are not logged: an election among the controllers takes less time.
 const LASTING: Duration = Duration::from_secs(3);
 /// Subject of problems that do not concern a single controller.
@@ -137,6 +139,17 @@ impl Controllers {
             Ok(given) => Ok(ProducerId(given.producer_id)),
             Err(CallError::Refused(detail)) => Err(*detail),
             Err(error) => Err(ErrorDetail::not_written(Reason::NoQuorum, error.to_string())),
+        }
+    }
+
+    /// Sends a change about the object store once. The metadata shows whether it had an effect.
+    pub(crate) async fn change_remote(&self, request: ChangeRemoteRequest) {
+        let ask = |mut client: ControlClient<Channel>| {
+            let request = request.clone();
+            async move { client.change_remote(request).await }
+        };
+        if let Err(error) = self.call(CHANGE_REMOTE_MAX, ask).await {
+            tracing::debug!(%error, "the controllers did not take a change about the object store");
         }
     }
 

@@ -114,6 +114,7 @@ async fn register(
         protocol_max: FeatureLevel::NEWEST.to_wire(),
         join_token: settings.join_token.as_ref().map_or_else(String::new, |token| token.expose().to_owned()),
         former_incarnation: former.0,
+        object_store: node.remote().tier().map(|tier| tier.store.url().to_owned()).unwrap_or_default(),
     };
     let parts = cut_registration(request);
     let answer = controllers

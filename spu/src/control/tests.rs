@@ -78,6 +78,13 @@ impl Control for Fake {
         self.act().await
     }
 
+    async fn change_remote(
+        &self,
+        _: Request<v1::ChangeRemoteRequest>,
+    ) -> Result<Response<v1::ChangeRemoteResponse>, Status> {
+        Err(Status::unimplemented("these nodes have no object store"))
+    }
+
     async fn change_volume(
         &self,
         _: Request<v1::ChangeVolumeRequest>,

@@ -223,6 +223,13 @@ impl Leader {
         }
     }
 
+    /// True if the volume of an in-sync follower is at Throttle or worse.
+    pub fn has_throttled_member(&self) -> bool {
+        self.followers
+            .iter()
+            .any(|(spu, progress)| progress.level >= DiskLevel::Throttle && self.counts(*spu))
+    }
+
     /// Returns whether the high watermark waits for the follower: it is in the committed in-sync set, or in a
     /// proposed one.
     pub fn counts(&self, spu: SpuId) -> bool {

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use plimsoll_proto::ids::{Offset, PartitionId};
+use plimsoll_proto::v1;
+use plimsoll_storage::log::AbortedTransaction;
 
 pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
@@ -17,4 +19,13 @@ pub(crate) fn offset(value: u64) -> Offset {
 pub(crate) fn partition_of(topic_id: &[u8], index: u32) -> Option<PartitionId> {
     let topic_id = plimsoll_proto::ids::TopicId::from_slice(topic_id).ok()?;
     Some(PartitionId { topic_id, index })
+}
+
+/// Converts an aborted transaction for a message.
+pub(crate) fn aborted_to_wire(transaction: &AbortedTransaction) -> v1::AbortedTransaction {
+    v1::AbortedTransaction {
+        producer_id: transaction.producer.0,
+        first_offset: transaction.first_offset.get(),
+        marker_offset: transaction.marker_offset.get(),
+    }
 }

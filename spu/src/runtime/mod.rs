@@ -28,12 +28,14 @@ pub(crate) mod testing;
 mod tests;
 mod worker;
 
+pub(crate) use convert::aborted_to_wire;
 pub use handle::NodeHandle;
 pub use handle::access::AllowedTopics;
 pub use handle::control::ControlHandle;
 pub use handle::offsets::{OffsetsHandle, keys_deleted_at_once};
 pub use handle::orders::OrdersHandle;
 pub use handle::quotas::Allowance;
+pub(crate) use handle::remote::LedPartition;
 pub use handle::repair::RepairHandle;
 pub use handle::replication::{POSITIONS_MAX, ReplicationHandle};
 pub(crate) use handle::throttle::Transfer;

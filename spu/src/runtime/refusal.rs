@@ -176,6 +176,20 @@ pub(crate) fn trimmed(requested: Offset, log_start: Offset, log_end: Offset) -> 
     detail
 }
 
+/// OFFSET_TRIMMED for records between the tiers. Older ones may exist, so clients continue at `to`, as behind lost records.
+pub(crate) fn gap(from: Offset, to: Offset, log_end: Offset) -> ErrorDetail {
+    let message = format!(
+        "offsets {from} to {to} are neither on a disk nor in the object store; the log continues at {to}"
+    );
+    ErrorDetail { message, lost: true, ..trimmed(from, to, log_end) }
+}
+
+/// VOLUME_FAILED for records that the node can't get from the object store now. Clients of all versions try again.
+pub(crate) fn remote(why: impl std::fmt::Display) -> ErrorDetail {
+    let message = format!("the node can't read these records from the object store: {why}");
+    ErrorDetail::not_written(Reason::VolumeFailed, message).retry_after(SHORT_RETRY)
+}
+
 /// OFFSET_NOT_AVAILABLE.
 pub(crate) fn not_available(requested: Offset, log_start: Offset, log_end: Offset, why: &str) -> ErrorDetail {
     let message = format!("offset {requested} is not available: {why}");

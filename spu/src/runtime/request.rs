@@ -142,6 +142,14 @@ pub struct Fetched {
     pub leader_epoch: LeaderEpoch,
 }
 
+impl Fetched {
+    /// True if the next records exist, but are still on their way from the object store. Ask again, with a wait.
+    pub fn awaits_download(&self, read_committed: bool) -> bool {
+        let end = if read_committed { self.last_stable_offset } else { self.high_watermark };
+        self.batches.is_empty() && self.next_offset < end
+    }
+}
+
 /// Request for the ends of a partition.
 #[derive(Clone, Copy, Debug)]
 pub struct ListOffsetsJob {

@@ -11,6 +11,7 @@ use plimsoll_storage::fs::SharedDisk;
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::space::MarkSettings;
 use plimsoll_storage::space::marks::Mark;
+use plimsoll_tier::{Store, StoreSettings};
 use serde::{Deserialize, Serialize};
 
 use super::error::StartError;
@@ -120,6 +121,18 @@ pub struct SpuSettings {
     pub default_partitions: u32,
     /// Address on which the process serves metrics and health over HTTP. Default none.
     pub http_listen: Option<String>,
+    /// Place for the old records of topics with remote storage: `s3://BUCKET/PREFIX` or `file:///DIR`. Default none.
+    pub object_store: Option<String>,
+    /// URL of a server that is compatible with S3. Default: Amazon's server of the region.
+    pub object_store_endpoint: Option<String>,
+    /// Region of the bucket. Default "us-east-1".
+    pub object_store_region: String,
+    /// File with the access keys. Default none: they come from the environment.
+    pub object_store_credentials: Option<PathBuf>,
+    /// Takes the role of the machine or the pod, and asks a metadata service for it. Default no.
+    pub object_store_role: bool,
+    /// Authorities of the server's certificate. Default: those that the machine trusts.
+    pub object_store_ca: Option<PathBuf>,
     /// Certificates of the authority of the cluster. With this, `tls_cert` and `tls_key`, all ports and
     /// connections of the node are encrypted. Default none.
     pub tls_ca: Option<PathBuf>,
@@ -172,6 +185,12 @@ impl Default for SpuSettings {
             auto_create_topics: false,
             default_partitions: 1,
             http_listen: None,
+            object_store: None,
+            object_store_endpoint: None,
+            object_store_region: "us-east-1".to_owned(),
+            object_store_credentials: None,
+            object_store_role: false,
+            object_store_ca: None,
             tls_ca: None,
             tls_cert: None,
             tls_key: None,
@@ -217,7 +236,25 @@ impl SpuSettings {
         if let Some(listen) = &self.http_listen {
             Address::parse(listen).map_err(|why| format!("http_listen '{listen}' {why}"))?;
         }
+        self.store().map(|store| store.check()).transpose()?;
         self.tls().map(drop).map_err(str::to_owned)
+    }
+
+    fn store(&self) -> Option<StoreSettings> {
+        Some(StoreSettings {
+            url: self.object_store.clone()?,
+            endpoint: self.object_store_endpoint.clone(),
+            region: self.object_store_region.clone(),
+            credentials: self.object_store_credentials.clone(),
+            role: self.object_store_role,
+            ca: self.object_store_ca.clone(),
+        })
+    }
+
+    /// Reads the credentials of the object store, if the node has one. Sends no request.
+    pub(super) fn open_store(&self, host: &plimsoll_host::Host) -> Result<Option<Store>, StartError> {
+        let opened = self.store().map(|store| store.open(host, &|name| std::env::var(name).ok()));
+        opened.transpose().map_err(StartError::Configuration)
     }
 
     /// The files for TLS. `None` if the node does not use it.

@@ -10,6 +10,7 @@ use plimsoll_proto::ids::{ClusterId, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_storage::fs::SharedDisk;
+use plimsoll_tier::Store;
 use tokio::sync::watch;
 use tonic::codec::CompressionEncoding;
 use tonic::service::Routes;
@@ -25,6 +26,7 @@ use crate::group::{GroupService, Groups};
 use crate::peer::PeerService;
 use crate::runtime::{Node, NodeHandle, NodeSettings, OpenReport};
 use crate::session::{SpuService, VolumesService, report_health};
+use crate::tiering::{Prepared, Tiering};
 use crate::transaction::{ProducerIds, TransactionService, Transactions};
 
 /// Time that streams get to end before the server is stopped.
@@ -48,6 +50,7 @@ pub struct Spu {
     stopping: watch::Sender<bool>,
     server: Task,
     _background: [Task; 2],
+    _tiering: Tiering,
 }
 
 impl Spu {
@@ -63,6 +66,21 @@ impl Spu {
         host: Host,
         settings: SpuSettings,
         disks: Vec<SharedDisk>,
+    ) -> Result<Self, StartError> {
+        settings.validate()?;
+        let store = settings.open_store(&host)?;
+        Box::pin(Self::start_with_store(host, settings, disks, store)).await
+    }
+
+    /// As [`Spu::start`], with this store in the place of the one that the settings name.
+    ///
+    /// # Errors
+    /// As [`Spu::start`].
+    pub async fn start_with_store(
+        host: Host,
+        settings: SpuSettings,
+        disks: Vec<SharedDisk>,
+        store: Option<Store>,
     ) -> Result<Self, StartError> {
         settings.validate()?;
         let spu_id = SpuId(settings.id);
@@ -89,6 +107,7 @@ impl Spu {
             tuning: settings.tuning().with_free_files(plimsoll_host::net::files_beside_connections()),
         };
         let (node, report) = Node::open(host.clone(), node_settings).await?;
+        let tiering = Prepared::new(&node, store);
         tracing::info!("{}", start_line(spu_id, cluster_id, address, &advertise, &report));
         tell_recovery(&report);
         places.tell(spu_id);
@@ -158,6 +177,7 @@ impl Spu {
                 heartbeat: settings.heartbeat(),
             },
         );
+        let tiering = tiering.start(&host, controllers.clone(), link.images());
         let remembering = remembered.keep(host.clone(), in_use, controllers, link.images());
         let remembering = host.tasks.spawn("remember controllers", remembering);
         Ok(Self {
@@ -173,6 +193,7 @@ impl Spu {
             stopping,
             server,
             _background: [health, remembering],
+            _tiering: tiering,
         })
     }
 

@@ -18,9 +18,7 @@ use tonic::Status;
 use super::credit::Credit;
 use super::request::{self, Opening};
 use super::{migration, older};
-use crate::runtime::{
-    AbortedTransaction, Allowance, AllowedTopics, FetchFrom, FetchJob, Fetched, NodeHandle,
-};
+use crate::runtime::{Allowance, AllowedTopics, FetchFrom, FetchJob, Fetched, NodeHandle, aborted_to_wire};
 
 /// Timeout for the message with which a client opens its stream.
 const OPEN_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -245,7 +243,7 @@ impl Session {
             log_start: fetched.log_start.get(),
             next_offset: fetched.next_offset.get(),
             last_stable_offset: position.opening.read_committed.then_some(fetched.last_stable_offset.get()),
-            aborted: fetched.aborted.iter().map(aborted).collect(),
+            aborted: fetched.aborted.iter().map(aborted_to_wire).collect(),
         };
         let response = self.response(Answer::Batches(batches), fetched.leader_epoch.0);
         Some((Ok(response), State::Serving(self, position)))
@@ -262,14 +260,6 @@ impl Session {
     fn response(&self, result: Answer, leader_epoch: u32) -> v1::FetchResponse {
         let (spu_id, incarnation) = self.node.identity();
         v1::FetchResponse { result: Some(result), spu_id: spu_id.0, incarnation: incarnation.0, leader_epoch }
-    }
-}
-
-fn aborted(transaction: &AbortedTransaction) -> v1::AbortedTransaction {
-    v1::AbortedTransaction {
-        producer_id: transaction.producer.0,
-        first_offset: transaction.first_offset.get(),
-        marker_offset: transaction.marker_offset.get(),
     }
 }
 

@@ -116,6 +116,13 @@ impl v1::volumes_server::Volumes for VolumesService {
         Ok(Response::new(v1::AbortOpenTransactionResponse { producer_id: producer.0 }))
     }
 
+    async fn check_object_store(
+        &self,
+        _: Request<v1::CheckObjectStoreRequest>,
+    ) -> Result<Response<v1::CheckObjectStoreResponse>, Status> {
+        Ok(Response::new(self.node.remote().check().await))
+    }
+
     async fn list_logs(
         &self,
         request: Request<v1::ListLogsRequest>,

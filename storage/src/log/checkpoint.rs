@@ -359,8 +359,8 @@ mod tests {
             (3, Some(TrimmedBy::Pressure)),
             (4, Some(TrimmedBy::Operator)),
             (5, Some(TrimmedBy::OtherCopy)),
-            // Codes of a later build.
-            (6, None),
+            (6, Some(TrimmedBy::Evicted)),
+            // A code of a later build.
             (7, None),
         ] {
             let mut bytes = earlier.clone();

@@ -68,7 +68,7 @@ use segments::shorten::Start;
 pub(crate) use segments::shorten::load_indexes;
 pub use set_aside::SetAside;
 pub(crate) use set_aside::copy_tail;
-pub use settings::{FlushPolicy, LogSettings, OnPressure};
+pub use settings::{FlushPolicy, LogSettings, OnPressure, Tiering};
 pub use times::Copied;
 pub(crate) use times::{UNKNOWN as TIME_UNKNOWN, last_append_after_crash};
 pub use transaction_view::{KnownProducer, TransactionView};

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use plimsoll_proto::ids::Offset;
+
 use super::CleaningPolicy;
 
 /// Time at which appended bytes are made durable.
@@ -30,6 +32,17 @@ pub enum OnPressure {
     TrimPastActiveGroups,
 }
 
+/// The limits of a log whose old records move to another place, and are then evicted here.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Tiering {
+    /// No record before this offset needs to stay.
+    pub uploaded_to: Offset,
+    /// Uploaded records are evicted soon after they are older than this.
+    pub age_max: Option<Duration>,
+    /// Uploaded segments are evicted while the remaining ones have at least this many bytes of batches.
+    pub bytes_max: Option<u64>,
+}
+
 /// Settings of one log.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LogSettings {
@@ -55,6 +68,8 @@ pub struct LogSettings {
     pub offsets_area_bytes: Option<u64>,
     /// If set, the log keeps the last value of each key. Default none.
     pub cleaning: Option<CleaningPolicy>,
+    /// If set, uploaded records are evicted. Default none.
+    pub tiering: Option<Tiering>,
 }
 
 impl LogSettings {
@@ -106,6 +121,7 @@ impl Default for LogSettings {
             on_pressure: OnPressure::Refuse,
             offsets_area_bytes: None,
             cleaning: None,
+            tiering: None,
         }
     }
 }

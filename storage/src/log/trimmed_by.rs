@@ -16,10 +16,13 @@ pub enum TrimmedBy {
     /// Another copy starts there, usually the leader's. The checkpoint of that copy holds the original
     /// decision.
     OtherCopy,
+    /// The records are in the object store. From feature level 6 on.
+    Evicted,
 }
 
 impl TrimmedBy {
-    const ALL: [Self; 5] = [Self::Age, Self::Size, Self::Pressure, Self::Operator, Self::OtherCopy];
+    const ALL: [Self; 6] =
+        [Self::Age, Self::Size, Self::Pressure, Self::Operator, Self::OtherCopy, Self::Evicted];
 
     /// One word for use in programs.
     pub fn name(self) -> &'static str {
@@ -29,6 +32,7 @@ impl TrimmedBy {
             Self::Pressure => "pressure",
             Self::Operator => "operator",
             Self::OtherCopy => "other_copy",
+            Self::Evicted => "evicted",
         }
     }
 
@@ -40,6 +44,7 @@ impl TrimmedBy {
             Self::Pressure => 3,
             Self::Operator => 4,
             Self::OtherCopy => 5,
+            Self::Evicted => 6,
         }
     }
 

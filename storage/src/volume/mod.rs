@@ -50,6 +50,7 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::VolumeId;
 
+pub use api::uploads::UploadView;
 pub use driver::{Driver, JobOrder};
 pub use identity::{VolumeIdentity, begun_volume, change_cluster, read_identity};
 pub use jobs::{Finished, Job, JobDone, JobKind};
@@ -114,6 +115,7 @@ impl Volume {
                 unread.contains(log) || repair::damaged(logs, log).next().is_some()
             });
         });
+        self.call(|volume| volume.retention.evict(&mut volume.partitions.logs, &mut volume.cx));
         if self.retention.is_due(now) {
             self.call(|volume| volume.retention.run(&mut volume.partitions.logs, guards, &mut volume.cx));
         }

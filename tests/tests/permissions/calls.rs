@@ -100,6 +100,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Control/ChangeVolume", SERVERS, nothing),
     call("plimsoll.v1.Control/HandOver", SERVERS, nothing),
     call("plimsoll.v1.Control/RegisterInParts", SERVERS, nothing),
+    call("plimsoll.v1.Control/ChangeRemote", SERVERS, nothing),
     call("plimsoll.v1.RaftPeer/Deliver", SERVERS, nothing),
     call("plimsoll.v1.RaftPeer/Probe", SERVERS, nothing),
     call("plimsoll.v1.RaftPeer/Recall", SERVERS, nothing),
@@ -134,6 +135,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Volumes/ListLogs", USERS, nothing),
     call("plimsoll.v1.Volumes/ListDenials", ADMINS, nothing),
     call("plimsoll.v1.Volumes/AbortOpenTransaction", ADMINS, nothing),
+    call("plimsoll.v1.Volumes/CheckObjectStore", ADMINS, nothing),
     call("plimsoll.v1.Volumes/ListGroupLags", WATCHERS, nothing),
     call("plimsoll.v1.Group/GroupHeartbeat", "group admin server", |_| {
         v1::GroupHeartbeatRequest {

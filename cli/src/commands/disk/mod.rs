@@ -20,6 +20,7 @@ use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
 use crate::lags::{self, Lag};
 use crate::output::{ShowArgs, print_wide, table};
+use crate::uploads::Uploads;
 use crate::volume::{Volume, gauge, gauge_of, scrubbed, volumes_of, why};
 use crate::{sizes, width, words};
 use next::Coming;
@@ -140,6 +141,8 @@ struct Disks {
     topics: Vec<Taken>,
     /// Consumer groups that have not read everything in these topics, those that are the furthest behind first.
     groups: Vec<Lag>,
+    /// Absent unless a volume holds a topic with remote storage.
+    remote_storage: Option<Uploads>,
 }
 
 #[derive(Serialize)]
@@ -187,13 +190,16 @@ async fn show(args: DiskArgs, host: &Host) -> Outcome {
     };
     let volumes = volumes.into_iter().map(row).collect();
     let now_ms = host.clock.wall_ms();
-    print_wide(args.show, &Disks { volumes, topics, groups }, |disks, wide| {
+    let remote_storage = Uploads::of(&status, args.spu);
+    print_wide(args.show, &Disks { volumes, topics, groups, remote_storage }, |disks, wide| {
         let columns = width::columns().filter(|_| !wide);
         let volumes = table_of(&disks.volumes, wide);
         let fits = width::fits(&volumes, columns);
         let volumes = if fits { volumes } else { narrow_table(&disks.volumes, columns) };
         let coming = disks.volumes.iter().map(|row| (&row.volume, row.next.as_slice()));
         let topics = topics::table_of(&disks.topics, now_ms, wide);
+        let remote = disks.remote_storage.as_ref().map(|uploads| format!("remote storage: {uploads}\n"));
+        let topics = topics + &width::fitted(&remote.unwrap_or_default(), columns, 2);
         next::lines(coming, columns) + &volumes + &topics + &groups::table_of(&disks.groups, wide) + &missing
     })
 }

@@ -6,6 +6,7 @@ mod disks;
 mod limits;
 mod local;
 mod machine;
+mod object_store;
 mod reach;
 mod remote;
 mod shared;

@@ -80,6 +80,7 @@ impl Remote {
             }
         }
         self.checks.extend(super::shared::checks(status));
+        self.checks.extend(super::object_store::checks(client, status).await);
         let topics: Vec<_> = client.metadata().topics.values().cloned().collect();
         self.checks.extend(super::limits::checks(&topics, status));
         for finding in &looked.findings {

@@ -137,6 +137,11 @@ codes! {
         effect "Its leaderships move and its replicas leave the in-sync sets."
         remedy "Look for stuck IO on that device (dmesg, iostat)."
         next "plimsoll disk --spu SPU";
+    ObjectStoreFailed "OBJECT_STORE_FAILED" Critical
+        cause "A storage node can't use the object store. The finding has the error of the store."
+        effect "No record is lost. Topics with remote storage keep new records on their disks until those are full, and consumers wait for old records."
+        remedy "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically."
+        next "plimsoll doctor";
     DiskFull "DISK_FULL" Critical
         cause "A volume has less free space than its read-only mark, or a write failed with ENOSPC."
         effect "It refuses new records with DISK_FULL. Reads, deletions and control still work. If a partition has an in-sync copy on another node, that node leads it."

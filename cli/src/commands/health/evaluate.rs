@@ -105,6 +105,7 @@ pub(crate) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
     controllers(picture, &mut found);
     for spu in &picture.status.spus {
         node(picture, spu, &mut found);
+        super::object_store::look(spu, &mut found);
         let info = spu.info.clone().unwrap_or_default();
         if is_emptied(picture, &info) {
             continue;

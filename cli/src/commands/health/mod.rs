@@ -7,6 +7,7 @@ mod copies;
 mod evaluate;
 mod few_copies;
 mod mute;
+mod object_store;
 mod offsets;
 mod plaintext;
 mod process;

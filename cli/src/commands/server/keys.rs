@@ -269,6 +269,7 @@ impl<K: Keys> FromArgMatches for KeyArgs<K> {
 }
 
 pub(super) mod notify;
+pub(super) mod object_store;
 pub(super) mod tls;
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use plimsoll_kafka::{KafkaListener, ListenerSettings, Serving};
 use plimsoll_spu::{Spu, SpuSettings, StartError};
 
 use super::http::Endpoint;
+use super::keys::object_store;
 use super::keys::{Key, KeyArgs, Keys, Kind, key, tls};
 use super::secured::{named, secured};
 use super::signals::Signals;
@@ -203,6 +204,12 @@ const KEYS: &[Key] = &[
     ),
     key("http_listen", Kind::Address, "", "Address on which the process serves metrics and health over HTTP")
         .absent("none"),
+    object_store::URL,
+    object_store::ENDPOINT,
+    object_store::REGION,
+    object_store::CREDENTIALS,
+    object_store::ROLE,
+    object_store::CA,
     tls::CA,
     tls::CERT,
     tls::KEY,

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::LogArgs;
 use super::controller::{ControllerFile, HAND_OVER_MAX, Plan, start};
 use super::http::{Endpoint, HTTP_LISTEN};
+use super::keys::object_store;
 use super::keys::{Key, KeyArgs, Keys, Kind, key, notify, tls};
 use super::secured::{self, secured};
 use super::signals::Signals;
@@ -43,6 +44,12 @@ pub(crate) struct StandaloneFile {
     kafka_listen: String,
     kafka_advertise: Option<String>,
     http_listen: String,
+    object_store: Option<String>,
+    object_store_endpoint: Option<String>,
+    object_store_region: String,
+    object_store_credentials: Option<PathBuf>,
+    object_store_role: bool,
+    object_store_ca: Option<PathBuf>,
     tls_ca: Option<PathBuf>,
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
@@ -82,6 +89,12 @@ const KEYS: &[Key] = &[
     key("kafka_advertise", Kind::Address, "", "Address at which Kafka clients reach the storage node")
         .absent("kafka_listen"),
     key("http_listen", Kind::Address, "", "Address on which the process serves metrics and health over HTTP"),
+    object_store::URL,
+    object_store::ENDPOINT,
+    object_store::REGION,
+    object_store::CREDENTIALS,
+    object_store::ROLE,
+    object_store::CA,
     tls::CA,
     tls::CERT,
     tls::KEY,
@@ -113,6 +126,12 @@ impl Default for StandaloneFile {
             kafka_listen: KAFKA_LISTEN.to_owned(),
             kafka_advertise: None,
             http_listen: HTTP_LISTEN.to_owned(),
+            object_store: None,
+            object_store_endpoint: None,
+            object_store_region: SpuSettings::default().object_store_region,
+            object_store_credentials: None,
+            object_store_role: false,
+            object_store_ca: None,
             tls_ca: None,
             tls_cert: None,
             tls_key: None,
@@ -170,6 +189,12 @@ impl StandaloneFile {
             kafka_advertise: self.kafka_advertise.clone(),
             auto_create_topics: true,
             http_listen: Some(self.http_listen.clone()),
+            object_store: self.object_store.clone(),
+            object_store_endpoint: self.object_store_endpoint.clone(),
+            object_store_region: self.object_store_region.clone(),
+            object_store_credentials: self.object_store_credentials.clone(),
+            object_store_role: self.object_store_role,
+            object_store_ca: self.object_store_ca.clone(),
             tls_ca: self.tls_ca.clone(),
             tls_cert: self.tls_cert.clone(),
             tls_key: self.tls_key.clone(),

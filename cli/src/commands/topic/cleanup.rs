@@ -41,10 +41,7 @@ enum Policy {
 }
 
 fn lag_ms(text: &str) -> Result<u64, String> {
-    match text {
-        "forever" => Ok(0),
-        _ => given::time(text).map(milliseconds).map_err(|why| format!("{why}; or forever")),
-    }
+    given::or_forever(text, |text| given::time(text).map(milliseconds))
 }
 
 fn ratio_ppm(text: &str) -> Result<u32, String> {

@@ -77,6 +77,8 @@ pub(crate) struct CreateArgs {
     #[command(flatten)]
     cleanup: CleanupArgs,
     #[command(flatten)]
+    remote: super::remote::RemoteArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     change: ChangeArgs,
@@ -164,6 +166,9 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
     };
     let undo = Typed::new("topic delete", &args.names.iter().map(String::as_str).collect::<Vec<_>>());
     if args.change.dry_run {
+        if let Err(refusal) = plimsoll_proto::remote::allow(image.object_store.as_ref(), &config) {
+            return Err(Failure::new(Code::Failed, format!("INVALID_ARGUMENT: {}", refusal.message)));
+        }
         let replicas = copies::planned(&client.metadata(), config)?;
         limits::warn(&client, &configs).await;
         let partitions = usize::try_from(args.partitions).unwrap_or(usize::MAX);
@@ -233,7 +238,7 @@ fn config(args: &CreateArgs) -> Result<TopicConfig, Failure> {
         log_append_time: args.timestamps == Timestamps::Append,
         timestamp_before_ms_max: args.timestamp_before_max.map_or(0, milliseconds),
         timestamp_after_ms_max: args.timestamp_after_max.map_or(0, milliseconds),
-        ..with_request(&TopicConfig::default(), &args.cleanup.request())
+        ..with_request(&TopicConfig::default(), &args.remote.added_to(args.cleanup.request()))
     };
     match with_defaults(config, DEFAULT_MAX) {
         Ok(_) => Ok(config),
@@ -272,9 +277,12 @@ fn contradiction(error: ConfigError, args: &CreateArgs) -> String {
             "a compacted topic needs --on-pressure refuse: a full disk must not delete keys".to_owned()
         }
         ConfigError::CompactionLag => "--min-compaction-lag must not exceed --max-compaction-lag".to_owned(),
-        ConfigError::UnknownPolicy | ConfigError::CompactWithLimit | ConfigError::DirtyRatio => {
-            error.to_string()
-        }
+        ConfigError::LocalWithoutRemote => "a local retention needs --remote-storage".to_owned(),
+        ConfigError::UnknownPolicy
+        | ConfigError::CompactWithLimit
+        | ConfigError::DirtyRatio
+        | ConfigError::CompactWithRemote
+        | ConfigError::RemoteStays => error.to_string(),
     }
 }
 

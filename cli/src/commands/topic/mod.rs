@@ -4,6 +4,7 @@ pub(crate) mod cleanup;
 pub(crate) mod copies;
 mod create;
 mod power_loss;
+pub(crate) mod remote;
 
 use clap::{Args, Subcommand};
 use plimsoll_client::{Client, FlushPolicy, PartitionId, SpuId, TopicId, TopicInfo};
@@ -109,6 +110,8 @@ pub(crate) struct Topic {
     timestamp_after_ms_max: Option<u64>,
     #[serde(flatten)]
     cleanup: cleanup::Cleanup,
+    #[serde(flatten)]
+    remote: remote::Remote,
     partitions: Vec<Partition>,
     /// Names the nodes whose copies are not counted, in one line.
     #[serde(skip)]
@@ -138,6 +141,8 @@ struct Partition {
     disk_bytes: Option<u64>,
     /// Absent unless the topic is compacted.
     cleaning: Option<cleanup::LogCleaning>,
+    /// Absent unless the topic has remote storage.
+    remote: Option<remote::RemotePart>,
 }
 
 pub(crate) async fn run(command: TopicCommand, host: &Host) -> Outcome {
@@ -250,6 +255,7 @@ impl Topic {
             partition.bytes = Some(size.bytes);
             partition.disk_bytes = Some(size.disk_bytes);
             partition.cleaning = size.cleaning.map(Into::into);
+            partition.remote = size.remote.map(Into::into);
             let add = |sum: &mut Option<u64>, more: u64| *sum = Some(sum.unwrap_or(0).saturating_add(more));
             add(&mut topic.records, size.high_watermark.saturating_sub(size.log_start));
             add(&mut topic.bytes, size.bytes);
@@ -285,9 +291,11 @@ impl From<TopicInfo> for Topic {
             bytes: None,
             disk_bytes: None,
             cleaning: None,
+            remote: None,
         });
         Self {
             cleanup: cleanup::Cleanup::of(&info.name, &config),
+            remote: remote::Remote::of(&config),
             name: info.name,
             records: None,
             bytes: None,
@@ -411,6 +419,7 @@ fn describe_table(topic: &Topic) -> String {
         .collect();
     let cleaning =
         |at: &Partition| Some(format!("partition {}: {}\n", at.index, at.cleaning.as_ref()?.in_words));
+    let uploaded: Vec<_> = topic.partitions.iter().filter_map(|partition| partition.remote).collect();
     let cleanings: String = topic.partitions.iter().filter_map(cleaning).collect();
     let header =
         ["partition", "leader", "epoch", "replicas", "in sync", "eligible", "from", "to", "on disks"];
@@ -424,7 +433,7 @@ fn describe_table(topic: &Topic) -> String {
         topic.flush,
         topic.on_pressure,
         timestamp_rules(topic),
-        topic.cleanup.line,
+        topic.cleanup.line.clone() + &topic.remote.line(&uploaded),
         table(&header, &rows) + &waits + &cleanings + &topic.missing
     )
 }

@@ -42,6 +42,7 @@ pub(crate) struct Setting {
 }
 
 const POLICY: &str = "cleanup.policy";
+const REMOTE: &str = "remote.storage.enable";
 
 /// True if the topic has `cleanup.policy=compact`, without `delete`.
 pub(crate) fn is_compacted(config: &TopicConfig) -> bool {
@@ -164,7 +165,7 @@ impl Settings {
         let request = request! {
             min_in_sync, retention_ms, retention_bytes, retention_topic_bytes, segment_bytes, segment_ms, flush,
             flush_interval_ms, on_pressure, min_retention_ms, batch_bytes_max, fail_when_full, needs_keys,
-            log_append_time, timestamp_before_ms_max, timestamp_after_ms_max
+            log_append_time, timestamp_before_ms_max, timestamp_after_ms_max, remote_storage, local_retention_ms, local_retention_bytes
         };
         let request = match request.cleanup_policy {
             None => request,
@@ -204,8 +205,8 @@ impl Settings {
         if self.number("min.compaction.lag.ms") > self.number("max.compaction.lag.ms").or(Some(i64::MAX)) {
             return wrong("min.compaction.lag.ms must not exceed max.compaction.lag.ms");
         }
-        if self.get("remote.storage.enable") == Some("true") {
-            return wrong("remote.storage.enable=true is not supported: there is no tiered storage");
+        if self.is_true(REMOTE) && self.is_true("remote.log.copy.disable") {
+            return wrong("remote.log.copy.disable=true is not supported with remote storage");
         }
         if self.number("compression.gzip.level") == Some(0) {
             return wrong("compression.gzip.level=0 is not valid; give -1, or 1 to 9");
@@ -235,6 +236,7 @@ impl Settings {
             (true, true) => CleanupPolicy::CompactDelete,
         };
         let kept = |name| if deletes { self.limit(name) } else { 0 };
+        let local = |name| if self.is_true(REMOTE) { self.limit(name) } else { 0 };
         let batch = self.get("max.message.bytes").map(|_| small("max.message.bytes"));
         let batch = batch.map(|bytes| bytes.clamp(*BATCH_BYTES.start(), *BATCH_BYTES.end()));
         // A topic syncs at least as often as each of the two settings asks.
@@ -258,6 +260,9 @@ impl Settings {
             retention_ms: kept("retention.ms"),
             retention_bytes: kept("retention.bytes"),
             retention_topic_bytes: kept("plimsoll.retention.topic.bytes"),
+            remote_storage: self.is_true(REMOTE),
+            local_retention_ms: local("local.retention.ms"),
+            local_retention_bytes: local("local.retention.bytes"),
             min_retention_ms: if deletes { 0 } else { KEPT_FOR_EVER_MS },
             on_pressure: if deletes { OnPressure::Unspecified } else { OnPressure::Refuse }.into(),
             needs_keys: in_policy("compact"),
@@ -281,6 +286,10 @@ impl Settings {
         self.given.get(name).map(String::as_str)
     }
 
+    fn is_true(&self, name: &str) -> bool {
+        self.get(name) == Some("true")
+    }
+
     fn number(&self, name: &str) -> Option<i64> {
         self.get(name)?.parse().ok()
     }
@@ -298,6 +307,8 @@ fn translated(config: &TopicConfig) -> Vec<(&'static str, String)> {
     let numbers = [
         ("flush.messages", (config.flush() == FlushPolicy::Ack).into()),
         ("flush.ms", config.flush_interval_ms),
+        ("local.retention.bytes", config.local_retention_bytes),
+        ("local.retention.ms", config.local_retention_ms),
         ("max.compaction.lag.ms", config.max_compaction_lag_ms),
         ("min.compaction.lag.ms", config.min_compaction_lag_ms),
         ("max.message.bytes", unless(config.batch_bytes_max, BATCH_BYTES_DEFAULT)),
@@ -328,6 +339,7 @@ fn translated(config: &TopicConfig) -> Vec<(&'static str, String)> {
         ("message.timestamp.type", config.log_append_time.then(|| "LogAppendTime".to_owned())),
         ("min.cleanable.dirty.ratio", ratio.map(|ratio| format!("{ratio:?}"))),
         ("plimsoll.disk.full.policy", config.fail_when_full.then(|| "fail".to_owned())),
+        (REMOTE, config.remote_storage.then(|| "true".to_owned())),
     ];
     let numbers = numbers.into_iter().filter(|(_, number)| *number > 0);
     let numbers = numbers.map(|(name, number)| (name, signed_long(number).to_string()));
@@ -350,6 +362,9 @@ fn refusal(error: ConfigError, replicas: u32) -> Refused {
         | ConfigError::CompactWithTrim
         | ConfigError::CompactionLag
         | ConfigError::DirtyRatio
+        | ConfigError::CompactWithRemote
+        | ConfigError::LocalWithoutRemote
+        | ConfigError::RemoteStays
         | ConfigError::UnknownPolicy => Refused::new(Code::InvalidConfig, error.to_string()),
     }
 }

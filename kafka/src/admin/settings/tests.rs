@@ -107,7 +107,7 @@ fn wrong_values_are_refused() {
         &[("min.compaction.lag.ms", "2"), ("max.compaction.lag.ms", "1")],
         &[("min.insync.replicas", "4")],
         &[("no.such.setting", "1")],
-        &[("remote.storage.enable", "true")],
+        &[("remote.log.copy.disable", "true"), ("remote.storage.enable", "true")],
         &[("retention.ms", "-5")],
         &[("segment.bytes", "1000")],
     ] {

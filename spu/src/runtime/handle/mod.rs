@@ -9,6 +9,7 @@ pub(crate) mod orders;
 mod produce;
 pub(crate) mod quotas;
 mod readiness;
+pub(crate) mod remote;
 pub(crate) mod repair;
 pub(crate) mod replication;
 pub(crate) mod throttle;
@@ -121,6 +122,11 @@ impl NodeHandle {
         OrdersHandle { node: self }
     }
 
+    /// The view for the object store.
+    pub(crate) fn remote(&self) -> remote::RemoteHandle<'_> {
+        remote::RemoteHandle { node: self }
+    }
+
     /// The view of the tasks that repair replicas.
     pub fn repair(&self) -> RepairHandle<'_> {
         RepairHandle { node: self }
@@ -186,7 +192,8 @@ impl NodeHandle {
         self.shared().meter.produce_refused.count(refused);
     }
 
-    /// Reads committed records. If there are none, waits up to `wait_max` for the first one. Cancel safe.
+    /// Reads committed records. If there are none, waits up to `wait_max` for the first one. Records in the
+    /// object store count as none until they are [downloaded](Fetched::awaits_download). Cancel safe.
     ///
     /// # Errors
     /// [`ErrorDetail`]; the session ends the stream with it.
@@ -199,7 +206,11 @@ impl NodeHandle {
         let deadline = self.clock().now() + job.wait_max;
         let worker = self.worker_of(&job.partition)?;
         let (reply, answer) = oneshot::channel();
-        self.ask(worker, Work::Fetch { job, deadline, reply }, answer, job.wait_max).await?
+        let fetched = self.ask(worker, Work::Fetch { job, deadline, reply }, answer, job.wait_max).await??;
+        if !fetched.awaits_download(job.read_committed) {
+            return Ok(fetched);
+        }
+        Box::pin(self.remote().complete(job, fetched, deadline)).await
     }
 
     /// Returns the ends of a partition. Cancel safe.
@@ -209,7 +220,11 @@ impl NodeHandle {
     pub async fn list_offsets(&self, job: ListOffsetsJob) -> Result<v1::ListOffsetsResponse, ErrorDetail> {
         let worker = self.worker_of(&job.partition)?;
         let (reply, answer) = oneshot::channel();
-        self.ask(worker, Work::ListOffsets { job, reply }, answer, Duration::ZERO).await?
+        let ends = self.ask(worker, Work::ListOffsets { job, reply }, answer, Duration::ZERO).await??;
+        match job.timestamp_ms.filter(|_| ends.remote.is_some()) {
+            Some(timestamp_ms) => Box::pin(self.remote().search(job.partition, timestamp_ms, ends)).await,
+            None => Ok(ends),
+        }
     }
 
     /// Deletes the records before `to`, for good. `None` stands for all committed records. Returns the new start
@@ -231,7 +246,7 @@ impl NodeHandle {
             let (reply, answer) = oneshot::channel();
             let work = Work::DeleteRecords { partition, to, reply };
             match self.ask(worker, work, answer, Duration::ZERO).await?? {
-                Deletion::Done(log_start) => return Ok(log_start),
+                Deletion::Done(start) => return self.remote().delete(partition, (to, start), deadline).await,
                 Deletion::Later(fixed) => to = Some(fixed),
             }
             if self.clock().now() >= deadline {

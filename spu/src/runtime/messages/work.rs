@@ -101,6 +101,17 @@ pub(crate) enum Work {
     },
     /// A question or finding of the scrub.
     Scrub(ScrubRequest),
+    /// Asks for the state of a led partition, for its next upload.
+    UploadState {
+        partition: PartitionId,
+        reply: oneshot::Sender<Option<plimsoll_tier::Local>>,
+    },
+    /// Reads records of a led partition for their upload.
+    ReadUpload {
+        partition: PartitionId,
+        offsets: std::ops::Range<Offset>,
+        reply: oneshot::Sender<plimsoll_tier::Piece>,
+    },
     /// An order of an operator.
     Order(Order),
     /// The node is about to ask for a registration.

@@ -11,6 +11,7 @@
 mod memory;
 mod next;
 mod node;
+mod remote;
 #[cfg(test)]
 mod tests;
 mod transactions;

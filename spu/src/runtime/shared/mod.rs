@@ -5,6 +5,7 @@ pub(crate) mod floors;
 pub(crate) mod memory;
 pub(crate) mod missing;
 pub(crate) mod open_files;
+pub(crate) mod remote;
 pub(crate) mod topic_sizes;
 
 use std::collections::BTreeMap;
@@ -67,6 +68,7 @@ pub(crate) struct Shared {
     pub(crate) meter: NodeMeter,
 
     pub(crate) topic_sizes: SizeExchange,
+    pub(crate) remote: remote::Remote,
 }
 
 impl Shared {
@@ -90,6 +92,7 @@ impl Shared {
             open_files: watch::Sender::new(OpenFiles::default()),
             meter: NodeMeter::default(),
             topic_sizes: SizeExchange::default(),
+            remote: remote::Remote::default(),
         }
     }
 

@@ -62,6 +62,7 @@ use self::topic_limits::Shares;
 use super::messages::work::Work;
 use super::refusal;
 use super::request::{Found, Lacking};
+use records::uploads;
 
 /// Largest number of batches taken in one turn. It limits the wait of other requests, and one sync serves all
 /// these batches.
@@ -204,6 +205,10 @@ impl Worker {
             Work::ReadCopy { partition, from, bytes_max, reply } => {
                 drop(reply.send(read_copy(state, &partition, from, bytes_max)))
             }
+            Work::UploadState { partition, reply } => drop(reply.send(uploads::state_of(state, &partition))),
+            Work::ReadUpload { partition, offsets, reply } => {
+                drop(reply.send(uploads::read(state, &partition, offsets)))
+            }
             Work::Scrub(request) => self.scrubbing.on_request(state, doubts, repairs, request),
             Work::Order(order) => on_order(state, &mut self.scrubbing, order),
             Work::RunAnnounced { nonce, reply } => {
@@ -270,6 +275,7 @@ impl Worker {
     /// Does the upkeep, and retries failed work.
     fn tick(&mut self, now: Duration) {
         self.shares.tick(&mut self.state, now);
+        uploads::tick(&mut self.state, now);
         self.disk.tick(&mut self.state, &mut self.repairs, now);
         if let Some(rebuilt) = self.rebuilding.try_rebuild(&mut self.state, !self.jobs.are_idle(), now) {
             self.begin_again(&rebuilt);

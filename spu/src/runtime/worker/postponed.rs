@@ -53,6 +53,9 @@ fn must_wait(state: &mut State, work: &Work) -> bool {
         Work::ReadCopy { partition, from, bytes_max, .. } => {
             state.volume.read_soon(partition, *from, *bytes_max)
         }
+        Work::ReadUpload { partition, offsets, .. } => {
+            state.volume.read_soon(partition, offsets.start, plimsoll_tier::BLOCK_BYTES)
+        }
         Work::Marker(MarkerWork { partition, .. }) => {
             let (now, wall_ms) = (state.now(), state.context.cluster_ms());
             is_with_job(state, partition)

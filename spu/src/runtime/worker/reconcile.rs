@@ -14,6 +14,7 @@ use super::records::acks::{committed, step_down};
 use super::records::reads::Reads;
 use super::repair::Repairs;
 use super::state::State;
+use super::state::remote;
 use super::state::replica::{Replica, Role, log_settings};
 use super::topic_limits::Shares;
 use crate::replica::{Follower, Leader, LogEnds, Peer, Term};
@@ -87,6 +88,7 @@ impl Reconcile<'_> {
         self.follow_feature_level(image);
         self.delete_unwanted(image, &desired);
         self.shares.assign(desired.values().map(|wanted| (wanted.partition, wanted.config)));
+        self.state.tiered.assign(desired.values().map(|wanted| (wanted.partition, wanted.config)));
         self.doubts.retain(|partition| {
             desired.contains_key(partition) || self.state.volume.log(partition).is_some()
         });
@@ -220,6 +222,7 @@ impl Reconcile<'_> {
     ) -> bool {
         let (partition, info, now) = (&wanted.partition, wanted.info, self.state.now());
         let settings = self.shares.limited(partition.topic_id, settings);
+        let settings = remote::with_tiering(self.state, (wanted.config, info), settings);
         if self.state.volume.log(partition).is_none() {
             if !self.is_registered_for(image) {
                 // First the registration must report that this node has no copy. Otherwise the controllers
@@ -377,6 +380,18 @@ impl Reconcile<'_> {
         let partition = wanted.partition;
         if self.state.volume.is_lent(&partition) {
             // A truncation for the former leader may still move the end of the log.
+            self.retry.unfinished = true;
+            return;
+        }
+        if let Some(change) = remote::change_before_leading(self.state, &partition, wanted.info) {
+            self.state
+                .context
+                .tell(&partition, "the replica restarts its log behind the records in the object store");
+            self.state.due.report();
+            if let Err(error) = self.state.change(&partition, change) {
+                self.state.context.report_disk_error("the replica can't restart its log", &error);
+                self.state.check_failed();
+            }
             self.retry.unfinished = true;
             return;
         }

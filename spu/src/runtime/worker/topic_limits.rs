@@ -14,6 +14,7 @@ use plimsoll_proto::v1;
 use plimsoll_storage::log::LogSettings;
 
 use super::state::State;
+use super::state::remote::size_of;
 use super::state::replica::Role;
 use crate::runtime::shared::topic_sizes::LedSizes;
 
@@ -125,7 +126,8 @@ impl Shares {
         }
         let size = |partition: &PartitionId| {
             let leads = matches!(state.replicas.get(partition)?.role, Role::Leads(_));
-            Some(LogSize { bytes: state.volume.log(partition)?.bytes, leads })
+            let evicted = size_of(state, partition).map_or(0, |remote| remote.evicted_bytes);
+            Some(LogSize { bytes: state.volume.log(partition)?.bytes + evicted, leads })
         };
         let exchange = &state.context.shared.topic_sizes;
         let measured = self.measure(now, size, |topic, limit| exchange.share(topic, limit, now));

@@ -30,6 +30,9 @@ impl Volume {
 
     /// Gives a log its settings. In each run, retention ignores a log until this was called.
     pub fn configure(&mut self, partition: &PartitionId, settings: LogSettings) {
+        if settings.tiering.is_some() {
+            self.retention.check_uploads_of(*partition);
+        }
         self.partitions.configure(partition, settings);
         self.retention.check_limits_of(self.partitions.logs.get(partition), &self.cx);
     }

@@ -6,3 +6,4 @@ mod offsets;
 mod repairs;
 mod space;
 mod transactions;
+pub(super) mod uploads;

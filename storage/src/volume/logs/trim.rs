@@ -10,7 +10,7 @@ use crate::space::reclaim::{Deletion, ReclaimReason};
 use crate::volume::VolumeEvent;
 use crate::volume::context::Context;
 
-/// Trims for another copy or for an operator. Returns the bytes that it frees. Does nothing while a job is in the way.
+/// Trims for another copy or for an operator, or evicts. Returns the bytes that it frees. Does nothing while a job is in the way.
 pub(crate) fn trim_head(
     logs: &mut Logs,
     partition: &PartitionId,
@@ -20,7 +20,8 @@ pub(crate) fn trim_head(
     let waits = logs
         .get(partition)
         .is_some_and(|entry| (entry.is_being_trimmed() || entry.is_locked()) && to <= entry.log().log_end());
-    if waits || (by == TrimmedBy::Operator && begin_to_empty(logs, partition, (to, by), &[], cx)) {
+    let is_own = matches!(by, TrimmedBy::Operator | TrimmedBy::Evicted);
+    if waits || (is_own && begin_to_empty(logs, partition, (to, by), &[], cx)) {
         return Ok(0);
     }
     let result = logs.change(partition, cx, "trim", |log, env| log.trim_head(env, to, by));

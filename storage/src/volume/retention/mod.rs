@@ -3,6 +3,7 @@
 //! A log that passes a limit makes retention due at the next tick. If appends outrun the deletions on a volume that is
 //! short of room, they wait.
 
+pub(crate) mod evictions;
 pub(crate) mod followers;
 mod limits;
 
@@ -22,6 +23,7 @@ use crate::log::{AppendError, OnPressure, TrimmedBy};
 use crate::space::admission::RECLAIM_WAIT_MAX;
 use crate::space::reclaim::{Deletion, Pressure, ReclaimReason};
 use crate::space::{ReclaimPlan, ReplicaFacts, Want, reclaim};
+use evictions::{Evictions, evictable_bytes};
 use limits::Limits;
 
 /// Number of logs trimmed in one tick. The others wait for the next one, so that the owner can do other work.
@@ -48,11 +50,19 @@ pub(crate) struct Retention {
     is_limit_passed: bool,
     /// Appends have waited since this time, and the volume's count of deletions has not changed.
     stuck_since: Option<(Duration, u64)>,
+    evictions: Evictions,
 }
 
 impl Retention {
     pub(crate) fn new(now: Duration) -> Self {
-        Self { wanted: None, missing_bytes: 0, next_run_at: now, is_limit_passed: false, stuck_since: None }
+        Self {
+            wanted: None,
+            missing_bytes: 0,
+            next_run_at: now,
+            is_limit_passed: false,
+            stuck_since: None,
+            evictions: Evictions::default(),
+        }
     }
 
     pub(crate) fn missing_bytes(&self) -> u64 {
@@ -77,12 +87,24 @@ impl Retention {
     pub(crate) fn press(&mut self, want: Want, logs: &Logs, cx: &mut Context) {
         self.wanted = Some(Wanted { want, by: TrimmedBy::Pressure });
         let plan = reclaim::plan(&replica_facts(logs, &ReplicaGuards::new(), |_| true, cx), Want::default());
-        cx.space.expect_reclaim(plan.bytes + coming_bytes(logs, cx));
+        cx.space.expect_reclaim(plan.bytes + coming_bytes(logs, cx) + evictable_bytes(logs, cx));
     }
 
     pub(crate) fn end_pressure(&mut self, cx: &mut Context) {
         (self.wanted, self.missing_bytes) = (None, 0);
         cx.space.expect_reclaim(0);
+    }
+
+    /// Notes that a log with tiering has new settings.
+    pub(crate) fn check_uploads_of(&mut self, partition: PartitionId) {
+        self.evictions.add(partition);
+    }
+
+    /// Evicts uploaded records. Call it before [`Self::run`], which then trims only for the room that is still wanted.
+    pub(crate) fn evict(&mut self, logs: &mut Logs, cx: &mut Context) {
+        let want = self.wanted.map_or_else(Want::default, |wanted| still_wanted(wanted, cx).want);
+        let segments = self.evictions.run(logs, want, cx);
+        self.wanted = self.wanted.map(|wanted| Wanted { want: wanted.want.less(0, segments), ..wanted });
     }
 
     /// Makes retention due if this log has passed a limit.
@@ -120,7 +142,9 @@ impl Retention {
     pub(crate) fn run(&mut self, logs: &mut Logs, guards: &ReplicaGuards, cx: &mut Context) {
         let pressed = self.wanted.take().map(|wanted| still_wanted(wanted, cx));
         let pressed_by = pressed.map(|wanted| wanted.by);
-        let want = pressed.map_or_else(Want::default, |wanted| wanted.want.less(coming_bytes(logs, cx), 0));
+        let want = pressed.map_or_else(Want::default, |wanted| {
+            wanted.want.less(coming_bytes(logs, cx) + evictable_bytes(logs, cx), 0)
+        });
         let of_all = self.begin_interval(logs, cx) || pressed.is_some();
         let now_ms = cx.time.ms();
         let facts = replica_facts(
@@ -163,6 +187,7 @@ impl Retention {
 /// Returns the plan of a reclaim for `want` without carrying it out.
 pub(crate) fn plan(want: Want, logs: &Logs, guards: &ReplicaGuards, cx: &Context) -> ReclaimPlan {
     let want = want.less(Limits::of(cx).bytes_to_cut(logs) + schedule::freeable_bytes(logs, cx), 0);
+    let want = want.less(evictable_bytes(logs, cx), 0);
     reclaim::plan(&replica_facts(logs, guards, |_| true, cx), want)
 }
 

@@ -17,6 +17,7 @@ use crate::runtime::meter::survey::Tracked;
 use crate::runtime::refusal;
 use crate::runtime::worker::repair::scrub::Scrubbing;
 use crate::runtime::worker::replication::trims::guards;
+use crate::runtime::worker::state::remote;
 use crate::runtime::worker::state::{State, cleaning};
 
 /// Largest number of logs in one answer. They take half a megabyte.
@@ -175,7 +176,8 @@ fn sizes(
             partition: id.index,
             bytes: log.bytes,
             preallocated_bytes: log.preallocated_bytes,
-            log_start: log.log_start.get(),
+            log_start: remote::start_of(state, &id, &log).get(),
+            remote: remote::size_of(state, &id),
             high_watermark: log.high_watermark.get(),
             log_end: log.log_end.get(),
             fill_bytes_per_s: tracked.map_or(0, Tracked::fill_bytes_per_s),

@@ -12,6 +12,7 @@ use super::levels::LevelLog;
 use super::rebuild::Rebuilding;
 use super::samples::SampleSeen;
 use super::volume_state::VolumeStateRequests;
+use crate::runtime::convert::offset;
 use crate::runtime::shared::cluster_time::ClusterTime;
 use crate::runtime::worker::repair::Repairs;
 use crate::runtime::worker::replication::trims::{ask_for_trim, guards, review_trim_requests};
@@ -115,7 +116,9 @@ impl DiskWatch {
                     self.levels.reclaimed(bytes);
                     state.context.meter().reclaimed(reason, bytes);
                     let (image, me) = (state.context.image(), state.context.spu());
-                    let records = (from, state.records_end(&partition, to));
+                    // Uploaded records count when they expire in the object store.
+                    let uploaded_to = state.tiered.logs.get(&partition).map_or(0, |progress| progress.end);
+                    let records = (from.max(offset(uploaded_to)), state.records_end(&partition, to));
                     state.context.shared.meter.commits.deleted(&image, me, &partition, records);
                     tracing::debug!(%partition, %from, %to, bytes, ?reason, "the node deleted records");
                 }

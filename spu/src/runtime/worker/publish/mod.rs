@@ -131,6 +131,7 @@ fn wire_facts(state: &State, facts: &VolumeFacts, now: Duration) -> v1::VolumeFa
     shown.replicas = u32::try_from(state.replicas.len()).unwrap_or(u32::MAX);
     shown.filesystem = state.volume.filesystem();
     shown.cleaning = state.cleaning.facts().cloned();
+    shown.remote = super::records::uploads::facts(state);
     (shown.stopped_replicas, shown.replicas_stopped) = stopped_replicas(state, now);
     (shown.set_aside, shown.records_set_aside) = records_set_aside(state);
     (shown.offsets_bytes, shown.offsets_limit_bytes) = fullest_offsets(state);

@@ -12,6 +12,7 @@ use plimsoll_storage::log::LogView;
 
 use crate::runtime::meter::survey::{GroupLag, Survey};
 use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::remote::start_of;
 use crate::runtime::worker::state::replica::{Replica, Role};
 
 /// Pause between two surveys.
@@ -122,7 +123,7 @@ fn lags(state: &State, now: Duration) -> BTreeMap<(Arc<str>, TopicId), GroupLag>
             lag.time = lag.time.max(replica.tracked.age(now, commit.offset));
         }
         lag.records += unread;
-        lag.next_to_go |= unread > 0 && commit.offset <= log.log_start;
+        lag.next_to_go |= unread > 0 && commit.offset <= start_of(state, &commit.partition, &log);
     });
     groups
 }

@@ -11,6 +11,7 @@ use super::reads::Reads;
 use crate::replica::LogEnds;
 use crate::runtime::refusal;
 use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::remote::start_of;
 use crate::runtime::worker::state::replica::{AckToken, Replica, Role};
 
 /// Watches the deadlines of the appends that wait for the in-sync set.
@@ -141,7 +142,7 @@ pub(crate) fn acknowledge(
             base_offset: token.base.get(),
             meaning: meaning.into(),
             copies,
-            log_start: state.volume.log(partition).map_or(0, |log| log.log_start.get()),
+            log_start: state.volume.log(partition).map_or(0, |log| start_of(state, partition, &log).get()),
             duplicate: token.duplicate,
             append_time_ms: token.append_time_ms,
         })

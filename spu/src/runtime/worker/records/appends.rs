@@ -34,7 +34,7 @@ const HELD_BYTES_MAX: usize = 32 << 20;
 #[derive(Default)]
 struct Held {
     queue: VecDeque<QueuedProduce>,
-    /// Batches of logs that a job has or creates, or whose leader is about to move. They are older than those of
+    /// Batches of logs that a job has or creates, that wait for an upload, or whose leader is about to move. They are older than those of
     /// their log in `queue`, and delay no other log.
     for_jobs: BTreeMap<PartitionId, Vec<QueuedProduce>>,
     bytes: usize,
@@ -138,7 +138,7 @@ impl Appends {
     /// Appends held batches in order, until one has to wait longer.
     pub(crate) fn release_held(&mut self, state: &mut State, acks: &mut Acknowledger, doubts: &Doubts) {
         for (partition, batches) in std::mem::take(&mut self.held.for_jobs) {
-            if is_with_job(state, &partition) || is_handing_over(state, &partition) {
+            if is_with_job(state, &partition) || takes_no_batches(state, &partition) {
                 self.held.for_jobs.insert(partition, batches);
             } else {
                 batches.into_iter().rev().for_each(|queued| self.held.queue.push_front(queued));
@@ -180,7 +180,7 @@ impl Appends {
         let partition = queued.job.partition;
         if is_with_job(state, &partition)
             || self.held.for_jobs.contains_key(&partition)
-            || (queued.refused.is_none() && is_handing_over(state, &partition))
+            || (queued.refused.is_none() && takes_no_batches(state, &partition))
         {
             self.held.until_job_ends(queued);
             return None;
@@ -281,6 +281,10 @@ impl Appends {
 /// True while a job has this log or creates it.
 pub(crate) fn is_with_job(state: &State, partition: &PartitionId) -> bool {
     state.volume.is_lent(partition) || state.due.is_being_created(partition)
+}
+
+fn takes_no_batches(state: &State, partition: &PartitionId) -> bool {
+    is_handing_over(state, partition) || super::uploads::waits_for_upload(state, partition)
 }
 
 /// True while the leader appends nothing, so that its successor can get the whole log.

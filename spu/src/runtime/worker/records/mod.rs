@@ -6,3 +6,4 @@ pub(crate) mod offsets;
 mod pace;
 pub(crate) mod reads;
 pub(crate) mod transactions;
+pub(crate) mod uploads;

@@ -9,13 +9,16 @@ use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::log::LogView;
+use plimsoll_storage::log::ReadError;
 
 use crate::replica::ProduceRefusal;
+use crate::runtime::convert::offset;
 use crate::runtime::messages::work::{Deletion, Reply};
 use crate::runtime::refusal;
 use crate::runtime::request::{FetchFrom, FetchJob, Fetched, ListOffsetsJob};
 use crate::runtime::shared::Shared;
 use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::remote::{first_offset, size_of, uploaded};
 use crate::runtime::worker::state::replica::Role;
 
 /// Largest number of waiting reads in one worker. A consumer waits once in each of its partitions.
@@ -23,10 +26,16 @@ const WAITERS_MAX: usize = 1 << 17;
 /// Pause between two checks of a consumer that waits for the disk beyond its deadline.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
+const UNTOLD: &str = "the metadata of this node does not tell yet where they are";
+
 /// State of a replica, as consumers may see it.
 #[derive(Clone, Copy, Debug)]
 struct Readable {
+    /// Its start counts the records in the object store, too.
     log: LogView,
+    local_start: Offset,
+    /// The records from the start to here are in the object store.
+    remote_end: Offset,
     high_watermark: Offset,
     /// End of committed records, for reads from the latest offset. `None` until a new leader can confirm it.
     latest: Option<Offset>,
@@ -37,6 +46,15 @@ struct Readable {
 }
 
 impl Readable {
+    /// The answer for an offset that the disk lacks. If it has no records, the handle reads them from the object store.
+    fn not_local(&self, from: Offset) -> Result<Fetched, ErrorDetail> {
+        match from < self.remote_end {
+            true => Ok(self.nothing_from(from)),
+            false if self.leads => Err(refusal::gap(from, self.local_start, self.log.log_end)),
+            false => Err(refusal::remote(UNTOLD)),
+        }
+    }
+
     fn nothing_from(&self, next_offset: Offset) -> Fetched {
         Fetched {
             batches: Bytes::new(),
@@ -191,6 +209,9 @@ fn read(state: &mut State, job: &FetchJob, resume: Option<Offset>) -> Outcome {
     if from >= end {
         return Outcome::AtEnd { from, readable };
     }
+    if from < readable.local_start {
+        return Outcome::Answer(readable.not_local(from));
+    }
     if state.volume.read_soon(&job.partition, from, job.bytes_max) {
         return Outcome::OnDisk { from };
     }
@@ -204,6 +225,9 @@ fn read(state: &mut State, job: &FetchJob, resume: Option<Offset>) -> Outcome {
             let transactions = state.volume.transactions(&job.partition).filter(|_| job.read_committed);
             let aborted = transactions.map(|log| log.aborted_among(&batches)).unwrap_or_default();
             Outcome::Answer(Ok(Fetched { batches, aborted, ..readable.nothing_from(next_offset) }))
+        }
+        Err(ReadError::Damaged { .. } | ReadError::Lost { .. }) if from < readable.remote_end => {
+            Outcome::Answer(readable.not_local(from))
         }
         Err(error) => {
             state.check_failed();
@@ -223,6 +247,10 @@ fn readable(
     let not_leader = || refusal::not_leader(partition, hint(), state.context.spu());
     let replica = state.replicas.get(partition).ok_or_else(not_leader)?;
     let log = state.volume.log(partition).ok_or_else(not_leader)?;
+    let remote = uploaded(state, &image, partition);
+    let (local_start, remote_end) = (log.log_start, offset(remote.map_or(0, |remote| remote.end)));
+    let log =
+        LogView { log_start: first_offset(remote, &log, matches!(replica.role, Role::Leads(_))), ..log };
     let stable = |end| state.volume.transactions(partition).map_or(Some(end), |log| log.stable_end(end));
     match &replica.role {
         Role::Leads(leader) => {
@@ -233,6 +261,8 @@ fn readable(
             let high_watermark = leader.high_watermark();
             Ok(Readable {
                 log,
+                local_start,
+                remote_end,
                 high_watermark,
                 latest: leader.latest(),
                 stable: stable(high_watermark),
@@ -244,6 +274,8 @@ fn readable(
             let high_watermark = log.high_watermark;
             Ok(Readable {
                 log,
+                local_start,
+                remote_end,
                 high_watermark,
                 latest: Some(high_watermark),
                 stable: stable(high_watermark),
@@ -267,6 +299,11 @@ pub(crate) fn list_offsets(
     let latest = readable.latest.ok_or_else(|| unconfirmed(readable))?;
     let at_time = match job.timestamp_ms {
         None => None,
+        Some(_)
+            if !readable.leads && readable.local_start > readable.remote_end.max(readable.log.log_start) =>
+        {
+            return Err(refusal::remote(UNTOLD));
+        }
         Some(time) => {
             let found = state.volume.offset_at(&job.partition, time);
             found.map_err(|error| state.context.place.read_error(&error, Some(readable.log)))?
@@ -278,10 +315,14 @@ pub(crate) fn list_offsets(
         log_end: readable.log.log_end.get(),
         durable_end: readable.log.durable_end.get(),
         leader_epoch: readable.epoch.0,
-        offset_at_timestamp: at_time.filter(|at| *at < latest).map(Offset::get),
+        offset_at_timestamp: at_time
+            .map(|at| at.max(readable.log.log_start))
+            .filter(|at| *at < latest)
+            .map(Offset::get),
         spu_id: state.context.spu().0,
         incarnation: state.context.incarnation().map_or(0, |incarnation| incarnation.0),
         bytes: readable.log.bytes,
+        remote: size_of(state, &job.partition),
         last_stable_offset: readable.stable.map(Offset::get),
         records_end: Some(state.records_end(&job.partition, latest).get()),
     })

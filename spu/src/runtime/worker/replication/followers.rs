@@ -101,6 +101,11 @@ impl Followers {
         {
             return;
         }
+        if answer.has_uploaded && replica.settings.tiering.is_none() {
+            // The replica would take evicted records for deleted ones, and tell its consumers so.
+            replica.fetch_not_before = now + REFUSED_PAUSE;
+            return;
+        }
         replica.complete_since = replica.complete_since.max(LeaderEpoch(answer.complete_since));
         let (leader_start, high_watermark) = (offset(answer.log_start), offset(answer.high_watermark));
         // Only a decision to delete records moves a log start. A leader of an older version may report the

@@ -271,6 +271,7 @@ fn compare(
     }
     answer.high_watermark = leader.high_watermark().get();
     answer.log_start = log.log_start.get();
+    answer.has_uploaded = replica.settings.tiering.is_some_and(|tiering| tiering.uploaded_to.get() > 0);
     answer.epoch_start = leader.epoch_start().get();
     answer.complete_since = replica.complete_since.0;
     let level = position.level().known().unwrap_or(DiskLevel::Normal);

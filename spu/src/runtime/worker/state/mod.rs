@@ -3,6 +3,7 @@
 pub(crate) mod cleaning;
 pub(crate) mod context;
 mod due;
+pub(crate) mod remote;
 pub(crate) mod replica;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -31,6 +32,7 @@ pub(crate) struct State {
     pub(crate) replicas: BTreeMap<PartitionId, Replica>,
     pub(crate) due: Due,
     pub(crate) cleaning: CleaningSummary,
+    pub(crate) tiered: remote::TieredLogs,
     has_failed: bool,
 }
 
@@ -43,6 +45,7 @@ impl State {
             replicas: BTreeMap::new(),
             due: Due::default(),
             cleaning: CleaningSummary::default(),
+            tiered: remote::TieredLogs::default(),
             has_failed: false,
         };
         state.adopt(&state.volume.partitions());
@@ -107,6 +110,9 @@ impl State {
                 if let Some(cleaning) = self.cleaning.facts() {
                     let (bytes, wait) = (cleaning.bytes, cleaning.waits_for().in_words());
                     detail.message += &format!("; compacted topics take {bytes} bytes: {wait}");
+                }
+                if let Some(failure) = &*self.context.shared.remote.failure.borrow() {
+                    detail.message += &format!("; the object store takes no records: {failure}");
                 }
                 detail.retry_after(retry_after)
             }

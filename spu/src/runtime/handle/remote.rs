@@ -1,0 +1,225 @@
+//! The records of a node that are in the object store: for consumers, and for the tasks that upload.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerId};
+use plimsoll_proto::remote::log_of;
+use plimsoll_proto::v1::{self, ErrorDetail, Reason, RemoteLog};
+use plimsoll_storage::log::AbortedTransaction;
+use plimsoll_tier::{Led, Local, Piece, ReadError, Tier, Wanted};
+use tokio::sync::{Notify, mpsc, oneshot};
+
+use super::NodeHandle;
+use crate::runtime::convert::{millis, offset};
+use crate::runtime::messages::work::Work;
+use crate::runtime::refusal;
+use crate::runtime::request::{FetchFrom, FetchJob, Fetched};
+use crate::runtime::shared::Routes;
+use crate::runtime::shared::remote::Links;
+
+/// Length of the queues of the tasks.
+const QUEUED_MAX: usize = 4096;
+/// Clients wait 5 s for an answer.
+const ANSWER_MAX: Duration = Duration::from_secs(4);
+/// A change is proposed again if the metadata does not show it after this time.
+const PROPOSE_AGAIN: Duration = Duration::from_secs(1);
+const NO_STORE: &str = "the node has no setting object_store";
+
+/// A node, for the object store.
+#[derive(Clone, Copy)]
+pub(crate) struct RemoteHandle<'a> {
+    pub(super) node: &'a NodeHandle,
+}
+
+impl<'a> RemoteHandle<'a> {
+    /// Gives the node its store. Returns its changes for the controllers, and the led partitions that have work. Call it once.
+    pub(crate) fn connect(
+        self,
+        tier: Option<Arc<Tier>>,
+    ) -> (mpsc::Receiver<v1::RemoteChange>, mpsc::Receiver<PartitionId>) {
+        let ((changes, proposed), (due, woken)) = (mpsc::channel(QUEUED_MAX), mpsc::channel(QUEUED_MAX));
+        self.node.shared().remote.links.get_or_init(|| Links { tier, changes, due });
+        (proposed, woken)
+    }
+
+    pub(crate) fn tier(self) -> Option<&'a Tier> {
+        self.node.shared().remote.tier()
+    }
+
+    /// The error that has kept the node from using the store for some seconds.
+    pub(crate) fn failure(self) -> Option<String> {
+        self.node.shared().remote.failure.borrow().clone()
+    }
+
+    /// Sets [`Self::failure`]. A node without a store fails as soon as it holds a topic that needs one.
+    pub(crate) fn set_failure(self, failure: Option<String>) {
+        let holds = |routes: &Routes| {
+            let mut tiered =
+                routes.image.topics.values().filter(|it| it.config.is_some_and(|it| it.remote_storage));
+            let me = self.node.shared().spu.0;
+            tiered.any(|topic| topic.partitions.iter().flat_map(|it| &it.replicas).any(|it| it.spu_id == me))
+        };
+        let lacks_store = self.tier().is_none() && holds(&self.node.shared().routes.borrow());
+        self.node.shared().remote.failure.send_replace(failure.or(lacks_store.then(|| NO_STORE.to_owned())));
+    }
+
+    /// Tests the store, for `plimsoll doctor`.
+    pub(crate) async fn check(self) -> v1::CheckObjectStoreResponse {
+        let Some(tier) = self.tier() else { return v1::CheckObjectStoreResponse::default() };
+        let (clock, began) = (self.node.clock(), self.node.clock().now());
+        let checked = clock.timeout(ANSWER_MAX, tier.store.check(self.node.cluster_id())).await;
+        let silent = |_| Err(format!("no answer in {} s", ANSWER_MAX.as_secs()));
+        v1::CheckObjectStoreResponse {
+            url: tier.store.url().to_owned(),
+            failure: checked.unwrap_or_else(silent).err().unwrap_or_default(),
+            took_ms: millis(clock.now().saturating_sub(began)),
+        }
+    }
+
+    /// Adds the records to an answer that [awaits them](Fetched::awaits_download), if they come by the deadline.
+    pub(super) async fn complete(
+        self,
+        job: FetchJob,
+        fetched: Fetched,
+        deadline: Duration,
+    ) -> Result<Fetched, ErrorDetail> {
+        let (image, from, log_end) = (self.node.metadata(), fetched.next_offset, fetched.high_watermark);
+        let Some(log) = log_of(&image, &job.partition).filter(|log| from.get() < log.end) else {
+            return Ok(fetched);
+        };
+        if from < log.start_offset() {
+            return Err(match job.from {
+                FetchFrom::Offset(_) => refusal::trimmed(from, log.start_offset(), log_end),
+                FetchFrom::Earliest | FetchFrom::Latest => {
+                    refusal::remote("the oldest ones have just expired")
+                }
+            });
+        }
+        let limit = if job.read_committed { fetched.last_stable_offset } else { fetched.high_watermark };
+        let wanted = Wanted { from: from.get(), limit: limit.get(), bytes_max: job.bytes_max };
+        let reading =
+            self.tier().ok_or_else(|| refusal::remote(NO_STORE))?.reader.read(job.partition, log, wanted);
+        let read = match deadline.saturating_sub(self.node.clock().now()) {
+            Duration::ZERO => reading.now_or_never(),
+            left => self.node.clock().timeout(left, reading).await.ok(),
+        };
+        let records = match read {
+            None => return Ok(fetched),
+            Some(Ok(records)) => records,
+            Some(Err(ReadError::Gap { to })) => return Err(refusal::gap(from, offset(to), log_end)),
+            Some(Err(ReadError::Store(error))) => return Err(refusal::remote(error)),
+        };
+        let bytes = u64::try_from(records.batches.len()).unwrap_or(u64::MAX);
+        self.node
+            .shared()
+            .meter
+            .topics
+            .of(job.partition.topic_id)
+            .gave(bytes, records.next_offset - from.get());
+        let aborted = records.aborted.iter().filter(|_| job.read_committed).map(|it| AbortedTransaction {
+            producer: ProducerId(it.producer_id),
+            first_offset: offset(it.first_offset),
+            marker_offset: offset(it.marker_offset),
+        });
+        let (aborted, next_offset) = (aborted.collect(), offset(records.next_offset));
+        Ok(Fetched { batches: records.batches, aborted, next_offset, ..fetched })
+    }
+
+    /// Corrects the result of a local search by time, if an evicted record is the first.
+    pub(super) async fn search(
+        self,
+        partition: PartitionId,
+        timestamp_ms: i64,
+        mut ends: v1::ListOffsetsResponse,
+    ) -> Result<v1::ListOffsetsResponse, ErrorDetail> {
+        let (image, local_start) = (self.node.metadata(), ends.remote.map_or(0, |remote| remote.local_start));
+        let evicted = log_of(&image, &partition).filter(|log| log.start < local_start.min(log.end));
+        let Some(log) = evicted else { return Ok(ends) };
+        let reader = &self.tier().ok_or_else(|| refusal::remote(NO_STORE))?.reader;
+        let found =
+            self.node.clock().timeout(ANSWER_MAX, reader.search(partition, log, (timestamp_ms, local_start)));
+        let found = found.await.map_err(refusal::remote)?.map_err(refusal::remote)?;
+        ends.offset_at_timestamp = found.or(ends.offset_at_timestamp);
+        Ok(ends)
+    }
+
+    /// Ends an order to delete the records before `to`, after the local log has moved its start. Returns the new start.
+    pub(super) async fn delete(
+        self,
+        partition: PartitionId,
+        (to, local_start): (Option<Offset>, Offset),
+        deadline: Duration,
+    ) -> Result<Offset, ErrorDetail> {
+        let image = self.node.metadata();
+        let Some(info) = image.partition(&partition).filter(|_| log_of(&image, &partition).is_some()) else {
+            return Ok(local_start);
+        };
+        let (led, to) = ((partition, LeaderEpoch(info.leader_epoch)), to.unwrap_or(local_start));
+        let left = deadline.saturating_sub(self.node.clock().now()).max(PROPOSE_AGAIN);
+        let committed = self.node.clock().timeout(left, self.commit(led, to.get(), None)).await;
+        let why = "the controllers have not committed the new start of the log yet; try again";
+        committed.map_err(|_| ErrorDetail::unknown(Reason::TimedOut, why))?;
+        Ok(log_of(&self.node.metadata(), &partition).map_or(to, RemoteLog::start_offset))
+    }
+
+    /// Proposes a change until the metadata shows it. A repeated change has no effect.
+    async fn commit(self, led: (PartitionId, LeaderEpoch), start: u64, next: Option<RemoteLog>) {
+        let shows = |routes: &Arc<Routes>| {
+            log_of(&routes.image, &led.0).is_some_and(|log| {
+                let is_next =
+                    |next: &RemoteLog| (log.version, &log.manifest) == (next.version, &next.manifest);
+                log.start >= start && next.as_ref().is_none_or(is_next)
+            })
+        };
+        let mut routes = self.node.shared().routes.subscribe();
+        while !shows(&routes.borrow_and_update()) {
+            self.node.shared().remote.propose(led, start, next.clone());
+            let shown = async { drop(routes.wait_for(shows).await) };
+            let _ = self.node.clock().timeout(PROPOSE_AGAIN, shown).await;
+        }
+    }
+}
+
+/// A partition that the node leads, for its uploader.
+pub(crate) struct LedPartition {
+    pub(crate) node: NodeHandle,
+    pub(crate) partition: PartitionId,
+    pub(crate) epoch: LeaderEpoch,
+    pub(crate) due: Notify,
+}
+
+impl LedPartition {
+    async fn ask<T>(&self, work: impl FnOnce(oneshot::Sender<T>) -> Work) -> Option<T> {
+        let (worker, (reply, answer)) = (self.node.worker_of(&self.partition).ok()?, oneshot::channel());
+        self.node.ask(worker, work(reply), answer, Duration::ZERO).await.ok()
+    }
+}
+
+impl Led for LedPartition {
+    fn committed(&self) -> Option<(RemoteLog, LeaderEpoch)> {
+        let image = self.node.metadata();
+        Some((
+            log_of(&image, &self.partition)?.clone(),
+            LeaderEpoch(image.partition(&self.partition)?.leader_epoch),
+        ))
+    }
+
+    async fn woken(&self) {
+        self.due.notified().await;
+    }
+
+    async fn state(&self) -> Option<Local> {
+        self.ask(|reply| Work::UploadState { partition: self.partition, reply }).await?
+    }
+
+    async fn read(&self, from: u64, to: u64) -> Piece {
+        let (partition, offsets) = (self.partition, offset(from)..offset(to));
+        self.ask(|reply| Work::ReadUpload { partition, offsets, reply }).await.unwrap_or(Piece::Later)
+    }
+
+    async fn commit(&self, next: RemoteLog) {
+        self.node.remote().commit((self.partition, self.epoch), next.start, Some(next)).await;
+    }
+}

@@ -1,0 +1,52 @@
+//! The ways from the workers and the handle to the object store and its tasks.
+
+use std::sync::{Arc, OnceLock};
+
+use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
+use plimsoll_proto::v1;
+use plimsoll_tier::Tier;
+use tokio::sync::{mpsc, watch};
+
+/// The queues of the tasks. If one is full, its sender asks again later.
+#[derive(Debug)]
+pub(crate) struct Links {
+    /// `None` if the node has no object store.
+    pub(crate) tier: Option<Arc<Tier>>,
+    /// Changes for the controllers.
+    pub(crate) changes: mpsc::Sender<v1::RemoteChange>,
+    /// Led partitions that have something to upload or to delete.
+    pub(crate) due: mpsc::Sender<PartitionId>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Remote {
+    pub(crate) links: OnceLock<Links>,
+    /// The reason why the node has not been able to use the store for some seconds.
+    pub(crate) failure: watch::Sender<Option<String>>,
+}
+
+impl Remote {
+    pub(crate) fn tier(&self) -> Option<&Tier> {
+        self.links.get()?.tier.as_deref()
+    }
+
+    pub(crate) fn wake(&self, partition: PartitionId) {
+        if let Some(links) = self.links.get() {
+            let _ = links.due.try_send(partition);
+        }
+    }
+
+    /// Asks for a log that starts at `start`, and that is `next` if that is given. The metadata shows the result.
+    pub(crate) fn propose(
+        &self,
+        (partition, epoch): (PartitionId, LeaderEpoch),
+        start: u64,
+        next: Option<v1::RemoteLog>,
+    ) {
+        let (topic_id, partition) = (partition.topic_id.to_bytes(), partition.index);
+        let change = v1::RemoteChange { topic_id, partition, leader_epoch: epoch.0, start, next };
+        if let Some(links) = self.links.get() {
+            drop(links.changes.try_send(change));
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! The worker's part of uploads: it finds the logs that have work, reads for the uploader, and holds producers back that
+//! outrun it (`docs/rfcs/0042-eviction.md`).
+
+use std::ops::Range;
+use std::time::Duration;
+
+use plimsoll_proto::ids::{Offset, PartitionId};
+use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::remote::log_of;
+use plimsoll_proto::v1;
+use plimsoll_storage::log::ReadError;
+use plimsoll_tier::{BLOCK_BYTES, Local, Piece, Retention};
+
+use crate::runtime::convert::{aborted_to_wire, millis, offset};
+use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::remote::Progress;
+use crate::runtime::worker::state::replica::Role;
+
+/// The pause between two looks grows with the number of tiered logs, up to [`PAUSE_MAX`].
+const PAUSE_PER_LOG: Duration = Duration::from_micros(200);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// Producers do not wait for an upload that takes longer.
+const STALLED_AFTER: Duration = Duration::from_secs(15);
+
+/// Looks at the tiered logs, if that is due.
+pub(crate) fn tick(state: &mut State, now: Duration) {
+    if now < state.tiered.next_look_at {
+        return;
+    }
+    let (image, mut summary) = (state.context.image(), v1::VolumeRemote::default());
+    let mut logs = std::mem::take(&mut state.tiered.logs);
+    for (partition, progress) in &mut logs {
+        look(state, &image, (partition, progress), &mut summary, now);
+    }
+    let pause = PAUSE_PER_LOG.saturating_mul(u32::try_from(logs.len()).unwrap_or(u32::MAX));
+    (state.tiered.logs, state.tiered.summary) = (logs, summary);
+    state.tiered.next_look_at = now + pause.min(PAUSE_MAX);
+}
+
+fn look(
+    state: &mut State,
+    image: &MetadataImage,
+    (partition, progress): (&PartitionId, &mut Progress),
+    summary: &mut v1::VolumeRemote,
+    now: Duration,
+) -> Option<()> {
+    let (remote, log) = (log_of(image, partition)?, state.volume.log(partition)?);
+    let shared = &state.context.shared;
+    summary.local_bytes += log.bytes;
+    if let Some(start) = progress.start.filter(|start| *start < remote.start.min(remote.end)) {
+        let expired = (offset(start), offset(remote.start.min(remote.end)));
+        shared.meter.commits.deleted(image, shared.spu, partition, expired);
+    }
+    let waited = progress.waits_since.filter(|_| progress.end == remote.end);
+    *progress = Progress { start: Some(remote.start), end: remote.end, waits_since: None };
+
+    let local = local(state, image, partition)?;
+    let (behind_bytes, behind) = state.volume.uploads(partition, remote.covered_to())?.behind();
+    progress.waits_since = (behind_bytes > 0).then(|| waited.unwrap_or(now));
+    summary.bytes += remote.bytes;
+    summary.behind_bytes += behind_bytes;
+    summary.behind_ms = summary.behind_ms.max(millis(behind));
+    if local.is_due() {
+        shared.remote.wake(*partition);
+    }
+    let replica = state.replicas.get_mut(partition)?;
+    if remote.is_empty() && local.start > remote.start {
+        // Retention has deleted records before their upload. Followers learn from the entry that they are gone.
+        shared.remote.propose((*partition, replica.epoch), local.start, None);
+    } else if remote.start < local.start {
+        replica
+            .tracked
+            .found_oldest(log.log_start, Some(remote.first_appended_ms).filter(|ms| *ms < u64::MAX));
+    }
+    Some(())
+}
+
+/// The figures of the volume for heartbeats. `None` if it has nothing to do with an object store.
+pub(crate) fn facts(state: &State) -> Option<v1::VolumeRemote> {
+    let failure = state.context.shared.remote.failure.borrow().clone();
+    (failure.is_some() || !state.tiered.logs.is_empty())
+        .then(|| v1::VolumeRemote { failure: failure.unwrap_or_default(), ..state.tiered.summary.clone() })
+}
+
+/// `None` unless this replica leads.
+pub(crate) fn state_of(state: &State, partition: &PartitionId) -> Option<Local> {
+    local(state, &state.context.image(), partition)
+}
+
+fn local(state: &State, image: &MetadataImage, partition: &PartitionId) -> Option<Local> {
+    let replica = state.replicas.get(partition).filter(|replica| matches!(replica.role, Role::Leads(_)))?;
+    let remote = log_of(image, partition)?;
+    let uploads = state.volume.uploads(partition, remote.covered_to())?;
+    Some(Local {
+        remote: remote.clone(),
+        start: state.volume.log(partition)?.log_start.get(),
+        due_to: uploads.due_to().get(),
+        retention: Retention {
+            age_ms_max: replica.settings.retention_age_max.map(millis),
+            bytes_max: replica.settings.retention_bytes_max,
+            waiting_bytes: uploads.waiting_bytes(),
+            now_ms: state.context.shared.time.borrow().ms_at(state.now()),
+        },
+    })
+}
+
+/// Reads settled records, with the transactions among them that were aborted.
+pub(crate) fn read(state: &mut State, partition: &PartitionId, offsets: Range<Offset>) -> Piece {
+    let settled = state.volume.transactions(partition).map_or(Offset::ZERO, |log| log.settled_end());
+    if state.leader(partition).is_none() || offsets.end > settled {
+        return Piece::Later;
+    }
+    match state.volume.read(partition, offsets.start, offsets.end, BLOCK_BYTES) {
+        Ok(batches) => {
+            // The read may have found damage, after which the log no longer knows its transactions.
+            let Some(log) = state.volume.transactions(partition).filter(|log| log.is_certain()) else {
+                return Piece::Later;
+            };
+            let aborted = log.aborted_among(&batches).iter().map(aborted_to_wire).collect();
+            Piece::Batches {
+                batches,
+                aborted,
+                appended_ms: state.volume.appended_ms(partition, offsets.start),
+            }
+        }
+        Err(ReadError::OffsetTrimmed { log_start: to, .. } | ReadError::Lost { to, .. }) => {
+            Piece::Gone(to.get())
+        }
+        Err(_) => {
+            state.check_failed();
+            Piece::Later
+        }
+    }
+}
+
+/// True while a log takes no batches, because a replica is short of room and an upload will make some.
+pub(crate) fn waits_for_upload(state: &State, partition: &PartitionId) -> bool {
+    let waits = || {
+        let progress = state.tiered.logs.get(partition)?;
+        let replica = state.replicas.get(partition)?;
+        let Role::Leads(leader) = &replica.role else { return None };
+        let uploads = state.volume.uploads(partition, replica.settings.tiering?.uploaded_to)?;
+        let is_stalled = || progress.waits_since.is_some_and(|since| state.now() >= since + STALLED_AFTER);
+        Some(
+            (uploads.is_short() || leader.has_throttled_member())
+                && uploads.behind().0 > 0
+                && !is_stalled()
+                && state.context.shared.remote.failure.borrow().is_none(),
+        )
+    };
+    waits().unwrap_or(false)
+}

@@ -1,0 +1,142 @@
+//! The replicas of topics with remote storage, and the place of their local logs within their partitions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
+use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::remote::{NOTHING, log_of};
+use plimsoll_proto::v1::{self, RemoteLog};
+use plimsoll_storage::log::{LogSettings, LogView, Tiering};
+use plimsoll_storage::volume::LogChange;
+
+use super::State;
+use super::replica::Role;
+use crate::runtime::convert::{millis, offset};
+
+/// The active segments of all tiered logs together take at most this part of a volume.
+const ACTIVE_SHARE: u64 = 16;
+/// A log has at least this many segments within its local size limit.
+const SEGMENTS_MIN: u64 = 4;
+
+/// The tiered logs of one volume.
+#[derive(Debug, Default)]
+pub(crate) struct TieredLogs {
+    pub(crate) logs: BTreeMap<PartitionId, Progress>,
+    /// All of them together, as they were a moment ago.
+    pub(crate) summary: v1::VolumeRemote,
+    pub(crate) next_look_at: Duration,
+}
+
+/// The uploaded part of one log at the last look.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Progress {
+    /// `None` before the first look.
+    pub(crate) start: Option<u64>,
+    pub(crate) end: u64,
+    /// The log has had sealed segments to upload since this time, and `end` has not moved.
+    pub(crate) waits_since: Option<Duration>,
+}
+
+impl TieredLogs {
+    /// Takes the replicas of the volume from new metadata.
+    pub(crate) fn assign<'a>(&mut self, replicas: impl Iterator<Item = (PartitionId, &'a v1::TopicConfig)>) {
+        let tiered = replicas.filter(|(_, config)| config.remote_storage);
+        self.logs = tiered.map(|(id, _)| (id, self.logs.get(&id).copied().unwrap_or_default())).collect();
+    }
+}
+
+/// Adds the local limits and the uploaded end to the settings of a tiered log.
+pub(crate) fn with_tiering(
+    state: &State,
+    (config, info): (&v1::TopicConfig, &v1::PartitionInfo),
+    settings: LogSettings,
+) -> LogSettings {
+    if !config.remote_storage {
+        return settings;
+    }
+    let tiering = Tiering {
+        uploaded_to: info.remote.as_deref().unwrap_or(&NOTHING).covered_to(),
+        age_max: Some(config.local_retention_ms).filter(|ms| *ms > 0).map(Duration::from_millis),
+        bytes_max: Some(config.local_retention_bytes).filter(|bytes| *bytes > 0),
+    };
+    let logs = u64::try_from(state.tiered.logs.len()).unwrap_or(u64::MAX).max(1);
+    let by_volume = state.volume.level().capacity_bytes / ACTIVE_SHARE / logs;
+    let most = tiering.bytes_max.map_or(by_volume, |bytes| by_volume.min(bytes / SEGMENTS_MIN));
+    // With a power of two, a further log rarely changes the settings of all others.
+    let segment_bytes_max = settings.segment_bytes_max.min(1 << most.max(1).ilog2());
+    LogSettings { tiering: Some(tiering), segment_bytes_max, ..settings }
+}
+
+/// The uploaded part of a partition. `None` if the local log is all that there is.
+pub(crate) fn uploaded<'a>(
+    state: &State,
+    image: &'a MetadataImage,
+    partition: &PartitionId,
+) -> Option<&'a RemoteLog> {
+    // Metadata from before the registration may not know that the last run has evicted records.
+    let is_unsure = || {
+        state.context.shared.remote.tier().is_some()
+            && state.context.incarnation().is_none_or(|run| image.version.0 < run.0)
+            && !state.volume.is_offset_store(partition)
+    };
+    log_of(image, partition).or_else(|| is_unsure().then_some(&NOTHING))
+}
+
+/// First offset of a partition, in either tier. Only a leader knows that no later upload has the records that it lacks.
+pub(crate) fn first_offset(remote: Option<&RemoteLog>, log: &LogView, leads: bool) -> Offset {
+    match remote {
+        None => log.log_start,
+        Some(remote) if leads && remote.is_empty() => remote.start_offset().max(log.log_start),
+        Some(remote) => remote.start_offset(),
+    }
+}
+
+/// As [`first_offset`], for a local log.
+pub(crate) fn start_of(state: &State, partition: &PartitionId, log: &LogView) -> Offset {
+    if !state.tiered.logs.contains_key(partition) {
+        return log.log_start;
+    }
+    let leads = state.replicas.get(partition).is_some_and(|replica| matches!(replica.role, Role::Leads(_)));
+    first_offset(log_of(&state.context.image(), partition), log, leads)
+}
+
+/// `None` unless the topic has remote storage.
+pub(crate) fn size_of(state: &State, partition: &PartitionId) -> Option<v1::RemoteSize> {
+    state.tiered.logs.get(partition)?;
+    let (image, log) = (state.context.image(), state.volume.log(partition)?);
+    let remote = log_of(&image, partition)?;
+    let uploads = state.volume.uploads(partition, remote.covered_to())?;
+    let (behind_bytes, behind) = uploads.behind();
+    let local_bytes = log.bytes.saturating_sub(uploads.waiting_bytes());
+    Some(v1::RemoteSize {
+        local_start: log.log_start.get(),
+        end: remote.end,
+        bytes: remote.bytes,
+        evicted_bytes: remote.bytes.saturating_sub(local_bytes),
+        behind_bytes,
+        behind_ms: millis(behind),
+    })
+}
+
+/// The change that a replica must make before it leads, so that its log continues the uploaded records. These were
+/// committed, so they stay whatever an election has given up.
+pub(crate) fn change_before_leading(
+    state: &State,
+    partition: &PartitionId,
+    info: &v1::PartitionInfo,
+) -> Option<LogChange> {
+    let (remote, log) = (info.remote.as_deref()?, state.volume.log(partition)?);
+    if log.log_end < remote.covered_to() {
+        return Some(LogChange::Trim(remote.covered_to()));
+    }
+    let (end, last) = (offset(remote.end), LeaderEpoch(remote.last_epoch));
+    let differs = log.log_start < end
+        && info.lossy_epoch > remote.last_epoch
+        && match state.volume.epoch_end(partition, last) {
+            Some((epoch, until)) => epoch != last || until < end,
+            // The log has only older epochs, or it has forgotten this one.
+            None => log.last_epoch < Some(last),
+        };
+    differs.then_some(if log.log_end > end { LogChange::Truncate(end) } else { LogChange::Trim(end) })
+}

@@ -1,0 +1,43 @@
+//! The objects of deleted topics. Such a topic has no leader, so the live node with the lowest id deletes them.
+
+use std::sync::Arc;
+
+use plimsoll_proto::ids::{SpuId, TopicId};
+use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::v1::SpuState;
+use plimsoll_tier::{Sweeper, Tier};
+
+use super::Images;
+use crate::runtime::NodeHandle;
+
+pub(super) async fn run(node: NodeHandle, tier: Arc<Tier>, mut images: Images) {
+    let me = node.identity().0;
+    loop {
+        let latest = duty(&images.borrow_and_update(), me);
+        let changed = async { images.wait_for(|image| duty(image, me) != latest).await.is_ok() };
+        let goes_on = tokio::select! {
+            biased;
+            goes_on = changed => goes_on,
+            () = sweep(&node, &tier), if latest.is_some() => false,
+        };
+        if !goes_on {
+            return;
+        }
+    }
+}
+
+/// The topic that was deleted last, if this node has to sweep.
+fn duty(image: &MetadataImage, me: SpuId) -> Option<TopicId> {
+    let first = image.spus.iter().find(|(_, spu)| spu.state() != SpuState::Offline)?;
+    image.deleted.back().copied().filter(|_| *first.0 == me && image.object_store.is_some())
+}
+
+/// Sweeps at once, and then ever more rarely: an upload may have been on its way.
+async fn sweep(node: &NodeHandle, tier: &Tier) {
+    let (mut pause, is_deleted) = (Sweeper::FIRST_PAUSE, |topic| node.metadata().deleted.contains(&topic));
+    loop {
+        tier.store.persist(|| tier.sweeper.deleted_topics(is_deleted)).await;
+        node.clock().sleep(pause).await;
+        pause = Sweeper::pause_after(pause);
+    }
+}

@@ -1,0 +1,129 @@
+//! Tells the controllers about uploads, about the place of the store, and whether the node can use it.
+
+use std::time::Duration;
+
+use plimsoll_host::Host;
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::remote::CHANGES_MAX;
+use plimsoll_proto::v1::{self, ChangeRemoteRequest, SpuState};
+use plimsoll_tier::Store;
+use tokio::sync::mpsc;
+
+use super::Images;
+use crate::control::Controllers;
+use crate::runtime::NodeHandle;
+
+/// A shorter fault is not reported. Stores refuse single requests all the time.
+const LASTING: Duration = Duration::from_secs(3);
+const LOOK_AGAIN: Duration = Duration::from_millis(250);
+/// Pause between two readings of the marker. They find a fault while nothing is uploaded.
+const VERIFY_AGAIN: Duration = Duration::from_secs(5);
+
+#[derive(Clone)]
+pub(super) struct Reports {
+    pub(super) host: Host,
+    pub(super) node: NodeHandle,
+    pub(super) controllers: Controllers,
+}
+
+impl Reports {
+    /// Sends the changes that have queued up during the last request in the next one.
+    pub(super) async fn send_changes(self, mut queued: mpsc::Receiver<v1::RemoteChange>) {
+        let mut changes = Vec::new();
+        while queued.recv_many(&mut changes, CHANGES_MAX).await > 0 {
+            self.send(ChangeRemoteRequest { changes: std::mem::take(&mut changes), ..Default::default() })
+                .await;
+        }
+    }
+
+    pub(super) async fn watch_store(self, mut images: Images) {
+        match self.node.remote().tier() {
+            Some(tier) => {
+                drop(futures::join!(self.keep_verified(&tier.store, images), self.report(Some(&tier.store))))
+            }
+            None if images.wait_for(|image| image.object_store.is_some()).await.is_ok() => {
+                self.report(None).await
+            }
+            None => {}
+        }
+    }
+
+    /// Records the store of this node as that of the cluster, unless it has one. Then reads its marker from time to time.
+    async fn keep_verified(&self, store: &Store, mut images: Images) {
+        if images.wait_for(|image| image.feature_level.has(Feature::ObjectStore)).await.is_err() {
+            return;
+        }
+        let mut offer = None;
+        loop {
+            let recorded = images.borrow_and_update().object_store.clone();
+            if let Some(recorded) = recorded {
+                store.follow(&recorded);
+                break;
+            }
+            let is_recorded = async { drop(images.wait_for(|image| image.object_store.is_some()).await) };
+            let offering = async {
+                if offer.is_none() {
+                    offer = Some(store.offer(self.node.cluster_id()).await);
+                }
+                self.send(ChangeRemoteRequest { store: offer.clone(), ..Default::default() }).await;
+                self.host.clock.sleep(LOOK_AGAIN).await;
+            };
+            tokio::select! {
+                biased;
+                () = is_recorded => {}
+                () = offering => {}
+            }
+        }
+        loop {
+            store.persist(|| store.verify()).await;
+            self.host.clock.sleep(VERIFY_AGAIN).await;
+        }
+    }
+
+    /// Keeps the workers, the log and the controllers informed.
+    async fn report(&self, store: Option<&Store>) {
+        // After a start, the node knows no fault before it has tried for a while.
+        let sure_at = self.host.clock.now() + VERIFY_AGAIN + LASTING;
+        let mut has_failed = false;
+        loop {
+            self.host.clock.sleep(LOOK_AGAIN).await;
+            let (before, fault) = (self.node.remote().failure(), store.and_then(Store::fault));
+            // A fault ends when no work fails any more, however young that work is.
+            let fault = fault.filter(|(age, _)| *age >= LASTING || before.is_some());
+            self.node.remote().set_failure(fault.map(|(_, error)| error.to_string()));
+            let failure = self.node.remote().failure();
+            match (before, &failure) {
+                (None, Some(error)) => {
+                    tracing::warn!("the node can't use the object store, and keeps trying: {error}")
+                }
+                (Some(_), None) => tracing::info!("the node can use the object store again"),
+                (None, None) | (Some(_), Some(_)) => {}
+            }
+            has_failed |= failure.is_some();
+            if (has_failed || self.host.clock.now() >= sure_at) && self.is_news(failure.is_some()) {
+                self.send(ChangeRemoteRequest {
+                    failure: Some(failure.unwrap_or_default()),
+                    ..Default::default()
+                })
+                .await;
+            }
+        }
+    }
+
+    /// True if the metadata is wrong about this node, or still names one that is offline.
+    fn is_news(&self, fails: bool) -> bool {
+        let image = self.node.metadata();
+        let Some(store) = &image.object_store else { return false };
+        let named = store.fault.as_ref().map_or(&[][..], |fault| &fault.spu_ids);
+        let is_live =
+            |id: &u32| image.spus.values().any(|spu| spu.spu_id == *id && spu.state() != SpuState::Offline);
+        named.contains(&self.node.identity().0.0) != fails || !named.iter().all(is_live)
+    }
+
+    async fn send(&self, request: ChangeRemoteRequest) {
+        let ((spu, incarnation), cluster_id) = (self.node.identity(), self.node.cluster_id().to_bytes());
+        let request =
+            ChangeRemoteRequest { cluster_id, spu_id: spu.0, incarnation: incarnation.0, ..request };
+        self.controllers.change_remote(request).await;
+    }
+}

@@ -1,0 +1,247 @@
+//! Reads uploaded records, block by block.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use plimsoll_proto::batch::{Limits, iter_batches, records};
+use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::v1::{AbortedTransaction, RemoteLog};
+
+use crate::cache::{Cache, Loads, Pending};
+use crate::manifest::{Block, Content, Entry};
+use crate::manifests::Manifests;
+use crate::{Store, StoreError};
+
+/// Memory for the blocks of all readers.
+const CACHE_BYTES: u64 = 64 << 20;
+/// A smaller block counts as this much, which limits their number.
+const BLOCK_BYTES_MIN: u64 = 64 << 10;
+/// Blocks that are downloaded before a reader asks for them, while a quarter of the memory stays free for others.
+const BLOCKS_AHEAD: usize = 4;
+
+/// A failed read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    /// The records exist, but can't be read now. Try again.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// The store does not have the offsets before `to`, and never will. Continue there.
+    #[error("the object store has no records before offset {to}")]
+    Gap {
+        /// The next offset that may exist.
+        to: u64,
+    },
+}
+
+/// The batches that a consumer asks for.
+#[derive(Clone, Copy, Debug)]
+pub struct Wanted {
+    /// The first batch has this offset. It must lie in the uploaded part of the log.
+    pub from: u64,
+    /// No batch ends behind this offset.
+    pub limit: u64,
+    /// If the first batch is larger, it comes whole.
+    pub bytes_max: usize,
+}
+
+/// The result of a read.
+#[derive(Clone, Debug)]
+pub struct Records {
+    /// Whole batches.
+    pub batches: Bytes,
+    /// Offset behind the last one.
+    pub next_offset: u64,
+    /// The aborted transactions that overlap these batches.
+    pub aborted: Vec<AbortedTransaction>,
+}
+
+/// An offset of a partition never gets other records once it is uploaded. So offsets name a block, whichever manifest is current.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Key {
+    partition: PartitionId,
+    to: u64,
+    from: u64,
+}
+
+/// A block and its object.
+struct Located {
+    key: Key,
+    name: String,
+    block: Block,
+}
+
+/// Serves the reads of all consumers of a node.
+pub struct Reader {
+    store: Store,
+    manifests: Arc<Manifests>,
+    /// `None` stands for a block that another cluster has deleted.
+    blocks: Cache<Key, Option<Content>>,
+}
+
+impl Reader {
+    pub(crate) fn new(store: Store, manifests: Arc<Manifests>, loads: Loads) -> Self {
+        Self { blocks: Cache::new(CACHE_BYTES, store.host().clock.clone(), loads), store, manifests }
+    }
+
+    /// Reads from one block. Returns at the first poll if the block is in memory. If the future is dropped, the download
+    /// goes on, and a call within two seconds of its end gets the records.
+    ///
+    /// # Errors
+    /// [`ReadError`].
+    pub async fn read(
+        &self,
+        partition: PartitionId,
+        log: &RemoteLog,
+        wanted: Wanted,
+    ) -> Result<Records, ReadError> {
+        let (key, content) = match self.begun(partition, wanted.from) {
+            Some((key, pending)) => (key, pending.ended().await?),
+            None => {
+                let found = self.locate(partition, log, wanted.from, i64::MIN).await?;
+                let next = found.as_ref().map_or(log.end, |found| found.key.from);
+                let found = found.filter(|_| next <= wanted.from).ok_or(ReadError::Gap { to: next })?;
+                (found.key, self.content(&found).await?)
+            }
+        };
+        let records = cut((*content).as_ref().ok_or(ReadError::Gap { to: key.to })?, wanted);
+        // A caller that asks for one byte only looks at a batch, or waits for the block.
+        if wanted.bytes_max > 1 {
+            if records.next_offset >= key.to {
+                self.blocks.spend(&key);
+            }
+            self.read_ahead(partition, log, key.to);
+        }
+        Ok(records)
+    }
+
+    /// The first uploaded record before `limit` that has at least this timestamp. Cancel safe.
+    ///
+    /// # Errors
+    /// [`StoreError`]; try again.
+    pub async fn search(
+        &self,
+        partition: PartitionId,
+        log: &RemoteLog,
+        (timestamp_ms, limit): (i64, u64),
+    ) -> Result<Option<u64>, StoreError> {
+        let mut from = log.start;
+        while from < limit && timestamp_ms <= log.max_timestamp_ms {
+            let Some(found) = self.locate(partition, log, from, timestamp_ms).await? else { break };
+            if found.key.from >= limit {
+                break;
+            }
+            let content = self.content(&found).await?;
+            self.blocks.spend(&found.key);
+            if let Some(offset) = (*content).as_ref().and_then(|it| first_since(it, from, timestamp_ms)) {
+                return Ok(Some(offset).filter(|offset| *offset < limit));
+            }
+            from = found.key.to;
+        }
+        Ok(None)
+    }
+
+    fn begun(&self, partition: PartitionId, offset: u64) -> Option<(Key, Pending<Option<Content>>)> {
+        let lowest = Key { partition, to: offset.saturating_add(1), from: 0 };
+        self.blocks.find(&lowest, |key| key.partition == partition && key.from <= offset)
+    }
+
+    /// The first block that ends behind `offset` and reaches the timestamp.
+    async fn locate(
+        &self,
+        partition: PartitionId,
+        log: &RemoteLog,
+        offset: u64,
+        timestamp_ms: i64,
+    ) -> Result<Option<Located>, StoreError> {
+        let fits = |block: &Block| {
+            block.to > offset && block.from < log.end && block.max_timestamp_ms >= timestamp_ms
+        };
+        let within = |entry: &Entry| {
+            let block = *entry.blocks.iter().find(|block| fits(block))?;
+            Some(Located {
+                key: Key { partition, to: block.to, from: block.from },
+                name: entry.name.clone(),
+                block,
+            })
+        };
+        let manifest = self.manifests.of(log).await?;
+        for entry in &manifest.entries[manifest.entries.partition_point(|entry| entry.to() <= offset)..] {
+            let found = match within(entry) {
+                Some(page) if entry.is_page => {
+                    self.manifests.named(&page.name).await?.entries.iter().find_map(within)
+                }
+                found => found,
+            };
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    async fn content(&self, found: &Located) -> Result<Arc<Option<Content>>, StoreError> {
+        self.blocks.get(&found.key, cost(&found.block), || self.download(found)).await
+    }
+
+    fn download(
+        &self,
+        found: &Located,
+    ) -> impl Future<Output = Result<Option<Content>, StoreError>> + Send + use<> {
+        let (store, name, block) = (self.store.clone(), found.name.clone(), found.block);
+        let is_own = self.manifests.is_own(&name);
+        async move {
+            match store.get(&name, Some(block.range())).await {
+                Err(StoreError::NotFound(_)) if !is_own => store.verify().await.map(|()| None),
+                bytes => block.open(bytes?).map(Some).ok_or_else(|| store.damaged(&name)),
+            }
+        }
+    }
+
+    fn read_ahead(&self, partition: PartitionId, log: &RemoteLog, from: u64) {
+        let next = |from: u64| {
+            if let Some((key, _)) = self.begun(partition, from) {
+                return Some(key.to);
+            }
+            let found = self.locate(partition, log, from, i64::MIN).now_or_never()?.ok()??;
+            self.blocks.begin(&found.key, (cost(&found.block), CACHE_BYTES / 4), || self.download(&found))?;
+            Some(found.key.to)
+        };
+        (0..BLOCKS_AHEAD).try_fold(from, |from, _| if from < log.end { next(from) } else { None });
+    }
+}
+
+fn cost(block: &Block) -> u64 {
+    (block.bytes + block.trailer_bytes).max(BLOCK_BYTES_MIN)
+}
+
+fn cut(content: &Content, Wanted { from, limit, bytes_max }: Wanted) -> Records {
+    let (mut skipped, mut taken, mut first_offset, mut next_offset) = (0, 0, from, from);
+    for (header, batch) in iter_batches(&content.batches).map_while(Result::ok) {
+        let end = header.end_offset().get();
+        if end <= from {
+            skipped += batch.len();
+        } else if end > limit || (taken > 0 && taken + batch.len() > bytes_max) {
+            break;
+        } else {
+            first_offset = first_offset.min(header.base_offset.get());
+            (taken, next_offset) = (taken + batch.len(), end);
+        }
+    }
+    // With a transaction that ended before these batches, a Kafka client would drop the next one of its producer.
+    let overlaps =
+        |it: &&AbortedTransaction| it.marker_offset >= first_offset && it.first_offset < next_offset;
+    let aborted = content.aborted.iter().filter(overlaps).copied().collect();
+    Records { batches: content.batches.slice(skipped..skipped + taken), next_offset, aborted }
+}
+
+/// As on a disk, a batch whose records can't be decoded gives its first offset.
+fn first_since(content: &Content, from: u64, timestamp_ms: i64) -> Option<u64> {
+    let mut batches = iter_batches(&content.batches).map_while(Result::ok);
+    let (header, batch) =
+        batches.find(|(it, _)| it.end_offset().get() > from && it.max_timestamp_ms >= timestamp_ms)?;
+    let all = records(&batch, &Limits::REPLICA).ok();
+    let first = all
+        .and_then(|mut all| all.find_map(|record| record.ok().filter(|it| it.timestamp_ms >= timestamp_ms)));
+    Some(first.map_or(header.base_offset, |record| record.offset).get().max(from))
+}

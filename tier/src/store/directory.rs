@@ -1,0 +1,81 @@
+//! A mounted directory as a store.
+//!
+//! The library writes an object under a temporary name, and renames it. It hides such names, so a crash would leave a file
+//! that nobody deletes. For that reason this module lists and deletes by itself.
+
+use std::io::ErrorKind;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use object_store::prefix::PrefixStore;
+
+use super::library::Library;
+use super::{Objects, StoreError};
+
+pub(super) struct Directory {
+    root: PathBuf,
+    files: Library<PrefixStore<LocalFileSystem>>,
+}
+
+impl Directory {
+    /// Touches no disk, so a node starts while the directory is not mounted.
+    pub(super) fn new(root: &str) -> Result<Self, String> {
+        let prefix = Path::parse(root).map_err(|error| error.to_string())?;
+        // By default the library syncs nothing. With this it syncs each file, and each directory that it changes.
+        let files = LocalFileSystem::new().with_fsync(true);
+        Ok(Self { root: root.into(), files: Library(PrefixStore::new(files, prefix)) })
+    }
+
+    fn failed(&self, name: &str, error: &std::io::Error) -> StoreError {
+        StoreError::failed(format!("{}: {error}", self.root.join(name).display()))
+    }
+
+    async fn names_in(&self, folder: &str) -> std::io::Result<Vec<String>> {
+        let (mut entries, mut names) = (tokio::fs::read_dir(self.root.join(folder)).await?, Vec::new());
+        while let Some(entry) = entries.next_entry().await? {
+            names.push(format!("{folder}/{}", entry.file_name().to_string_lossy()));
+        }
+        Ok(names)
+    }
+}
+
+#[async_trait::async_trait]
+impl Objects for Directory {
+    async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
+        // The library would create a missing directory, perhaps on the disk below a mount point.
+        tokio::fs::metadata(&self.root).await.map_err(|error| self.failed("", &error))?;
+        self.files.put(name, parts).await
+    }
+
+    async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        self.files.get(name, range).await
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<String>, StoreError> {
+        match self.names_in(folder).await {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+            listed => listed.map_err(|error| self.failed(folder, &error)),
+        }
+    }
+
+    async fn delete(&self, names: &[String]) -> Result<(), StoreError> {
+        for name in names {
+            match tokio::fs::remove_file(self.root.join(name)).await {
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(self.failed(name, &error)),
+                Ok(()) | Err(_) => {}
+            }
+        }
+        // As in a bucket, a folder ends with its last object. The call fails for a folder that is not empty.
+        let mut rest = names.last().map_or("", String::as_str);
+        while let Some((folder, _)) = rest.rsplit_once('/').filter(|(folder, _)| folder.contains('/')) {
+            if tokio::fs::remove_dir(self.root.join(folder)).await.is_err() {
+                break;
+            }
+            rest = folder;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,253 @@
+//! The object store of a node: time limits, retries, and the fault that the node reports.
+
+mod directory;
+mod faults;
+mod keys;
+mod library;
+mod s3;
+mod settings;
+
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use plimsoll_host::Host;
+use plimsoll_host::retry::Backoff;
+use plimsoll_proto::ids::ClusterId;
+use plimsoll_proto::v1::ObjectStoreInfo;
+
+use crate::{names, size};
+use faults::Faults;
+pub use settings::{Place, StoreSettings};
+
+const MARKER_MAX: Duration = Duration::from_secs(5);
+const GET_MAX: Duration = Duration::from_secs(20);
+const WRITE_MAX: Duration = Duration::from_secs(60);
+/// A list takes one request for each 1,000 objects.
+const LIST_MAX: Duration = Duration::from_secs(600);
+/// Most objects in one request to delete, as in S3.
+const DELETES_MAX: usize = 1000;
+/// Most characters of the store's own words in an error.
+const WORDS_MAX: usize = 600;
+
+/// A failed request. A write may still have taken effect.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    /// The store has no object with this name.
+    #[error("the object store has no object {0}")]
+    NotFound(String),
+    /// The object with this name is not what was written.
+    #[error("the object {0} is damaged")]
+    Damaged(String),
+    /// Any other failure, for people. A retry may work.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl StoreError {
+    /// A failure in the words of the store, on one line.
+    fn failed(why: impl ToString) -> Self {
+        let words = why.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+        Self::Failed(words.chars().filter(|it| !it.is_control()).take(WORDS_MAX).collect())
+    }
+}
+
+/// The operations of a store. Names are relative, with `/` between folders. No call needs a time limit of its own.
+#[async_trait::async_trait]
+pub trait Objects: Send + Sync {
+    /// Writes the parts as one object, all or nothing. The object is durable when this returns.
+    async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError>;
+    /// Reads an object, or a range of it.
+    async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError>;
+    /// The whole names of the objects and folders directly in a folder, in any order.
+    async fn list(&self, folder: &str) -> Result<Vec<String>, StoreError>;
+    /// Deletes objects. A name without an object is no error.
+    async fn delete(&self, names: &[String]) -> Result<(), StoreError>;
+}
+
+/// The requests of a node since its start.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Traffic {
+    /// Bytes in successful writes.
+    pub uploaded_bytes: u64,
+    /// Bytes in successful reads.
+    pub downloaded_bytes: u64,
+    /// Requests that failed, and objects that were damaged.
+    pub errors: u64,
+}
+
+/// A store. Clones share its state.
+#[derive(Clone)]
+pub struct Store(Arc<Inner>);
+
+struct Inner {
+    host: Host,
+    url: String,
+    objects: Arc<dyn Objects>,
+    /// The store of the cluster, once the metadata names it.
+    recorded: OnceLock<ObjectStoreInfo>,
+    faults: Faults,
+    uploaded_bytes: AtomicU64,
+    downloaded_bytes: AtomicU64,
+    errors: AtomicU64,
+}
+
+impl Store {
+    /// The store at `url`, which `objects` reaches.
+    pub fn new(host: Host, url: String, objects: Arc<dyn Objects>) -> Self {
+        Self(Arc::new(Inner {
+            host,
+            url,
+            objects,
+            recorded: OnceLock::new(),
+            faults: Faults::default(),
+            uploaded_bytes: AtomicU64::new(0),
+            downloaded_bytes: AtomicU64::new(0),
+            errors: AtomicU64::new(0),
+        }))
+    }
+
+    /// The place, in the form in which nodes compare it.
+    pub fn url(&self) -> &str {
+        &self.0.url
+    }
+
+    /// The operations without time limits and retries.
+    pub fn objects(&self) -> &dyn Objects {
+        &*self.0.objects
+    }
+
+    /// The requests so far.
+    pub fn traffic(&self) -> Traffic {
+        let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        let Inner { uploaded_bytes, downloaded_bytes, errors, .. } = &*self.0;
+        Traffic {
+            uploaded_bytes: of(uploaded_bytes),
+            downloaded_bytes: of(downloaded_bytes),
+            errors: of(errors),
+        }
+    }
+
+    /// The error of the work that has been failing for longest, and that time. `None` if no work is being retried.
+    pub fn fault(&self) -> Option<(Duration, StoreError)> {
+        self.0.faults.oldest().map(|(since, error)| (self.0.host.clock.now().saturating_sub(since), error))
+    }
+
+    /// Writes a new marker, and returns the record that makes this place the store of the cluster. Retries until it works.
+    pub async fn offer(&self, cluster: ClusterId) -> ObjectStoreInfo {
+        let marker = names::marker(cluster, self.0.host.random.next_u64());
+        let text = Bytes::from_static(b"A Plimsoll cluster keeps records here. Do not delete this object.\n");
+        self.persist(|| self.put(&marker, vec![text.clone()])).await;
+        ObjectStoreInfo { url: self.0.url.clone(), marker, fault: None }
+    }
+
+    /// Takes the store that the cluster has recorded. It never changes.
+    pub fn follow(&self, recorded: &ObjectStoreInfo) {
+        self.0.recorded.get_or_init(|| recorded.clone());
+    }
+
+    /// Checks that this is the place that the cluster has recorded, and that it answers.
+    ///
+    /// # Errors
+    /// [`StoreError::Failed`], with the remedy if the place is another one.
+    pub async fn verify(&self) -> Result<(), StoreError> {
+        let recorded = self.0.recorded.get();
+        let recorded =
+            recorded.ok_or_else(|| StoreError::failed("the cluster has recorded no object store yet"))?;
+        let (ours, theirs) = (&self.0.url, &recorded.url);
+        if ours != theirs {
+            return Err(StoreError::failed(format!("the node names {ours}, but the cluster uses {theirs}")));
+        }
+        match self.limited(MARKER_MAX, self.0.objects.get(&recorded.marker, None)).await {
+            Err(StoreError::NotFound(marker)) => Err(StoreError::failed(format!(
+                "{ours} lacks the marker {marker}; check that it is mounted, and that all nodes reach the same place"
+            ))),
+            other => other.map(drop),
+        }
+    }
+
+    /// Writes, reads, lists and deletes a small object, and looks for the marker of the cluster.
+    ///
+    /// # Errors
+    /// The step that failed, with its error.
+    pub async fn check(&self, cluster: ClusterId) -> Result<(), String> {
+        let step = |what: &'static str| move |error: StoreError| format!("{what}: {error}");
+        if self.0.recorded.get().is_some() {
+            self.verify().await.map_err(step("reading the marker"))?;
+        }
+        let (folder, name) = names::probe(cluster, self.0.host.random.next_u64());
+        let text = Bytes::from(name.clone());
+        self.put(&name, vec![text.clone()]).await.map_err(step("writing"))?;
+        let (read, listed) = (self.get(&name, None).await, self.list(&folder).await);
+        self.delete(std::slice::from_ref(&name)).await.map_err(step("deleting"))?;
+        let is_same = read.map_err(step("reading"))? == text;
+        let is_listed = listed.map_err(step("listing"))?.contains(&name);
+        if is_same && is_listed { Ok(()) } else { Err("the store does not show what was written".to_owned()) }
+    }
+
+    /// Repeats work until it succeeds. Meanwhile [`Store::fault`] tells its error. Cancel safe.
+    pub async fn persist<T, F>(&self, mut work: impl FnMut() -> F) -> T
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        let Host { clock, random, .. } = &self.0.host;
+        let mut pauses = Backoff::new(Duration::from_millis(50), Duration::from_secs(2), random);
+        let mut fault = None;
+        loop {
+            let began = clock.now();
+            match work().await {
+                Ok(done) => return done,
+                Err(error) => fault.get_or_insert_with(|| self.0.faults.begin(began)).note(error),
+            }
+            clock.sleep(pauses.next_pause()).await;
+        }
+    }
+
+    pub(crate) fn host(&self) -> &Host {
+        &self.0.host
+    }
+
+    pub(crate) async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
+        let bytes = parts.iter().map(Bytes::len).sum();
+        self.limited(WRITE_MAX, self.0.objects.put(name, parts)).await?;
+        self.0.uploaded_bytes.fetch_add(size(bytes), Ordering::Relaxed);
+        Ok(())
+    }
+
+    pub(crate) async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        let bytes = self.limited(GET_MAX, self.0.objects.get(name, range)).await?;
+        self.0.downloaded_bytes.fetch_add(size(bytes.len()), Ordering::Relaxed);
+        Ok(bytes)
+    }
+
+    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<String>, StoreError> {
+        self.limited(LIST_MAX, self.0.objects.list(folder)).await
+    }
+
+    pub(crate) async fn delete(&self, names: &[String]) -> Result<(), StoreError> {
+        for some in names.chunks(DELETES_MAX) {
+            self.limited(WRITE_MAX, self.0.objects.delete(some)).await?;
+        }
+        Ok(())
+    }
+
+    /// Counts an object that failed its check.
+    pub(crate) fn damaged(&self, name: &str) -> StoreError {
+        self.0.errors.fetch_add(1, Ordering::Relaxed);
+        StoreError::Damaged(name.to_owned())
+    }
+
+    async fn limited<T>(
+        &self,
+        limit: Duration,
+        request: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let silent =
+            |_| Err(StoreError::failed(format!("{} did not answer in {} s", self.0.url, limit.as_secs())));
+        let answer = self.0.host.clock.timeout(limit, request).await.unwrap_or_else(silent);
+        self.0.errors.fetch_add(answer.is_err().into(), Ordering::Relaxed);
+        answer
+    }
+}
