@@ -34,6 +34,8 @@ pub struct Topology {
     pub begins_earlier: bool,
     /// True if all connections are encrypted. With `PLIMSOLL_TLS=1` this holds for every topology.
     pub encrypted: bool,
+    /// The folder of the run that is the object store of the storage nodes.
+    pub object_store: Option<&'static str>,
     /// Further arguments of every storage node.
     pub spu_arguments: Vec<&'static str>,
     /// Further arguments of every controller.
@@ -88,6 +90,9 @@ impl Machines {
         if self.rig.kind() == DiskKind::Simulated {
             let limit = disks.iter().map(Disk::bytes).min().unwrap_or(0);
             plan.flags.extend(["--byte-limit".into(), limit.to_string().into()]);
+        }
+        if let Some(name) = self.topology.object_store {
+            plan.flags.push(format!("--object-store=file://{}", self.rig.folder(name)?.display()).into());
         }
         if self.topology.clocks {
             let clock = WallClock::create(self.rig.root().join(format!("spu-{id}.clock")))?;

@@ -16,7 +16,7 @@ use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::Reason;
 use tokio::sync::{broadcast, mpsc};
 
-pub use kafka::Library;
+pub use kafka::{Library, kafka_reader};
 
 /// Time limit for the delivery of a record.
 const PATIENCE: Duration = Duration::from_secs(120);

@@ -1,6 +1,6 @@
 //! The state of the object store, as the storage nodes report it.
 
-use plimsoll_client::ClusterStatus;
+use plimsoll_client::ClusterStatusResponse;
 use plimsoll_host::config::ByteSize;
 use serde::Serialize;
 
@@ -22,7 +22,7 @@ pub(crate) struct Uploads {
 
 impl Uploads {
     /// Adds up all nodes, or one. `None` if they have nothing to do with an object store.
-    pub(crate) fn of(status: &ClusterStatus, spu: Option<u32>) -> Option<Self> {
+    pub(crate) fn of(status: &ClusterStatusResponse, spu: Option<u32>) -> Option<Self> {
         let spus =
             status.spus.iter().filter(|it| spu.is_none_or(|id| it.info.iter().any(|it| it.spu_id == id)));
         let volumes = spus.flat_map(|spu| &spu.volumes).filter_map(|volume| volume.remote.as_ref());

@@ -184,6 +184,20 @@ fn many_seeds_lose_nothing_fourth_part() {
     many(3);
 }
 
+/// The same faults with remote storage in a faulty store. Every second seed has transactions.
+#[test]
+fn many_seeds_lose_nothing_with_an_object_store() {
+    let first = Random::from_system().below(1_000_000_000_000);
+    for seed in first..first + 20 {
+        let transactions = seed.is_multiple_of(2);
+        let flag = if transactions { " --transactions" } else { "" };
+        let replay = format!("replay with: scripts/simulate --object-store --seed {seed}{flag}");
+        eprintln!("{replay}");
+        let report = plimsoll_tests::simulation::run_with_object_store(seed, transactions, false);
+        assert!(report.violations.is_empty(), "{:#?}\n{replay}", report.violations);
+    }
+}
+
 /// The same faults with a compacted topic: every replica must fold into the map of the acknowledged writes.
 #[test]
 fn many_seeds_lose_nothing_with_a_compacted_topic() {

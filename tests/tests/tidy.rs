@@ -117,7 +117,10 @@ fn each_name_in_the_list_of_long_tests_is_a_test_or_a_module() {
     let sources: String = texts().filter(|(path, _)| path.ends_with(".rs")).map(|(_, text)| text).collect();
     for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
         let (part, name) = line.split_once(' ').expect("a part and a name");
-        assert!(["long", "seeds", "monitoring", "proofs"].contains(&part), "{line}: no such part");
+        assert!(
+            ["long", "seeds", "monitoring", "object-store", "proofs"].contains(&part),
+            "{line}: no such part"
+        );
         let last = name.trim_end_matches(':').rsplit("::").next().unwrap_or_default();
         let declares = |code: &str| code.contains(last) && (code.contains("fn ") || code.contains("mod "));
         assert!(sources.lines().any(declares), "{line}: no such test");

@@ -9,6 +9,7 @@ mod kafka;
 mod latencies;
 mod minimal;
 mod nats;
+mod object_store;
 mod operations;
 mod ours;
 mod paced;
@@ -42,6 +43,7 @@ pub(crate) fn run(name: &str) -> Result<()> {
         "scrub" => with_workers(2)?.block_on(costs::scrub()),
         "write-back" => with_workers(2)?.block_on(costs::write_back()),
         "kafka" => with_workers(2)?.block_on(kafka::run()),
+        "object-store" => with_workers(2)?.block_on(object_store::run()),
         "growth" => with_workers(2)?.block_on(growth::run()),
         "sdk" => with_workers(1)?.block_on(sdk::run()),
         "idle" => Ok(one_thread()?.block_on(operations::idle())?),

@@ -22,6 +22,7 @@ mod loads;
 mod many_full;
 mod moves;
 mod networks;
+mod object_store;
 mod one_full;
 mod pinned;
 mod real_disks;
@@ -96,6 +97,7 @@ pub fn all() -> Vec<Scenario> {
         space::scenarios(),
         retention::scenarios(),
         compaction::scenarios(),
+        object_store::scenarios(),
         shapes::scenarios(),
         full_start::scenarios(),
         kills::scenarios(),

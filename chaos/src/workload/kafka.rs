@@ -80,9 +80,7 @@ impl Load {
         spec: LoadSpec,
         (library, certificates): (Library, Option<&Certificates>),
     ) -> anyhow::Result<Self> {
-        let python = std::env::var_os(PYTHON).ok_or_else(|| {
-            Missing::because(format!("{PYTHON} names no Python with Kafka clients; scripts/chaos makes one"))
-        })?;
+        let python = python()?;
         let topic_id = client.topic_id(&spec.topic).context("a topic that a Kafka client writes to")?;
         let partitions: Vec<String> = spec.partitions.iter().map(u32::to_string).collect();
         let numbers = [spec.id, spec.rate_per_s.into(), u64::try_from(spec.record_bytes)?];
@@ -101,6 +99,23 @@ impl Load {
         let task = host.tasks.spawn("kafka-load", Arc::clone(&state).listen(spec.clone(), process, output));
         Ok(Self { spec, state, _tasks: vec![task] })
     }
+}
+
+fn python() -> anyhow::Result<std::ffi::OsString> {
+    let missing =
+        || Missing::because(format!("{PYTHON} names no Python with Kafka clients; scripts/chaos makes one"));
+    Ok(std::env::var_os(PYTHON).ok_or_else(missing)?)
+}
+
+/// Returns the command of `tests/kafka/reader.py`, without its topic and its number of records.
+///
+/// # Errors
+/// [`Missing`] if there is no Python with the libraries.
+pub fn kafka_reader(client: &Client, certificates: Option<&Certificates>) -> anyhow::Result<Command> {
+    let mut command = Command::new(python()?);
+    command.args(["-c", include_str!("../../../tests/kafka/reader.py"), &servers(client)]);
+    command.envs(certificates.into_iter().flat_map(Certificates::variables)).kill_on_drop(true);
+    Ok(command)
 }
 
 /// Addresses of all nodes for Kafka clients.

@@ -5,15 +5,16 @@ use std::process::ExitCode;
 
 use plimsoll_tests::simulation::pins::{Pins, Search, situations};
 use plimsoll_tests::simulation::{
-    Report, run, run_aloud, run_compacted, run_with_panic, run_with_transactions,
+    Report, run, run_aloud, run_compacted, run_with_object_store, run_with_panic, run_with_transactions,
 };
 
-const USAGE: &str = "usage: simulate --seeds N --seed S [--compacted | --transactions] [--panic]
+const USAGE: &str = "usage: simulate --seeds N --seed S [--compacted | --transactions] [--object-store] [--panic]
        simulate --repin [SITUATION...] [--seed S]
   --seeds N  how many seeds to run (default 1); with 1 the history of the run is printed
   --seed S   the first of them (default 1)
   --compacted  each run also has a compacted topic
   --transactions  each run also has programs that copy the records exactly once
+  --object-store  the topics have remote storage, in a store that is slow, fails and loses answers
   --panic    a server of each run panics: shows what is told of a run that fails
   --repin    runs the pinned seed of each situation, or of these. If it no longer reaches its situation, searches
              from S on for one that does, prints its line, and writes it to tests/suite/seeds.txt";
@@ -39,25 +40,38 @@ fn main() -> ExitCode {
     }
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "one for each flag")]
 struct Wanted {
     seeds: u64,
     first: u64,
     panic: bool,
     compacted: bool,
     transactions: bool,
+    object_store: bool,
     /// Situations to pin again; all if the list is empty.
     repin: Option<Vec<&'static str>>,
 }
 
 fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> {
-    let mut wanted =
-        Wanted { seeds: 1, first: 1, panic: false, compacted: false, transactions: false, repin: None };
+    let mut wanted = Wanted {
+        seeds: 1,
+        first: 1,
+        panic: false,
+        compacted: false,
+        transactions: false,
+        object_store: false,
+        repin: None,
+    };
     while let Some(name) = given.next() {
         let target = match name.as_str() {
             "--seeds" => &mut wanted.seeds,
             "--seed" => &mut wanted.first,
             "--compacted" => {
                 wanted.compacted = true;
+                continue;
+            }
+            "--object-store" => {
+                wanted.object_store = true;
                 continue;
             }
             "--panic" => {
@@ -87,18 +101,19 @@ fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> 
     if wanted.seeds == 0 {
         return Err("--seeds must be at least 1".to_owned());
     }
-    if wanted.compacted && wanted.transactions {
-        return Err("give --compacted or --transactions, not both".to_owned());
+    if wanted.compacted && (wanted.transactions || wanted.object_store) {
+        return Err("give --compacted without --transactions and --object-store".to_owned());
     }
     Ok(wanted)
 }
 
 fn simulate(wanted: &Wanted) -> ExitCode {
-    let Wanted { seeds, first, panic, compacted, transactions, .. } = *wanted;
+    let Wanted { seeds, first, panic, compacted, transactions, object_store, .. } = *wanted;
     let (mut failed, mut steps, mut faults, mut excused) = (0u64, 0u64, 0u64, 0u64);
     for seed in first..first.saturating_add(seeds) {
         let report = match (panic, seeds) {
             (true, _) => run_with_panic(seed),
+            (false, _) if object_store => run_with_object_store(seed, transactions, seeds == 1),
             (false, _) if compacted => run_compacted(seed, seeds == 1),
             (false, _) if transactions => run_with_transactions(seed, seeds == 1),
             (false, 1) => run_aloud(seed),
@@ -113,16 +128,12 @@ fn simulate(wanted: &Wanted) -> ExitCode {
         }
         if !report.violations.is_empty() {
             failed += 1;
-            print_violations(
-                &report,
-                if compacted {
-                    " --compacted"
-                } else if transactions {
-                    " --transactions"
-                } else {
-                    ""
-                },
-            );
+            let flags = [
+                (compacted, " --compacted"),
+                (transactions, " --transactions"),
+                (object_store, " --object-store"),
+            ];
+            print_violations(&report, &flags.iter().filter(|it| it.0).map(|it| it.1).collect::<String>());
         }
     }
     println!(

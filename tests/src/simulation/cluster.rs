@@ -17,6 +17,7 @@ use super::faults::{LAST, Node, Plan, full_disks, full_follower, plan};
 use super::injector::{DAMAGED, Injector, LATENCY_MAX};
 use super::log_lines::LogLines;
 use super::machine_clock::MachineClock;
+use super::object_store::ObjectStore;
 use super::observer::{MIN_IN_SYNC, Problem};
 use super::timeline::{Seen, Sign, Timeline};
 use super::told::{Phase, Shared, Told};
@@ -130,6 +131,17 @@ pub fn run_with_transactions(seed: u64, aloud: bool) -> Report {
     run_and(seed, |seed, random| Plan { transacted: Transacted::Yes, ..plan(seed, random) }, aloud, false)
 }
 
+/// Like [`run`], with remote storage in a faulty object store, and with transactional clients if asked. With `aloud`, it prints
+/// each line at once.
+pub fn run_with_object_store(seed: u64, transactions: bool, aloud: bool) -> Report {
+    let plan: fn(u64, &Random) -> Plan = if transactions {
+        |seed, random| Plan { tiered: true, transacted: Transacted::Yes, ..plan(seed, random) }
+    } else {
+        |seed, random| Plan { tiered: true, ..plan(seed, random) }
+    };
+    run_and(seed, plan, aloud, false)
+}
+
 /// Runs a seed with transactional clients, in which the only fault is that every disk fills.
 pub fn run_with_transactions_on_full_disks(seed: u64) -> Report {
     run_and(seed, |_, _| full_disks(), false, false)
@@ -170,6 +182,7 @@ fn run_here(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic:
         told.grouped = plan.grouped;
         told.clocked = plan.clocked;
         told.compacted = plan.compacted.then_some(seed);
+        told.object_store = plan.tiered.then(|| ObjectStore::new(seed));
         told.transacted = plan.transacted;
         told.wall_clocks = Node::SERVERS.map(|node| (node, WallSteps::default())).into();
         told.copy_on_write = plan.copy_on_write;

@@ -232,6 +232,8 @@ pub(super) struct Plan {
     pub(super) clocked: bool,
     /// True if the run has a compacted topic. No seed draws this.
     pub(super) compacted: bool,
+    /// True if the topics have remote storage. No seed draws this.
+    pub(super) tiered: bool,
     pub(super) transacted: Transacted,
 }
 
@@ -249,6 +251,7 @@ pub(super) fn full_follower() -> Plan {
         grouped: false,
         clocked: false,
         compacted: false,
+        tiered: false,
         transacted: Transacted::No,
     }
 }
@@ -302,6 +305,7 @@ pub(super) fn plan(seed: u64, random: &Random) -> Plan {
         grouped,
         clocked,
         compacted: false,
+        tiered: false,
         transacted: Transacted::No,
     }
 }

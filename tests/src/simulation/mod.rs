@@ -27,6 +27,7 @@
 //!
 //! [`run_compacted`] adds a compacted topic to the run of a seed, under the same faults.
 //! [`run_with_transactions`] adds programs that copy the topic exactly once to the run of a seed.
+//! [`run_with_object_store`] moves the records of a run to an object store that has faults of its own.
 
 mod clocks;
 mod cluster;
@@ -39,6 +40,7 @@ mod injector;
 mod log_lines;
 mod machine_clock;
 pub mod network;
+mod object_store;
 mod observer;
 mod operators;
 mod panics;
@@ -47,10 +49,11 @@ mod producers;
 mod reader;
 mod servers;
 mod situations;
+mod tiered;
 mod timeline;
 mod told;
 mod transactions;
 mod truth;
 
 pub use cluster::{Report, run, run_aloud, run_compacted, run_with_full_follower, run_with_panic};
-pub use cluster::{run_with_transactions, run_with_transactions_on_full_disks};
+pub use cluster::{run_with_object_store, run_with_transactions, run_with_transactions_on_full_disks};

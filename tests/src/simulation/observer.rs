@@ -16,7 +16,7 @@ use super::faults::{LAST, Node};
 use super::servers::{EPOCH_MS, controllers};
 use super::told::{Phase, Shared};
 use super::transactions::{OUTPUT, Transacted};
-use super::{clocks, groups, operators, transactions};
+use super::{clocks, groups, operators, tiered, transactions};
 
 /// The main topic. The producers write to it during the whole run.
 pub(super) const TOPIC: &str = "t";
@@ -92,9 +92,10 @@ pub(super) async fn observe(
         retention_ms: if told.borrow().clocked { clocks::LONG_MS } else { 0 },
         ..TopicConfig::default()
     };
+    let config = if told.borrow().object_store.is_some() { tiered::config(config) } else { config };
     let admin = client.admin().timeout(FORM_MAX);
     let topic = admin.create_topic(TOPIC, config).await?;
-    admin.create_topic(DOOMED, config).await?;
+    let doomed = admin.create_topic(DOOMED, tiered::doomed(config)).await?;
     if told.borrow().compacted.is_some() {
         admin.create_topic(compacted::TOPIC, compacted::config(&config)).await?;
     }
@@ -122,6 +123,7 @@ pub(super) async fn observe(
         if let Some(compacted) = &compacted {
             compacted.judge().await?;
         }
+        Box::pin(tiered::judge(&observer, doomed)).await?;
         observer.committed_events().await
     };
     tokio::select! {
@@ -129,6 +131,7 @@ pub(super) async fn observe(
         result = run => result,
         result = observer.delete_when_asked() => result,
         result = transactions::watch_full_disks(&observer) => result,
+        result = Box::pin(tiered::work(&observer)) => result,
         () = operators::operate(&observer) => Ok(()),
         () = observer.watch() => Ok(()),
         () = groups::watch(&observer) => Ok(()),

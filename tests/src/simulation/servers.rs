@@ -153,7 +153,9 @@ async fn run_spu(n: u8, seed: u64, disk: MemoryDisk, told: &Shared) -> turmoil::
         settings.retention_check_interval = RETENTION_CHECKS;
     }
     let host = host_with(seed, &told.borrow().wall_clock(Node::Spu(n)));
-    let running = Spu::start(host, settings, vec![Arc::new(disk) as SharedDisk]).await?;
+    let store = told.borrow().object_store.as_ref().map(|store| store.seen_by(n, &host));
+    let running =
+        Box::pin(Spu::start_with_store(host, settings, vec![Arc::new(disk) as SharedDisk], store)).await?;
     told.borrow_mut().nodes.insert(Node::Spu(n), running.node().clone());
     Err(running.failed().await.into())
 }

@@ -12,6 +12,7 @@ use plimsoll_spu::runtime::NodeHandle;
 
 use super::faults::{Disturbed, Fault, Node};
 use super::groups::Progress;
+use super::object_store::ObjectStore;
 use super::observer::PARTITIONS;
 use super::timeline::Seen;
 use super::transactions::{Recorded, Transacted};
@@ -99,6 +100,8 @@ pub(super) struct Told {
     pub(super) clocked: bool,
     /// Seed of the workload on a compacted topic, if this run has one.
     pub(super) compacted: Option<u64>,
+    /// The object store, if the topics of this run have remote storage.
+    pub(super) object_store: Option<ObjectStore>,
     /// Number of records written to the topic with short retention.
     pub(super) brief: u64,
     /// Wall clock of each server's machine. It survives a restart of the process.

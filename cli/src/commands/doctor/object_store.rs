@@ -1,7 +1,7 @@
 //! Lets each storage node test its object store.
 
 use futures::future::join_all;
-use plimsoll_client::{Client, ClusterStatus, NodeError, Reason, SpuId, SpuState};
+use plimsoll_client::{Client, ClusterStatusResponse, NodeError, Reason, SpuId, SpuState};
 
 use super::Check;
 use crate::uploads::Uploads;
@@ -10,7 +10,7 @@ use crate::uploads::Uploads;
 const BEHIND_MS_MAX: u64 = 5 * 60_000;
 
 /// Nothing is checked in a cluster that does not use a store.
-pub(super) async fn checks(client: &Client, status: &ClusterStatus) -> Vec<Check> {
+pub(super) async fn checks(client: &Client, status: &ClusterStatusResponse) -> Vec<Check> {
     let (image, uploads) = (client.metadata(), Uploads::of(status, None));
     if image.object_store.is_none() && uploads.is_none() {
         return Vec::new();

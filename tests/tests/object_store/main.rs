@@ -1,0 +1,48 @@
+//! Remote storage with real processes. The quick suite uses a directory as the store, and `scripts/test --full object-store`
+//! a real `MinIO`.
+
+mod faults;
+mod kafka;
+mod life;
+mod proxy;
+mod rig;
+mod store;
+
+/// Makes a test of each case.
+macro_rules! cases {
+    ($kind:ident: $($module:ident::$case:ident),* $(,)?) => {$(
+        #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+        async fn $case() -> anyhow::Result<()> {
+            match crate::store::Store::start(crate::store::Kind::$kind).await? {
+                Some(store) => Box::pin(crate::$module::$case(store)).await?,
+                None => plimsoll_tests::skip(stringify!($case), &"minio is not installed"),
+            }
+            Ok(())
+        }
+    )*};
+}
+
+mod directory {
+    cases! { Directory:
+        life::records_move_and_every_reader_finds_them,
+        life::a_node_that_names_another_place_is_refused,
+        faults::full_disks_name_the_store_and_recover_with_it,
+        kafka::a_mixed_fetch_keeps_its_byte_limit,
+    }
+}
+
+mod minio {
+    cases! { Minio:
+        life::records_move_and_every_reader_finds_them,
+        life::the_start_is_readable_after_expiry_and_a_failover,
+        life::uploads_go_on_after_everything_has_expired,
+        life::a_restored_cluster_leaves_the_original_alone,
+        faults::a_paused_leader_overwrites_nothing,
+        faults::kills_after_each_step_leave_a_whole_log_and_no_orphan,
+        faults::writes_that_succeed_with_an_error_count_once,
+        faults::both_tiers_agree_after_an_unclean_election,
+        faults::full_disks_name_the_store_and_recover_with_it,
+        kafka::a_mixed_fetch_keeps_its_byte_limit,
+    }
+    cases! { MinioWithTls: life::doctor_tests_the_keys_of_the_moment }
+}
