@@ -11,6 +11,7 @@ mod moves;
 mod notified;
 mod properties;
 mod registration;
+mod remote;
 mod safety;
 mod topic_changes;
 mod volumes;

@@ -247,3 +247,14 @@ fn below_their_level_settings_are_not_stored_and_read_back_as_they_act() {
         }
     }
 }
+
+#[test]
+fn the_settings_of_tiered_storage_take_effect() {
+    let local = [("local.retention.bytes", "5000"), ("local.retention.ms", "1000")];
+    let limits = |it: TopicConfig| (it.remote_storage, it.local_retention_bytes, it.local_retention_ms);
+    assert_eq!(limits(config(&local)), (false, 0, 0));
+    let tiered = changed(&created(&local), &[("remote.storage.enable", Some("true"))]);
+    assert_eq!(tiered.config.map(limits), Some((true, 5000, 1000)));
+    assert_eq!(own(&native(tiered.config.expect("complete"))), own(&tiered));
+    assert!(created_at(NEWEST, &[("cleanup.policy", "compact"), ("remote.storage.enable", "true")]).is_err());
+}

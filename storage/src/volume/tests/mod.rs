@@ -8,6 +8,7 @@ mod clocks;
 mod committed;
 mod crash;
 mod door;
+mod evictions;
 mod exclusive;
 mod full_disk;
 mod gone;

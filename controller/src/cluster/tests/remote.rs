@@ -1,0 +1,76 @@
+//! Only the present leader commits an upload, each version once, and a failed store is one alert.
+
+use std::sync::Arc;
+
+use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::v1::{self, entry::Change};
+
+use crate::cluster::testing::{Cluster, TOPIC};
+use crate::cluster::{ClusterState, Mismatch};
+
+fn request(cluster: &Cluster, spu_id: u32) -> v1::ChangeRemoteRequest {
+    v1::ChangeRemoteRequest { spu_id, incarnation: cluster.incarnation(spu_id), ..Default::default() }
+}
+
+fn offer(cluster: &Cluster, url: &str) -> Change {
+    let store = Some(v1::ObjectStoreInfo { url: url.to_owned(), ..Default::default() });
+    Change::ChangeRemote(v1::ChangeRemoteRequest { store, ..request(cluster, 1) })
+}
+
+fn tiered() -> Cluster {
+    let mut cluster = Cluster::with_topic();
+    cluster.done(offer(&cluster, "s3://a"));
+    Arc::make_mut(cluster.state.topics.get_mut(&TOPIC).unwrap()).config.remote_storage = true;
+    cluster
+}
+
+fn commit(cluster: &Cluster, spu: u32, version: u64, end: u64) -> Change {
+    let change = v1::RemoteChange {
+        topic_id: TOPIC.to_bytes(),
+        leader_epoch: cluster.p().leader_epoch.0,
+        next: Some(v1::RemoteLog { version, end, ..Default::default() }),
+        ..Default::default()
+    };
+    Change::ChangeRemote(v1::ChangeRemoteRequest { changes: vec![change], ..request(cluster, spu) })
+}
+
+#[test]
+fn only_the_next_version_of_the_present_leader_is_committed() {
+    let mut cluster = tiered();
+    cluster.done(commit(&cluster, 1, 1, 100));
+    for (spu, version, end) in [(2, 2, 200), (1, 1, 200), (1, 3, 200), (1, 2, 99), (1, 2, u64::MAX)] {
+        cluster.refused(commit(&cluster, spu, version, end));
+    }
+    let late = commit(&cluster, 1, 2, 200);
+    cluster.fill(1);
+    cluster.refused(late);
+    cluster.done(commit(&cluster, cluster.leader(), 2, 150));
+
+    assert_eq!(cluster.p().remote.as_ref().map(|log| log.end), Some(150));
+    assert_eq!(ClusterState::decode_snapshot(&cluster.state.encode_snapshot()).unwrap(), cluster.state);
+    assert_eq!(ClusterState::from_records(cluster.state.to_records()).unwrap(), cluster.state);
+}
+
+#[test]
+fn the_first_store_stays_and_needs_its_feature_level() {
+    let mut cluster = tiered();
+    assert_eq!(cluster.refused(offer(&cluster, "s3://b")), Mismatch::Unchanged);
+    let mut old = Cluster::of(1);
+    old.state.feature_level = FeatureLevel::FIRST;
+    assert_eq!(old.refused(offer(&old, "s3://a")), Mismatch::UnknownRules);
+}
+
+#[test]
+fn the_faults_of_all_nodes_are_one_alert_until_the_last_one_ends() {
+    let mut cluster = tiered();
+    let mut report = |spu, failure: &str| {
+        let failure = Some(failure.to_owned());
+        cluster.done(Change::ChangeRemote(v1::ChangeRemoteRequest { failure, ..request(&cluster, spu) }));
+        cluster.state.alerts()
+    };
+    let first = report(2, "503");
+    assert_eq!(first.iter().map(|alert| &*alert.code).collect::<Vec<_>>(), ["OBJECT_STORE_FAILED"]);
+    assert_eq!(report(1, "no route"), first);
+    assert_eq!(report(2, ""), first);
+    assert_eq!(report(1, ""), []);
+}
