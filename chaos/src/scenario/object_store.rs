@@ -90,7 +90,7 @@ async fn stopped(run: &mut Run) -> anyhow::Result<()> {
     let told = producer.send(Record::new("refused")).await?.await.err().map(|error| error.to_string());
     let is_named = told.as_ref().is_some_and(|told| told.contains("the object store takes no records"));
     run.expect(is_named, || format!("the refusal does not name the store: {told:?}"));
-    let alerts = run.client.admin().cluster_status().await?.alerts;
+    let alerts = run.client.admin().metrics().await?.alerts;
     let count = alerts.iter().filter(|alert| alert.code == "OBJECT_STORE_FAILED").count();
     run.expect(count == 1, || format!("{count} alerts name the store"));
 

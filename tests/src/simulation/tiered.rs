@@ -143,7 +143,7 @@ async fn is_tidy(observer: &Observer, store: &ObjectStore, doomed: TopicId) -> R
 
 /// The offsets in the name of an object (`docs/formats.md`).
 fn offsets(name: &str) -> Option<(u64, u64)> {
-    let mut parts = name.rsplit('-').skip(1).map(str::parse);
+    let mut parts = name.rsplit('-').skip(1).map(str::parse::<u64>);
     let to = parts.next()?.ok()?;
     Some((parts.next()?.ok()?, to))
 }

@@ -149,7 +149,7 @@ pub(crate) async fn full_disks_name_the_store_and_recover_with_it(mut store: Sto
     };
     ensure!(refusal.contains("the object store takes no records: "), "{refusal}");
     let alerts = async || {
-        let alerts = rig.client.admin().cluster_status().await?.alerts;
+        let alerts = rig.client.admin().metrics().await?.alerts;
         anyhow::Ok(alerts.iter().filter(|alert| alert.code == "OBJECT_STORE_FAILED").count())
     };
     assert_eq!(alerts().await?, 1);

@@ -17,7 +17,7 @@ const RECORDS: u64 = 600;
 
 /// Asks for partition 0 of each topic from its offset. Returns the batches of each.
 async fn fetch(stream: &mut TcpStream, wanted: &[(&str, u64)]) -> Result<Vec<Bytes>> {
-    let mut request = vec![0, 1, 0, 4, 0, 0, 0, 0, 0xff, 0xff];
+    let mut request: Vec<u8> = vec![0, 1, 0, 4, 0, 0, 0, 0, 0xff, 0xff];
     // The id of a consumer, the longest wait, the least and the most bytes, and the isolation level.
     [u32::MAX, 500, 1, BYTES_MAX].into_iter().for_each(|field| request.put_u32(field));
     request.put_u8(0);
@@ -68,7 +68,7 @@ pub(crate) async fn a_mixed_fetch_keeps_its_byte_limit(store: Store) -> Result<(
     let (mut stream, mut mixed) = (TcpStream::connect(&address).await?, 0);
     for _ in 0..500 {
         let answer = fetch(&mut stream, &wanted).await?;
-        ensure!(answer.iter().map(Bytes::len).sum::<usize>() <= BYTES_MAX.try_into()?);
+        ensure!(answer.iter().map(Bytes::len).sum::<usize>() <= usize::try_from(BYTES_MAX)?);
         mixed += u32::from(answer.iter().filter(|batches| !batches.is_empty()).count() > 1);
         for ((_, next), batches) in wanted.iter_mut().zip(&answer) {
             for (header, _) in iter_batches(batches).map_while(Result::ok) {

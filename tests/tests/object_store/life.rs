@@ -127,7 +127,7 @@ pub(crate) async fn a_restored_cluster_leaves_the_original_alone(store: Store) -
     let (folder, backup) = (original.cluster.stop().await?, Scratch::new()?);
     for name in ["controller-1", "spu-1"] {
         ensure!(
-            Command::new("cp").arg("-a").args([&folder.root().join(name), backup.root()]).status()?.success()
+            Command::new("cp").arg("-a").arg(folder.root().join(name)).arg(backup.root()).status()?.success()
         );
     }
     original = Rig::of(Rig::cluster(folder, layout(1), &store.flags())?, None).await?;

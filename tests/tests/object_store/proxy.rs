@@ -59,7 +59,7 @@ impl Proxy {
     }
 
     pub(crate) fn rules(&self) -> MutexGuard<'_, Rules> {
-        self.rules.lock().expect("nothing panics with the lock")
+        locked(&self.rules)
     }
 
     /// Stops the next request whose first line has both words. It goes on when the value of the result is dropped.
@@ -76,7 +76,6 @@ impl Proxy {
 
 /// Passes one request on, and closes the connection.
 async fn pass(client: TcpStream, server: &str, rules: &Mutex<Rules>) -> anyhow::Result<()> {
-    let rules = || rules.lock().expect("nothing panics with the lock");
     let (mut client, mut first, mut head) = (BufReader::new(client), String::new(), String::new());
     client.read_line(&mut first).await?;
     while !head.ends_with("\r\n\r\n") {
@@ -85,23 +84,13 @@ async fn pass(client: TcpStream, server: &str, rules: &Mutex<Rules>) -> anyhow::
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
     let mut body = vec![0; length.unwrap_or(0)];
     client.read_exact(&mut body).await?;
-    let stop = async |moment| {
-        let fits =
-            |trap: &mut Trap| trap.moment == moment && trap.words.iter().all(|word| first.contains(word));
-        let trap = rules().trap.take_if(fits);
-        if let Some(trap) = trap {
-            let (release, released) = oneshot::channel();
-            drop(trap.caught.send(release));
-            released.await.unwrap_or_default();
-        }
-    };
 
-    stop(Moment::BeforeItsEffect).await;
+    stop(rules, &first, Moment::BeforeItsEffect).await;
     let (mut server, mut answer) = (TcpStream::connect(server).await?, Vec::new());
     server.write_all(&[format!("{first}connection: close\r\n{head}").as_bytes(), &body].concat()).await?;
     server.read_to_end(&mut answer).await?;
     if first.starts_with("PUT") {
-        let mut rules = rules();
+        let mut rules = locked(rules);
         rules.contents.insert((first.clone(), crc32c::crc32c(&body)));
         rules.writes.push(first.clone());
         if rules.fails_writes && rules.writes.iter().filter(|line| **line == first).count() <= 2 {
@@ -109,6 +98,21 @@ async fn pass(client: TcpStream, server: &str, rules: &Mutex<Rules>) -> anyhow::
                 .to_vec();
         }
     }
-    stop(Moment::BeforeItsAnswer).await;
+    stop(rules, &first, Moment::BeforeItsAnswer).await;
     Ok(client.write_all(&answer).await?)
+}
+
+async fn stop(rules: &Mutex<Rules>, first_line: &str, moment: Moment) {
+    let fits =
+        |trap: &mut Trap| trap.moment == moment && trap.words.iter().all(|word| first_line.contains(*word));
+    let trap = locked(rules).trap.take_if(fits);
+    if let Some(trap) = trap {
+        let (release, released) = oneshot::channel();
+        drop(trap.caught.send(release));
+        released.await.unwrap_or_default();
+    }
+}
+
+fn locked(rules: &Mutex<Rules>) -> MutexGuard<'_, Rules> {
+    rules.lock().expect("nothing panics with the lock")
 }
