@@ -7,3 +7,4 @@ mod pace;
 pub(crate) mod reads;
 pub(crate) mod subscribers;
 pub(crate) mod transactions;
+pub(crate) mod uploads;

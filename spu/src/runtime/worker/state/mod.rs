@@ -4,6 +4,7 @@ pub(crate) mod cleaning;
 pub(crate) mod context;
 mod due;
 mod fresh;
+pub(crate) mod remote;
 pub(crate) mod replica;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -35,6 +36,7 @@ pub(crate) struct State {
     pub(crate) due: Due,
     pub(crate) cleaning: CleaningSummary,
     pub(crate) fresh: FreshBatches,
+    pub(crate) tiered: remote::TieredLogs,
     has_failed: bool,
 }
 
@@ -48,6 +50,7 @@ impl State {
             due: Due::default(),
             cleaning: CleaningSummary::default(),
             fresh: FreshBatches::default(),
+            tiered: remote::TieredLogs::default(),
             has_failed: false,
         };
         state.adopt(&state.volume.partitions());
@@ -114,6 +117,9 @@ impl State {
                 if let Some(cleaning) = self.cleaning.facts() {
                     let (bytes, wait) = (cleaning.bytes, cleaning.waits_for().in_words());
                     detail.message += &format!("; compacted topics take {bytes} bytes: {wait}");
+                }
+                if let Some(failure) = &*self.context.shared.remote.failure.borrow() {
+                    detail.message += &format!("; the object store takes no records: {failure}");
                 }
                 detail.retry_after(retry_after)
             }
