@@ -1,6 +1,7 @@
 //! Output of commands that change something: `--dry-run`, and the command that undoes the change.
 
 use clap::{ArgMatches, Command, FromArgMatches};
+use plimsoll_advice::Told;
 use serde::Serialize;
 
 use crate::connect;
@@ -111,6 +112,11 @@ impl<T: Serialize> Change<T> {
     ) -> Self {
         let change = if args.dry_run { would.into() } else { done.into() };
         Self { dry_run: args.dry_run, change, undo: None, deletes: None, detail, cluster: args.cluster }
+    }
+
+    /// A change in the words that the console has, too.
+    pub(crate) fn told(args: ChangeArgs, told: Told, detail: T) -> Self {
+        Self::with(args, told.would, told.done, detail).deletes(told.deletes).undo_all(told.undo)
     }
 
     /// Sets the command that undoes the change. The flags that chose the cluster are added.

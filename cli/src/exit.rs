@@ -1,5 +1,6 @@
 //! Exit codes that scripts can rely on, and error messages that name the remedy.
 
+use plimsoll_advice::PlanError;
 use plimsoll_client::{
     AdminError, ConnectError, ConsumeError, ControllerAttempt, ControllerFailure, ProduceError,
     ProduceErrorKind, Reason,
@@ -129,6 +130,17 @@ impl From<AdminError> for Failure {
             AdminError::Refused(_) | AdminError::Malformed(_) => Code::Failed,
         };
         Self::of_reason(error.reason(), otherwise, format!("{error}{}", remedy(error.reason())))
+    }
+}
+
+impl From<PlanError> for Failure {
+    fn from(error: PlanError) -> Self {
+        match error {
+            PlanError::Admin(error) => error.into(),
+            PlanError::Group(error) => error.into(),
+            PlanError::NotFound(why) => Self::new(Code::NotFound, why),
+            PlanError::Refused(why) => Self::new(Code::Failed, why),
+        }
     }
 }
 

@@ -8,33 +8,27 @@ mod commands;
 mod connect;
 mod exit;
 mod files;
-mod given;
 mod identity;
 mod interrupts;
 mod known;
-mod lags;
 mod latency;
-mod limits;
-mod loss;
 mod output;
 #[cfg(test)]
 mod pages;
 mod password;
-mod place;
 mod profiles;
-mod sizes;
-mod typed;
-mod volume;
+#[cfg(test)]
+mod samples;
 mod waits;
 mod watching;
 mod width;
-mod words;
 mod yaml;
 
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use plimsoll_advice::{given, lags, limits, loss, place, sizes, typed, volume, words};
 use plimsoll_host::Host;
 
 use crate::commands::{
@@ -99,6 +93,8 @@ enum Command {
     Doctor(doctor::DoctorArgs),
     /// Shows volumes, topics, groups and events live in the whole terminal
     Top(top::TopArgs),
+    /// Serves the web console: disks, topics, records and groups in a browser
+    Console(server::ConsoleArgs),
     /// Shows or checks a configuration, with the origin of each value
     #[command(subcommand)]
     Config(server::ConfigCommand),
@@ -216,6 +212,7 @@ async fn once(command: Command, host: &Host) -> Outcome {
         Command::Bench(command) => bench::run(*command, host).await,
         Command::Doctor(args) => doctor::run(args, host).await,
         Command::Top(args) => top::run(args, host).await,
+        Command::Console(args) => server::run_console(args, host).await,
         Command::Config(command) => server::run_config(command),
         Command::Log(command) => log::run(command, host),
         Command::Alert(command) => alerts::run(command, host).await,
@@ -283,7 +280,7 @@ mod tests {
             let kept = ["plimsoll config", "plimsoll profile"].iter().any(|noun| words.starts_with(noun));
             let talks = has("controller") && !kept && !words.ends_with(" run");
             let server = words.ends_with(" run") || words == "plimsoll standalone" || path.is_empty();
-            let live = words == "plimsoll top";
+            let live = words == "plimsoll top" || words == "plimsoll console";
             let document = has("output") || NO_DOCUMENT.contains(&words.as_str());
             let repeats = has("watch") || has("dry-run") || words == "plimsoll completion";
             if !(server || live || document && repeats) || talks && !(has("profile") && has("timeout")) {
@@ -355,13 +352,15 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 37] = [
+    const FREE_TEXT: [&str; 39] = [
         "advertise",
+        "allow-host",
         "bundle",
         "ca",
         "cert",
         "client-id",
         "config",
+        "console-listen",
         "controller",
         "data-dir",
         "dir",

@@ -245,6 +245,11 @@ pub(crate) fn say(text: impl AsRef<str>) {
     drop(writeln!(err, "{before}{text}"));
 }
 
+/// Prints warnings on standard error.
+pub(crate) fn warn(warnings: Vec<String>) {
+    warnings.iter().for_each(|warning| say(format!("plimsoll: {warning}")));
+}
+
 /// Replaces the progress line on standard error, which must be a terminal.
 pub(crate) fn progress(text: &str) {
     PROGRESS.store(true, Ordering::Relaxed);

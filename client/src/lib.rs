@@ -107,8 +107,8 @@ pub use words::cluster::{
 };
 pub use words::disks::{
     BorrowRequest, BorrowResponse, Cleaning, CleaningOfLog, CleaningWait, DiskCause, DiskDetail, DiskLevel,
-    DrillRequest, DrillResponse, LogSize, LogsOfTopic, PlanReclaimResponse, ReclaimOfLog, ReclaimReason,
-    ReplaceRequest, ReplaceResponse, ScrubFinding, ScrubResponse, ScrubbedFile, ScrubbedState,
+    DrillRequest, DrillResponse, FreeSpace, LogSize, LogsOfTopic, PlanReclaimResponse, ReclaimOfLog,
+    ReclaimReason, ReplaceRequest, ReplaceResponse, ScrubFinding, ScrubResponse, ScrubbedFile, ScrubbedState,
     VolumeCleaning, VolumeFacts, VolumeInfo, VolumeState,
 };
 pub use words::errors::{ErrorDetail, LeaderHint, OutOfSync, Reason};

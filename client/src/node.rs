@@ -127,6 +127,16 @@ impl Node {
         Ok(answer.lags)
     }
 
+    /// Returns the free space of a volume during the last hour, or since the node started. The oldest sample comes first.
+    ///
+    /// # Errors
+    /// [`NodeError`].
+    pub async fn free_space(&self, volume_id: Bytes) -> Result<Vec<v1::FreeSpace>, NodeError> {
+        let request = v1::ListFreeSpaceRequest { volume_id };
+        let answer = self.ask(async |mut volumes| volumes.list_free_space(request.clone()).await).await?;
+        Ok(answer.samples)
+    }
+
     /// Aborts the transaction that is open at `first_offset` of a partition that this node leads, and only there. Use it for a
     /// transaction that no coordinator knows. Any other one would be torn: see [`Transactions::abort`](crate::Transactions::abort).
     ///

@@ -12,6 +12,7 @@ pub mod compaction;
 pub mod copies;
 pub mod disk;
 pub mod feature;
+pub mod forecast;
 pub mod group;
 pub mod ids;
 pub mod image;

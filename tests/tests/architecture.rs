@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Crates of the workspace that each crate may use. `tests` may use all of them.
-const ARROWS: [(&str, &[&str]); 11] = [
+const ARROWS: [(&str, &[&str]); 13] = [
     ("proto", &[]),
     ("host", &["proto"]),
     ("storage", &["proto"]),
@@ -16,7 +16,9 @@ const ARROWS: [(&str, &[&str]); 11] = [
     ("kafka", &["proto", "host", "spu"]),
     ("controller", &["proto", "host", "storage"]),
     ("client", &["proto", "host"]),
-    ("cli", &["proto", "host", "spu", "kafka", "controller", "client"]),
+    ("advice", &["proto", "host", "client"]),
+    ("console", &["proto", "host", "client", "advice"]),
+    ("cli", &["proto", "host", "spu", "kafka", "controller", "client", "advice", "console"]),
     ("history", &["proto"]),
     ("chaos", &["proto", "host", "client", "history"]),
     ("bench", &["proto", "host", "storage", "client"]),

@@ -136,13 +136,15 @@ fn links(text: &str) -> Vec<String> {
 /// Returns the text in single backquotes that looks like a file of the workspace: it starts with one of the
 /// workspace's directories and contains no placeholders.
 fn paths_in_code(text: &str) -> Vec<String> {
-    const FOLDERS: [&str; 13] = [
+    const FOLDERS: [&str; 15] = [
         "proto",
         "host",
         "storage",
         "spu",
         "controller",
         "client",
+        "advice",
+        "console",
         "cli",
         "chaos",
         "bench",

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+use crate::process::browser::Browser;
 use crate::process::{Folder, free_cluster_port, plimsoll};
 use serde_json::{Value, json};
 
@@ -64,7 +65,14 @@ fn programs_learn_what_was_started_and_stopped() {
         |was: bool| [process("controller", &first, found[0], was), process("spu", &spu, found[1], was)];
     assert_eq!(started["processes"], json!(both(false)));
 
+    let console = Browser::at(started["console"].as_str().unwrap());
+    console.until("/", "Node 1");
+
     let again = document(&start);
+    assert_eq!(again["console"], started["console"]);
+    let console_pid = std::fs::read_to_string(format!("{dir}/console.pid")).unwrap();
+    let console_pid: u64 = console_pid.lines().next().unwrap().parse().unwrap();
+    assert!(runs(console_pid));
     assert_eq!(again["processes"], json!(both(true)), "{again:#}");
     assert!(again["change"].as_str().unwrap().ends_with("is running already"), "{again:#}");
 
@@ -77,6 +85,7 @@ fn programs_learn_what_was_started_and_stopped() {
     assert_eq!(pids(&stopped), pids(&started), "{stopped:#}");
     assert_eq!(stopped["undo"], format!("plimsoll cluster start --local --dir {linked}"));
     assert!(!found.iter().any(|pid| runs(*pid)), "{stopped:#}");
+    assert!(!runs(console_pid));
     let again = document(&stop);
     assert_eq!((&again["undo"], pids(&again)), (&Value::Null, vec![None, None]), "{again:#}");
 }
@@ -91,6 +100,7 @@ fn printed_commands_work_with_a_space_in_the_folder() {
     let start = ["cluster", "start", "--local", "--dir", &dir, "--port", &port, "--byte-limit", "64MiB"];
     let (code, out, err) = plimsoll(&[&start[..], &["--controllers", "1", "--spus", "1"]].concat());
     assert_eq!(code, 0, "{out}{err}");
+    assert!(out.contains("\nconsole: http://127.0.0.1:"), "{out}");
     let stops: Vec<&str> = out.lines().filter(|line| line.contains("--dir")).collect();
     assert!(!stops.is_empty() && stops.iter().all(|line| line.ends_with(&format!("--dir '{dir}'"))), "{out}");
 }

@@ -3,6 +3,7 @@
 mod certificates;
 mod command_line;
 mod compaction;
+mod console;
 mod disks;
 mod documents;
 mod dry_runs;

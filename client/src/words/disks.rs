@@ -146,6 +146,17 @@ pub use plimsoll_proto::v1::LogsOfTopic;
 #[doc(inline)]
 pub use plimsoll_proto::v1::LogSize;
 
+/// The free space of a volume at one time, returned by [`Node::free_space`](crate::Node::free_space).
+///
+/// ```
+/// use plimsoll_client::FreeSpace;
+///
+/// let hour = [FreeSpace { age_ms: 10_000, free_bytes: 3 }, FreeSpace { age_ms: 5_000, free_bytes: 8 }];
+/// assert_eq!(hour.iter().map(|sample| sample.free_bytes).min(), Some(3));
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::FreeSpace;
+
 /// The request of [`Node::borrow`](crate::Node::borrow).
 ///
 /// ```no_run

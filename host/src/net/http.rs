@@ -15,6 +15,7 @@ use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
 
 use super::crowd::Crowd;
+use super::web::foreign_name;
 use super::{Io, Listener, Protocol};
 
 /// Largest number of connections that are served at the same time. Good clients need milliseconds.
@@ -50,7 +51,10 @@ impl Answer {
 pub type Answers = dyn Fn(&str, &str) -> Answer + Send + Sync;
 
 /// Serves GET requests until the future is dropped. Open connections end with it.
+///
+/// On loopback without TLS, it refuses a `Host` that could be the name of a web site: see [`foreign_name`].
 pub async fn serve(listener: Listener, answers: Arc<Answers>) {
+    let is_local = listener.local_addr().is_ok_and(|address| address.ip().to_canonical().is_loopback());
     let mut incoming = pin!(listener.speaking(HTTP1).into_incoming());
     let mut open = Crowd::new(CONNECTIONS_MAX);
     loop {
@@ -58,7 +62,7 @@ pub async fn serve(listener: Listener, answers: Arc<Answers>) {
             Some(accepted) = incoming.next() => {
                 // The stream itself reports and survives failures.
                 if let Ok(io) = accepted {
-                    open.add(io.peer(), connection(io, answers.clone()));
+                    open.add(io.peer(), connection(io, answers.clone(), is_local));
                 }
             }
             Some(()) = open.next() => {}
@@ -66,7 +70,9 @@ pub async fn serve(listener: Listener, answers: Arc<Answers>) {
     }
 }
 
-async fn connection(io: Io, answers: Arc<Answers>) {
+async fn connection(io: Io, answers: Arc<Answers>, is_local: bool) {
+    // With TLS, the browser itself finds that the certificate is for another name.
+    let checks_host = is_local && !io.identified().encrypted;
     let mut server = auto::Builder::new(TokioExecutor::new()).http1_only();
     server
         .http1()
@@ -76,7 +82,7 @@ async fn connection(io: Io, answers: Arc<Answers>) {
         .max_buf_size(REQUEST_BYTES_MAX)
         .keep_alive(false);
     let service = tower::service_fn(move |request: Request<_>| {
-        let response = respond(&request, answers.as_ref());
+        let response = respond(&request, answers.as_ref(), checks_host);
         async move { Ok::<_, Infallible>(response) }
     });
     let serving = server.serve_connection(TokioIo::new(io), TowerToHyperService::new(service));
@@ -84,9 +90,14 @@ async fn connection(io: Io, answers: Arc<Answers>) {
     drop(tokio::time::timeout(CONNECTION_MAX, serving).await);
 }
 
-fn respond<B>(request: &Request<B>, answers: &Answers) -> Response<String> {
+fn respond<B>(request: &Request<B>, answers: &Answers, checks_host: bool) -> Response<String> {
     let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
+    // A name without a dot, such as that of this machine, is not a name of the internet.
+    let is_foreign = checks_host && foreign_name(request.headers()).is_some_and(|name| name.contains('.'));
     let answer = match *request.method() {
+        _ if is_foreign => {
+            Answer::plain(403, "this port is for this machine; use localhost or an IP address\n")
+        }
         Method::GET | Method::HEAD => answers(request.uri().path(), accept.unwrap_or_default()),
         _ => Answer::plain(405, "only GET is allowed here\n"),
     };
@@ -132,6 +143,19 @@ mod tests {
         assert!(answer.starts_with("HTTP/1.1 200 ") && answer.ends_with("\r\n\r\n/metrics as b"), "{answer}");
         let refused = ask(&host, &address, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").await;
         assert!(refused.starts_with("HTTP/1.1 405 "), "{refused}");
+    }
+
+    #[tokio::test]
+    async fn the_name_of_a_web_site_gets_nothing_on_loopback() {
+        let host = Host::real();
+        let (_serving, address) = started(&host).await;
+        for (name, status) in [("other.example:7201", 403), ("localhost:7201", 200), (address.as_str(), 200)]
+        {
+            let answer =
+                ask(&host, &address, &format!("GET /metrics HTTP/1.1\r\nHost: {name}\r\n\r\n")).await;
+            assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{name}: {answer}");
+            assert_eq!(answer.contains("/metrics as"), status == 200, "{name}: {answer}");
+        }
     }
 
     #[tokio::test]

@@ -21,6 +21,7 @@ mod socket;
 mod stall;
 mod transport;
 mod url;
+pub mod web;
 
 use std::fmt;
 use std::future::Future;

@@ -89,6 +89,25 @@ impl Loaded {
         let client = client(provider, authorities, own, files)?;
         Ok(Self { contents, client, server, own: facts, leaves, trusted })
     }
+
+    /// Prepares handshakes with browsers, which judge the certificate themselves. No authority is trusted.
+    pub(super) fn for_website(files: &TlsFiles, contents: Contents) -> Result<Self, TlsError> {
+        let ([_, cert, key], Some(cert_path), Some(key_path)) =
+            (contents.as_slice(), &files.cert, &files.key)
+        else {
+            return Err(TlsError::Half);
+        };
+        let own = Own::parse((cert_path, cert), (key_path, key), &[])?;
+        let server = ServerConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .expect("ring has cipher suites for TLS 1.2 and 1.3")
+            .with_no_client_auth()
+            .with_single_cert(own.chain, own.key)
+            .map_err(|error| other_key(cert_path, key_path, &error))?;
+        let client = client(provider(), Arc::new(RootCertStore::empty()), None, files)?;
+        let (server, own) = (Some(Arc::new(server)), Some(own.facts));
+        Ok(Self { contents, client, server, own, leaves: Vec::new(), trusted: Vec::new() })
+    }
 }
 
 /// Names the flaw of the own certificate, as the end of a sentence that begins with "the certificate".

@@ -115,6 +115,8 @@ struct Shared {
     files: TlsFiles,
     /// `None` in a client.
     servers: Option<Servers>,
+    /// True if the clients are browsers.
+    is_website: bool,
     now: RwLock<Arc<Loaded>>,
 }
 
@@ -158,7 +160,19 @@ impl Tls {
 
     fn read(files: TlsFiles, servers: Option<Servers>, wall_ms: u64) -> Result<Self, TlsError> {
         let loaded = Loaded::new(&files, servers.as_ref(), loaded::read(&files)?, wall_ms)?;
-        Ok(Self { shared: Arc::new(Shared { files, servers, now: RwLock::new(Arc::new(loaded)) }) })
+        let now = RwLock::new(Arc::new(loaded));
+        Ok(Self { shared: Arc::new(Shared { files, servers, is_website: false, now }) })
+    }
+
+    /// Reads the files of a server for browsers. Any authority may have signed the certificate. The server asks its
+    /// clients for none, and can't connect to others.
+    ///
+    /// # Errors
+    /// [`TlsError`] names the file and the remedy.
+    pub fn load_for_website(cert: &Path, key: &Path) -> Result<Self, TlsError> {
+        let files = TlsFiles::new(cert).certificate(cert, key);
+        let now = RwLock::new(Arc::new(Loaded::for_website(&files, loaded::read(&files)?)?));
+        Ok(Self { shared: Arc::new(Shared { files, servers: None, is_website: true, now }) })
     }
 
     /// Contents of the own certificate. `None` without one.
@@ -298,9 +312,11 @@ impl Shared {
             *seen = Some(found);
             return;
         }
-        match found
-            .and_then(|contents| Loaded::new(&self.files, self.servers.as_ref(), contents, clock.wall_ms()))
-        {
+        let load = |contents| match self.is_website {
+            true => Loaded::for_website(&self.files, contents),
+            false => Loaded::new(&self.files, self.servers.as_ref(), contents, clock.wall_ms()),
+        };
+        match found.and_then(load) {
             Ok(mut loaded) => {
                 loaded.leaves.extend(self.now().leaves.first().cloned());
                 *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);

@@ -87,6 +87,7 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Volumes/ListLogs", Needs::Login),
     ("plimsoll.v1.Volumes/ListDenials", Needs::Cluster(Admin)),
     ("plimsoll.v1.Volumes/AbortOpenTransaction", Needs::Cluster(Admin)),
+    ("plimsoll.v1.Volumes/ListFreeSpace", Needs::Cluster(Describe)),
     ("plimsoll.v1.Volumes/ListGroupLags", Needs::Cluster(Describe)),
     ("plimsoll.v1.Group/GroupHeartbeat", Needs::On(Group)),
     ("plimsoll.v1.Group/CommitOffsets", Needs::On(Group)),

@@ -40,7 +40,7 @@ pub(crate) use handle::throttle::Transfer;
 pub use handle::throttle::{ReplicationThrottle, Side};
 pub use handle::transactions::TransactionsHandle;
 pub use meter::commits::{Commits, lag_counter};
-pub use metrics::{Next, NodeMetrics, Step, VolumeMetrics, upcoming};
+pub use metrics::{NodeMetrics, VolumeMetrics};
 pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeTuning};
 pub use plimsoll_storage::log::{AbortedTransaction, KnownProducer};
 pub use request::{

@@ -142,6 +142,13 @@ impl v1::volumes_server::Volumes for VolumesService {
         Ok(Response::new(Permit::of(&request)?.denials()))
     }
 
+    async fn list_free_space(
+        &self,
+        request: Request<v1::ListFreeSpaceRequest>,
+    ) -> Result<Response<v1::ListFreeSpaceResponse>, Status> {
+        Ok(Response::new(self.node.orders().free_space(&request.into_inner().volume_id)?))
+    }
+
     async fn list_group_lags(
         &self,
         request: Request<v1::ListGroupLagsRequest>,

@@ -134,6 +134,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Volumes/ListLogs", USERS, nothing),
     call("plimsoll.v1.Volumes/ListDenials", ADMINS, nothing),
     call("plimsoll.v1.Volumes/AbortOpenTransaction", ADMINS, nothing),
+    call("plimsoll.v1.Volumes/ListFreeSpace", WATCHERS, nothing),
     call("plimsoll.v1.Volumes/ListGroupLags", WATCHERS, nothing),
     call("plimsoll.v1.Group/GroupHeartbeat", "group admin server", |_| {
         v1::GroupHeartbeatRequest {

@@ -1,5 +1,6 @@
 //! `plimsoll cluster`.
 
+mod console;
 mod finalize;
 mod local;
 mod metrics;
@@ -17,7 +18,8 @@ use crate::connect::QueryArgs;
 use crate::exit::Outcome;
 
 pub(crate) use finalize::Levels;
-pub(crate) use status::{Controller, Status, ask_each_controller, status_of};
+pub(crate) use plimsoll_advice::status::{ask_each_controller, status_of};
+pub(crate) use status::{Controller, Status};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {

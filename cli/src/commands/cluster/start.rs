@@ -11,6 +11,7 @@ use plimsoll_host::{BindError, Host};
 use plimsoll_spu::SpuSettings;
 use serde::Serialize;
 
+use super::console;
 use super::local::{DirArgs, Local, Member, Process};
 use crate::change::{Change, ChangeArgs};
 use crate::commands::server::{HTTP_LISTEN, KAFKA_LISTEN};
@@ -82,6 +83,8 @@ struct Started {
     controllers: Vec<String>,
     /// Addresses for Kafka clients, of the nodes that are online.
     kafka: Vec<String>,
+    /// Address of the web console, if it runs.
+    console: Option<String>,
     processes: Vec<Process>,
 }
 
@@ -96,6 +99,9 @@ pub(crate) async fn run(args: StartArgs, host: &Host) -> Outcome {
     let before = local.processes(&dir);
     let running = local.running(&dir).len();
     if running == local.members.len() {
+        if !args.change.dry_run {
+            console::start(&local, &dir, Certificates::find(&dir.join(CERTIFICATES)).as_ref());
+        }
         let already = format!("the cluster in {} is running already", dir.display());
         if args.change.output.for_people() {
             say(already);
@@ -127,6 +133,7 @@ pub(crate) async fn run(args: StartArgs, host: &Host) -> Outcome {
         children.push((member, child));
     }
     let kafka = wait_online(&args, host, &local, &dir, &mut children).await?;
+    console::start(&local, &dir, certificates.as_ref());
     let started = |role| children.iter().filter(|(member, _)| member.role == role).count();
     let done = format!(
         "started {} controllers and {} storage nodes in {}",
@@ -152,7 +159,8 @@ fn told(
         return how_to_go_on(local, dir, &kafka);
     }
     let controllers = local.of(Role::Controller).map(|member| member.address.clone()).collect();
-    let started = Started { dir: dir.display().to_string(), controllers, kafka, processes };
+    let console = console::address(local, dir);
+    let started = Started { dir: dir.display().to_string(), controllers, kafka, console, processes };
     let undo = format!("plimsoll cluster stop --dir {}", quoted_path(dir));
     Change::with(args.change, would, done, started).undo(undo).print(args.change)
 }
@@ -328,6 +336,7 @@ fn how_to_go_on(local: &Local, dir: &Path, kafka: &[String]) -> Outcome {
     if !kafka.is_empty() {
         text.push_str(&format!("Kafka clients: {}\n", kafka.join(",")));
     }
+    text.extend(console::address(local, dir).map(|url| format!("console: {url}\n")));
     text.push('\n');
     // Clients try these by themselves.
     if !CONTROLLERS_DEFAULT.starts_with(&addresses) {

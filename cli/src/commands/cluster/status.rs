@@ -1,10 +1,10 @@
 //! `plimsoll cluster status`.
 
 use std::path::Path;
-use std::time::Duration;
 
 use clap::Args;
-use plimsoll_client::{AdminError, Client, ClusterStatusResponse};
+use plimsoll_advice::status::{ask_each_controller, status_of};
+use plimsoll_client::ClusterStatusResponse;
 use plimsoll_host::Host;
 use plimsoll_proto::v1::ControllerStatus;
 use serde::Serialize;
@@ -127,39 +127,6 @@ pub(crate) async fn run(args: StatusArgs, host: &Host) -> Outcome {
         return Err(Failure::new(Code::NoConnection, why));
     }
     Ok(())
-}
-
-/// If the leading controller takes longer than this, the command asks another one.
-const LEADER_MAX: Duration = Duration::from_secs(2);
-
-/// The answer of the leading controller; without one, the answer of any other.
-pub(crate) async fn status_of(client: &Client) -> Result<ClusterStatusResponse, AdminError> {
-    match client.admin().timeout_at_most(LEADER_MAX).cluster_status().await {
-        Err(AdminError::NoController { .. } | AdminError::TimedOut { .. }) => {
-            client.admin().stale_cluster_status().await
-        }
-        done => done,
-    }
-}
-
-/// Longest wait for the answer of another controller.
-const OTHER_MAX: Duration = Duration::from_secs(1);
-
-/// Asks the other controllers for what only they know: their open files, and the reason if one runs but takes no part.
-pub(crate) async fn ask_each_controller(client: &Client, status: &mut ClusterStatusResponse) {
-    let admin = client.admin().timeout_at_most(OTHER_MAX);
-    let answered_by = status.answered_by;
-    let others = status.controllers.iter_mut().filter(|other| other.controller_id != answered_by);
-    let asked = others.map(async |controller| {
-        let Ok(own) = admin.status_of_controller(&controller.address).await else { return };
-        let itself = own.controllers.into_iter().find(|own| own.controller_id == controller.controller_id);
-        let Some(itself) = itself else { return };
-        controller.process = itself.process;
-        if !controller.reachable {
-            controller.failure = itself.failure;
-        }
-    });
-    futures::future::join_all(asked).await;
 }
 
 fn look(local: &Local, dir: &Path) -> Vec<Process> {

@@ -43,6 +43,9 @@ pub(crate) async fn run(args: StopArgs, host: &Host) -> Outcome {
         let why = format!("{} has no cluster; give the folder of the cluster with --dir", dir.display());
         return Err(Failure::new(Code::NotFound, why));
     };
+    if !args.change.dry_run {
+        super::console::stop(&local, &dir, host).await?;
+    }
     let stopped = Stopped { dir: dir.display().to_string(), processes: local.processes(&dir) };
     let undo = format!("plimsoll cluster start --local --dir {}", quoted(&dir.display().to_string()));
     let names: Vec<String> = local.running(&dir).into_iter().map(Member::name).collect();

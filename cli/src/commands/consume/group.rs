@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
+use plimsoll_advice::reset;
 use plimsoll_client::{
     Client, ConsumeError, GroupConsumer, GroupError, Offset, OnTrimmed, PartitionId, Reason, StartAt, TopicId,
 };
@@ -17,7 +18,6 @@ use super::gaps::{self, Gaps};
 use super::many::Consumers;
 use super::start::{self, Start};
 use crate::change::Cluster;
-use crate::commands::group::reset;
 use crate::exit::{Code, Failure, Outcome};
 use crate::interrupts::Interrupts;
 use crate::output::{self, say};

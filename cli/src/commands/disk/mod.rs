@@ -10,6 +10,7 @@ mod scrub;
 mod topics;
 
 use clap::{Args, Subcommand};
+use plimsoll_advice::reclaim::Chosen;
 use plimsoll_client::{Client, MetadataImage, SpuId};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
@@ -64,14 +65,6 @@ struct VolumeArgs {
     /// The volume, by its path or the beginning of its id; needed only if the node has several
     #[arg(long, value_name = "PATH|ID")]
     volume: Option<String>,
-}
-
-/// One volume of one node.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Chosen {
-    spu: SpuId,
-    volume_id: bytes::Bytes,
-    path: String,
 }
 
 impl VolumeArgs {
@@ -327,7 +320,7 @@ mod tests {
     #[test]
     fn a_full_volume_is_readable_in_80_columns() {
         let row = |spu: u32, path: &str| {
-            let mut volume = crate::volume::tests::volume(0);
+            let mut volume = crate::samples::volume(0);
             (volume.spu, volume.path) = (spu, path.to_owned());
             (volume.level, volume.reason) = (Some("read-only"), Some("disk full: bytes".to_owned()));
             (volume.free_bytes, volume.capacity_bytes) = (1023 << 30, 1023 << 40);

@@ -1,43 +1,9 @@
-//! Prediction for volumes that fill: the next steps of the cluster, and when they come.
+//! The next steps of the cluster against volumes that fill, as lines.
 
-use std::collections::BTreeMap;
-
-use plimsoll_client::ClusterStatusResponse;
-use plimsoll_spu::runtime::{Step, upcoming};
-use serde::Serialize;
+pub(super) use plimsoll_advice::forecast::{Coming, forecast};
 
 use crate::volume::Volume;
 use crate::{width, words};
-
-/// A step of the cluster, and the time until it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(super) struct Coming {
-    step: &'static str,
-    in_ms: u64,
-    #[serde(skip)]
-    verb: &'static str,
-}
-
-/// Coming steps, by node and volume.
-pub(super) type Forecast = BTreeMap<(u32, String), Vec<Coming>>;
-
-pub(super) fn forecast(status: &ClusterStatusResponse) -> Forecast {
-    let volumes = status.spus.iter().flat_map(|spu| {
-        let id = spu.info.as_ref().map_or(0, |info| info.spu_id);
-        spu.volumes.iter().map(move |facts| ((id, words::hex(&facts.volume_id)), facts))
-    });
-    volumes.map(|(volume, facts)| (volume, upcoming(facts).into_iter().map(coming).collect())).collect()
-}
-
-fn coming(next: plimsoll_spu::runtime::Next) -> Coming {
-    let verb = match next.step {
-        Step::Reclaim => "deletes expired records",
-        Step::Throttle => "delays producers",
-        Step::Move => "moves replicas where there is room",
-        Step::Refuse => "refuses producers",
-    };
-    Coming { step: next.step.name(), in_ms: u64::try_from(next.within.as_millis()).unwrap_or(u64::MAX), verb }
-}
 
 /// One line for each volume with coming steps. Empty if no volume fills.
 pub(super) fn lines<'a>(
@@ -59,7 +25,7 @@ pub(super) fn lines<'a>(
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_proto::v1::{DiskLevel, SpuInfo, SpuStatus, VolumeFacts};
+    use plimsoll_proto::v1::{ClusterStatusResponse, DiskLevel, SpuInfo, SpuStatus, VolumeFacts};
 
     use super::*;
 
@@ -81,7 +47,7 @@ mod tests {
         let status = ClusterStatusResponse { spus: vec![spu], ..ClusterStatusResponse::default() };
         let forecast = forecast(&status);
         assert_eq!(forecast.len(), 2);
-        let mut volume = crate::volume::tests::volume(0);
+        let mut volume = crate::samples::volume(0);
         (volume.spu, volume.path) = (7, "/data".to_owned());
         let coming = &forecast[&(7, words::hex(&[1; 16]))];
         let text = lines([(&volume, coming.as_slice()), (&volume, &[])].into_iter(), None);

@@ -1,13 +1,12 @@
 //! `plimsoll group`.
 
-pub(crate) mod reset;
-
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
-use plimsoll_client::{Client, GroupError, GroupInfo, PartitionId, TopicId};
+use plimsoll_advice::groups::{Described, describe};
+use plimsoll_advice::reset::{self, ResetTo, Wanted};
+use plimsoll_client::{Client, GroupError, GroupInfo};
 use plimsoll_host::Host;
 use plimsoll_host::config::Span;
 use serde::Serialize;
@@ -16,7 +15,7 @@ use crate::change::{Change, ChangeArgs};
 use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome, code_of, remedy};
 use crate::output::{ShowArgs, print, table};
-use reset::ResetArgs;
+use crate::place::{PLACES, Place};
 
 /// Groups whose lag is computed at the same time.
 const AT_ONCE: usize = 32;
@@ -55,6 +54,29 @@ pub(crate) struct DeleteArgs {
     change: ChangeArgs,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct ResetArgs {
+    group: String,
+    /// New offset
+    #[arg(long, help = format!("New position: {PLACES}"))]
+    to: Place,
+    /// Resets only this topic; without it, every topic with a committed offset
+    #[arg(long)]
+    topic: Option<String>,
+    /// Resets only this partition, with --topic; repeat it for more
+    #[arg(long = "partition", requires = "topic")]
+    partitions: Vec<u32>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+#[derive(Serialize)]
+struct Reset {
+    offsets: Vec<ResetTo>,
+}
+
 #[derive(Serialize)]
 struct Groups {
     groups: Vec<Listed>,
@@ -68,36 +90,6 @@ struct Listed {
     committed_ms: Option<u64>,
     /// Records that the group has not read. Absent if a node did not answer in time.
     lag: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct Described {
-    group: String,
-    coordinator: u32,
-    members: Vec<Member>,
-    offsets: Vec<Read>,
-    lag: u64,
-}
-
-#[derive(Serialize)]
-struct Member {
-    member: String,
-    name: String,
-    topics: Vec<String>,
-    partitions: Vec<String>,
-    rebalancing: bool,
-    heartbeat_age_ms: u64,
-}
-
-#[derive(Serialize)]
-struct Read {
-    topic: String,
-    partition: u32,
-    member: Option<String>,
-    committed: Option<u64>,
-    committed_ms: Option<u64>,
-    end: u64,
-    lag: u64,
 }
 
 pub(crate) async fn run(command: GroupCommand, host: &Host) -> Outcome {
@@ -118,7 +110,7 @@ pub(crate) async fn run(command: GroupCommand, host: &Host) -> Outcome {
             let client = args.connect.connect(host).await?;
             print(args.show, &describe(&client, &args.group).await?, describe_table)
         }
-        GroupCommand::Reset(args) => reset::reset(args, host).await,
+        GroupCommand::Reset(args) => reset(args, host).await,
         GroupCommand::Delete(args) => delete(args, host).await,
     }
 }
@@ -134,64 +126,12 @@ async fn listed(client: &Client, host: &Host, info: &GroupInfo, wait_max: Durati
     }
 }
 
-fn name_of(client: &Client, topic_id: TopicId) -> String {
-    let image = client.metadata();
-    image.topics.get(&topic_id).map_or_else(|| topic_id.to_string(), |topic| topic.name.clone())
-}
-
-async fn describe(client: &Client, group: &str) -> Result<Described, Failure> {
-    let described = client.group(group).describe().await?;
-    let mut owners: BTreeMap<PartitionId, String> = BTreeMap::new();
-    let mut members = Vec::new();
-    for member in described.members {
-        let mut partitions = Vec::new();
-        for topic in &member.assigned {
-            let Ok(topic_id) = TopicId::from_slice(&topic.topic_id) else { continue };
-            for index in &topic.partitions {
-                owners.insert(PartitionId { topic_id, index: *index }, member.member_id.clone());
-                partitions.push(format!("{}/{index}", name_of(client, topic_id)));
-            }
-        }
-        members.push(Member {
-            member: member.member_id,
-            name: member.client,
-            topics: member.topics,
-            partitions,
-            rebalancing: member.rebalancing,
-            heartbeat_age_ms: member.heartbeat_age_ms,
-        });
-    }
-    let mut committed = BTreeMap::new();
-    for offset in &described.offsets {
-        let Ok(topic_id) = TopicId::from_slice(&offset.topic_id) else { continue };
-        committed
-            .insert(PartitionId { topic_id, index: offset.partition }, (offset.offset, offset.committed_ms));
-    }
-    let mut offsets = Vec::new();
-    let mut all: Vec<PartitionId> = owners.keys().chain(committed.keys()).copied().collect();
-    all.sort_unstable();
-    all.dedup();
-    for partition in all {
-        // A deleted topic has no end offset.
-        if client.metadata().partition(&partition).is_none() {
-            continue;
-        }
-        let ends = client.partition_ends(partition, None).await?;
-        let at = committed.get(&partition).copied();
-        let from = at.map_or(ends.log_start, |(offset, _)| offset.max(ends.log_start));
-        offsets.push(Read {
-            topic: name_of(client, partition.topic_id),
-            partition: partition.index,
-            member: owners.get(&partition).cloned(),
-            committed: at.map(|(offset, _)| offset),
-            committed_ms: at.map(|(_, ms)| ms),
-            end: ends.high_watermark,
-            lag: ends.records_end.unwrap_or(ends.high_watermark).saturating_sub(from),
-        });
-    }
-    offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    let lag = offsets.iter().map(|read| read.lag).sum();
-    Ok(Described { group: group.to_owned(), coordinator: described.coordinator, members, offsets, lag })
+async fn reset(args: ResetArgs, host: &Host) -> Outcome {
+    let ResetArgs { group, to, topic, partitions, connect, change } = args;
+    let client = connect.connect(host).await?;
+    let wanted = Wanted { group, topic, partitions, to };
+    let (told, offsets) = reset::reset(&client, host, &wanted, change.dry_run).await?;
+    Change::told(change, told, Reset { offsets }).print(change)
 }
 
 async fn delete(args: DeleteArgs, host: &Host) -> Outcome {

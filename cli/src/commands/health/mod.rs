@@ -1,23 +1,10 @@
 //! Health of a cluster: first a verdict, then each problem with its members, its start and a remedy.
 
-mod audit;
-mod codes;
-mod compaction;
-mod copies;
-mod evaluate;
-mod few_copies;
 mod mute;
-mod offsets;
-mod plaintext;
-mod process;
-mod transactions;
-mod trimming;
-mod users;
-
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use plimsoll_client::{AdminError, Client};
+use plimsoll_advice::health::{self, CODES, Code, Looked, Page, Severity};
+pub(crate) use plimsoll_advice::health::{Finding, Verdict, look, verdict};
 use plimsoll_host::Host;
 use plimsoll_host::config::Span;
 use serde::Serialize;
@@ -28,14 +15,7 @@ use crate::exit::{self, Failure, Outcome};
 use crate::given;
 use crate::output::{Colour, ShowArgs, paint, print, print_wide, table};
 use crate::words;
-use codes::{CODES, Code, Page, Severity};
-pub(crate) use evaluate::{Finding, Picture, Verdict, evaluate, verdict};
 use mute::Mutes;
-
-/// Number of log entries whose events are searched for the start of a problem.
-const EVENTS: u64 = 5_000;
-/// Timeout for reading the events.
-const EVENTS_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum HealthCommand {
@@ -187,41 +167,10 @@ fn severity(severity: Severity) -> &'static str {
     }
 }
 
-/// Status, findings and events of the cluster. Any controller can provide them.
-pub(crate) struct Looked {
-    pub(crate) status: plimsoll_client::ClusterStatusResponse,
-    pub(crate) findings: Vec<Finding>,
-    /// The latest events, the oldest first. Empty if no controller leads.
-    pub(crate) events: Vec<plimsoll_client::ClusterEvent>,
-}
-
-/// Asks the controllers and evaluates the answers.
-pub(crate) async fn look(client: &Client, host: &Host) -> Result<Looked, AdminError> {
-    let mut status = crate::commands::cluster::status_of(client).await?;
-    crate::commands::cluster::ask_each_controller(client, &mut status).await;
-    let image = client.metadata();
-    let topics: Vec<plimsoll_client::TopicInfo> = image.topics.values().cloned().collect();
-    let after = status.applied_index.saturating_sub(EVENTS);
-    // The events only date the problems. A failure to read them must not hide the verdict.
-    let events = if status.leader == 0 {
-        Vec::new()
-    } else {
-        client.admin().timeout_at_most(EVENTS_MAX).list_events(after, 0).await.unwrap_or_default()
-    };
-    let now_ms = host.clock.wall_ms();
-    let encrypted = client.is_encrypted();
-    let findings =
-        evaluate(&Picture { status: &status, topics: &topics, events: &events, encrypted, now_ms });
-    Ok(Looked { status, findings, events })
-}
-
 /// `plimsoll cluster health`: ends with exit code 0, 10 or 11, depending on the verdict.
 pub(crate) async fn cluster_health(args: QueryArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
-    let (looked, users) = tokio::join!(look(&client, host), users::look(&client, host));
-    let Looked { status, mut findings, .. } = looked?;
-    findings.extend(users);
-    findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+    let Looked { status, mut findings, .. } = health::examine(&client, host).await?.looked;
     let now = host.clock.wall_ms();
     Mutes::load()?.apply(&cluster_key(&args.connect)?, &mut findings, now);
     let report = Report {
@@ -281,3 +230,19 @@ fn text(report: &Report, wide: bool, now_ms: u64) -> String {
 
 /// Number of members shown for each finding.
 const MEMBERS: usize = 5;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_page_of_codes_is_exact() {
+        let row = |code: &Code| {
+            let Page { code, severity, cause, .. } = code.page();
+            format!("| `{code}` | {} | {cause} |\n", super::severity(severity))
+        };
+        let rows: String = CODES.iter().map(row).collect();
+        let table = format!("| code | severity | problem |\n|---|---|---|\n{rows}");
+        crate::pages::assert_tables("health.md", "codes", &[("health", table)]);
+    }
+}

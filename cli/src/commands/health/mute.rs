@@ -11,8 +11,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::codes::Code;
-use super::evaluate::Finding;
+use super::{Code, Finding};
 use crate::exit::{self, Failure, Outcome};
 use crate::files;
 
@@ -80,7 +79,7 @@ impl Mutes {
 
 #[cfg(test)]
 mod tests {
-    use super::super::codes::Severity;
+    use super::super::Severity;
     use super::*;
 
     #[test]

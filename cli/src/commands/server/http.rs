@@ -151,7 +151,7 @@ async fn bind(host: &Host, listen: &str, is_default: bool) -> Result<Listener, F
 }
 
 /// Takes the next free port after that of `listen`, or any free one if many are taken.
-async fn bind_next(host: &Host, listen: &str) -> Result<Listener, Failure> {
+pub(super) async fn bind_next(host: &Host, listen: &str) -> Result<Listener, Failure> {
     let (name, port) = listen.rsplit_once(':').unwrap_or((listen, "0"));
     let port: u16 = port.parse().unwrap_or(0);
     for next in (1..=NEXT_PORTS).filter_map(|step| port.checked_add(step)) {
@@ -162,7 +162,7 @@ async fn bind_next(host: &Host, listen: &str) -> Result<Listener, Failure> {
     Ok(host.network.bind(&format!("{name}:0")).await?)
 }
 
-fn shown(host: &Host, listener: &Listener, listen: &str) -> String {
+pub(super) fn shown(host: &Host, listener: &Listener, listen: &str) -> String {
     let address = listener.local_addr().map_or_else(|_| listen.to_owned(), |address| address.to_string());
     let scheme = if host.network.tls().is_some() { "https" } else { "http" };
     format!("{scheme}://{address}")

@@ -1,5 +1,6 @@
 //! Runs servers: settings from file, environment and flags, then signals and an orderly stop.
 
+mod console;
 mod controller;
 mod http;
 mod keys;
@@ -13,6 +14,7 @@ mod spu;
 mod standalone;
 mod store_process;
 
+pub(crate) use console::{CONSOLE_AT, ConsoleArgs, run as run_console};
 pub(crate) use controller::ControllerRunArgs;
 pub(crate) use http::HTTP_LISTEN;
 pub(crate) use limits::FILES_WANTED;

@@ -11,6 +11,7 @@ use plimsoll_spu::SpuSettings;
 use serde::{Deserialize, Serialize};
 
 use super::LogArgs;
+use super::console::{Beside, CONSOLE_LISTEN};
 use super::controller::{ControllerFile, HAND_OVER_MAX, Plan, start};
 use super::http::{Endpoint, HTTP_LISTEN};
 use super::keys::{Key, KeyArgs, Keys, Kind, key, notify, tls};
@@ -43,6 +44,7 @@ pub(crate) struct StandaloneFile {
     kafka_listen: String,
     kafka_advertise: Option<String>,
     http_listen: String,
+    console_listen: String,
     tls_ca: Option<PathBuf>,
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
@@ -82,6 +84,7 @@ const KEYS: &[Key] = &[
     key("kafka_advertise", Kind::Address, "", "Address at which Kafka clients reach the storage node")
         .absent("kafka_listen"),
     key("http_listen", Kind::Address, "", "Address on which the process serves metrics and health over HTTP"),
+    key("console_listen", Kind::Address, "", "Address of the web console, on loopback; `off` for none"),
     tls::CA,
     tls::CERT,
     tls::KEY,
@@ -113,6 +116,7 @@ impl Default for StandaloneFile {
             kafka_listen: KAFKA_LISTEN.to_owned(),
             kafka_advertise: None,
             http_listen: HTTP_LISTEN.to_owned(),
+            console_listen: CONSOLE_LISTEN.to_owned(),
             tls_ca: None,
             tls_cert: None,
             tls_key: None,
@@ -131,7 +135,16 @@ impl StandaloneFile {
     /// Makes the same checks as a start, but changes nothing.
     pub(super) fn check(&self) -> Outcome {
         let (_, settings) = self.parts()?;
+        self.console()?;
         secured::check(settings.tls(), Servers::Own)
+    }
+
+    fn console(&self) -> Result<Option<Beside>, Failure> {
+        Beside::new(
+            &self.console_listen,
+            self.advertise.as_ref().unwrap_or(&self.listen),
+            self.tls_ca.clone(),
+        )
     }
 
     fn parts(&self) -> Result<(Plan, SpuSettings), Failure> {
@@ -186,6 +199,7 @@ pub(crate) async fn run(args: StandaloneArgs, host: &Host) -> Outcome {
     let mut signals = Signals::install()?;
     let file: StandaloneFile = args.keys.settings()?;
     let (plan, settings) = file.parts()?;
+    let console = file.console()?;
     for folder in ["controller", "spu"] {
         make_data_dir(&file.data_dir.join(folder))?;
     }
@@ -195,6 +209,9 @@ pub(crate) async fn run(args: StandaloneArgs, host: &Host) -> Outcome {
     endpoint.controller(None);
     let controller = start(plan, host).await?;
     endpoint.controller(Some(&controller));
+    if let Some(console) = console {
+        console.start(host);
+    }
     // Stop the storage node first: it hands over and signs off through the controller.
     let ended = serve(settings, host, &mut signals, &endpoint).await;
     controller.stop(HAND_OVER_MAX).await;

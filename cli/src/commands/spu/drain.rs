@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use plimsoll_client::{Client, MetadataImage, PartitionInfo, SpuDuty, SpuId, SpuInfo, SpuState};
+use plimsoll_advice::duty::Left;
+use plimsoll_client::{Client, SpuDuty, SpuId};
 use plimsoll_host::Host;
 use plimsoll_host::config::Span;
 
@@ -84,40 +85,11 @@ fn named(partitions: &[String]) -> String {
     format!("{}{more}", shown.join(", "))
 }
 
-/// Replicas that are still on a draining node.
-struct Left {
-    all: usize,
-    /// Partitions that no other node can take, even with free space.
-    stuck: Vec<String>,
-    duty: SpuDuty,
-}
-
-impl Left {
-    fn of(image: &MetadataImage, id: SpuId) -> Self {
-        let on = |partition: &PartitionInfo, spu: SpuId| {
-            partition.replicas.iter().any(|replica| replica.spu_id == spu.0)
-        };
-        let takes = |info: &SpuInfo| {
-            let comes = matches!(info.state(), SpuState::Online | SpuState::Joining | SpuState::Suspect);
-            comes && info.duty() == SpuDuty::Serving
-        };
-        let (mut all, mut stuck) = (0, Vec::new());
-        for topic in image.topics.values() {
-            for partition in topic.partitions.iter().filter(|partition| on(partition, id)) {
-                all += 1;
-                let free = image.spus.iter().any(|(spu, info)| takes(info) && !on(partition, *spu));
-                if !free && partition.reassignment.is_none() {
-                    stuck.push(format!("{}/{}", topic.name, partition.index));
-                }
-            }
-        }
-        Self { all, stuck, duty: image.spus.get(&id).map_or(SpuDuty::Draining, SpuInfo::duty) }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use plimsoll_client::{ReplicaAssignment, TopicId, TopicInfo};
+    use plimsoll_client::{
+        MetadataImage, PartitionInfo, ReplicaAssignment, SpuInfo, SpuState, TopicId, TopicInfo,
+    };
 
     use super::*;
 

@@ -3,16 +3,17 @@
 mod drain;
 
 use clap::{Args, Subcommand};
+use plimsoll_advice::duty::{self, unknown};
 use plimsoll_client::{Client, SpuId};
 use plimsoll_host::Host;
 use plimsoll_proto::v1::{SpuDuty, SpuStatus};
 use serde::Serialize;
 
-use crate::change::{Change, ChangeArgs};
+use crate::change::{Change, ChangeArgs, Nothing};
 use crate::commands::server;
 use crate::commands::server::SpuRunArgs;
 use crate::connect::{ConnectArgs, QueryArgs};
-use crate::exit::{Code, Failure, Outcome};
+use crate::exit::{Failure, Outcome};
 use crate::output::{ShowArgs, one_cell, print, table};
 use crate::volume::{Volume, gauge, volumes_of, why};
 use crate::words;
@@ -113,16 +114,11 @@ pub(crate) async fn run(command: SpuCommand, host: &Host) -> Outcome {
 async fn remove(args: DutyArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
     let id = SpuId(args.spu);
-    let Some(known) = client.metadata().spus.get(&id).cloned() else { return Err(unknown(args.spu)) };
+    let Some(known) = client.metadata().spus.get(&id).cloned() else { return Err(unknown(args.spu).into()) };
     client.admin().remove_spu(id, args.change.dry_run).await?;
     let of = |verb: &str| format!("{verb} storage node {id} at {}", known.address);
     Change::new(args.change, of("remove"), of("removed") + "; if it is started again, it joins as a new node")
         .print(args.change)
-}
-
-fn unknown(spu: u32) -> Failure {
-    let why = format!("storage node {spu} does not exist\nlist the storage nodes with `plimsoll spu list`");
-    Failure::new(Code::NotFound, why)
 }
 
 async fn all(client: &Client) -> Result<Vec<Spu>, Failure> {
@@ -202,27 +198,6 @@ fn describe(spu: &Spu) -> String {
 
 async fn set(args: DutyArgs, duty: SpuDuty, force: bool, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
-    let id = SpuId(args.spu);
-    let Some(known) = client.metadata().spus.get(&id).cloned() else { return Err(unknown(args.spu)) };
-    let before =
-        if args.change.dry_run { known.duty() } else { client.admin().set_spu_duty(id, duty, force).await? };
-    let (would, done) = match duty {
-        SpuDuty::Serving => ("bring back", "brought back"),
-        SpuDuty::Cordoned => ("cordon", "cordoned"),
-        SpuDuty::Draining => ("drain", "draining"),
-        SpuDuty::Offline => ("take offline", "took offline"),
-    };
-    let of = |verb: &str| format!("{verb} storage node {id}, which was {}", words::duty(before));
-    let change = Change::new(args.change, of(would), of(done));
-    let back = match before {
-        _ if before == duty => None,
-        SpuDuty::Serving => Some("online"),
-        SpuDuty::Cordoned => Some("cordon"),
-        SpuDuty::Draining => Some("drain"),
-        SpuDuty::Offline => Some("offline"),
-    };
-    match back {
-        Some(verb) => change.undo(format!("plimsoll spu {verb} {id}")).print(args.change),
-        None => change.print(args.change),
-    }
+    let told = duty::set(&client, SpuId(args.spu), duty, force, args.change.dry_run).await?;
+    Change::told(args.change, told, Nothing {}).print(args.change)
 }

@@ -220,7 +220,7 @@ mod tests {
 
     use super::super::model::{Look, Topic};
     use super::*;
-    use crate::volume::tests::volume;
+    use crate::samples::volume;
 
     fn model() -> Model {
         let mut full = volume(0);

@@ -1,8 +1,10 @@
 //! The cleanup policy of a topic and its settings for cleaning, as flags and in words.
 
 use clap::{Args, ValueEnum};
-use plimsoll_client::{AlterTopicRequest, Cleaning, CleaningWait, CleanupPolicy, TopicConfig};
-use plimsoll_host::config::{ByteSize, Span};
+pub(crate) use plimsoll_advice::cleaning::LogCleaning;
+use plimsoll_advice::cleaning::flags;
+use plimsoll_client::{AlterTopicRequest, CleanupPolicy, TopicConfig};
+use plimsoll_host::config::Span;
 use plimsoll_proto::compaction::{self, CleaningSettings};
 use serde::Serialize;
 
@@ -70,18 +72,6 @@ impl CleanupArgs {
     }
 }
 
-/// Each setting as the name of its flag and its value.
-pub(crate) fn flags(config: &TopicConfig) -> [(&'static str, String); 5] {
-    let settings = CleaningSettings::of(config);
-    [
-        ("cleanup-policy", compaction::policy(config).name().to_owned()),
-        ("delete-retention", Span(settings.delete_retention).to_string()),
-        ("min-compaction-lag", Span(settings.min_lag).to_string()),
-        ("max-compaction-lag", settings.max_lag.map_or("forever".to_owned(), |lag| Span(lag).to_string())),
-        ("min-cleanable-dirty-ratio", settings.dirty_ratio().to_string()),
-    ]
-}
-
 /// The command that starts the cleaning of a topic that [awaits its policy](compaction::awaits_policy).
 pub(crate) fn start_command(name: &str, config: &TopicConfig) -> Typed {
     Typed::new("topic alter", &[name]).flag("--cleanup-policy", compaction::policy(config).name())
@@ -123,45 +113,5 @@ impl Cleanup {
             min_cleanable_dirty_ratio: settings.dirty_ratio(),
             line,
         }
-    }
-}
-
-/// The state of cleaning in one log, in a document.
-#[derive(Serialize)]
-pub(crate) struct LogCleaning {
-    /// Estimate of the bytes that cleaning would free.
-    pub(crate) cleanable_bytes: u64,
-    /// Size of the batches that are not cleaned yet, and their first offset.
-    dirty_bytes: u64,
-    cleaned_to: u64,
-    /// Absent if nothing holds cleaning back.
-    waits_for: Option<&'static str>,
-    /// The node for whose replica expired tombstones wait.
-    tombstones_held_by: Option<u32>,
-    /// The same for people.
-    #[serde(skip)]
-    pub(crate) in_words: String,
-}
-
-impl From<Cleaning> for LogCleaning {
-    fn from(cleaning: Cleaning) -> Self {
-        let tombstones_held_by = Some(cleaning.tombstones_held_by).filter(|spu| *spu > 0);
-        let held = tombstones_held_by.map(|spu| format!("; expired tombstones wait for spu {spu}"));
-        Self {
-            cleanable_bytes: cleaning.cleanable_bytes,
-            dirty_bytes: cleaning.dirty_bytes,
-            cleaned_to: cleaning.cleaned_to,
-            waits_for: cleaning.waits_for().name(),
-            tombstones_held_by,
-            in_words: prospect(cleaning.cleanable_bytes, cleaning.waits_for()) + &held.unwrap_or_default(),
-        }
-    }
-}
-
-/// Tells how much cleaning would free, and what it waits for.
-pub(crate) fn prospect(cleanable_bytes: u64, wait: CleaningWait) -> String {
-    match cleanable_bytes {
-        0 => wait.in_words().to_owned(),
-        bytes => format!("about {} can be freed, and {}", ByteSize(bytes), wait.in_words()),
     }
 }

@@ -18,7 +18,9 @@ use crate::exit::{Code, Failure, Outcome};
 use crate::given;
 use crate::limits;
 use crate::output::say;
+use crate::output::warn;
 use crate::typed::Typed;
+use crate::words::milliseconds;
 
 /// Default size of the largest batch.
 const BATCH_DEFAULT: ByteSize = ByteSize(1 << 20);
@@ -113,20 +115,6 @@ pub(crate) enum Timestamps {
     Append,
 }
 
-/// Value of `--timestamps` for a topic.
-pub(crate) fn timestamps_name(config: &TopicConfig) -> &'static str {
-    if config.log_append_time { "append" } else { "create" }
-}
-
-/// Name of the value on the command line.
-pub(crate) fn pressure_name(pressure: OnPressure) -> &'static str {
-    match pressure {
-        OnPressure::Refuse | OnPressure::Unspecified => "refuse",
-        OnPressure::Trim => "trim",
-        OnPressure::TrimPastGroups => "trim-past-groups",
-    }
-}
-
 impl From<Flush> for FlushPolicy {
     fn from(flush: Flush) -> Self {
         match flush {
@@ -165,7 +153,7 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
     let undo = Typed::new("topic delete", &args.names.iter().map(String::as_str).collect::<Vec<_>>());
     if args.change.dry_run {
         let replicas = copies::planned(&client.metadata(), config)?;
-        limits::warn(&client, &configs).await;
+        warn(limits::warnings(&client, &configs).await);
         let partitions = usize::try_from(args.partitions).unwrap_or(usize::MAX);
         let would = format!("create {}", what(partitions, replicas));
         return Change::new(args.change, would, "").undo(undo).print(args.change);
@@ -185,7 +173,7 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
             Err(error) => return Err(after(error.into(), "created", &args.names[..topics.len()])),
         }
     }
-    limits::warn(&client, &configs).await;
+    warn(limits::warnings(&client, &configs).await);
     let shape = topics.first().map_or((0, 0), |topic| (topic.partitions.len(), topic.replicas));
     let done = format!("created {}", what(shape.0, shape.1));
     match topics.pop() {
@@ -305,10 +293,6 @@ fn check_names(client: &Client, names: &[String]) -> Outcome {
         }
     }
     Ok(())
-}
-
-pub(crate) fn milliseconds(span: Span) -> u64 {
-    u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

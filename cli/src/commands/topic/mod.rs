@@ -21,7 +21,8 @@ use crate::loss;
 use crate::output::{ShowArgs, print, print_wide, say, table};
 use crate::sizes::{self, Sizes};
 
-pub(crate) use create::{Flush, Pressure, Timestamps, milliseconds, pressure_name, timestamps_name};
+pub(crate) use create::{Flush, Pressure, Timestamps};
+pub(crate) use plimsoll_advice::words::{milliseconds, pressure_name, timestamps_name};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {

@@ -1,5 +1,6 @@
 //! The binary as its users run it.
 
+pub(crate) mod browser;
 pub(crate) mod cluster;
 pub(crate) mod local;
 pub(crate) mod terminal;

@@ -127,7 +127,10 @@ impl ControlHandle<'_> {
             MemoryLevel::Critical => v1::MemoryLevel::Critical,
         };
         let limit = memory.tightest.as_ref();
+        let (in_bytes, out_bytes) = shared.meter.topics.bytes();
         v1::ProcessFacts {
+            in_bytes_total: Some(in_bytes),
+            out_bytes_total: Some(out_bytes),
             feature_level_max: FeatureLevel::NEWEST.to_wire(),
             memory: level.into(),
             memory_limit: limit.map(|limit| limit.of.name().to_owned()).unwrap_or_default(),

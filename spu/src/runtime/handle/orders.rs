@@ -116,6 +116,14 @@ impl<'a> OrdersHandle<'a> {
         Ok(v1::ListGroupLagsResponse { lags })
     }
 
+    /// Returns the free space of a volume during the last hour.
+    ///
+    /// # Errors
+    /// As [`OrdersHandle::group_lags`].
+    pub fn free_space(self, volume_id: &[u8]) -> Result<v1::ListFreeSpaceResponse, ErrorDetail> {
+        Ok(self.worker(volume_id)?.activity.meter().free_space.list(self.node.clock().now()))
+    }
+
     /// Declares the empty directory of a volume to be its new disk: the directory gets the identity of the
     /// volume. The running node does not use it; the next start does. With `dry_run` only checks.
     ///

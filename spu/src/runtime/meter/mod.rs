@@ -1,6 +1,7 @@
 //! Counts that each request changes: atomics only, and no text is made.
 
 pub(crate) mod commits;
+mod free_space;
 mod history;
 pub(crate) mod survey;
 pub(crate) mod topics;
@@ -14,6 +15,7 @@ use plimsoll_proto::v1::{ErrorDetail, Reason};
 use plimsoll_storage::space::ReclaimReason;
 
 use self::commits::Commits;
+use self::free_space::FreeSpace;
 use self::topics::Topics;
 
 /// Room for each reason of the protocol and for those to come.
@@ -69,6 +71,7 @@ pub(crate) struct Meter {
     pub(crate) replicate: Histogram,
     pub(crate) fetch: Histogram,
     pub(crate) sync: Histogram,
+    pub(crate) free_space: FreeSpace,
     reclaimed: [Reclaimed; 4],
 }
 

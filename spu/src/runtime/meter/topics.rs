@@ -53,6 +53,14 @@ impl Topics {
         named.entry(topic).or_default().clone()
     }
 
+    /// Bytes in and bytes out, of all topics together.
+    pub(crate) fn bytes(&self) -> (u64, u64) {
+        let named = self.named.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = || named.values().chain([&self.rest]);
+        let taken = all().map(|traffic| traffic.in_bytes.load(Ordering::Relaxed)).sum();
+        (taken, all().map(|traffic| traffic.out_bytes.load(Ordering::Relaxed)).sum())
+    }
+
     /// The topics with counts of their own, and the sum of all others.
     pub(crate) fn all(&self) -> (Vec<(TopicId, Arc<Traffic>)>, &Traffic) {
         let named = self.named.lock().unwrap_or_else(PoisonError::into_inner);

@@ -9,13 +9,11 @@
 //! Nothing here waits: a scrape reads what the workers have published, even while a disk hangs.
 
 mod memory;
-mod next;
 mod node;
 #[cfg(test)]
 mod tests;
 mod transactions;
 mod volumes;
 
-pub use next::{Next, Step, upcoming};
 pub use node::NodeMetrics;
 pub use volumes::VolumeMetrics;

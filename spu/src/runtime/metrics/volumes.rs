@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use plimsoll_host::metrics::{Family, Kind, Sheet, Source, Value, counter, gauge};
+use plimsoll_proto::forecast::upcoming;
 use plimsoll_proto::v1::{DiskLevel, VolumeFacts};
-
-use super::next::upcoming;
 
 const OF: &[&str] = &["spu", "volume"];
 

@@ -58,7 +58,11 @@ async fn only_new_records_are_refused_and_only_while_memory_is_out() {
 
     level_is(990, "2").await;
     // Its heartbeats name the limit that binds.
+    let found = handle.control().process_facts();
+    assert!(found.in_bytes_total > Some(0), "{found:?}");
     let process = ProcessFacts {
+        in_bytes_total: found.in_bytes_total,
+        out_bytes_total: Some(0),
         memory: MemoryLevel::Critical.into(),
         memory_limit: "/kept/small".to_owned(),
         memory_limit_bytes: 1000 << 20,
@@ -66,7 +70,7 @@ async fn only_new_records_are_refused_and_only_while_memory_is_out() {
         feature_level_max: plimsoll_proto::feature::FeatureLevel::NEWEST.to_wire(),
         ..Default::default()
     };
-    assert_eq!(handle.control().process_facts(), process);
+    assert_eq!(found, process);
     let ProduceResult::Error(refused) = produce(&cluster, 1).await else { panic!("it is refused") };
     assert_eq!((refused.reason(), refused.outcome()), (Reason::MemoryPressure, Outcome::NotWritten));
     assert!(refused.retry_after_ms > 0);

@@ -95,6 +95,7 @@ impl Publisher {
         }
         let gate = gate(state, verdict);
         let mut shown = wire_facts(state, &facts, now);
+        state.context.meter().free_space.note(now, &shown);
         complete(state, &mut shown);
         let reports_due =
             state.due.take_report() || self.reported_at.is_none_or(|at| now.saturating_sub(at) >= REPORTS);

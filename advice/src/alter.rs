@@ -1,0 +1,279 @@
+//! A change of a topic's settings: the differences, the records that it deletes, and its undo.
+
+use plimsoll_client::{AdminError, AlterTopicRequest, Client, FlushPolicy, TopicConfig};
+use plimsoll_host::Host;
+use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_proto::compaction::{awaits_policy, is_cleaned};
+use plimsoll_proto::topic::{ConfigError, altered, with_request};
+use serde::Serialize;
+
+use crate::loss::{self, Keeps, Loss};
+use crate::typed::Typed;
+use crate::words::{milliseconds, pressure_name, timestamps_name};
+use crate::{PlanError, cleaning, given};
+
+/// A limit, or none.
+#[derive(Clone, Copy, Debug)]
+pub enum Kept<T> {
+    Limit(T),
+    ForEver,
+}
+
+impl Kept<ByteSize> {
+    /// The limit as the controllers take it.
+    pub fn bytes(self) -> u64 {
+        match self {
+            Self::Limit(size) => size.0,
+            Self::ForEver => 0,
+        }
+    }
+}
+
+impl Kept<Span> {
+    /// The limit as the controllers take it.
+    pub fn milliseconds(self) -> u64 {
+        match self {
+            Self::Limit(span) => milliseconds(span),
+            Self::ForEver => 0,
+        }
+    }
+}
+
+pub fn kept_time(text: &str) -> Result<Kept<Span>, String> {
+    kept(text, given::time)
+}
+
+pub fn kept_size(text: &str) -> Result<Kept<ByteSize>, String> {
+    kept(text, given::size)
+}
+
+fn kept<T>(text: &str, limit: impl Fn(&str) -> Result<T, String>) -> Result<Kept<T>, String> {
+    if text == "forever" {
+        return Ok(Kept::ForEver);
+    }
+    limit(text).map(Kept::Limit).map_err(|why| format!("{why}; or forever"))
+}
+
+/// A change that is checked and not made yet.
+pub struct Alteration {
+    request: AlterTopicRequest,
+    before: TopicConfig,
+    loss: Option<Loss>,
+}
+
+impl Alteration {
+    /// Checks a request, and counts the records that it will delete while they still exist.
+    pub async fn plan(client: &Client, host: &Host, request: AlterTopicRequest) -> Result<Self, PlanError> {
+        let name = &request.name;
+        let before = client.admin().describe_topic(name.clone()).await?.config.unwrap_or_default();
+        if let Err(error @ (ConfigError::CompactWithLimit | ConfigError::CompactWithTrim)) =
+            altered(&before, &request)
+        {
+            return Err(PlanError::Refused(format!("INVALID_ARGUMENT: topic {name}: {error}")));
+        }
+        let loss = match keeps_less(&before, &with_request(&before, &request), host.clock.wall_ms()) {
+            Some(keeps) => Some(loss::loss(client, host, name, keeps).await),
+            None => None,
+        };
+        Ok(Self { request, before, loss })
+    }
+
+    pub async fn run(self, client: &Client, dry_run: bool) -> Result<Altered, AdminError> {
+        let Self { request, before, loss } = self;
+        let topic = request.name.clone();
+        let after = match dry_run {
+            true => with_request(&before, &request),
+            false => client.admin().alter_topic(request).await?,
+        };
+        Ok(Altered { topic, changes: differences(&before, &after), loss, before, after })
+    }
+}
+
+/// A change that was made, or would be.
+#[derive(Serialize)]
+pub struct Altered {
+    topic: String,
+    changes: Vec<Difference>,
+    /// Records that are lost because less is kept. Absent if as much is kept as before.
+    loss: Option<Loss>,
+    #[serde(skip)]
+    before: TopicConfig,
+    #[serde(skip)]
+    pub after: TopicConfig,
+}
+
+#[derive(Serialize)]
+struct Difference {
+    key: &'static str,
+    before: String,
+    after: String,
+}
+
+impl Altered {
+    /// Names the topic and the differences.
+    pub fn said(&self) -> String {
+        let is_only_start = self.starts_cleaning() && awaits_policy(&self.before) && self.changes.is_empty();
+        let told = if is_only_start { "cleaning starts".to_owned() } else { told(&self.changes) };
+        format!("topic {}: {told}", self.topic)
+    }
+
+    /// Describes the records that the change deletes.
+    pub fn losses(&self) -> Vec<String> {
+        let replaced = "every record that a later one with the same key replaces";
+        let limited = self.loss.as_ref().map(|loss| deletes(loss, &self.before, &self.after));
+        self.starts_cleaning().then(|| replaced.to_owned()).into_iter().chain(limited).collect()
+    }
+
+    pub fn undo(&self) -> Option<Typed> {
+        undo(&self.topic, &self.before, &self.after)
+    }
+
+    fn starts_cleaning(&self) -> bool {
+        is_cleaned(&self.after) && !is_cleaned(&self.before)
+    }
+}
+
+fn told(changes: &[Difference]) -> String {
+    let told = changes.iter().map(|change| format!("{} {} -> {}", change.key, change.before, change.after));
+    match changes {
+        [] => "nothing is different".to_owned(),
+        _ => told.collect::<Vec<_>>().join(", "),
+    }
+}
+
+/// New limits, if the topic will keep less than before.
+fn keeps_less(before: &TopicConfig, after: &TopicConfig, now_ms: u64) -> Option<Keeps> {
+    let age = lowered(before.retention_ms, after.retention_ms)
+        .map(|ms| i64::try_from(now_ms.saturating_sub(ms)).unwrap_or(i64::MAX));
+    let bytes = lowered(before.retention_bytes, after.retention_bytes);
+    let topic_bytes = lowered(before.retention_topic_bytes, after.retention_topic_bytes);
+    Some(Keeps { since_ms: age, bytes, topic_bytes }).filter(|keeps| *keeps != Keeps::default())
+}
+
+/// The new limit if it is lower than the old one; 0 stands for no limit.
+fn lowered(before: u64, after: u64) -> Option<u64> {
+    (after > 0 && (before == 0 || after < before)).then_some(after)
+}
+
+/// Describes how many records are deleted, and when.
+fn deletes(loss: &Loss, before: &TopicConfig, after: &TopicConfig) -> String {
+    let mut text = match loss.lost.records {
+        0 => format!("none of its {} records now", loss.of_records),
+        lost => {
+            let (bytes, of) = (ByteSize(loss.lost.bytes), ByteSize(loss.of_bytes));
+            format!("up to {lost} of its {} records ({bytes} of {of}) within minutes", loss.of_records)
+        }
+    };
+    if loss.lost.partitions_unknown > 0 {
+        let unknown = loss.lost.partitions_unknown;
+        text.push_str(&format!(" (not counted: {unknown} partitions whose leader does not answer)"));
+    }
+    let age = lowered(before.retention_ms, after.retention_ms)
+        .map(|ms| format!("records older than {}", Span(std::time::Duration::from_millis(ms))));
+    let size = lowered(before.retention_bytes, after.retention_bytes)
+        .map(|bytes| format!("the oldest records of each partition beyond {}", ByteSize(bytes)));
+    let whole = lowered(before.retention_topic_bytes, after.retention_topic_bytes).map(|bytes| {
+        format!("the oldest records of the largest partitions beyond {} in all", ByteSize(bytes))
+    });
+    let later: Vec<String> = age.into_iter().chain(size).chain(whole).collect();
+    format!("{text}; later: {}", later.join(", and "))
+}
+
+/// Each setting as the name of its flag and its value.
+fn shown(config: &TopicConfig) -> [(&'static str, String); 13] {
+    let span = |ms: u64| Span(std::time::Duration::from_millis(ms)).to_string();
+    let limit = |value: u64, text: String| if value == 0 { "forever".to_owned() } else { text };
+    [
+        ("min-in-sync", config.min_in_sync.to_string()),
+        ("retention", limit(config.retention_ms, span(config.retention_ms))),
+        ("retention-bytes", limit(config.retention_bytes, config.retention_bytes.to_string())),
+        (
+            "retention-topic-bytes",
+            limit(config.retention_topic_bytes, config.retention_topic_bytes.to_string()),
+        ),
+        ("segment-bytes", config.segment_bytes.to_string()),
+        ("flush", config.flush().as_str_name().trim_start_matches("FLUSH_POLICY_").to_lowercase()),
+        ("flush-interval", span(config.flush_interval_ms)),
+        ("on-pressure", pressure_name(config.on_pressure()).to_owned()),
+        ("min-retention", span(config.min_retention_ms)),
+        ("batch-bytes-max", config.batch_bytes_max.to_string()),
+        ("timestamps", timestamps_name(config).to_owned()),
+        ("timestamp-before-max", limit(config.timestamp_before_ms_max, span(config.timestamp_before_ms_max))),
+        ("timestamp-after-max", limit(config.timestamp_after_ms_max, span(config.timestamp_after_ms_max))),
+    ]
+}
+
+/// All settings, each as the name of its flag and its value.
+pub fn settings(config: &TopicConfig) -> impl Iterator<Item = (&'static str, String)> {
+    cleaning::flags(config).into_iter().chain(shown(config))
+}
+
+fn differences(before: &TopicConfig, after: &TopicConfig) -> Vec<Difference> {
+    let pairs = settings(before).zip(settings(after));
+    let different = pairs.filter(|((_, before), (_, after))| before != after);
+    different.map(|((key, before), (_, after))| Difference { key, before, after }).collect()
+}
+
+/// The command that restores the settings. `None` if they are the same.
+pub fn undo(name: &str, before: &TopicConfig, after: &TopicConfig) -> Option<Typed> {
+    let flags: Vec<Difference> = differences(before, after)
+        .into_iter()
+        // The interval follows from the flush policy, and is refused with any other policy.
+        .filter(|change| change.key != "flush-interval" || before.flush() == FlushPolicy::Interval)
+        .collect();
+    let alter = Typed::new("topic alter", &[name]);
+    let with = |alter: Typed, flag: &Difference| alter.flag(&format!("--{}", flag.key), &flag.before);
+    (!flags.is_empty()).then(|| flags.iter().fold(alter, with))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_takes_it_back_names_the_values_before() {
+        let before = TopicConfig {
+            min_in_sync: 2,
+            retention_ms: 0,
+            flush: FlushPolicy::Interval.into(),
+            flush_interval_ms: 1000,
+            ..Default::default()
+        };
+        let request = AlterTopicRequest {
+            retention_ms: Some(60_000),
+            flush: Some(FlushPolicy::Ack.into()),
+            ..Default::default()
+        };
+        let after = with_request(&before, &request);
+        assert_eq!(after.flush_interval_ms, 0);
+        assert_eq!(
+            undo("t", &before, &after).expect("something changed").to_string(),
+            "plimsoll topic alter t --retention forever --flush interval --flush-interval 1s"
+        );
+        assert_eq!(undo("t", &before, &before), None);
+    }
+
+    #[test]
+    fn only_what_is_kept_shorter_deletes() {
+        let config = |retention_ms, retention_bytes| TopicConfig {
+            retention_ms,
+            retention_bytes,
+            ..Default::default()
+        };
+        let keeps = |since_ms, bytes| Some(Keeps { since_ms, bytes, topic_bytes: None });
+        for (before, after, expected) in [
+            (config(0, 0), config(60_000, 0), keeps(Some(40_000), None)),
+            (config(90_000, 0), config(60_000, 0), keeps(Some(40_000), None)),
+            (config(60_000, 5), config(60_000, 4), keeps(None, Some(4))),
+            (config(60_000, 5), config(90_000, 0), None),
+            (config(60_000, 5), config(0, 5), None),
+        ] {
+            assert_eq!(keeps_less(&before, &after, 100_000), expected, "{before:?} {after:?}");
+        }
+        let loss = Loss { of_records: 9, of_bytes: 2048, ..Loss::default() };
+        assert_eq!(
+            deletes(&loss, &config(0, 0), &config(60_000, 1024)),
+            "none of its 9 records now; later: records older than 1min, and the oldest records of each partition beyond 1KiB"
+        );
+    }
+}

@@ -1,0 +1,58 @@
+//! The cleaning of compacted topics, in words.
+
+use plimsoll_client::{Cleaning, CleaningWait, TopicConfig};
+use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_proto::compaction::{self, CleaningSettings};
+use serde::Serialize;
+
+/// Each setting as the name of its flag and its value.
+pub fn flags(config: &TopicConfig) -> [(&'static str, String); 5] {
+    let settings = CleaningSettings::of(config);
+    [
+        ("cleanup-policy", compaction::policy(config).name().to_owned()),
+        ("delete-retention", Span(settings.delete_retention).to_string()),
+        ("min-compaction-lag", Span(settings.min_lag).to_string()),
+        ("max-compaction-lag", settings.max_lag.map_or("forever".to_owned(), |lag| Span(lag).to_string())),
+        ("min-cleanable-dirty-ratio", settings.dirty_ratio().to_string()),
+    ]
+}
+
+/// The state of cleaning in one log, in a document.
+#[derive(Serialize)]
+pub struct LogCleaning {
+    /// Estimate of the bytes that cleaning would free.
+    pub cleanable_bytes: u64,
+    /// Size of the batches that are not cleaned yet, and their first offset.
+    dirty_bytes: u64,
+    cleaned_to: u64,
+    /// Absent if nothing holds cleaning back.
+    waits_for: Option<&'static str>,
+    /// The node for whose replica expired tombstones wait.
+    tombstones_held_by: Option<u32>,
+    /// The same for people.
+    #[serde(skip)]
+    pub in_words: String,
+}
+
+impl From<Cleaning> for LogCleaning {
+    fn from(cleaning: Cleaning) -> Self {
+        let tombstones_held_by = Some(cleaning.tombstones_held_by).filter(|spu| *spu > 0);
+        let held = tombstones_held_by.map(|spu| format!("; expired tombstones wait for spu {spu}"));
+        Self {
+            cleanable_bytes: cleaning.cleanable_bytes,
+            dirty_bytes: cleaning.dirty_bytes,
+            cleaned_to: cleaning.cleaned_to,
+            waits_for: cleaning.waits_for().name(),
+            tombstones_held_by,
+            in_words: prospect(cleaning.cleanable_bytes, cleaning.waits_for()) + &held.unwrap_or_default(),
+        }
+    }
+}
+
+/// Tells how much cleaning would free, and what it waits for.
+pub fn prospect(cleanable_bytes: u64, wait: CleaningWait) -> String {
+    match cleanable_bytes {
+        0 => wait.in_words().to_owned(),
+        bytes => format!("about {} can be freed, and {}", ByteSize(bytes), wait.in_words()),
+    }
+}

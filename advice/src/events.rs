@@ -1,0 +1,153 @@
+//! Events of the cluster, with names in the place of ids.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use plimsoll_client::{ClusterEvent, MetadataImage};
+use serde::Serialize;
+
+use crate::words::hex;
+
+#[derive(Serialize)]
+pub struct Event {
+    pub index: u64,
+    pub ordinal: u32,
+    pub time_ms: u64,
+    pub kind: String,
+    pub spu: Option<u32>,
+    pub volume_id: Option<String>,
+    /// Path of the volume on that node, if known.
+    pub volume: Option<String>,
+    pub topic_id: Option<String>,
+    /// Name of the topic, if known.
+    pub topic: Option<String>,
+    pub partition: Option<u32>,
+    pub from: String,
+    pub to: String,
+    pub reason: String,
+}
+
+/// Names for the ids in events.
+#[derive(Debug, Default)]
+pub struct Names {
+    topics: BTreeMap<Bytes, String>,
+    volumes: BTreeMap<Bytes, String>,
+}
+
+impl Names {
+    pub fn of(image: &MetadataImage) -> Self {
+        let volumes = image.spus.values().flat_map(|spu| &spu.volumes);
+        Self {
+            topics: image.topics.values().map(|topic| (topic.topic_id.clone(), topic.name.clone())).collect(),
+            volumes: volumes.map(|volume| (volume.volume_id.clone(), volume.path.clone())).collect(),
+        }
+    }
+
+    /// Returns whether a topic has this name, or had it in one of the events so far.
+    pub fn knows(&self, topic: &str) -> bool {
+        self.topics.values().any(|name| name == topic)
+    }
+
+    /// Adds names to an event. The name of a deleted topic is known only from the topic's own events, so
+    /// events must be passed in order.
+    pub fn name(&mut self, event: ClusterEvent) -> Event {
+        let told = match event.kind.as_str() {
+            "topic_created" => Some(&event.to),
+            "topic_deleted" => Some(&event.from),
+            _ => None,
+        };
+        if let Some(name) = told {
+            self.topics.insert(event.topic_id.clone(), name.clone());
+        }
+        let (topic, volume) = (self.topics.get(&event.topic_id), self.volumes.get(&event.volume_id));
+        let (topic, volume) = (topic.cloned(), volume.cloned());
+        Event { topic, volume, ..Event::from(event) }
+    }
+}
+
+impl From<ClusterEvent> for Event {
+    fn from(event: ClusterEvent) -> Self {
+        let id = |bytes: &[u8]| (!bytes.is_empty()).then(|| hex(bytes));
+        let topic_id = id(&event.topic_id);
+        Self {
+            index: event.index,
+            ordinal: event.ordinal,
+            time_ms: event.time_ms,
+            partition: (topic_id.is_some() && !event.kind.starts_with("topic_")).then_some(event.partition),
+            kind: event.kind,
+            spu: (event.spu_id > 0).then_some(event.spu_id),
+            volume_id: id(&event.volume_id),
+            volume: None,
+            topic_id,
+            topic: None,
+            from: event.from,
+            to: event.to,
+            reason: event.reason,
+        }
+    }
+}
+
+impl Event {
+    /// Subject of the event, such as "orders/0 spu 1" or "spu 1 /data". An id without a name is shortened.
+    pub fn subject(&self) -> String {
+        let short = |id: &Option<String>| id.as_ref().map(|id| id.chars().take(8).collect::<String>());
+        let topic = self.topic.clone().or_else(|| short(&self.topic_id).map(|id| format!("topic {id}")));
+        let mut subject = Vec::new();
+        subject.extend(topic.map(|topic| match self.partition {
+            Some(partition) => format!("{topic}/{partition}"),
+            None => topic,
+        }));
+        subject.extend(self.spu.map(|spu| format!("spu {spu}")));
+        let volume = || short(&self.volume_id).map(|id| format!("volume {id}"));
+        subject.extend(self.volume.clone().or_else(volume));
+        subject.join(" ")
+    }
+
+    pub fn row(&self) -> Vec<String> {
+        let change = match (self.from.is_empty(), self.to.is_empty()) {
+            (true, true) => String::new(),
+            (true, false) => self.to.clone(),
+            _ => format!("{} -> {}", self.from, self.to),
+        };
+        vec![
+            format!("{}.{}", self.index, self.ordinal),
+            utc(self.time_ms),
+            self.kind.clone(),
+            self.subject(),
+            change,
+            self.reason.clone(),
+        ]
+    }
+}
+
+/// Milliseconds since 1970 as UTC (days to civil date: Howard Hinnant, "chrono-compatible low-level date
+/// algorithms").
+pub fn utc(ms: u64) -> String {
+    let (days, rest) = (ms / 86_400_000, ms % 86_400_000);
+    let z = days + 719_468;
+    let (era, day_of_era) = (z / 146_097, z % 146_097);
+    let year_of_era = (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
+    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
+    let shifted = (5 * day_of_year + 2) / 153;
+    let day = day_of_year - (153 * shifted + 2) / 5 + 1;
+    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
+    let year = year_of_era + era * 400 + u64::from(month <= 2);
+    let (hour, minute, second) = (rest / 3_600_000, rest / 60_000 % 60, rest / 1000 % 60);
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", rest % 1000)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times() {
+        for (ms, text) in [
+            (0, "1970-01-01T00:00:00.000Z"),
+            (951_827_696_789, "2000-02-29T12:34:56.789Z"),
+            (1_735_689_599_999, "2024-12-31T23:59:59.999Z"),
+        ] {
+            assert_eq!(utc(ms), text);
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! Prediction for volumes that fill: the next steps of the cluster, and when they come.
+
+use std::collections::BTreeMap;
+
+use plimsoll_client::ClusterStatusResponse;
+use plimsoll_proto::forecast::{Next, Step, upcoming};
+use serde::Serialize;
+
+use crate::words;
+
+/// A step of the cluster, and the time until it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Coming {
+    pub step: &'static str,
+    pub in_ms: u64,
+    #[serde(skip)]
+    pub verb: &'static str,
+}
+
+/// Coming steps, by node and volume.
+pub type Forecast = BTreeMap<(u32, String), Vec<Coming>>;
+
+pub fn forecast(status: &ClusterStatusResponse) -> Forecast {
+    let volumes = status.spus.iter().flat_map(|spu| {
+        let id = spu.info.as_ref().map_or(0, |info| info.spu_id);
+        spu.volumes.iter().map(move |facts| ((id, words::hex(&facts.volume_id)), facts))
+    });
+    volumes.map(|(volume, facts)| (volume, upcoming(facts).into_iter().map(coming).collect())).collect()
+}
+
+fn coming(next: Next) -> Coming {
+    let verb = match next.step {
+        Step::Reclaim => "deletes expired records",
+        Step::Throttle => "delays producers",
+        Step::Move => "moves replicas where there is room",
+        Step::Refuse => "refuses producers",
+    };
+    Coming { step: next.step.name(), in_ms: u64::try_from(next.within.as_millis()).unwrap_or(u64::MAX), verb }
+}

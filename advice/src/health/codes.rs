@@ -1,0 +1,328 @@
+//! The complete list of health codes: problems that a cluster can have. `docs/health.md` contains the same
+//! list; a test compares them.
+
+use serde::Serialize;
+
+/// Severity of a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Severity {
+    /// For information. Does not make the state of the cluster worse.
+    Note,
+    /// The cluster serves all requests, but with less protection or more delay than configured.
+    Degraded,
+    /// The cluster does not serve some requests, or one more fault can lose acknowledged records.
+    Critical,
+}
+
+macro_rules! codes {
+    ($( $variant:ident $name:literal $severity:ident cause $cause:literal effect $effect:literal
+        remedy $remedy:literal next $next:literal; )*) => {
+        /// A kind of problem.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Code { $($variant),* }
+
+        /// All codes, in the order in which the commands print them.
+        pub const CODES: &[Code] = &[$(Code::$variant),*];
+
+        impl Code {
+            /// Name of the code, as printed and as used to mute it.
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$variant => $name),* }
+            }
+
+            /// Explanation of the code for people.
+            pub fn page(self) -> Page {
+                match self {
+                    $(Self::$variant => Page {
+                        code: $name, severity: Severity::$severity, cause: $cause, effect: $effect,
+                        remedy: $remedy, next: $next,
+                    }),*
+                }
+            }
+        }
+    };
+}
+
+/// Explanation of a code.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Page {
+    pub code: &'static str,
+    pub severity: Severity,
+    /// The problem and its cause.
+    pub cause: &'static str,
+    /// Consequences for the users of the cluster.
+    pub effect: &'static str,
+    /// Steps that solve the problem.
+    pub remedy: &'static str,
+    /// The next command to type.
+    pub next: &'static str,
+}
+
+impl Code {
+    /// Returns the code with this name, in upper or lower case.
+    pub fn named(name: &str) -> Option<Self> {
+        CODES.iter().copied().find(|code| code.name().eq_ignore_ascii_case(name))
+    }
+}
+
+codes! {
+    ControllerNoQuorum "CONTROLLER_NO_QUORUM" Critical
+        cause "The controllers have no leader. To elect one, a majority of them must run and reach each other."
+        effect "The leaders of partitions keep serving as long as their lease (9 s) and their in-sync set allow. Nothing is elected, created or deleted. Commands may show old data."
+        remedy "Start the controllers that are down, or repair the network between them."
+        next "plimsoll cluster status";
+    ControllerDown "CONTROLLER_DOWN" Degraded
+        cause "The leading controller has not heard from another controller for two seconds."
+        effect "None yet, but the quorum tolerates fewer failures."
+        remedy "Start that controller, or repair its network. If its data directory is lost, its number can't be used again: start a new controller with another number and --join, and replace the old one with it (`plimsoll controller add ID@HOST:PORT --replaces OLD`)."
+        next "plimsoll cluster status";
+    ControllerFailed "CONTROLLER_FAILED" Degraded
+        cause "A controller runs, but takes no part in elections and decisions. It reports the cause: its data directory was lost or replaced, or its disk failed or is full."
+        effect "It counts as down: the quorum tolerates fewer failures."
+        remedy "If its data directory is lost, its number can't be used again: start a new controller with another number and --join, and replace the old one with it (`plimsoll controller add ID@HOST:PORT --replaces OLD`). Otherwise repair its disk and start it again."
+        next "plimsoll controller remove ID --dry-run";
+    ControllerDisk "CONTROLLER_DISK" Degraded
+        cause "The disk of a controller has too little room."
+        effect "While it leads, no topics are created or altered. Votes, elections, deletions and changes of volume states still work."
+        remedy "Make room on the disk of that controller. It recovers automatically."
+        next "plimsoll cluster status";
+    SpuOffline "SPU_OFFLINE" Critical
+        cause "A storage node has sent no heartbeat for too long, or its port refuses connections."
+        effect "In-sync replicas on other nodes lead its partitions, which have one copy less."
+        remedy "Start the node again. If it will not come back, move its replicas to other nodes (`plimsoll spu drain SPU`). When it has none left, remove it (`plimsoll spu remove SPU`)."
+        next "plimsoll spu list";
+    SpuOutOfService "SPU_OUT_OF_SERVICE" Note
+        cause "An operator has taken a storage node out of service, is draining it or has cordoned it."
+        effect "It gets no new replicas. If it is drained or offline, other nodes serve its partitions."
+        remedy "Bring it back when the work on it is done. If it is drained and will not come back, remove it (`plimsoll spu remove SPU`)."
+        next "plimsoll spu online SPU";
+    SpuSuspect "SPU_SUSPECT" Degraded
+        cause "A storage node sends no heartbeats. The controllers probe it before they declare it offline."
+        effect "The partitions that it leads may be slow or stop until it answers or another node leads them."
+        remedy "Wait some seconds for the result, then check the node."
+        next "plimsoll cluster health";
+    SpuStalled "SPU_STALLED" Critical
+        cause "A storage node sends heartbeats, but none of its volumes makes progress."
+        effect "It serves no requests. Its leaderships move to other nodes."
+        remedy "Look for hung mounts and stuck IO on that node (dmesg, iostat)."
+        next "plimsoll disk --spu SPU";
+    MemoryLow "MEMORY_LOW" Degraded
+        cause "A storage node has little memory left. The finding names the limit that binds: the machine, or a control group."
+        effect "The node halves its buffers, and the page cache forgets old records. Producers and consumers may become slower."
+        remedy "Raise the limit, or stop other programs on the machine. The node recovers automatically."
+        next "plimsoll doctor";
+    MemoryCritical "MEMORY_CRITICAL" Critical
+        cause "A storage node has hardly any memory left. The finding names the limit that binds: the machine, or a control group."
+        effect "It refuses new records with MEMORY_PRESSURE. Reads, replication and committed offsets still work."
+        remedy "Raise the limit, or stop other programs on the machine. The node takes records again automatically."
+        next "plimsoll doctor";
+    OpenFiles "OPEN_FILES" Critical
+        cause "A server has nearly all files and connections open that its process may open, or one of its ports has used up its share of them."
+        effect "When none is left, it accepts no connections, and a storage node can't begin new segments or replicas."
+        remedy "Raise the limit (LimitNOFILE in its unit, or `ulimit -Hn`) and start the server again. Find out which clients open so many connections."
+        next "plimsoll doctor";
+    VolumeFailed "VOLUME_FAILED" Critical
+        cause "A disk returned an IO error, failed an fsync, or is gone. A full disk does not count as failed."
+        effect "The disk accepts no writes. Its partitions have one copy less."
+        remedy "The volume recovers automatically when its disk works again. If it does not, replace the disk, start the node with the empty directory and confirm that it is a new disk (`plimsoll disk replace --spu SPU`): its replicas are filled from the other copies. Until you have a new disk, `plimsoll spu drain SPU` moves them to other nodes."
+        next "plimsoll disk --spu SPU";
+    VolumeMissing "VOLUME_MISSING" Critical
+        cause "An empty directory is in the place of a volume: its disk is not mounted, or was replaced."
+        effect "The node stores nothing in the directory, because the disk would hide the data once it is mounted. The partitions of the volume have one copy less."
+        remedy "Mount the disk: the node then uses it automatically. If the disk is gone for good, confirm that the directory is a new disk; its replicas are filled from the other copies."
+        next "plimsoll disk replace --spu SPU --dry-run";
+    VolumeStalled "VOLUME_STALLED" Critical
+        cause "A volume has made no progress for seconds, although its node answers."
+        effect "Its leaderships move and its replicas leave the in-sync sets."
+        remedy "Look for stuck IO on that device (dmesg, iostat)."
+        next "plimsoll disk --spu SPU";
+    DiskFull "DISK_FULL" Critical
+        cause "A volume has less free space than its read-only mark, or a write failed with ENOSPC."
+        effect "It refuses new records with DISK_FULL. Reads, deletions and control still work. If a partition has an in-sync copy on another node, that node leads it."
+        remedy "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The volume recovers automatically within 2 s."
+        next "plimsoll disk plan --spu SPU";
+    DiskInodes "DISK_INODES" Critical
+        cause "A volume is out of inodes, or close to it."
+        effect "Below the read-only mark it refuses new records, although it has free bytes."
+        remedy "Delete small files that do not belong to Plimsoll, or use fewer and larger segments."
+        next "plimsoll disk --spu SPU";
+    DiskNearFull "DISK_NEARFULL" Degraded
+        cause "A volume has passed its mark for reclaim or throttle, or will be full soon at the present rate."
+        effect "Reclaim runs. From the throttle mark on, producers are delayed and leaders move to other nodes."
+        remedy "Make room before the volume reaches its read-only mark."
+        next "plimsoll disk plan --spu SPU";
+    ReclaimBlocked "RECLAIM_BLOCKED" Degraded
+        cause "A volume is short of space, and retention and the topics do not allow enough records to be deleted."
+        effect "It continues to fill until it refuses new records."
+        remedy "Shorten retention, delete a topic, or make room. `plimsoll cluster health` names the topics that are not trimmed."
+        next "plimsoll disk plan --spu SPU";
+    ReclaimCannotKeepUp "RECLAIM_CANNOT_KEEP_UP" Degraded
+        cause "A volume fills faster than reclaim frees space: it will be full within 10 minutes."
+        effect "Producers are delayed, and refused once it is full."
+        remedy "Slow the writers down, add a node, or make room."
+        next "plimsoll top";
+    DiskHeld "DISK_HELD" Degraded
+        cause "A volume has room again, but filled and recovered too often recently. A hold prevents more flapping."
+        effect "It refuses new records until the hold ends."
+        remedy "Wait until the hold ends. Find out why free space goes up and down."
+        next "plimsoll disk --spu SPU";
+    DiskUnknown "DISK_UNKNOWN" Degraded
+        cause "The free space of a volume was not measured recently, or a node has sent no heartbeat for seconds."
+        effect "The figures are old. Unknown space never counts as free."
+        remedy "Check whether the mount hangs, and whether the node runs."
+        next "plimsoll disk --spu SPU";
+    DiskBorrowed "DISK_BORROWED" Note
+        cause "An operator has lowered the read-only mark of a volume for some time."
+        effect "The volume accepts records with less room in reserve. The mark rises again automatically."
+        remedy "Make room before the mark rises again."
+        next "plimsoll disk --spu SPU";
+    DiskDrill "DISK_DRILL" Note
+        cause "A drill runs: a volume behaves as if it were short of space."
+        effect "As for a volume at that level, but no space is used and nothing is deleted. The drill ends automatically."
+        remedy "Wait, or end it with `plimsoll disk drill --end`."
+        next "plimsoll disk";
+    PartitionNoLeader "PARTITION_NO_LEADER" Critical
+        cause "No live node has a replica of a partition that is known to be complete."
+        effect "Producers can't write to it, and consumers can't read new records."
+        remedy "Bring back the nodes that hold its replicas. If they will not come back, `plimsoll partition elect PARTITION --dry-run` shows what another leader may lose."
+        next "plimsoll topic describe TOPIC";
+    PartitionBelowMinInSync "PARTITION_BELOW_MIN_IN_SYNC" Critical
+        cause "A partition has fewer in-sync replicas than its topic requires."
+        effect "Writes with acks=all are refused with NOT_ENOUGH_IN_SYNC."
+        remedy "Bring back the nodes and disks that hold its replicas."
+        next "plimsoll topic describe TOPIC";
+    PartitionUnderReplicated "PARTITION_UNDER_REPLICATED" Degraded
+        cause "A partition has fewer in-sync replicas than replicas."
+        effect "The partition is served as usual, but has fewer copies than configured."
+        remedy "Bring back the nodes and disks that hold its replicas; the replicas catch up automatically."
+        next "plimsoll topic describe TOPIC";
+    OffsetsFewCopies "OFFSETS_FEW_COPIES" Degraded
+        cause "The internal topic with the offsets of consumer groups has fewer replicas than the cluster's default: one for each storage node, at most 3."
+        effect "The loss of fewer nodes than usual stops consumer groups, or loses their offsets."
+        remedy "Add replicas. Groups keep working meanwhile. An upgraded cluster needs `plimsoll cluster finalize` first."
+        next "plimsoll topic add-replicas __offsets";
+    TopicFewCopies "TOPIC_FEW_COPIES" Note
+        cause "A topic has fewer replicas than the cluster's default: one for each storage node, at most 3. Its creator asked for fewer, or the cluster has grown, or an earlier version created it while disks were full."
+        effect "Fewer full disks or lost nodes than usual stop the topic, or lose its records."
+        remedy "Unless the number is intended, add replicas: to one topic, or to all such topics with --all. The disks need room for the new copies."
+        next "plimsoll topic add-replicas TOPIC --dry-run";
+    CompactionNotStarted "COMPACTION_NOT_STARTED" Note
+        cause "A topic got a policy that compacts before feature level 4, or has only needs_keys. Its settings for cleaning may have been dropped."
+        effect "It keeps every record and grows."
+        remedy "Set the lags that its readers need, and then the policy again."
+        next "plimsoll topic alter TOPIC --cleanup-policy POLICY --dry-run";
+    TombstonesHeld "TOMBSTONES_HELD" Note
+        cause "A replica of a compacted partition is away, full or damaged, and has not cleaned up to tombstones that have expired."
+        effect "All replicas keep these tombstones, so that no deleted key comes back. Replaced values are still removed."
+        remedy "Bring that replica back, or move the partition to another node."
+        next "plimsoll spu describe SPU";
+    ReplicaStopped "REPLICA_STOPPED" Critical
+        cause "A replica has stopped copying from its leader, because the leader's log lacks records that are committed in the replica."
+        effect "The partition has one copy less. Consumers can't read the records that the leader lacks; the stopped replica keeps them."
+        remedy "Compare the records of the replicas. To keep those of the stopped replica, elect its node with --unclean. To give them up, move the replica to another node with `plimsoll partition reassign`."
+        next "plimsoll partition elect PARTITION --to SPU --dry-run";
+    RecordsLost "RECORDS_LOST" Critical
+        cause "All replicas of a partition were asked for these offsets, and none has them any more."
+        effect "Consumers are notified, and continue after the lost offsets. The rest of the partition is served as usual."
+        remedy "If an old disk or a node that held a replica still exists, bring it back: the records are then fetched automatically. Otherwise write them again from their source. The finding ends when retention has deleted the records around them; until then acknowledge it with `plimsoll health mute RECORDS_LOST --for 30d`."
+        next "plimsoll topic describe TOPIC";
+    RecordsSetAside "RECORDS_SET_ASIDE" Degraded
+        cause "A replica had records that its leader lacks. They may have been acknowledged, because they are older than a restart of a leader or an unclean election. The replica has moved them from its log into a directory of their own."
+        effect "Consumers do not get these records. The partition is served as usual."
+        remedy "On that node, read them with `plimsoll log dump DIRECTORY --records`, and put those back that the topic lacks (`plimsoll log export` and `plimsoll topic import`). Then delete the directory, which ends the finding. If no node has lost data or got an old copy of it, and no election was unclean, they were never acknowledged with acks=all."
+        next "plimsoll log dump DIRECTORY --records";
+    ReplicaDamaged "REPLICA_DAMAGED" Degraded
+        cause "A replica lacks records, because its disk lost a file or changed bytes, and the other replicas can't supply them at the moment."
+        effect "The partition has one complete copy less. If no other replica can lead, consumers wait for these records."
+        remedy "Do what the finding says: start the nodes with the other replicas and mount their disks, or make room on the disk. The replica is then filled automatically. If a disk damages records repeatedly, replace it."
+        next "plimsoll disk --spu SPU";
+    ReplicaRepair "REPLICA_REPAIR" Note
+        cause "A replica lacked records, because its disk lost a file or changed bytes, and gets them from the other replicas."
+        effect "The partition has one complete copy less until it has them all."
+        remedy "Wait. If a disk damages records repeatedly, replace it."
+        next "plimsoll disk --spu SPU";
+    GroupLag "GROUP_LAG" Note
+        cause "A consumer group has not read records that are older than 15 minutes."
+        effect "Its application works with old data. Records that expire before the group reads them are lost for it."
+        remedy "Check that its consumers run and keep up. Add consumers, or partitions."
+        next "plimsoll group describe GROUP";
+    OffsetsNearFull "OFFSETS_NEARFULL" Degraded
+        cause "The offsets of consumer groups take 80 % or more of the room that they can get on a volume."
+        effect "At 100 %, the first offset of a new group or partition is refused with OFFSETS_FULL. Offsets that were committed before can still be updated."
+        remedy "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
+        next "plimsoll group list";
+    TransactionOld "TRANSACTION_OLD" Degraded
+        cause "A transaction has been open in a partition for 15 minutes or more."
+        effect "Readers of committed records wait at its first record. Nothing behind that record is compacted or trimmed."
+        remedy "Find its producer in the list of transactions, and start that program again. Otherwise abort it with `plimsoll transaction abort ID`; a Flink job then loses the records of that checkpoint. If the list lacks it, use `--hanging TOPIC/INDEX`."
+        next "plimsoll transaction list";
+    TransactionOpen "TRANSACTION_OPEN" Note
+        cause "A transaction has been open in a partition for 10 s or more."
+        effect "Readers of committed records wait at its first record. Nothing behind that record is compacted or trimmed."
+        remedy "None if its program commits rarely. Otherwise the transaction ends when the program starts again, or at its time-out."
+        next "plimsoll transaction list";
+    Watchdog "WATCHDOG" Degraded
+        cause "A receiver does not take notifications. The alert `WATCHDOG` always fires, so that you notice when it stops arriving."
+        effect "People may not be notified of faults. Once the receiver answers, it gets the present state of all alerts."
+        remedy "Repair the receiver, or correct its URL in the settings of the controllers. Then run `plimsoll alert test`."
+        next "plimsoll alert list";
+    ClusterHeadroom "CLUSTER_HEADROOM" Degraded
+        cause "If the fullest storage node were lost, the others could not take its records and stay above their throttle marks."
+        effect "None now. But after the loss of a node, the others have no room for all its replicas."
+        remedy "Add a node or disks, or shorten retention."
+        next "plimsoll disk";
+    ClocksDiffer "CLOCKS_DIFFER" Degraded
+        cause "The wall clock of a machine differs by more than 5 minutes from most others."
+        effect "The machine writes wrong dates. Records still expire at the right time. But if half of the clocks or more are wrong when all nodes start, no records expire until the clocks agree."
+        remedy "Set the clock of that machine, and keep it synchronised (`timedatectl set-ntp true`). No restart is needed."
+        next "plimsoll cluster health";
+    NotEnforced "PERMISSIONS_NOT_ENFORCED" Note
+        cause "The cluster is in the audit mode: servers note the requests that no permission allows, and serve them."
+        effect "Everyone who can connect may do everything."
+        remedy "Add the permissions that clients lack, then type `plimsoll acl enforce`."
+        next "plimsoll acl denials";
+    Plaintext "PLAINTEXT" Note
+        cause "Other machines can reach the servers, and connections to them are not encrypted."
+        effect "Everyone on the network can read, write and delete all records."
+        remedy "Make certificates with `plimsoll certs`, and give each server its own: tls_ca, tls_cert and tls_key. With tls_optional this works without a stop. On a network that you trust, mute this note."
+        next "plimsoll certs init";
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_found_in_any_case_and_are_alone() {
+        for code in CODES {
+            assert_eq!(Code::named(&code.name().to_lowercase()), Some(*code));
+            assert_eq!(CODES.iter().filter(|other| other.name() == code.name()).count(), 1);
+            assert!(code.page().next.starts_with("plimsoll "), "{code:?}");
+        }
+        assert_eq!(Code::named("DISK"), None);
+    }
+
+    #[test]
+    fn each_alert_of_prometheus_waits_and_has_the_remedy_of_its_code() {
+        let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/prometheus/rules.yaml");
+        let rules = std::fs::read_to_string(rules).expect("the alerts");
+        let alerts: Vec<&str> = rules.split("      - alert: ").skip(1).collect();
+        assert!(alerts.len() > 10, "{}", alerts.len());
+        for alert in alerts {
+            let name = alert.lines().next().unwrap_or_default();
+            for key in ["\n        for: ", "\n        keep_firing_for: ", "\n          remedy: "] {
+                assert!(alert.contains(key), "{name} lacks{key}");
+            }
+            let code = alert.split(" code: ").nth(1).and_then(|rest| rest.split([' ', ',']).next());
+            match (name, code.and_then(Code::named)) {
+                // These are no faults of the cluster.
+                ("PlimsollWatchdog" | "PlimsollCertificateExpires", _) => {}
+                // Only Prometheus can know that it gets no metrics.
+                ("PlimsollNotScraped" | "PlimsollSpuNotScraped" | "PlimsollServerDown", None) => {}
+                (_, Some(code)) => assert!(alert.contains(code.page().remedy), "{name}"),
+                (_, None) => panic!("{name} has no health code"),
+            }
+        }
+    }
+}

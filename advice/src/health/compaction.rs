@@ -1,0 +1,54 @@
+//! Compacted topics that are not cleaned, or that keep tombstones for a replica. Pure, as [`super::evaluate`].
+
+use plimsoll_client::VolumeFacts;
+use plimsoll_host::config::ByteSize;
+use plimsoll_proto::compaction::{awaits_policy, policy};
+use plimsoll_proto::feature::{Feature, FeatureLevel};
+
+use super::codes::Code;
+use super::evaluate::{Found, Member, Picture};
+use crate::cleaning::prospect;
+use crate::words;
+
+/// Adds the topics from a lower feature level whose cleaning nobody has started.
+pub(super) fn not_started(picture: &Picture<'_>, found: &mut Found) {
+    if !FeatureLevel::from_wire(picture.status.feature_level).has(Feature::Compaction) {
+        return;
+    }
+    for topic in picture.topics {
+        let Some(config) = topic.config.filter(awaits_policy) else { continue };
+        let policy = policy(&config).name();
+        let detail = format!("has the policy {policy}, but is not cleaned");
+        let names = vec![("TOPIC", topic.name.clone()), ("POLICY", policy.to_owned())];
+        found.add(
+            Code::CompactionNotStarted,
+            Member { name: topic.name.clone(), detail, since_ms: None },
+            names,
+        );
+    }
+}
+
+/// Adds the partitions that a volume leads and whose expired tombstones wait for another replica.
+pub(super) fn held(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found) {
+    for log in facts.cleaning.iter().flat_map(|cleaning| &cleaning.held) {
+        let Some(topic) = picture.topics.iter().find(|topic| topic.topic_id == log.topic_id) else {
+            continue;
+        };
+        let cleaning = log.cleaning.unwrap_or_default();
+        let (spu, time) = (cleaning.tombstones_held_by, words::span(cleaning.held_ms));
+        let member = Member {
+            name: format!("{}/{}", topic.name, log.partition),
+            detail: format!("expired tombstones have waited {time} for the replica on spu {spu}"),
+            since_ms: Some(picture.now_ms.saturating_sub(cleaning.held_ms)),
+        };
+        found.add(Code::TombstonesHeld, member, vec![("SPU", spu.to_string())]);
+    }
+}
+
+/// Returns the end of the detail of a full volume. Empty if it holds no compacted topic.
+pub(super) fn obstacle(facts: &VolumeFacts) -> String {
+    facts.cleaning.as_ref().map_or_else(String::new, |cleaning| {
+        let prospect = prospect(cleaning.cleanable_bytes, cleaning.waits_for());
+        format!("; compacted topics take {}: {prospect}", ByteSize(cleaning.bytes))
+    })
+}

@@ -1,0 +1,30 @@
+//! Health, advice and plans for operators, from the answers that the SDK gets. The command line and the web console both
+//! show them, so they never disagree.
+//!
+//! This crate prints nothing and reads no file.
+//!
+//! Start at [`health::examine`]. Changes are in [`alter`], [`reclaim`], [`reset`] and [`duty`]; each has a dry run.
+
+pub mod alter;
+pub mod cleaning;
+pub mod duty;
+pub mod events;
+pub mod forecast;
+pub mod given;
+pub mod groups;
+pub mod health;
+pub mod lags;
+pub mod limits;
+pub mod loss;
+pub mod place;
+mod plan;
+pub mod reclaim;
+pub mod reset;
+pub mod sizes;
+pub mod status;
+pub mod taken;
+pub mod typed;
+pub mod volume;
+pub mod words;
+
+pub use plan::{PlanError, Told};

@@ -1,0 +1,178 @@
+//! Sets the offsets at which a group without members continues.
+
+use std::collections::BTreeMap;
+
+use plimsoll_client::{Client, Offset, PartitionId, Reason};
+use plimsoll_host::Host;
+use serde::Serialize;
+
+use crate::groups::name_of;
+use crate::place::Place;
+use crate::typed::Typed;
+use crate::{PlanError, Told};
+
+pub struct Wanted {
+    pub group: String,
+    /// Without it, every topic with a committed offset.
+    pub topic: Option<String>,
+    /// Partitions of that topic; empty for all.
+    pub partitions: Vec<u32>,
+    pub to: Place,
+}
+
+#[derive(Serialize)]
+pub struct ResetTo {
+    topic: String,
+    partition: u32,
+    from: Option<u64>,
+    to: u64,
+}
+
+pub async fn reset(
+    client: &Client,
+    host: &Host,
+    args: &Wanted,
+    dry_run: bool,
+) -> Result<(Told, Vec<ResetTo>), PlanError> {
+    let group = client.group(args.group.clone());
+    // Refuse at once while the group is in use, even with `--dry-run`.
+    let is_new = match group.describe().await {
+        Ok(described) if !described.members.is_empty() => {
+            let members = described.members.len();
+            let why = format!("group {} has {members} members; stop them first", args.group);
+            return Err(PlanError::Refused(why));
+        }
+        Ok(_) => false,
+        Err(error) if error.reason() == Some(Reason::UnknownGroup) && args.topic.is_some() => true,
+        Err(error) => return Err(error.into()),
+    };
+    let committed = group.committed().await?;
+    let mut offsets = BTreeMap::new();
+    let mut changes = Vec::new();
+    for partition in partitions(client, args, &committed)? {
+        let to = target(client, partition, args.to, host.clock.wall_ms()).await?;
+        offsets.insert(partition, to);
+        changes.push(ResetTo {
+            topic: name_of(client, partition.topic_id),
+            partition: partition.index,
+            from: committed.get(&partition).map(|offset| offset.get()),
+            to: to.get(),
+        });
+    }
+    if !dry_run {
+        group.reset(offsets).await?;
+    }
+    let what = text(&args.group, &changes, is_new);
+    let undo =
+        if is_new { vec![Typed::new("group delete", &[&args.group])] } else { undo(&args.group, &changes) };
+    let would = format!("reset {what}");
+    Ok((Told { done: would.clone(), would, deletes: None, undo }, changes))
+}
+
+fn text(group: &str, changes: &[ResetTo], is_new: bool) -> String {
+    let mut text = format!("group {group} in {} partitions", changes.len());
+    for change in changes {
+        let from = change.from.map_or_else(|| "nothing".to_owned(), |from| from.to_string());
+        text.push_str(&format!("\n  {}/{}: {from} -> {}", change.topic, change.partition, change.to));
+    }
+    let new = changes.iter().filter(|change| change.from.is_none()).count();
+    if new > 0 && !is_new {
+        text.push_str(&format!("\n  {new} had no offset; no command can remove their new offsets"));
+    }
+    text
+}
+
+/// Commands that restore the old offsets: one command for all partitions of a topic that had the same offset.
+/// If an old offset was trimmed since, or never existed, the nearest existing one is used.
+fn undo(group: &str, changes: &[ResetTo]) -> Vec<Typed> {
+    let mut back: BTreeMap<(&str, u64), Vec<u32>> = BTreeMap::new();
+    for change in changes {
+        if let Some(from) = change.from.filter(|from| *from != change.to) {
+            back.entry((&change.topic, from)).or_default().push(change.partition);
+        }
+    }
+    back.into_iter().map(|((topic, from), partitions)| command(group, topic, &partitions, from)).collect()
+}
+
+/// Command that sets partitions of a topic to an offset.
+pub fn command(group: &str, topic: &str, partitions: &[u32], to: u64) -> Typed {
+    let reset = Typed::new("group reset", &[group]).flag("--topic", topic);
+    partitions.iter().fold(reset, |reset, index| reset.flag("--partition", index)).flag("--to", to)
+}
+
+/// The partitions to reset.
+fn partitions(
+    client: &Client,
+    args: &Wanted,
+    committed: &BTreeMap<PartitionId, Offset>,
+) -> Result<Vec<PartitionId>, PlanError> {
+    let Some(name) = &args.topic else {
+        let image = client.metadata();
+        return Ok(committed
+            .keys()
+            .filter(|partition| image.partition(partition).is_some())
+            .copied()
+            .collect());
+    };
+    let unknown = || {
+        let why = format!("topic '{name}' does not exist\nlist the topics with `plimsoll topic list`");
+        PlanError::NotFound(why)
+    };
+    let topic_id = client.topic_id(name).ok_or_else(unknown)?;
+    let image = client.metadata();
+    let count = image.topics.get(&topic_id).map_or(0, |topic| topic.partitions.len());
+    let count = u32::try_from(count).unwrap_or(u32::MAX);
+    if let Some(wrong) = args.partitions.iter().find(|index| **index >= count) {
+        let why = format!("partition {wrong} does not exist; topic {name} has {count}");
+        return Err(PlanError::NotFound(why));
+    }
+    let wanted = |index: &u32| args.partitions.is_empty() || args.partitions.contains(index);
+    Ok((0..count).filter(wanted).map(|index| PartitionId { topic_id, index }).collect())
+}
+
+/// The new offset of a partition, limited to offsets that exist.
+async fn target(
+    client: &Client,
+    partition: PartitionId,
+    to: Place,
+    now_ms: u64,
+) -> Result<Offset, PlanError> {
+    let ends = client.partition_ends(partition, to.time_ms(now_ms)).await?;
+    let offset = match to {
+        Place::Earliest => ends.log_start,
+        Place::Latest => ends.high_watermark,
+        Place::Offset(offset) => offset.get().clamp(ends.log_start, ends.high_watermark),
+        Place::At(_) | Place::Ago(_) => ends.offset_at_timestamp.unwrap_or(ends.high_watermark),
+    };
+    Offset::new(offset).map_err(|error| PlanError::Refused(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_committed_comes_back_by_the_undo() {
+        let change =
+            |topic: &str, partition, from, to| ResetTo { topic: topic.to_owned(), partition, from, to };
+        let changes = [
+            change("t", 0, Some(5), 0),
+            change("t", 1, Some(7), 0),
+            change("t", 2, Some(5), 0),
+            change("t", 3, None, 0),
+            change("t", 4, Some(0), 0),
+            change("u", 0, Some(5), 9),
+        ];
+        let expected = [
+            "plimsoll group reset 'two words' --topic t --partition 0 --partition 2 --to 5",
+            "plimsoll group reset 'two words' --topic t --partition 1 --to 7",
+            "plimsoll group reset 'two words' --topic u --partition 0 --to 5",
+        ];
+        let undone = |group, changes| undo(group, changes).iter().map(Typed::to_string).collect::<Vec<_>>();
+        assert_eq!(undone("two words", &changes), expected);
+        let text = text("two words", &changes, false);
+        assert!(text.contains("  t/1: 7 -> 0\n"), "{text}");
+        assert!(text.ends_with("  1 had no offset; no command can remove their new offsets"), "{text}");
+        assert!(undo("g", &changes[3..5]).is_empty());
+    }
+}

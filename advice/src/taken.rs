@@ -1,0 +1,50 @@
+//! Topics by the space that they use on volumes.
+
+use std::collections::BTreeMap;
+
+use plimsoll_client::{MetadataImage, TopicId};
+use serde::Serialize;
+
+use crate::sizes::Sizes;
+use crate::volume::Volume;
+use crate::words;
+
+/// Space that one topic uses on the shown volumes.
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+pub struct Taken {
+    pub topic: String,
+    /// Number of its replicas on these volumes.
+    pub replicas: u32,
+    pub disk_bytes: u64,
+    /// Rate at which producers and leaders write to these volumes.
+    pub fill_bytes_per_s: u64,
+    /// Everything since this time can be read, in milliseconds since 1970. Absent if not known.
+    pub readable_since_ms: Option<u64>,
+}
+
+/// Adds up the space of each topic, the largest first.
+pub fn taken(sizes: &Sizes, volumes: &[Volume], image: &MetadataImage) -> Vec<Taken> {
+    let mut topics: BTreeMap<TopicId, Taken> = BTreeMap::new();
+    let mut ids = BTreeMap::new();
+    for (partition, copy) in sizes.copies() {
+        let volume_id = &*ids.entry(&copy.volume_id).or_insert_with(|| words::hex(&copy.volume_id));
+        if !volumes.iter().any(|volume| volume.spu == copy.spu.0 && volume.volume_id == *volume_id) {
+            continue;
+        }
+        let topic = topics.entry(partition.topic_id).or_insert_with(|| Taken {
+            // A deleted topic has no name any more. Its files are still being removed.
+            topic: image
+                .topics
+                .get(&partition.topic_id)
+                .map_or_else(|| format!("deleted topic {}", partition.topic_id), |topic| topic.name.clone()),
+            ..Taken::default()
+        });
+        topic.replicas = topic.replicas.saturating_add(1);
+        topic.disk_bytes = topic.disk_bytes.saturating_add(copy.disk_bytes());
+        topic.fill_bytes_per_s = topic.fill_bytes_per_s.saturating_add(copy.fill_bytes_per_s());
+        topic.readable_since_ms = topic.readable_since_ms.max(copy.oldest_ms());
+    }
+    let mut topics: Vec<Taken> = topics.into_values().collect();
+    topics.sort_by(|a, b| (b.disk_bytes, &a.topic).cmp(&(a.disk_bytes, &b.topic)));
+    topics
+}

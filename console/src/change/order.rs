@@ -1,0 +1,203 @@
+//! A change whose form is complete. The plans and their words come from the code that the commands use.
+
+use plimsoll_advice::alter::{Alteration, Kept, kept_size, kept_time};
+use plimsoll_advice::duty::{self, Left};
+use plimsoll_advice::reclaim::{Chosen, Plan, committed_for};
+use plimsoll_advice::reset::{Wanted, reset};
+use plimsoll_advice::typed::Typed;
+use plimsoll_advice::words::pressure_name;
+use plimsoll_advice::{Told, given, limits, loss};
+use plimsoll_client::{AlterTopicRequest, Client, OnPressure, SpuDuty, SpuId, TopicId};
+use plimsoll_host::config::ByteSize;
+use plimsoll_proto::topic::altered;
+
+use super::forms::{Fields, Kind};
+use crate::pages::volume::chosen;
+use crate::problem::Problem;
+use crate::session::{Answer, Session, in_time};
+use crate::text::counted;
+
+/// Number of groups that a warning names.
+const NAMED_MAX: usize = 10;
+
+enum Action {
+    Limit(Box<AlterTopicRequest>),
+    Reclaim(Chosen, ByteSize),
+    Delete(String),
+    Reset(Wanted),
+    Drain(SpuId),
+}
+
+pub(super) struct Order {
+    action: Action,
+    pub(super) command: Typed,
+    topic_id: Option<TopicId>,
+}
+
+pub(super) struct Outcome {
+    pub(super) told: Told,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Outcome {
+    /// True if no command takes all of the change back.
+    pub(super) fn is_final(&self) -> bool {
+        self.told.deletes.is_some() || self.told.undo.is_empty()
+    }
+}
+
+/// Parses a field unless it is empty.
+fn given<T>(text: &str, parse: impl Fn(&str) -> Result<T, String>) -> Answer<Option<T>> {
+    Some(text.trim()).filter(|text| !text.is_empty()).map(parse).transpose().map_err(Problem::wrong)
+}
+
+/// Adds the flags that have a value.
+fn with_flags(command: Typed, flags: &[(&str, &str)]) -> Typed {
+    let given = flags.iter().filter(|(_, value)| !value.trim().is_empty());
+    given.fold(command, |command, (flag, value)| command.flag(flag, value.trim()))
+}
+
+fn pressure(name: &str) -> Result<OnPressure, String> {
+    let mut all = [OnPressure::Refuse, OnPressure::Trim, OnPressure::TrimPastGroups].into_iter();
+    all.find(|policy| pressure_name(*policy) == name).ok_or_else(|| format!("'{name}' is not a policy"))
+}
+
+impl Order {
+    /// `None` if a needed field is empty.
+    pub(super) fn parse(kind: Kind, fields: &Fields, client: &Client) -> Answer<Option<Self>> {
+        let Fields { topic, spu, .. } = fields;
+        let (action, command) = match kind {
+            Kind::Limit => {
+                let request = AlterTopicRequest {
+                    retention_ms: given(&fields.retention, kept_time)?.map(Kept::milliseconds),
+                    retention_bytes: given(&fields.retention_bytes, kept_size)?.map(Kept::bytes),
+                    retention_topic_bytes: given(&fields.retention_topic_bytes, kept_size)?.map(Kept::bytes),
+                    on_pressure: given(&fields.on_pressure, pressure)?.map(Into::into),
+                    ..AlterTopicRequest::default()
+                };
+                if request == AlterTopicRequest::default() {
+                    return Ok(None);
+                }
+                let flags = [
+                    ("--retention", fields.retention.as_str()),
+                    ("--retention-bytes", &fields.retention_bytes),
+                    ("--retention-topic-bytes", &fields.retention_topic_bytes),
+                    ("--on-pressure", &fields.on_pressure),
+                ];
+                let request = Box::new(AlterTopicRequest { name: topic.clone(), ..request });
+                (Action::Limit(request), with_flags(Typed::new("topic alter", &[topic]), &flags))
+            }
+            Kind::Reclaim => {
+                let Some(target) = given(&fields.target_free, given::size)? else { return Ok(None) };
+                let volume = chosen(&client.metadata(), *spu, &fields.volume)?;
+                let command =
+                    Typed::new("disk reclaim", &[]).flag("--spu", spu).flag("--volume", &volume.path);
+                (Action::Reclaim(volume, target), command.flag("--target-free", fields.target_free.trim()))
+            }
+            Kind::Delete => (Action::Delete(topic.clone()), Typed::new("topic delete", &[topic])),
+            Kind::Reset => {
+                let Some(to) = given(&fields.to, str::parse)? else { return Ok(None) };
+                let (group, flags) = (fields.group(), [("--topic", topic.as_str()), ("--to", &fields.to)]);
+                let command = with_flags(Typed::new("group reset", &[&group]), &flags);
+                let topic = given(topic, |topic| Ok(topic.to_owned()))?;
+                (Action::Reset(Wanted { group, topic, partitions: Vec::new(), to }), command)
+            }
+            Kind::Drain => (Action::Drain(SpuId(*spu)), Typed::new("spu drain", &[&spu.to_string()])),
+        };
+        Ok(Some(Self { action, command, topic_id: client.topic_id(topic) }))
+    }
+
+    /// The text that the token signs. With the id, a dry run is not good for a later topic of the same name.
+    pub(super) fn subject(&self) -> String {
+        format!("{:?} {}", self.topic_id, self.command)
+    }
+
+    pub(super) async fn run(&self, session: &Session, dry_run: bool) -> Answer<Outcome> {
+        match &self.action {
+            Action::Limit(request) => Box::pin(limit(session, request, dry_run)).await,
+            Action::Reclaim(volume, target) => Box::pin(reclaim(session, volume, *target, dry_run)).await,
+            Action::Delete(topic) => Box::pin(delete(session, topic, dry_run)).await,
+            Action::Reset(wanted) => {
+                let (told, _) = Box::pin(reset(&session.client, &session.host, wanted, dry_run)).await?;
+                Ok(Outcome { told, warnings: Vec::new() })
+            }
+            Action::Drain(spu) => Box::pin(drain(&session.client, *spu, dry_run)).await,
+        }
+    }
+}
+
+async fn limit(session: &Session, request: &AlterTopicRequest, dry_run: bool) -> Answer<Outcome> {
+    let Session { client, host, .. } = session;
+    // The controllers would refuse it only after the dry run.
+    if let Some(config) = client.metadata().topic_by_name(&request.name).and_then(|topic| topic.config) {
+        altered(&config, request).map_err(|why| Problem::wrong(why.to_string()))?;
+    }
+    let done = Alteration::plan(client, host, request.clone()).await?.run(client, dry_run).await?;
+    let (said, losses) = (done.said(), done.losses());
+    let told = Told {
+        would: format!("alter {said}"),
+        done: format!("altered {said}"),
+        deletes: (!losses.is_empty()).then(|| losses.join("; ")),
+        undo: done.undo().into_iter().collect(),
+    };
+    Ok(Outcome { told, warnings: limits::warnings(client, &[(request.name.clone(), done.after)]).await })
+}
+
+async fn reclaim(session: &Session, volume: &Chosen, target: ByteSize, dry_run: bool) -> Answer<Outcome> {
+    let (client, mut warnings) = (&session.client, Vec::new());
+    let (node, id) = (client.node(volume.spu), volume.volume_id.clone());
+    let (answer, committed) = if dry_run {
+        let answer = node.plan_reclaim(id, target.0).await?;
+        let committed =
+            in_time(session.host.clone(), committed_for(client, std::iter::once(&answer))).await.ok();
+        warnings.extend(
+            committed.is_none().then(|| "It is not known which groups would lose records.".to_owned()),
+        );
+        (answer, committed)
+    } else {
+        // The deletion must not wait for consumer groups: the full disk may be blocking them.
+        (node.reclaim(id, target.0).await?, None)
+    };
+    let plan = Plan::new(volume, answer, &client.metadata(), committed.as_ref());
+    let readers =
+        plan.logs.iter().flat_map(|log| log.groups.iter().flatten().map(move |reader| (log, reader)));
+    for (at, (log, reader)) in readers.enumerate().take(NAMED_MAX + 1) {
+        let unread = counted(reader.unread_records, "unread record");
+        warnings.push(match at {
+            NAMED_MAX => "Further groups or partitions lose unread records, too.".to_owned(),
+            _ => format!("Group {} loses {unread} of {}/{}.", reader.group, log.topic, log.partition),
+        });
+    }
+    if plan.missing_bytes > 0 {
+        let missing = ByteSize(plan.missing_bytes);
+        warnings.push(format!(
+            "The target needs {missing} more, but nothing else may be deleted. Limit or delete a topic."
+        ));
+    }
+    let what = plan.deletes();
+    let (would, done) = (format!("delete {what}"), format!("began to delete {what}"));
+    Ok(Outcome { told: Told { would, done, deletes: None, undo: Vec::new() }, warnings })
+}
+
+async fn delete(session: &Session, topic: &str, dry_run: bool) -> Answer<Outcome> {
+    let held = loss::held(&session.client, &session.host, topic).await;
+    if !dry_run {
+        session.client.admin().delete_topic(topic).await?;
+    }
+    let (would, done) = (format!("delete topic {topic}"), format!("deleted topic {topic}"));
+    Ok(Outcome {
+        told: Told { would, done, deletes: Some(held.to_string()), undo: Vec::new() },
+        warnings: Vec::new(),
+    })
+}
+
+async fn drain(client: &Client, spu: SpuId, dry_run: bool) -> Answer<Outcome> {
+    let left = Left::of(&client.metadata(), spu);
+    let mut told = duty::set(client, spu, SpuDuty::Draining, false, dry_run).await?;
+    told.would
+        .push_str(&format!(", and move {} to other nodes", counted(left.all - left.stuck.len(), "replica")));
+    let stuck = counted(left.stuck.len(), "replica");
+    let stuck =
+        (!left.stuck.is_empty()).then(|| format!("No other node can take {stuck}. Add a node to move them."));
+    Ok(Outcome { told, warnings: stuck.into_iter().collect() })
+}

@@ -1,0 +1,167 @@
+//! The servers, and the work that is in progress: moves, transactions and alerts.
+
+use axum::response::Response;
+use maud::{Markup, html};
+use plimsoll_advice::words::{self, hex, span};
+use plimsoll_client::{
+    AlertState, ControllerStatus, ListAlertsResponse, MetadataImage, ReplicaAssignment, SpuDuty, SpuState,
+    TransactionInfo,
+};
+
+use crate::figures::Figures;
+use crate::layout::{Page, Section};
+use crate::links;
+use crate::parts::{ROWS_MAX, Tone, UNKNOWN, listed, table, tag};
+use crate::session::Answer;
+use crate::text::{last_word, line};
+use crate::visit::Visit;
+
+pub(crate) async fn show(visit: Visit) -> Response {
+    visit.show(page(&visit).await)
+}
+
+async fn page(visit: &Visit) -> Answer<Page> {
+    let figures = visit.figures()?;
+    let open = visit.session.open_transactions().await;
+    let body = html! {
+        h1 { "Cluster" }
+        p.dim.path { (hex(&figures.status.cluster_id)) " \u{b7} feature level " (figures.status.feature_level.max(1)) }
+        section { h2 { "Storage nodes" } (nodes(visit, figures)) }
+        section {
+            h2 { "Controllers" }
+            (table("controllers", &["Controller", "Address", "State"], html! {
+                @for controller in &figures.status.controllers { (controller_row(controller, figures.is_led())) }
+            }))
+        }
+        section { h2 { "Moves of replicas" } (moves(&visit.session.client.metadata())) }
+        section {
+            h2 { "Open transactions" }
+            @match &*open { Ok(open) => (transactions(open, visit.now_ms())), Err(problem) => (problem.notice()), }
+        }
+        section {
+            h2 { "Alerts" }
+            @match &figures.alerts {
+                Some(listed) => (alerts(listed, visit.now_ms())),
+                None => p.dim { "Not known: only the leading controller has them." },
+            }
+        }
+    };
+    Ok(Page::live(Section::Cluster, "Cluster", body))
+}
+
+/// A table of the first rows, or a sentence if there are none.
+fn some(id: &str, columns: &[&str], mut rows: impl Iterator<Item = Markup>, none: &str) -> Markup {
+    let shown: Vec<Markup> = rows.by_ref().take(ROWS_MAX).collect();
+    html! {
+        @if shown.is_empty() { p.dim { (none) } } @else { (table(id, columns, html! { @for row in shown { (row) } })) }
+        @if rows.next().is_some() { p.dim { "Only the first " (ROWS_MAX) " are shown." } }
+    }
+}
+
+fn nodes(visit: &Visit, figures: &Figures) -> Markup {
+    let rows = html! {
+        @for info in figures.status.spus.iter().filter_map(|spu| spu.info.as_ref()) {
+            @let volumes: Vec<_> = figures.volumes.iter().filter(|volume| volume.spu == info.spu_id).collect();
+            @let tone = match info.state() {
+                _ if !figures.is_led() => Tone::Plain,
+                SpuState::Online => Tone::Good,
+                SpuState::Offline => Tone::Bad,
+                _ => Tone::Warn,
+            };
+            tr id={ "node-" (info.spu_id) } {
+                td { (info.spu_id) }
+                td { (line(&info.address)) }
+                td {
+                    (tag(tone, words::spu_state(info.state())))
+                    @if info.duty() != SpuDuty::Serving { " " (tag(Tone::Plain, &format!("duty: {}", words::duty(info.duty())))) }
+                }
+                td.name { @if info.rack.is_empty() { (UNKNOWN) } @else { (line(&info.rack)) } }
+                td { (volumes.iter().map(|it| it.leaders).sum::<u32>()) " of " (volumes.iter().map(|it| it.replicas).sum::<u32>()) }
+                td.name { @for volume in volumes { div { a href=(links::volume(volume)) { (line(&volume.path)) } } } }
+                td.end {
+                    @if visit.may_change() { a href=(links::drain(info.spu_id)) aria-label={ "Drain node " (info.spu_id) } { "Drain" } }
+                }
+            }
+        }
+    };
+    table("nodes", &["Node (spu)", "Address", "State", "Rack", "Leads", "Disks", ""], rows)
+}
+
+fn controller_row(controller: &ControllerStatus, is_led: bool) -> Markup {
+    let (tone, state) = match (controller.leader, controller.reachable) {
+        _ if !controller.failure.is_empty() => (Tone::Bad, "failed"),
+        _ if !is_led => (Tone::Plain, "unknown"),
+        (true, _) => (Tone::Good, "leads"),
+        (false, true) => (Tone::Good, "follows"),
+        (false, false) => (Tone::Bad, "unreachable"),
+    };
+    html! {
+        tr id={ "controller-" (controller.controller_id) } {
+            td { (controller.controller_id) }
+            td { (line(&controller.address)) }
+            td.name { (tag(tone, state)) @if controller.disk_full { " " (tag(Tone::Warn, "disk full")) } " " (line(&controller.failure)) }
+        }
+    }
+}
+
+fn moves(image: &MetadataImage) -> Markup {
+    let nodes = |replicas: &[ReplicaAssignment]| listed(replicas.iter().map(|replica| replica.spu_id));
+    let partitions =
+        image.topics.values().flat_map(|topic| topic.partitions.iter().map(move |it| (&topic.name, it)));
+    let rows = partitions.filter_map(|(topic, partition)| {
+        let moving = partition.reassignment.as_ref()?;
+        Some(html! {
+            tr id={ "move-" (topic) ":" (partition.index) } {
+                td.name { a href=(links::topic(topic)) { (topic) "/" (partition.index) } }
+                td { (nodes(&moving.from)) }
+                td { (nodes(&moving.to)) }
+                td { (last_word(moving.cause().as_str_name())) }
+            }
+        })
+    });
+    some("moves", &["Partition", "From nodes", "To nodes", "Cause"], rows, "No replica is moving.")
+}
+
+fn transactions(open: &[TransactionInfo], now_ms: u64) -> Markup {
+    let mut open: Vec<&TransactionInfo> = open.iter().collect();
+    open.sort_by_key(|it| it.began_ms);
+    let rows = open.into_iter().map(|it| {
+        html! {
+            tr id={ "transaction-" (links::encoded(&it.transactional_id)) } {
+                td.name { (line(&it.transactional_id)) }
+                td { (last_word(it.state().as_str_name())) }
+                td { (span(now_ms.saturating_sub(it.began_ms))) }
+                td { (span(it.timeout_ms.into())) }
+                td { (it.partitions.iter().map(|topic| topic.partitions.len()).sum::<usize>()) }
+            }
+        }
+    });
+    some(
+        "transactions",
+        &["Transactional id", "State", "Open for", "Time-out", "Partitions"],
+        rows,
+        "No transaction is open.",
+    )
+}
+
+fn alerts(listed: &ListAlertsResponse, now_ms: u64) -> Markup {
+    let rows = listed.alerts.iter().filter_map(|status| {
+        let alert = status.alert.as_ref()?;
+        let tone = if status.state() == AlertState::Firing { Tone::Bad } else { Tone::Plain };
+        Some(html! {
+            tr id={ "alert-" (links::encoded(&alert.id)) } {
+                td { (tag(tone, &last_word(status.state().as_str_name()))) }
+                td { (line(&alert.code)) }
+                td.name { (line(&alert.subject)) }
+                td { (span(now_ms.saturating_sub(alert.since_ms))) " ago" }
+                td { (status.sent.len()) " of " (listed.receivers.len()) }
+            }
+        })
+    });
+    html! {
+        (some("alerts", &["State", "Code", "Subject", "Began", "Receivers notified"], rows, "There is no alert."))
+        @if listed.receivers.is_empty() {
+            p.dim id="nobody" { "Nobody is notified: the controllers have neither " code { "alertmanager" } " nor " code { "webhook" } " set." }
+        }
+    }
+}

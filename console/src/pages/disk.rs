@@ -1,0 +1,133 @@
+//! A volume as a bar, and its state in words.
+
+use maud::{Markup, html};
+use plimsoll_advice::taken::Taken;
+use plimsoll_advice::volume::Volume;
+use plimsoll_advice::words::span;
+use plimsoll_host::config::ByteSize;
+
+use crate::links;
+use crate::parts::{Tone, per_mille, percent, rate, size, tag};
+
+/// A volume that is full within this time gets attention, whatever its level.
+const SOON_MS: u64 = 3_600_000;
+/// The present rate says nothing about later times.
+const HORIZON_MS: u64 = 30 * 86_400_000;
+
+/// The name that findings and commands have.
+pub(super) fn name(volume: &Volume) -> String {
+    format!("spu {} {}", volume.spu, volume.path)
+}
+
+pub(super) fn tone(volume: &Volume, is_old: bool) -> Tone {
+    match volume.level {
+        _ if is_old => Tone::Plain,
+        Some("read-only" | "failed") => Tone::Bad,
+        Some("normal") if volume.time_to_full_ms.is_none_or(|ms| ms > SOON_MS) => Tone::Good,
+        _ => Tone::Warn,
+    }
+}
+
+pub(super) fn is_pressing(volume: &Volume, is_old: bool) -> bool {
+    matches!(tone(volume, is_old), Tone::Warn | Tone::Bad)
+}
+
+/// The level, and its meaning for producers.
+pub(super) fn level(volume: &Volume, is_old: bool) -> Markup {
+    let level = volume.level.unwrap_or("unknown");
+    html! {
+        span.level {
+            @match level {
+                _ if is_old => (tag(Tone::Plain, &format!("old: {level}"))),
+                "normal" => (tag(Tone::Good, level)),
+                "reclaim" => (tag(Tone::Warn, "reclaim: making room")),
+                "throttle" => (tag(Tone::Warn, "throttle: delays producers")),
+                "read-only" => (tag(Tone::Bad, "read-only: refuses records")),
+                _ => (tag(Tone::Bad, level)),
+            }
+        }
+    }
+}
+
+/// Answers the first question about a disk: how long will it last?
+pub(super) fn outlook(volume: &Volume, is_old: bool) -> String {
+    match (volume.level, volume.time_to_full_ms) {
+        _ if is_old => "No recent figures".to_owned(),
+        (Some("failed"), _) => "Failed".to_owned(),
+        (Some("read-only"), _) if volume.drill_ms.is_some() => "Full in a drill".to_owned(),
+        (Some("read-only"), _) if volume.hold_ms.is_some() => "Has room again, and waits".to_owned(),
+        (Some("read-only"), _) => "Full".to_owned(),
+        (_, Some(ms)) if ms <= HORIZON_MS => format!("Full in {}", span(ms)),
+        (_, Some(_)) => "Lasts over a month".to_owned(),
+        (Some("normal"), None) => "Not filling".to_owned(),
+        (_, None) => "Nearly full".to_owned(),
+    }
+}
+
+pub(super) fn bar(volume: &Volume) -> Markup {
+    let (capacity, marks) = (volume.capacity_bytes, volume.marks);
+    let taken = capacity.saturating_sub(volume.free_bytes);
+    let ours = taken.saturating_sub(volume.others_bytes.unwrap_or(0));
+    let marks = [
+        ("reclaim", marks.reclaim_enter_bytes),
+        ("throttle", marks.throttle_enter_bytes),
+        ("read-only", marks.read_only_enter_bytes),
+    ];
+    html! {
+        svg.bar role="img" aria-label={ (per_mille(taken, capacity) / 10) " % taken" } {
+            rect.free y="4" width="100%" height="16" {}
+            rect.others y="4" width=(percent(taken, capacity)) height="16" {}
+            rect.ours y="4" width=(percent(ours, capacity)) height="16" {}
+            @for (mark, free) in marks.into_iter().filter(|(_, free)| *free > 0) {
+                @let x = percent(capacity.saturating_sub(free), capacity);
+                line class=(mark) x1=(x) x2=(x) y1="0" y2="24" {
+                    title { (mark) " below " (ByteSize(free).to_string()) " free" }
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn legend() -> Markup {
+    html! {
+        ul.legend id="legend" {
+            li.ours { "Plimsoll" }
+            li.others { "other files" }
+            li.mark.reclaim { "makes room" }
+            li.mark.throttle { "delays producers" }
+            li.mark.read-only { "refuses records" }
+        }
+    }
+}
+
+/// Names what fills a volume. `topics` has the largest first.
+pub(super) fn cause(volume: &Volume, topics: &[Taken]) -> Markup {
+    let written: u64 = topics.iter().map(|topic| topic.fill_bytes_per_s).sum();
+    let fastest = topics.iter().max_by_key(|topic| topic.fill_bytes_per_s).filter(|_| written > 0);
+    let others = volume.others_bytes.unwrap_or(0);
+    let link = |topic: &Taken| html! { a href=(links::topic(&topic.topic)) { (topic.topic) } };
+    html! {
+        span.cause {
+            @match topics.first().filter(|largest| largest.disk_bytes >= others) {
+                Some(largest) => { "Topic " (link(largest)) " takes " (size(largest.disk_bytes)) },
+                None => { "Other files take " (size(others)) },
+            }
+            @if let Some(fastest) = fastest {
+                @let is_same = fastest.topic == topics[0].topic && fastest.disk_bytes >= others;
+                @if is_same { " and gets " } @else { "; topic " (link(fastest)) " gets " }
+                (per_mille(fastest.fill_bytes_per_s, written) / 10) " % of the writes"
+            }
+            "."
+        }
+    }
+}
+
+/// The rate at which the free space shrinks or grows.
+pub(super) fn pace(volume: &Volume) -> String {
+    let sign = match volume.fill_bytes_per_s {
+        0 => "",
+        1.. => "+",
+        _ => "\u{2212}",
+    };
+    format!("{sign}{}", rate(volume.fill_bytes_per_s.unsigned_abs()))
+}

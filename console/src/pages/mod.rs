@@ -1,0 +1,21 @@
+//! One module for each page. `disk`, `chart` and `findings` have parts that the overview and the page of a volume share.
+
+mod chart;
+pub(crate) mod cluster;
+mod disk;
+mod findings;
+pub(crate) mod groups;
+pub(crate) mod login;
+pub(crate) mod overview;
+pub(crate) mod topics;
+pub(crate) mod volume;
+
+/// The query of a page that shows a list, or one thing by its name.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+pub(crate) struct Asked {
+    name: String,
+    search: String,
+    sort: String,
+    page: String,
+}

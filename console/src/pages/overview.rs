@@ -1,0 +1,162 @@
+//! The first page: is all well, and if not, which disk fills, why, and what to do.
+
+use axum::response::Response;
+use maud::{Markup, html};
+use plimsoll_advice::events::{Event, utc};
+use plimsoll_advice::health::{Verdict, verdict};
+use plimsoll_advice::taken::taken;
+use plimsoll_advice::volume::{Volume, why};
+use plimsoll_advice::words::span;
+use plimsoll_client::SpuState;
+
+use super::{disk, findings};
+use crate::figures::{Figures, Trouble};
+use crate::layout::{Page, Section};
+use crate::links;
+use crate::parts::{Tone, UNKNOWN, figure, rate, size, table};
+use crate::session::Answer;
+use crate::stock::Stock;
+use crate::text::{count, line};
+use crate::visit::Visit;
+
+/// Number of volumes that get a sentence about what fills them. Each costs a pass over all replicas.
+const EXPLAINED_MAX: usize = 4;
+
+pub(crate) async fn show(visit: Visit) -> Response {
+    visit.show(page(&visit).await)
+}
+
+async fn page(visit: &Visit) -> Answer<Page> {
+    let figures = visit.figures()?;
+    let is_pressing = |volume: &Volume| disk::is_pressing(volume, visit.look.is_old(volume));
+    let mut volumes: Vec<&Volume> = figures.volumes.iter().collect();
+    volumes.sort_by_key(|volume| !is_pressing(volume));
+    let pressing = volumes.iter().copied().filter(|volume| is_pressing(volume));
+    let worst = pressing.min_by_key(|volume| {
+        (disk::tone(volume, false) != Tone::Bad, volume.time_to_full_ms.unwrap_or(u64::MAX))
+    });
+    let stock = if worst.is_some() { Some(visit.session.stock().await) } else { None };
+    let (tone, word) = match verdict(&figures.findings) {
+        _ if matches!(visit.look.trouble, Some(Trouble::Silent(_))) => (Tone::Plain, "Unknown"),
+        Verdict::Ok => (Tone::Good, "Healthy"),
+        Verdict::Degraded => (Tone::Warn, "Degraded"),
+        Verdict::Critical => (Tone::Bad, "Critical"),
+    };
+    let body = html! {
+        section class={ "verdict " (tone.class()) } id="verdict" {
+            div {
+                h1 { (word) }
+                p { (headline(figures, tone, worst)) }
+            }
+            (totals(figures))
+        }
+        div.columns.wide[figures.findings.is_empty()] id="columns" {
+            section id="disks" {
+                h2 { "Disks" }
+                div.card {
+                    @for (at, volume) in volumes.iter().enumerate() {
+                        (row(visit, volume, stock.as_deref().filter(|_| at < EXPLAINED_MAX && is_pressing(volume))))
+                    }
+                    @if volumes.is_empty() { p.dim { "No storage node is registered." } } @else { (disk::legend()) }
+                }
+            }
+            @if !figures.findings.is_empty() {
+                section id="findings" {
+                    h2 { @if tone == Tone::Good { "Notes" } @else { "What is wrong" } }
+                    (findings::list(figures.findings.iter(), visit.now_ms()))
+                }
+            }
+        }
+        @if !figures.events.is_empty() {
+            section id="recent" {
+                h2 { "Recent events" }
+                (table("events", &["When", "Event", "Subject", "Change"], html! {
+                    @for event in &figures.events { (event_row(event, visit.now_ms())) }
+                }))
+            }
+        }
+    };
+    Ok(Page::live(Section::Overview, word, body))
+}
+
+fn headline(figures: &Figures, tone: Tone, worst: Option<&Volume>) -> Markup {
+    html! {
+        @match (tone, worst, figures.findings.first()) {
+            (Tone::Plain, _, _) => "This is the last state that the console saw.",
+            (_, Some(volume), _) => {
+                @if tone == Tone::Good { "But the " } @else { "The " }
+                a href=(links::volume(volume)) { "disk of node " (volume.spu) }
+                @match disk::outlook(volume, false).to_lowercase() {
+                    state if state.starts_with("has ") => { " " (state) "." },
+                    state if state == "failed" => " has failed.",
+                    state if state.starts_with("lasts ") => " is nearly full.",
+                    state => { " is " (state) "." },
+                }
+            },
+            (Tone::Warn | Tone::Bad, None, Some(finding)) => (line(&finding.summary)),
+            _ => "Nothing is wrong, and no disk is about to fill.",
+        }
+    }
+}
+
+fn totals(figures: &Figures) -> Markup {
+    let nodes = &figures.status.spus;
+    let online = nodes.iter().filter_map(|spu| spu.info.as_ref());
+    let online = online.filter(|info| matches!(info.state(), SpuState::Online | SpuState::Draining)).count();
+    let shown = |bytes: Option<u64>| bytes.map_or_else(|| UNKNOWN.to_owned(), rate);
+    html! {
+        dl.figures id="totals" {
+            (figure("In", shown(figures.traffic.map(|(taken, _)| taken))))
+            (figure("Out", shown(figures.traffic.map(|(_, given)| given))))
+            (figure("Nodes up", format!("{online} of {}", nodes.len())))
+            (figure("Topics", count(figures.status.topics.into())))
+        }
+    }
+}
+
+fn row(visit: &Visit, volume: &Volume, stock: Option<&Stock>) -> Markup {
+    let is_old = visit.look.is_old(volume);
+    let tone = disk::tone(volume, is_old);
+    html! {
+        article class={ "disk " (tone.class()) } id={ "volume-" (volume.volume_id) } {
+            div.spread {
+                h3 { a href=(links::volume(volume)) { "Node " (volume.spu) } " " (disk::level(volume, is_old)) }
+                strong.outlook { (disk::outlook(volume, is_old)) }
+            }
+            (disk::bar(volume))
+            div.spread.dim {
+                span.path { (line(&disk::name(volume))) }
+                @if volume.level.is_some() {
+                    span {
+                        (size(volume.free_bytes)) " free of " (size(volume.capacity_bytes))
+                        @if !is_old && volume.fill_bytes_per_s != 0 { " \u{b7} " (disk::pace(volume)) }
+                    }
+                }
+            }
+            @if let Some(stock) = stock {
+                p.spread {
+                    (disk::cause(volume, &taken(&stock.sizes, std::slice::from_ref(volume), &stock.image)))
+                    a.button href=(links::volume(volume)) { "Make room" }
+                }
+            } @else if !why(volume).is_empty() {
+                p.dim { (line(&why(volume))) }
+            }
+        }
+    }
+}
+
+fn event_row(event: &Event, now_ms: u64) -> Markup {
+    html! {
+        tr id={ "event-" (event.index) "-" (event.ordinal) } {
+            td { time datetime=(utc(event.time_ms)) { (span(now_ms.saturating_sub(event.time_ms))) " ago" } }
+            td { (event.kind.replace('_', " ")) }
+            td.name { (line(&event.subject())) }
+            td.name {
+                (line(&event.from))
+                @if !event.from.is_empty() && !event.to.is_empty() { " \u{2192} " }
+                (line(&event.to))
+                @if !event.reason.is_empty() { " " span.dim { (line(&event.reason)) } }
+            }
+        }
+    }
+}

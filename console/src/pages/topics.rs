@@ -1,0 +1,170 @@
+//! The list of topics, and one topic with its partitions and settings.
+
+use std::cmp::Reverse;
+
+use axum::extract::Query;
+use axum::response::Response;
+use maud::{Markup, html};
+use plimsoll_advice::alter::settings;
+use plimsoll_advice::sizes::Size;
+use plimsoll_advice::words::span;
+use plimsoll_client::{PartitionId, PartitionInfo, SpuId, TopicId};
+use plimsoll_host::config::ByteSize;
+use plimsoll_proto::group::is_internal;
+
+use super::Asked;
+use crate::layout::{Page, Section};
+use crate::links;
+use crate::parts::{
+    Tone, UNKNOWN, choice, field, figure, listed, meter, paged, rate, size, table, tag, warning,
+};
+use crate::problem::Problem;
+use crate::session::Answer;
+use crate::stock::Stocked;
+use crate::text::{count, counted};
+use crate::visit::Visit;
+
+const ORDERS: [(&str, &str); 3] = [("", "name"), ("size", "size"), ("growth", "growth")];
+
+pub(crate) async fn list(visit: Visit, Query(asked): Query<Asked>) -> Response {
+    let stock = visit.session.stock().await;
+    let search = asked.search.trim().to_ascii_lowercase();
+    let is_wanted = |topic: &&Stocked| search.is_empty() || topic.name.to_ascii_lowercase().contains(&search);
+    let mut topics: Vec<&Stocked> = stock.topics.iter().filter(is_wanted).collect();
+    match asked.sort.as_str() {
+        "size" => topics.sort_by_key(|topic| Reverse(topic.disk_bytes)),
+        "growth" => topics.sort_by_key(|topic| Reverse(topic.fill_bytes_per_s)),
+        _ => {}
+    }
+    let link = |page: &str| {
+        links::to("/topics", &[("search", &asked.search), ("sort", &asked.sort), ("page", page)])
+    };
+    let (shown, pages) = paged(&topics, &asked.page, link);
+    let columns = ["Topic", "Size and limit", "Reads back", "On all disks", "Writes", "Partitions", ""];
+    let body = html! {
+        h1 { (counted(topics.len(), "topic")) }
+        form.row id="search" role="search" {
+            (field("Name contains", "search", &asked.search, ""))
+            (choice("Sort by", "sort", &asked.sort, &ORDERS))
+            button { "Search" }
+        }
+        (warning("missing", &stock.missing))
+        @if stock.topics.is_empty() {
+            p.dim id="none" { "Create a topic with " code { "plimsoll topic create NAME" } "." }
+        } @else {
+            (table("topics", &columns, html! { @for topic in shown { (row(topic, visit.now_ms())) } }))
+        }
+        (pages)
+    };
+    visit.show(Ok(Page::live(Section::Topics, "Topics", body)))
+}
+
+fn row(topic: &Stocked, now_ms: u64) -> Markup {
+    html! {
+        tr id={ "topic-" (topic.name) } {
+            td.name { a href=(links::topic(&topic.name)) { (topic.name) } }
+            td { (against_limit(topic)) }
+            td { (reads_back(topic, now_ms)) }
+            td { @if topic.is_known { (size(topic.disk_bytes)) } @else { (UNKNOWN) } }
+            td { (rate(topic.fill_bytes_per_s)) }
+            td { (topic.partitions) @if topic.faulty > 0 { " " (tag(Tone::Warn, &format!("{} lack a copy", topic.faulty))) } }
+            td.end {
+                @if !is_internal(&topic.name) {
+                    a href=(links::records(&topic.name)) aria-label={ "Records of " (topic.name) } { "Records" }
+                }
+            }
+        }
+    }
+}
+
+fn against_limit(topic: &Stocked) -> Markup {
+    html! {
+        @match topic.limit_bytes() {
+            _ if !topic.is_known => (UNKNOWN),
+            Some(limit) => { (meter(topic.bytes, limit)) (size(topic.bytes)) span.dim { " of " (size(limit)) } },
+            None => { (size(topic.bytes)) span.dim { ", no size limit" } },
+        }
+    }
+}
+
+fn reads_back(topic: &Stocked, now_ms: u64) -> Markup {
+    html! {
+        (topic.readable_since_ms.map_or_else(|| UNKNOWN.to_owned(), |ms| span(now_ms.saturating_sub(ms))))
+        @if topic.config.retention_ms > 0 { span.dim { " of " (span(topic.config.retention_ms)) } }
+    }
+}
+
+pub(crate) async fn one(visit: Visit, Query(asked): Query<Asked>) -> Response {
+    visit.show(page(&visit, &asked).await)
+}
+
+async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
+    let (stock, name) = (visit.session.stock().await, asked.name.as_str());
+    let (topic, info) =
+        stock.topic(name).zip(stock.image.topic_by_name(name)).ok_or_else(Problem::no_topic)?;
+    let topic_id = TopicId::from_slice(&info.topic_id).map_err(|_| Problem::no_topic())?;
+    let size_of = |it: &PartitionInfo| {
+        stock.sizes.of(PartitionId { topic_id, index: it.index }, Some(SpuId(it.leader)))
+    };
+    let (shown, pages) =
+        paged(&info.partitions, &asked.page, |page| links::to("/topic", &[("name", name), ("page", page)]));
+    let columns = ["Partition", "Leader", "Replicas", "In sync", "First offset", "Next offset", "Size"];
+    let body = html! {
+        div.spread id="title" {
+            h1 { span.dim { "Topic " } (name) }
+            @if !is_internal(name) {
+                p.row {
+                    a.button.primary href=(links::records(name)) { "Read records" }
+                    @if visit.may_change() {
+                        a.button href=(links::limit(name)) { "Change limits\u{2026}" }
+                        a.button href=(links::delete(name)) { "Delete\u{2026}" }
+                    }
+                }
+            }
+        }
+        (warning("missing", &stock.missing))
+        dl.card.figures id="sizes" {
+            (figure("Size and limit", against_limit(topic)))
+            (figure("Reads back", reads_back(topic, visit.now_ms())))
+            (figure("Records", if topic.is_known { count(topic.records) } else { UNKNOWN.to_owned() }))
+            (figure("On all disks", html! { @if topic.is_known { (size(topic.disk_bytes)) } @else { (UNKNOWN) } }))
+            (figure("Writes", rate(topic.fill_bytes_per_s)))
+        }
+        h2 { (counted(topic.partitions, "partition")) }
+        (table("partitions", &columns, html! { @for it in shown { (partition_row(name, it, size_of(it))) } }))
+        (pages)
+        section id="settings" {
+            h2 { "Settings" }
+            dl.card.settings {
+                (figure("replicas", topic.config.replicas))
+                @for (key, value) in settings(&topic.config) {
+                    @match value.parse() {
+                        Ok(0) if key.contains("bytes") => (figure(key, "default")),
+                        Ok(bytes) if key.contains("bytes") => (figure(key, ByteSize(bytes).to_string())),
+                        _ => (figure(key, &value)),
+                    }
+                }
+            }
+        }
+    };
+    Ok(Page::live(Section::Topics, name, body))
+}
+
+fn partition_row(topic: &str, partition: &PartitionInfo, known: Option<Size>) -> Markup {
+    let records = links::to("/records", &[("topic", topic), ("partition", &partition.index.to_string())]);
+    html! {
+        tr id={ "partition-" (partition.index) } {
+            td { a href=(records) { (partition.index) } }
+            td { @if partition.leader == 0 { (tag(Tone::Bad, "none")) } @else { "node " (partition.leader) } }
+            td { (listed(partition.replicas.iter().map(|replica| replica.spu_id))) }
+            td {
+                (listed(partition.in_sync.iter().copied()))
+                @if partition.in_sync.len() < partition.replicas.len() { " " (tag(Tone::Warn, "lacks a copy")) }
+            }
+            @match known {
+                Some(known) => { td { (known.log_start) } td { (known.high_watermark) } td { (size(known.bytes)) } },
+                None => td colspan="3" { (UNKNOWN) },
+            }
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! One volume: its last hour, the topics that fill it, and what can make room.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use axum::extract::Query;
+use axum::response::Response;
+use maud::{Markup, html};
+use plimsoll_advice::health::obstacles;
+use plimsoll_advice::reclaim::{Chosen, Plan};
+use plimsoll_advice::taken::{Taken, taken};
+use plimsoll_advice::volume::{Volume, why};
+use plimsoll_advice::words::{hex, span};
+use plimsoll_client::{Client, FreeSpace, MetadataImage, SpuId, TopicInfo, VolumeFacts};
+use plimsoll_host::Host;
+use plimsoll_proto::group::is_internal;
+use serde::Deserialize;
+
+use super::{chart, disk, findings};
+use crate::figures::Figures;
+use crate::layout::{Page, Section};
+use crate::links;
+use crate::parts::{LAG_COLUMNS, UNKNOWN, figure, lag_cells, meter, rate, size, table, warning};
+use crate::problem::Problem;
+use crate::session::{Answer, in_time};
+use crate::stock::Stock;
+use crate::text::{capital, counted, line};
+use crate::visit::Visit;
+
+/// Rows of each table.
+const SHOWN: usize = 10;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Asked {
+    spu: u32,
+    id: String,
+}
+
+/// The answers of the node about one of its volumes.
+pub(crate) struct Detail {
+    history: Answer<Vec<FreeSpace>>,
+    /// Everything that reclaim may delete.
+    plan: Answer<Plan>,
+    obstacles: String,
+}
+
+impl Detail {
+    async fn ask(client: Client, host: Host, volume: Chosen, facts: VolumeFacts) -> Self {
+        let (node, id) = (client.node(volume.spu), &volume.volume_id);
+        let history = in_time(host.clone(), node.free_space(id.clone()));
+        let plan = in_time(host, node.plan_reclaim(id.clone(), facts.capacity_bytes));
+        let (history, plan) = tokio::join!(history, plan);
+        let image = client.metadata();
+        let topics: Vec<TopicInfo> = image.topics.values().cloned().collect();
+        let plan = plan.map(|plan| Plan::new(&volume, plan, &image, None));
+        Self { history, plan, obstacles: obstacles(&topics, volume.spu.0, &facts) }
+    }
+}
+
+/// Finds a volume in the metadata by its node and its id.
+pub(crate) fn chosen(image: &MetadataImage, spu: u32, id: &str) -> Answer<Chosen> {
+    let mut volumes = image.spus.get(&SpuId(spu)).into_iter().flat_map(|info| &info.volumes);
+    let found = volumes.find(|volume| hex(&volume.volume_id) == id).ok_or_else(unknown)?;
+    Ok(Chosen { spu: SpuId(spu), volume_id: found.volume_id.clone(), path: found.path.clone() })
+}
+
+fn unknown() -> Problem {
+    Problem::not_found("This volume does not exist.")
+}
+
+pub(crate) async fn show(visit: Visit, Query(asked): Query<Asked>) -> Response {
+    visit.show(page(&visit, &asked).await)
+}
+
+async fn detail(visit: &Visit, figures: &Figures, asked: &Asked) -> Answer<Arc<Detail>> {
+    let session = &visit.session;
+    let volume = chosen(&session.client.metadata(), asked.spu, &asked.id)?;
+    let facts =
+        figures.status.spus.iter().flat_map(|spu| &spu.volumes).find(|it| it.volume_id == volume.volume_id);
+    let facts = facts
+        .cloned()
+        .unwrap_or_else(|| VolumeFacts { volume_id: volume.volume_id.clone(), ..Default::default() });
+    let ask = Box::pin(Detail::ask(session.client.clone(), session.host.clone(), volume, facts));
+    Ok(session.volumes.get(&asked.id, |_| ask).await)
+}
+
+async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
+    let figures = visit.figures()?;
+    let volume = figures
+        .volumes
+        .iter()
+        .find(|it| it.spu == asked.spu && it.volume_id == asked.id)
+        .ok_or_else(unknown)?;
+    let (detail, stock) = tokio::join!(detail(visit, figures, asked), visit.session.stock());
+    let (detail, is_old, name) = (detail?, visit.look.is_old(volume), disk::name(volume));
+    let topics = taken(&stock.sizes, std::slice::from_ref(volume), &stock.image);
+    let own: Vec<_> =
+        figures.findings.iter().filter(|it| it.members.iter().any(|member| member.name == name)).collect();
+    let title = format!("Disk of node {}", volume.spu);
+    let body = html! {
+        div id="title" { h1 { (title) " " (disk::level(volume, is_old)) } p.dim.path { (line(&name)) } }
+        (state(figures, volume, is_old, &topics))
+        div.columns id="columns" {
+            section id="history" {
+                h2 { "Free space in the last hour" }
+                @match &detail.history {
+                    Ok(samples) => div.card { (chart::chart(volume, samples)) },
+                    Err(problem) => (problem.notice()),
+                }
+            }
+            section id="reclaim" { h2 { "Make room" } (room(visit, volume, &detail)) }
+        }
+        (warning("missing", &stock.sizes.missing(|spu| spu.0 == volume.spu)))
+        (fillers(visit, &stock, &topics))
+        (readers(figures, &topics))
+        @if !own.is_empty() {
+            section id="findings" { h2 { "What is wrong" } (findings::list(own.into_iter(), visit.now_ms())) }
+        }
+    };
+    Ok(Page::live(Section::Overview, &title, body))
+}
+
+fn state(figures: &Figures, volume: &Volume, is_old: bool, topics: &[Taken]) -> Markup {
+    let coming = if is_old { &[][..] } else { figures.coming(volume) };
+    let known = |bytes: Option<u64>| {
+        html! {
+            @match bytes.filter(|_| volume.level.is_some()) { Some(bytes) => (size(bytes)), None => (UNKNOWN), }
+        }
+    };
+    html! {
+        section class={ "card disk " (disk::tone(volume, is_old).class()) } id="state" {
+            p.spread { strong.outlook { (disk::outlook(volume, is_old)) } @if !is_old { (disk::cause(volume, topics)) } }
+            (disk::bar(volume))
+            (disk::legend())
+            dl.figures id="sizes" {
+                (figure("Free", known(Some(volume.free_bytes))))
+                (figure("Plimsoll", known(Some(volume.used_bytes))))
+                (figure("Other files", known(volume.others_bytes)))
+                (figure("Capacity", known(Some(volume.capacity_bytes))))
+                (figure("Read-only below", known(Some(volume.marks.read_only_enter_bytes))))
+                (figure("Grows by", if is_old { UNKNOWN.to_owned() } else { disk::pace(volume) }))
+            }
+            @if !coming.is_empty() {
+                p id="coming" {
+                    "At this rate, the cluster "
+                    @for (at, step) in coming.iter().enumerate() {
+                        @if at > 0 { ", " }
+                        (step.verb) " "
+                        strong { @if step.in_ms == 0 { "now" } @else { "in " (span(step.in_ms)) } }
+                    }
+                    "."
+                }
+            }
+            @if !why(volume).is_empty() { p.dim id="why" { (capital(&line(&why(volume)))) "." } }
+        }
+    }
+}
+
+fn room(visit: &Visit, volume: &Volume, detail: &Detail) -> Markup {
+    // Twice the first mark is beyond the point at which the volume returns to the level normal.
+    let target = format!("{}MiB", volume.marks.reclaim_enter_bytes.saturating_mul(2).div_ceil(1 << 20));
+    let spu = volume.spu.to_string();
+    let reclaim = links::to(
+        "/change/reclaim",
+        &[("spu", &spu), ("volume", &volume.volume_id), ("target_free", &target)],
+    );
+    html! {
+        div.card {
+            @match &detail.plan {
+                Ok(plan) => {
+                    p id="frees" {
+                        @if plan.bytes == 0 { strong { "Reclaim can free nothing." } " No record has expired or may be trimmed." } @else {
+                            strong { "Reclaim can free up to " (size(plan.bytes)) } " in " (counted(plan.logs.len(), "partition")) "."
+                        }
+                        @if plan.cleanable_bytes > 0 { " Cleaning can free about " (size(plan.cleanable_bytes)) "." }
+                    }
+                },
+                Err(problem) => (problem.notice()),
+            }
+            @if let Some(reasons) = detail.obstacles.strip_prefix("; ") {
+                div id="obstacles" {
+                    h3 {
+                        "What blocks reclaim"
+                        @if volume.reclaim_missing_bytes > 0 { " (" (size(volume.reclaim_missing_bytes)) " missing)" }
+                    }
+                    ul { @for reason in reasons.split("; ") { li { (line(reason)) } } }
+                }
+            }
+            @if visit.may_change() {
+                p.row id="actions" {
+                    a.button href=(reclaim) { "Reclaim\u{2026}" }
+                    a.button href=(links::drain(volume.spu)) { "Drain the node\u{2026}" }
+                }
+                p.dim { "Or limit or delete one of the topics below." }
+            }
+        }
+    }
+}
+
+fn fillers(visit: &Visit, stock: &Stock, topics: &[Taken]) -> Markup {
+    let mut growing: Vec<&Taken> = topics.iter().filter(|topic| topic.fill_bytes_per_s > 0).collect();
+    growing.sort_by_key(|topic| Reverse(topic.fill_bytes_per_s));
+    let stored: u64 = topics.iter().map(|topic| topic.disk_bytes).sum();
+    let written: u64 = topics.iter().map(|topic| topic.fill_bytes_per_s).sum();
+    let row = |list: &str, topic: &str, amount: Markup| {
+        html! {
+            tr id={ (list) "-" (links::encoded(topic)) } {
+                td.name { a href=(links::topic(topic)) { (topic) } }
+                td { (amount) }
+                td.end {
+                    @if visit.may_change() && !is_internal(topic) && stock.topic(topic).is_some() {
+                        a href=(links::limit(topic)) aria-label={ "Limit " (topic) } { "Limit" } " "
+                        a href=(links::delete(topic)) aria-label={ "Delete " (topic) } { "Delete" }
+                    }
+                }
+            }
+        }
+    };
+    html! {
+        div.columns.even id="fillers" {
+            section {
+                h2 { "Largest topics" }
+                (table("by-size", &["Topic", "On this disk", ""], html! {
+                    @for it in topics.iter().take(SHOWN) {
+                        (row("size", &it.topic, html! { (meter(it.disk_bytes, stored)) (size(it.disk_bytes)) }))
+                    }
+                }))
+            }
+            section {
+                h2 { "Fastest growing" }
+                (table("by-growth", &["Topic", "Writes, last minutes", ""], html! {
+                    @for it in growing.iter().take(SHOWN) {
+                        (row("growth", &it.topic, html! { (meter(it.fill_bytes_per_s, written)) (rate(it.fill_bytes_per_s)) }))
+                    }
+                    @if growing.is_empty() { tr { td.dim colspan="3" { "No topic writes here." } } }
+                }))
+            }
+        }
+    }
+}
+
+/// Groups that lose records, or hold back a trim, when room is made here.
+fn readers(figures: &Figures, topics: &[Taken]) -> Markup {
+    let is_here = |name: &str| topics.iter().any(|topic| topic.topic == name);
+    let lags: Vec<_> = figures.lags.iter().filter(|lag| is_here(&lag.topic)).take(SHOWN).collect();
+    html! {
+        @if !lags.is_empty() {
+            section id="readers" {
+                h2 { "Groups that have not read everything" }
+                (table("lags", &[&["Group", "Topic"][..], &LAG_COLUMNS].concat(), html! {
+                    @for lag in lags {
+                        tr id={ "lag-" (links::encoded(&lag.group)) ":" (lag.topic) } {
+                            td.name { a href=(links::group(&lag.group)) { (line(&lag.group)) } }
+                            td.name { (lag.topic) }
+                            (lag_cells(lag))
+                        }
+                    }
+                }))
+            }
+        }
+    }
+}

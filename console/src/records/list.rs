@@ -1,0 +1,206 @@
+//! The page with the records of a topic.
+
+use axum::extract::Query;
+use axum::response::Response;
+use maud::{Markup, html};
+use plimsoll_advice::place::Place;
+use serde::Deserialize;
+
+use super::filter::Filter;
+use super::payload::Excerpt;
+use super::search::{Course, Cursor, Results, Search};
+use crate::layout::{Page, Section};
+use crate::links;
+use crate::parts::{Tone, field, listed, tag, warning};
+use crate::problem::Problem;
+use crate::session::Answer;
+use crate::text::counted;
+use crate::visit::Visit;
+
+/// Partitions that one page reads. The others can be chosen one by one.
+const PARTITIONS_MAX: u32 = 64;
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Asked {
+    topic: String,
+    partition: String,
+    from: String,
+    key: String,
+    value: String,
+    header: String,
+    live: String,
+    /// Places of further pages, such as `0:120,1:77`.
+    before: String,
+    after: String,
+}
+
+impl Asked {
+    /// The same search at another place.
+    fn link(&self, name: &str, place: &str) -> String {
+        let Self { topic, partition, from, key, value, header, .. } = self;
+        let from = if name == "after" { from.as_str() } else { "" };
+        let filters = [("key", key.as_str()), ("value", value), ("header", header)];
+        let query = [("topic", topic.as_str()), ("partition", partition), ("from", from), (name, place)];
+        links::to("/records", &[&query[..], &filters].concat())
+    }
+
+    fn is_live(&self) -> bool {
+        !self.live.is_empty()
+    }
+
+    fn course(&self) -> Answer<Course> {
+        let cursor = |text: &str| {
+            let pair =
+                |pair: &str| pair.split_once(':').and_then(|(a, b)| Some((a.parse().ok()?, b.parse().ok()?)));
+            let cursor: Option<Cursor> = text.split(',').map(pair).collect();
+            cursor.ok_or_else(|| Problem::wrong("The place in this address is not valid."))
+        };
+        Ok(match self.from.trim() {
+            _ if self.is_live() => Course::Newest,
+            _ if !self.before.is_empty() => Course::Before(cursor(&self.before)?),
+            _ if !self.after.is_empty() => Course::After(cursor(&self.after)?),
+            "" => Course::Newest,
+            from => match from.parse().map_err(|why| Problem::wrong(format!("From: {why}")))? {
+                Place::Latest => Course::Newest,
+                place => Course::From(place),
+            },
+        })
+    }
+}
+
+pub(crate) async fn show(visit: Visit, Query(asked): Query<Asked>) -> Response {
+    visit.show(page(&visit, &asked).await)
+}
+
+async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
+    let (image, topic) = (visit.session.client.metadata(), asked.topic.as_str());
+    let info = image.topic_by_name(topic).ok_or_else(Problem::no_topic)?;
+    let partitions = u32::try_from(info.partitions.len()).unwrap_or(u32::MAX);
+    let found = found(visit, asked, partitions).await;
+    let body = html! {
+        div.spread id="title" {
+            h1 { span.dim { "Records of " } a href=(links::topic(topic)) { (topic) } }
+            @if visit.may_change() { a.button href=(links::to("/send", &[("topic", topic)])) { "Send a record\u{2026}" } }
+        }
+        form.row id="search" role="search" action="/records" {
+            input type="hidden" name="topic" value=(topic);
+            (field("From", "from", &asked.from, "newest; earliest, 120, 1h"))
+            (field("Partition", "partition", &asked.partition, "all"))
+            (field("Key contains", "key", &asked.key, ""))
+            (field("Value contains", "value", &asked.value, ""))
+            (field("Header", "header", &asked.header, "name=text"))
+            button.primary { "Show" }
+            button name="live" value="1" { "Follow live" }
+        }
+        @if partitions > PARTITIONS_MAX && asked.partition.is_empty() {
+            (warning("many", &format!("Only the first {PARTITIONS_MAX} of {partitions} partitions are read. Choose the others by their numbers.")))
+        }
+        @match &found { Ok(found) => (found), Err(problem) => (problem.notice()), }
+    };
+    let page = Page::still(Section::Topics, &format!("Records of {topic}"), body);
+    Ok(match found {
+        Ok(_) => Page { is_live: asked.is_live(), ..page },
+        Err(problem) => {
+            Page { is_live: asked.is_live() && problem.may_pass(), status: problem.status, ..page }
+        }
+    })
+}
+
+async fn found(visit: &Visit, asked: &Asked, count: u32) -> Answer<Markup> {
+    let (session, course) = (&visit.session, asked.course()?);
+    let partitions = match (&course, asked.partition.trim()) {
+        (Course::Before(cursor) | Course::After(cursor), _) => cursor.keys().copied().collect(),
+        (_, "") => (0..count.min(PARTITIONS_MAX)).collect(),
+        (_, one) => vec![one.parse().unwrap_or(u32::MAX)],
+    };
+    if partitions.iter().any(|partition| *partition >= count) || partitions.len() > PARTITIONS_MAX as usize {
+        return Err(Problem::wrong(format!(
+            "The partitions of this topic are 0 to {}.",
+            count.saturating_sub(1)
+        )));
+    }
+    let search = Search {
+        client: session.client.clone(),
+        host: session.host.clone(),
+        topic: asked.topic.clone(),
+        topic_id: session.client.topic_id(&asked.topic).ok_or_else(Problem::no_topic)?,
+        partitions,
+        course,
+        filter: Filter::new(&asked.key, &asked.value, &asked.header),
+    };
+    let (searches, is_backward, is_filtered) =
+        (visit.console.searches.clone(), search.is_backward(), !search.filter.is_empty());
+    if !asked.is_live() {
+        return Ok(results(asked, &search.run(&searches, None).await?, is_backward, is_filtered));
+    }
+    let key = format!("{} {}", search.topic_id, asked.link("live", "1"));
+    let follow = |before: Option<std::sync::Arc<Answer<Results>>>| async move {
+        search.run(&searches, before.as_deref().and_then(|before| before.as_ref().ok())).await
+    };
+    let latest = session.live_views.get(&key, follow).await;
+    (*latest).as_ref().map(|found| results(asked, found, true, is_filtered)).map_err(Clone::clone)
+}
+
+fn results(asked: &Asked, found: &Results, is_backward: bool, is_filtered: bool) -> Markup {
+    let rest: Vec<String> =
+        found.rest.iter().map(|(partition, offset)| format!("{partition}:{offset}")).collect();
+    let (name, further) = if is_backward { ("before", "Older records") } else { ("after", "Newer records") };
+    let has_more = !rest.is_empty() && !asked.is_live();
+    html! {
+        @if !found.silent.is_empty() {
+            (warning("silent", &format!("These partitions did not answer in time, and are left out: {}.", listed(found.silent.iter().copied()))))
+        }
+        p.dim id="count" {
+            @if asked.is_live() { (tag(Tone::Good, "live")) " " }
+            (counted(found.records.len(), "record"))
+            @if is_filtered && !asked.is_live() { " found among " (counted(found.searched, "record")) }
+            @if found.records.len() > 1 { @if is_backward { ", the newest first" } @else { ", the oldest first" } }
+            "."
+            @if has_more && is_filtered { " The search has stopped at its limit; you can go on." }
+            @if found.has_skipped { " Records come faster than the page shows them." }
+        }
+        div.records id="records" { @for record in &found.records { (row(&asked.topic, record)) } }
+        @if has_more { p id="more" { a.button href=(asked.link(name, &rest.join(","))) { (further) } } }
+    }
+}
+
+fn row(topic: &str, record: &Excerpt) -> Markup {
+    html! {
+        details.record id={ "record-" (record.partition) "-" (record.offset) } {
+            summary {
+                span.place.dim { "partition " (record.partition) " \u{b7} offset " (record.offset) " \u{b7} " (super::time(record.timestamp_ms)) }
+                @if !record.key.is_null() { span.key { span.dim { "key " } (record.key.brief()) } }
+                span.value { (record.value.brief()) }
+            }
+            (record.value.laid_out())
+            (record.headers())
+            p { a href=(links::record("/record", topic, record.partition, record.offset)) { "Open and download" } }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_client::{ConsumedRecord, LeaderEpoch, Offset};
+
+    use super::*;
+
+    #[test]
+    fn a_large_offset_is_exact_in_the_row_and_in_its_link() {
+        let record = ConsumedRecord {
+            partition: 0,
+            offset: Offset::new(73_314_510_714_175_489).expect("in range"),
+            key: None,
+            value: None,
+            headers: Vec::new(),
+            timestamp_ms: i64::MAX,
+            leader_epoch: LeaderEpoch(0),
+        };
+        let shown = row("t", &Excerpt::new(&record, 100)).into_string();
+        assert!(
+            shown.contains("offset 73314510714175489 ") && shown.contains("offset=73314510714175489\""),
+            "{shown}"
+        );
+    }
+}

@@ -1,0 +1,123 @@
+//! One user's connection to the cluster, with the answers that this user got. No session sees those of another.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_advice::groups::{self, Described};
+use plimsoll_advice::words::hex;
+use plimsoll_client::{Client, GroupInfo, Invalid, TransactionInfo};
+use plimsoll_host::Host;
+use plimsoll_host::config::Secret;
+use plimsoll_proto::access::{keyed_hash, secret_bytes};
+
+use crate::figures::Look;
+use crate::pages::volume::Detail;
+use crate::problem::Problem;
+use crate::recent::Recent;
+use crate::records::search::Results;
+use crate::stock::Stock;
+
+/// A page does not wait longer for coordinators and leaders.
+const ANSWER_MAX: Duration = Duration::from_secs(3);
+
+pub(crate) type Answer<T> = Result<T, Problem>;
+
+/// Makes the tokens of forms. Other sites can't read a token, and so can't post a form.
+#[derive(Clone)]
+pub(crate) struct Signer([u8; 32]);
+
+impl Signer {
+    pub(crate) fn new() -> Result<Self, Invalid> {
+        secret_bytes().map(Self)
+    }
+
+    /// A token that is good only for this purpose and subject.
+    pub(crate) fn sign(&self, purpose: &str, subject: &str) -> String {
+        hex(&keyed_hash(&self.0, &format!("{purpose}\n{subject}")))
+    }
+
+    pub(crate) fn check(&self, purpose: &str, subject: &str, token: &str) -> Answer<()> {
+        let fits = Secret::new(self.sign(purpose, subject)).matches(token.as_bytes());
+        let why =
+            "This form is out of date, or was not made by the console. Nothing was changed. Open it again.";
+        if fits { Ok(()) } else { Err(Problem::forbidden(why)) }
+    }
+}
+
+pub(crate) struct Session {
+    pub(crate) client: Client,
+    pub(crate) host: Host,
+    /// `None` on a console without login.
+    pub(crate) user: Option<String>,
+    pub(crate) signer: Signer,
+    pub(crate) volumes: Recent<Detail>,
+    pub(crate) live_views: Recent<Answer<Results>>,
+    look: Recent<Look>,
+    stock: Recent<Stock>,
+    groups: Recent<Answer<Vec<GroupInfo>>>,
+    described: Recent<Answer<Described>>,
+    transactions: Recent<Answer<Vec<TransactionInfo>>>,
+}
+
+impl Session {
+    pub(crate) fn new(client: Client, host: &Host, user: Option<String>, signer: Signer) -> Self {
+        Self {
+            client,
+            host: host.clone(),
+            user,
+            signer,
+            volumes: Recent::new(host),
+            live_views: Recent::new(host),
+            look: Recent::new(host),
+            stock: Recent::new(host),
+            groups: Recent::new(host),
+            described: Recent::new(host),
+            transactions: Recent::new(host),
+        }
+    }
+
+    pub(crate) async fn look(&self) -> Arc<Look> {
+        self.look.get("", |before| Look::ask(self.client.clone(), self.host.clone(), before)).await
+    }
+
+    pub(crate) async fn stock(&self) -> Arc<Stock> {
+        self.stock.get("", |_| Stock::ask(self.client.clone(), self.host.clone())).await
+    }
+
+    pub(crate) async fn groups(&self) -> Arc<Answer<Vec<GroupInfo>>> {
+        let client = self.client.clone();
+        self.groups.get("", |_| in_time(self.host.clone(), async move { client.list_groups().await })).await
+    }
+
+    pub(crate) async fn group(&self, name: &str) -> Arc<Answer<Described>> {
+        let (client, group) = (self.client.clone(), name.to_owned());
+        let ask = async move { groups::describe(&client, &group).await };
+        self.described.get(name, |_| in_time(self.host.clone(), ask)).await
+    }
+
+    pub(crate) async fn open_transactions(&self) -> Arc<Answer<Vec<TransactionInfo>>> {
+        let transactions = self.client.transactions();
+        let ask = async move { transactions.list_open().await };
+        self.transactions.get("", |_| in_time(self.host.clone(), ask)).await
+    }
+
+    /// Makes the next page ask the cluster, after a change.
+    pub(crate) fn forget(&self) {
+        self.look.forget();
+        self.stock.forget();
+        self.volumes.forget();
+        self.groups.forget();
+        self.described.forget();
+    }
+}
+
+/// Gives up a question to storage nodes early. The SDK would wait for a node that is down.
+pub(crate) async fn in_time<T, E: Into<Problem>>(
+    host: Host,
+    ask: impl Future<Output = Result<T, E>>,
+) -> Answer<T> {
+    match host.clock.timeout(ANSWER_MAX, Box::pin(ask)).await {
+        Ok(answer) => answer.map_err(Into::into),
+        Err(_) => Err(Problem::unavailable("A storage node does not answer.")),
+    }
+}

@@ -1,0 +1,137 @@
+//! The sessions of those who are logged in, and the one that all visitors share if there is no login.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::http::{HeaderMap, header};
+use plimsoll_advice::words::hex;
+use plimsoll_client::{Client, ClientBuilder, ConnectError, Invalid, Reason};
+use plimsoll_host::Host;
+use plimsoll_proto::access::secret_bytes;
+use tokio::sync::Semaphore;
+
+use crate::problem::Problem;
+use crate::session::{Session, Signer};
+
+/// Each session has connections and a copy of the metadata. A further login ends the session that was idle for longest.
+const SESSIONS_MAX: usize = 100;
+const LOGINS_AT_ONCE: usize = 8;
+const IDLE_MAX: Duration = Duration::from_secs(3600);
+const AGE_MAX: Duration = Duration::from_secs(12 * 3600);
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// Id of the shared session.
+const SHARED: &str = "";
+
+struct Kept {
+    session: Arc<Session>,
+    began: Duration,
+    used: Duration,
+}
+
+pub(crate) struct Sessions {
+    host: Host,
+    cluster: ClientBuilder,
+    /// Signs the forms of those who are not logged in.
+    signer: Signer,
+    /// By the hash of the id, so that the time of a search tells nothing about ids.
+    kept: Mutex<BTreeMap<String, Kept>>,
+    logins: Semaphore,
+}
+
+impl Sessions {
+    pub(crate) fn new(cluster: ClientBuilder, host: &Host) -> Result<Self, Invalid> {
+        let cluster = cluster.client_id("plimsoll-console").connect_timeout(CONNECT_MAX);
+        let cluster = cluster.refused_timeout(CONNECT_MAX / 5).no_quorum_timeout(CONNECT_MAX);
+        let (signer, logins) = (Signer::new()?, Semaphore::new(LOGINS_AT_ONCE));
+        Ok(Self { host: host.clone(), cluster, signer, kept: Mutex::default(), logins })
+    }
+
+    pub(crate) fn signer(&self) -> &Signer {
+        &self.signer
+    }
+
+    /// The session of a console without login. The first visitor connects it.
+    pub(crate) async fn shared(&self) -> Result<Arc<Session>, Problem> {
+        if let Some(session) = self.get(SHARED) {
+            return Ok(session);
+        }
+        let client = self.connect(self.cluster.clone()).await?;
+        let new = || self.add(SHARED, Session::new(client, &self.host, None, self.signer.clone()));
+        Ok(self.get(SHARED).unwrap_or_else(new))
+    }
+
+    /// Lets the controllers check a password. Returns the id of the new session.
+    pub(crate) async fn log_in(&self, user: &str, password: &str) -> Result<String, Problem> {
+        let client = self.connect(self.cluster.clone().credentials(user, password)).await?;
+        let no_secret = |why: Invalid| Problem::unavailable(why.to_string());
+        let (id, signer) =
+            (hex(&secret_bytes::<32>().map_err(no_secret)?), Signer::new().map_err(no_secret)?);
+        self.add(&id, Session::new(client, &self.host, Some(user.to_owned()), signer));
+        Ok(id)
+    }
+
+    /// The session whose id the browser has sent.
+    pub(crate) fn of(&self, headers: &HeaderMap) -> Option<Arc<Session>> {
+        let name = cookie_name(headers);
+        let cookies = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
+        let cookies =
+            cookies.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+        cookies.filter(|(found, id)| *found == name && *id != SHARED).find_map(|(_, id)| self.get(id))
+    }
+
+    pub(crate) fn end(&self, session: &Arc<Session>) {
+        self.kept().retain(|_, kept| !Arc::ptr_eq(&kept.session, session));
+    }
+
+    /// Ends old sessions. Never returns.
+    pub(crate) async fn expire(&self) {
+        loop {
+            self.host.clock.sleep(Duration::from_secs(60)).await;
+            let now = self.host.clock.now();
+            self.kept().retain(|_, kept| now < kept.used + IDLE_MAX && now < kept.began + AGE_MAX);
+        }
+    }
+
+    async fn connect(&self, cluster: ClientBuilder) -> Result<Client, Problem> {
+        let _turn = self.logins.acquire().await;
+        cluster.build().await.map_err(|error| match &error {
+            ConnectError::Settings(why) => Problem::wrong(why),
+            ConnectError::NoController { attempts, .. } => {
+                let mut refusals = attempts.iter().filter_map(|attempt| attempt.failure.refusal());
+                match refusals.find(|refusal| refusal.reason() == Reason::NotLoggedIn) {
+                    Some(refusal) => Problem::forbidden(&refusal.detail().message),
+                    None => Problem::unavailable(error.to_string()),
+                }
+            }
+        })
+    }
+
+    fn get(&self, id: &str) -> Option<Arc<Session>> {
+        let mut all = self.kept();
+        let kept = all.get_mut(&self.signer.sign("session", id))?;
+        kept.used = self.host.clock.now();
+        Some(kept.session.clone())
+    }
+
+    fn add(&self, id: &str, session: Session) -> Arc<Session> {
+        let (mut all, now, session) = (self.kept(), self.host.clock.now(), Arc::new(session));
+        let idlest = all.iter().min_by_key(|(_, kept)| kept.used).map(|(id, _)| id.clone());
+        if let Some(idlest) = idlest.filter(|_| all.len() >= SESSIONS_MAX) {
+            all.remove(&idlest);
+        }
+        all.insert(self.signer.sign("session", id), Kept { session: session.clone(), began: now, used: now });
+        session
+    }
+
+    fn kept(&self) -> MutexGuard<'_, BTreeMap<String, Kept>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Browsers share cookies between the ports of a host, so each console has a name of its own.
+pub(crate) fn cookie_name(headers: &HeaderMap) -> String {
+    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
+    let port = host.and_then(|host| host.rsplit_once(':')?.1.parse::<u16>().ok());
+    format!("plimsoll-{}", port.unwrap_or(0))
+}

@@ -1,0 +1,83 @@
+//! All topics that a user may see, with their sizes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use plimsoll_advice::limits::bytes_max;
+use plimsoll_advice::sizes::{self, Sizes};
+use plimsoll_client::{Client, MetadataImage, PartitionId, SpuId, TopicConfig, TopicId, TopicInfo};
+use plimsoll_host::Host;
+
+pub(crate) struct Stock {
+    pub(crate) image: Arc<MetadataImage>,
+    pub(crate) sizes: Sizes,
+    /// Ordered by name.
+    pub(crate) topics: Vec<Stocked>,
+    /// Names the nodes whose replicas are not counted.
+    pub(crate) missing: String,
+}
+
+#[derive(Default)]
+pub(crate) struct Stocked {
+    pub(crate) name: String,
+    pub(crate) config: TopicConfig,
+    pub(crate) partitions: u64,
+    /// Number of partitions that lack a leader or a copy.
+    pub(crate) faulty: u64,
+    /// False if no node has told a size.
+    pub(crate) is_known: bool,
+    pub(crate) records: u64,
+    /// Size of one copy.
+    pub(crate) bytes: u64,
+    /// Size and rate of all copies.
+    pub(crate) disk_bytes: u64,
+    pub(crate) fill_bytes_per_s: u64,
+    /// Everything since this time can be read, in milliseconds since 1970.
+    pub(crate) readable_since_ms: Option<u64>,
+}
+
+impl Stock {
+    pub(crate) async fn ask(client: Client, host: Host) -> Self {
+        let sizes = sizes::ask(&client, &host, None).await;
+        let image = client.metadata();
+        let stocked = image.topics.iter().map(|(id, topic)| (*id, Stocked::new(*id, topic, &sizes)));
+        let mut topics: BTreeMap<TopicId, Stocked> = stocked.collect();
+        for (partition, copy) in sizes.copies() {
+            if let Some(topic) = topics.get_mut(&partition.topic_id) {
+                topic.fill_bytes_per_s = topic.fill_bytes_per_s.saturating_add(copy.fill_bytes_per_s());
+                topic.readable_since_ms = topic.readable_since_ms.max(copy.oldest_ms());
+            }
+        }
+        let mut topics: Vec<Stocked> = topics.into_values().collect();
+        topics.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        Self { image, missing: sizes.missing(|_| true), sizes, topics }
+    }
+
+    pub(crate) fn topic(&self, name: &str) -> Option<&Stocked> {
+        self.topics.get(self.topics.binary_search_by(|topic| topic.name.as_str().cmp(name)).ok()?)
+    }
+}
+
+impl Stocked {
+    fn new(topic_id: TopicId, info: &TopicInfo, sizes: &Sizes) -> Self {
+        let mut topic =
+            Self { name: info.name.clone(), config: info.config.unwrap_or_default(), ..Self::default() };
+        for partition in &info.partitions {
+            topic.partitions += 1;
+            topic.faulty +=
+                u64::from(partition.leader == 0 || partition.in_sync.len() < partition.replicas.len());
+            let id = PartitionId { topic_id, index: partition.index };
+            let Some(size) = sizes.of(id, Some(SpuId(partition.leader))) else { continue };
+            topic.is_known = true;
+            topic.records = topic.records.saturating_add(size.high_watermark.saturating_sub(size.log_start));
+            topic.bytes = topic.bytes.saturating_add(size.bytes);
+            topic.disk_bytes = topic.disk_bytes.saturating_add(size.disk_bytes);
+        }
+        topic
+    }
+
+    /// The most that one copy may keep.
+    pub(crate) fn limit_bytes(&self) -> Option<u64> {
+        bytes_max(&self.config, self.partitions)
+    }
+}

@@ -1,0 +1,83 @@
+//! One request of somebody who may see pages.
+
+use std::sync::Arc;
+
+use axum::extract::FromRequestParts;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse as _, Redirect, Response};
+
+use crate::figures::{Figures, Look, Trouble};
+use crate::layout::{self, Frame, Page};
+use crate::problem::Problem;
+use crate::session::{Answer, Session};
+use crate::{Console, links};
+
+pub(crate) struct Visit {
+    pub(crate) console: Arc<Console>,
+    pub(crate) session: Arc<Session>,
+    pub(crate) look: Arc<Look>,
+    /// True if the browser may repeat the request by itself.
+    is_safe: bool,
+}
+
+impl FromRequestParts<Arc<Console>> for Visit {
+    type Rejection = Response;
+
+    async fn from_request_parts(parts: &mut Parts, console: &Arc<Console>) -> Result<Self, Response> {
+        let (sessions, is_safe) = (&console.sessions, parts.method.is_safe());
+        let here = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+        let to_login = || Redirect::to(&links::to("/login", &[("next", here)])).into_response();
+        let failed = |problem: Problem| layout::respond(&Frame::default(), retried(&problem, is_safe));
+        let session = match console.settings.needs_login {
+            true => sessions.of(&parts.headers).ok_or_else(to_login)?,
+            false => sessions.shared().await.map_err(failed)?,
+        };
+        let look = session.look().await;
+        if let Some(Trouble::Ended(why)) = &look.trouble {
+            sessions.end(&session);
+            return Err(if session.user.is_some() { to_login() } else { failed(Problem::unavailable(why)) });
+        }
+        Ok(Self { console: console.clone(), session, look, is_safe })
+    }
+}
+
+impl Visit {
+    pub(crate) fn show(&self, page: Answer<Page>) -> Response {
+        let Session { client, host, user, signer, .. } = &*self.session;
+        let frame = Frame {
+            user: user.as_deref().map(|user| (user, signer.sign("log out", ""))),
+            read_only: !self.may_change(),
+            old: self.look.why_old(client, host.clock.now()),
+        };
+        layout::respond(&frame, page.unwrap_or_else(|problem| retried(&problem, self.is_safe)))
+    }
+
+    /// The figures of the whole cluster, which not every user may see.
+    pub(crate) fn figures(&self) -> Answer<&Figures> {
+        match (&self.look.figures, &self.look.trouble) {
+            (Some(figures), _) => Ok(figures),
+            (None, Some(Trouble::Silent(why))) => Err(Problem::unavailable(why)),
+            (None, _) => Err(Problem::forbidden(
+                "Health, disks and nodes need the permission `describe` on the cluster. \
+                 Topics and Groups show what you may see.",
+            )),
+        }
+    }
+
+    pub(crate) fn may_change(&self) -> bool {
+        !self.console.settings.read_only
+    }
+
+    pub(crate) fn check_may_change(&self) -> Answer<()> {
+        if self.may_change() { Ok(()) } else { Err(Problem::forbidden("This console is read-only.")) }
+    }
+
+    /// Milliseconds since 1970.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.session.host.clock.wall_ms()
+    }
+}
+
+fn retried(problem: &Problem, is_safe: bool) -> Page {
+    Page { is_live: is_safe && problem.may_pass(), ..problem.page() }
+}

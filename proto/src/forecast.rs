@@ -1,0 +1,117 @@
+//! Predicts the future of a volume at its present fill rate.
+
+use std::time::Duration;
+
+use crate::v1::{DiskLevel, VolumeFacts};
+
+/// Time at throttle after which the controllers move replicas away, unless they are set otherwise
+/// (`relief_after`).
+const MOVE_AFTER: Duration = Duration::from_secs(60);
+
+/// Steps that are further away are left out: the rate says nothing about them.
+const HORIZON: Duration = Duration::from_secs(30 * 24 * 3600);
+
+/// A step of the cluster against a volume that fills.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The node deletes at once what retention allows.
+    Reclaim,
+    /// The node delays producers.
+    Throttle,
+    /// The controllers move replicas to other volumes.
+    Move,
+    /// The node refuses producers.
+    Refuse,
+}
+
+impl Step {
+    /// One word for use in programs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Reclaim => "reclaim",
+            Self::Throttle => "throttle",
+            Self::Move => "move",
+            Self::Refuse => "refuse",
+        }
+    }
+}
+
+/// A step and the time until it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Next {
+    /// The step.
+    pub step: Step,
+    /// Time until it begins; zero if it happens already.
+    pub within: Duration,
+}
+
+/// Returns the steps that happen now, and those that will follow at the present rate, in order. Empty if the
+/// volume does not fill, or if its figures are old.
+pub fn upcoming(facts: &VolumeFacts) -> Vec<Next> {
+    if facts.unknown || facts.missing || facts.level() == DiskLevel::Failed || facts.capacity_bytes == 0 {
+        return Vec::new();
+    }
+    let reaches = |level: DiskLevel, mark: u64| {
+        if facts.level() >= level {
+            return Some(Duration::ZERO);
+        }
+        let rate = u64::try_from(facts.fill_bytes_per_s).ok().filter(|rate| *rate > 0)?;
+        Some(Duration::from_secs(facts.free_bytes.saturating_sub(mark) / rate))
+    };
+    let throttled = reaches(DiskLevel::Throttle, facts.throttle_enter_bytes);
+    let throttled_for = match facts.level() >= DiskLevel::Throttle {
+        true => Duration::from_millis(facts.since_ms),
+        false => Duration::ZERO,
+    };
+    let steps = [
+        (Step::Reclaim, reaches(DiskLevel::Reclaim, facts.reclaim_enter_bytes)),
+        (Step::Throttle, throttled),
+        (Step::Move, throttled.map(|within| (within + MOVE_AFTER).saturating_sub(throttled_for))),
+        (Step::Refuse, reaches(DiskLevel::ReadOnly, facts.read_only_enter_bytes)),
+    ];
+    let steps = steps.into_iter().filter_map(|(step, within)| Some(Next { step, within: within? }));
+    let mut steps: Vec<Next> = steps.filter(|next| next.within <= HORIZON).collect();
+    steps.sort_by_key(|next| next.within);
+    steps
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn told(facts: &VolumeFacts) -> Vec<(&'static str, u64)> {
+        upcoming(facts).iter().map(|next| (next.step.name(), next.within.as_secs())).collect()
+    }
+
+    #[test]
+    fn each_step_has_its_time() {
+        let filling = VolumeFacts {
+            level: DiskLevel::Normal.into(),
+            capacity_bytes: 10_000,
+            free_bytes: 2_000,
+            fill_bytes_per_s: 10,
+            reclaim_enter_bytes: 1_500,
+            throttle_enter_bytes: 1_000,
+            read_only_enter_bytes: 500,
+            ..VolumeFacts::default()
+        };
+        let all = [("reclaim", 50), ("throttle", 100), ("refuse", 150), ("move", 160)];
+        assert_eq!(told(&filling), all);
+        let throttled = VolumeFacts {
+            level: DiskLevel::Throttle.into(),
+            free_bytes: 900,
+            since_ms: 20_000,
+            ..filling.clone()
+        };
+        assert_eq!(told(&throttled), [("reclaim", 0), ("throttle", 0), ("move", 40), ("refuse", 40)]);
+        let full = VolumeFacts { level: DiskLevel::ReadOnly.into(), fill_bytes_per_s: 0, ..throttled };
+        assert_eq!(told(&full).last(), Some(&("move", 40)));
+        for quiet in [
+            VolumeFacts { fill_bytes_per_s: -5, ..filling.clone() },
+            VolumeFacts { unknown: true, ..filling.clone() },
+            VolumeFacts { level: DiskLevel::Failed.into(), ..filling },
+        ] {
+            assert_eq!(told(&quiet), []);
+        }
+    }
+}

@@ -1,0 +1,541 @@
+"""The cases. Each also fails on an error of a script, and on a request to another host."""
+
+import html
+import http.server
+import os
+import signal
+import struct
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from confluent_kafka import Consumer, Producer
+
+from browser import ENTER, OTHER_NAME, TAB, until
+from rig import Rig, fill
+
+CASES: list[Callable[[Rig], None]] = []
+
+
+def case(function: Callable[[Rig], None]) -> Callable[[Rig], None]:
+    CASES.append(function)
+    return function
+
+
+def topics(rig: Rig) -> list[str]:
+    return [topic["name"] for topic in rig.json("topic list")["topics"]]
+
+
+def send(rig: Rig, topic: str, records: list[dict[str, Any]]) -> None:
+    producer = Producer(rig.kafka | {"message.max.bytes": 17 << 20})
+    errors: list[object] = []
+    for record in records:
+        producer.produce(topic, on_delivery=lambda error, _: errors.append(error), **record)
+        producer.flush(60)
+    assert errors == [None] * len(records), errors
+
+
+@case
+def a_disk_fills_and_recovers(rig: Rig) -> None:
+    page = rig.browser
+    for spu in (1, 2, 3):
+        rig.disk(rig.dir / f"spu-{spu}", "256m")
+    rig.start(spus=3)
+    rig.run("topic create orders --partitions 3 --retention-topic-bytes 64MiB --retention 7d")
+    rig.run("topic create clicks --replicas 1")
+    spu = rig.json("topic describe clicks")["topic"]["partitions"][0]["leader"]
+    # Otherwise the cluster would move the topic to a disk with room.
+    for other in {1, 2, 3} - {spu}:
+        rig.run(f"spu cordon {other}")
+    rig.run("produce orders", stdin=f'{{"order":1,"note":"{"x" * 1000}"}}\n' * 30_000)
+    rig.run("group reset billing --topic orders --to earliest")
+    page.open(rig.url)
+    page.run("window.notReloaded = true")
+    page.wait("h1", "Healthy")
+    overview = page.tab()
+
+    producer = rig.feed("clicks", "x" * 4095, 64_000, 1000)
+    page.wait(".outlook", "Full in")
+    page.wait(".cause", "Topic clicks takes")
+    page.wait("#totals", "MiB/s")
+    page.wait("#findings", "DISK_NEARFULL")
+    rig.shot("filling")
+    page.wait(".level", "read-only")
+    page.wait("#verdict", f"CriticalThe disk of node {spu} is full.")
+    page.wait("#findings", "What to do")
+    producer.kill()
+    rig.shot("full")
+
+    page.new_tab()
+    page.open(rig.volume_page(spu))
+    page.wait("#obstacles", "--on-pressure trim would let it delete the oldest records of")
+    assert "clicks" in page.text("#obstacles") and page.text("#by-growth td").startswith("clicks")
+
+    def figures_are_equal() -> bool:
+        disk = rig.json(f"disk --spu {spu}")
+        volume = [disk["volumes"][0][f"{name}_bytes"] for name in ("free", "used", "others", "capacity")]
+        volume.append(disk["volumes"][0]["marks"]["readonly_enter_bytes"])
+        shown = page.run(
+            "return [...document.querySelectorAll('#sizes data, #by-size data')].map(it => +it.value)"
+        )
+        return bool(shown == volume + [topic["disk_bytes"] for topic in disk["topics"]])
+
+    until("the figures of `plimsoll disk`", figures_are_equal)
+    assert page.run("return document.querySelector('polyline').points.length") > 5
+    page.look(1200, 1150)
+    rig.shot("volume")
+    page.click("#size-clicks a[href*=limit]")
+    page.fill("retention_topic_bytes", f"32MiB{ENTER}")
+    page.wait("#dry-run", "It would delete up to")
+    rig.shot("dry-run")
+    page.click("#confirm")
+    page.wait("#undo", "plimsoll topic alter clicks --retention-topic-bytes forever")
+
+    page.switch(overview)
+    for other in {1, 2, 3} - {spu}:
+        rig.run(f"spu online {other}")
+    page.wait("#verdict", "HealthyNothing is wrong")
+    assert page.run("return window.notReloaded")
+    rig.shot("healthy")
+
+
+@case
+def with_every_disk_full_a_user_logs_in_and_deletes_a_topic(rig: Rig) -> None:
+    page = rig.browser
+    rig.disk(rig.dir, "768m")
+    rig.start(spus=2, tls=True)
+    rig.add_user("ann", "--allow admin")
+    rig.run("topic create old")
+    rig.run("produce old", stdin=f"{'x' * 4095}\n" * 16_000)
+    fill(rig.dir)
+    certs = rig.dir / "certs"
+    tls = ["--tls-cert", str(certs / "servers.pem"), "--tls-key", str(certs / "servers-key.pem")]
+    console = rig.spawn("console --listen 127.0.0.1:0", *tls)
+    assert console.stdout
+    url = console.stdout.readline().split()[-1]
+    assert url.startswith("https://")
+    rig.log_in(url, "ann")
+    assert [(it["secure"], it["httpOnly"], it["sameSite"]) for it in page.call("GET", "/cookie")] == [
+        (True, True, "Strict")
+    ]
+    until("two full disks", lambda: page.text(".level").count("read-only") == 2)
+    page.wait(".cause", "Other files take")
+    page.open(f"{url}/topic?name=old")
+    page.follow("Delete")
+    page.wait("#dry-run", "16000 records")
+    fill(rig.dir)
+    assert os.statvfs(rig.dir).f_bavail == 0
+    page.click("#confirm")
+    page.wait("#done", "Deleted topic old")
+    assert "old" not in topics(rig)
+    until("room on the disk", lambda: os.statvfs(rig.dir).f_bavail)
+    (rig.dir / "junk").unlink()
+
+
+@case
+def markup_and_control_characters_stay_text(rig: Rig) -> None:
+    page, markup = rig.browser, "\"'><svg class=injected onload=window.ran=1><script>window.ran=1</script>"
+    text, shown = f"{markup}\x1b[2J\u202e\n", markup + r"\u{1b}[2J\u{202e}"
+    rig.dir = rig.folder / "<svg class=injected>"
+    rig.start()
+    rig.run("topic create t")
+    send(rig, "t", [{"key": text, "value": text, "headers": [(text, text.encode())]}] * 2)
+    rig.run("group reset --topic t --to earliest", text)
+    member = Consumer(rig.kafka | {"group.id": text, "client.id": text, "enable.auto.commit": False})
+    member.subscribe(["t"])
+    until("a record for the member", lambda: member.poll(1) is not None)
+    transactions = Producer(rig.kafka | {"transactional.id": text})
+    transactions.init_transactions(60)
+    transactions.begin_transaction()
+    transactions.produce("t", b"open")
+    transactions.flush(60)
+
+    def check(*places: str) -> None:
+        for place in places:
+            page.wait(place, shown)
+        assert page.run(
+            "return [window.ran, document.querySelectorAll('.injected, body script').length]"
+        ) == [None, 0]
+
+    page.open(f"{rig.url}/records?topic=t")
+    check(".key", ".value", "pre", ".headers dt", ".headers dd")
+    page.fill("value", markup + ENTER)
+    page.wait("#count", "2 records found")
+    check(".value")
+    page.open(f"{rig.url}/record?topic=t&partition=0&offset=0")
+    check("#key", "#value", "#headers")
+    page.open(f"{rig.url}/cluster")
+    check("#transactions")
+    page.open(rig.volume_page(1))
+    check("#lags")
+    assert "<svg class=injected>" in page.text("#title") and "now" in page.text("#chart")
+    page.open(f"{rig.url}/groups")
+    check("#groups")
+    page.click("#groups a")
+    check("h1", "title", "#members")
+    transactions.abort_transaction(60)
+    member.close()
+    page.follow("Reset offsets")
+    page.fill("to", f"1{ENTER}")
+    check("h1", "#dry-run")
+    page.click("#confirm")
+    check("#done")
+    assert rig.json("group describe", text)["offsets"][0]["committed"] == 1
+
+
+@case
+def another_local_page_can_neither_post_nor_frame(rig: Rig) -> None:
+    page = rig.browser
+    rig.start()
+    rig.run("topic create kept")
+    delete = f"{rig.url}/change/delete?topic=kept"
+    page.open(delete)
+    # Even the right token, which no other page can read, does not help it.
+    token = page.run("return document.querySelector('[name=token]').value")
+    other = f"""<iframe src="{rig.url}/topics"></iframe>
+        <form method=post action="{html.escape(delete)}">
+        <input name=token value={token}><button>go</button></form>"""
+
+    class OtherSite(http.server.BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            self.send_response(200)
+            self.send_header("Content-Type", "text/html")
+            self.end_headers()
+            self.wfile.write(other.encode())
+
+        def log_message(self, format: str, *args: object) -> None:
+            pass
+
+    server = rig.ends.enter_context(http.server.ThreadingHTTPServer(("127.0.0.1", 0), OtherSite))
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    rig.ends.callback(server.shutdown)
+    page.open(f"http://127.0.0.1:{server.server_port}/")
+    page.call("POST", "/frame", {"id": 0})
+    assert "kept" not in page.text() and page.run("return location.protocol") == "chrome-error:"
+    page.call("POST", "/frame/parent", {})
+    page.click("button")
+    page.wait("body", "does not come from a page of the console")
+    assert "kept" in topics(rig)
+    assert all("frame-ancestors" in complaint for complaint in page.complaints())
+
+
+@case
+def another_name_for_loopback_gets_no_data(rig: Rig) -> None:
+    page = rig.browser
+    rig.start()
+    rig.run("topic create secret")
+    log = (rig.dir / "spu-1.log").read_text()
+    metrics = log.split("metrics and health are at ")[1].split()[0] + "/metrics"
+    for url, data, refusal in (
+        (f"{rig.url}/topics", "secret", "--allow-host"),
+        (metrics, "plimsoll_", "localhost"),
+    ):
+        page.open(url.replace("127.0.0.1", OTHER_NAME))
+        assert refusal in page.text() and data not in page.text()
+        page.open(url)
+        page.wait("body", data)
+
+
+@case
+def a_user_sees_only_what_the_servers_allow(rig: Rig) -> None:
+    page = rig.browser
+    rig.start(tls=True)
+    rig.run("topic create shop-orders salaries")
+    for topic in ("shop-orders", "salaries"):
+        rig.run(f"produce {topic}", stdin="first-content\n")
+        rig.run(f"group reset readers-of-{topic} --topic {topic} --to earliest")
+    rig.add_user("ann", "--topic shop-* --allow describe")
+    rig.add_user("boss", "--allow admin")
+    volume = rig.volume_page(1).removeprefix(rig.url)
+    paths = ["/", volume, "/topics", "/groups", "/cluster", "/topic?name=shop-orders", "/topic?name=salaries"]
+    paths += [f"/{name}?topic=shop-orders&partition=0&offset=0" for name in ("records", "record", "download")]
+    # The answers that the console got for an administrator must not reach the next user.
+    rig.log_in(f"{rig.url}/topics", "boss")
+    page.wait("#topics", "salaries")
+    page.click("header form button")
+    page.wait("h1", "Log in")
+    rig.log_in(f"{rig.url}/topics", "ann")
+    page.wait("#topics", "shop-orders")
+    for path in paths:
+        page.open(rig.url + path)
+        source = page.call("GET", "/source")
+        assert "salaries" not in source and "first-content" not in source and "Log out ann" in source, path
+
+    rig.run("acl add --user ann --topic shop-* --allow consume")
+
+    def may_read() -> bool:
+        page.open(f"{rig.url}/records?topic=shop-orders&live=1")
+        return "first-content" in page.text()
+
+    until("the new permission", may_read)
+    rig.run("produce shop-orders", stdin="second-content\n")
+    page.wait("#records", "second-content")
+    rig.run("acl remove --user ann --topic shop-* --allow consume")
+    page.wait(".problem", "PERMISSION_DENIED")
+    assert "-content" not in page.text() and not page.run("return document.querySelector('[data-live]')")
+    page.open(f"{rig.url}/topics")
+    rig.run("user delete ann")
+    page.wait("h1", "Log in")
+
+
+@case
+def large_numbers_are_exact(rig: Rig) -> None:
+    page, offset = rig.browser, 2**53 + 1
+    rig.start()
+    rig.run("topic create t")
+    rig.run("produce t", stdin='{"id":73314510714175488,"next":73314510714175489}\n')
+    rig.stop()
+    # No test has the time for that many records. A batch begins with its offset, which no checksum covers.
+    [segment] = (rig.dir / "spu-1").rglob("0*.log")
+    batch = segment.read_bytes()
+    for file in segment.parent.iterdir():
+        file.unlink()
+    segment.with_name(f"{offset:020}.log").write_bytes(struct.pack(">q", offset) + batch[8:])
+    rig.start()
+    page.open(f"{rig.url}/records?topic=t&live=1")
+    page.wait(".place", f"offset {offset} ")
+    assert '"id": 73314510714175488,\n  "next": 73314510714175489' in page.text("pre")
+    page.click("summary")
+    page.follow("Open and download")
+    page.wait(".figures", f"Offset{offset}")
+    rig.run(f"group reset g --topic t --to {offset}")
+    page.open(f"{rig.url}/group?name=g")
+    page.wait("#offsets", f"{offset}{offset + 1}")
+
+
+@case
+def large_null_empty_and_binary_values_are_told_apart(rig: Rig) -> None:
+    page, large = rig.browser, b"0123456789abcde\n" * ((1 << 20) - 8)
+    rig.start()
+    rig.run("topic create t --batch-bytes-max 16MiB")
+    values = [large, None, b"", b"null", b"\xff\x00\x01", b'{"order":17,"items":["rope","buoy"]}']
+    send(rig, "t", [{"key": b"k", "value": value} for value in values])
+    page.open(f"{rig.url}/records?topic=t&from=earliest")
+    shown = page.run("return [...document.querySelectorAll('.value')].map(it => it.innerHTML)")
+    assert len(set(shown)) == len(values) and len(page.call("GET", "/source")) < 50_000
+    assert page.text(".value .tag").split("\n") == ["15.9MiB", "null", "empty", "binary, 3B"]
+    assert "ff 00 01" in page.text("pre.hex")
+    page.click("#record-0-5 summary")
+    rig.shot("records")
+    page.open(f"{rig.url}/record?topic=t&partition=0&offset=0")
+    page.wait("#value", "Shortened: the first 65,536 bytes of 15.9MiB")
+    page.follow("Download the value")
+    file = page.downloads / "t-0-0.value"
+    until("the download", lambda: file.exists() and file.stat().st_size == len(large))
+    assert file.read_bytes() == large
+
+
+@case
+def a_search_ends_at_its_limit_or_with_its_tab(rig: Rig) -> None:
+    page = rig.browser
+    rig.start()
+    rig.run("topic create t")
+    rig.run("produce t", stdin=f"{'x' * 99}\n" * 150_000 + "needle\n")
+    search = f"{rig.url}/records?topic=t&from=earliest&value=needle"
+    page.open(search)
+    page.wait("#count", "0 records found among")
+    page.wait("#count", "stopped at its limit")
+
+    def goes_on_to_the_match() -> bool:
+        page.follow("Newer records")
+        return "needle" in page.text("#records")
+
+    until("the match", goes_on_to_the_match)
+
+    # Now a search takes all its time.
+    rig.run("quota set --client-id plimsoll-console --fetch 64KiB")
+
+    def is_dropped_after_a_write() -> bool:
+        begun = rig.console_log().count("a search begins")
+        page.run("window.other = window.open(arguments[0])", search)
+        until("the search", lambda: rig.console_log().count("a search begins") > begun)
+        rig.run("produce t", stdin="acknowledged while the search runs\n")
+        page.run("window.other.close()")
+        until(
+            "its end",
+            lambda: sum(rig.console_log().count(end) for end in ("has ended", "was dropped")) > begun,
+        )
+        return "a search was dropped" in rig.console_log()
+
+    until("a search that ends with its tab", is_dropped_after_a_write)
+
+
+@case
+def old_figures_are_marked_when_servers_stop(rig: Rig) -> None:
+    page = rig.browser
+    rig.start(controllers=3, spus=3)
+    rig.run("topic create t --partitions 3")
+    rig.run("produce t", stdin="one\n")
+    rig.run("group reset g --topic t --to earliest")
+    volume = rig.volume_page(3).removeprefix(rig.url)
+    page.open(rig.url)
+    page.wait("h1", "Healthy")
+    overview = page.tab()
+
+    def pages_load(notice: str) -> None:
+        page.new_tab()
+        for path, title in (
+            (volume, "Disk of node 3"),
+            ("/topics", "topics"),
+            ("/cluster", "Cluster"),
+            ("/topic?name=t", "Topic t"),
+        ):
+            page.open(rig.url + path)
+            assert title in page.text("h1") and notice in page.text("#old"), page.text()
+        page.call("DELETE", "/window")
+        page.switch(overview)
+
+    # A frozen process is the harder case: its connections stay open.
+    os.kill(rig.pid("spu", 3), signal.SIGSTOP)
+    rig.ends.callback(os.kill, rig.pid("spu", 3), signal.SIGKILL)
+    page.wait("#findings", "SPU_OFFLINE")
+    page.wait("article:last-of-type", "No recent figures")
+    pages_load("")
+    for controller in (1, 2):
+        os.kill(rig.pid("controller", controller), signal.SIGKILL)
+    page.wait("#old", "No controller leads. The disks were last seen")
+    page.wait("#findings", "CONTROLLER_NO_QUORUM")
+    assert page.text(".level").count("old: ") == 3 and "free of" in page.text("#disks")
+    rig.shot("old")
+    pages_load("No controller leads")
+    os.kill(rig.pid("controller", 3), signal.SIGKILL)
+    page.wait("#old", "No controller answers")
+    assert page.text("h1") == "Unknown"
+    os.kill(int((rig.dir / "console.pid").read_text().split()[0]), signal.SIGKILL)
+    page.wait("#lost:not([hidden])", "The console does not answer")
+
+
+def processor_s(pid: int) -> float:
+    fields = Path(f"/proc/{pid}/stat").read_text().rsplit(")", 1)[1].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+@case
+def nine_thousand_topics_and_twenty_tabs(rig: Rig) -> None:
+    page = rig.browser
+    rig.start(limit="64GiB")
+    rig.run("topic create", *(f"t{number:04}" for number in range(9000)), limit_s=1200)
+    console = int((rig.dir / "console.pid").read_text().split()[0])
+    for path in (
+        "/topics",
+        "/",
+        "/topics?search=t8999",
+        "/topic?name=t4500",
+        rig.volume_page(1).removeprefix(rig.url),
+    ):
+        page.open("about:blank")
+        before = processor_s(console)
+        page.open(rig.url + path)
+        took = page.run("return performance.getEntriesByType('navigation')[0].responseEnd") / 1000
+        used = processor_s(console) - before
+        print(f"  {path[:22]}: {took:.2f} s, with {used:.2f} s of the console's processor time")
+        assert page.text("h1") and len(page.call("GET", "/source")) < 100_000
+    page.open(f"{rig.url}/topics")
+    page.wait("h1", "9,000 topics")
+
+    def check_questions(refreshes: int) -> None:
+        def counts() -> tuple[int, int]:
+            return page.requests().count(f"{rig.url}/topics"), rig.console_log().count("stock::Stock")
+
+        (loaded, asked), began = counts(), time.monotonic()
+        until("the refreshes", lambda: counts()[0] >= loaded + refreshes)
+        asked, took = counts()[1] - asked, time.monotonic() - began
+        print(f"  {refreshes} refreshes in {took:.0f} s asked the nodes {asked} times")
+        # One tab alone asks every 2 s.
+        assert 0 < asked <= took / 2 + 1
+
+    check_questions(4)
+    page.run(
+        "for (let tab = 1; tab < 20; tab++) window.open(location.href, '', 'popup,width=300,height=200')"
+    )
+    until("twenty tabs", lambda: len(page.call("GET", "/window/handles")) == 20)
+    for tab in page.call("GET", "/window/handles"):
+        page.switch(tab)
+        page.wait("h1", "9,000 topics")
+    check_questions(80)
+
+
+# Returns the texts whose contrast is below 4.5, the limit of WCAG 2 at level AA.
+WEAK_CONTRASTS = """
+const light = (colour) => colour.match(/[\\d.]+/g).slice(0, 3).map((part) => part / 255)
+  .map((part) => part <= 0.04045 ? part / 12.92 : ((part + 0.055) / 1.055) ** 2.4)
+  .reduce((sum, part, at) => sum + part * [0.2126, 0.7152, 0.0722][at], 0.05);
+const behind = (it) => {
+  const colour = getComputedStyle(it).backgroundColor;
+  return colour === "rgba(0, 0, 0, 0)" ? behind(it.parentElement) : colour;
+};
+return [...document.querySelectorAll("body *")]
+  .filter((it) => [...it.childNodes].some((child) => child.data?.trim()))
+  .filter((it) => Math.abs(Math.log(light(getComputedStyle(it).color) / light(behind(it)))) < Math.log(4.5))
+  .map((it) => it.textContent);
+"""
+
+
+@case
+def pages_work_by_keyboard_without_script_and_on_a_phone(rig: Rig) -> None:
+    page = rig.browser
+    rig.start(spus=2)
+    rig.run("topic create orders spare --partitions 2 --retention 7d --retention-topic-bytes 1MiB")
+    rig.run("produce orders", stdin=f"{'x' * 300}\n" * 1000)
+    rig.run("group reset billing --topic orders --to earliest")
+    rig.run("disk drill --spu 2 --ttl 10min")
+    paths = [
+        "/",
+        rig.volume_page(2).removeprefix(rig.url),
+        "/topics",
+        "/topic?name=orders",
+        "/records?topic=orders",
+    ]
+    paths += [
+        "/groups",
+        "/group?name=billing",
+        "/cluster",
+        "/send?topic=orders",
+        "/change/limit?topic=orders&retention=1d",
+    ]
+    for width, scheme in ((360, "light"), (1200, "dark")):
+        page.look(width, 900, scheme)
+        for number, path in enumerate(paths):
+            page.open(rig.url + path)
+            assert page.run("return document.documentElement.scrollWidth") <= width, path
+            assert page.run(WEAK_CONTRASTS) == [], (path, scheme)
+            # Each element with the colour of a state says that state in words, too.
+            assert page.run(
+                "return [...document.querySelectorAll('.good, .warn, .bad')].every(it => it.textContent)"
+            )
+            rig.shot(f"{scheme}-{number}")
+
+    page.open(f"{rig.url}/topics")
+    page.fill("search", "half-typed")
+    page.run("document.querySelector('#topic-spare a').focus()")
+    page.run("getSelection().selectAllChildren(document.querySelector('#topic-orders td:nth-child(2)'))")
+    state = """const typed = document.querySelector('input').value;
+        return [document.activeElement.textContent, `${getSelection()}`, typed]"""
+    before = page.run(state)
+    rig.run("produce orders", stdin=f"{'x' * 300}\n" * 100)
+    rig.run("topic create a-first")
+    page.wait("#topics", "a-first")
+    assert page.run(state) == before and before[0] == "spare" and before[1] and before[2] == "half-typed"
+
+    def go_to(words: str) -> None:
+        for _ in range(100):
+            page.press(TAB)
+            if page.run("return document.activeElement.textContent") == words:
+                break
+        assert page.run("return getComputedStyle(document.activeElement).outlineStyle") != "none"
+        page.press(ENTER)
+
+    page.devtools("Emulation.setScriptExecutionDisabled", value=True)
+    page.open(rig.url)
+    assert page.run("return document.getElementById('pause').hidden"), "the script does not run"
+    for words, title in (
+        ("Topics", "topics"),
+        ("spare", "Topic spare"),
+        ("Delete\u2026", "Delete"),
+        ("Delete the topic", "Done"),
+    ):
+        go_to(words)
+        page.wait("h1", title)
+    assert "spare" not in topics(rig)
