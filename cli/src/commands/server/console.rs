@@ -73,7 +73,8 @@ pub(crate) async fn run(args: ConsoleArgs, host: &Host) -> Outcome {
         _ => return Err(wrong("--tls-cert and --tls-key belong together: give both or none")),
     };
     let settings = settings(&args, host)?;
-    if !address.is_loopback() && !(settings.is_encrypted && settings.needs_login) {
+    let is_protected = settings.is_encrypted && settings.needs_login;
+    if !address.is_loopback() && !is_protected {
         if !args.insecure {
             return Err(wrong(format!(
                 "other machines can reach {}, so the console needs TLS and a login\n\
