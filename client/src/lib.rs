@@ -110,6 +110,7 @@ pub use words::disks::{
     DiskCause, DiskDetail, DiskLevel, DrillRequest, DrillResponse, LogSize, LogsOfTopic, PlanReclaimResponse,
     ReclaimOfLog, ReclaimReason, RemoteSize, ReplaceRequest, ReplaceResponse, ScrubFinding, ScrubResponse,
     ScrubbedFile, ScrubbedState, VolumeCleaning, VolumeFacts, VolumeInfo, VolumeRemote, VolumeState,
+FreeSpace,
 };
 pub use words::errors::{ErrorDetail, LeaderHint, OutOfSync, Reason};
 pub use words::groups::{

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Crates of the workspace that each crate may use. `tests` may use all of them.
-const ARROWS: [(&str, &[&str]); 12] = [
+const ARROWS: [(&str, &[&str]); 14] = [
     ("proto", &[]),
     ("host", &["proto"]),
     ("storage", &["proto"]),
@@ -17,7 +17,9 @@ const ARROWS: [(&str, &[&str]); 12] = [
     ("kafka", &["proto", "host", "spu"]),
     ("controller", &["proto", "host", "storage"]),
     ("client", &["proto", "host"]),
-    ("cli", &["proto", "host", "spu", "kafka", "controller", "client"]),
+    ("advice", &["proto", "host", "client"]),
+    ("console", &["proto", "host", "client", "advice"]),
+    ("cli", &["proto", "host", "spu", "kafka", "controller", "client", "advice", "console"]),
     ("history", &["proto"]),
     ("chaos", &["proto", "host", "client", "history"]),
     ("bench", &["proto", "host", "storage", "tier", "client"]),

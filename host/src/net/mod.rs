@@ -22,6 +22,7 @@ mod stall;
 mod transport;
 mod url;
 mod web_client;
+pub mod web;
 
 use std::fmt;
 use std::future::Future;

@@ -11,6 +11,7 @@ use plimsoll_spu::SpuSettings;
 use serde::{Deserialize, Serialize};
 
 use super::LogArgs;
+use super::console::{Beside, CONSOLE_LISTEN};
 use super::controller::{ControllerFile, HAND_OVER_MAX, Plan, start};
 use super::http::{Endpoint, HTTP_LISTEN};
 use super::keys::object_store;
@@ -50,6 +51,7 @@ pub(crate) struct StandaloneFile {
     object_store_credentials: Option<PathBuf>,
     object_store_role: bool,
     object_store_ca: Option<PathBuf>,
+    console_listen: String,
     tls_ca: Option<PathBuf>,
     tls_cert: Option<PathBuf>,
     tls_key: Option<PathBuf>,
@@ -95,6 +97,7 @@ const KEYS: &[Key] = &[
     object_store::CREDENTIALS,
     object_store::ROLE,
     object_store::CA,
+    key("console_listen", Kind::Address, "", "Address of the web console, on loopback; `off` for none"),
     tls::CA,
     tls::CERT,
     tls::KEY,
@@ -132,6 +135,7 @@ impl Default for StandaloneFile {
             object_store_credentials: None,
             object_store_role: false,
             object_store_ca: None,
+            console_listen: CONSOLE_LISTEN.to_owned(),
             tls_ca: None,
             tls_cert: None,
             tls_key: None,
@@ -150,7 +154,16 @@ impl StandaloneFile {
     /// Makes the same checks as a start, but changes nothing.
     pub(super) fn check(&self) -> Outcome {
         let (_, settings) = self.parts()?;
+        self.console()?;
         secured::check(settings.tls(), Servers::Own)
+    }
+
+    fn console(&self) -> Result<Option<Beside>, Failure> {
+        Beside::new(
+            &self.console_listen,
+            self.advertise.as_ref().unwrap_or(&self.listen),
+            self.tls_ca.clone(),
+        )
     }
 
     fn parts(&self) -> Result<(Plan, SpuSettings), Failure> {
@@ -211,6 +224,7 @@ pub(crate) async fn run(args: StandaloneArgs, host: &Host) -> Outcome {
     let mut signals = Signals::install()?;
     let file: StandaloneFile = args.keys.settings()?;
     let (plan, settings) = file.parts()?;
+    let console = file.console()?;
     for folder in ["controller", "spu"] {
         make_data_dir(&file.data_dir.join(folder))?;
     }
@@ -220,6 +234,9 @@ pub(crate) async fn run(args: StandaloneArgs, host: &Host) -> Outcome {
     endpoint.controller(None);
     let controller = start(plan, host).await?;
     endpoint.controller(Some(&controller));
+    if let Some(console) = console {
+        console.start(host);
+    }
     // Stop the storage node first: it hands over and signs off through the controller.
     let ended = serve(settings, host, &mut signals, &endpoint).await;
     controller.stop(HAND_OVER_MAX).await;

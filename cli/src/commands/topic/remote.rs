@@ -43,17 +43,6 @@ impl RemoteArgs {
     }
 }
 
-/// Each setting as the name of its flag and its value.
-pub(crate) fn flags(config: &TopicConfig) -> [(&'static str, String); 3] {
-    let limit = |value: u64, text: String| if value == 0 { "forever".to_owned() } else { text };
-    let TopicConfig { local_retention_ms: ms, local_retention_bytes: bytes, .. } = *config;
-    [
-        ("remote-storage", config.remote_storage.to_string()),
-        ("local-retention", limit(ms, Span(Duration::from_millis(ms)).to_string())),
-        ("local-retention-bytes", limit(bytes, bytes.to_string())),
-    ]
-}
-
 /// The settings in the document of a topic.
 #[derive(Serialize)]
 pub(super) struct Remote {

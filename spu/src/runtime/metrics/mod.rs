@@ -9,7 +9,6 @@
 //! Nothing here waits: a scrape reads what the workers have published, even while a disk hangs.
 
 mod memory;
-mod next;
 mod node;
 mod remote;
 #[cfg(test)]
@@ -17,6 +16,5 @@ mod tests;
 mod transactions;
 mod volumes;
 
-pub use next::{Next, Step, upcoming};
 pub use node::NodeMetrics;
 pub use volumes::VolumeMetrics;

@@ -101,6 +101,7 @@ impl Publisher {
         }
         let gate = gate(state, verdict);
         let mut shown = wire_facts(state, &facts, now);
+        state.context.meter().free_space.note(now, &shown);
         complete(state, &mut shown);
         let replicas = self.walk_replicas(state, doubts, &mut shown, now);
         let survey = self.surveyor.survey(state, now);
