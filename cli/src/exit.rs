@@ -53,6 +53,11 @@ impl Failure {
         Self::new(code, "")
     }
 
+    /// True if the same command may succeed later, without a change of its flags, files or permissions.
+    pub(crate) fn may_pass(&self) -> bool {
+        [Code::Failed, Code::NoConnection, Code::TimedOut].iter().any(|code| *code as u8 == self.code)
+    }
+
     /// Prints the message on standard error, if there is one.
     pub(crate) fn tell(&self) {
         if !self.message.is_empty() {

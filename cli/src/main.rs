@@ -294,7 +294,7 @@ mod tests {
     }
 
     /// Required arguments of each command, so that a test can add a single wrong value.
-    const NEEDED: [(&str, &[&str]); 57] = [
+    const NEEDED: [(&str, &[&str]); 58] = [
         ("plimsoll topic create", &["t"]),
         ("plimsoll topic describe", &["t"]),
         ("plimsoll topic delete", &["t"]),
@@ -330,6 +330,7 @@ mod tests {
         ("plimsoll controller transfer", &["4"]),
         ("plimsoll cluster start", &["--local"]),
         ("plimsoll cluster upgrade", &["--check"]),
+        ("plimsoll cluster take-turn", &["--server=h:7011"]),
         ("plimsoll cluster restore", &["/d"]),
         ("plimsoll log export", &["/d"]),
         ("plimsoll log dump", &["/d"]),

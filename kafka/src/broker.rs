@@ -12,6 +12,7 @@ use plimsoll_spu::group::Groups;
 use plimsoll_spu::runtime::NodeHandle;
 use plimsoll_spu::transaction::{ConnectionNumber, Transactions};
 
+use crate::advertised::Advertised;
 use crate::controllers::Controllers;
 use crate::limits::{Budget, Intake};
 use crate::missing_topics::MissingTopics;
@@ -25,13 +26,14 @@ const REQUEST_BYTES_MAX: u32 = 256 << 20;
 /// Bytes of records in memory that clients have not read yet, on all connections.
 const ANSWER_BYTES_MAX: u32 = 256 << 20;
 
-/// The storage node as Kafka clients see it.
+/// The storage node as the Kafka clients of one listener see it.
 pub(crate) struct Broker {
     pub(crate) host: Host,
     pub(crate) node: NodeHandle,
     pub(crate) groups: Groups,
     pub(crate) transactions: Transactions,
     pub(crate) controllers: Controllers,
+    pub(crate) advertised: Advertised,
     /// Creates topics that clients ask for.
     pub(crate) auto_create_topics: bool,
     pub(crate) missing_topics: MissingTopics,
@@ -40,7 +42,7 @@ pub(crate) struct Broker {
     pub(crate) requests: Intake,
     pub(crate) buffers: BufferPool,
     pub(crate) answers: Budget,
-    connections: AtomicU64,
+    connections: Arc<AtomicU64>,
     log: LogBudget,
 }
 
@@ -53,14 +55,29 @@ impl Broker {
             node,
             groups,
             transactions,
+            advertised: Advertised::default(),
             auto_create_topics: false,
             missing_topics: MissingTopics::default(),
             default_partitions: 1,
             requests: Intake::new(REQUEST_BYTES_MAX, wire::BYTES_MAX),
             buffers: BufferPool::lasting(REQUEST_BUFFERS),
             answers: Budget::new(ANSWER_BYTES_MAX),
-            connections: AtomicU64::new(0),
+            connections: Arc::default(),
             log: LogBudget::new(),
+        }
+    }
+
+    /// The same node behind another listener. Both share their limits, and number their connections together.
+    pub(crate) fn behind(&self, advertised: Advertised) -> Self {
+        Self {
+            advertised,
+            auto_create_topics: self.auto_create_topics,
+            default_partitions: self.default_partitions,
+            requests: self.requests.clone(),
+            buffers: self.buffers.clone(),
+            answers: self.answers.clone(),
+            connections: self.connections.clone(),
+            ..Self::new(self.host.clone(), self.node.clone(), self.groups.clone(), self.transactions.clone())
         }
     }
 

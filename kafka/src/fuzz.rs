@@ -142,7 +142,7 @@ fn screen<R: Guarded, A: Default + Into<ResponseKind>>(
     let view = || {
         let topic = TopicInfo { topic_id: TOPIC_ID.to_bytes(), name: OWN.to_owned(), ..TopicInfo::default() };
         let image = MetadataImage { topics: [(TOPIC_ID, topic)].into(), ..MetadataImage::empty() };
-        View { image: Arc::new(image), me: SpuId(1), creates_topics: true }
+        View { image: Arc::new(image), me: SpuId(1), advertised: Default::default(), creates_topics: true }
     };
     let answer = match guard::screen(client, needs, call.version, view, &mut request) {
         Ok(None) => return true,

@@ -3,10 +3,11 @@
 //! This crate stores nothing and decides nothing. Records, offsets and groups are those of the node, whichever listener they came
 //! through.
 //!
-//! Start at [`KafkaListener`].
+//! Start at [`KafkaListeners`].
 
 mod access;
 mod admin;
+mod advertised;
 mod answer;
 mod broker;
 mod client;
@@ -32,4 +33,4 @@ mod throttle;
 mod transactions;
 mod wire;
 
-pub use listener::{KafkaListener, ListenerError, ListenerSettings, Serving};
+pub use listener::{KAFKA_LISTEN, KafkaListeners, ListenerError, Serving};

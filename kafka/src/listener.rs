@@ -1,4 +1,4 @@
-//! The listener, from the port to the end of the last connection.
+//! The listeners of a node, from their ports to the end of the last connection.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,12 +6,16 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use plimsoll_host::net::Protocol;
 use plimsoll_host::{BindError, Clock, Host, Listener, Task};
-use plimsoll_spu::Spu;
+use plimsoll_spu::server::{NamedListener, Security};
+use plimsoll_spu::{Spu, SpuSettings};
 use tokio::sync::watch;
 
+use crate::advertised::Advertised;
 use crate::broker::Broker;
 use crate::connection;
 
+/// Address that Kafka clients use by default.
+pub const KAFKA_LISTEN: &str = "127.0.0.1:9092";
 /// Time that connections get to end.
 const STOP_MAX: Duration = Duration::from_secs(2);
 /// Ports that are tried if nobody chose one.
@@ -19,43 +23,38 @@ const PORTS_TRIED: u16 = 100;
 /// Kafka's protocol has no name for a handshake of TLS. A request begins with its length.
 const KAFKA: Protocol = Protocol { names: &[], opening_bytes: 4, opening_max: connection::IDLE_MAX };
 
-/// Settings of the listener.
-#[derive(Clone, Debug)]
-pub struct ListenerSettings {
-    /// Address to listen on.
-    pub listen: String,
-    /// True if nobody chose the address. The listener takes the next free port then instead of failing.
-    pub is_default: bool,
-    /// Address at which clients reach the node. Default: the address on which the listener listens.
-    pub advertise: Option<String>,
-    /// Creates topics that clients ask for.
-    pub auto_create_topics: bool,
-    /// Partitions of a new topic if the client gives no number.
-    pub default_partitions: u32,
-}
-
-/// The listener could not be opened.
+/// The port of a listener can't be taken.
 #[derive(Debug, thiserror::Error)]
-pub enum ListenerError {
-    /// The address can't be taken.
-    #[error("kafka_listen: {0}")]
-    Bind(#[from] BindError),
+#[error("{key}: {error}")]
+pub struct ListenerError {
+    /// The setting that names the address.
+    key: String,
+    error: BindError,
 }
 
-/// A port that is taken, and not served yet: the node registers the address first.
+/// Ports that are taken, and not served yet: the node registers their addresses first.
 #[derive(Debug)]
-pub struct KafkaListener {
-    listener: Listener,
-    advertised: String,
+pub struct KafkaListeners {
+    ports: Vec<Port>,
     auto_create_topics: bool,
     default_partitions: u32,
 }
 
-/// A listener that serves clients until it is dropped.
+#[derive(Debug)]
+struct Port {
+    listener: Listener,
+    advertised: Advertised,
+    /// Address that clients are told.
+    address: String,
+    /// Closes connections without encryption, which `tls_optional` would let in.
+    needs_tls: bool,
+}
+
+/// Listeners that serve clients until they are dropped.
 #[derive(Debug)]
 pub struct Serving {
     clock: Clock,
-    accepting: Task,
+    accepting: Vec<Task>,
     closed: watch::Sender<bool>,
 }
 
@@ -63,7 +62,7 @@ impl Serving {
     /// Takes no further requests, and waits until clients have their last answers; at most 2 s. Stop the node first,
     /// so that it answers what waits.
     pub async fn stop(self) {
-        self.accepting.abort();
+        self.accepting.iter().for_each(Task::abort);
         self.closed.send_replace(true);
         // Every connection holds a receiver until it ends. Slow clients are left behind.
         let _ = self.clock.timeout(STOP_MAX, self.closed.closed()).await;
@@ -76,31 +75,36 @@ impl Drop for Serving {
     }
 }
 
-impl KafkaListener {
-    /// Takes the port. If nobody chose it and it is taken, takes the next free one and says so.
+impl KafkaListeners {
+    /// Takes the ports of `kafka_listen` and `kafka_listeners`, and fills in the advertised addresses that the settings leave out.
+    /// If `kafka_listen` is [`KAFKA_LISTEN`] and that port is taken, takes the next free one and says so.
     ///
     /// # Errors
     /// [`ListenerError`]; nothing is open.
-    pub async fn bind(host: &Host, settings: ListenerSettings) -> Result<Self, ListenerError> {
-        let listener = match host.network.bind(&settings.listen).await {
-            Err(BindError::AddressInUse { address }) if settings.is_default => {
-                next_free(host, address).await?
-            }
-            bound => bound?,
-        };
-        let local = listener.local_addr().map(|local| local.port()).unwrap_or_default();
-        let advertised = settings.advertise.unwrap_or_else(|| with_port(&settings.listen, local));
+    pub async fn bind(host: &Host, settings: &mut SpuSettings) -> Result<Self, ListenerError> {
+        let mut ports = Vec::new();
+        let mut main = None;
+        if let Some(listen) = &settings.kafka_listen {
+            let bound = match host.network.bind(listen).await {
+                Err(BindError::AddressInUse { address }) if listen == KAFKA_LISTEN => {
+                    next_free(host, address).await
+                }
+                bound => bound,
+            };
+            let listener = bound.map_err(|error| ListenerError { key: "kafka_listen".to_owned(), error })?;
+            let address = settings.kafka_advertise.clone().unwrap_or_else(|| bound_at(listen, &listener));
+            main = Some(address.clone());
+            ports.push(Port { listener, advertised: Advertised::default(), address, needs_tls: false });
+        }
+        settings.kafka_advertise = main;
+        for named in &mut settings.kafka_listeners {
+            ports.push(Port::named(host, named).await?);
+        }
         Ok(Self {
-            listener,
-            advertised,
+            ports,
             auto_create_topics: settings.auto_create_topics,
             default_partitions: settings.default_partitions,
         })
-    }
-
-    /// Address that clients are told, `HOST:PORT`.
-    pub fn advertised(&self) -> &str {
-        &self.advertised
     }
 
     /// Serves clients with the records of this node.
@@ -109,12 +113,31 @@ impl KafkaListener {
         let mut broker = Broker::new(host.clone(), node, groups, spu.transactions().clone());
         broker.auto_create_topics = self.auto_create_topics;
         broker.default_partitions = self.default_partitions;
-        let broker = Arc::new(broker);
         let (closed, is_closed) = watch::channel(false);
-        tracing::info!("Kafka clients reach this node at {}", self.advertised);
-        let task = host.tasks.spawn("kafka", accept(broker, self.listener, is_closed));
-        Serving { clock: host.clock.clone(), accepting: task, closed }
+        let serve = |port: Port| {
+            tracing::info!("Kafka clients reach this node at {}", port.address);
+            let broker = Arc::new(broker.behind(port.advertised.clone()));
+            host.tasks.spawn("kafka", accept(broker, port, is_closed.clone()))
+        };
+        Serving { clock: host.clock.clone(), accepting: self.ports.into_iter().map(serve).collect(), closed }
     }
+}
+
+impl Port {
+    async fn named(host: &Host, named: &mut NamedListener) -> Result<Self, ListenerError> {
+        let failed = |error| ListenerError { key: format!("kafka_listeners: {}", named.name), error };
+        let listener = host.network.bind(&named.listen).await.map_err(failed)?;
+        let address = named.advertise.get_or_insert_with(|| bound_at(&named.listen, &listener)).clone();
+        let listener =
+            if named.security == Some(Security::Plaintext) { listener.without_tls() } else { listener };
+        let needs_tls = named.security == Some(Security::Tls);
+        Ok(Self { listener, advertised: Advertised::by(&named.name), address, needs_tls })
+    }
+}
+
+/// The address to listen on, with the port that the listener has.
+fn bound_at(listen: &str, listener: &Listener) -> String {
+    with_port(listen, listener.local_addr().map(|local| local.port()).unwrap_or_default())
 }
 
 /// The address with another port, for a port that the system or the listener chose.
@@ -137,10 +160,15 @@ async fn next_free(host: &Host, taken: String) -> Result<Listener, BindError> {
     Err(BindError::AddressInUse { address: taken })
 }
 
-async fn accept(broker: Arc<Broker>, listener: Listener, is_closed: watch::Receiver<bool>) {
-    let mut incoming = listener.speaking(KAFKA).into_incoming();
+async fn accept(broker: Arc<Broker>, port: Port, is_closed: watch::Receiver<bool>) {
+    let mut incoming = port.listener.speaking(KAFKA).into_incoming();
     while let Some(accepted) = incoming.next().await {
         let Ok(io) = accepted else { continue };
+        if port.needs_tls && !io.identified().encrypted {
+            let peer = io.peer().map(|peer| peer.ip().to_string()).unwrap_or_default();
+            broker.complain(&peer, "closed a connection", &"this listener needs TLS");
+            continue;
+        }
         let serving = connection::serve(broker.clone(), io, is_closed.clone());
         // The connection ends by itself when the listener closes.
         broker.host.tasks.spawn("kafka connection", serving).detach();
@@ -151,28 +179,26 @@ async fn accept(broker: Arc<Broker>, listener: Listener, is_closed: watch::Recei
 mod tests {
     use super::*;
 
-    fn settings(listen: &str, is_default: bool) -> ListenerSettings {
-        let listen = listen.to_owned();
-        ListenerSettings {
-            listen,
-            is_default,
-            advertise: None,
-            auto_create_topics: false,
-            default_partitions: 1,
-        }
+    async fn bind(listen: &str, named: &[&str]) -> Result<(KafkaListeners, SpuSettings), ListenerError> {
+        let mut settings = SpuSettings {
+            kafka_listen: Some(listen.to_owned()),
+            kafka_listeners: named.iter().map(|text| text.parse().expect("a listener")).collect(),
+            ..SpuSettings::default()
+        };
+        Ok((KafkaListeners::bind(&Host::real(), &mut settings).await?, settings))
     }
 
     #[tokio::test]
     async fn only_a_port_that_somebody_chose_must_be_free() {
-        let host = Host::real();
-        let first = KafkaListener::bind(&host, settings("127.0.0.1:0", false))
-            .await
-            .expect("the system finds a port");
-        let taken = first.advertised().to_owned();
-        let refused =
-            KafkaListener::bind(&host, settings(&taken, false)).await.expect_err("the port is taken");
-        assert!(refused.to_string().contains("kafka_listen"), "{refused}");
-        let next = KafkaListener::bind(&host, settings(&taken, true)).await.expect("it takes another port");
-        assert_ne!(next.advertised(), taken);
+        let (_first, settings) = bind("127.0.0.1:0", &[]).await.expect("the system finds a port");
+        let taken = settings.kafka_advertise.expect("filled in");
+        let refused = bind(&taken, &[]).await.expect_err("the port is taken");
+        assert!(refused.to_string().starts_with("kafka_listen: "), "{refused}");
+        let refused = bind("127.0.0.1:0", &[&format!("name=b listen={taken}")]).await.expect_err("taken");
+        assert!(refused.to_string().starts_with("kafka_listeners: b: "), "{refused}");
+
+        let (_one, one) = bind(KAFKA_LISTEN, &[]).await.expect("it finds a port");
+        let (_next, next) = bind(KAFKA_LISTEN, &[]).await.expect("it takes another port");
+        assert_ne!(one.kafka_advertise, next.kafka_advertise);
     }
 }

@@ -16,6 +16,7 @@ use plimsoll_proto::ids::{SpuId, TopicId, TopicName};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, SpuState, TopicConfig};
 
+use crate::advertised::Advertised;
 use crate::broker::Broker;
 use crate::client::Sight;
 use crate::operations;
@@ -29,11 +30,6 @@ const TOPIC_IDS: i16 = 10;
 const NULL_NAMES: i16 = 12;
 /// Longest wait for new topics.
 const CREATED_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// Host and port at which Kafka clients reach a node. `None` if it does not speak their protocol.
-pub(crate) fn endpoint(spu: &v1::SpuInfo) -> Option<(StrBytes, i32)> {
-    host_and_port(&spu.kafka_address).map(|(host, port)| (host, port.into()))
-}
 
 /// Splits an address.
 pub(crate) fn host_and_port(address: &str) -> Option<(StrBytes, u16)> {
@@ -62,7 +58,8 @@ pub(crate) async fn answer(
     if request.allow_auto_topic_creation {
         create_missing(broker, wanted.as_deref().unwrap_or_default()).await;
     }
-    operations::add_to(response(&broker.image(), broker.me(), wanted.as_deref(), version), &request, &sight)
+    let answer = response(&broker.image(), broker.me(), &broker.advertised, wanted.as_deref(), version);
+    operations::add_to(answer, &request, &sight)
 }
 
 async fn create_missing(broker: &Broker, wanted: &[MetadataRequestTopic]) {
@@ -88,26 +85,27 @@ fn is_valid(image: &MetadataImage, name: &str) -> bool {
 pub(crate) fn response(
     image: &MetadataImage,
     me: SpuId,
+    advertised: &Advertised,
     wanted: Option<&[MetadataRequestTopic]>,
     version: i16,
 ) -> MetadataResponse {
     let topics = match wanted {
-        Some(wanted) => wanted.iter().map(|wanted| one_topic(image, wanted, version)).collect(),
+        Some(wanted) => wanted.iter().map(|wanted| one_topic(image, advertised, wanted, version)).collect(),
         None => {
             let visible = image.topics.values().filter(|topic| !is_internal(&topic.name));
-            visible.map(|topic| known_topic(image, topic, version)).collect()
+            visible.map(|topic| known_topic(image, advertised, topic, version)).collect()
         }
     };
     MetadataResponse::default()
-        .with_brokers(brokers(image))
+        .with_brokers(brokers(image, advertised))
         .with_cluster_id((version >= 2).then(|| text(image.cluster_id.to_string())))
         .with_controller_id(if version >= 1 { id_of(me) } else { BrokerId(-1) })
         .with_topics(topics)
 }
 
-fn brokers(image: &MetadataImage) -> Vec<MetadataResponseBroker> {
+fn brokers(image: &MetadataImage, advertised: &Advertised) -> Vec<MetadataResponseBroker> {
     let broker = |spu: &v1::SpuInfo| {
-        let (host, port) = endpoint(spu)?;
+        let (host, port) = advertised.endpoint(spu)?;
         let rack = (!spu.rack.is_empty()).then(|| text(spu.rack.clone()));
         let broker = MetadataResponseBroker::default().with_node_id(id_of(SpuId(spu.spu_id)));
         Some(broker.with_host(host).with_port(port).with_rack(rack))
@@ -120,13 +118,18 @@ pub(crate) fn is_up(spu: &v1::SpuInfo) -> bool {
     !matches!(spu.state(), SpuState::Offline | SpuState::Unspecified)
 }
 
-fn one_topic(image: &MetadataImage, wanted: &MetadataRequestTopic, version: i16) -> MetadataResponseTopic {
+fn one_topic(
+    image: &MetadataImage,
+    advertised: &Advertised,
+    wanted: &MetadataRequestTopic,
+    version: i16,
+) -> MetadataResponseTopic {
     let found = match asked_name(wanted) {
         Some(name) => image.topic_by_name(name),
         None => image.topics.get(&TopicId(*wanted.topic_id.as_bytes())),
     };
     if let Some(topic) = found.filter(|topic| !is_internal(&topic.name)) {
-        return known_topic(image, topic, version);
+        return known_topic(image, advertised, topic, version);
     }
     let code = match asked_name(wanted) {
         // Clients give up at once then, instead of waiting for the topic.
@@ -148,8 +151,14 @@ pub(crate) fn answered_name(
     asked_name(wanted).or((version < NULL_NAMES).then_some("")).map(name_of)
 }
 
-fn known_topic(image: &MetadataImage, topic: &v1::TopicInfo, version: i16) -> MetadataResponseTopic {
-    let partitions = topic.partitions.iter().map(|partition| one_partition(image, partition, version));
+fn known_topic(
+    image: &MetadataImage,
+    advertised: &Advertised,
+    topic: &v1::TopicInfo,
+    version: i16,
+) -> MetadataResponseTopic {
+    let partitions =
+        topic.partitions.iter().map(|partition| one_partition(image, advertised, partition, version));
     let known = MetadataResponseTopic::default()
         .with_name(Some(name_of(topic.name.clone())))
         .with_partitions(partitions.collect());
@@ -161,10 +170,12 @@ fn known_topic(image: &MetadataImage, topic: &v1::TopicInfo, version: i16) -> Me
 
 fn one_partition(
     image: &MetadataImage,
+    advertised: &Advertised,
     partition: &v1::PartitionInfo,
     version: i16,
 ) -> MetadataResponsePartition {
-    let leads = image.spus.get(&SpuId(partition.leader)).is_some_and(|spu| endpoint(spu).is_some());
+    let leads =
+        image.spus.get(&SpuId(partition.leader)).is_some_and(|spu| advertised.endpoint(spu).is_some());
     let leader = if leads { SpuId(partition.leader) } else { SpuId(0) };
     let code = match (partition.leader, leads) {
         (0, _) => Code::LeaderNotAvailable.code(),
@@ -198,7 +209,8 @@ mod tests {
             [("missing", Code::UnknownTopicOrPartition), ("no$topic", Code::InvalidTopicException)]
         {
             let wanted = MetadataRequestTopic::default().with_name(Some(name_of(name)));
-            let answer = response(&MetadataImage::empty(), SpuId(1), Some(&[wanted]), 12);
+            let answer =
+                response(&MetadataImage::empty(), SpuId(1), &Advertised::default(), Some(&[wanted]), 12);
             assert_eq!(answer.topics[0].error_code, expected.code(), "{name}");
         }
     }

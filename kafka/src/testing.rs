@@ -128,9 +128,14 @@ impl TestBroker {
 
     /// Opens a connection.
     pub(crate) fn connect(&self) -> Wire {
+        self.connect_to(self.broker.clone())
+    }
+
+    /// Opens a connection to another listener of this node.
+    pub(crate) fn connect_to(&self, broker: Arc<Broker>) -> Wire {
         let (ours, theirs) = tokio::io::duplex(1 << 16);
         let io = Io::new(theirs, None);
-        let serving = connection::serve(self.broker.clone(), io, self.closed.subscribe());
+        let serving = connection::serve(broker, io, self.closed.subscribe());
         self.broker.host.tasks.spawn("kafka connection", serving).detach();
         Wire { stream: ours }
     }

@@ -2,6 +2,7 @@
 
 mod fetching;
 mod groups;
+mod listeners;
 mod markers;
 mod new_leader;
 pub(crate) mod producing;

@@ -227,10 +227,10 @@ impl MetadataImage {
 
 /// The node without the fields that version 0.1 does not know.
 fn spu_in_0_1(spu: &v1::SpuInfo) -> Cow<'_, v1::SpuInfo> {
-    if spu.kafka_address.is_empty() {
+    if spu.kafka_address.is_empty() && spu.kafka_listeners.is_empty() {
         return Cow::Borrowed(spu);
     }
-    Cow::Owned(v1::SpuInfo { kafka_address: String::new(), ..spu.clone() })
+    Cow::Owned(v1::SpuInfo { kafka_address: String::new(), kafka_listeners: BTreeMap::new(), ..spu.clone() })
 }
 
 /// The topic without the fields that version 0.1 does not know.
@@ -378,6 +378,7 @@ mod tests {
         let config = v1::TopicConfig { min_compaction_lag_ms: 1, max_compaction_lag_ms: 1, ..config };
         let config = v1::TopicConfig { min_cleanable_dirty_ppm: Some(0), ..config };
         let known = v1::TopicInfo { kafka_settings: [("a".to_owned(), "b".to_owned())].into(), ..known };
+        let spu = v1::SpuInfo { kafka_listeners: [("b".to_owned(), "b:1".to_owned())].into(), ..spu };
         image.spus.insert(SpuId(1), v1::SpuInfo { kafka_address: "a:1".to_owned(), ..spu });
         image.topics.insert(TopicId([1; 16]), v1::TopicInfo { config: Some(config), ..known.clone() });
         assert_eq!(image.digest(), before, "these fields are later");

@@ -16,6 +16,7 @@ pub mod group;
 pub mod ids;
 pub mod image;
 pub mod invalid;
+pub mod listeners;
 pub mod methods;
 pub mod parts;
 pub mod quota;

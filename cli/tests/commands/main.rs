@@ -9,6 +9,7 @@ mod dry_runs;
 mod exports;
 mod feature_level;
 mod interrupted;
+mod kafka_listeners;
 mod local_cluster;
 mod log_files;
 mod lost_records;

@@ -218,6 +218,8 @@ pub struct Spu {
     pub rack: String,
     /// Address for Kafka clients; empty if the node does not speak Kafka's protocol.
     pub kafka_address: String,
+    /// Addresses of its further listeners for Kafka clients, by their names.
+    pub kafka_listeners: BTreeMap<String, String>,
     /// Its data directories.
     pub volumes: BTreeMap<VolumeId, Volume>,
     /// Duty that its operator gave it.
@@ -242,6 +244,7 @@ impl Spu {
             address: self.address.clone(),
             rack: self.rack.clone(),
             kafka_address: self.kafka_address.clone(),
+            kafka_listeners: self.kafka_listeners.clone(),
             volumes: self
                 .volumes
                 .iter()

@@ -328,6 +328,7 @@ impl ClusterState {
             address: info.address,
             rack: info.rack,
             kafka_address: info.kafka_address,
+            kafka_listeners: info.kafka_listeners,
             volumes,
             duty: Duty::from_wire(info.duty).ok_or(corrupt("invalid duty of a storage node"))?,
             since_index: info.since_index,

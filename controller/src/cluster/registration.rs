@@ -59,6 +59,7 @@ impl Applying<'_> {
             address: change.address.clone(),
             rack: change.rack.clone(),
             kafka_address: change.kafka_address.clone(),
+            kafka_listeners: change.kafka_listeners.clone(),
             volumes,
             duty,
             since_index: self.index,

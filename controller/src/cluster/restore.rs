@@ -39,6 +39,7 @@ impl Applying<'_> {
             let spu = Arc::make_mut(spu);
             spu.address.clear();
             spu.kafka_address.clear();
+            spu.kafka_listeners.clear();
             // The original has sent these notifications, and only it may resolve them.
             spu.notified.clear();
             self.touched.spus.insert(*spu_id);

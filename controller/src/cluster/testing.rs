@@ -184,6 +184,7 @@ pub(crate) fn registration(spu: u32, nonce: u8) -> v1::RegisterSpu {
         address: format!("node{spu}:9000"),
         rack: String::new(),
         kafka_address: String::new(),
+        kafka_listeners: Default::default(),
         volumes: vec![v1::VolumeDeclared { volume_id: volume(spu).to_bytes(), path: format!("/d{spu}") }],
         replicas: vec![],
         feature_level_max: plimsoll_proto::feature::FeatureLevel::NEWEST.to_wire(),

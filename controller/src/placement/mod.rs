@@ -7,6 +7,7 @@
 //!
 //! If too few nodes have such a volume, a new partition still gets all its replicas: see [`assign`].
 
+mod balance;
 mod copies;
 mod moves;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use plimsoll_proto::v1;
 
 use crate::cluster::{ClusterState, Duty, SpuState};
 
+pub use balance::balance;
 pub use copies::{Readiness, additions, assign, assign_to, assignable};
 pub use moves::{Move, drains, is_short, reassign, relief};
 

@@ -3,7 +3,7 @@ use std::collections::BTreeMap;
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId, VolumeId};
 use plimsoll_proto::v1::{self, SpuDuty, VolumeState, entry::Change};
 
-use super::{Facts, Move, drains, is_short, reassign, relief};
+use super::{Facts, Move, balance, drains, is_short, reassign, relief};
 use crate::cluster::MoveCause;
 use crate::cluster::testing::{Cluster, TOPIC, registration, volume};
 
@@ -147,4 +147,41 @@ fn somebody_says_where_and_the_volume_is_chosen() {
     assert!(unknown.to_string().contains("is not registered"), "{unknown}");
     let gone = PartitionId { topic_id: TopicId([9; 16]), index: 0 };
     assert_eq!(reassign(&cluster.state, &even(), gone, &to(&[1])), Ok(None));
+}
+
+#[test]
+fn a_new_node_gets_a_replica_of_the_topic_of_which_it_lacks_most() {
+    let mut cluster = Cluster::of(4);
+    cluster.create_topic("a", TopicId([1; 16]), &[&[1, 2, 3]], 2);
+    cluster.create_topic("b", TopicId([2; 16]), &[&[2, 1, 3], &[3, 2, 1]], 2);
+    let planned = balance(&cluster.state, &even()).expect("node 4 is empty");
+    assert_eq!(planned.partition, PartitionId { topic_id: TopicId([2; 16]), index: 0 });
+    assert_eq!(nodes(&planned.to), [2, 4, 3]);
+
+    let fuller = facts(&[(1, 1000), (2, 1000), (3, 1000), (4, 999)]);
+    assert_eq!(balance(&cluster.state, &fuller), None, "it has less room than the others");
+    assert_eq!(balance(&cluster.state, &at(even(), 4, v1::DiskLevel::Reclaim)), None);
+    cluster.done(cluster.duty(4, SpuDuty::Serving, SpuDuty::Cordoned));
+    assert_eq!(balance(&cluster.state, &even()), None);
+}
+
+#[test]
+fn balancing_leaves_small_differences_and_partitions_that_lack_a_copy_alone() {
+    assert_eq!(balance(&five(&[&[1, 2, 3], &[4, 5, 1]]).state, &even()), None);
+    let mut cluster = five(&[&[1, 2, 3], &[1, 2, 3]]);
+    assert!(balance(&cluster.state, &even()).is_some());
+    cluster.offline(3);
+    assert_eq!(balance(&cluster.state, &even()), None);
+}
+
+#[test]
+fn balancing_keeps_racks_apart() {
+    let mut cluster = Cluster::of(0);
+    for (spu, rack) in [(1, "a"), (2, "b"), (3, "b")] {
+        let rack = rack.to_owned();
+        cluster.done(Change::RegisterSpu(v1::RegisterSpu { rack, ..registration(spu, 1) }));
+        cluster.done(cluster.spu_state(spu, v1::SpuState::Joining, v1::SpuState::Online));
+    }
+    cluster.create_topic("t", TOPIC, &[&[1, 2], &[1, 2]], 1);
+    assert_eq!(balance(&cluster.state, &even()).map(|planned| nodes(&planned.to)), Some(vec![1, 3]));
 }

@@ -1,5 +1,6 @@
 //! Moves of replicas in the background. The leading controller finishes moves whose new replicas are in sync.
 //! It begins moves off drained nodes and off volumes that are short of room, a few at a time.
+//! While nothing else moves, it may even out the numbers of replicas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -73,6 +74,9 @@ impl Moving {
         let relief = placement::relief(state, &facts, &due, left);
         let taken: BTreeSet<_> = planned.iter().map(|planned| planned.partition).collect();
         planned.extend(relief.into_iter().filter(|relief| !taken.contains(&relief.partition)));
+        if shared.settings.balance_replicas && under_way == 0 && limit > 0 && planned.is_empty() {
+            planned.extend(placement::balance(state, &facts));
+        }
         planned.iter().filter_map(|planned| requested_moves::start(state, planned)).collect()
     }
 }
@@ -148,6 +152,24 @@ mod tests {
             }
         }
         alone.raft.stop(Duration::from_secs(1)).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn replicas_are_balanced_on_request_and_one_at_a_time() {
+        for (balance_replicas, replica_moves_max, expected) in [(false, 4, 0), (true, 0, 0), (true, 4, 1)] {
+            let settings = SessionSettings { balance_replicas, replica_moves_max, ..Default::default() };
+            let alone = Alone::start(settings).await;
+            let (shared, mut moving, mut cluster) = (&alone.shared, Moving::default(), five());
+            let now = shared.host.clock.now();
+            hear(shared, &cluster, now, &[]);
+            let begun = moving.begun(shared, now, &cluster.state);
+            assert_eq!(begun.len(), expected, "{balance_replicas}, {replica_moves_max}");
+            for change in begun {
+                cluster.done(change);
+            }
+            assert_eq!(moving.begun(shared, now, &cluster.state), []);
+            alone.raft.stop(Duration::from_secs(1)).await;
+        }
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

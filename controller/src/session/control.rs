@@ -61,6 +61,7 @@ impl ControlService {
             address: request.address,
             rack: request.rack,
             kafka_address: request.kafka_address,
+            kafka_listeners: request.kafka_listeners,
             volumes: missing::declared(&view.state, spu, request.volumes, &missing),
             replicas: doubts.replicas,
             feature_level_max: request.protocol_max,

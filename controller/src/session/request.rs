@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_proto::ids::{ClusterId, Incarnation, SpuId, TopicId, VolumeId};
+use plimsoll_proto::listeners;
 use plimsoll_proto::v1::{self, ErrorDetail};
 use tonic::{Status, Streaming};
 
@@ -65,6 +66,8 @@ pub(super) fn registration(request: &v1::RegisterRequest) -> Result<(), ErrorDet
     if !request.kafka_address.is_empty() {
         address(&request.kafka_address)?;
     }
+    listeners::check_names(request.kafka_listeners.keys().map(String::as_str)).map_err(answer::invalid)?;
+    request.kafka_listeners.values().try_for_each(|listener| address(listener))?;
     rule((1..=VOLUMES_MAX).contains(&request.volumes.len()), "a node must register 1 to 64 volumes")?;
     rule(request.replicas.len() <= REPLICA_REPORTS_MAX, "a node may report at most 1000000 replicas")?;
     volumes(&request.volumes)?;
@@ -210,7 +213,14 @@ mod tests {
             ..Default::default()
         };
         assert_eq!(registration(&good), Ok(()));
-        let bad: [(&str, v1::RegisterRequest); 6] = [
+        let listener = |name: &str, address: &str| v1::RegisterRequest {
+            kafka_listeners: [(name.to_owned(), address.to_owned())].into(),
+            ..good.clone()
+        };
+        assert_eq!(registration(&listener("outside", "a:1")), Ok(()));
+        let bad: [(&str, v1::RegisterRequest); 8] = [
+            ("name of a listener", listener("", "a:1")),
+            ("address of a listener", listener("outside", "a")),
             ("id", v1::RegisterRequest { spu_id: 0, ..good.clone() }),
             ("nonce", v1::RegisterRequest { start_nonce: vec![].into(), ..good.clone() }),
             ("address", v1::RegisterRequest { address: "x".to_owned(), ..good.clone() }),

@@ -55,6 +55,8 @@ pub struct SessionSettings {
     /// Replicas leave a volume after it has been short of room (at Throttle or worse) for this time. Default
     /// 60 s.
     pub relief_after: Duration,
+    /// True if replicas move to volumes that have fewer, such as those of a new node. Default false.
+    pub balance_replicas: bool,
     /// True if the internal topic of consumer groups is created before the first group needs it. Default
     /// true.
     pub offsets_topic_early: bool,
@@ -82,6 +84,7 @@ impl Default for SessionSettings {
             probe_timeout: Duration::from_secs(1),
             replica_moves_max: 4,
             relief_after: Duration::from_secs(60),
+            balance_replicas: false,
             offsets_topic_early: true,
             join_token: None,
             spus: BTreeSet::new(),

@@ -77,6 +77,12 @@ impl Listener {
         Self { protocol, ..self }
     }
 
+    /// Takes only connections without encryption, even if the process has certificates.
+    #[must_use]
+    pub fn without_tls(self) -> Self {
+        Self { tls: None, ..self }
+    }
+
     /// The incoming connections, for a server. If accepting fails (for example with too many open files), the
     /// stream pauses and goes on.
     pub fn into_incoming(self) -> Incoming {

@@ -18,7 +18,7 @@ use plimsoll_proto::v1::{ClusterStatusRequest, ClusterStatusResponse, Controller
 use super::Refused;
 use crate::broker::Broker;
 use crate::client::Sight;
-use crate::metadata::{endpoint, host_and_port, is_up};
+use crate::metadata::{host_and_port, is_up};
 use crate::operations;
 use crate::wire::text::{broker as id_of, signed_long, text, topic};
 
@@ -48,7 +48,7 @@ pub(crate) fn describe(
         return DescribeClusterResponse::default().with_error_code(code.code()).with_error_message(Some(why));
     }
     let node = |spu: &SpuInfo| {
-        let (host, port) = endpoint(spu)?;
+        let (host, port) = broker.advertised.endpoint(spu)?;
         let node = DescribeClusterBroker::default().with_broker_id(id_of(SpuId(spu.spu_id)));
         let rack = (!spu.rack.is_empty()).then(|| text(spu.rack.clone()));
         Some(node.with_host(host).with_port(port).with_rack(rack).with_is_fenced(!is_up(spu)))

@@ -10,6 +10,7 @@ use super::Refused;
 use super::configs::{Change, Edit};
 use super::settings::catalog::{Kind, Values, shown};
 use super::settings::{Setting, Source};
+use crate::advertised;
 use crate::broker::Broker;
 
 const THROTTLES: [(&str, Side); 2] = [
@@ -36,7 +37,7 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Setting>, Refu
     let replicas = default_replicas(members(image.spus.values()));
     let directories: Vec<&str> = me.volumes.iter().map(|volume| volume.path.as_str()).collect();
     let fixed = [
-        ("advertised.listeners", format!("{protocol}://{}", me.kafka_address), Kind::Text),
+        ("advertised.listeners", advertised::all(&me, protocol), Kind::Text),
         ("auto.create.topics.enable", broker.auto_create_topics.to_string(), Kind::Boolean),
         ("broker.id", broker.me().to_string(), Kind::Int),
         ("broker.rack", me.rack.clone(), Kind::Text),

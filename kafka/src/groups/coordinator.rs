@@ -15,8 +15,8 @@ use plimsoll_proto::v1::{self, Reason, TopicConfig};
 use plimsoll_spu::group::GroupError;
 
 use super::with;
+use crate::advertised::Advertised;
 use crate::broker::Broker;
-use crate::metadata::endpoint;
 use crate::wire::text::{broker as id_of, text};
 
 /// First version that can ask for several groups.
@@ -90,7 +90,7 @@ async fn find(broker: &Broker, key: &str, key_type: i8) -> Found {
         // Clients take it for an error if the coordinator is not ready yet.
         let _ = broker.host.clock.timeout(READY_MAX, ready(broker, key)).await;
     }
-    leader(&broker.image(), key).ok_or(none)
+    leader(&broker.image(), &broker.advertised, key).ok_or(none)
 }
 
 /// Waits until this node coordinates the group, or knows that another one does.
@@ -105,11 +105,11 @@ async fn ready(broker: &Broker, group: &str) {
     }
 }
 
-fn leader(image: &MetadataImage, group: &str) -> Option<(SpuId, StrBytes, i32)> {
+fn leader(image: &MetadataImage, advertised: &Advertised, group: &str) -> Option<(SpuId, StrBytes, i32)> {
     let topic = image.topic_by_name(OFFSETS_TOPIC)?;
     let index = coordinator_partition(group, u32::try_from(topic.partitions.len()).ok()?);
     let leader = topic.partitions.iter().find(|partition| partition.index == index)?.leader;
-    let (host, port) = endpoint(image.spus.get(&SpuId(leader))?)?;
+    let (host, port) = advertised.endpoint(image.spus.get(&SpuId(leader))?)?;
     Some((SpuId(leader), host, port))
 }
 

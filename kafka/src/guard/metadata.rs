@@ -9,7 +9,7 @@ use plimsoll_proto::group::is_internal;
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::v1::Operation;
 
-use super::{Check, Guarded, TOPIC, Verdict, add, change, take};
+use super::{Check, Guarded, TOPIC, Verdict, View, add, change, take};
 use crate::{metadata, operations};
 
 impl Guarded for MetadataRequest {
@@ -22,7 +22,8 @@ impl Guarded for MetadataRequest {
         let refused: Vec<_> = refused.iter().map(|topic| refused_topic(topic, check.version)).collect();
         if topics.is_empty() {
             // In version 0, an empty list would stand for all topics.
-            let nothing = metadata::response(&check.view.image, check.view.me, Some(&[]), check.version);
+            let View { image, me, advertised, .. } = &check.view;
+            let nothing = metadata::response(image, *me, advertised, Some(&[]), check.version);
             let nothing = operations::add_to(nothing, self, &check.client.sight());
             return Err(nothing.with_topics(refused).into());
         }

@@ -24,6 +24,7 @@ use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::Operation;
 
+use crate::advertised::Advertised;
 use crate::broker::Broker;
 use crate::client::Client;
 
@@ -51,13 +52,19 @@ pub(crate) trait Guarded {
 pub(crate) struct View {
     pub(crate) image: Arc<MetadataImage>,
     pub(crate) me: SpuId,
+    pub(crate) advertised: Advertised,
     /// The node creates topics that clients ask for.
     pub(crate) creates_topics: bool,
 }
 
 impl View {
     pub(crate) fn of(broker: &Broker) -> Self {
-        Self { image: broker.image(), me: broker.me(), creates_topics: broker.auto_create_topics }
+        Self {
+            image: broker.image(),
+            me: broker.me(),
+            advertised: broker.advertised.clone(),
+            creates_topics: broker.auto_create_topics,
+        }
     }
 }
 

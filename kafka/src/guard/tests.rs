@@ -422,7 +422,12 @@ fn lists_of_groups_have_only_those_that_may_be_seen() {
         let group = kafka_protocol::messages::list_groups_response::ListedGroup::default();
         group.with_group_id(kafka_protocol::messages::GroupId(text(name)))
     };
-    let view = || View { image: Arc::new(MetadataImage::empty()), me: SpuId(1), creates_topics: false };
+    let view = || View {
+        image: Arc::new(MetadataImage::empty()),
+        me: SpuId(1),
+        advertised: Default::default(),
+        creates_topics: false,
+    };
     let verdict = screen(&mut client, Needs::Login, 5, view, &mut ListGroupsRequest::default());
     let Ok(Some(change)) = verdict else { panic!("it has to be changed") };
     let groups = vec![listed("own-1"), listed("other"), listed("own")];
@@ -434,7 +439,12 @@ fn lists_of_groups_have_only_those_that_may_be_seen() {
 
 #[test]
 fn only_those_who_may_create_a_topic_do_so_by_asking_for_it() {
-    let view = || View { image: Arc::new(MetadataImage::empty()), me: SpuId(1), creates_topics: true };
+    let view = || View {
+        image: Arc::new(MetadataImage::empty()),
+        me: SpuId(1),
+        advertised: Default::default(),
+        creates_topics: true,
+    };
     for (allow, is_left) in [(&[Operation::Consume][..], false), (&[Operation::Create], true)] {
         let wanted = MetadataRequestTopic::default().with_name(Some(topic("new")));
         let mut request = MetadataRequest::default().with_topics(Some(vec![wanted]));

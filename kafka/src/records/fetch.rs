@@ -14,9 +14,10 @@ use plimsoll_spu::runtime::{FetchFrom, FetchJob, Fetched};
 
 use super::READ_COMMITTED;
 use super::reading::{self, Bounds};
+use crate::advertised::is_reached_like;
 use crate::answer::Answer;
 use crate::broker::Broker;
-use crate::metadata::{endpoint, is_up};
+use crate::metadata::is_up;
 use crate::wire::codes;
 use crate::wire::text::{broker as id_of, signed_long};
 
@@ -84,7 +85,10 @@ fn send_elsewhere(response: &mut FetchResponse, nearer: Vec<Option<SpuId>>) {
 /// rack itself.
 fn nearer(image: &MetadataImage, me: SpuId, partition: &PartitionInfo, rack: &str) -> Option<SpuId> {
     let is_near = |id: SpuId| {
-        image.spus.get(&id).is_some_and(|spu| spu.rack == rack && is_up(spu) && endpoint(spu).is_some())
+        image
+            .spus
+            .get(&id)
+            .is_some_and(|spu| spu.rack == rack && is_up(spu) && is_reached_like(image, spu, me))
     };
     if rack.is_empty() || partition.leader != me.0 || is_near(me) {
         return None;

@@ -187,7 +187,7 @@ mod tests {
             let detail = ErrorDetail::not_written(reason, "").retry_after(Duration::from_secs(1));
             let waits = Outlook::of(&image, ME, TOPIC, 0).expect("it exists").awaits_leader(&detail);
             let outcomes = vec![(text(TOPIC), vec![(0, Err(Refused::ByNode(Box::new(detail))))])];
-            let answer = response(&image, ME, outcomes, 7);
+            let answer = response(&image, ME, &Default::default(), outcomes, 7);
             let code = answer.responses[0].partition_responses[0].error_code;
             assert_eq!((code, answer.throttle_time_ms, waits), expected, "case {case}");
         }

@@ -20,9 +20,9 @@ use tokio::sync::oneshot;
 
 use super::outlook::{self, Outlook};
 use super::sequences::{Place, Sequences};
+use crate::advertised::Advertised;
 use crate::answer::{Answer, Due};
 use crate::broker::Broker;
-use crate::metadata::endpoint;
 use crate::wire::text::{broker as id_of, signed, signed_long, text};
 use crate::wire::{Broken, Produce, Records, codes};
 
@@ -115,7 +115,7 @@ pub(crate) async fn begin(broker: Arc<Broker>, sequences: Sequences, request: Pr
             return unanswered(&outcomes);
         }
         outlook::await_leaders(&broker, &outcomes, timeout).await;
-        Ok(response(&broker.image(), broker.me(), outcomes, version).into())
+        Ok(response(&broker.image(), broker.me(), &broker.advertised, outcomes, version).into())
     })
 }
 
@@ -247,6 +247,7 @@ async fn outcome(begun: Begun, sequences: &Sequences) -> Outcome {
 pub(crate) fn response(
     image: &MetadataImage,
     me: SpuId,
+    advertised: &Advertised,
     mut outcomes: Outcomes,
     version: i16,
 ) -> ProduceResponse {
@@ -288,7 +289,11 @@ pub(crate) fn response(
     });
     let answer =
         ProduceResponse::default().with_responses(topics.collect()).with_throttle_time_ms(throttle_ms);
-    if version >= LEADERS { answer.with_node_endpoints(endpoints(image, &leaders)) } else { answer }
+    if version >= LEADERS {
+        answer.with_node_endpoints(endpoints(image, advertised, &leaders))
+    } else {
+        answer
+    }
 }
 
 fn with_refusal(
@@ -358,10 +363,10 @@ fn with_leader(
     }
 }
 
-fn endpoints(image: &MetadataImage, leaders: &[SpuId]) -> Vec<NodeEndpoint> {
+fn endpoints(image: &MetadataImage, advertised: &Advertised, leaders: &[SpuId]) -> Vec<NodeEndpoint> {
     let endpoint = |leader: &SpuId| {
         let spu = image.spus.get(leader)?;
-        let (host, port) = endpoint(spu)?;
+        let (host, port) = advertised.endpoint(spu)?;
         let rack = (!spu.rack.is_empty()).then(|| text(spu.rack.clone()));
         let endpoint = NodeEndpoint::default().with_node_id(id_of(*leader)).with_host(host);
         Some(endpoint.with_port(port).with_rack(rack))
@@ -399,7 +404,7 @@ mod tests {
     /// The answer to one refused batch, which can be written in this version.
     fn answer(image: &MetadataImage, refused: Refused, version: i16) -> (PartitionProduceResponse, i32) {
         let outcomes = vec![(text(TOPIC), vec![(0, Err(refused))])];
-        let answer = response(image, ME, outcomes, version);
+        let answer = response(image, ME, &Advertised::default(), outcomes, version);
         let call = Call { api: ApiKey::Produce, version, correlation: 1, client: StrBytes::new() };
         encode(&call, &answer.clone().into()).expect("it can be written");
         (answer.responses[0].partition_responses[0].clone(), answer.throttle_time_ms)

@@ -1,5 +1,6 @@
 //! Starts and stops the parts of the link to the controllers.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ pub struct ControlSettings {
     pub rack: String,
     /// Address at which Kafka clients reach this node, `HOST:PORT`; empty if there is none.
     pub kafka_address: String,
+    /// Addresses of the further listeners for Kafka clients, by their names.
+    pub kafka_listeners: BTreeMap<String, String>,
     /// Shared secret that the cluster requires of nodes that register.
     pub join_token: Option<Secret>,
     /// Interval and timeout of heartbeats.

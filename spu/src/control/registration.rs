@@ -108,6 +108,7 @@ async fn register(
         moved_from: settings.moved_from.clone(),
         rack: settings.rack.clone(),
         kafka_address: settings.kafka_address.clone(),
+        kafka_listeners: settings.kafka_listeners.clone(),
         volumes: node.volume_facts(),
         replicas: node.control().replica_reports(),
         protocol_min: FeatureLevel::FIRST.to_wire(),

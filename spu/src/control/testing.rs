@@ -17,6 +17,7 @@ pub(super) fn settings() -> ControlSettings {
         moved_from: String::new(),
         rack: String::new(),
         kafka_address: String::new(),
+        kafka_listeners: Default::default(),
         join_token: None,
         heartbeat: HeartbeatTimings {
             interval: Duration::from_millis(500),

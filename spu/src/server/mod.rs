@@ -6,6 +6,7 @@
 
 mod error;
 mod identity;
+mod named_listener;
 mod places;
 mod port;
 mod remembered;
@@ -15,6 +16,7 @@ mod stopped;
 mod unopened;
 
 pub use error::StartError;
+pub use named_listener::{NamedListener, Security};
 pub use settings::SpuSettings;
 pub use spu::Spu;
 pub use stopped::StoppedVolume;

@@ -14,6 +14,7 @@ use plimsoll_storage::space::marks::Mark;
 use serde::{Deserialize, Serialize};
 
 use super::error::StartError;
+use super::named_listener::{self, NamedListener};
 use super::unopened::UnopenedDisk;
 use crate::control::{HeartbeatTimings, controller_authority};
 use crate::runtime::{ScrubSettings, VolumeTuning};
@@ -114,6 +115,8 @@ pub struct SpuSettings {
     pub kafka_listen: Option<String>,
     /// Address at which Kafka clients reach the node. Default `kafka_listen`.
     pub kafka_advertise: Option<String>,
+    /// Further listeners for Kafka clients, each with its own address and security. Default none; at most 8.
+    pub kafka_listeners: Vec<NamedListener>,
     /// Creates a topic when a Kafka client asks for one that does not exist. Default no.
     pub auto_create_topics: bool,
     /// Partitions of a topic for which a Kafka client gives no number. Default 1; maximum 4096.
@@ -169,6 +172,7 @@ impl Default for SpuSettings {
             fetch_heartbeat_interval: Span(Duration::from_secs(1)),
             kafka_listen: None,
             kafka_advertise: None,
+            kafka_listeners: Vec::new(),
             auto_create_topics: false,
             default_partitions: 1,
             http_listen: None,
@@ -214,6 +218,7 @@ impl SpuSettings {
         if let Some(listen) = &self.kafka_listen {
             reached("kafka_listen", listen, "kafka_advertise", self.kafka_advertise.as_deref())?;
         }
+        named_listener::check(&self.kafka_listeners, self.tls_cert.is_some())?;
         if let Some(listen) = &self.http_listen {
             Address::parse(listen).map_err(|why| format!("http_listen '{listen}' {why}"))?;
         }
@@ -381,7 +386,12 @@ impl SpuSettings {
 }
 
 /// Checks an address to listen on, and the address at which others reach it.
-fn reached(key: &str, listen: &str, advertise_key: &str, advertise: Option<&str>) -> Result<(), String> {
+pub(super) fn reached(
+    key: &str,
+    listen: &str,
+    advertise_key: &str,
+    advertise: Option<&str>,
+) -> Result<(), String> {
     let listens = Address::parse(listen).map_err(|why| format!("{key} '{listen}' {why}"))?;
     match advertise {
         Some(advertise) => Address::parse_reachable(advertise)

@@ -16,6 +16,7 @@ use tonic::service::Routes;
 
 use super::error::StartError;
 use super::identity;
+use super::named_listener;
 use super::places::{Lookout, Places};
 use super::port::{MESSAGE_BYTES_MAX, Port};
 use super::remembered::Remembered;
@@ -154,6 +155,7 @@ impl Spu {
                 moved_from: settings.moved_from.clone().unwrap_or_default(),
                 rack: settings.rack.clone(),
                 kafka_address: settings.kafka_advertise.clone().unwrap_or_default(),
+                kafka_listeners: named_listener::addresses(&settings.kafka_listeners),
                 join_token: settings.join_token.clone(),
                 heartbeat: settings.heartbeat(),
             },

@@ -14,6 +14,7 @@ mod readiness;
 mod recorded;
 mod restores;
 mod shared_disks;
+mod turns;
 
 use std::time::Duration;
 

@@ -8,7 +8,9 @@ mod restore;
 mod start;
 mod status;
 mod stop;
+mod turn;
 mod upgrade;
+mod wait;
 
 use clap::Subcommand;
 use plimsoll_host::Host;
@@ -33,6 +35,10 @@ pub(crate) enum ClusterCommand {
     Status(status::StatusArgs),
     /// Shows during a rolling upgrade whether you may restart the next server
     Upgrade(upgrade::UpgradeArgs),
+    /// Waits until one server may stop, and lets no other one go at the same time; for hooks that run before a stop
+    TakeTurn(turn::TurnArgs),
+    /// Waits until a cluster has formed: every controller answers, and enough storage nodes are online
+    Wait(wait::WaitArgs),
     /// Ends an upgrade: raises the feature level, which enables new features and ends the way back
     Finalize(finalize::FinalizeArgs),
     /// Makes restored data directories a cluster of their own; run it on each machine before its servers start
@@ -47,6 +53,8 @@ pub(crate) async fn run(command: ClusterCommand, host: &Host) -> Outcome {
         ClusterCommand::Metrics(args) => metrics::run(args, host).await,
         ClusterCommand::Status(args) => status::run(args, host).await,
         ClusterCommand::Upgrade(args) => upgrade::run(args, host).await,
+        ClusterCommand::TakeTurn(args) => turn::run(args, host).await,
+        ClusterCommand::Wait(args) => wait::run(args, host).await,
         ClusterCommand::Finalize(args) => finalize::run(args, host).await,
         ClusterCommand::Restore(args) => restore::run(&args, host),
     }

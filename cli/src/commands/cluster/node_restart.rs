@@ -1,4 +1,4 @@
-//! Decides if one storage node may restart, for `plimsoll cluster upgrade --check --spu`. Pure.
+//! Decides if one storage node may restart, for `plimsoll cluster upgrade --check --spu` and `take-turn`. Pure.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,8 @@ pub(super) struct Obstacles {
     pub(super) reasons: Vec<String>,
     /// Effects of the restart that only free space or more replicas would avoid.
     pub(super) warnings: Vec<String>,
+    /// Partitions that take records now, but not without the node, because another replica is on a full disk.
+    pub(super) need_room_first: u32,
 }
 
 /// State of another replica of a partition.
@@ -36,21 +38,24 @@ impl Obstacles {
             return Some(Self::default());
         }
         let mut awaited: BTreeMap<(u32, Other), u32> = BTreeMap::new();
-        let mut paused = 0;
+        let (mut paused, mut need_room_first) = (0, 0);
         for topic in topics {
             let config = topic.config.unwrap_or_default();
             // The offsets of groups are written on full disks, too.
             let needs_room = config.offsets_area_bytes == 0;
             for partition in topic.partitions.iter().filter(|partition| partition.in_sync.contains(&spu)) {
-                let mut left = 0;
-                for replica in partition.replicas.iter().filter(|replica| replica.spu_id != spu) {
+                let (mut left, mut is_any_full, mut counts_now) = (0, false, true);
+                for replica in partition.replicas.iter().filter(|replica| !is_arriving(partition, replica)) {
                     match other(nodes.get(&replica.spu_id).copied(), partition, replica, needs_room) {
+                        own if replica.spu_id == spu => counts_now = own != Other::Full,
                         Other::InSync => left += 1,
-                        Other::Full => {}
+                        Other::Full => is_any_full = true,
                         missing => *awaited.entry((replica.spu_id, missing)).or_default() += 1,
                     }
                 }
                 paused += u32::from(left < config.min_in_sync.max(1));
+                need_room_first +=
+                    u32::from(is_any_full && counts_now && left + 1 == config.min_in_sync.max(1));
             }
         }
         let reason = |((other, why), count): ((u32, Other), u32)| match why {
@@ -64,8 +69,14 @@ impl Obstacles {
             "partitions that take no records with acks=all until it is back, because their other replicas are too few or on full disks: {paused}"
         );
         let warnings = Vec::from_iter((paused > 0 && reasons.is_empty()).then_some(warning));
-        Some(Self { reasons, warnings })
+        Some(Self { reasons, warnings, need_room_first })
     }
+}
+
+/// True if a move adds this replica, and it is not in sync yet. The partition does not rely on it.
+fn is_arriving(partition: &PartitionInfo, replica: &ReplicaAssignment) -> bool {
+    let is_added = partition.reassignment.as_ref().is_some_and(|moving| !moving.from.contains(replica));
+    is_added && !partition.in_sync.contains(&replica.spu_id)
 }
 
 fn other(

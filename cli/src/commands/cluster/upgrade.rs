@@ -72,7 +72,7 @@ pub(crate) async fn run(args: UpgradeArgs, host: &Host) -> Outcome {
 async fn look(client: &Client, spu: Option<u32>) -> Result<Check, Failure> {
     let mut status = status_of(client).await?;
     ask_each_controller(client, &mut status).await;
-    let Obstacles { reasons, warnings } = match spu {
+    let Obstacles { reasons, warnings, .. } = match spu {
         Some(spu) if !has_no_leader(&status) => {
             Obstacles::of_node(spu, &status, &client.admin().list_topics().await?).ok_or_else(|| {
                 let why = format!(
@@ -81,17 +81,17 @@ async fn look(client: &Client, spu: Option<u32>) -> Result<Check, Failure> {
                 Failure::new(Code::NotFound, why)
             })?
         }
-        Some(_) | None => Obstacles { reasons: reasons(&status), warnings: Vec::new() },
+        Some(_) | None => Obstacles { reasons: reasons(&status), ..Obstacles::default() },
     };
     Ok(Check { may_restart: reasons.is_empty(), reasons, spu, warnings, levels: Levels::of(&status) })
 }
 
-fn has_no_leader(status: &ClusterStatusResponse) -> bool {
+pub(super) fn has_no_leader(status: &ClusterStatusResponse) -> bool {
     status.leader == 0 || status.no_quorum || status.stale
 }
 
-/// The reasons not to stop one more server now.
-fn reasons(status: &ClusterStatusResponse) -> Vec<String> {
+/// One reason for each controller that takes no part, and one if none leads.
+pub(super) fn missing_controllers(status: &ClusterStatusResponse) -> Vec<String> {
     let mut reasons = Vec::new();
     if has_no_leader(status) {
         reasons.push("no controller leads".to_owned());
@@ -100,6 +100,12 @@ fn reasons(status: &ClusterStatusResponse) -> Vec<String> {
         let why = if controller.failure.is_empty() { "does not answer" } else { &controller.failure };
         reasons.push(format!("controller {}: {why}", controller.controller_id));
     }
+    reasons
+}
+
+/// The reasons not to stop one more server now.
+fn reasons(status: &ClusterStatusResponse) -> Vec<String> {
+    let mut reasons = missing_controllers(status);
     for info in status.spus.iter().filter_map(|spu| spu.info.as_ref()) {
         let state = info.state();
         if state != SpuState::Online {

@@ -62,6 +62,7 @@ pub(crate) struct ControllerFile {
     pub(super) leader_move_interval: Span,
     pub(super) replica_moves_max: u32,
     pub(super) relief_after: Span,
+    pub(super) balance_replicas: bool,
     pub(super) suspect_after: Span,
     pub(super) confirm: Span,
     pub(super) mass_hold: Span,
@@ -88,7 +89,7 @@ pub(crate) struct ControllerFile {
 }
 
 const KEYS: &[Key] = &[
-    key("id", Kind::Number, "1; required", "Number of this controller"),
+    key("id", Kind::Number, "1", "Number of this controller").absent("that of advertise in controllers"),
     key("data_dir", Kind::Dir, "required", "The data directory"),
     key("listen", Kind::Address, "", "Address to listen on")
         .absent("its address in controllers, else 127.0.0.1:7001"),
@@ -178,6 +179,12 @@ const KEYS: &[Key] = &[
         "1s",
         "How long a volume must be at throttle or worse before replicas move off it",
     ),
+    key(
+        "balance_replicas",
+        Kind::Switch,
+        "",
+        "Moves replicas, one at a time, to volumes that have fewer replicas and more room, such as those of a new node",
+    ),
     key("suspect_after", Kind::Span, "6s", "Time without heartbeats after which a storage node is suspect"),
     key("confirm", Kind::Span, "3s", "How long the controllers probe a suspect node before it is offline"),
     key(
@@ -259,6 +266,7 @@ impl Default for ControllerFile {
             leader_move_interval: Span(session.leader_move_interval),
             replica_moves_max: session.replica_moves_max,
             relief_after: Span(session.relief_after),
+            balance_replicas: session.balance_replicas,
             suspect_after: Span(liveness.suspect_after),
             confirm: Span(liveness.confirm),
             mass_hold: Span(liveness.mass_hold),
@@ -302,13 +310,15 @@ impl ControllerFile {
 
     pub(super) fn plan(&self) -> Result<Plan, Failure> {
         let wrong = |why: String| Failure::new(Code::Configuration, format!("configuration: {why}"));
-        if self.id == 0 {
-            return Err(wrong("id must be given, from 1 (--id)".to_owned()));
-        }
+        let id = self.own_id().ok_or_else(|| {
+            wrong(
+                "id must be given, from 1 (--id), unless controllers has ID@ with the address of advertise"
+                    .to_owned(),
+            )
+        })?;
         if self.data_dir.as_os_str().is_empty() {
             return Err(wrong("data_dir must be given (--data-dir)".to_owned()));
         }
-        let id = ControllerId(self.id);
         let mut peers = BTreeMap::new();
         for text in &self.controllers {
             let (peer, address) = member(text, self.controllers.len() == 1, id).map_err(wrong)?;
@@ -373,6 +383,16 @@ impl ControllerFile {
         Ok(Plan { settings, data_dir: self.data_dir.clone(), listen, web })
     }
 
+    /// The id that is given, or else the one that the list has for the advertised address.
+    fn own_id(&self) -> Option<ControllerId> {
+        let listed = |text: &String| {
+            let (id, address) = text.rsplit_once('@')?;
+            id.parse().ok().filter(|_| self.advertise.as_deref() == Some(address))
+        };
+        let id = if self.id > 0 { Some(self.id) } else { self.controllers.iter().find_map(listed) };
+        id.map(ControllerId)
+    }
+
     /// Authorities of `https` receivers. They are read now only if they are given or needed.
     fn web_authorities(&self, notify: &NotifySettings) -> Result<WebAuthorities, Failure> {
         let web = self.notify_ca.clone().map_or_else(WebAuthorities::default, WebAuthorities::of);
@@ -415,6 +435,7 @@ impl ControllerFile {
         session.leader_move_interval = self.leader_move_interval.0;
         session.replica_moves_max = self.replica_moves_max;
         session.relief_after = self.relief_after.0;
+        session.balance_replicas = self.balance_replicas;
         let liveness = &mut session.liveness;
         liveness.suspect_after = self.suspect_after.0;
         liveness.confirm = self.confirm.0;

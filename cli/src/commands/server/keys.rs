@@ -16,6 +16,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_pars
 use plimsoll_host::HttpUrl;
 use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_host::tls::ServerName;
+use plimsoll_spu::server::NamedListener;
 use serde::de::DeserializeOwned;
 use toml::Value;
 
@@ -43,6 +44,8 @@ pub(crate) enum Kind {
     Urls,
     /// Several names in certificates, repeated or separated by commas.
     ServerNames,
+    /// Several listeners for Kafka clients, repeated or separated by commas.
+    Listeners,
     /// A whole number.
     Number,
     /// Several whole numbers, repeated or separated by commas.
@@ -119,6 +122,7 @@ impl Key {
             Kind::Controllers => list("[ID@]HOST:PORT"),
             Kind::Urls => list("URL").value_parser(Url).hide_env_values(true),
             Kind::ServerNames => list("NAME").value_parser(checked::<ServerName>),
+            Kind::Listeners => list("LISTENER").value_parser(checked::<NamedListener>),
             Kind::Number => value("NUMBER", value_parser!(u32).into()),
             Kind::Numbers => {
                 value("NUMBER", value_parser!(u32).into()).action(ArgAction::Append).value_delimiter(',')
@@ -141,7 +145,7 @@ impl Key {
                 let folders = values.flat_map(|text| folders(text, from_variable));
                 Some(Value::Array(folders.map(|folder| Value::String(folder.to_owned())).collect()))
             }
-            Kind::Controllers | Kind::Urls | Kind::ServerNames => {
+            Kind::Controllers | Kind::Urls | Kind::ServerNames | Kind::Listeners => {
                 let values = matches.get_many::<String>(self.name)?;
                 Some(Value::Array(values.cloned().map(Value::String).collect()))
             }

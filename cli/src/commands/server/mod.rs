@@ -16,7 +16,8 @@ mod store_process;
 pub(crate) use controller::ControllerRunArgs;
 pub(crate) use http::HTTP_LISTEN;
 pub(crate) use limits::FILES_WANTED;
-pub(crate) use spu::{KAFKA_LISTEN, SpuRunArgs};
+pub(crate) use plimsoll_kafka::KAFKA_LISTEN;
+pub(crate) use spu::SpuRunArgs;
 pub(crate) use standalone::StandaloneArgs;
 pub(crate) use store_process::serve_store_if_asked;
 

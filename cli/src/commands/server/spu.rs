@@ -6,7 +6,7 @@ use clap::Args;
 use plimsoll_host::Host;
 use plimsoll_host::memory::limits;
 use plimsoll_host::retry::Backoff;
-use plimsoll_kafka::{KafkaListener, ListenerSettings, Serving};
+use plimsoll_kafka::{KafkaListeners, Serving};
 use plimsoll_spu::{Spu, SpuSettings, StartError};
 
 use super::http::Endpoint;
@@ -19,9 +19,6 @@ use crate::exit::{Code, Failure, Outcome};
 /// Longest wait for the port after a restart within the process.
 const PORT_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// Address that Kafka clients use by default.
-pub(crate) const KAFKA_LISTEN: &str = "127.0.0.1:9092";
-
 /// Flags of a storage node.
 #[derive(Debug, Args)]
 pub(crate) struct SpuRunArgs {
@@ -30,6 +27,15 @@ pub(crate) struct SpuRunArgs {
     #[command(flatten)]
     log: LogArgs,
 }
+
+pub(super) const KAFKA_LISTENERS: Key = key(
+    "kafka_listeners",
+    Kind::Listeners,
+    "at most 8",
+    "A further listener for Kafka clients, such as `name=outside listen=0.0.0.0:9094 advertise=HOST:PORT security=tls`; repeat it for each",
+)
+.flag("kafka-listener")
+.absent("none");
 
 const KEYS: &[Key] = &[
     key(
@@ -189,6 +195,7 @@ const KEYS: &[Key] = &[
         .absent("none"),
     key("kafka_advertise", Kind::Address, "", "Address at which Kafka clients reach the node")
         .absent("kafka_listen"),
+    KAFKA_LISTENERS,
     key(
         "auto_create_topics",
         Kind::Switch,
@@ -235,7 +242,8 @@ pub(crate) async fn run(args: SpuRunArgs, host: &Host) -> Outcome {
 /// Addresses of all ports of a node.
 pub(super) fn listens(settings: &SpuSettings) -> Vec<String> {
     let more = [&settings.kafka_listen, &settings.http_listen];
-    [&settings.listen].into_iter().chain(more.into_iter().flatten()).cloned().collect()
+    let named = settings.kafka_listeners.iter().map(|named| &named.listen);
+    [&settings.listen].into_iter().chain(more.into_iter().flatten()).chain(named).cloned().collect()
 }
 
 /// Runs a node until a signal asks for a stop. When an unused data directory becomes usable, restarts the
@@ -273,10 +281,8 @@ pub(super) async fn serve(
             held_max = PORT_WAIT_MAX;
         }
         spu.stop().await;
-        if let Some(kafka) = kafka {
-            // Clients still get the answers to their last requests.
-            kafka.stop().await;
-        }
+        // Clients still get the answers to their last requests.
+        kafka.stop().await;
         endpoint.spu(None);
         if let Some(ended) = ended {
             return ended;
@@ -284,32 +290,13 @@ pub(super) async fn serve(
     }
 }
 
-async fn kafka_listener(settings: &SpuSettings, host: &Host) -> Result<Option<KafkaListener>, Failure> {
-    let Some(listen) = settings.kafka_listen.clone() else { return Ok(None) };
-    let wanted = ListenerSettings {
-        is_default: listen == KAFKA_LISTEN,
-        listen,
-        advertise: settings.kafka_advertise.clone(),
-        auto_create_topics: settings.auto_create_topics,
-        default_partitions: settings.default_partitions,
-    };
-    match KafkaListener::bind(host, wanted).await {
-        Ok(kafka) => Ok(Some(kafka)),
-        Err(error) => Err(Failure::new(Code::PortInUse, error.to_string())),
-    }
-}
-
 /// Starts a node. Retries for `held_max` if its port or directories are in use, because the former run may
 /// still be ending.
-async fn start(
-    settings: &SpuSettings,
-    host: &Host,
-    held_max: Duration,
-) -> Result<(Spu, Option<Serving>), Failure> {
+async fn start(settings: &SpuSettings, host: &Host, held_max: Duration) -> Result<(Spu, Serving), Failure> {
     let ends = host.clock.now() + held_max;
-    let (mut settings, kafka) = (settings.clone(), kafka_listener(settings, host).await?);
-    // The controllers tell all clients this address.
-    settings.kafka_advertise = kafka.as_ref().map(|kafka| kafka.advertised().to_owned());
+    let mut settings = settings.clone();
+    let kafka = KafkaListeners::bind(host, &mut settings).await;
+    let kafka = kafka.map_err(|error| Failure::new(Code::PortInUse, error.to_string()))?;
     loop {
         let disks = settings.open_disks()?;
         match Spu::start(host.clone(), settings.clone(), disks).await {
@@ -318,7 +305,7 @@ async fn start(
             }
             started => {
                 let spu = started?;
-                let serving = kafka.map(|kafka| kafka.serve(host, &spu));
+                let serving = kafka.serve(host, &spu);
                 return Ok((spu, serving));
             }
         }

@@ -7,7 +7,9 @@ use clap::Args;
 use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_host::tls::Servers;
 use plimsoll_host::{Host, HttpUrl};
+use plimsoll_kafka::KAFKA_LISTEN;
 use plimsoll_spu::SpuSettings;
+use plimsoll_spu::server::NamedListener;
 use serde::{Deserialize, Serialize};
 
 use super::LogArgs;
@@ -16,7 +18,7 @@ use super::http::{Endpoint, HTTP_LISTEN};
 use super::keys::{Key, KeyArgs, Keys, Kind, key, notify, tls};
 use super::secured::{self, secured};
 use super::signals::Signals;
-use super::spu::{KAFKA_LISTEN, listens, serve};
+use super::spu::{KAFKA_LISTENERS, listens, serve};
 use crate::exit::{Code, Failure, Outcome};
 use crate::files::make_data_dir;
 
@@ -42,6 +44,7 @@ pub(crate) struct StandaloneFile {
     scrub_rate: ByteSize,
     kafka_listen: String,
     kafka_advertise: Option<String>,
+    kafka_listeners: Vec<NamedListener>,
     http_listen: String,
     tls_ca: Option<PathBuf>,
     tls_cert: Option<PathBuf>,
@@ -81,6 +84,7 @@ const KEYS: &[Key] = &[
     key("kafka_listen", Kind::Address, "", "Address on which the storage node listens for Kafka clients"),
     key("kafka_advertise", Kind::Address, "", "Address at which Kafka clients reach the storage node")
         .absent("kafka_listen"),
+    KAFKA_LISTENERS,
     key("http_listen", Kind::Address, "", "Address on which the process serves metrics and health over HTTP"),
     tls::CA,
     tls::CERT,
@@ -112,6 +116,7 @@ impl Default for StandaloneFile {
             scrub_rate: SpuSettings::default().scrub_rate,
             kafka_listen: KAFKA_LISTEN.to_owned(),
             kafka_advertise: None,
+            kafka_listeners: Vec::new(),
             http_listen: HTTP_LISTEN.to_owned(),
             tls_ca: None,
             tls_cert: None,
@@ -168,6 +173,7 @@ impl StandaloneFile {
             scrub_rate: self.scrub_rate,
             kafka_listen: Some(self.kafka_listen.clone()),
             kafka_advertise: self.kafka_advertise.clone(),
+            kafka_listeners: self.kafka_listeners.clone(),
             auto_create_topics: true,
             http_listen: Some(self.http_listen.clone()),
             tls_ca: self.tls_ca.clone(),

@@ -6,11 +6,12 @@ use clap::Args;
 use plimsoll_client::{Client, MetadataImage, PartitionInfo, SpuDuty, SpuId, SpuInfo, SpuState};
 use plimsoll_host::Host;
 use plimsoll_host::config::Span;
+use serde::Serialize;
 
 use super::DutyArgs;
 use crate::exit::{Code, Failure, Outcome};
 use crate::given;
-use crate::output::say;
+use crate::output::{print, say};
 use crate::words;
 
 /// Pause between two progress messages.
@@ -26,10 +27,25 @@ pub(crate) struct DrainArgs {
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "36500d",
         value_parser = given::time)]
     wait: Option<Span>,
+    /// Changes nothing; ends with 1 unless the node is drained and empty, or unknown, so that it may go for good
+    #[arg(long, conflicts_with = "wait")]
+    check: bool,
+}
+
+#[derive(Serialize)]
+struct Drained {
+    spu: u32,
+    drained: bool,
 }
 
 pub(super) async fn run(args: DrainArgs, host: &Host) -> Outcome {
     let (id, connect, dry_run) = (SpuId(args.duty.spu), args.duty.connect.clone(), args.duty.change.dry_run);
+    if args.check {
+        let image = connect.connect(host).await?.metadata();
+        Left::of(&image, id).check_empty(id)?;
+        let text = |_: &Drained| format!("storage node {id} has no replicas, and gets none\n");
+        return print(args.duty.change, &Drained { spu: id.0, drained: true }, text);
+    }
     super::set(args.duty, SpuDuty::Draining, false, host).await?;
     match args.wait {
         Some(limit) if !dry_run => wait(&connect.connect(host).await?, id, limit.0, host).await,
@@ -113,6 +129,17 @@ impl Left {
         }
         Self { all, stuck, duty: image.spus.get(&id).map_or(SpuDuty::Draining, SpuInfo::duty) }
     }
+
+    /// Fails if the node has replicas, or may get some.
+    fn check_empty(&self, id: SpuId) -> Outcome {
+        let why = match (self.all, self.duty) {
+            (0, SpuDuty::Serving) => "may still get replicas".to_owned(),
+            (0, _) => return Ok(()),
+            (all, _) => format!("still has {all} replicas"),
+        };
+        let why = format!("storage node {id} {why}\nempty it first with `plimsoll spu drain {id} --wait`");
+        Err(Failure::new(Code::Failed, why))
+    }
 }
 
 #[cfg(test)]
@@ -146,6 +173,9 @@ mod tests {
         let left = Left::of(&image, SpuId(3));
         assert_eq!((left.all, left.stuck, left.duty), (2, vec!["t/0".to_owned()], SpuDuty::Draining));
         assert_eq!(Left::of(&image, SpuId(2)).all, 0);
+        image.spus.insert(SpuId(4), node(SpuDuty::Serving));
+        let may_go = [1, 2, 3, 4, 5].map(|id| Left::of(&image, SpuId(id)).check_empty(SpuId(id)).is_ok());
+        assert_eq!(may_go, [false, true, false, false, true]);
         let many: Vec<String> = (0..7).map(|index| format!("t/{index}")).collect();
         assert_eq!(named(&many), "t/0, t/1, t/2, t/3, t/4 and 2 more");
     }

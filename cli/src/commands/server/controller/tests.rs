@@ -25,6 +25,17 @@ fn the_own_address_comes_from_the_list() {
 }
 
 #[test]
+fn the_own_id_comes_from_the_list() {
+    let at = |address: &str| ControllerFile {
+        id: 0,
+        advertise: Some(address.to_owned()),
+        ..file(&["1@a:7001", "4@b:7001", "3@c:7001"])
+    };
+    assert_eq!(at("b:7001").plan().expect("it is listed").settings.raft.id, ControllerId(4));
+    assert!(at("d:7001").plan().expect_err("it is not listed").message.contains("--id"));
+}
+
+#[test]
 fn what_does_not_agree_is_named() {
     let cases: [(ControllerFile, &str); 18] = [
         (ControllerFile { id: 0, ..file(&[]) }, "--id"),

@@ -1,0 +1,66 @@
+# docs/kubernetes.md explains these values, and docs/configuration.md the keys in `settings`.
+image: localhost/plimsoll:latest
+imagePullSecrets: []
+clusterDomain: cluster.local
+# No two controllers and no two storage nodes on one host. Turn it off to try the chart on one machine.
+oneServerPerHost: true
+# Longest time that a pod waits for its turn to stop. Then it stops anyway.
+stopWaitSeconds: 86400
+serviceAccountAnnotations: {}
+
+controllers:
+  count: 3  # 1, 3 or 5; it can't be changed later
+  replaced: {}  # after the loss of a volume: {former id: new id}
+  storage: {size: 1Gi, className: ""}
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+    limits: {memory: 1Gi}
+  settings: {balance_replicas: true}
+  env: []
+  nodeSelector: {}
+  tolerations: []
+
+nodes:
+  count: 3
+  storage: {size: 20Gi, className: ""}
+  resources:
+    requests: {cpu: 500m, memory: 1Gi}
+    limits: {memory: 2Gi}
+  settings: {}
+  env: []
+  nodeSelector: {}
+  tolerations: []
+
+# Kafka clients outside of Kubernetes. In `host` and `annotations`, {n} stands for the number of the node.
+external:
+  type: ""  # NodePort or LoadBalancer
+  host: ""  # such as kafka-{n}.example.com; NodePort without it advertises the address of the pod's host
+  nodePortBase: 31000  # node n gets this port + n
+  annotations: {}
+
+# Set `secret` or `issuer`.
+tls:
+  secret: ""  # with ca.crt, tls.crt and tls.key
+  issuer: {}  # of cert-manager, such as {name: company, kind: ClusterIssuer}
+  plaintextInside: false  # also serve Kafka clients in Kubernetes without TLS, at port 9093
+
+# Users need TLS. Each secret has the key `password`.
+# - {name: admin, secret: admin-password, admin: true}
+# - {name: app, secret: app-password, permissions: [{topic: "orders*", allow: [produce, consume]}]}
+users: []
+
+# For the Prometheus operator.
+monitoring:
+  enabled: false
+  rules: true  # one release for each Prometheus needs them
+  labels: {}
+
+console:
+  enabled: false
+  readOnly: true
+  hosts: []  # further names under which browsers reach it
+  tlsSecret: ""  # with tls.crt and tls.key; needed with tls.secret
+
+objectStore:
+  url: ""  # s3://BUCKET/PREFIX
+  secret: ""  # with the key `credentials`
