@@ -113,8 +113,9 @@ class ControlPlane:
 
         def follow() -> None:
             with contextlib.suppress(OSError):
-                for line in self._request("GET", f"{path}?watch=1&timeoutSeconds=86400"):
+                for line in self._request("GET", f"{path}?watch=1&resourceVersion=0&timeoutSeconds=86400"):
                     event = json.loads(line)
+                    assert event["type"] != "ERROR", event
                     uid = event["object"]["metadata"]["uid"]
                     if event["type"] == "DELETED":
                         objects.pop(uid, None)

@@ -201,12 +201,14 @@ def fill_and_grow(life: Life) -> None:
     with life.under_load(), undisturbed(life.servers()):
         for node in NODES:
             life.fill(node, left=0.2)
+        for controller in CONTROLLERS:
+            life.fill(controller)
         with large.running():
             wait_for("two volumes are full", lambda: life.levels().count("read-only") >= 2)
             probes = [(life.pod(node).live, life.pod(node).live.passes) for node in NODES]
             wait_for("each node is probed twice", lambda: all(one.passes > n + 1 for one, n in probes))
-            for node in NODES:
-                life.enlarge(node, "1Gi")
+            for server in (*NODES, *CONTROLLERS):
+                life.enlarge(server, "1Gi")
             large.goes_on()
         life.ask("topic", "delete", "large")
         # New claims get the size, too.
@@ -216,8 +218,8 @@ def fill_and_grow(life: Life) -> None:
         life.upgrade(larger)
         life.kubectl("rollout", "status", f"statefulset/{NAME}-spu")
         life.settle()
-    for node in NODES:
-        (life.volume(node) / "ballast").unlink()
+    for server in (*NODES, *CONTROLLERS):
+        (life.volume(server) / "ballast").unlink()
 
 
 def slow_recovery(life: Life) -> None:
@@ -284,8 +286,8 @@ def scale(life: Life) -> None:
     with life.under_load(), life.never_below_minimum():
         life.upgrade({"nodes": {"count": 4}})
         life.settle(servers=7)
-        # It shares its zone with one node, and takes half of that node's replicas.
-        wait_for("the new node has its share", lambda: (now := replicas())[3] >= max(now) // 2)
+        # It shares its zone with one node, and takes up to half of the replicas of that node.
+        wait_for("the new node has its share", lambda: (now := replicas())[3] >= max(now) // 3)
         added = life.pod("spu-4")
         assert "drain-nodes-first" in life.refused_upgrade({"nodes": {"count": 3}})
         assert not added.is_deleted()

@@ -22,7 +22,9 @@ USERS: list[Json] = [
 ]
 PASSWORD = "correct horse"
 BALANCED: Json = {"external": {"type": "LoadBalancer", "host": "kafka-{n}.outside.test"}}
-STORE = {"url": "s3://records/main", "secret": "object-store"}
+# Only `config check` reads this.
+STORE: Json = {"url": "s3://records/main", "region": "here", "endpoint": "https://127.0.0.1:9000"}
+KEYS = "aws_access_key_id = made-up\naws_secret_access_key = made-up\n"
 
 PARTS: dict[str, Json] = {
     "defaults": {},
@@ -39,7 +41,8 @@ PARTS: dict[str, Json] = {
     "monitoring": {"monitoring": {"enabled": True, "labels": {"release": "prometheus"}}} | ISSUER,
     "console": {"console": {"enabled": True, "hosts": ["console.outside.test"]}},
     "console-tls": {"console": {"enabled": True, "readOnly": False}, "users": USERS} | ISSUER,
-    "object-store": {"objectStore": STORE},
+    "object-store": {"objectStore": STORE | {"secret": "object-store"}},
+    "object-store-role": {"objectStore": STORE | {"role": True}},
 }
 
 MISTAKES: list[tuple[Json, str]] = [
@@ -54,6 +57,7 @@ MISTAKES: list[tuple[Json, str]] = [
     ({"external": {"type": "NodePort"}} | ISSUER, "not in the certificate"),
     ({"tls": {"plaintextInside": True}}, "needs TLS"),
     ({"tls": {"secret": "own"}, "console": {"enabled": True}}, "console.tlsSecret"),
+    ({"objectStore": {"secret": "keys"}}, "objectStore.url"),
 ]
 
 
@@ -75,7 +79,7 @@ def check(world: World, part: str) -> None:
         release, {"secretName": "own", "dnsNames": names, "usages": ["server auth", "client auth"]}
     )
     release.add_secret("password", {"password": PASSWORD})
-    release.add_secret("object-store", {"credentials": "made up"})
+    release.add_secret("object-store", {"credentials": KEYS})
 
     release.install(values, "--no-hooks")
     place = Place("nowhere", "127.0.0.1")

@@ -61,6 +61,10 @@ console:
   hosts: []  # further names under which browsers reach it
   tlsSecret: ""  # with tls.crt and tls.key; needed with tls.secret
 
+# Give it `secret`, `role`, or the variables with the keys in nodes.env.
 objectStore:
   url: ""  # s3://BUCKET/PREFIX
-  secret: ""  # with the key `credentials`
+  region: ""
+  endpoint: ""  # of a server that is compatible with S3
+  secret: ""  # its key `credentials` has the file with the access keys
+  role: false  # use the role of the pod; see serviceAccountAnnotations

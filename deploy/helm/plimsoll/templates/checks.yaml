@@ -24,8 +24,11 @@
 {{- if and $v.console.enabled $v.tls.secret (not $v.console.tlsSecret) }}
 {{- fail "with tls.secret, the console needs its own certificate in console.tlsSecret" }}
 {{- end }}
-{{- if and $v.objectStore.secret (not $v.objectStore.url) }}
-{{- fail "objectStore.secret needs objectStore.url" }}
+{{- if and (compact (values $v.objectStore)) (not $v.objectStore.url) }}
+{{- fail "the object store needs objectStore.url" }}
+{{- end }}
+{{- if and $v.objectStore.secret $v.objectStore.role }}
+{{- fail "set only one of objectStore.secret and objectStore.role" }}
 {{- end }}
 
 {{- $ids := list }}

@@ -20,8 +20,10 @@
 - {name: HOST_IP, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}
 - {name: PLIMSOLL_KAFKA_LISTENER, value: {{ join "," . | quote }}}
 {{- end }}
-{{- with .Values.objectStore.url }}
-- {name: PLIMSOLL_OBJECT_STORE, value: {{ . | replace "$" "$$" | quote }}}
+{{- range $key, $ending := dict "url" "" "region" "_REGION" "endpoint" "_ENDPOINT" "role" "_ROLE" }}
+{{- with get $.Values.objectStore $key }}
+- {name: PLIMSOLL_OBJECT_STORE{{ $ending }}, value: {{ toString . | replace "$" "$$" | quote }}}
+{{- end }}
 {{- end }}
 {{- if .Values.objectStore.secret }}
 - {name: PLIMSOLL_OBJECT_STORE_CREDENTIALS, value: /etc/plimsoll/object-store/credentials}
