@@ -66,8 +66,12 @@ impl Alteration {
     pub async fn plan(client: &Client, host: &Host, request: AlterTopicRequest) -> Result<Self, PlanError> {
         let name = &request.name;
         let before = client.admin().describe_topic(name.clone()).await?.config.unwrap_or_default();
-        if let Err(error @ (ConfigError::CompactWithLimit | ConfigError::CompactWithTrim | ConfigError::CompactWithRemote | ConfigError::LocalWithoutRemote)) =
-            altered(&before, &request)
+        if let Err(
+            error @ (ConfigError::CompactWithLimit
+            | ConfigError::CompactWithTrim
+            | ConfigError::CompactWithRemote
+            | ConfigError::LocalWithoutRemote),
+        ) = altered(&before, &request)
         {
             return Err(PlanError::Refused(format!("INVALID_ARGUMENT: topic {name}: {error}")));
         }
@@ -202,7 +206,10 @@ fn shown(config: &TopicConfig) -> [(&'static str, String); 16] {
         ("timestamp-after-max", limit(config.timestamp_after_ms_max, span(config.timestamp_after_ms_max))),
         ("remote-storage", config.remote_storage.to_string()),
         ("local-retention", limit(config.local_retention_ms, span(config.local_retention_ms))),
-        ("local-retention-bytes", limit(config.local_retention_bytes, config.local_retention_bytes.to_string())),
+        (
+            "local-retention-bytes",
+            limit(config.local_retention_bytes, config.local_retention_bytes.to_string()),
+        ),
     ]
 }
 

@@ -107,10 +107,10 @@ pub use words::cluster::{
 };
 pub use words::disks::{
     BorrowRequest, BorrowResponse, CheckObjectStoreResponse, Cleaning, CleaningOfLog, CleaningWait,
-    DiskCause, DiskDetail, DiskLevel, DrillRequest, DrillResponse, LogSize, LogsOfTopic, PlanReclaimResponse,
-    ReclaimOfLog, ReclaimReason, RemoteSize, ReplaceRequest, ReplaceResponse, ScrubFinding, ScrubResponse,
-    ScrubbedFile, ScrubbedState, VolumeCleaning, VolumeFacts, VolumeInfo, VolumeRemote, VolumeState,
-FreeSpace,
+    DiskCause, DiskDetail, DiskLevel, DrillRequest, DrillResponse, FreeSpace, LogSize, LogsOfTopic,
+    PlanReclaimResponse, ReclaimOfLog, ReclaimReason, RemoteSize, ReplaceRequest, ReplaceResponse,
+    ScrubFinding, ScrubResponse, ScrubbedFile, ScrubbedState, VolumeCleaning, VolumeFacts, VolumeInfo,
+    VolumeRemote, VolumeState,
 };
 pub use words::errors::{ErrorDetail, LeaderHint, OutOfSync, Reason};
 pub use words::groups::{

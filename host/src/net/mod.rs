@@ -21,8 +21,8 @@ mod socket;
 mod stall;
 mod transport;
 mod url;
-mod web_client;
 pub mod web;
+mod web_client;
 
 use std::fmt;
 use std::future::Future;
