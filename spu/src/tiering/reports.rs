@@ -39,10 +39,10 @@ impl Reports {
     pub(super) async fn watch_store(self, mut images: Images) {
         match self.node.remote().tier() {
             Some(tier) => {
-                drop(futures::join!(self.keep_verified(&tier.store, images), self.report(Some(&tier.store))))
+                futures::join!(self.keep_verified(&tier.store, images), self.report(Some(&tier.store)));
             }
             None if images.wait_for(|image| image.object_store.is_some()).await.is_ok() => {
-                self.report(None).await
+                self.report(None).await;
             }
             None => {}
         }
@@ -94,7 +94,7 @@ impl Reports {
             let failure = self.node.remote().failure();
             match (before, &failure) {
                 (None, Some(error)) => {
-                    tracing::warn!("the node can't use the object store, and keeps trying: {error}")
+                    tracing::warn!("the node can't use the object store, and keeps trying: {error}");
                 }
                 (Some(_), None) => tracing::info!("the node can use the object store again"),
                 (None, None) | (Some(_), Some(_)) => {}
