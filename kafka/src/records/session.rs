@@ -25,6 +25,8 @@ pub(crate) const WITHOUT_SESSION: i32 = -1;
 pub(crate) const NEW_SESSION: i32 = 0;
 /// Pause between two reads while there are records, but fewer than the client waits for.
 const READ_AGAIN: Duration = Duration::from_millis(10);
+/// Longest wait of one read for the object store. The other partitions of the session are not read meanwhile.
+const DOWNLOAD_WAIT_MS: i32 = 50;
 
 /// The place for the session of one connection. Clones share it.
 #[derive(Clone, Default)]
@@ -142,8 +144,12 @@ impl Session {
             }
             // A client may wait for a minute. Its records take no memory meanwhile.
             drop(answer);
-            if supply == Supply::TooLittle {
+            if supply == Supply::TooLittle || request.max_wait_ms > 0 {
                 clock.sleep_until(deadline.min(clock.now() + READ_AGAIN)).await;
+            }
+            request.max_wait_ms = if supply == Supply::Coming { DOWNLOAD_WAIT_MS } else { 0 };
+            if supply == Supply::Coming {
+                continue;
             }
             tokio::select! {
                 () = self.partitions.changed() => {}

@@ -38,6 +38,8 @@ struct Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Supply {
     Nothing,
+    /// There are records, but they are still on their way from the object store.
+    Coming,
     TooLittle,
     /// Also after an error, or if there are more records than the limits of the client allow.
     Enough,
@@ -158,10 +160,11 @@ impl Partitions {
             let asked = || self.entries.get(&(name.into(), data.partition_index)).map(|entry| entry.offset);
             is_refused(data) || read_to.or_else(asked).is_some_and(|at| at < end(data, self.reads_committed))
         };
+        let has_urgent = || all().any(|(topic, data)| is_urgent(&topic.topic, data));
         match bytes {
-            _ if bytes >= bytes_min || all().any(|(topic, data)| is_urgent(&topic.topic, data)) => {
-                Supply::Enough
-            }
+            _ if bytes >= bytes_min => Supply::Enough,
+            0 if has_urgent() && !all().any(|(_, data)| is_refused(data)) => Supply::Coming,
+            _ if has_urgent() => Supply::Enough,
             0 => Supply::Nothing,
             _ => Supply::TooLittle,
         }
