@@ -39,7 +39,7 @@ pub(crate) async fn records_move_and_every_reader_finds_them(store: Store) -> Re
     rig.says(&["topic", "describe", "t"], "in the object store").await?;
     rig.says(&["disk"], "in the object store; uploads are up to date").await?;
     rig.says(&["doctor"], "wrote, read, listed and deleted").await?;
-    rig.says(&["topic", "alter", "t", "--cleanup-policy", "compact", "--yes"], "remote storage").await?;
+    rig.says(&["topic", "alter", "t", "--cleanup-policy", "compact"], "remote storage").await?;
     rig.cluster.spu(former).kill();
     rig.until("the election", |rig| rig.info().leader == new).await?;
 

@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Offset, PartitionId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::remote::log_of;
@@ -133,7 +134,7 @@ pub(crate) fn read(state: &mut State, partition: &PartitionId, offsets: Range<Of
     }
 }
 
-/// True while a log takes no batches, because a replica is short of room and an upload will make some.
+/// True while a log takes no batches, because a replica is short of room and an upload will make some. A full volume refuses at once.
 pub(crate) fn waits_for_upload(state: &State, partition: &PartitionId) -> bool {
     let waits = || {
         let progress = state.tiered.logs.get(partition)?;
@@ -143,6 +144,7 @@ pub(crate) fn waits_for_upload(state: &State, partition: &PartitionId) -> bool {
         let is_stalled = || progress.waits_since.is_some_and(|since| state.now() >= since + STALLED_AFTER);
         Some(
             (uploads.is_short() || leader.has_throttled_member())
+                && state.volume.level().level < DiskLevel::ReadOnly
                 && uploads.behind().0 > 0
                 && !is_stalled()
                 && state.context.shared.remote.failure.borrow().is_none(),
