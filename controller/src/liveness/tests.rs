@@ -24,6 +24,13 @@ fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
+/// Two nodes of a cluster that is in use, so that a third one has to wait before it is online.
+fn two_with_topic() -> Cluster {
+    let mut cluster = Cluster::of(2);
+    cluster.create_topic("t", crate::cluster::testing::TOPIC, &[&[1, 2]], 1);
+    cluster
+}
+
 impl World {
     fn of(cluster: Cluster) -> Self {
         let judge = Judge::new(LivenessSettings::default(), ms(0), cluster.index * 1000, &cluster.state);
@@ -236,7 +243,7 @@ fn a_probe_that_began_before_the_last_heartbeat_says_nothing() {
 
 #[test]
 fn a_joining_node_is_online_after_three_seconds_of_heartbeats() {
-    let mut world = World::of(Cluster::of(2));
+    let mut world = World::of(two_with_topic());
     world.cluster.register_as(3, 1, &[]);
     world.run_to(2000);
     world.beating.push((3, 0));
@@ -386,7 +393,7 @@ fn a_node_whose_volumes_are_all_stuck_is_offline() {
 
 #[test]
 fn a_node_that_registers_with_stuck_volumes_joins_once_they_move() {
-    let mut world = World::of(Cluster::of(3));
+    let mut world = World::of(Cluster::with_topic());
     world.beating = vec![(1, 19_999), (2, 0), (3, 0)];
     world.run_to(1000);
     world.beating = vec![(1, 20_000), (2, 0), (3, 0)];

@@ -144,6 +144,14 @@ impl Session {
             drop(answer);
             if supply == Supply::TooLittle {
                 clock.sleep_until(deadline.min(clock.now() + READ_AGAIN)).await;
+            } else if supply == Supply::OnItsWay {
+                let left =
+                    i32::try_from(deadline.saturating_sub(clock.now()).as_millis()).unwrap_or(i32::MAX);
+                let waiting = request.clone().with_topics(self.partitions.due()).with_max_wait_ms(left);
+                tokio::select! {
+                    answer = fetch::answer(broker, waiting, version) => return answer,
+                    () = self.partitions.changed() => continue,
+                }
             }
             tokio::select! {
                 () = self.partitions.changed() => {}

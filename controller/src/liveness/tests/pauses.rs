@@ -10,7 +10,7 @@ fn pause(world: &mut World, length: u64) {
 
 #[test]
 fn a_node_does_not_grow_older_while_the_judge_is_away() {
-    let mut world = World::of(Cluster::of(2));
+    let mut world = World::of(two_with_topic());
     world.cluster.register_as(3, 1, &[]);
     world.run_to(900);
     world.beating.push((3, 0));

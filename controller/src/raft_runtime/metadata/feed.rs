@@ -218,3 +218,31 @@ async fn run(
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::v1::entry::Change;
+
+    use super::super::MemoryStore;
+    use super::*;
+    use crate::cluster::testing::{Cluster, TOPIC};
+
+    #[tokio::test]
+    async fn an_entry_does_not_encode_its_topic_and_the_next_batch_does() {
+        let mut cluster = Cluster::of(3);
+        cluster.create_topic("t", TOPIC, &[&[1, 2, 3][..]; 1000], 2);
+        let mut feed =
+            MetadataFeed::start(&Host::real(), Box::new(MemoryStore::default()), true, Duration::ZERO);
+        let applied = cluster.apply(Change::SetInSync(cluster.in_sync(&[1, 2])));
+        feed.changed(&cluster.state, &applied.touched);
+        let bytes = |changes: &Changes| changes.values().flatten().map(Vec::len).sum::<usize>();
+        assert!(bytes(&feed.pending) < 1000);
+        feed.tend(&cluster.state, (cluster.index, 1), Duration::ZERO);
+        let written = feed.written.recv().await.unwrap();
+        assert_eq!(
+            written.batch.changes,
+            cluster.state.changed_records(&applied.touched).into_iter().collect::<Changes>()
+        );
+        assert!(bytes(&written.batch.changes) > 50_000);
+    }
+}

@@ -38,6 +38,8 @@ struct Entry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Supply {
     Nothing,
+    /// There are records, but a read must wait for them, for example for a download from the object store.
+    OnItsWay,
     TooLittle,
     /// Also after an error, or if there are more records than the limits of the client allow.
     Enough,
@@ -152,18 +154,20 @@ impl Partitions {
         let all =
             || response.responses.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
         let bytes: usize = all().map(|(_, data)| size(data)).sum();
-        let is_urgent = |name: &str, data: &PartitionData| {
+        let has_more = |name: &str, data: &PartitionData| {
             let batches = data.records.iter().flat_map(iter_batches).filter_map(Result::ok);
             let read_to = batches.last().map(|(header, _)| signed_long(header.end_offset().get()));
             let asked = || self.entries.get(&(name.into(), data.partition_index)).map(|entry| entry.offset);
-            is_refused(data) || read_to.or_else(asked).is_some_and(|at| at < end(data, self.reads_committed))
+            read_to.or_else(asked).is_some_and(|at| at < end(data, self.reads_committed))
         };
-        match bytes {
-            _ if bytes >= bytes_min || all().any(|(topic, data)| is_urgent(&topic.topic, data)) => {
-                Supply::Enough
-            }
-            0 => Supply::Nothing,
-            _ => Supply::TooLittle,
+        if bytes >= bytes_min || all().any(|(_, data)| is_refused(data)) {
+            return Supply::Enough;
+        }
+        match (bytes, all().any(|(topic, data)| has_more(&topic.topic, data))) {
+            (0, false) => Supply::Nothing,
+            (0, true) => Supply::OnItsWay,
+            (_, false) => Supply::TooLittle,
+            (_, true) => Supply::Enough,
         }
     }
 

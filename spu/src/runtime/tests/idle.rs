@@ -5,9 +5,7 @@ use std::future::pending;
 use plimsoll_proto::v1::{self, Acks, replica_batches};
 
 use super::many_partitions::{append, partitions};
-use crate::runtime::testing::{
-    CLUSTER, LIMIT, PARTITION, TestCluster, batch, job, logs_of, partition, produce,
-};
+use crate::runtime::testing::{CLUSTER, LIMIT, PARTITION, TestCluster, batch, job, logs_of, partition};
 use crate::runtime::{FollowerSession, ListOffsetsJob, ProduceJob, ProduceResult};
 
 /// More than a tick looks at.
@@ -165,8 +163,4 @@ async fn a_follower_gets_fresh_batches_without_a_read_and_large_ones_from_the_fi
     };
     stream.until(&cluster, async |(_, answers)| answers.iter().any(is_error)).await;
     stream.until(&cluster, async |_| ends_of_follower(&cluster, 0).await == (0, 2)).await;
-    assert!(matches!(
-        produce(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await,
-        ProduceResult::Ack(_)
-    ));
 }

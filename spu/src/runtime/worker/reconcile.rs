@@ -146,6 +146,8 @@ impl Reconcile<'_> {
         image: &MetadataImage,
         created: impl IntoIterator<Item = PartitionId>,
     ) {
+        // A new directory takes the level only once it has recorded its run.
+        self.follow_feature_level(image);
         let count = CREATED_AT_ONCE.min(self.retry.uncreated.len());
         let next: Vec<_> = self.retry.uncreated.drain(..count).collect();
         for partition in created.into_iter().chain(next.iter().copied()) {

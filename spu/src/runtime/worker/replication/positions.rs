@@ -21,7 +21,7 @@ const KEPT_MAX: Duration = Duration::from_secs(120);
 #[derive(Debug, Default)]
 pub(crate) struct Positions {
     by_leader: BTreeMap<SpuId, BTreeSet<PartitionId>>,
-    /// The level that kept positions stand for. Leaders make no difference between those that take records.
+    /// The level that kept positions stand for. Leaders make no difference between Normal and Reclaim.
     level: Option<DiskLevel>,
 }
 
@@ -40,7 +40,7 @@ impl Positions {
             // Records beyond the durable end of a failed device do not count, not even for the leader.
             return Vec::new();
         }
-        let level = Some(facts.level.max(DiskLevel::Throttle));
+        let level = Some(facts.level.max(DiskLevel::Reclaim));
         let is_new_level = std::mem::replace(&mut self.level, level) != level;
         if all || is_new_level {
             self.forget_kept(state, |other| is_new_level || other == leader);

@@ -9,6 +9,8 @@ use plimsoll_storage::log::Appended;
 
 /// For a larger batch, a read from the page cache costs little more than the copy.
 const BATCH_BYTES_MAX: usize = 32 << 10;
+/// A read from a file ends with its segment. This size, that of the smallest segment, also fits a segment of the follower.
+const READ_BYTES_MAX: usize = 64 << 10;
 const BYTES_MAX: usize = 2 << 20;
 const BATCHES_MAX: usize = 2048;
 
@@ -60,6 +62,7 @@ impl FreshBatches {
         (from, to): (Offset, Offset),
         bytes_max: usize,
     ) -> Option<(Bytes, Offset)> {
+        let bytes_max = bytes_max.min(READ_BYTES_MAX);
         let (mut found, mut bytes, mut last, mut next) = (Vec::new(), 0, from, from);
         while next < to && bytes <= bytes_max {
             let (batch, end) = self.batches.get(&(partition, epoch, next))?;
