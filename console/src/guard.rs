@@ -14,7 +14,7 @@ use crate::Console;
 /// Longest time from the head of a request to its answer. It also ends a client that sends its form slowly.
 const ANSWER_MAX: Duration = Duration::from_secs(90);
 
-const HEADERS: [(&str, &str); 7] = [
+const HEADERS: [(&str, &str); 6] = [
     (
         "content-security-policy",
         "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -25,7 +25,6 @@ const HEADERS: [(&str, &str); 7] = [
     // With `no-referrer`, browsers would send `Origin: null` with our own forms.
     ("referrer-policy", "same-origin"),
     ("cross-origin-resource-policy", "same-origin"),
-    ("cross-origin-opener-policy", "same-origin"),
     ("cache-control", "no-store"),
 ];
 

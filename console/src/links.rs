@@ -50,7 +50,6 @@ pub(crate) fn drain(spu: u32) -> String {
     to("/change/drain", &[("spu", &spu.to_string())])
 }
 
-/// The name is encoded twice. It passes through a form, and browsers change line ends in forms.
 pub(crate) fn reset(group: &str) -> String {
-    to("/change/reset", &[("group", &encoded(group))])
+    to("/change/reset", &[("group", group)])
 }

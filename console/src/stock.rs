@@ -32,6 +32,8 @@ pub(crate) struct Stocked {
     /// Size and rate of all copies.
     pub(crate) disk_bytes: u64,
     pub(crate) fill_bytes_per_s: u64,
+    /// Absent unless the topic has remote storage.
+    pub(crate) remote_bytes: Option<u64>,
     /// Everything since this time can be read, in milliseconds since 1970.
     pub(crate) readable_since_ms: Option<u64>,
 }
@@ -72,6 +74,9 @@ impl Stocked {
             topic.records = topic.records.saturating_add(size.high_watermark.saturating_sub(size.log_start));
             topic.bytes = topic.bytes.saturating_add(size.bytes);
             topic.disk_bytes = topic.disk_bytes.saturating_add(size.disk_bytes);
+            if let Some(remote) = size.remote {
+                topic.remote_bytes = Some(topic.remote_bytes.unwrap_or(0).saturating_add(remote.bytes));
+            }
         }
         topic
     }

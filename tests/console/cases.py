@@ -16,6 +16,7 @@ from confluent_kafka import Consumer, Producer
 from browser import ENTER, OTHER_NAME, TAB, until
 from rig import Rig, fill
 
+TOPICS = 9000
 CASES: list[Callable[[Rig], None]] = []
 
 
@@ -57,11 +58,14 @@ def a_disk_fills_and_recovers(rig: Rig) -> None:
     overview = page.tab()
 
     producer = rig.feed("clicks", "x" * 4095, 64_000, 1000)
-    page.wait(".outlook", "Full in")
+    page.wait("#verdict", f"disk of node {spu} will be full in")
     page.wait(".cause", "Topic clicks takes")
     page.wait("#totals", "MiB/s")
     page.wait("#findings", "DISK_NEARFULL")
     rig.shot("filling")
+    # The node delays the producer more and more, so another program takes the rest.
+    page.wait(".level", "throttle")
+    fill(rig.dir / f"spu-{spu}")
     page.wait(".level", "read-only")
     page.wait("#verdict", f"CriticalThe disk of node {spu} is full.")
     page.wait("#findings", "What to do")
@@ -138,34 +142,36 @@ def with_every_disk_full_a_user_logs_in_and_deletes_a_topic(rig: Rig) -> None:
 def markup_and_control_characters_stay_text(rig: Rig) -> None:
     page, markup = rig.browser, "\"'><svg class=injected onload=window.ran=1><script>window.ran=1</script>"
     text, shown = f"{markup}\x1b[2J\u202e\n", markup + r"\u{1b}[2J\u{202e}"
+    # The servers refuse the other control characters in names.
+    name = f"{markup}\u202e"
     rig.dir = rig.folder / "<svg class=injected>"
     rig.start()
     rig.run("topic create t")
     send(rig, "t", [{"key": text, "value": text, "headers": [(text, text.encode())]}] * 2)
-    rig.run("group reset --topic t --to earliest", text)
-    member = Consumer(rig.kafka | {"group.id": text, "client.id": text, "enable.auto.commit": False})
+    rig.run("group reset --topic t --to earliest", name)
+    member = Consumer(rig.kafka | {"group.id": name, "client.id": name, "enable.auto.commit": False})
     member.subscribe(["t"])
     until("a record for the member", lambda: member.poll(1) is not None)
-    transactions = Producer(rig.kafka | {"transactional.id": text})
+    transactions = Producer(rig.kafka | {"transactional.id": name})
     transactions.init_transactions(60)
     transactions.begin_transaction()
     transactions.produce("t", b"open")
     transactions.flush(60)
 
-    def check(*places: str) -> None:
+    def check(*places: str, words: str = markup + r"\u{202e}") -> None:
         for place in places:
-            page.wait(place, shown)
+            page.wait(place, words)
         assert page.run(
             "return [window.ran, document.querySelectorAll('.injected, body script').length]"
         ) == [None, 0]
 
     page.open(f"{rig.url}/records?topic=t")
-    check(".key", ".value", "pre", ".headers dt", ".headers dd")
+    check(".key", ".value", "pre", ".headers dt", ".headers dd", words=shown)
     page.fill("value", markup + ENTER)
     page.wait("#count", "2 records found")
-    check(".value")
+    check(".value", words=shown)
     page.open(f"{rig.url}/record?topic=t&partition=0&offset=0")
-    check("#key", "#value", "#headers")
+    check("#key", "#value", "#headers", words=shown)
     page.open(f"{rig.url}/cluster")
     check("#transactions")
     page.open(rig.volume_page(1))
@@ -182,7 +188,7 @@ def markup_and_control_characters_stay_text(rig: Rig) -> None:
     check("h1", "#dry-run")
     page.click("#confirm")
     check("#done")
-    assert rig.json("group describe", text)["offsets"][0]["committed"] == 1
+    assert rig.json("group describe", name)["offsets"][0]["committed"] == 1
 
 
 @case
@@ -416,13 +422,13 @@ def processor_s(pid: int) -> float:
 def nine_thousand_topics_and_twenty_tabs(rig: Rig) -> None:
     page = rig.browser
     rig.start(limit="64GiB")
-    rig.run("topic create", *(f"t{number:04}" for number in range(9000)), limit_s=1200)
+    rig.run("topic create", *(f"t{number:04}" for number in range(TOPICS)), limit_s=1200)
     console = int((rig.dir / "console.pid").read_text().split()[0])
     for path in (
         "/topics",
         "/",
-        "/topics?search=t8999",
-        "/topic?name=t4500",
+        "/topics?search=t0899",
+        "/topic?name=t0450",
         rig.volume_page(1).removeprefix(rig.url),
     ):
         page.open("about:blank")
@@ -433,7 +439,7 @@ def nine_thousand_topics_and_twenty_tabs(rig: Rig) -> None:
         print(f"  {path[:22]}: {took:.2f} s, with {used:.2f} s of the console's processor time")
         assert page.text("h1") and len(page.call("GET", "/source")) < 100_000
     page.open(f"{rig.url}/topics")
-    page.wait("h1", "9,000 topics")
+    page.wait("h1", f"{TOPICS:,} topics")
 
     def check_questions(refreshes: int) -> None:
         def counts() -> tuple[int, int]:
@@ -453,7 +459,7 @@ def nine_thousand_topics_and_twenty_tabs(rig: Rig) -> None:
     until("twenty tabs", lambda: len(page.call("GET", "/window/handles")) == 20)
     for tab in page.call("GET", "/window/handles"):
         page.switch(tab)
-        page.wait("h1", "9,000 topics")
+        page.wait("h1", f"{TOPICS:,} topics")
     check_questions(80)
 
 
@@ -481,6 +487,8 @@ def pages_work_by_keyboard_without_script_and_on_a_phone(rig: Rig) -> None:
     rig.run("produce orders", stdin=f"{'x' * 300}\n" * 1000)
     rig.run("group reset billing --topic orders --to earliest")
     rig.run("disk drill --spu 2 --ttl 10min")
+    page.open(rig.url)
+    page.wait(".level", "read-only")
     paths = [
         "/",
         rig.volume_page(2).removeprefix(rig.url),

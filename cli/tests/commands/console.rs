@@ -139,7 +139,7 @@ fn each_change_has_a_dry_run_and_its_command_and_undo_work() {
     }
     browser.get("/change/limit?topic=orders&retention=soon").has(400, &["not a length of time"]);
 
-    must(&cluster, "topic create clicks --on-pressure trim --segment-bytes 64KiB");
+    must(&cluster, "topic create clicks --on-pressure trim --segment-bytes 64KiB --batch-bytes-max 64KiB");
     let lines = format!("{}\n", "x".repeat(999)).repeat(1000);
     assert_eq!(cluster.produce(&["clicks", "--batch-bytes", "16KiB"], lines.as_bytes()).0, 0);
     let start =

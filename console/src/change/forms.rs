@@ -1,7 +1,6 @@
 //! The form of each change.
 
 use maud::{Markup, html};
-use percent_encoding::percent_decode_str;
 use plimsoll_advice::words::pressure_name;
 use plimsoll_client::{MetadataImage, TopicConfig};
 use plimsoll_host::config::{ByteSize, Span};
@@ -49,15 +48,8 @@ pub(crate) struct Fields {
     pub(super) spu: u32,
     pub(super) volume: String,
     pub(super) target_free: String,
-    /// Still encoded once: see [`links::reset`].
-    group: String,
+    pub(super) group: String,
     pub(super) to: String,
-}
-
-impl Fields {
-    pub(super) fn group(&self) -> String {
-        percent_decode_str(&self.group).decode_utf8_lossy().into_owned()
-    }
 }
 
 pub(super) struct ChangeForm {
@@ -96,7 +88,7 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
                 (field("Continue at", "to", &fields.to, "earliest, latest, an offset, or an age such as 1h"))
                 (field("Only in this topic", "topic", topic, "all that it has read"))
             };
-            (format!("Reset group {}", line(&fields.group())), Some(inputs), links::group(&fields.group()))
+            (format!("Reset group {}", line(&fields.group)), Some(inputs), links::group(&fields.group))
         }
         Kind::Drain => (format!("Drain node {spu}"), None, "/cluster".to_owned()),
     };

@@ -42,8 +42,8 @@ async fn preview_page(visit: &Visit, kind: Kind, fields: &Fields, query: &str) -
     let dry_run = dry_run(visit, kind, fields, query).await;
     let body = html! {
         h1 { (form.title) }
-        (form.inputs)
         @match &dry_run { Ok(shown) => (shown), Err(problem) => (problem.notice()), }
+        (form.inputs)
         p { a href=(form.back) { "Go back without a change" } }
     };
     let status = dry_run.err().map_or(StatusCode::OK, |problem| problem.status);

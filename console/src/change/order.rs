@@ -97,7 +97,8 @@ impl Order {
             Kind::Delete => (Action::Delete(topic.clone()), Typed::new("topic delete", &[topic])),
             Kind::Reset => {
                 let Some(to) = given(&fields.to, str::parse)? else { return Ok(None) };
-                let (group, flags) = (fields.group(), [("--topic", topic.as_str()), ("--to", &fields.to)]);
+                let (group, flags) =
+                    (fields.group.clone(), [("--topic", topic.as_str()), ("--to", &fields.to)]);
                 let command = with_flags(Typed::new("group reset", &[&group]), &flags);
                 let topic = given(topic, |topic| Ok(topic.to_owned()))?;
                 (Action::Reset(Wanted { group, topic, partitions: Vec::new(), to }), command)

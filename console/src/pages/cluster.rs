@@ -2,6 +2,7 @@
 
 use axum::response::Response;
 use maud::{Markup, html};
+use plimsoll_advice::health::Code;
 use plimsoll_advice::words::{self, hex, span};
 use plimsoll_client::{
     AlertState, ControllerStatus, ListAlertsResponse, MetadataImage, ReplicaAssignment, SpuDuty, SpuState,
@@ -77,7 +78,7 @@ fn nodes(visit: &Visit, figures: &Figures) -> Markup {
                 }
                 td.name { @if info.rack.is_empty() { (UNKNOWN) } @else { (line(&info.rack)) } }
                 td { (volumes.iter().map(|it| it.leaders).sum::<u32>()) " of " (volumes.iter().map(|it| it.replicas).sum::<u32>()) }
-                td.name { @for volume in volumes { div { a href=(links::volume(volume)) { (line(&volume.path)) } } } }
+                td.path { @for volume in volumes { div { a href=(links::volume(volume)) { (line(&volume.path)) } } } }
                 td.end {
                     @if visit.may_change() { a href=(links::drain(info.spu_id)) aria-label={ "Drain node " (info.spu_id) } { "Drain" } }
                 }
@@ -147,10 +148,17 @@ fn transactions(open: &[TransactionInfo], now_ms: u64) -> Markup {
 fn alerts(listed: &ListAlertsResponse, now_ms: u64) -> Markup {
     let rows = listed.alerts.iter().filter_map(|status| {
         let alert = status.alert.as_ref()?;
-        let tone = if status.state() == AlertState::Firing { Tone::Bad } else { Tone::Plain };
+        let (tone, state) = match status.state() {
+            // It shows receivers that notifications arrive.
+            AlertState::Firing if alert.code == Code::Watchdog.name() => {
+                (Tone::Plain, "always fires".to_owned())
+            }
+            AlertState::Firing => (Tone::Bad, "firing".to_owned()),
+            state => (Tone::Plain, last_word(state.as_str_name())),
+        };
         Some(html! {
             tr id={ "alert-" (links::encoded(&alert.id)) } {
-                td { (tag(tone, &last_word(status.state().as_str_name()))) }
+                td { (tag(tone, &state)) }
                 td { (line(&alert.code)) }
                 td.name { (line(&alert.subject)) }
                 td { (span(now_ms.saturating_sub(alert.since_ms))) " ago" }

@@ -40,7 +40,7 @@ pub(super) fn level(volume: &Volume, is_old: bool) -> Markup {
             @match level {
                 _ if is_old => (tag(Tone::Plain, &format!("old: {level}"))),
                 "normal" => (tag(Tone::Good, level)),
-                "reclaim" => (tag(Tone::Warn, "reclaim: making room")),
+                "reclaim" => (tag(Tone::Warn, "reclaim: short of room")),
                 "throttle" => (tag(Tone::Warn, "throttle: delays producers")),
                 "read-only" => (tag(Tone::Bad, "read-only: refuses records")),
                 _ => (tag(Tone::Bad, level)),
@@ -49,19 +49,24 @@ pub(super) fn level(volume: &Volume, is_old: bool) -> Markup {
     }
 }
 
-/// Answers the first question about a disk: how long will it last?
-pub(super) fn outlook(volume: &Volume, is_old: bool) -> String {
-    match (volume.level, volume.time_to_full_ms) {
-        _ if is_old => "No recent figures".to_owned(),
-        (Some("failed"), _) => "Failed".to_owned(),
-        (Some("read-only"), _) if volume.drill_ms.is_some() => "Full in a drill".to_owned(),
-        (Some("read-only"), _) if volume.hold_ms.is_some() => "Has room again, and waits".to_owned(),
-        (Some("read-only"), _) => "Full".to_owned(),
-        (_, Some(ms)) if ms <= HORIZON_MS => format!("Full in {}", span(ms)),
-        (_, Some(_)) => "Lasts over a month".to_owned(),
-        (Some("normal"), None) => "Not filling".to_owned(),
-        (_, None) => "Nearly full".to_owned(),
-    }
+/// Answers the first question about a disk: how long will it last? Also gives the end of a sentence about the disk.
+pub(super) fn outlook(volume: &Volume, is_old: bool) -> (String, String) {
+    let (label, sentence) = match (volume.level, volume.time_to_full_ms) {
+        _ if is_old => ("No recent figures", "has no recent figures"),
+        (Some("failed"), _) => ("Failed", "has failed"),
+        (Some("read-only"), _) if volume.drill_ms.is_some() => ("Full in a drill", "acts as full in a drill"),
+        (Some("read-only"), _) if volume.hold_ms.is_some() => ("On hold", "has room again, and is on hold"),
+        (Some("read-only"), _) => ("Full", "is full"),
+        (_, Some(ms)) if ms <= SOON_MS => {
+            return (format!("Full in {}", span(ms)), format!("will be full in {}", span(ms)));
+        }
+        (Some("normal"), Some(ms)) if ms <= HORIZON_MS => {
+            return (format!("Lasts {} at this rate", span(ms)), format!("lasts {}", span(ms)));
+        }
+        (Some("normal"), _) => ("Not filling", "is not filling"),
+        _ => ("Nearly full", "is nearly full"),
+    };
+    (label.to_owned(), sentence.to_owned())
 }
 
 pub(super) fn bar(volume: &Volume) -> Markup {
@@ -91,9 +96,9 @@ pub(super) fn bar(volume: &Volume) -> Markup {
 pub(super) fn legend() -> Markup {
     html! {
         ul.legend id="legend" {
-            li.ours { "Plimsoll" }
+            li.ours { "records" }
             li.others { "other files" }
-            li.mark.reclaim { "makes room" }
+            li.mark.reclaim { "from here on: reclaims" }
             li.mark.throttle { "delays producers" }
             li.mark.read-only { "refuses records" }
         }
@@ -122,12 +127,8 @@ pub(super) fn cause(volume: &Volume, topics: &[Taken]) -> Markup {
     }
 }
 
-/// The rate at which the free space shrinks or grows.
-pub(super) fn pace(volume: &Volume) -> String {
-    let sign = match volume.fill_bytes_per_s {
-        0 => "",
-        1.. => "+",
-        _ => "\u{2212}",
-    };
-    format!("{sign}{}", rate(volume.fill_bytes_per_s.unsigned_abs()))
+/// The way in which the volume changes, and its rate.
+pub(super) fn pace(volume: &Volume) -> (&'static str, String) {
+    let way = if volume.fill_bytes_per_s < 0 { "empties at" } else { "fills at" };
+    (way, rate(volume.fill_bytes_per_s.unsigned_abs()))
 }

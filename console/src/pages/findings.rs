@@ -2,19 +2,35 @@
 
 use maud::{Markup, html};
 use plimsoll_advice::health::{Code, Finding, Severity};
+use plimsoll_advice::volume::Volume;
 use plimsoll_advice::words::span;
 
+use super::disk;
 use crate::parts::{Tone, tag};
 use crate::text::{block, line, prose};
 
 const MEMBERS_MAX: usize = 10;
 
 /// The first finding is open, unless it is only a note.
-pub(super) fn list<'a>(findings: impl Iterator<Item = &'a Finding>, now_ms: u64) -> Markup {
-    html! { @for (at, finding) in findings.enumerate() { (one(finding, at == 0, now_ms)) } }
+pub(super) fn list<'a>(
+    findings: impl Iterator<Item = &'a Finding>,
+    volumes: &[Volume],
+    now_ms: u64,
+) -> Markup {
+    html! { @for (at, finding) in findings.enumerate() { (one(finding, volumes, at == 0, now_ms)) } }
 }
 
-fn one(finding: &Finding, is_first: bool, now_ms: u64) -> Markup {
+/// Calls a volume at the beginning of a text as the pages do. The path stays if its node has several.
+pub(super) fn short(text: &str, volumes: &[Volume]) -> String {
+    let is_alone = |volume: &Volume| volumes.iter().filter(|other| other.spu == volume.spu).count() == 1;
+    let renamed = volumes.iter().find_map(|volume| {
+        let rest = text.strip_prefix(&disk::name(volume)).filter(|_| is_alone(volume))?;
+        Some(format!("Disk of node {}{rest}", volume.spu))
+    });
+    line(renamed.as_deref().unwrap_or(text))
+}
+
+fn one(finding: &Finding, volumes: &[Volume], is_first: bool, now_ms: u64) -> Markup {
     let (tone, severity) = match finding.severity {
         Severity::Note => (Tone::Plain, "note"),
         Severity::Degraded => (Tone::Warn, "degraded"),
@@ -25,13 +41,13 @@ fn one(finding: &Finding, is_first: bool, now_ms: u64) -> Markup {
             summary {
                 (tag(tone, severity)) " " strong { (finding.code) }
                 @if let Some(since) = finding.since_ms { span.dim { " for " (span(now_ms.saturating_sub(since))) } }
-                span.summary { (line(&finding.summary)) }
+                span.summary { (short(&finding.summary, volumes)) }
             }
             // The summary has already named a single member.
             @if finding.members.len() > 1 {
                 ul {
                     @for member in finding.members.iter().take(MEMBERS_MAX) {
-                        li { (line(&member.name)) ": " (line(&member.detail)) }
+                        li { (short(&member.name, volumes)) ": " (line(&member.detail)) }
                     }
                     @if finding.members.len() > MEMBERS_MAX {
                         li { "and " (finding.members.len() - MEMBERS_MAX) " more" }

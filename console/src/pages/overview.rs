@@ -63,7 +63,7 @@ async fn page(visit: &Visit) -> Answer<Page> {
             @if !figures.findings.is_empty() {
                 section id="findings" {
                     h2 { @if tone == Tone::Good { "Notes" } @else { "What is wrong" } }
-                    (findings::list(figures.findings.iter(), visit.now_ms()))
+                    (findings::list(figures.findings.iter(), &figures.volumes, visit.now_ms()))
                 }
             }
         }
@@ -86,14 +86,9 @@ fn headline(figures: &Figures, tone: Tone, worst: Option<&Volume>) -> Markup {
             (_, Some(volume), _) => {
                 @if tone == Tone::Good { "But the " } @else { "The " }
                 a href=(links::volume(volume)) { "disk of node " (volume.spu) }
-                @match disk::outlook(volume, false).to_lowercase() {
-                    state if state.starts_with("has ") => { " " (state) "." },
-                    state if state == "failed" => " has failed.",
-                    state if state.starts_with("lasts ") => " is nearly full.",
-                    state => { " is " (state) "." },
-                }
+                " " (disk::outlook(volume, false).1) "."
             },
-            (Tone::Warn | Tone::Bad, None, Some(finding)) => (line(&finding.summary)),
+            (Tone::Warn | Tone::Bad, None, Some(finding)) => (findings::short(&finding.summary, &figures.volumes)),
             _ => "Nothing is wrong, and no disk is about to fill.",
         }
     }
@@ -106,8 +101,8 @@ fn totals(figures: &Figures) -> Markup {
     let shown = |bytes: Option<u64>| bytes.map_or_else(|| UNKNOWN.to_owned(), rate);
     html! {
         dl.figures id="totals" {
-            (figure("In", shown(figures.traffic.map(|(taken, _)| taken))))
-            (figure("Out", shown(figures.traffic.map(|(_, given)| given))))
+            (figure("Bytes in", shown(figures.traffic.map(|(taken, _)| taken))))
+            (figure("Bytes out", shown(figures.traffic.map(|(_, given)| given))))
             (figure("Nodes up", format!("{online} of {}", nodes.len())))
             (figure("Topics", count(figures.status.topics.into())))
         }
@@ -121,7 +116,7 @@ fn row(visit: &Visit, volume: &Volume, stock: Option<&Stock>) -> Markup {
         article class={ "disk " (tone.class()) } id={ "volume-" (volume.volume_id) } {
             div.spread {
                 h3 { a href=(links::volume(volume)) { "Node " (volume.spu) } " " (disk::level(volume, is_old)) }
-                strong.outlook { (disk::outlook(volume, is_old)) }
+                strong.outlook { (disk::outlook(volume, is_old).0) }
             }
             (disk::bar(volume))
             div.spread.dim {
@@ -129,14 +124,15 @@ fn row(visit: &Visit, volume: &Volume, stock: Option<&Stock>) -> Markup {
                 @if volume.level.is_some() {
                     span {
                         (size(volume.free_bytes)) " free of " (size(volume.capacity_bytes))
-                        @if !is_old && volume.fill_bytes_per_s != 0 { " \u{b7} " (disk::pace(volume)) }
+                        @let (way, pace) = disk::pace(volume);
+                        @if !is_old && tone != Tone::Good && volume.fill_bytes_per_s != 0 { ", " (way) " " (pace) }
                     }
                 }
             }
             @if let Some(stock) = stock {
                 p.spread {
                     (disk::cause(volume, &taken(&stock.sizes, std::slice::from_ref(volume), &stock.image)))
-                    a.button href=(links::volume(volume)) { "Make room" }
+                    a.button.primary href=(links::volume(volume)) { "Make room" }
                 }
             } @else if !why(volume).is_empty() {
                 p.dim { (line(&why(volume))) }

@@ -1,6 +1,7 @@
 //! The list of topics, and one topic with its partitions and settings.
 
 use std::cmp::Reverse;
+use std::time::Duration;
 
 use axum::extract::Query;
 use axum::response::Response;
@@ -9,7 +10,7 @@ use plimsoll_advice::alter::settings;
 use plimsoll_advice::sizes::Size;
 use plimsoll_advice::words::span;
 use plimsoll_client::{PartitionId, PartitionInfo, SpuId, TopicId};
-use plimsoll_host::config::ByteSize;
+use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_proto::group::is_internal;
 
 use super::Asked;
@@ -40,7 +41,7 @@ pub(crate) async fn list(visit: Visit, Query(asked): Query<Asked>) -> Response {
         links::to("/topics", &[("search", &asked.search), ("sort", &asked.sort), ("page", page)])
     };
     let (shown, pages) = paged(&topics, &asked.page, link);
-    let columns = ["Topic", "Size and limit", "Reads back", "On all disks", "Writes", "Partitions", ""];
+    let columns = ["Topic", "Size and limit", "Readable back to", "On all disks", "Writes", "Partitions", ""];
     let body = html! {
         h1 { (counted(topics.len(), "topic")) }
         form.row id="search" role="search" {
@@ -89,8 +90,8 @@ fn against_limit(topic: &Stocked) -> Markup {
 
 fn reads_back(topic: &Stocked, now_ms: u64) -> Markup {
     html! {
-        (topic.readable_since_ms.map_or_else(|| UNKNOWN.to_owned(), |ms| span(now_ms.saturating_sub(ms))))
-        @if topic.config.retention_ms > 0 { span.dim { " of " (span(topic.config.retention_ms)) } }
+        (topic.readable_since_ms.map_or_else(|| UNKNOWN.to_owned(), |ms| span(now_ms.saturating_sub(ms)) + " ago"))
+        @if topic.config.retention_ms > 0 { span.dim { ", keeps " (Span(Duration::from_millis(topic.config.retention_ms)).to_string()) } }
     }
 }
 
@@ -125,9 +126,10 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
         (warning("missing", &stock.missing))
         dl.card.figures id="sizes" {
             (figure("Size and limit", against_limit(topic)))
-            (figure("Reads back", reads_back(topic, visit.now_ms())))
+            (figure("Readable back to", reads_back(topic, visit.now_ms())))
             (figure("Records", if topic.is_known { count(topic.records) } else { UNKNOWN.to_owned() }))
             (figure("On all disks", html! { @if topic.is_known { (size(topic.disk_bytes)) } @else { (UNKNOWN) } }))
+            @if let Some(bytes) = topic.remote_bytes { (figure("In the object store", size(bytes))) }
             (figure("Writes", rate(topic.fill_bytes_per_s)))
         }
         h2 { (counted(topic.partitions, "partition")) }

@@ -115,7 +115,7 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
         (fillers(visit, &stock, &topics))
         (readers(figures, &topics))
         @if !own.is_empty() {
-            section id="findings" { h2 { "What is wrong" } (findings::list(own.into_iter(), visit.now_ms())) }
+            section id="findings" { h2 { "What is wrong" } (findings::list(own.into_iter(), &figures.volumes, visit.now_ms())) }
         }
     };
     Ok(Page::live(Section::Overview, &title, body))
@@ -130,16 +130,17 @@ fn state(figures: &Figures, volume: &Volume, is_old: bool, topics: &[Taken]) -> 
     };
     html! {
         section class={ "card disk " (disk::tone(volume, is_old).class()) } id="state" {
-            p.spread { strong.outlook { (disk::outlook(volume, is_old)) } @if !is_old { (disk::cause(volume, topics)) } }
+            p.spread { strong.outlook { (disk::outlook(volume, is_old).0) } @if !is_old { (disk::cause(volume, topics)) } }
             (disk::bar(volume))
             (disk::legend())
             dl.figures id="sizes" {
                 (figure("Free", known(Some(volume.free_bytes))))
-                (figure("Plimsoll", known(Some(volume.used_bytes))))
+                (figure("Used by Plimsoll", known(Some(volume.used_bytes))))
                 (figure("Other files", known(volume.others_bytes)))
                 (figure("Capacity", known(Some(volume.capacity_bytes))))
                 (figure("Read-only below", known(Some(volume.marks.read_only_enter_bytes))))
-                (figure("Grows by", if is_old { UNKNOWN.to_owned() } else { disk::pace(volume) }))
+                @let (way, pace) = disk::pace(volume);
+                @if !is_old { (figure(&capital(way), pace)) }
             }
             @if !coming.is_empty() {
                 p id="coming" {
@@ -184,6 +185,7 @@ fn room(visit: &Visit, volume: &Volume, detail: &Detail) -> Markup {
                         "What blocks reclaim"
                         @if volume.reclaim_missing_bytes > 0 { " (" (size(volume.reclaim_missing_bytes)) " missing)" }
                     }
+                    p { "A topic keeps its records until they pass its limits, unless it allows trimming." }
                     ul { @for reason in reasons.split("; ") { li { (line(reason)) } } }
                 }
             }

@@ -169,7 +169,7 @@ fn row(topic: &str, record: &Excerpt) -> Markup {
     html! {
         details.record id={ "record-" (record.partition) "-" (record.offset) } {
             summary {
-                span.place.dim { "partition " (record.partition) " \u{b7} offset " (record.offset) " \u{b7} " (super::time(record.timestamp_ms)) }
+                span.place.dim { "partition " (record.partition) " \u{b7} offset " (record.offset) " \u{b7} " time { (super::time(record.timestamp_ms)) } }
                 @if !record.key.is_null() { span.key { span.dim { "key " } (record.key.brief()) } }
                 span.value { (record.value.brief()) }
             }
