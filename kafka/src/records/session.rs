@@ -25,8 +25,6 @@ pub(crate) const WITHOUT_SESSION: i32 = -1;
 pub(crate) const NEW_SESSION: i32 = 0;
 /// Pause between two reads while there are records, but fewer than the client waits for.
 const READ_AGAIN: Duration = Duration::from_millis(10);
-/// Longest wait of one read for the object store. The other partitions of the session are not read meanwhile.
-const DOWNLOAD_WAIT_MS: i32 = 50;
 
 /// The place for the session of one connection. Clones share it.
 #[derive(Clone, Default)]
@@ -144,12 +142,16 @@ impl Session {
             }
             // A client may wait for a minute. Its records take no memory meanwhile.
             drop(answer);
-            if supply == Supply::TooLittle || request.max_wait_ms > 0 {
+            if supply == Supply::TooLittle {
                 clock.sleep_until(deadline.min(clock.now() + READ_AGAIN)).await;
-            }
-            request.max_wait_ms = if supply == Supply::Coming { DOWNLOAD_WAIT_MS } else { 0 };
-            if supply == Supply::Coming {
-                continue;
+            } else if supply == Supply::OnItsWay {
+                let left =
+                    i32::try_from(deadline.saturating_sub(clock.now()).as_millis()).unwrap_or(i32::MAX);
+                let waiting = request.clone().with_topics(self.partitions.due()).with_max_wait_ms(left);
+                tokio::select! {
+                    answer = fetch::answer(broker, waiting, version) => return answer,
+                    () = self.partitions.changed() => continue,
+                }
             }
             tokio::select! {
                 () = self.partitions.changed() => {}
