@@ -185,6 +185,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             w.info().volumes.push(other);
             w.info().volumes[0].state = VolumeState::Stalled.into();
         }),
+        (Code::ObjectStoreFailed, |w| w.facts().remote.get_or_insert_default().failure = "503".to_owned()),
         (Code::DiskFull, |w| level(w, DiskLevel::ReadOnly, DiskCause::Bytes, GIB)),
         (Code::DiskInodes, |w| level(w, DiskLevel::Reclaim, DiskCause::Inodes, 60 * GIB)),
         (Code::DiskNearFull, |w| level(w, DiskLevel::Reclaim, DiskCause::Bytes, 14 * GIB)),
