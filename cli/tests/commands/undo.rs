@@ -52,11 +52,13 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
     let leads = local.json("cluster status")["leader"].as_u64().unwrap();
     local.must(&format!("maintenance add --spu 2 --for 1h --controller {at}"));
     let window = local.json("maintenance list")["windows"][0]["id"].clone();
+    let node = local.json("spu list")["spus"][0]["address"].as_str().unwrap().to_owned();
     // A command, and whether anything takes it back.
     let mut cases = vec![
         (format!("{start} --dir {other}"), true),
         (format!("cluster stop --dir {}", local.dir), true),
         ("cluster finalize".to_owned(), false),
+        (format!("cluster take-turn --server {node} --wait 1min"), false),
         ("controller add 9@127.0.0.1:7009".to_owned(), true),
         ("controller remove 3".to_owned(), false),
         (format!("controller transfer {}", leads % 3 + 1), true),

@@ -86,7 +86,7 @@ async fn look(client: &Client, spu: Option<u32>) -> Result<Check, Failure> {
     Ok(Check { may_restart: reasons.is_empty(), reasons, spu, warnings, levels: Levels::of(&status) })
 }
 
-pub(super) fn has_no_leader(status: &ClusterStatusResponse) -> bool {
+fn has_no_leader(status: &ClusterStatusResponse) -> bool {
     status.leader == 0 || status.no_quorum || status.stale
 }
 
