@@ -17,6 +17,8 @@ use crate::runtime::NodeHandle;
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 /// If a registration held for this long, the next attempt starts with the shortest pause again.
 const SETTLED_AFTER: Duration = Duration::from_secs(30);
+/// Longest delay of the first heartbeat by a slow disk.
+const RECORDED_MAX: Duration = Duration::from_millis(500);
 const KIND: &str = "the node can't register with the controllers";
 
 /// Registers the node, and registers it again whenever its incarnation is reported as stale. Ends only when
@@ -61,6 +63,8 @@ pub(super) async fn run(
         );
         node.control().set_incarnation(settings.cluster_id, incarnation);
         node.control().run_accepted(nonce, &old);
+        // The first heartbeat may make the node online. By then no other node may take its new directories for empty ones.
+        node.control().fresh_volume_facts(RECORDED_MAX).await;
         former = incarnation;
         registered.send_replace(Some(incarnation));
         let since = host.clock.now();

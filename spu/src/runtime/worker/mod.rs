@@ -238,7 +238,11 @@ impl Worker {
                 self.publish_all();
                 let _ = reply.send(());
             }
-            Work::RunAccepted { nonce, is_old } => doubts.on_run_accepted(state, nonce, is_old),
+            Work::RunAccepted { nonce, is_old } => {
+                doubts.on_run_accepted(state, nonce, is_old);
+                // The upkeep writes into the directory that the cluster knows it.
+                self.tick(self.state.now());
+            }
             Work::JobDone(done) => {
                 self.jobs.ended(state.now());
                 state.volume.job_done(*done);
