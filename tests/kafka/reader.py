@@ -4,7 +4,8 @@ Usage: reader.py SERVERS TOPIC RECORDS
 
 PLIMSOLL_CA, PLIMSOLL_CERT and PLIMSOLL_KEY name the files for an encrypted cluster.
 
-Each value of partition 0 must begin with its offset, as 8 bytes. The status is 0 only if all RECORDS arrive in order.
+Each value of partition 0 must begin with its offset, as 8 bytes. The status is 0 only if all RECORDS arrive
+in order.
 """
 
 import os

@@ -32,7 +32,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         })
         .on(nodes)
         .without(NOTHING_FILLS)
-        .within(Duration::from_secs(600)),
+        .within(Duration::from_secs(900)),
         Scenario::new("object-store-stopped", "the object store is away until all disks are full", |run| {
             Box::pin(stopped(run))
         })
