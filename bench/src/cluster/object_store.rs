@@ -104,7 +104,9 @@ async fn plain(ours: &Ours, objects: &dyn Objects) -> Result<(Duration, Duration
     let began = ours.clock.now();
     each().try_for_each_concurrent(AT_ONCE, |name| objects.put(name, vec![bytes.clone()])).await?;
     let uploaded = ours.clock.now();
-    each().try_for_each_concurrent(AT_ONCE, async |name| objects.get(name, None).await.map(drop)).await?;
+    each()
+        .try_for_each_concurrent(AT_ONCE, |name| async move { objects.get(name, None).await.map(drop) })
+        .await?;
     let downloaded = ours.clock.now();
     objects.delete(&names).await?;
     Ok((uploaded.saturating_sub(began), downloaded.saturating_sub(uploaded)))
