@@ -128,7 +128,7 @@ class Container:
             )
 
     def get(self, probe: str, path: str | None = None) -> str | None:
-        """Makes the request of a probe, or one for another path at its port. None unless the answer is 200."""
+        """Makes the request of a probe, perhaps for another path. None unless the answer is 200."""
         request, timeout = self.spec[probe]["httpGet"], self.spec[probe]["timeoutSeconds"]
         (port,) = (one["containerPort"] for one in self.spec["ports"] if one["name"] == request["port"])
         connection = http.client.HTTPConnection(self._place.address, port, timeout=timeout)
