@@ -104,7 +104,7 @@ impl Load {
 fn python() -> anyhow::Result<std::ffi::OsString> {
     let missing =
         || Missing::because(format!("{PYTHON} names no Python with Kafka clients; scripts/chaos makes one"));
-    Ok(std::env::var_os(PYTHON).ok_or_else(missing)?)
+    std::env::var_os(PYTHON).ok_or_else(missing)
 }
 
 /// Returns the command of `tests/kafka/reader.py`, without its topic and its number of records.

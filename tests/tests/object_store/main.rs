@@ -2,8 +2,10 @@
 //! a real `MinIO`.
 
 mod faults;
+#[expect(clippy::disallowed_methods, reason = "a client of the test itself")]
 mod kafka;
 mod life;
+#[expect(clippy::disallowed_methods, reason = "stands for the network in front of the store")]
 mod proxy;
 mod rig;
 mod store;

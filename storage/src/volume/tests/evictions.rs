@@ -40,7 +40,7 @@ fn filled(tiering: Tiering) -> (MemoryDisk, Driver) {
 /// Returns the starts of both logs after some ticks.
 fn starts(disk: &MemoryDisk, volume: &mut Driver) -> [u64; 2] {
     let leads = ReplicaGuard { leads: true, ..ReplicaGuard::default() };
-    let guards = ReplicaGuards::from([(partition(0), leads.clone()), (partition(1), leads)]);
+    let guards = ReplicaGuards::from([(partition(0), leads), (partition(1), leads)]);
     for now in (0..5).map(|tick| LATER + Duration::from_millis(100) * tick) {
         volume.observe(Observation::Sample(disk.space().unwrap()), now);
         volume.tick(now, WALL_MS + u64::try_from((now - APPENDED).as_millis()).unwrap(), &guards);
