@@ -252,10 +252,24 @@ impl Observer {
         }
         // Records without an acknowledgement may still be committed now, and the in-sync sets may still
         // change.
-        if !self.client.wait_metadata(HEAL_MAX, whole).await {
-            return Err("not whole when everything was answered".into());
+        let until = self.host.clock.now() + HEAL_MAX;
+        while !self.has_whole_and_current_metadata() {
+            if self.host.clock.now() > until {
+                return Err("not whole when everything was answered".into());
+            }
+            self.host.clock.sleep(Duration::from_millis(10)).await;
         }
         Ok(())
+    }
+
+    /// The observer's controller may lag behind the others. A former leader would then tell an old end of its log.
+    fn has_whole_and_current_metadata(&self) -> bool {
+        let (image, newest) = (self.client.metadata(), self.told.borrow().truth.newest());
+        let is_current = |partition: PartitionId| {
+            let decided = newest.as_ref().and_then(|view| view.state.partition(partition));
+            image.partition(&partition).map(|it| it.leader_epoch) >= decided.map(|it| it.leader_epoch.0)
+        };
+        whole(&image) && (0..PARTITIONS).map(|index| self.partition(index)).all(is_current)
     }
 
     async fn read_back(&self) -> Result<(), Problem> {
