@@ -48,10 +48,7 @@ pub fn kept_size(text: &str) -> Result<Kept<ByteSize>, String> {
 }
 
 fn kept<T>(text: &str, limit: impl Fn(&str) -> Result<T, String>) -> Result<Kept<T>, String> {
-    if text == "forever" {
-        return Ok(Kept::ForEver);
-    }
-    limit(text).map(Kept::Limit).map_err(|why| format!("{why}; or forever"))
+    Ok(given::or_forever(text, limit)?.map_or(Kept::ForEver, Kept::Limit))
 }
 
 /// A change that is checked and not made yet.

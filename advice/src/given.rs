@@ -80,9 +80,13 @@ pub fn controllers(controllers: &[String]) -> Result<(), String> {
     })
 }
 
-/// A limit, or 0 for `forever`.
-pub fn or_forever(text: &str, limit: impl Fn(&str) -> Result<u64, String>) -> Result<u64, String> {
-    if text == "forever" { Ok(0) } else { limit(text).map_err(|why| format!("{why}; or forever")) }
+/// A limit, or `None` for `forever`.
+pub fn or_forever<T>(text: &str, limit: impl Fn(&str) -> Result<T, String>) -> Result<Option<T>, String> {
+    if text == "forever" {
+        Ok(None)
+    } else {
+        limit(text).map(Some).map_err(|why| format!("{why}; or forever"))
+    }
 }
 
 #[cfg(test)]

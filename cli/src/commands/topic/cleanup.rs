@@ -43,7 +43,7 @@ enum Policy {
 }
 
 fn lag_ms(text: &str) -> Result<u64, String> {
-    given::or_forever(text, |text| given::time(text).map(milliseconds))
+    Ok(given::or_forever(text, given::time)?.map_or(0, milliseconds))
 }
 
 fn ratio_ppm(text: &str) -> Result<u32, String> {

@@ -24,11 +24,11 @@ pub(crate) struct RemoteArgs {
 }
 
 fn limit_ms(text: &str) -> Result<u64, String> {
-    given::or_forever(text, |text| given::time(text).map(milliseconds))
+    Ok(given::or_forever(text, given::time)?.map_or(0, milliseconds))
 }
 
 fn limit_bytes(text: &str) -> Result<u64, String> {
-    given::or_forever(text, |text| given::size(text).map(|size| size.0))
+    Ok(given::or_forever(text, given::size)?.map_or(0, |size| size.0))
 }
 
 impl RemoteArgs {
