@@ -1,5 +1,8 @@
 //! Reads uploaded records, block by block.
 
+use std::future::ready;
+use std::iter::{once, successors};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,6 +10,7 @@ use futures::FutureExt as _;
 use plimsoll_proto::batch::{Limits, iter_batches, records};
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{AbortedTransaction, RemoteLog};
+use tokio::sync::oneshot;
 
 use crate::cache::{Cache, Loads, Pending};
 use crate::manifest::{Block, Content, Entry};
@@ -18,7 +22,9 @@ const CACHE_BYTES: u64 = 64 << 20;
 /// A smaller block counts as this much, which limits their number.
 const BLOCK_BYTES_MIN: u64 = 64 << 10;
 /// Blocks that are downloaded before a reader asks for them, while a quarter of the memory stays free for others.
-const BLOCKS_AHEAD: usize = 4;
+const BLOCKS_AHEAD: usize = 8;
+/// One request gets up to this many of them, which is half of an object. A request costs a store more than its bytes.
+const BLOCKS_A_REQUEST: usize = 5;
 
 /// A failed read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -181,34 +187,79 @@ impl Reader {
     }
 
     async fn content(&self, found: &Located) -> Result<Arc<Option<Content>>, StoreError> {
-        self.blocks.get(&found.key, cost(&found.block), || self.download(found)).await
+        let download = || {
+            let (bytes, store) = (self.download(&found.name, ready(found.block.range())), self.store.clone());
+            let (name, block) = (found.name.clone(), found.block);
+            async move { open(&store, &name, &block, bytes.await?) }
+        };
+        self.blocks.get(&found.key, cost(&found.block), download).await
     }
 
-    fn download(
+    /// Gives `None` if another cluster has deleted the object.
+    fn download<R: Future<Output = Range<u64>> + Send>(
         &self,
-        found: &Located,
-    ) -> impl Future<Output = Result<Option<Content>, StoreError>> + Send + use<> {
-        let (store, name, block) = (self.store.clone(), found.name.clone(), found.block);
-        let is_own = self.manifests.is_own(&name);
+        name: &str,
+        range: R,
+    ) -> impl Future<Output = Result<Option<Bytes>, StoreError>> + Send + use<R> {
+        let (store, name, is_own) = (self.store.clone(), name.to_owned(), self.manifests.is_own(name));
         async move {
-            match store.get(&name, Some(block.range())).await {
+            match store.get(&name, Some(range.await)).await {
                 Err(StoreError::NotFound(_)) if !is_own => store.verify().await.map(|()| None),
-                bytes => block.open(bytes?).map(Some).ok_or_else(|| store.damaged(&name)),
+                bytes => bytes.map(Some),
             }
         }
     }
 
     fn read_ahead(&self, partition: PartitionId, log: &RemoteLog, from: u64) {
+        let missing = |from: u64| {
+            let is_missing = from < log.end && self.begun(partition, from).is_none();
+            is_missing.then(|| self.locate(partition, log, from, i64::MIN).now_or_never()?.ok()?)?
+        };
         let next = |from: u64| {
             if let Some((key, _)) = self.begun(partition, from) {
                 return Some(key.to);
             }
-            let found = self.locate(partition, log, from, i64::MIN).now_or_never()?.ok()??;
-            self.blocks.begin(&found.key, (cost(&found.block), CACHE_BYTES / 4), || self.download(&found))?;
-            Some(found.key.to)
+            let neighbour = |last: &Located| {
+                missing(last.key.to)
+                    .filter(|next| next.name == last.name && next.block.position == last.block.range().end)
+            };
+            self.begin_together(successors(missing(from), neighbour).take(BLOCKS_A_REQUEST))
         };
         (0..BLOCKS_AHEAD).try_fold(from, |from, _| if from < log.end { next(from) } else { None });
     }
+
+    /// Begins one request for as many of these adjacent blocks as the memory allows. Returns the end of the first.
+    fn begin_together(&self, mut blocks: impl Iterator<Item = Located>) -> Option<u64> {
+        let first = blocks.next()?;
+        let (start, first_end) = (first.block.position, first.key.to);
+        // The request waits until the number of its blocks is known.
+        let (tell_end, end) = oneshot::channel();
+        let all =
+            self.download(&first.name, end.map(move |end| start..end.unwrap_or(start))).boxed().shared();
+        let begin = |Located { key, name, block }: Located| {
+            let (all, store, range) = (all.clone(), self.store.clone(), block.range());
+            let download =
+                async move { open(&store, &name, &block, all.await?.map(|all| part(&all, start, &block))) };
+            self.blocks.begin(&key, (cost(&block), CACHE_BYTES / 4), || download).map(|_| range.end)
+        };
+        tell_end.send(once(first).chain(blocks).map_while(begin).last()?).ok()?;
+        Some(first_end)
+    }
+}
+
+/// The bytes of a block, among those from the position `start` on. They are a copy, so that a slow consumer holds only its block.
+fn part(all: &[u8], start: u64, block: &Block) -> Bytes {
+    let at = |position: u64| usize::try_from(position - start).unwrap_or(usize::MAX);
+    Bytes::copy_from_slice(all.get(at(block.position)..at(block.range().end)).unwrap_or_default())
+}
+
+fn open(
+    store: &Store,
+    name: &str,
+    block: &Block,
+    bytes: Option<Bytes>,
+) -> Result<Option<Content>, StoreError> {
+    bytes.map(|bytes| block.open(bytes).ok_or_else(|| store.damaged(name))).transpose()
 }
 
 fn cost(block: &Block) -> u64 {

@@ -30,7 +30,9 @@ async fn a_long_log_is_paged_read_searched_and_expired() {
 
     let (other, log) = (world.node(1).await, log_of(&world));
     assert_eq!((log.start, log.end, other.read_all(&log).await), (0, end, Ok(Vec::new())));
-    assert_eq!(size(world.state().downloads), end / rig::BLOCK_RECORDS, "each block is downloaded once");
+    let downloads = world.state().downloads.clone();
+    assert_eq!(downloads.iter().sum::<u64>(), log.bytes, "each block is downloaded once");
+    assert!(size(downloads.len()) < end / rig::BLOCK_RECORDS / 3, "{} requests", downloads.len());
     for (timestamp_ms, found) in [(0, Some(0)), (40_005, Some(4001)), (95_990, Some(9599)), (95_991, None)] {
         assert_eq!(other.tier.reader.search(PARTITION, &log, (timestamp_ms, end)).await, Ok(found));
     }
@@ -163,6 +165,25 @@ async fn a_changed_or_missing_object_is_an_error_and_no_gap() {
             );
         }
         world.state().objects.insert(name, whole);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_damaged_block_does_not_spoil_the_others_of_its_request() {
+    let world = World::new();
+    world.state().end = OBJECT;
+    let node = world.node(1).await;
+    node.lead_for(SETTLED).await;
+    let name = world.names().into_iter().find(|name| name.ends_with("records")).expect("an object");
+    let mut changed = world.state().objects[&name].to_vec();
+    changed[7 * batch(0).len()] ^= 1;
+    world.state().objects.insert(name.clone(), changed.into());
+
+    for from in (0..OBJECT).step_by(2) {
+        let wanted = Wanted { from, limit: OBJECT, bytes_max: 1000 };
+        let read = node.tier.reader.read(PARTITION, &log_of(&world), wanted).await;
+        let expected = if from == 6 { Err(StoreError::Damaged(name.clone()).into()) } else { Ok(from + 2) };
+        assert_eq!(read.map(|read| read.next_offset), expected);
     }
 }
 

@@ -23,7 +23,8 @@ pub(super) struct State {
     /// Writes take effect, but their answer is an error.
     pub(super) loses_answers: bool,
     pub(super) is_down: bool,
-    pub(super) downloads: usize,
+    /// The size of each range that was read.
+    pub(super) downloads: Vec<u64>,
     pub(super) log: RemoteLog,
     pub(super) epoch: u32,
     pub(super) end: u64,
@@ -109,7 +110,7 @@ impl Objects for World {
 
     async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
         self.request(|state| {
-            state.downloads += usize::from(range.is_some());
+            state.downloads.extend(range.as_ref().map(|range| range.end - range.start));
             let bytes = state.objects.get(name).ok_or_else(|| StoreError::NotFound(name.to_owned()))?;
             let at = |position| usize::try_from(position).expect("a small object");
             Ok(range.map_or_else(|| bytes.clone(), |range| bytes.slice(at(range.start)..at(range.end))))
