@@ -5,6 +5,7 @@
 
 mod local_cluster;
 mod one_shot;
+pub mod pages;
 mod scratch;
 pub mod simulation;
 mod standalone;

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use plimsoll_host::{Clock, Host};
+use plimsoll_tests::pages::{get, sample};
 use plimsoll_tests::{Layout, LocalCluster, Scratch, eventually, skip};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpSocket;
 
 use super::{PATIENCE, prove, proves};
 
@@ -37,24 +36,8 @@ pub(crate) async fn addresses(cluster: &mut LocalCluster, layout: Layout) -> any
     eventually(PATIENCE, "the endpoints", all).await
 }
 
-/// The body of a page. With HTTP/1.0 it comes in one piece.
-pub(crate) async fn get(address: SocketAddr, path: &str) -> anyhow::Result<String> {
-    let mut io = TcpSocket::new_v4()?.connect(address).await?;
-    io.write_all(format!("GET {path} HTTP/1.0\r\nhost: {address}\r\n\r\n").as_bytes()).await?;
-    let mut answer = String::new();
-    io.read_to_string(&mut answer).await?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("no answer")?;
-    ensure!(head.split(' ').nth(1) == Some("200"), "{}", head.lines().next().unwrap_or_default());
-    Ok(body.to_owned())
-}
-
 async fn scrape(address: SocketAddr) -> anyhow::Result<String> {
     get(address, "/metrics").await
-}
-
-fn sample(page: &str, name: &str) -> anyhow::Result<f64> {
-    let line = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-    Ok(line.with_context(|| format!("no {name}"))?.trim().parse()?)
 }
 
 /// Processor time of a process until now.

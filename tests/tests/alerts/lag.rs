@@ -2,10 +2,11 @@
 
 use anyhow::ensure;
 use plimsoll_client::{Record, TopicConfig};
+use plimsoll_tests::pages::get;
 use plimsoll_tests::{Layout, LocalCluster, eventually};
 
 use super::PATIENCE;
-use super::endpoint::{ANY_PORT, addresses, get};
+use super::endpoint::{ANY_PORT, addresses};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_unread_record_is_in_the_lag_of_exactly_one_node() -> anyhow::Result<()> {

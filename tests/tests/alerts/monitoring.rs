@@ -8,11 +8,11 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use plimsoll_host::process::{Server, free_address};
 use plimsoll_host::{Clock, Host};
+use plimsoll_tests::pages::get;
 use plimsoll_tests::{Scratch, eventually};
 use serde_json::Value;
 
 use super::alertmanager::{Alertmanager, program, write};
-use super::endpoint::get;
 use super::recorder::Recorder;
 
 pub(crate) const PROMETHEUS: [&str; 1] = ["prometheus"];

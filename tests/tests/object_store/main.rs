@@ -5,6 +5,7 @@ mod faults;
 #[expect(clippy::disallowed_methods, reason = "a client of the test itself")]
 mod kafka;
 mod life;
+mod metrics;
 #[expect(clippy::disallowed_methods, reason = "stands for the network in front of the store")]
 mod proxy;
 mod rig;
@@ -30,6 +31,8 @@ mod directory {
         life::a_node_that_names_another_place_is_refused,
         faults::full_disks_name_the_store_and_recover_with_it,
         kafka::a_mixed_fetch_keeps_its_byte_limit,
+        kafka::a_fetch_session_waits_for_downloads,
+        metrics::they_follow_the_records_into_the_store_and_back,
     }
 }
 

@@ -4,6 +4,8 @@ mod directory;
 mod faults;
 mod keys;
 mod library;
+#[cfg(test)]
+mod role_tests;
 mod s3;
 mod settings;
 

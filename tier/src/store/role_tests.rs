@@ -1,0 +1,100 @@
+//! Roles, on a network in memory. No request leaves the process.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use plimsoll_host::net::{Accept, Io, NetFuture, Network, Provider};
+use plimsoll_host::{Host, Tasks};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
+
+use super::StoreSettings;
+
+const KEYS: &str = r#"{"AccessKeyId": "of-the-role", "SecretAccessKey": "s", "Token": "its-token",
+    "Expiration": "2200-01-01T00:00:00Z"}"#;
+const ASSUMED: &str = "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>\
+    <AccessKeyId>of-the-role</AccessKeyId><SecretAccessKey>s</SecretAccessKey><SessionToken>its-token</SessionToken>\
+    <Expiration>2200-01-01T00:00:00Z</Expiration>\
+    </Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>";
+
+/// Answers as the store and as each source of keys. Notes the server and the head of each request.
+#[derive(Clone, Debug, Default)]
+struct Platform(Arc<Mutex<Vec<(String, String)>>>);
+
+impl Platform {
+    async fn serve(self, server: String, io: DuplexStream) -> io::Result<()> {
+        let (mut io, mut head) = (BufReader::new(io), String::new());
+        while io.read_line(&mut head).await? > 2 {}
+        let body = match head.split(' ').nth(1).unwrap_or_default() {
+            path if path.contains("AssumeRoleWithWebIdentity") => ASSUMED,
+            path if path.ends_with("/role") => KEYS,
+            _ => "role",
+        };
+        self.0.lock().unwrap().push((server, head));
+        let fields = "connection: close\r\netag: 1\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT";
+        let answer = format!("HTTP/1.1 200 OK\r\n{fields}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        io.write_all(answer.as_bytes()).await
+    }
+}
+
+impl Provider for Platform {
+    fn connect(&self, server: String, _: u16) -> NetFuture<io::Result<Io>> {
+        let (near, far) = tokio::io::duplex(1 << 16);
+        let serving = self.clone().serve(server, far);
+        Tasks::threads().spawn("platform", async move { serving.await.unwrap() }).detach();
+        Box::pin(async { Ok(Io::new(near, None)) })
+    }
+
+    fn bind(&self, _: String) -> NetFuture<io::Result<Box<dyn Accept>>> {
+        Box::pin(async { Err(io::ErrorKind::Unsupported.into()) })
+    }
+}
+
+/// Reads an object twice. Returns the servers that were asked besides the store, and the last request.
+async fn read_twice(role: bool, variables: &[(&str, &str)]) -> (Vec<String>, String) {
+    let platform = Platform::default();
+    let host = Host { network: Network::new(Arc::new(platform.clone())), ..Host::real() };
+    let (url, endpoint) = ("s3://b".to_owned(), Some("http://store".to_owned()));
+    let settings = StoreSettings { url, endpoint, region: "r".to_owned(), role, ..StoreSettings::default() };
+    let variable =
+        |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
+    let store = settings.open(&host, &variable).unwrap();
+    for _ in 0..2 {
+        store.get("object", None).await.unwrap();
+    }
+    let (servers, mut heads): (Vec<_>, Vec<_>) = platform.0.lock().unwrap().drain(..).unzip();
+    (servers.into_iter().filter(|server| server != "store").collect(), heads.pop().unwrap())
+}
+
+#[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "a file of a test; no records")]
+async fn only_a_chosen_role_asks_its_platform_for_keys() {
+    let file = std::env::temp_dir().join(format!("plimsoll-token-{}", std::process::id()));
+    std::fs::write(&file, "token").unwrap();
+    let token = file.to_str().unwrap();
+    let of_account = [
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", token),
+        ("AWS_ROLE_ARN", "arn"),
+        ("AWS_ENDPOINT_URL_STS", "http://tokens"),
+    ];
+    let of_pod = [
+        ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://agent/role"),
+        ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", token),
+    ];
+    let of_machine = [("AWS_EC2_METADATA_SERVICE_ENDPOINT", "http://machine")];
+    let own_keys = [("AWS_ACCESS_KEY_ID", "own"), ("AWS_SECRET_ACCESS_KEY", "s")];
+    for (variables, expected) in
+        [(&of_account[..], &["tokens"][..]), (&of_pod, &["agent"]), (&of_machine, &["machine"; 3])]
+    {
+        let variables = [variables, &own_keys].concat();
+        let (asked, head) = read_twice(true, &variables).await;
+        assert_eq!(asked, expected);
+        assert!(
+            head.contains("Credential=of-the-role/") && head.contains("x-amz-security-token: its-token"),
+            "{head}"
+        );
+
+        let (asked, head) = read_twice(false, &variables).await;
+        assert!(asked.is_empty() && head.contains("Credential=own/"), "{asked:?} {head}");
+    }
+    std::fs::remove_file(&file).unwrap();
+}
