@@ -57,8 +57,8 @@ pub enum LeaderAnswer {
     Batches(Bytes),
     /// The follower's log differs from the leader's and must be truncated.
     Diverging(EpochEnd),
-    /// The leader's log starts after the follower's log end.
-    Trimmed,
+    /// The leader's log starts at or after the follower's log end. It tells the state of the producers at its start.
+    Trimmed(Bytes),
     /// No copy has the records up to this offset.
     Lost(Offset),
     /// The follower might miss a tombstone. The leader's log may lack those before this offset.
@@ -74,8 +74,8 @@ pub enum FollowerStep {
     TruncateTail(Offset),
     /// Copy the records from this offset on to a safe place, and then truncate the log. Do nothing if there is no room.
     SetAside(Offset),
-    /// Delete the log, and start an empty one at this offset.
-    Restart(Offset),
+    /// Delete the log, and start an empty one at this offset, with this state of the producers.
+    Restart(Offset, Bytes),
     /// Delete the log, and copy all records of the leader again.
     Afresh {
         /// Start of the leader's log.
@@ -153,10 +153,8 @@ impl Follower {
             LeaderAnswer::Batches(batches) if batches.is_empty() => None,
             LeaderAnswer::Batches(batches) => Some(FollowerStep::Append(batches)),
             LeaderAnswer::Diverging(end) => Some(self.cut(own, common_end(own, end, lookup))),
-            LeaderAnswer::Trimmed if leader_log_start > own.log_end => {
-                Some(FollowerStep::Restart(leader_log_start))
-            }
-            LeaderAnswer::Trimmed => None,
+            LeaderAnswer::Trimmed(producers) => (leader_log_start >= own.log_end)
+                .then_some(FollowerStep::Restart(leader_log_start, producers)),
             LeaderAnswer::Afresh(dropped_to) => {
                 Some(FollowerStep::Afresh { at: leader_log_start, dropped_to })
             }
@@ -258,7 +256,7 @@ impl Follower {
                 Some(to.max(own.log_start)).filter(|from| *from < own.log_end)
             }
             // Retention or an operator has deleted all these offsets.
-            FollowerStep::Restart(at) if at >= own.log_end => None,
+            FollowerStep::Restart(at, _) if at >= own.log_end => None,
             FollowerStep::Stop(_) => return step,
             _ => waiting,
         };
@@ -288,6 +286,8 @@ fn common_end(own: OwnLog, leader: EpochEnd, lookup: impl Fn(LeaderEpoch) -> Opt
     let agreed = match lookup(leader.epoch) {
         // If this log lacks the leader's epoch, `mine` is the end of an older epoch.
         Some(mine) => mine.end.min(leader.end),
+        // The leader has deleted all records of that time. Those before its start can't be compared, and the next answer drops them.
+        None if leader.epoch == LeaderEpoch(0) => leader.end,
         None => own.log_start.min(leader.end),
     };
     agreed.min(own.log_end)
@@ -390,8 +390,8 @@ mod tests {
             (append, 15, None),
             (FollowerStep::Skip(at(30)), 20, Some(15)),
             (FollowerStep::TruncateTail(at(12)), 20, Some(12)),
-            (FollowerStep::Restart(at(19)), 20, Some(15)),
-            (FollowerStep::Restart(at(20)), 20, None),
+            (FollowerStep::Restart(at(19), Bytes::new()), 20, Some(15)),
+            (FollowerStep::Restart(at(20), Bytes::new()), 20, None),
         ] {
             let mut follower =
                 Follower { surplus_from: Some(at(15)), ..Follower::new(SpuId(1), LeaderEpoch(6)) };
@@ -403,7 +403,9 @@ mod tests {
 
     #[test]
     fn divergence_is_cut_by_epochs() {
-        for (epoch, end, expected) in [(4, 15, 15), (4, 25, 20), (3, 12, 10), (2, 8, 8), (2, 10, 10)] {
+        for (epoch, end, expected) in
+            [(4, 15, 15), (4, 25, 20), (3, 12, 10), (2, 8, 8), (2, 10, 10), (0, 9, 9)]
+        {
             let mut follower = Follower::new(SpuId(1), LeaderEpoch(6));
             let answer = LeaderAnswer::Diverging(EpochEnd { epoch: LeaderEpoch(epoch), end: at(end) });
             let asked = Asked { log_end: at(20), ..ASKED };
@@ -450,7 +452,14 @@ mod tests {
         assert!(follower.after_append(own(3, 20, 20), at(10), at(2)).is_empty());
         let mut follower = follower;
         let asked = Asked { log_end: at(20), ..ASKED };
-        let restart = follower.on_answer(own(0, 5, 20), asked, LeaderAnswer::Trimmed, at(40), lookup);
-        assert_eq!(restart, Some(FollowerStep::Restart(at(40))));
+        let producers = Bytes::from_static(b"x");
+        let restart = follower.on_answer(
+            own(0, 5, 20),
+            asked,
+            LeaderAnswer::Trimmed(producers.clone()),
+            at(40),
+            lookup,
+        );
+        assert_eq!(restart, Some(FollowerStep::Restart(at(40), producers)));
     }
 }

@@ -24,11 +24,25 @@ pub enum Position {
     Continues,
     /// The follower has records that the leader lacks. It must truncate its log to this end or below.
     Diverging(EpochEnd),
-    /// The follower's log ends before the leader's log starts. It must start again at the leader's start.
+    /// The leader has no record that the follower's log could be compared with. It must start again at the leader's start.
     Trimmed,
 }
 
 impl Position {
+    /// As [`Self::of`], for the leader of `epoch`. A log that ends at its start does not continue it, unless this leader wrote
+    /// the last record. The records of an earlier leader may differ from the deleted ones, and so may their producers.
+    pub fn for_leader(
+        epoch: LeaderEpoch,
+        (log_end, last_epoch): (Offset, Option<LeaderEpoch>),
+        own: (Offset, Offset),
+        lookup: impl Fn(LeaderEpoch) -> Option<EpochEnd>,
+    ) -> Self {
+        if log_end == own.0 && last_epoch.is_some_and(|last| last != epoch) {
+            return Self::Trimmed;
+        }
+        Self::of(log_end, last_epoch, own, lookup)
+    }
+
     /// Compares a follower's log with the leader's log `[log_start, own_end)`. The follower's log ends at
     /// `log_end`, and its last record is of `last_epoch` (`None` for an empty log). `lookup` gives the
     /// leader's [`EpochEnd`] for an epoch, or `None` if the leader's log has no epoch that old.
@@ -73,6 +87,21 @@ mod tests {
             0..=2 => None,
             3 | 4 => Some(EpochEnd { epoch: LeaderEpoch(3), end: at(20) }),
             _ => Some(EpochEnd { epoch: LeaderEpoch(5), end: at(30) }),
+        }
+    }
+
+    #[test]
+    fn a_leader_vouches_only_for_its_own_records_before_its_start() {
+        for (log_end, last_epoch, expected) in [
+            (10, Some(2), Position::Trimmed),
+            (10, Some(3), Position::Trimmed),
+            (10, Some(5), Position::Continues),
+            (10, None, Position::Continues),
+            (11, Some(3), Position::Continues),
+        ] {
+            let follower = (at(log_end), last_epoch.map(LeaderEpoch));
+            let found = Position::for_leader(LeaderEpoch(5), follower, (at(10), at(30)), lookup);
+            assert_eq!(found, expected, "{log_end} {last_epoch:?}");
         }
     }
 

@@ -212,7 +212,7 @@ impl Checkpoint {
     }
 }
 
-fn encode_producers(out: &mut Vec<u8>, producers: &Producers) {
+pub(super) fn encode_producers(out: &mut Vec<u8>, producers: &Producers) {
     out.put_i64(producers.forgotten_to().map_or(-1, |id| id.0));
     out.put_u32(count(producers.iter().count()));
     for (id, producer) in producers.iter() {
@@ -235,7 +235,7 @@ fn encode_producers(out: &mut Vec<u8>, producers: &Producers) {
     }
 }
 
-fn decode_producers(from: &mut &[u8], producers_max: usize) -> Option<Producers> {
+pub(super) fn decode_producers(from: &mut &[u8], producers_max: usize) -> Option<Producers> {
     let mut producers = Producers::new(producers_max);
     let forgotten_to = from.try_get_i64().ok()?;
     producers.set_forgotten_to((forgotten_to >= 0).then_some(ProducerId(forgotten_to)));

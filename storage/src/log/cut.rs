@@ -2,6 +2,7 @@
 
 use plimsoll_proto::ids::{Offset, ProducerId};
 
+use super::checkpoint::decode_producers;
 use super::head::Head;
 use super::removal::{Removal, What};
 use super::{Env, Fit, HeadSearch, Overrun, PartitionLog, TrimmedBy, replay};
@@ -24,14 +25,12 @@ impl PartitionLog {
         to: Offset,
         by: TrimmedBy,
     ) -> Result<u64, DiskError> {
-        if to > self.log_start {
-            self.trimmed_by = Some(by);
-        }
         if to > self.log_end() {
-            return self.restart_at(env, to, by);
+            return self.restart_at(env, (to, by), &[]);
         }
         let moves = to > self.log_start;
         if moves {
+            self.trimmed_by = Some(by);
             self.move_start(to);
             self.record_start(env)?;
         }
@@ -71,11 +70,29 @@ impl PartitionLog {
         Removal { partition: self.segments.id(), checkpoint, dir, what, bytes }
     }
 
-    /// Restarts the log, empty, at an offset beyond its end.
-    fn restart_at(&mut self, env: &mut Env<'_>, to: Offset, by: TrimmedBy) -> Result<u64, DiskError> {
+    /// Restarts the log, empty, at or beyond its end. At lower offsets it only trims.
+    ///
+    /// Each producer may have written to the offsets that the log skips. So the log takes the state of the `producers` from
+    /// another copy. If that is empty or invalid, and it skips offsets, all count as forgotten.
+    pub(crate) fn restart_at(
+        &mut self,
+        env: &mut Env<'_>,
+        (to, by): (Offset, TrimmedBy),
+        mut producers: &[u8],
+    ) -> Result<u64, DiskError> {
+        let told = decode_producers(&mut producers, self.producers_max).map(|told| told.before(to));
+        if to <= self.log_end() {
+            if let Some(told) = told.filter(|_| to == self.log_end()) {
+                self.producers = told;
+            }
+            return self.trim_head(env, to, by);
+        }
+        self.trimmed_by = Some(by);
         let freed = self.trim_head(env, self.log_end(), by)?;
-        // Each producer may have written to the offsets that the log skips.
-        self.producers.distrust();
+        match told {
+            Some(told) => self.producers = told,
+            None => self.producers.distrust(),
+        }
         self.segments.move_end(to);
         self.move_start(to);
         self.begin_again(env)?;

@@ -54,7 +54,7 @@ pub(crate) struct KeptMarker {
 pub(crate) struct Producer {
     /// Epoch of its batches.
     pub(crate) epoch: ProducerEpoch,
-    /// Earlier batches of this epoch are in the log but not in `batches`.
+    /// Earlier batches of this epoch were written but are not in `batches`. Without `batches`, its sequence is unknown.
     pub(crate) has_older: bool,
     /// Oldest first.
     pub(crate) batches: VecDeque<KeptBatch>,
@@ -86,6 +86,16 @@ impl Producer {
             records: header.offset_count(),
             base_offset: header.base_offset,
         });
+    }
+
+    /// Forgets the batches and the marker that end beyond `to`. Returns true if it had such a marker.
+    fn truncate_tail(&mut self, to: Offset) -> bool {
+        self.batches.retain(|batch| batch.end_offset() <= to);
+        let Some(marker) = self.marker.as_mut().filter(|marker| marker.end_offset > to) else { return false };
+        // A transaction begins only after the one before it has ended.
+        let number = marker.number.wrapping_sub(1);
+        *marker = KeptMarker { end_offset: Offset::ZERO, epoch: self.epoch, number };
+        true
     }
 
     fn state_bytes(&self) -> usize {
@@ -197,7 +207,8 @@ impl Producers {
         }
         // A marker tells nothing about sequences.
         let Some(known) = known.filter(|known| !known.batches.is_empty()) else {
-            let may_be_forgotten = self.forgotten_to.is_some_and(|to| batch.id <= to);
+            let may_be_forgotten = self.forgotten_to.is_some_and(|to| batch.id <= to)
+                || known.is_some_and(|known| known.has_older);
             return match (if_unknown, batch.base) {
                 (IfUnknown::AcceptAny, _) | (IfUnknown::AcceptFirst, Sequence::ZERO) => {
                     Ok(SequenceCheck::Next)
@@ -282,14 +293,7 @@ impl Producers {
         let mut lost = Vec::new();
         self.known.retain(|id, producer| {
             let had_batches = !producer.batches.is_empty();
-            producer.batches.retain(|b| b.end_offset() <= to);
-            let cut = producer.marker.as_mut().filter(|marker| marker.end_offset > to);
-            let keeps_marker = cut.is_none();
-            if let Some(marker) = cut {
-                // A transaction begins only after the one before it has ended.
-                let number = marker.number.wrapping_sub(1);
-                *marker = KeptMarker { end_offset: Offset::ZERO, epoch: producer.epoch, number };
-            }
+            let keeps_marker = !producer.truncate_tail(to);
             if had_batches && producer.batches.is_empty() {
                 lost.push(*id);
             }
@@ -298,6 +302,17 @@ impl Producers {
         self.count_bytes();
         self.ends.iter_mut().for_each(|(_, end)| *end = to.min(*end));
         lost
+    }
+
+    /// The state for a copy of the log that starts at `start`. The copy learns the rest from its batches.
+    pub(crate) fn before(&self, start: Offset) -> Self {
+        let mut before = Self { ends: VecDeque::new(), ..self.clone() };
+        for producer in before.known.values_mut() {
+            producer.truncate_tail(start);
+            producer.is_in_transaction = false;
+        }
+        before.count_bytes();
+        before
     }
 
     /// Drops all state, because it may be older than the producers' latest batches.

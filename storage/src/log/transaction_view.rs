@@ -4,6 +4,7 @@ use bytes::Bytes;
 use plimsoll_proto::batch::{BatchHeader, Marker, Sequence, iter_batches};
 use plimsoll_proto::ids::{Offset, ProducerEpoch, ProducerId};
 
+use super::checkpoint::encode_producers;
 use super::transactions::{AbortedTransaction, OpenTransaction, Seen};
 use super::{AppendError, PartitionLog};
 
@@ -106,6 +107,13 @@ impl<'a> TransactionView<'a> {
                 open: self.open_of(id),
             }
         })
+    }
+
+    /// The state of the producers at the log start, for a copy that [restarts](crate::volume::LogChange::Restart) there.
+    pub fn producers_at_start(self) -> Bytes {
+        let mut encoded = Vec::new();
+        encode_producers(&mut encoded, &self.0.producers.before(self.0.log_start));
+        encoded.into()
     }
 
     /// True if the log has seen the end of this transaction or of a later one, or a higher epoch of its producer.

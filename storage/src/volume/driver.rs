@@ -312,7 +312,17 @@ impl Driver {
         dropped_to: Offset,
     ) -> Result<(), DiskError> {
         let change = LogChange::Afresh { at, dropped_to };
-        self.change(partition, change, |volume| volume.start_afresh(partition, at, dropped_to))
+        self.change(partition, change.clone(), |volume| volume.change_now(partition, change))
+    }
+
+    pub fn restart(
+        &mut self,
+        partition: &PartitionId,
+        at: Offset,
+        producers: Bytes,
+    ) -> Result<(), DiskError> {
+        let change = LogChange::Restart { at, producers };
+        self.change(partition, change.clone(), |volume| volume.change_now(partition, change))
     }
 
     /// Returns 0 if a job has emptied the log.

@@ -3,12 +3,14 @@
 
 use bytes::Bytes;
 use plimsoll_proto::batch::iter_batches;
-use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::ids::{Offset, PartitionId};
 use plimsoll_proto::v1::{self, Acks, replica_batches};
 use tokio::sync::oneshot;
 
-use crate::runtime::testing::{CLUSTER, LIMIT, PARTITION, TestCluster, batch, config, job, partition};
-use crate::runtime::{ProduceJob, ProduceResult};
+use crate::runtime::testing::{
+    CLUSTER, LIMIT, PARTITION, TestCluster, batch, config, job, partition, produce_when_led, sequenced,
+};
+use crate::runtime::{Following, ProduceJob, ProduceResult};
 
 /// Partition in which the follower is far behind. It is not in the in-sync set of this partition.
 const BEHIND: PartitionId = PARTITION;
@@ -60,9 +62,11 @@ async fn log_end(cluster: &TestCluster, node: usize, of: PartitionId) -> u64 {
     cluster.node(node).handle.replication().replica_state(&of).await.expect("the volume answers").log_end
 }
 
-/// Fetches once. Returns the batch bytes of the partition that is behind and of the live one. Checks that all
-/// batches are whole.
-async fn fetch(cluster: &TestCluster) -> (usize, usize) {
+/// Sends one fetch of node 2, and returns it with its answers.
+async fn ask(
+    cluster: &TestCluster,
+    bytes_max: usize,
+) -> (Following, Vec<v1::ReplicaPosition>, Vec<v1::ReplicaBatches>) {
     let follower = &cluster.node(2).handle;
     let following = follower.replication().following().remove(0);
     let positions = follower.replication().positions(&following).await.expect("the volume answers");
@@ -74,21 +78,28 @@ async fn fetch(cluster: &TestCluster) -> (usize, usize) {
         spu_id: spu.0,
         incarnation: incarnation.0,
         wait_ms_max: 0,
-        bytes_max: u32::try_from(ANSWER_BYTES).expect("small"),
+        bytes_max: u32::try_from(bytes_max).expect("small"),
         positions: positions.clone(),
         may_keep: false,
     };
     let response = cluster.node(1).handle.replication().replicate(request).await;
     assert_eq!(response.error, None);
+    (following, positions, response.partitions)
+}
+
+/// Fetches once. Returns the batch bytes of the partition that is behind and of the live one. Checks that all
+/// batches are whole.
+async fn fetch(cluster: &TestCluster) -> (usize, usize) {
+    let (following, positions, answers) = ask(cluster, ANSWER_BYTES).await;
     let bytes = |of: PartitionId| {
-        let answer = response.partitions.iter().find(|answer| answer.partition == of.index);
+        let answer = answers.iter().find(|answer| answer.partition == of.index);
         match answer.and_then(|answer| answer.result.clone()) {
             Some(replica_batches::Result::Batches(batches)) => whole(&batches),
             other => panic!("{other:?}"),
         }
     };
     let bytes = (bytes(BEHIND), bytes(live()));
-    follower.replication().replicated(&following, positions, response.partitions).await;
+    cluster.node(2).handle.replication().replicated(&following, positions, answers).await;
     bytes
 }
 
@@ -137,4 +148,43 @@ async fn live_records_without_end_leave_a_backlog_its_share() {
         assert!(behind > 0 && (live_bytes > 0 || !more), "both go on: {behind} and {live_bytes}");
         assert!(live_bytes <= ANSWER_BYTES * 3 / 4 + ONE_BATCH, "{live_bytes} live bytes in one answer");
     }
+}
+
+/// Node 2 has no record, and the leader has deleted one in each partition.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_skips_a_batch_recognises_its_retry_as_leader() {
+    let mut cluster = two_partitions().await;
+    let second = &mut cluster.image.topics.get_mut(&PARTITION.topic_id).expect("it is there").partitions[1];
+    (second.in_sync, second.partition_epoch) = (vec![1], 2);
+    cluster.publish();
+    let retry = |partition, epoch| ProduceJob { partition, ..job(epoch, Acks::All, sequenced(0, b"a")) };
+    for partition in [BEHIND, live()] {
+        drop(produce_when_led(cluster.node(1), retry(partition, 1)).await);
+        let deleted = cluster.node(1).handle.delete_records(partition, None, LIMIT).await;
+        assert_eq!(deleted.map(Offset::get), Ok(1));
+    }
+    let (.., answers) = ask(&cluster, 1).await;
+    let reasons = answers.iter().map(|answer| match &answer.result {
+        Some(replica_batches::Result::Error(detail)) => (detail.reason(), answer.producers.is_empty()),
+        other => panic!("{other:?}"),
+    });
+    let expected = [(v1::Reason::OffsetTrimmed, false), (v1::Reason::MemoryPressure, true)];
+    assert_eq!(
+        Vec::from_iter(reasons),
+        expected,
+        "the state of producers counts towards the size of an answer"
+    );
+
+    let until = cluster.host.clock.now() + LIMIT;
+    while log_end(&cluster, 2, BEHIND).await < 1 {
+        assert!(cluster.host.clock.now() < until, "the follower restarts its log");
+        cluster.replicate_round().await;
+    }
+    cluster.change(|partition| partition.in_sync = vec![2]);
+    cluster.lead(2);
+    let answer = produce_when_led(cluster.node(2), retry(BEHIND, 2)).await;
+    assert!(
+        matches!(&answer, ProduceResult::Ack(ack) if ack.duplicate && ack.base_offset == 0),
+        "{answer:?}"
+    );
 }

@@ -3,10 +3,11 @@
 use plimsoll_proto::ids::{Incarnation, Offset, SpuId};
 use plimsoll_proto::v1::{Acks, ErrorDetail, Reason};
 
-use crate::runtime::FetchFrom;
 use crate::runtime::testing::{
-    CLUSTER, LIMIT, PARTITION, TestCluster, batch, config, job, produce_when_led, read, start, values,
+    CLUSTER, LIMIT, PARTITION, TestCluster, batch, config, job, produce_when_led, read, sequenced, start,
+    values,
 };
+use crate::runtime::{FetchFrom, ProduceResult};
 
 fn at(offset: u64) -> Offset {
     Offset::new(offset).expect("small")
@@ -82,4 +83,37 @@ async fn without_a_lease_nothing_is_deleted() {
     assert_eq!(all(&cluster, 1).await, ["a"]);
     cluster.node(1).handle.control().heartbeat_answered(cluster.host.clock.now());
     assert_eq!(delete(&cluster, 1, None).await, Ok(1));
+}
+
+/// Node 1 has led, and has two records that were never committed. Its successor has deleted all records of that epoch, and
+/// starts within these two, or at their end.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_leader_drops_records_and_producers_that_no_one_can_compare() {
+    for start in [2, 3] {
+        let mut cluster = TestCluster::new(2, 64 << 20, config(2, 1)).await;
+        let until = cluster.host.clock.now() + LIMIT;
+        drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await);
+        while all(&cluster, 1).await != ["a"] {
+            assert!(cluster.host.clock.now() < until, "the first record is committed");
+            cluster.replicate_round().await;
+        }
+        for sequence in 0..2 {
+            drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, sequenced(sequence, b"lost"))).await);
+        }
+        cluster.change(|partition| partition.in_sync = vec![2]);
+        cluster.lead(2);
+        for _ in 1..=start {
+            drop(produce_when_led(cluster.node(2), job(2, Acks::All, batch(b"b"))).await);
+        }
+        assert_eq!(delete(&cluster, 2, Some(at(start))).await, Ok(start));
+        while all(&cluster, 1).await != ["b"] {
+            assert!(cluster.host.clock.now() < until, "node 1 follows from offset {start}");
+            cluster.replicate_round().await;
+        }
+
+        cluster.change(|partition| partition.in_sync = vec![1]);
+        cluster.lead(1);
+        let answer = produce_when_led(cluster.node(1), job(3, Acks::All, sequenced(0, b"lost"))).await;
+        assert!(matches!(&answer, ProduceResult::Ack(ack) if !ack.duplicate), "{start}: {answer:?}");
+    }
 }

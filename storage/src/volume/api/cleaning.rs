@@ -2,7 +2,6 @@
 
 use plimsoll_proto::ids::{Offset, PartitionId};
 
-use crate::fs::DiskError;
 use crate::log::cleaning::changes;
 use crate::log::{Cleaned, CleaningBounds, CleaningView};
 use crate::volume::Volume;
@@ -45,23 +44,5 @@ impl Volume {
                 logs.with(partition, cx, |log, _| changes::adopt_dropped(log, dropped_to))
             });
         }
-    }
-
-    /// Removes all records of a log, so that it can be copied again from a copy with this `dropped_to`. The log then starts at
-    /// `at`, or at its old start if that is higher. Needs no space.
-    ///
-    /// # Errors
-    /// The error of the disk. The log then has some of its first records, and its old `dropped_to`. So it has after a crash.
-    pub fn start_afresh(
-        &mut self,
-        partition: &PartitionId,
-        at: Offset,
-        dropped_to: Offset,
-    ) -> Result<(), DiskError> {
-        self.on_logs(|logs, cx| {
-            let result = logs
-                .change(partition, cx, "empty", |log, env| changes::start_afresh(log, env, at, dropped_to));
-            cx.reported(result)
-        })
     }
 }

@@ -8,11 +8,13 @@ use plimsoll_proto::disk::WriteClass;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
 use crate::fs::DiskError;
+use crate::log::cleaning::changes::start_afresh;
 use crate::log::{
     AppendError, AppendFailure, Appended, Copied, Env, LogSettings, LogView, PartitionLog, ReadError,
     TrimmedBy,
 };
 use crate::volume::logs::append::{self, bytes_of, fit_gaps, verified_headers};
+use crate::volume::logs::trim::keeps_no_record;
 use crate::volume::logs::{give_back, markers, prepare};
 use crate::volume::{LogChange, OpenReport, Volume, unread};
 
@@ -402,9 +404,39 @@ impl Volume {
 /// Shortening.
 impl Volume {
     /// Lets an exclusive job make a change. [`Volume::take_finished`] tells its result. Returns false if the caller must use
-    /// the call that [`LogChange`] names instead.
+    /// [`Self::change_now`] instead.
     pub fn change_soon(&mut self, partition: &PartitionId, change: LogChange) -> bool {
         self.on_partitions(|partitions, cx| partitions.begin_change(partition, change, cx))
+    }
+
+    /// Makes a change on this thread.
+    ///
+    /// # Errors
+    /// The error of the disk. See [`LogChange`] for the state of the log then.
+    pub fn change_now(&mut self, partition: &PartitionId, change: LogChange) -> Result<(), DiskError> {
+        match change {
+            LogChange::Truncate(to) => self.truncate_tail(partition, to),
+            LogChange::SetAside(to) => self.set_aside(partition, to),
+            LogChange::Skip(to) => self.skip(partition, to),
+            LogChange::Sync => self.sync(partition).map(drop),
+            LogChange::Restart { at, producers } if keeps_no_record(&self.partitions.logs, partition, at) => {
+                let restart = |log: &mut PartitionLog, env: &mut Env<'_>| {
+                    log.restart_at(env, (at, TrimmedBy::OtherCopy), &producers).map(drop)
+                };
+                self.on_logs(|logs, cx| {
+                    let result = logs.change(partition, cx, "trim", restart);
+                    cx.reported(result)
+                })
+            }
+            LogChange::Trim(to) | LogChange::Restart { at: to, .. } => {
+                self.trim_head(partition, to).map(drop)
+            }
+            LogChange::Afresh { at, dropped_to } => self.on_logs(|logs, cx| {
+                let result =
+                    logs.change(partition, cx, "empty", |log, env| start_afresh(log, env, at, dropped_to));
+                cx.reported(result)
+            }),
+        }
     }
 
     /// Truncates a log so that it ends at `to`, or at the start of the batch that contains `to`. The high

@@ -1,5 +1,6 @@
 //! The changes of a log that its owner may ask a job for.
 
+use bytes::Bytes;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::exclusive::{Effect, lend};
@@ -9,7 +10,7 @@ use crate::log::{Env, PartitionLog, TrimmedBy};
 use crate::volume::context::Context;
 
 /// A change of a log that takes long.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogChange {
     /// As [`truncate_tail`](crate::volume::Volume::truncate_tail).
     Truncate(Offset),
@@ -19,9 +20,17 @@ pub enum LogChange {
     Trim(Offset),
     /// As [`skip`](crate::volume::Volume::skip).
     Skip(Offset),
-    /// As [`start_afresh`](crate::volume::Volume::start_afresh).
-    Afresh {
+    /// As `Trim`. If no record stays, the log learns from another copy which producers wrote before. So it recognises their retries.
+    Restart {
         /// The new log start.
+        at: Offset,
+        /// From [`producers_at_start`](crate::log::TransactionView::producers_at_start). Empty if the copy has not told them.
+        producers: Bytes,
+    },
+    /// Removes all records of a log, so that it can be copied again. Needs no space. After an error or a crash, the log has some
+    /// of its first records, and its old `dropped_to`.
+    Afresh {
+        /// The new log start, unless the old one is higher.
         at: Offset,
         /// The `dropped_to` of the copy from which the records will come.
         dropped_to: Offset,
@@ -51,6 +60,7 @@ pub(crate) fn begin(logs: &mut Logs, partition: &PartitionId, change: LogChange,
         }
         LogChange::SetAside(to) => set_aside::begin(logs, partition, to, cx),
         LogChange::Trim(to) => trim::begin_to_empty(logs, partition, (to, TrimmedBy::OtherCopy), &[], cx),
+        LogChange::Restart { at, producers } => trim::begin_restart(logs, partition, (at, producers), cx),
         LogChange::Sync => false,
     }
 }

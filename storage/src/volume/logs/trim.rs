@@ -1,5 +1,6 @@
 //! Moves the start of a log. A trim that leaves no record waits for the device, so a job does that one.
 
+use bytes::Bytes;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::Logs;
@@ -66,15 +67,30 @@ pub(super) fn begin_to_empty(
     let empties = offsets.is_some_and(|offsets| to >= offsets.log_end() && to > offsets.log_start());
     let begins = empties && may_lend(logs, partition, cx);
     if begins {
-        lend(
-            logs,
-            partition,
-            Effect::Empties,
-            Empty { to, by, events: deletions.iter().map(reclaimed).collect() },
-            cx,
-        );
+        let events = deletions.iter().map(reclaimed).collect();
+        lend(logs, partition, Effect::Empties, Empty { to, by, producers: Bytes::new(), events }, cx);
     }
     begins
+}
+
+/// Starts the job that restarts a log, after [`may_lend`]. Returns false if records stay.
+pub(super) fn begin_restart(
+    logs: &mut Logs,
+    partition: &PartitionId,
+    (at, producers): (Offset, Bytes),
+    cx: &mut Context,
+) -> bool {
+    if !keeps_no_record(logs, partition, at) {
+        return false;
+    }
+    let empty = Empty { to: at, by: TrimmedBy::OtherCopy, producers, events: Vec::new() };
+    lend(logs, partition, Effect::Empties, empty, cx);
+    true
+}
+
+/// True if the partition has a log that ends at or before `at`.
+pub(crate) fn keeps_no_record(logs: &Logs, partition: &PartitionId, at: Offset) -> bool {
+    logs.get(partition).is_some_and(|entry| entry.log().log_end() <= at)
 }
 
 pub(crate) fn reclaimed(deletion: &Deletion) -> VolumeEvent {
@@ -85,13 +101,15 @@ pub(crate) fn reclaimed(deletion: &Deletion) -> VolumeEvent {
 struct Empty {
     to: Offset,
     by: TrimmedBy,
+    /// Their state at `to`, if another copy has told it.
+    producers: Bytes,
     /// They tell of the trim, if it succeeds.
     events: Vec<VolumeEvent>,
 }
 
 impl LogTask for Empty {
     fn run(&mut self, log: &mut PartitionLog, env: &mut Env<'_>) -> Result<(), DiskError> {
-        log.trim_head(env, self.to, self.by).map(drop)
+        log.restart_at(env, (self.to, self.by), &self.producers).map(drop)
     }
 
     fn finish(

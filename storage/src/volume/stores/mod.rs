@@ -174,10 +174,14 @@ impl OffsetStores {
         let Some(Entry { store, .. }) = self.0.get_mut(partition) else { return false };
         let change = match change {
             // Most trims let the store take records meanwhile.
-            LogChange::Trim(to) if store.get().may_trim_in_job(to, false) => return false,
+            LogChange::Trim(to) | LogChange::Restart { at: to, .. }
+                if store.get().may_trim_in_job(to, false) =>
+            {
+                return false;
+            }
             LogChange::Skip(_) | LogChange::SetAside(_) | LogChange::Afresh { .. } => return false,
             LogChange::Truncate(to) => StoreChange::Truncate(to),
-            LogChange::Trim(to) => StoreChange::Trim(to),
+            LogChange::Trim(to) | LogChange::Restart { at: to, .. } => StoreChange::Trim(to),
             LogChange::Sync => StoreChange::Sync,
         };
         cx.jobs.push(Exclusive { partition: *partition, handoff: store.lend(change) });

@@ -39,10 +39,13 @@ fn a_job_gets_the_same_result_as_the_owner() {
         LogChange::Trim(offset(100)),
         LogChange::Trim(offset(150)),
         LogChange::Skip(offset(150)),
+        LogChange::Restart { at: offset(100), producers: bytes::Bytes::new() },
+        LogChange::Restart { at: offset(150), producers: bytes::Bytes::new() },
         LogChange::Afresh { at: offset(10), dropped_to: offset(7) },
     ] {
         let (_disk, mut alone) = filled();
-        match change {
+        match change.clone() {
+            LogChange::Restart { at, producers } => alone.restart(&log, at, producers).unwrap(),
             LogChange::Truncate(to) => alone.truncate_tail(&log, to).unwrap(),
             LogChange::SetAside(to) => alone.set_aside(&log, to).unwrap(),
             LogChange::Trim(to) => drop(alone.trim_head(&log, to).unwrap()),
@@ -55,7 +58,7 @@ fn a_job_gets_the_same_result_as_the_owner() {
         // The owner needs the log before the job begins, before its result comes, or afterwards.
         for steps in 0..3 {
             let (_disk, mut volume) = filled();
-            assert!(volume.change_soon(&log, change));
+            assert!(volume.change_soon(&log, change.clone()));
             let done = if steps > 0 { run(&mut volume) } else { Vec::new() };
             assert_eq!((ends(&volume), volume.is_lent(&log)), ((0, 100), true));
             if steps < 2 {
@@ -101,7 +104,7 @@ fn a_sync_that_ends_meanwhile_counts_only_for_records_that_stay() {
         append(&mut volume, LOG, 3);
         assert!(volume.sync_soon(&partition(LOG)));
         let synced = run(&mut volume);
-        assert!(volume.change_soon(&partition(LOG), change));
+        assert!(volume.change_soon(&partition(LOG), change.clone()));
         tell(&mut volume, synced);
         volume.set_high_watermark(&partition(LOG), offset(1));
         assert_eq!(finish(&mut volume), changed());
@@ -195,7 +198,7 @@ fn a_job_gets_the_same_area_as_the_owner() {
         for steps in 0..3 {
             let (disk, mut volume) = written();
             let before = state(&volume);
-            assert!(volume.change_soon(&area, change));
+            assert!(volume.change_soon(&area, change.clone()));
             let done = if steps > 0 { run(&mut volume) } else { Vec::new() };
             assert_eq!((state(&volume), volume.is_lent(&area)), (before, true));
             volume.set_high_watermark(&area, offset(5));

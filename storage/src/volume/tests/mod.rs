@@ -24,6 +24,7 @@ mod prepare;
 mod rebuild;
 mod recovery;
 mod repair;
+mod restart;
 mod scrub;
 mod set_aside;
 mod shapes;

@@ -150,7 +150,7 @@ impl Followers {
                 if detail.lost {
                     LeaderAnswer::Lost(offset(detail.log_start))
                 } else {
-                    LeaderAnswer::Trimmed
+                    LeaderAnswer::Trimmed(answer.producers)
                 }
             }
             Some(replica_batches::Result::StartAfresh(dropped_to)) => {
@@ -274,13 +274,13 @@ impl Followers {
                 state.change(partition, LogChange::Truncate(to))
             }
             FollowerStep::SetAside(to) => set_aside(state, partition, to),
-            FollowerStep::Restart(at) => {
+            FollowerStep::Restart(at, producers) => {
                 tracing::debug!(%partition, log_start = %at, "the replica restarts its log");
                 state.context.tell(
                     partition,
                     "the replica restarts its log at the first offset that the leader still has",
                 );
-                state.change(partition, LogChange::Trim(at))
+                state.change(partition, LogChange::Restart { at, producers })
             }
             FollowerStep::Afresh { at, dropped_to } => {
                 if state.volume.log(partition).is_some_and(|log| log.log_start < log.log_end) {

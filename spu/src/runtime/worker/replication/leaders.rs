@@ -52,15 +52,19 @@ impl Leaders {
             work;
         let mut answer = ReplicateAnswer::default();
         let (mut any_live, mut demands) = (has_kept, Vec::new());
+        // Records get at least the other half.
+        let mut for_producers = bytes_max.div_ceil(2).max(1);
         for (at, asked) in positions.iter().enumerate() {
-            let (one, demand) = replicate_one(state, reads, offsets, (spu, incarnation), asked, at);
+            let (mut one, demand) = replicate_one(state, reads, offsets, (spu, incarnation), asked, at);
+            add_producers(state, &asked.partition, &mut one, &mut for_producers);
             answer.ready |= one.result.is_some();
             any_live |= demand.is_some_and(|(_, live)| live);
             demands.extend(demand.and_then(|(demand, _)| demand));
             answer.partitions.push(one);
         }
         self.answers = self.answers.saturating_add(1);
-        let mut share = Share::new(bytes_max, any_live, demands);
+        let taken: usize = answer.partitions.iter().map(|one| one.producers.len()).sum();
+        let mut share = Share::new(bytes_max.saturating_sub(taken), any_live, demands);
         while let Some((demand, bytes)) = share.next_demand() {
             let Some(FollowerPosition { partition, position, .. }) = positions.get(demand.at) else {
                 continue;
@@ -264,6 +268,26 @@ fn replicate_one(
     (answer, wanted)
 }
 
+/// Tells a follower that must restart its log which producers wrote before. When no bytes are left, it must ask again.
+fn add_producers(
+    state: &State,
+    partition: &PartitionId,
+    answer: &mut v1::ReplicaBatches,
+    bytes_left: &mut usize,
+) {
+    let Some(replica_batches::Result::Error(detail)) = &mut answer.result else { return };
+    let Some(log) = state.volume.transactions(partition).filter(|_| detail.reason() == Reason::OffsetTrimmed)
+    else {
+        return;
+    };
+    if *bytes_left == 0 {
+        *detail = refusal::busy("logs that restart");
+    } else {
+        answer.producers = log.producers_at_start();
+        *bytes_left = bytes_left.saturating_sub(answer.producers.len());
+    }
+}
+
 fn demand(
     state: &State,
     spu: SpuId,
@@ -323,7 +347,7 @@ fn compare(
         level,
         incomplete: position.incomplete,
     };
-    match Position::of(log_end, last_epoch, ends, epoch_lookup(&state.volume, partition)) {
+    match Position::for_leader(epoch, (log_end, last_epoch), ends, epoch_lookup(&state.volume, partition)) {
         Position::Trimmed => {
             leader.on_level(spu, level);
             Err(refusal::trimmed(log_end, log.log_start, log.log_end))

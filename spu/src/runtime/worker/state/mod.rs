@@ -149,19 +149,13 @@ impl State {
     /// Changes a log now, or begins the exclusive job that does it.
     pub(crate) fn change(&mut self, partition: &PartitionId, change: LogChange) -> Result<(), DiskError> {
         let log_end = self.volume.log(partition).map(|log| log.log_end);
-        if self.volume.change_soon(partition, change) {
-            let keeps_end = matches!(change, LogChange::Trim(to) if Some(to) <= log_end);
-            self.replicas.entry(*partition).and_modify(|replica| replica.is_end_unknown = !keeps_end);
-            return Ok(());
+        if !self.volume.change_soon(partition, change.clone()) {
+            return self.volume.change_now(partition, change);
         }
-        match change {
-            LogChange::Truncate(to) => self.volume.truncate_tail(partition, to),
-            LogChange::SetAside(to) => self.volume.set_aside(partition, to),
-            LogChange::Trim(to) => self.volume.trim_head(partition, to).map(drop),
-            LogChange::Skip(to) => self.volume.skip(partition, to),
-            LogChange::Afresh { at, dropped_to } => self.volume.start_afresh(partition, at, dropped_to),
-            LogChange::Sync => self.volume.sync(partition).map(drop),
-        }
+        let keeps_end =
+            matches!(change, LogChange::Trim(to) | LogChange::Restart { at: to, .. } if Some(to) <= log_end);
+        self.replicas.entry(*partition).and_modify(|replica| replica.is_end_unknown = !keeps_end);
+        Ok(())
     }
 
     /// Returns `end` without the markers directly before it, if these are the last committed ones. They are no lag.
