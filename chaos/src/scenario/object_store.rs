@@ -33,7 +33,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         .on(nodes)
         .without(NOTHING_FILLS)
         .within(Duration::from_secs(900)),
-        Scenario::new("object-store-stopped", "the object store is away until all disks are full", |run| {
+        Scenario::new("object-store-stopped", "the object store is away until the disks are full", |run| {
             Box::pin(stopped(run))
         })
         .on(nodes)
@@ -89,11 +89,13 @@ async fn stopped(run: &mut Run) -> anyhow::Result<()> {
     run.pause(3.0).await;
     let (store, away, from) = (run.cluster.root().join(STORE), run.cluster.root().join("away"), run.now());
     std::fs::rename(&store, &away)?;
-    let full = run.until(Duration::from_secs(120), |run| (1..=3).all(|spu| !run.writable(spu))).await;
+    // One disk may keep a little room, because its node can't write without a second one.
+    let are_full = |run: &Run| (1..=3).filter(|spu| run.writable(*spu)).count() <= 1;
+    let full = run.until(Duration::from_secs(120), are_full).await;
     run.expect(full.is_some(), || "the disks do not fill".to_owned());
     refused_for_good(run, from).await;
 
-    let producer = run.client.producer(TOPIC).on_full(OnFull::Fail).build().await?;
+    let producer = run.client.producer(TOPIC).deadline(Duration::from_secs(2)).build().await?;
     let told = producer.send(Record::new("refused")).await?.await.err().map(|error| error.to_string());
     let is_named = told.as_ref().is_some_and(|told| told.contains("the object store takes no records"));
     run.expect(is_named, || format!("the refusal does not name the store: {told:?}"));

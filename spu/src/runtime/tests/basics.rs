@@ -409,3 +409,19 @@ async fn acks_none_promises_nothing_and_hides_no_refusal() {
     let again = produce(cluster.node(1), job(2, Acks::None, batch(b"d"))).await;
     assert_eq!((ack(&again).meaning(), ack(&again).base_offset), (v1::AckMeaning::None, before));
 }
+
+/// The followers may fill before their leader, and the node that can't upload may be another one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lack_of_replicas_names_the_failure_of_the_object_store() {
+    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 2)).await;
+    let fault = v1::ObjectStoreFault { spu_ids: vec![2], reason: "403".to_owned(), ..Default::default() };
+    cluster.image.object_store = Some(v1::ObjectStoreInfo { fault: Some(fault), ..Default::default() });
+    cluster.change(|partition| partition.in_sync = vec![1]);
+    cluster.lead(1);
+    for (own, named) in [(None, "403"), (Some("503".to_owned()), "503")] {
+        cluster.node(1).handle.remote().set_failure(own);
+        let told = refusal(produce_when_led(cluster.node(1), job(2, Acks::All, batch(b"a"))).await);
+        assert_eq!(told.reason(), Reason::NotEnoughInSync);
+        assert!(told.message.ends_with(&format!("the object store takes no records: {named}")), "{told:?}");
+    }
+}

@@ -19,6 +19,7 @@ use crate::runtime::request::ProduceJob;
 use crate::runtime::shared::Shared;
 use crate::runtime::worker::doubts::Doubts;
 use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::remote::name_failure;
 use crate::runtime::worker::state::replica::{AckToken, Role};
 
 /// Largest number of appends in one partition that wait for followers.
@@ -328,7 +329,7 @@ fn append(state: &mut State, queued: &QueuedProduce) -> Result<Appended, NotAppe
     if job.leader_epoch != epoch {
         return Err(refusal::stale_epoch(job.leader_epoch.0, epoch.0, hint()).into());
     }
-    leader.admit(job.acks, lease_runs).map_err(refusal::produce_refusal)?;
+    leader.admit(job.acks, lease_runs).map_err(|why| name_failure(state, refusal::produce_refusal(why)))?;
     if replica.is_some_and(|replica| replica.waiting_acks.len() >= WAITING_ACKS_MAX) {
         return Err(refusal::busy("batches wait for the in-sync replicas").into());
     }

@@ -118,10 +118,7 @@ impl State {
                     let (bytes, wait) = (cleaning.bytes, cleaning.waits_for().in_words());
                     detail.message += &format!("; compacted topics take {bytes} bytes: {wait}");
                 }
-                if let Some(failure) = &*self.context.shared.remote.failure.borrow() {
-                    detail.message += &format!("; the object store takes no records: {failure}");
-                }
-                detail.retry_after(retry_after)
+                remote::name_failure(self, detail).retry_after(retry_after)
             }
         }
     }

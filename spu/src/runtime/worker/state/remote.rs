@@ -6,7 +6,7 @@ use std::time::Duration;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::remote::{NOTHING, log_of};
-use plimsoll_proto::v1::{self, RemoteLog};
+use plimsoll_proto::v1::{self, ErrorDetail, Reason, RemoteLog};
 use plimsoll_storage::log::{LogSettings, LogView, Tiering};
 use plimsoll_storage::volume::LogChange;
 
@@ -66,6 +66,20 @@ pub(crate) fn with_tiering(
     // With a power of two, a further log rarely changes the settings of all others.
     let segment_bytes_max = settings.segment_bytes_max.min(1 << most.max(1).ilog2());
     LogSettings { tiering: Some(tiering), segment_bytes_max, ..settings }
+}
+
+/// Adds the error of the object store to a refusal that a full disk may have caused. The uploads of any node can fill this
+/// disk, or those of the followers.
+pub(crate) fn name_failure(state: &State, mut refusal: ErrorDetail) -> ErrorDetail {
+    let own = state.context.shared.remote.failure.borrow().clone();
+    let failure =
+        own.or_else(|| Some(state.context.image().object_store.as_ref()?.fault.as_ref()?.reason.clone()));
+    if let Some(failure) =
+        failure.filter(|_| matches!(refusal.reason(), Reason::DiskFull | Reason::NotEnoughInSync))
+    {
+        refusal.message += &format!("; the object store takes no records: {failure}");
+    }
+    refusal
 }
 
 /// The uploaded part of a partition. `None` if the local log is all that there is.
