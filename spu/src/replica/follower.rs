@@ -286,8 +286,6 @@ fn common_end(own: OwnLog, leader: EpochEnd, lookup: impl Fn(LeaderEpoch) -> Opt
     let agreed = match lookup(leader.epoch) {
         // If this log lacks the leader's epoch, `mine` is the end of an older epoch.
         Some(mine) => mine.end.min(leader.end),
-        // The leader has deleted all records of that time. Those before its start can't be compared, and the next answer drops them.
-        None if leader.epoch == LeaderEpoch(0) => leader.end,
         None => own.log_start.min(leader.end),
     };
     agreed.min(own.log_end)
@@ -403,9 +401,7 @@ mod tests {
 
     #[test]
     fn divergence_is_cut_by_epochs() {
-        for (epoch, end, expected) in
-            [(4, 15, 15), (4, 25, 20), (3, 12, 10), (2, 8, 8), (2, 10, 10), (0, 9, 9)]
-        {
+        for (epoch, end, expected) in [(4, 15, 15), (4, 25, 20), (3, 12, 10), (2, 8, 8), (2, 10, 10)] {
             let mut follower = Follower::new(SpuId(1), LeaderEpoch(6));
             let answer = LeaderAnswer::Diverging(EpochEnd { epoch: LeaderEpoch(epoch), end: at(end) });
             let asked = Asked { log_end: at(20), ..ASKED };

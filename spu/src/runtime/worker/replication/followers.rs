@@ -142,7 +142,7 @@ impl Followers {
             Some(replica_batches::Result::Diverging(end)) => {
                 unproven = end.unproven;
                 LeaderAnswer::Diverging(EpochEnd {
-                    epoch: LeaderEpoch(end.epoch),
+                    epoch: asked.last_epoch.filter(|_| end.at_log_start).unwrap_or(LeaderEpoch(end.epoch)),
                     end: offset(end.end_offset),
                 })
             }

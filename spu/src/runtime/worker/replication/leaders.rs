@@ -365,7 +365,13 @@ fn compare(
                 log_end: began.log_end.get(),
                 invites,
             });
-            Ok(Compared::Diverging(v1::Diverging { epoch: end.epoch.0, end_offset: end.end.get(), unproven }))
+            let at_log_start = end.epoch == LeaderEpoch(0) && end.end == log.log_start;
+            Ok(Compared::Diverging(v1::Diverging {
+                epoch: end.epoch.0,
+                end_offset: end.end.get(),
+                unproven,
+                at_log_start,
+            }))
         }
         Position::Continues if *is_kept => Ok(Compared::Continues),
         Position::Continues => {
