@@ -26,16 +26,25 @@ fn one_seed_twice_is_the_same_run() {
 }
 
 /// Runs new seeds. They start at `PLIMSOLL_SEED` if it is set, otherwise at a random number.
-#[test]
-fn many_seeds_lose_nothing_in_transactions() {
+fn many(half: u64) {
     let given =
         std::env::var("PLIMSOLL_SEED").ok().map(|seed| seed.parse().expect("PLIMSOLL_SEED is a number"));
     let first = given.unwrap_or_else(|| Random::from_system().below(1_000_000_000_000));
-    for seed in first..first + 40 {
+    for seed in first + 20 * half..first + 20 * (half + 1) {
         // Printed before the run, so that the seed is known even if the run hangs.
         eprintln!("seed {seed}");
         exact(&run_with_transactions(seed, false));
     }
+}
+
+#[test]
+fn many_seeds_lose_nothing_in_transactions_first_half() {
+    many(0);
+}
+
+#[test]
+fn many_seeds_lose_nothing_in_transactions_second_half() {
+    many(1);
 }
 
 /// Each of these tests is for one mutant. So the mutant shows that the checker finds this anomaly, not only another one.
