@@ -8,19 +8,26 @@ use std::process::{Command, Output};
 
 use plimsoll_host::Random;
 use plimsoll_tests::simulation::pins::{Pins, Search, possible, situations};
-use plimsoll_tests::simulation::{Report, run};
+use plimsoll_tests::simulation::{Feature, Features, Report, run};
 
 /// Seeds of two runs without operators and groups. The first run uses flush=ack, the second does not.
 const QUIET_ACK: u64 = 9;
 const QUIET_OS: u64 = 2;
 
 fn whole(seed: u64) -> Report {
-    let report = run(seed);
+    whole_with(seed, &Features::default())
+}
+
+fn whole_with(seed: u64, features: &Features) -> Report {
+    // Printed before the run, so that the seed is known even if the run hangs.
+    eprintln!("seed {seed} {features}");
+    let report = run(seed, features);
     assert!(
         report.violations.is_empty(),
-        "seed {seed}: {:#?}\n{}\nreplay with: scripts/simulate --seeds 1 --seed {seed}",
+        "{}\n{:#?}\n{}",
+        report.lines.join("\n"),
         report.violations,
-        report.lines.join("\n")
+        report.replay()
     );
     assert!(report.acked > 100, "seed {seed}: only {} acknowledged", report.acked);
     assert!(report.faults > 0);
@@ -50,7 +57,7 @@ fn twice(seed: u64) -> Report {
 fn one_seed_twice_is_the_same_run() {
     let here = twice(1);
     assert!(here.lines.iter().any(|line| line.contains("the group has read up to")), "no group is at work");
-    let elsewhere = simulate(&["--seeds", "1", "--seed", "1"]);
+    let elsewhere = simulate(&["--seeds", "1", "--seed", "1", "--plain"]);
     let told = String::from_utf8_lossy(&elsewhere.stdout);
     let digests = format!(
         "events {:016x}, disks {:016x}, network {:016x}",
@@ -146,7 +153,7 @@ fn pinned_seeds_reach_their_situations_second_half() {
     pinned(1);
 }
 
-/// Runs new seeds. They start at `PLIMSOLL_SEED` if it is set, otherwise at a random number. The test has
+/// Runs new mixed seeds. They start at `PLIMSOLL_SEED` if it is set, otherwise at a random number. The test has
 /// four parts, so that several processors share the work. If a seed fails, replay it, find the cause, and pin
 /// its situation (docs/proofs.md).
 fn many(part: u64) {
@@ -158,9 +165,7 @@ fn many(part: u64) {
     let first = given.map_or_else(|| Random::from_system().below(BOUND), |first| first + part * SEEDS);
     println!("SIMULATION part={part} replay with: scripts/simulate --seeds {SEEDS} --seed {first}");
     for seed in first..first + SEEDS {
-        // Printed before the run, so that the seed is known even if the run hangs.
-        eprintln!("seed {seed}");
-        whole(seed);
+        whole_with(seed, &Features::drawn(seed));
     }
 }
 
@@ -184,29 +189,22 @@ fn many_seeds_lose_nothing_fourth_part() {
     many(3);
 }
 
-/// The same faults with remote storage in a faulty store. Every second seed has transactions.
 #[test]
-fn many_seeds_lose_nothing_with_an_object_store() {
-    let first = Random::from_system().below(1_000_000_000_000);
-    for seed in first..first + 20 {
-        let transactions = seed.is_multiple_of(2);
-        let flag = if transactions { " --transactions" } else { "" };
-        let replay = format!("replay with: scripts/simulate --object-store --seed {seed}{flag}");
-        eprintln!("{replay}");
-        let report = plimsoll_tests::simulation::run_with_object_store(seed, transactions, false);
-        assert!(report.violations.is_empty(), "{:#?}\n{replay}", report.violations);
+fn all_features_work_side_by_side() {
+    let lines = whole_with(QUIET_OS, &Features::all()).lines;
+    for sign in
+        ["fold alike everywhere", "of the ledger hold", "the store has", "fresh copies of 8 partitions agree"]
+    {
+        assert!(lines.iter().any(|line| line.contains(sign)), "no check has said {sign:?}");
     }
 }
 
-/// The same faults with a compacted topic: every replica must fold into the map of the acknowledged writes.
 #[test]
-fn many_seeds_lose_nothing_with_a_compacted_topic() {
-    let first = Random::from_system().below(1_000_000_000_000);
-    for seed in first..first + 20 {
-        let replay = format!("replay with: scripts/simulate --compacted --seed {seed}");
-        eprintln!("{replay}");
-        let report = plimsoll_tests::simulation::run_compacted(seed, false);
-        assert!(report.violations.is_empty(), "{:#?}\n{replay}", report.violations);
-        assert!(report.lines.iter().any(|line| line.contains("fold alike everywhere")), "{replay}");
-    }
+fn a_blackout_changes_no_transaction() {
+    whole_with(1, &Features::of([Feature::Ledger, Feature::Blackout]));
+}
+
+#[test]
+fn a_fresh_copy_of_a_repaired_ledger_has_every_commit() {
+    assert!(whole_with(1, &Features::of([Feature::Ledger])).damaged > 0);
 }

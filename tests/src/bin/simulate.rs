@@ -4,20 +4,24 @@
 use std::process::ExitCode;
 
 use plimsoll_tests::simulation::pins::{Pins, Search, situations};
-use plimsoll_tests::simulation::{
-    Report, run, run_aloud, run_compacted, run_with_object_store, run_with_panic, run_with_transactions,
-};
+use plimsoll_tests::simulation::{Feature, Features, Report, run, run_aloud, run_with_panic};
 
-const USAGE: &str = "usage: simulate --seeds N --seed S [--compacted | --transactions] [--object-store] [--panic]
+const USAGE: &str = "usage: simulate --seeds N --seed S [--plain | FEATURE...] [--panic]
        simulate --repin [SITUATION...] [--seed S]
   --seeds N  how many seeds to run (default 1); with 1 the history of the run is printed
   --seed S   the first of them (default 1)
-  --compacted  each run also has a compacted topic
-  --transactions  each run also has programs that copy the records exactly once
-  --object-store  the topics have remote storage, in a store that is slow, fails and loses answers
   --panic    a server of each run panics: shows what is told of a run that fails
   --repin    runs the pinned seed of each situation, or of these. If it no longer reaches its situation, searches
-             from S on for one that does, prints its line, and writes it to tests/suite/seeds.txt";
+             from S on for one that does, prints its line, and writes it to tests/suite/seeds.txt
+Each seed draws its features. With these flags, the runs have only those that are named:
+  --plain         none
+  --compacted     a compacted topic
+  --transactions  programs that copy the records exactly once
+  --object-store  remote storage, in a store that is slow, fails and loses answers
+  --ledger        transactions in a compacted topic, in whose files bits flip
+  --limited       a topic with a size limit
+  --acks-leader   producers with acks=leader
+  --blackout      all storage nodes lose their power at once";
 
 /// Most runs in the search for one situation.
 const SEARCH_RUNS_MAX: usize = 60;
@@ -40,46 +44,29 @@ fn main() -> ExitCode {
     }
 }
 
-#[expect(clippy::struct_excessive_bools, reason = "one for each flag")]
 struct Wanted {
     seeds: u64,
     first: u64,
     panic: bool,
-    compacted: bool,
-    transactions: bool,
-    object_store: bool,
+    /// `None` if each seed draws its own.
+    features: Option<Vec<Feature>>,
     /// Situations to pin again; all if the list is empty.
     repin: Option<Vec<&'static str>>,
 }
 
 fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> {
-    let mut wanted = Wanted {
-        seeds: 1,
-        first: 1,
-        panic: false,
-        compacted: false,
-        transactions: false,
-        object_store: false,
-        repin: None,
-    };
+    let mut wanted = Wanted { seeds: 1, first: 1, panic: false, features: None, repin: None };
     while let Some(name) = given.next() {
+        let feature = Feature::of_flag(&name);
+        if feature.is_some() || name == "--plain" {
+            wanted.features.get_or_insert_default().extend(feature);
+            continue;
+        }
         let target = match name.as_str() {
             "--seeds" => &mut wanted.seeds,
             "--seed" => &mut wanted.first,
-            "--compacted" => {
-                wanted.compacted = true;
-                continue;
-            }
-            "--object-store" => {
-                wanted.object_store = true;
-                continue;
-            }
             "--panic" => {
                 wanted.panic = true;
-                continue;
-            }
-            "--transactions" => {
-                wanted.transactions = true;
                 continue;
             }
             "--repin" => {
@@ -101,23 +88,18 @@ fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> 
     if wanted.seeds == 0 {
         return Err("--seeds must be at least 1".to_owned());
     }
-    if wanted.compacted && (wanted.transactions || wanted.object_store) {
-        return Err("give --compacted without --transactions and --object-store".to_owned());
-    }
     Ok(wanted)
 }
 
 fn simulate(wanted: &Wanted) -> ExitCode {
-    let Wanted { seeds, first, panic, compacted, transactions, object_store, .. } = *wanted;
+    let Wanted { seeds, first, panic, .. } = *wanted;
     let (mut failed, mut steps, mut faults, mut excused) = (0u64, 0u64, 0u64, 0u64);
     for seed in first..first.saturating_add(seeds) {
+        let features = wanted.features.clone().map_or_else(|| Features::drawn(seed), Features::of);
         let report = match (panic, seeds) {
             (true, _) => run_with_panic(seed),
-            (false, _) if object_store => run_with_object_store(seed, transactions, seeds == 1),
-            (false, _) if compacted => run_compacted(seed, seeds == 1),
-            (false, _) if transactions => run_with_transactions(seed, seeds == 1),
-            (false, 1) => run_aloud(seed),
-            (false, _) => run(seed),
+            (false, 1) => run_aloud(seed, &features),
+            (false, _) => run(seed, &features),
         };
         steps += report.steps;
         excused += u64::from(report.excused);
@@ -128,12 +110,7 @@ fn simulate(wanted: &Wanted) -> ExitCode {
         }
         if !report.violations.is_empty() {
             failed += 1;
-            let flags = [
-                (compacted, " --compacted"),
-                (transactions, " --transactions"),
-                (object_store, " --object-store"),
-            ];
-            print_violations(&report, &flags.iter().filter(|it| it.0).map(|it| it.1).collect::<String>());
+            print_violations(&report);
         }
     }
     println!(
@@ -143,9 +120,9 @@ fn simulate(wanted: &Wanted) -> ExitCode {
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-fn print_violations(report: &Report, flags: &str) {
+fn print_violations(report: &Report) {
     report.violations.iter().take(5).for_each(|violation| println!("  {violation}"));
-    println!("  replay with: scripts/simulate --seeds 1 --seed {}{flags}", report.seed);
+    println!("  {}", report.replay());
 }
 
 /// Fails if a situation stays without a seed, or if a run breaks a promise.
@@ -153,12 +130,12 @@ fn repin(names: &[&'static str], first: u64) -> Result<ExitCode, String> {
     let mut pins = Pins::load()?;
     let (mut failed, mut missing) = (0, 0);
     let mut search = Search::new(|seed| {
-        let report = run(seed);
+        let report = run(seed, &Features::default());
         eprintln!("seed {seed} reaches {:?}", report.situations);
         if !report.violations.is_empty() {
             failed += 1;
             println!("{}", summary(&report));
-            print_violations(&report, "");
+            print_violations(&report);
         }
         report
     });
@@ -180,9 +157,10 @@ fn repin(names: &[&'static str], first: u64) -> Result<ExitCode, String> {
 
 fn summary(report: &Report) -> String {
     format!(
-        "seed {}: {}, {} acknowledged, {} unknown, {} commits, refused {:?}, {} faults, relieved {}, called off {}, damaged {}, healed after {} ms{}, events {:016x}, disks {:016x}, network {:016x}",
+        "seed {}: {}, {}, {} acknowledged, {} unknown, {} commits, refused {:?}, {} faults, relieved {}, called off {}, damaged {}, healed after {} ms{}, events {:016x}, disks {:016x}, network {:016x}",
         report.seed,
         if report.violations.is_empty() { "ok" } else { "FAILED" },
+        report.features,
         report.acked,
         report.unknown,
         report.commits,

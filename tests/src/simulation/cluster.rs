@@ -12,8 +12,10 @@ use plimsoll_host::{Random, WallSteps};
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1::ReplicaAssignment;
 use plimsoll_spu::runtime::NodeHandle;
+use plimsoll_storage::fs::memory::MemoryDisk;
 
 use super::faults::{LAST, Node, Plan, full_disks, full_follower, plan};
+use super::features::{Feature, Features};
 use super::injector::{DAMAGED, Injector, LATENCY_MAX};
 use super::log_lines::LogLines;
 use super::machine_clock::MachineClock;
@@ -23,7 +25,7 @@ use super::timeline::{Seen, Sign, Timeline};
 use super::told::{Phase, Shared, Told};
 use super::transactions::{self, Transacted};
 use super::truth::Truth;
-use super::{digest, groups, network, observer, panics, producers, reader, servers, situations};
+use super::{copies, digest, groups, network, observer, panics, producers, reader, servers, situations};
 
 /// A run hangs if it takes longer than this in simulated time.
 const LIMIT: Duration = Duration::from_secs(240);
@@ -67,6 +69,8 @@ const CALLED_OFF: &str = "(an operator cancelled it)";
 pub struct Report {
     /// Seed of the run.
     pub seed: u64,
+    /// Its features.
+    pub features: Features,
     /// All events of the run, one line each, with their simulated time. The same seed gives the same lines.
     pub lines: Vec<String>,
     /// Broken promises of the cluster, including hangs. Empty after a good run.
@@ -111,55 +115,43 @@ pub struct Report {
     pub network_digest: u64,
 }
 
+impl Report {
+    /// The command that repeats the run.
+    pub fn replay(&self) -> String {
+        format!("replay with: scripts/simulate --seeds 1 --seed {} {}", self.seed, self.features)
+    }
+}
+
 /// Runs one seed.
-pub fn run(seed: u64) -> Report {
-    run_and(seed, plan, false, false)
+pub fn run(seed: u64, features: &Features) -> Report {
+    run_and(seed, &|random| plan(seed, random, features), false, false)
 }
 
 /// Runs a seed in which the only fault is a full disk of one follower.
 pub fn run_with_full_follower(seed: u64) -> Report {
-    run_and(seed, |_, _| full_follower(), false, false)
-}
-
-/// Like [`run`], with a compacted topic beside the others. With `aloud` it prints each line at once.
-pub fn run_compacted(seed: u64, aloud: bool) -> Report {
-    run_and(seed, |seed, random| Plan { compacted: true, ..plan(seed, random) }, aloud, false)
-}
-
-/// Like [`run`], with transactional clients. With `aloud`, it prints each line at once.
-pub fn run_with_transactions(seed: u64, aloud: bool) -> Report {
-    run_and(seed, |seed, random| Plan { transacted: Transacted::Yes, ..plan(seed, random) }, aloud, false)
-}
-
-/// Like [`run`], with remote storage in a faulty object store, and with transactional clients if asked. With `aloud`, it prints
-/// each line at once.
-pub fn run_with_object_store(seed: u64, transactions: bool, aloud: bool) -> Report {
-    let plan: fn(u64, &Random) -> Plan = if transactions {
-        |seed, random| Plan { tiered: true, transacted: Transacted::Yes, ..plan(seed, random) }
-    } else {
-        |seed, random| Plan { tiered: true, ..plan(seed, random) }
-    };
-    run_and(seed, plan, aloud, false)
+    run_and(seed, &|_| full_follower(), false, false)
 }
 
 /// Runs a seed with transactional clients, in which the only fault is that every disk fills.
 pub fn run_with_transactions_on_full_disks(seed: u64) -> Report {
-    run_and(seed, |_, _| full_disks(), false, false)
+    run_and(seed, &|_| full_disks(), false, false)
 }
 
 /// Like [`run`], but a task of a server panics. Tests use it to check the report of a failed run.
 pub fn run_with_panic(seed: u64) -> Report {
-    run_and(seed, plan, false, true)
+    run_and(seed, &|random| plan(seed, random, &Features::default()), false, true)
 }
 
 /// Like [`run`], but prints each line at once. So there is output even if the run hangs.
-pub fn run_aloud(seed: u64) -> Report {
-    let report = run_and(seed, plan, true, false);
+pub fn run_aloud(seed: u64, features: &Features) -> Report {
+    let report = run_and(seed, &|random| plan(seed, random, features), true, false);
     report.violations.iter().for_each(|violation| println!("VIOLATION {violation}"));
     report
 }
 
-fn run_and(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic: bool) -> Report {
+type Planner<'a> = &'a (dyn Fn(&Random) -> Plan + Sync);
+
+fn run_and(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Report {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     // Each run has its own thread. Libraries keep some state per thread, for example the date of the last
     // response, and this state must end with the run.
@@ -168,10 +160,10 @@ fn run_and(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic: 
     ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn run_here(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic: bool) -> Report {
+fn run_here(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Report {
     align_task_ids();
     let random = Random::seeded(seed);
-    let plan = plan(seed, &random);
+    let plan = plan(&random);
     let told: Shared = Rc::new(RefCell::new(Told::default()));
     let mut steps = 0;
     {
@@ -181,8 +173,8 @@ fn run_here(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic:
         told.relieved = plan.relieved;
         told.grouped = plan.grouped;
         told.clocked = plan.clocked;
-        told.compacted = plan.compacted.then_some(seed);
-        told.object_store = plan.tiered.then(|| ObjectStore::new(seed));
+        (told.seed, told.features) = (seed, plan.features.clone());
+        told.object_store = plan.features.has(Feature::ObjectStore).then(|| ObjectStore::new(seed));
         told.transacted = plan.transacted;
         told.wall_clocks = Node::SERVERS.map(|node| (node, WallSteps::default())).into();
         told.copy_on_write = plan.copy_on_write;
@@ -226,6 +218,7 @@ fn run_here(seed: u64, plan: fn(u64, &Random) -> Plan, aloud: bool, plant_panic:
     lines.extend(violations.iter().map(|violation| format!("VIOLATION {violation}")));
     Report {
         seed,
+        features: plan.features.clone(),
         lines,
         violations,
         acked: told.acked,
@@ -297,11 +290,7 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
         .build();
     let mut injector = Injector::new(plan.flush, Rc::clone(told));
     for node in Node::SERVERS {
-        let disk = servers::disk(plan, node);
-        injector.disks.insert(node, disk.clone());
-        told.borrow_mut().truth.add_disk(node, disk.clone());
-        let (host_seed, told) = (random.next_u64(), Rc::clone(told));
-        sim.host(node.to_string(), move || servers::run(node, host_seed, disk.clone(), Rc::clone(&told)));
+        injector.disks.insert(node, add_server(&mut sim, plan, node, random, told));
     }
     let client_seed = random.next_u64();
     let of_client = Rc::clone(told);
@@ -330,12 +319,18 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
             let effect = injector.inject(&mut sim, *fault);
             told.borrow_mut().seen.injected(effect);
         }
-        watch(told, |seen, truth| seen.follow(sim.elapsed(), truth));
+        // The elections for the fresh copies belong to no situation.
+        if told.borrow().truth.disks().len() == Node::SERVERS.len() {
+            watch(told, |seen, truth| seen.follow(sim.elapsed(), truth));
+        }
         if told.borrow().phase == Phase::Safety && sim.elapsed() > LAST {
             injector.heal(&mut sim);
             let mut told = told.borrow_mut();
             told.phase = Phase::Liveness;
             told.healed(sim.elapsed());
+        }
+        if std::mem::take(&mut told.borrow_mut().wants_new_node) {
+            add_server(&mut sim, plan, Node::Spu(copies::NEW_SPU), random, told);
         }
         if steps.is_multiple_of(LOOK_EVERY_STEPS) {
             look_at_holds(&mut told.borrow_mut(), sim.elapsed());
@@ -351,6 +346,21 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
             Err(error) => return Err(error.to_string()),
         }
     }
+}
+
+/// Starts a server on a new disk, and returns that disk.
+fn add_server(
+    sim: &mut turmoil::Sim<'_>,
+    plan: &Plan,
+    node: Node,
+    random: &Random,
+    told: &Shared,
+) -> MemoryDisk {
+    let disk = servers::disk(plan, node);
+    told.borrow_mut().truth.add_disk(node, disk.clone());
+    let (seed, own, told) = (random.next_u64(), disk.clone(), Rc::clone(told));
+    sim.host(node.to_string(), move || servers::run(node, seed, own.clone(), Rc::clone(&told)));
+    disk
 }
 
 fn watch(told: &Shared, record: impl FnOnce(&mut Seen, &mut Truth)) {

@@ -14,6 +14,7 @@ use plimsoll_host::Random;
 use plimsoll_proto::ids::{Offset, SpuId};
 use plimsoll_proto::image::MetadataImage;
 
+use super::features::Feature;
 use super::observer::{MIN_IN_SYNC, Observer, Problem};
 use super::told::Phase;
 
@@ -58,9 +59,9 @@ pub(super) struct Compacted<'a> {
 impl<'a> Compacted<'a> {
     /// `None` if the run has no compacted topic.
     pub(super) fn of(observer: &'a Observer) -> Option<Self> {
-        Some(Self {
+        observer.has(Feature::Compacted).then(|| Self {
             observer,
-            random: Random::seeded(observer.told.borrow().compacted? ^ APART),
+            random: Random::seeded(observer.told.borrow().seed ^ APART),
             history: RefCell::default(),
             end: Cell::default(),
             followed: Cell::default(),

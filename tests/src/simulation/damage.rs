@@ -1,5 +1,6 @@
 //! Damages the disk of a server without the knowledge of its process.
 
+use plimsoll_proto::ids::TopicId;
 use plimsoll_storage::fs::memory::{DiskCopy, MemoryDisk};
 use plimsoll_storage::fs::{Disk as _, OpenMode};
 
@@ -62,6 +63,20 @@ fn rot(disk: &MemoryDisk, number: u64) -> Result<String, String> {
     let bodies = bodies(disk, path);
     let (from, to) = pick(&bodies, number >> 8).copied().ok_or_else(|| format!("{path} has no batch"))?;
     change(disk, path, (from, to), number)
+}
+
+/// Flips the last bit of a batch or marker of this topic. The result is that of [`damage`].
+pub(super) fn flip(disk: &MemoryDisk, topic: TopicId, number: u64) -> Result<String, String> {
+    let disk = &disk.seeing_all();
+    let mut segments = files_in(disk, &format!("{LOGS}/{topic}-0"));
+    segments.retain(|path| path.ends_with(RECORDS));
+    let path = pick(&segments, number).ok_or("nothing to change")?;
+    let (_, end) =
+        pick(&bodies(disk, path), number >> 8).copied().ok_or_else(|| format!("{path} has no batch"))?;
+    let (file, mut byte) = (disk.open(path, OpenMode::Write).expect("the file is there"), [0]);
+    file.read_at(&mut byte, end - 1).expect("the disk answers");
+    file.write_at(&[byte[0] ^ 1], end - 1).map_err(|error| format!("{path} did not change: {error}"))?;
+    Ok(format!("a bit of {path} flipped before {end}"))
 }
 
 /// Makes up to three blocks of a sealed segment unreadable. The active segment is not used: if the very end

@@ -3,6 +3,7 @@
 mod clocks;
 mod damaged;
 mod draw;
+mod of_features;
 mod operated;
 mod relieved;
 mod sectors;
@@ -14,6 +15,7 @@ use std::time::Duration;
 use plimsoll_host::Random;
 use plimsoll_proto::v1::FlushPolicy;
 
+use super::features::{Feature, Features};
 use super::transactions::Transacted;
 
 pub(super) use damaged::Damage;
@@ -158,6 +160,8 @@ pub(super) enum Fault {
     CopyDisk(Node),
     /// The disk of a server is damaged.
     Damage(Node, Damage),
+    /// One bit flips in the [ledger](super::ledger), which no consumer reads during the faults. The number selects the place.
+    FlipInLedger(Node, u64),
 }
 
 /// A disturbance during which refusals may come late. A full disk is none.
@@ -204,6 +208,7 @@ impl Fault {
             | Self::Relieve
             | Self::CallOffRelief
             | Self::SetClock(..)
+            | Self::FlipInLedger(..)
             | Self::CopyDisk(_) => None,
         }
     }
@@ -230,10 +235,7 @@ pub(super) struct Plan {
     pub(super) grouped: bool,
     /// True if wall clocks are set in this run, and retention by age is active.
     pub(super) clocked: bool,
-    /// True if the run has a compacted topic. No seed draws this.
-    pub(super) compacted: bool,
-    /// True if the topics have remote storage. No seed draws this.
-    pub(super) tiered: bool,
+    pub(super) features: Features,
     pub(super) transacted: Transacted,
 }
 
@@ -250,8 +252,7 @@ pub(super) fn full_follower() -> Plan {
         relieved: false,
         grouped: false,
         clocked: false,
-        compacted: false,
-        tiered: false,
+        features: Features::default(),
         transacted: Transacted::No,
     }
 }
@@ -264,8 +265,9 @@ pub(super) fn full_disks() -> Plan {
 
 /// Draws the plan of a run. The additional parts of a run, for example operators, use their own random
 /// numbers. So a run without them stays the same when such a part is added to the simulation.
-pub(super) fn plan(seed: u64, random: &Random) -> Plan {
+pub(super) fn plan(seed: u64, random: &Random, features: &Features) -> Plan {
     let flush = match random.below(4) {
+        _ if features.has(Feature::Blackout) => FlushPolicy::Ack,
         0 => FlushPolicy::Ack,
         1 => FlushPolicy::Interval,
         _ => FlushPolicy::Os,
@@ -291,6 +293,7 @@ pub(super) fn plan(seed: u64, random: &Random) -> Plan {
     }
     sectors::add(seed, &mut faults);
     spoiled::add(seed, &mut faults);
+    of_features::add(seed, features, &mut faults);
     let (relieved, clocked) = (relieving.is_some(), clocks.is_some());
     let operated = operators.is_some() || relieved;
     let grouped = Random::seeded(seed ^ GROUPS_APART).below(GROUPS_EVERY) == 0;
@@ -304,8 +307,7 @@ pub(super) fn plan(seed: u64, random: &Random) -> Plan {
         relieved,
         grouped,
         clocked,
-        compacted: false,
-        tiered: false,
-        transacted: Transacted::No,
+        features: features.clone(),
+        transacted: if features.has(Feature::Transactions) { Transacted::Yes } else { Transacted::No },
     }
 }

@@ -7,7 +7,7 @@ use plimsoll_proto::v1::FlushPolicy;
 use plimsoll_storage::fs::SpaceSample;
 use plimsoll_storage::fs::memory::{DiskCopy, MemoryDisk, PowerLoss, StatvfsFault};
 
-use super::damage::damage;
+use super::damage::{damage, flip};
 use super::faults::{Damage, Disturbed, Fault, Lie, Node};
 use super::told::Shared;
 
@@ -35,8 +35,6 @@ pub(super) struct Injector {
     down: BTreeSet<Node>,
     /// The storage node that last lost its page cache, and its incarnation at that time.
     lost: Option<(Node, u64)>,
-    /// The storage node with a damaged disk. From then on, all other disks keep their data.
-    spoiled: Option<Node>,
     copies: BTreeMap<Node, DiskCopy>,
 }
 
@@ -48,7 +46,6 @@ impl Injector {
             told,
             down: BTreeSet::new(),
             lost: None,
-            spoiled: None,
             copies: BTreeMap::new(),
         }
     }
@@ -150,6 +147,7 @@ impl Injector {
                 self.copies.insert(node, self.disks[&node].copy());
             }
             Fault::Damage(node, what) => return self.damage(sim, node, what),
+            Fault::FlipInLedger(node, number) => return self.flip(sim, node, number),
             Fault::SetClock(node, seconds) => self.told.borrow().wall_clock(node).set(seconds * 1000),
         }
         Effect::Done
@@ -229,7 +227,7 @@ impl Injector {
         if self.flush == FlushPolicy::Ack || Node::CONTROLLERS.contains(&node) {
             return true;
         }
-        if self.spoiled.is_some_and(|spoiled| spoiled != node) {
+        if self.told.borrow().spoiled.is_some_and(|spoiled| spoiled != node) {
             return false;
         }
         let told = self.told.borrow();
@@ -257,23 +255,39 @@ impl Injector {
             self.told.borrow_mut().may_refuse.insert(node);
             self.kill(sim, node);
         } else {
-            let whole = self.told.borrow().whole && self.told.borrow().damaged.is_empty();
-            if !whole || !self.may_lose(node) {
+            if !self.is_whole() || !self.may_lose(node) {
                 return self.skipped(sim);
             }
-            self.spoiled = Some(node);
+            self.told.borrow_mut().spoiled = Some(node);
             if matches!(what, Damage::LosesFile(_) | Damage::LosesLogs | Damage::IsOld) {
                 self.kill(sim, node);
             }
         }
-        let (line, effect) = match damage(&self.disks[&node], what, self.copies.get(&node)) {
+        let effect = self.damaged(sim, damage(&self.disks[&node], what, self.copies.get(&node)));
+        if forgets_votes && Node::CONTROLLERS.contains(&node) {
+            self.start(sim, node);
+        }
+        effect
+    }
+
+    /// Transactions are synced. So the other replicas keep the ledger whatever the flush policy of the run is.
+    fn flip(&self, sim: &turmoil::Sim<'_>, node: Node, number: u64) -> Effect {
+        let ledger = self.told.borrow().ledger.filter(|_| self.is_whole());
+        let Some(ledger) = ledger else { return self.skipped(sim) };
+        self.told.borrow_mut().flipped = Some(node);
+        self.damaged(sim, flip(&self.disks[&node], ledger, number))
+    }
+
+    fn is_whole(&self) -> bool {
+        self.told.borrow().whole && self.told.borrow().damaged.is_empty()
+    }
+
+    fn damaged(&self, sim: &turmoil::Sim<'_>, result: Result<String, String>) -> Effect {
+        let (line, effect) = match result {
             Ok(done) => (format!("{DAMAGED}{done}"), Effect::Damaged(done)),
             Err(why) => (format!("  not damaged: {why}"), Effect::Skipped),
         };
         self.told.borrow_mut().line(sim.elapsed(), line);
-        if forgets_votes && Node::CONTROLLERS.contains(&node) {
-            self.start(sim, node);
-        }
         effect
     }
 

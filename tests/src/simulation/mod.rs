@@ -25,18 +25,20 @@
 //! | 1/4 | The disk of a storage node can't read some blocks, or writes to the wrong place. |
 //! | 1/4 | The disk of a controller is damaged, or files of a storage node that hold no records. |
 //!
-//! [`run_compacted`] adds a compacted topic to the run of a seed, under the same faults.
-//! [`run_with_transactions`] adds programs that copy the topic exactly once to the run of a seed.
-//! [`run_with_object_store`] moves the records of a run to an object store that has faults of its own.
+//! A *mixed* run also draws its [`Features`] from the seed: further kinds of topics and producers, under the same faults. Every
+//! run ends with a comparison of all replicas with a fresh copy.
 
 mod clocks;
 mod cluster;
 mod compacted;
+mod copies;
 mod damage;
 mod digest;
 mod faults;
+mod features;
 mod groups;
 mod injector;
+mod ledger;
 mod log_lines;
 mod machine_clock;
 pub mod network;
@@ -48,6 +50,7 @@ pub mod pins;
 mod producers;
 mod reader;
 mod servers;
+mod side_topics;
 mod situations;
 mod tiered;
 mod timeline;
@@ -55,5 +58,7 @@ mod told;
 mod transactions;
 mod truth;
 
-pub use cluster::{Report, run, run_aloud, run_compacted, run_with_full_follower, run_with_panic};
-pub use cluster::{run_with_object_store, run_with_transactions, run_with_transactions_on_full_disks};
+pub use cluster::{
+    Report, run, run_aloud, run_with_full_follower, run_with_panic, run_with_transactions_on_full_disks,
+};
+pub use features::{Feature, Features};

@@ -3,25 +3,31 @@
 
 use std::time::Duration;
 
-use futures::future::OptionFuture;
+use futures::future::{OptionFuture, try_join_all};
 use plimsoll_client::{AdminError, Client, Record, StartAt};
 use plimsoll_history::{Event, Held, Payload, Regained};
 use plimsoll_host::Host;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::v1::{FlushPolicy, TopicConfig, TopicInfo};
+use plimsoll_proto::v1::{FlushPolicy, PartitionInfo, TopicConfig, TopicInfo};
 
 use super::compacted::{self, Compacted};
 use super::faults::{LAST, Node};
+use super::features::Feature;
+use super::ledger::{self, Ledger};
 use super::servers::{EPOCH_MS, controllers};
-use super::told::{Phase, Shared};
+use super::side_topics::{self, SideTopic};
+use super::told::{Phase, Shared, Told};
 use super::transactions::{OUTPUT, Transacted};
-use super::{clocks, groups, operators, tiered, transactions};
+use super::{clocks, copies, groups, operators, tiered, transactions};
 
 /// The main topic. The producers write to it during the whole run.
 pub(super) const TOPIC: &str = "t";
 /// A second topic. A fault deletes it.
 pub(super) const DOOMED: &str = "doomed";
+/// The topics whose replicas must agree at the end, as far as a run has them.
+pub(super) const COMPARED: [&str; 6] =
+    [TOPIC, OUTPUT, compacted::TOPIC, ledger::TOPIC, side_topics::PLAIN, side_topics::LIMITED];
 pub(super) const PARTITIONS: u32 = 2;
 /// Number of replicas that must have a record before it is acknowledged.
 pub(super) const MIN_IN_SYNC: usize = 2;
@@ -79,7 +85,7 @@ pub(super) async fn observe(
     segment_bytes: u64,
 ) -> Result<(), Problem> {
     let client = connect(&host).await?;
-    let config = TopicConfig {
+    let plain = TopicConfig {
         partitions: PARTITIONS,
         replicas: 3,
         min_in_sync: u32::try_from(MIN_IN_SYNC).expect("small"),
@@ -92,18 +98,16 @@ pub(super) async fn observe(
         retention_ms: if told.borrow().clocked { clocks::LONG_MS } else { 0 },
         ..TopicConfig::default()
     };
-    let config = if told.borrow().object_store.is_some() { tiered::config(config) } else { config };
+    let config = if told.borrow().object_store.is_some() { tiered::config(plain) } else { plain };
     let admin = client.admin().timeout(FORM_MAX);
     let topic = admin.create_topic(TOPIC, config).await?;
     let doomed = admin.create_topic(DOOMED, tiered::doomed(config)).await?;
-    if told.borrow().compacted.is_some() {
-        admin.create_topic(compacted::TOPIC, compacted::config(&config)).await?;
-    }
-    if told.borrow().transacted != Transacted::No {
-        admin.create_topic(OUTPUT, config).await?;
-    }
-    if told.borrow().clocked {
-        admin.create_topic(clocks::BRIEF, clocks::brief(&config)).await?;
+    let further = further_topics(&told.borrow(), &plain, &config);
+    for (name, config) in further {
+        let id = admin.create_topic(name, config).await?;
+        if name == ledger::TOPIC {
+            told.borrow_mut().ledger = Some(id);
+        }
     }
     {
         let mut told = told.borrow_mut();
@@ -113,6 +117,7 @@ pub(super) async fn observe(
     }
     let observer = Observer { host, client, topic, told };
     let compacted = Compacted::of(&observer);
+    let (ledger, side_topics) = (Ledger::of(&observer), SideTopic::all(&observer));
     let run = async {
         observer.wait_until_healed().await?;
         observer.drain().await?;
@@ -123,7 +128,12 @@ pub(super) async fn observe(
         if let Some(compacted) = &compacted {
             compacted.judge().await?;
         }
+        if let Some(ledger) = &ledger {
+            ledger.judge().await?;
+        }
+        try_join_all(side_topics.iter().map(SideTopic::judge)).await?;
         Box::pin(tiered::judge(&observer, doomed)).await?;
+        copies::judge(&observer).await?;
         observer.committed_events().await
     };
     tokio::select! {
@@ -137,10 +147,61 @@ pub(super) async fn observe(
         () = groups::watch(&observer) => Ok(()),
         () = clocks::produce(&observer) => Ok(()),
         Some(result) = OptionFuture::from(compacted.as_ref().map(Compacted::work)) => result,
+        Some(()) = OptionFuture::from(ledger.as_ref().map(Ledger::work)) => Ok(()),
+        Err(problem) = try_join_all(side_topics.iter().map(SideTopic::work)) => Err(problem),
     }
 }
 
+/// The topics that the parts of this run need. `main` is `plain` with the remote storage of the run.
+fn further_topics(told: &Told, plain: &TopicConfig, main: &TopicConfig) -> Vec<(&'static str, TopicConfig)> {
+    let has = |feature| told.features.has(feature);
+    let flush = if has(Feature::Blackout) { FlushPolicy::Os.into() } else { main.flush };
+    let topics = [
+        (has(Feature::Compacted), compacted::TOPIC, compacted::config(plain)),
+        (told.transacted != Transacted::No, OUTPUT, TopicConfig { flush, ..*main }),
+        (told.clocked, clocks::BRIEF, clocks::brief(plain)),
+        (has(Feature::Ledger), ledger::TOPIC, ledger::config(plain)),
+    ];
+    let beside = side_topics::TOPICS
+        .map(|(name, feature, limit)| (has(feature), name, side_topics::config(plain, limit)));
+    topics
+        .into_iter()
+        .chain(beside)
+        .filter_map(|(is_used, name, config)| is_used.then_some((name, config)))
+        .collect()
+}
+
 impl Observer {
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.told.borrow().features.has(feature)
+    }
+
+    /// A partition as the observer's metadata has it.
+    pub(super) fn partition_of(
+        &self,
+        topic: &str,
+        index: u32,
+    ) -> Result<(PartitionId, PartitionInfo), Problem> {
+        let partition = PartitionId { topic_id: self.client.topic_id(topic).ok_or("no such topic")?, index };
+        Ok((partition, self.client.metadata().partition(&partition).ok_or("no such partition")?.clone()))
+    }
+
+    pub(super) async fn wait_for(
+        &self,
+        what: &str,
+        limit: Duration,
+        holds: impl Fn() -> bool,
+    ) -> Result<(), Problem> {
+        let until = self.host.clock.now() + limit;
+        while !holds() {
+            if self.host.clock.now() > until {
+                return Err(format!("it takes over {limit:?} until {what}").into());
+            }
+            self.host.clock.sleep(READ_AGAIN).await;
+        }
+        Ok(())
+    }
+
     pub(super) fn line(&self, what: impl std::fmt::Display) {
         self.told.borrow_mut().line(self.host.clock.now(), what);
     }
@@ -195,6 +256,11 @@ impl Observer {
                     spu: SpuId(info.leader),
                     incarnation: Some(Incarnation(info.leader_incarnation)),
                 });
+            }
+        }
+        for topic in COMPARED[1..].iter().filter_map(|name| image.topic_by_name(name)) {
+            for PartitionInfo { index, leader, leader_epoch, in_sync, .. } in &topic.partitions {
+                shown.push_str(&format!("{}/{index} {leader}@{leader_epoch} {in_sync:?} ", topic.name));
             }
         }
         shown
@@ -387,5 +453,6 @@ fn whole(image: &MetadataImage) -> bool {
                 && p.leader != 0
         })
     };
-    image.topic_by_name(TOPIC).is_some_and(is_whole) && image.topic_by_name(OUTPUT).is_none_or(is_whole)
+    image.topic_by_name(TOPIC).is_some()
+        && COMPARED.iter().filter_map(|name| image.topic_by_name(name)).all(is_whole)
 }

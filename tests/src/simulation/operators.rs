@@ -8,9 +8,8 @@ use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::SpuDuty;
 
-use super::compacted;
 use super::faults::{EVERYWHERE, Fault, Node};
-use super::observer::{Observer, PARTITIONS, Problem, TOPIC};
+use super::observer::{COMPARED, Observer, PARTITIONS, Problem, TOPIC};
 
 /// Longest time that an operator waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -78,7 +77,7 @@ pub(super) async fn restore(observer: &Observer) -> Result<(), Problem> {
 }
 
 fn is_restored(image: &MetadataImage) -> bool {
-    image.topic_by_name(TOPIC).is_some_and(|topic| {
+    COMPARED.iter().filter_map(|name| image.topic_by_name(name)).all(|topic| {
         topic.partitions.iter().all(|partition| {
             let places: Vec<u32> = partition.replicas.iter().map(|replica| replica.spu_id).collect();
             partition.reassignment.is_none() && places == EVERYWHERE
@@ -91,8 +90,9 @@ async fn deed_done(observer: &Observer, deed: Fault) -> Result<(), AdminError> {
     match deed {
         Fault::Reassign { partition, to } => {
             let to: Vec<SpuId> = to.iter().copied().map(SpuId).collect();
-            if partition == 0 && observer.told.borrow().compacted.is_some() {
-                admin.reassign(compacted::TOPIC, partition, to.clone(), false).await?;
+            let exists = |topic: &&str| observer.partition_of(topic, partition).is_ok();
+            for topic in COMPARED.into_iter().filter(|topic| *topic != TOPIC).filter(exists) {
+                admin.reassign(topic, partition, to.clone(), false).await?;
             }
             admin.reassign(TOPIC, partition, to, false).await.map(drop)
         }

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use plimsoll_host::Random;
 
 use super::cluster::Report;
-use super::faults::plan;
+use super::faults::{Plan, plan};
+use super::features::Features;
 use super::situations::{SITUATIONS, reached};
 use super::timeline::Timeline;
 
@@ -25,7 +26,12 @@ pub fn situations() -> impl Iterator<Item = &'static str> {
 
 /// Returns the situations that the faults of a seed make possible. Takes microseconds, because it runs nothing.
 pub fn possible(seed: u64) -> Vec<&'static str> {
-    reached(&Timeline::new(&plan(seed, &Random::seeded(seed)), None))
+    reached(&Timeline::new(&plain_plan(seed), None))
+}
+
+/// Pinned seeds run without further features, so that a change of these does not move them.
+fn plain_plan(seed: u64) -> Plan {
+    plan(seed, &Random::seeded(seed), &Features::default())
 }
 
 /// The pinned seeds, by the names of their situations.
@@ -91,7 +97,7 @@ impl<R: FnMut(u64) -> Report> Search<R> {
         }
         let (_, holds) = SITUATIONS.iter().find(|(known, _)| *known == name)?;
         let candidate = |seed| {
-            let plan = plan(seed, &Random::seeded(seed));
+            let plan = plain_plan(seed);
             let best_case = Timeline::new(&plan, None);
             holds(&best_case)
                 .then(|| (!holds(&best_case.without_unlikely_damages()), plan.faults.len(), seed))

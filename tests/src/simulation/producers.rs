@@ -32,8 +32,6 @@ const LATE_MAX: Duration = Duration::from_secs(2);
 /// at most one second before it refuses. With faults of processes or links, the deadline of the producer is
 /// the limit.
 const REFUSED_WITHIN: Duration = Duration::from_millis(1_100);
-/// A batch may wait for uploads before the disk fills. A leader gives up on them after this time.
-const HELD_FOR_UPLOADS: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug)]
 enum Habit {
@@ -205,14 +203,12 @@ impl Producing<'_> {
                     // outcome is unknown before. So the short limit does not apply to it.
                     let at_once = refusal.outcome() == Outcome::NotWritten
                         && told.undisturbed_since(since.saturating_sub(after));
-                    let within = REFUSED_WITHIN
-                        + told.object_store.as_ref().map_or(Duration::ZERO, |_| HELD_FOR_UPLOADS);
                     told.events.push(Event::Refused {
                         client: self.habit.number(),
                         partition: partition(index),
                         typed: refusal.reason() != Reason::Unspecified,
                         after,
-                        budget: if at_once { within } else { self.habit.deadline() + LATE_MAX },
+                        budget: if at_once { REFUSED_WITHIN } else { self.habit.deadline() + LATE_MAX },
                     });
                 }
                 ProducerEvent::Rerouted { .. }

@@ -17,6 +17,7 @@ use plimsoll_storage::fs::SharedDisk;
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
 
 use super::faults::{Node, Plan};
+use super::features::Feature;
 use super::network;
 use super::told::Shared;
 use super::transactions::Transacted;
@@ -103,7 +104,8 @@ pub(super) async fn run(node: Node, seed: u64, disk: MemoryDisk, told: Shared) -
 /// create the internal topic early.
 fn session(told: &Shared) -> SessionSettings {
     let told = told.borrow();
-    let offsets_topic_early = told.grouped || told.transacted != Transacted::No;
+    let offsets_topic_early =
+        told.grouped || told.transacted != Transacted::No || told.features.has(Feature::Ledger);
     let mut session = SessionSettings { offsets_topic_early, ..SessionSettings::default() };
     if told.relieved {
         session.relief_after = RELIEF_AFTER;

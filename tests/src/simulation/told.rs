@@ -11,6 +11,7 @@ use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, SpuId, 
 use plimsoll_spu::runtime::NodeHandle;
 
 use super::faults::{Disturbed, Fault, Node};
+use super::features::Features;
 use super::groups::Progress;
 use super::object_store::ObjectStore;
 use super::observer::PARTITIONS;
@@ -98,8 +99,16 @@ pub(super) struct Told {
     pub(super) grouped: bool,
     /// True if wall clocks are set in this run, and retention by age is active.
     pub(super) clocked: bool,
-    /// Seed of the workload on a compacted topic, if this run has one.
-    pub(super) compacted: Option<u64>,
+    pub(super) seed: u64,
+    pub(super) features: Features,
+    /// The topic of the [ledger](super::ledger), if this run has one.
+    pub(super) ledger: Option<TopicId>,
+    /// The storage node in whose ledger bits have flipped.
+    pub(super) flipped: Option<Node>,
+    /// The storage node whose disk was damaged last. Without `flush = ack`, all other disks keep their data from then on.
+    pub(super) spoiled: Option<Node>,
+    /// True if the node for the fresh copies should start.
+    pub(super) wants_new_node: bool,
     /// The object store, if the topics of this run have remote storage.
     pub(super) object_store: Option<ObjectStore>,
     /// Number of records written to the topic with short retention.

@@ -1,0 +1,98 @@
+//! The features that a run uses besides the main topic. A seed draws them, or a test names them.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use plimsoll_host::Random;
+
+/// Separates these random numbers from those that the seed itself gives.
+const APART: u64 = 0x6665_6174_7572_652e;
+
+/// An optional part of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Feature {
+    /// A compacted topic with tombstones.
+    Compacted,
+    /// Programs that copy the main topic exactly once.
+    Transactions,
+    /// Remote storage in a faulty store, for the main topic and its exact copy.
+    ObjectStore,
+    /// Transactions in a compacted topic, in whose files bits flip.
+    Ledger,
+    /// A topic with a size limit.
+    Limited,
+    /// Producers with `acks=leader`, in a plain topic and in the limited one.
+    AcksLeader,
+    /// All storage nodes lose their power at once. Only the topics with transactions lack `flush = ack` then.
+    Blackout,
+}
+
+impl Feature {
+    /// Each feature with its flag, and the number of runs in six that draw it. Add new ones at the end, so that
+    /// seeds keep theirs.
+    const ALL: [(Self, &str, u64); 7] = [
+        (Self::Compacted, "--compacted", 3),
+        (Self::Transactions, "--transactions", 2),
+        (Self::ObjectStore, "--object-store", 2),
+        (Self::Ledger, "--ledger", 3),
+        (Self::Limited, "--limited", 3),
+        (Self::AcksLeader, "--acks-leader", 3),
+        (Self::Blackout, "--blackout", 2),
+    ];
+
+    /// The feature that a flag of `simulate` names.
+    pub fn of_flag(flag: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|(_, known, _)| *known == flag).map(|(feature, ..)| feature)
+    }
+}
+
+/// A set of features. It prints as the flags of `simulate` that choose it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Features(BTreeSet<Feature>);
+
+impl Features {
+    /// The features of a mixed run.
+    pub fn drawn(seed: u64) -> Self {
+        let random = Random::seeded(seed ^ APART);
+        Self::of(Feature::ALL.into_iter().filter(|(.., share)| random.below(6) < *share).map(|(it, ..)| it))
+    }
+
+    /// Every feature.
+    pub fn all() -> Self {
+        Self::of(Feature::ALL.map(|(feature, ..)| feature))
+    }
+
+    /// Exactly these features.
+    pub fn of(features: impl IntoIterator<Item = Feature>) -> Self {
+        Self(features.into_iter().collect())
+    }
+
+    pub(super) fn has(&self, feature: Feature) -> bool {
+        self.0.contains(&feature)
+    }
+}
+
+impl fmt::Display for Features {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let chosen = Feature::ALL.into_iter().filter(|(feature, ..)| self.has(*feature));
+        let flags: Vec<&str> = chosen.map(|(_, flag, _)| flag).collect();
+        if flags.is_empty() { f.write_str("--plain") } else { f.write_str(&flags.join(" ")) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hundred_seeds_have_each_feature_with_and_without_each_other_one() {
+        let (drawn, all) = (Vec::from_iter((1..=100).map(Features::drawn)), Features::all().0);
+        for (one, other) in all.iter().flat_map(|one| all.iter().map(move |other| (*one, *other))) {
+            assert!(drawn.iter().any(|it| it.has(one) && it.has(other)), "{one:?} {other:?}");
+            assert!(
+                one == other || drawn.iter().any(|it| it.has(one) && !it.has(other)),
+                "{one:?} {other:?}"
+            );
+        }
+    }
+}
