@@ -261,6 +261,12 @@ impl IndexFile {
         self.file.sync_data()
     }
 
+    /// Removes the entries that `index` no longer has. Needs no space.
+    pub(crate) fn cut_to(&self, index: &SparseIndex) -> Result<(), DiskError> {
+        let end = ENTRIES_AT + entry_bytes(index.persisted);
+        if self.file.len()? > end { self.file.set_len(end) } else { Ok(()) }
+    }
+
     /// Removes the seal, because the segment is about to change.
     pub(crate) fn unseal(&self) -> Result<(), DiskError> {
         self.file.write_at(&[0; SEAL_BYTES], u64::try_from(HEADER_BYTES).expect("small"))

@@ -6,7 +6,7 @@ use plimsoll_proto::ids::Offset;
 
 use super::Segments;
 use super::read::walk_over;
-use crate::fs::{DiskError, OpenMode, unless_full};
+use crate::fs::{DiskError, OpenMode, only_failure, unless_full};
 use crate::log::Env;
 use crate::segment::{
     ActiveSegment, Cut, FileKind, IndexKind, SealedSegment, WalkEnd, load_index, open_index, path_of, trace,
@@ -197,7 +197,8 @@ impl Segments {
         if at.offset >= self.active.end_offset {
             return Ok(());
         }
-        self.active.cut(&*file, at.position, at.offset)
+        self.active.cut(&*file, at.position, at.offset)?;
+        cut_index_files(env, self.dir.path(), &self.active)
     }
 }
 
@@ -207,6 +208,23 @@ pub(crate) fn load_indexes(env: &Env<'_>, dir: &str, active: &mut ActiveSegment)
     let load = |kind, index| load_index(env.disk, dir, active.base_offset, kind, index);
     let index = load(FileKind::Index, IndexKind::Offsets)?;
     let times = load(FileKind::TimeIndex, IndexKind::Times)?;
+    let loaded = (index.last_key(), times.last_key());
     active.set_indexes(index, times);
+    if loaded == (active.index.last_key(), active.times.last_key()) {
+        Ok(())
+    } else {
+        cut_index_files(env, dir, active)
+    }
+}
+
+/// Removes the entries of batches that are gone. Once the segment has grown again, the next start would take them for good ones.
+fn cut_index_files(env: &Env<'_>, dir: &str, active: &ActiveSegment) -> Result<(), DiskError> {
+    for (kind, index, entries) in [
+        (FileKind::Index, IndexKind::Offsets, &active.index),
+        (FileKind::TimeIndex, IndexKind::Times, &active.times),
+    ] {
+        let file = open_index(env.disk, dir, active.base_offset, kind, index);
+        only_failure(file.and_then(|file| file.map_or(Ok(()), |file| file.cut_to(entries))))?;
+    }
     Ok(())
 }

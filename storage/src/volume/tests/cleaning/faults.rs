@@ -90,12 +90,10 @@ fn prove<T>(
             heal(&mut log, &mut other);
             history.check(&mut log, &what);
         }
-        // A disk that dies between the renames of a swap leaves the new segment with the old indexes.
-        log.is_torn |= !is_full;
         let (shown, is_whole) = (log.volume.cleaned(&LOG), name != "repair");
         let (mut log, report) = log.reopen(loss, |disk| {
             if is_whole {
-                verify(disk, !is_full || matches!(loss, Some(PowerLoss::Tears { .. })), &what);
+                verify(disk, matches!(loss, Some(PowerLoss::Tears { .. })), &what);
             }
         });
         assert!(report.failed.is_empty() && report.unknown_entries == 0, "{what}: {report:?}");
@@ -186,4 +184,17 @@ fn every_call_of_a_repair_from_a_different_copy_may_fail() {
             log.clean(Offset::MAX);
         },
     );
+}
+
+#[test]
+fn a_restart_brings_back_no_index_entry_of_truncated_batches() {
+    let (mut log, mut history) = (Replica::new(lazy()), History::default());
+    log.write(&mut history, few_keys(100));
+    log.wait(RETENTION);
+    log.volume.truncate_tail(&LOG, offset(4)).unwrap();
+    log.write(&mut history, (0..80).map(|key| (key, Some(600))));
+    let mut log = log.restart(None, "truncated");
+    log.write(&mut history, few_keys(100));
+    log.wait(RETENTION);
+    log.check_files("sealed");
 }

@@ -25,7 +25,7 @@ use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
 use crate::fs::{Disk, OpenMode, SharedDisk};
 use crate::inspect::FindingKind;
 use crate::log::{AppendError, Appended, CleaningBounds, CleaningPolicy, CleaningView, LogSettings};
-use crate::segment::{FileKind, parse_name, path_of};
+use crate::segment::{FileKind, IndexFile, IndexKind, parse_name, path_of};
 use crate::space::Observation;
 use crate::volume::{Driver, OpenReport, ReplicaGuard, ReplicaGuards, VolumeEvent, VolumeSettings};
 
@@ -135,7 +135,7 @@ struct Replica {
     of_log: LogSettings,
     now: Duration,
     epoch: LeaderEpoch,
-    /// A crash may have left index entries that do not match the log. Reads do not trust them.
+    /// A power loss has taken writes that were not synced.
     is_torn: bool,
     /// The ends of the log after and before each crash.
     broken_ends: Vec<std::ops::RangeInclusive<Offset>>,
@@ -196,8 +196,7 @@ impl Replica {
     }
 
     fn restart(self, loss: Option<PowerLoss>, what: &str) -> Self {
-        let (mut copy, report) = self.reopen(loss, |_| {});
-        copy.is_torn = true;
+        let (copy, report) = self.reopen(loss, |_| {});
         assert!(report.damaged.is_empty() && report.failed.is_empty(), "{what}: {report:?}");
         assert_eq!(report.unknown_entries, 0, "{what}");
         copy
@@ -369,12 +368,26 @@ impl Replica {
     }
 }
 
-/// With `is_torn`, wrong index entries do not count: indexes are not written in one step with their segment.
+/// Only cleaning syncs indexes. So a power loss may tear the others. A crash between the renames of a swap leaves the new
+/// segment with the old indexes, which have no seal then.
 fn verify(disk: &MemoryDisk, is_torn: bool, what: &str) {
+    let is_unsealed = |path: &str| {
+        let (base, kind) = parse_name(path.rsplit('/').next().unwrap()).unwrap();
+        let kind = if kind == FileKind::Index { IndexKind::Offsets } else { IndexKind::Times };
+        let is_active =
+            log_files(disk).last() == Some(&path_of(&crate::recovery::dir_of(LOG), base, FileKind::Log));
+        !is_active
+            && IndexFile::new(disk.open(path, OpenMode::Read).unwrap(), kind, base)
+                .read_seal()
+                .unwrap()
+                .is_none()
+    };
     for log in crate::inspect::find_logs(disk).unwrap() {
         let verified = log.verify(disk).unwrap();
-        let counts = |kind: FindingKind| kind.is_damage() && !(is_torn && kind == FindingKind::Index);
-        assert!(!verified.findings.iter().any(|found| counts(found.kind)), "{what}: {:?}", verified.findings);
+        let damage = verified.findings.iter().filter(|found| found.kind.is_damage());
+        let mut counted =
+            damage.filter(|found| found.kind != FindingKind::Index || !(is_torn || is_unsealed(&found.file)));
+        assert!(counted.next().is_none(), "{what}: {:?}", verified.findings);
     }
 }
 
