@@ -31,6 +31,10 @@ fn main() -> ExitCode {
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         tracing_subscriber::fmt().with_env_filter(filter).without_time().with_writer(std::io::stderr).init();
     }
+    if std::env::args().any(|argument| argument == "--help") {
+        println!("{USAGE}");
+        return ExitCode::SUCCESS;
+    }
     match arguments(std::env::args().skip(1)) {
         Ok(Wanted { repin: Some(names), first, .. }) => repin(&names, first).unwrap_or_else(|problem| {
             eprintln!("simulate: {problem}");

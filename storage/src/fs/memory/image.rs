@@ -258,7 +258,8 @@ impl Image {
         if self.node(dir) != Some(Node::Dir) {
             return Err(DiskError::NotFound { operation: "list" });
         }
-        let children = self.names.iter().filter(|(path, _)| parent(path) == dir);
+        let within = self.names.range(dir.to_owned()..).take_while(|(path, _)| path.starts_with(dir));
+        let children = within.filter(|(path, _)| parent(path) == dir);
         let mut entries: Vec<DirEntry> = children
             .map(|(path, node)| {
                 let name = path.rsplit('/').next().unwrap_or_default().to_owned();
