@@ -222,6 +222,11 @@ codes! {
         effect "All replicas keep these tombstones, so that no deleted key comes back. Replaced values are still removed."
         remedy "Bring that replica back, or move the partition to another node."
         next "plimsoll spu describe SPU";
+    CleaningStopped "CLEANING_STOPPED" Degraded
+        cause "The cleaner of a replica has stopped, because its checks found that it would remove the wrong records."
+        effect "Those records stay, and the replica is served as usual. It grows, and all replicas keep their tombstones."
+        remedy "Keep a copy of the replica's directory, and report the finding as a defect. A restart of the node lets the cleaner try again. If it stops again, move the replica to another node."
+        next "plimsoll spu describe SPU";
     ReplicaStopped "REPLICA_STOPPED" Critical
         cause "A replica has stopped copying from its leader, because the leader's log lacks records that are committed in the replica."
         effect "The partition has one copy less. Consumers can't read the records that the leader lacks; the stopped replica keeps them."
@@ -257,6 +262,11 @@ codes! {
         effect "At 100 %, the first offset of a new group or partition is refused with OFFSETS_FULL. Offsets that were committed before can still be updated."
         remedy "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
         next "plimsoll group list";
+    TransactionUndecided "TRANSACTION_UNDECIDED" Degraded
+        cause "A replica does not know whether a transaction has committed, because its marker may be among records that no replica has."
+        effect "While this replica leads, readers of committed records skip that transaction like lost records. Other readers get it."
+        remedy "If another replica has no such finding, it still knows the outcome: let it lead. Otherwise read the records without `--read-committed`, and write those again that should count. The finding ends together with RECORDS_LOST."
+        next "plimsoll topic describe TOPIC";
     TransactionOld "TRANSACTION_OLD" Degraded
         cause "A transaction has been open in a partition for 15 minutes or more."
         effect "Readers of committed records wait at its first record. Nothing behind that record is compacted or trimmed."

@@ -45,6 +45,18 @@ pub(super) fn held(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found
     }
 }
 
+/// Adds the replicas on a volume whose cleaning has stopped.
+pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Found) {
+    for log in facts.cleaning.iter().flat_map(|cleaning| &cleaning.stopped) {
+        let Some(topic) = picture.topics.iter().find(|topic| topic.topic_id == log.topic_id) else {
+            continue;
+        };
+        let name = format!("{}/{} on spu {spu}", topic.name, log.partition);
+        let member = Member { name, detail: log.violation.clone(), since_ms: None };
+        found.add(Code::CleaningStopped, member, vec![("SPU", spu.to_string())]);
+    }
+}
+
 /// Returns the end of the detail of a full volume. Empty if it holds no compacted topic.
 pub(super) fn obstacle(facts: &VolumeFacts) -> String {
     facts.cleaning.as_ref().map_or_else(String::new, |cleaning| {

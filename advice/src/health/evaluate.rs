@@ -120,6 +120,8 @@ pub(super) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
                 copies::set_aside(picture, info.spu_id, facts, &mut found);
                 offsets::look(info.spu_id, facts, &mut found);
                 compaction::held(picture, facts, &mut found);
+                compaction::stopped(picture, info.spu_id, facts, &mut found);
+                super::transactions::undecided(picture, info.spu_id, facts, &mut found);
                 super::transactions::look(picture, facts, &mut found);
             }
         }

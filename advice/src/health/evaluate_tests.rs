@@ -238,6 +238,14 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             let log = CleaningOfLog { topic_id: vec![9; 16].into(), cleaning, ..Default::default() };
             w.facts().cleaning.get_or_insert_default().held.push(log);
         }),
+        (Code::CleaningStopped, |w| {
+            let log =
+                plimsoll_proto::v1::StoppedCleaning { topic_id: vec![9; 16].into(), ..Default::default() };
+            w.facts().cleaning.get_or_insert_default().stopped.push(log);
+        }),
+        (Code::TransactionUndecided, |w| {
+            damage(w, 0, DamagedReplica { lost: true, undecided_transactions: 1, ..lacking(40, 80) });
+        }),
         (Code::TransactionOpen, |w| w.facts().open_transactions = vec![open_for(899_999)]),
         (Code::TransactionOld, |w| w.facts().open_transactions = vec![open_for(900_000)]),
         (Code::ReplicaRepair, |w| damage(w, 0, lacking(40, 80))),
@@ -260,6 +268,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         assert!(found.contains(&code.name()), "{code:?}: {found:?}");
         let with = match code {
             Code::ReclaimBlocked | Code::ReclaimCannotKeepUp => vec!["DISK_NEARFULL"],
+            Code::TransactionUndecided => vec!["RECORDS_LOST"],
             Code::SpuStalled => vec!["VOLUME_STALLED"],
             _ => Vec::new(),
         };

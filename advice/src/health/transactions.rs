@@ -1,4 +1,4 @@
-//! Transactions that hold back readers and cleaning.
+//! Transactions that hold back readers and cleaning, or whose outcome is lost.
 
 use plimsoll_client::VolumeFacts;
 
@@ -29,5 +29,20 @@ pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found
             Member { name, detail, since_ms: picture.now_ms.checked_sub(open.age_ms) },
             Vec::new(),
         );
+    }
+}
+
+/// Adds the replicas on a volume that have lost markers for good.
+pub(super) fn undecided(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Found) {
+    for replica in facts.damaged_replicas.iter().filter(|it| it.lost && it.undecided_transactions > 0) {
+        let Some(topic) = picture.topics.iter().find(|topic| topic.topic_id == replica.topic_id) else {
+            continue;
+        };
+        let member = Member {
+            name: format!("{}/{} on spu {spu}", topic.name, replica.partition),
+            detail: format!("transactions with an unknown outcome: {}", replica.undecided_transactions),
+            since_ms: picture.now_ms.checked_sub(replica.damaged_ms),
+        };
+        found.add(Code::TransactionUndecided, member, vec![("TOPIC", topic.name.clone())]);
     }
 }

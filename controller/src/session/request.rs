@@ -128,6 +128,12 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
         if held.len() > v1::VolumeFacts::HELD_LOGS_MAX || held.iter().any(|log| log.topic_id.len() > 16) {
             return Err(answer::invalid("the list of logs with held tombstones of a volume is too long"));
         }
+        let stopped = volume.cleaning.as_ref().map_or(&[][..], |cleaning| &cleaning.stopped);
+        if stopped.len() > v1::VolumeFacts::HELD_LOGS_MAX
+            || stopped.iter().any(|log| log.topic_id.len() > 16 || log.violation.len() > TEXT_BYTES_MAX)
+        {
+            return Err(answer::invalid("the list of logs whose cleaning has stopped is too long"));
+        }
         if volume.remote.as_ref().is_some_and(|remote| remote.failure.len() > PATH_BYTES_MAX) {
             return Err(answer::invalid("the error of the object store is longer than 4096 bytes"));
         }

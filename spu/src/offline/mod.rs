@@ -11,7 +11,7 @@ use plimsoll_storage::fs::{DiskError, SharedDisk, over_bad_blocks};
 pub use plimsoll_storage::inspect::{
     BadBytes, Finding, FindingKind, LogFiles, Seen, SeenBatch, SeenSegment, Verified,
 };
-pub use plimsoll_storage::log::SetAside;
+pub use plimsoll_storage::log::{LostMarkers, SetAside};
 
 /// Reason for which a directory can't be read.
 #[derive(Debug, thiserror::Error)]

@@ -174,9 +174,9 @@ impl Leader {
 
     /// Ends of the records that followers can get.
     fn own_ends(&self) -> LogEnds {
-        let LogEnds { log_end, durable_end } = self.ends;
+        let LogEnds { log_end, durable_end, awaits_sync } = self.ends;
         let gap = self.gap.unwrap_or(log_end);
-        LogEnds { log_end: log_end.min(gap), durable_end: durable_end.min(gap) }
+        LogEnds { log_end: log_end.min(gap), durable_end: durable_end.min(gap), awaits_sync }
     }
 
     /// Takes a follower's fetch in this epoch. Returns whether the high watermark moved.
@@ -466,7 +466,7 @@ impl Leader {
     }
 
     fn counted_end(&self, ends: LogEnds) -> Offset {
-        if self.term.flush_ack { ends.durable_end } else { ends.log_end }
+        if self.term.flush_ack || ends.awaits_sync { ends.durable_end } else { ends.log_end }
     }
 
     /// Moves the high watermark to the end of the records that all members of the committed set and of a

@@ -16,7 +16,7 @@ fn s(seconds: u64) -> Duration {
 }
 
 pub(super) fn ends(log_end: u64) -> LogEnds {
-    LogEnds { log_end: at(log_end), durable_end: at(log_end) }
+    LogEnds { log_end: at(log_end), durable_end: at(log_end), awaits_sync: false }
 }
 
 pub(super) fn set(members: &[u32]) -> BTreeSet<SpuId> {
@@ -115,7 +115,7 @@ fn an_unproven_leader_invites_a_follower_that_has_more_until_it_has_committed() 
     assert!(committed.on_own_log(ends(11)));
     assert_eq!(invited(&mut committed, whole), None);
     assert_eq!(invited(&mut leader(&[1], 1), whole), None, "this log is no old copy");
-    let unsynced = LogEnds { log_end: at(12), durable_end: at(9) };
+    let unsynced = LogEnds { log_end: at(12), durable_end: at(9), awaits_sync: false };
     for unfit in [
         ReportedPosition { incomplete: true, ..whole },
         ReportedPosition { incarnation: Incarnation(4), ..whole },
@@ -131,7 +131,7 @@ fn an_unproven_leader_invites_a_follower_that_has_more_until_it_has_committed() 
 fn with_flush_ack_only_synced_records_count() {
     let mut flushed =
         Leader::new(Term { flush_ack: true, ..term(1, &[1, 2], 1) }, ends(10), at(0), s(3), s(0));
-    let unsynced = LogEnds { log_end: at(10), durable_end: at(4) };
+    let unsynced = LogEnds { log_end: at(10), durable_end: at(4), awaits_sync: false };
     let position = ReportedPosition {
         incarnation: Incarnation(5),
         ends: unsynced,
@@ -140,7 +140,7 @@ fn with_flush_ack_only_synced_records_count() {
     };
     assert_eq!(flushed.on_fetch(SpuId(2), position, s(0)), Ok(true));
     assert_eq!(flushed.high_watermark(), at(4));
-    flushed.on_own_log(LogEnds { log_end: at(12), durable_end: at(10) });
+    flushed.on_own_log(LogEnds { log_end: at(12), durable_end: at(10), awaits_sync: false });
     fetch(&mut flushed, 2, 12, DiskLevel::Normal, s(0));
     assert_eq!(flushed.high_watermark(), at(10));
 }

@@ -122,7 +122,7 @@ fn epoch_end(log: &[Entry], epoch: LeaderEpoch) -> Option<EpochEnd> {
 
 impl Node {
     fn ends(&self) -> LogEnds {
-        LogEnds { log_end: at(self.log.len()), durable_end: at(self.log.len()) }
+        LogEnds { log_end: at(self.log.len()), durable_end: at(self.log.len()), awaits_sync: false }
     }
 
     fn last_epoch(&self) -> Option<u32> {
@@ -189,7 +189,11 @@ impl World {
             node.log.push((node.epoch, self.next_value));
             self.next_value += 1;
             node.waiting.push(node.log.len());
-            leader.on_own_log(LogEnds { log_end: at(node.log.len()), durable_end: at(node.log.len()) });
+            leader.on_own_log(LogEnds {
+                log_end: at(node.log.len()),
+                durable_end: at(node.log.len()),
+                awaits_sync: false,
+            });
             self.committed(id);
         }
     }
@@ -352,7 +356,7 @@ impl World {
             Position::of(at(log_end), last_epoch.map(LeaderEpoch), own, |epoch| epoch_end(&node.log, epoch));
         let told = match position {
             Position::Continues => {
-                let ends = LogEnds { log_end: at(log_end), durable_end: at(log_end) };
+                let ends = LogEnds { log_end: at(log_end), durable_end: at(log_end), awaits_sync: false };
                 let report = ReportedPosition {
                     incarnation: Incarnation(1),
                     ends,

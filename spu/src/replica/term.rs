@@ -45,6 +45,8 @@ pub struct LogEnds {
     pub log_end: Offset,
     /// End of the synced records, exclusive.
     pub durable_end: Offset,
+    /// True if the unsynced records have a part of a transaction. They do not count then, whatever the flush policy.
+    pub awaits_sync: bool,
 }
 
 /// A new in-sync set that the leader proposes to the controllers.

@@ -184,6 +184,14 @@ pub(crate) fn gap(from: Offset, to: Offset, log_end: Offset) -> ErrorDetail {
     ErrorDetail { message, lost: true, ..trimmed(from, to, log_end) }
 }
 
+/// As for lost records, to a reader of committed records: nobody knows if these are committed.
+pub(crate) fn undecided(from: Offset, to: Offset, log_end: Offset) -> ErrorDetail {
+    let message = format!(
+        "offsets {from} to {to} belong to a transaction whose outcome is unknown, because its marker may be lost; the log continues at {to}"
+    );
+    ErrorDetail { message, lost: true, ..trimmed(from, to, log_end) }
+}
+
 /// VOLUME_FAILED for records that the node can't get from the object store now. Clients of all versions try again.
 pub(crate) fn remote(why: impl std::fmt::Display) -> ErrorDetail {
     let message = format!("the node can't read these records from the object store: {why}");

@@ -106,7 +106,7 @@ impl PartitionLog {
 
     /// Reads whole batches and not only their headers, because a wrong bit could turn an abort into a commit.
     fn read_transactions(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
-        let (mut found, mut from, end) = (Transactions::default(), self.log_start, self.log_end());
+        let (mut found, mut from, end) = (Transactions::begin_reading(), self.log_start, self.log_end());
         // All copies have removed the aborted records below this offset. A repair may have brought committed ones without
         // their markers.
         let cleaned = self.cleaning.progress();
@@ -123,7 +123,10 @@ impl PartitionLog {
                     }
                     found.commit_to(self.high_watermark);
                 }
-                Err(ReadError::Damaged { to, .. } | ReadError::Lost { to, .. }) => from = to,
+                Err(ReadError::Damaged { to, .. } | ReadError::Lost { to, .. }) => {
+                    found.record_hole(from);
+                    from = to;
+                }
                 Err(ReadError::Disk(error)) => return Err(error),
                 Err(
                     ReadError::OffsetTrimmed { .. }

@@ -6,7 +6,7 @@ use plimsoll_proto::ids::{Offset, ProducerEpoch, ProducerId};
 
 use super::checkpoint::encode_producers;
 use super::transactions::{AbortedTransaction, OpenTransaction, Seen};
-use super::{AppendError, PartitionLog};
+use super::{AppendError, LostMarkers, PartitionLog};
 
 /// A producer that a log remembers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,6 +21,17 @@ pub struct KnownProducer {
     pub last_number: Option<u32>,
     /// Its open transaction.
     pub open: Option<OpenTransaction>,
+}
+
+/// The first batches of a read, as far as readers of committed records can get them in one answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommittedRead {
+    /// Whole batches.
+    pub batches: Bytes,
+    /// The transactions among them that such a reader must drop.
+    pub aborted: Vec<AbortedTransaction>,
+    /// True if the [markers of all these batches are lost](super::LostMarkers). `aborted` then names each batch.
+    pub is_undecided: bool,
 }
 
 /// The transactions of a log at one moment.
@@ -84,6 +95,50 @@ impl<'a> TransactionView<'a> {
         aborted
     }
 
+    /// Shortens a read so that undecided batches stand alone. A Kafka client would otherwise drop later batches of their
+    /// producer, too, because no marker follows.
+    pub fn committed_read(self, mut batches: Bytes) -> CommittedRead {
+        let transactions = &self.0.transactions;
+        if transactions.lost_markers().is_some() {
+            let mut headers: Vec<_> = iter_batches(&batches).flatten().map(|(header, _)| header).collect();
+            let is_undecided = headers.first().is_some_and(|first| transactions.is_undecided(first));
+            headers.truncate(
+                headers.iter().take_while(|it| transactions.is_undecided(it) == is_undecided).count(),
+            );
+            batches.truncate(headers.iter().map(|header| header.size_bytes).sum());
+            if is_undecided {
+                let hidden = |header: &BatchHeader| {
+                    let (first_offset, marker_offset) = (header.base_offset, header.end_offset());
+                    Some(AbortedTransaction { producer: header.producer?.id, first_offset, marker_offset })
+                };
+                return CommittedRead {
+                    batches,
+                    aborted: headers.iter().filter_map(hidden).collect(),
+                    is_undecided,
+                };
+            }
+        }
+        CommittedRead { aborted: self.aborted_among(&batches), batches, is_undecided: false }
+    }
+
+    /// The first offsets of the transactions whose outcome is not known, because their markers may be lost.
+    pub fn undecided(self) -> impl Iterator<Item = Offset> + 'a {
+        self.0.transactions.lost_markers().into_iter().flat_map(LostMarkers::undecided)
+    }
+
+    /// True if a power loss could take a batch or a marker of a transaction. The unsynced records do not count then.
+    pub fn awaits_sync(self) -> bool {
+        let durable_end = self.0.durability.end();
+        durable_end < self.0.log_end() && self.0.transactions.reaches(durable_end)
+    }
+
+    /// The open transaction of a producer, unless it may have ended in a hole. Its next marker here would decide it.
+    pub fn certainly_open(self, producer: ProducerId) -> Option<OpenTransaction> {
+        let lost = self.0.transactions.lost_markers();
+        self.open_of(producer)
+            .filter(|open| !lost.is_some_and(|it| it.may_have_ended(producer, open.end_offset)))
+    }
+
     /// All open transactions.
     pub fn open(self) -> impl Iterator<Item = OpenTransaction> + 'a {
         self.0.transactions.open().values().copied()
@@ -134,7 +189,7 @@ impl<'a> TransactionView<'a> {
         if header.transactional && !self.is_certain() {
             return Err(AppendError::TransactionsUnknown);
         }
-        match header.producer.and_then(|batch| Some((batch, self.open_of(batch.id)?))) {
+        match header.producer.and_then(|batch| Some((batch, self.certainly_open(batch.id)?))) {
             Some((batch, open)) if !header.transactional || batch.epoch != open.epoch => {
                 Err(AppendError::TransactionOpen { first_offset: open.first_offset })
             }

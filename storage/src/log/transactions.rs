@@ -16,6 +16,8 @@ use bytes::{Buf, BufMut};
 use plimsoll_proto::batch::{BatchHeader, Decision, Marker};
 use plimsoll_proto::ids::{Offset, ProducerEpoch, ProducerId};
 
+use super::LostMarkers;
+
 /// A transaction that has records in the log, and no marker yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpenTransaction {
@@ -73,6 +75,8 @@ pub(crate) struct Transactions {
     last_markers: (Offset, Offset),
     /// The first offset of each aborted transaction, by its producer and the offset of its marker.
     aborted: BTreeMap<(ProducerId, Offset), Offset>,
+    /// Set if the state comes from a reading of a log with holes. No checkpoint has such a state.
+    lost_markers: Option<Box<LostMarkers>>,
 }
 
 /// Changes.
@@ -82,12 +86,23 @@ impl Transactions {
         Self { seen: Seen::Unknown, ..Self::default() }
     }
 
+    /// The state before a reading of the whole log.
+    pub(super) fn begin_reading() -> Self {
+        Self { lost_markers: Some(Box::default()), ..Self::default() }
+    }
+
+    /// Takes a hole that a reading has met.
+    pub(super) fn record_hole(&mut self, from: Offset) {
+        self.lost_markers.iter_mut().for_each(|lost| lost.record_hole(from));
+    }
+
     /// Takes the next batch of the log, at cluster time `now_ms`.
     pub(crate) fn record(&mut self, header: &BatchHeader, now_ms: u64) {
         let Some(batch) = header.producer.filter(|_| header.transactional) else { return };
         if self.seen == Seen::NoTransaction {
             self.seen = Seen::All;
         }
+        self.lost_markers.iter_mut().for_each(|lost| lost.record(header));
         let offset = header.base_offset;
         if let Some(marker) = Marker::of(header) {
             let ended = self.open.remove(&batch.id);
@@ -125,9 +140,9 @@ impl Transactions {
         self.aborted.retain(|(_, marker), _| *marker >= log_start);
     }
 
-    /// Undoes the batches from `to` on. If that takes a committed marker, the state becomes unknown.
+    /// Undoes the batches from `to` on. If that takes a committed marker, or the log has holes, the state becomes unknown.
     pub(crate) fn truncate_tail(&mut self, to: Offset) {
-        if to < self.last_markers.1 {
+        if to < self.last_markers.1 || self.lost_markers.is_some() {
             *self = Self::unknown();
         }
         self.open.retain(|_, open| open.first_offset < to);
@@ -154,6 +169,7 @@ impl Transactions {
     /// Ends a reading of the whole log, which `lacks` this many offsets. Transactions keep the age that they had in `before`.
     pub(super) fn end_reading(&mut self, lacks: u64, before: &Self) {
         self.seen = if lacks == 0 { Seen::All } else { Seen::AllBut(lacks) };
+        self.lost_markers.take_if(|_| lacks == 0);
         for open in self.open.values_mut() {
             let same = before.open.get(&open.producer).filter(|it| it.first_offset == open.first_offset);
             open.began_ms = same.map_or(open.began_ms, |same| same.began_ms);
@@ -179,6 +195,23 @@ impl Transactions {
 
     pub(super) fn open(&self) -> &BTreeMap<ProducerId, OpenTransaction> {
         &self.open
+    }
+
+    pub(super) fn lost_markers(&self) -> Option<&LostMarkers> {
+        self.lost_markers.as_deref()
+    }
+
+    /// True for a batch whose marker may be lost. It counts neither as committed nor as aborted.
+    pub(super) fn is_undecided(&self, header: &BatchHeader) -> bool {
+        self.lost_markers().is_some_and(|lost| lost.is_undecided(header))
+    }
+
+    /// True if a batch or a marker of a transaction may lie at or behind this offset.
+    pub(super) fn reaches(&self, offset: Offset) -> bool {
+        self.seen == Seen::Unknown
+            || !self.has_no_marker_from(offset)
+            || self.uncommitted.back().is_some_and(|marker| marker.offset >= offset)
+            || self.open.values().any(|open| open.end_offset > offset)
     }
 
     /// True if no transaction is open, and no truncation of uncommitted batches can open one.
@@ -213,7 +246,11 @@ impl Transactions {
         let (producer, offset) = (header.producer.filter(|_| header.transactional)?.id, header.base_offset);
         let next = self.aborted.range((producer, offset)..=(producer, Offset::MAX)).next();
         let (&(_, marker_offset), &first_offset) = next?;
-        (first_offset <= offset).then_some(AbortedTransaction { producer, first_offset, marker_offset })
+        (first_offset <= offset && !self.is_undecided(header)).then_some(AbortedTransaction {
+            producer,
+            first_offset,
+            marker_offset,
+        })
     }
 
     /// For each of these next batches, the number of transactions that are open behind it.

@@ -10,13 +10,14 @@ use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, SpuId};
 use plimsoll_proto::v1::{self, Acks, ErrorDetail, Reason};
+use plimsoll_storage::fs::{Disk as _, OpenMode};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::LocalSet;
 
 use crate::markers;
-use crate::runtime::testing::{PARTITION, TestCluster, config, job, restart, simulated};
+use crate::runtime::testing::{PARTITION, TestCluster, config, job, logs_of, restart, simulated};
 use crate::runtime::{
-    ControlRequest, Ending, FetchFrom, FetchJob, Fetched, ListOffsetsJob, NodeHandle, ProduceJob,
+    ControlRequest, Ending, FetchFrom, FetchJob, Fetched, Found, ListOffsetsJob, NodeHandle, ProduceJob,
     ProduceResult, TimeHeard, TransactionName, Unmarked, Verification, VolumeTuning,
 };
 
@@ -122,6 +123,15 @@ impl Setup {
     }
 
     async fn fetch(&self, from: FetchFrom, bytes_max: usize, wait_max: Duration) -> Fetched {
+        self.try_fetch(from, bytes_max, wait_max).await.unwrap()
+    }
+
+    async fn try_fetch(
+        &self,
+        from: FetchFrom,
+        bytes_max: usize,
+        wait_max: Duration,
+    ) -> Result<Fetched, ErrorDetail> {
         let (any_replica, leader_epoch, read_committed) = (false, None, true);
         let job = FetchJob {
             partition: PARTITION,
@@ -132,7 +142,7 @@ impl Setup {
             read_committed,
             wait_max,
         };
-        self.leader().fetch(job).await.unwrap()
+        self.leader().fetch(job).await
     }
 
     /// The end of one read from the start, and the first offsets of the aborted transactions in it.
@@ -342,5 +352,87 @@ simulation! {
         assert_eq!(setup.read().await, (1, vec![0]));
         assert_eq!(reported(&setup, 6).await[0].producer_id, 2);
         assert!(setup.begin((1, 4, 1), 1).await.is_err(), "its producer is fenced");
+    }
+}
+
+simulation! {
+    async fn batches_and_markers_of_transactions_count_only_when_every_member_has_synced_them() {
+        let mut setup = Setup::new(2, 2).await;
+        let synced_to = async |setup: &Setup, end: u64| {
+            for node in &setup.cluster.nodes {
+                assert_eq!(node.handle.replication().replica_state(&PARTITION).await.unwrap().durable_end, end);
+            }
+        };
+        assert_eq!(setup.begin((1, 0, 0), 1).await, Ok(0));
+        synced_to(&setup, 1).await;
+        setup.end(marker(1, 0, Decision::Abort, 1)).await;
+        synced_to(&setup, 2).await;
+        let plain = setup.leader().produce(job(1, Acks::All, crate::runtime::testing::batch(b"x"))).await;
+        assert_eq!(setup.answered(plain).await, Ok(2));
+        synced_to(&setup, 2).await;
+
+        setup.cluster.node(2).disk.set_sync_fails(true);
+        let unsynced = setup.run(setup.ending(marker(1, 0, Decision::Abort, 2))).await;
+        assert_eq!(unsynced, Err(Reason::TimedOut));
+    }
+}
+
+simulation! {
+    async fn the_marker_of_a_later_transaction_does_not_decide_one_that_has_lost_its_own() {
+        // The second producer keeps its epoch at the end of a transaction.
+        for (marker_epoch, sends) in [(2, false), (1, true)] {
+            let mut setup = Setup::new(1, 1).await;
+            assert_eq!(setup.begin((1, 0, 0), 1).await, Ok(0));
+            if sends {
+                assert!(setup.begin((1, 1, 0), 2).await.is_err());
+            }
+            for number in [2, 2, 3] {
+                let ended = setup.ending(marker(1, marker_epoch, Decision::Commit, number)).await;
+                assert!(ended.unwrap().is_some(), "no marker is written");
+            }
+            assert_eq!(setup.read().await, (0, vec![]));
+            assert!(setup.begin((1, 2, 0), 4).await.is_err());
+            assert_eq!(markers::abort(setup.leader(), PARTITION, Offset::ZERO).await, Ok(ProducerId(1)));
+            assert_eq!(setup.read().await, (2, vec![0]));
+        }
+    }
+}
+
+simulation! {
+    async fn an_only_copy_with_damaged_markers_tells_readers_and_operators_what_it_does_not_know() {
+        let mut setup = Setup::new(1, 1).await;
+        for (number, decision) in (1..).zip([Decision::Abort, Decision::Commit, Decision::Commit, Decision::Abort]) {
+            // An index entry follows, at which reading goes on behind damage.
+            let plain = job(1, Acks::All, crate::runtime::testing::batch(&vec![7; 40_000]));
+            setup.answered(setup.leader().produce(plain).await).await.unwrap();
+            setup.begin((1, 0, i32::try_from(number).unwrap() - 1), u64::from(number)).await.unwrap();
+            setup.end(marker(1, 0, decision, number)).await;
+        }
+        restart(&mut setup.cluster, 1, |disk| {
+            let file = disk.open(&logs_of(disk, PARTITION)[0], OpenMode::Write).unwrap();
+            let transaction_bytes = file.len().unwrap() / 4;
+            [1, 3].into_iter().for_each(|number| file.write_at(&[1], number * transaction_bytes - 1).unwrap());
+            disk.remove_file(&format!("partitions/{PARTITION}/checkpoint")).unwrap();
+        })
+        .await;
+        setup.cluster.lead(1);
+        let (node, clock) = (setup.cluster.node(1), &setup.cluster.host.clock);
+        for marker_offset in [2, 8] {
+            clock.sleep(10 * STEP).await;
+            let lacking = node.handle.repair().lacking(node.volume).await.unwrap().expect("no range waits for a lost one");
+            assert_eq!(lacking.from.get(), marker_offset);
+            node.handle.repair().found(node.volume, lacking, Found::Nowhere(None)).await;
+        }
+        clock.sleep(40 * STEP).await;
+        let read = async |at| setup.try_fetch(FetchFrom::Offset(Offset::new(at).unwrap()), 1 << 20, Duration::ZERO).await;
+        for at in [1, 7] {
+            let told = read(at).await.unwrap_err();
+            assert!(told.lost && told.log_start == at + 1 && told.message.contains("outcome is unknown"), "{told:?}");
+        }
+        for (at, expected) in [(4, (7, 0)), (10, (12, 1))] {
+            let fetched = read(at).await.unwrap();
+            assert_eq!((fetched.next_offset.get(), fetched.aborted.len()), expected);
+        }
+        assert_eq!(node.handle.volume_facts()[0].damaged_replicas[0].undecided_transactions, 2);
     }
 }

@@ -131,10 +131,11 @@ impl Doubts {
 
     /// Ends all doubts about a follower that has caught up, as soon as its records count.
     pub(crate) fn end(&mut self, state: &mut State, partition: &PartitionId) {
+        let only_synced = state.counts_only_synced(partition);
         let Some((replica, log)) = state.replicas.get_mut(partition).zip(state.volume.log(partition)) else {
             return;
         };
-        let counted = if replica.flush_ack() { log.durable_end } else { log.log_end };
+        let counted = if only_synced { log.durable_end } else { log.log_end };
         if replica.complete_at.take_if(|end| *end <= counted).is_none() {
             return;
         }

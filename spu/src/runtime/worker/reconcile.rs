@@ -487,9 +487,10 @@ impl Reconcile<'_> {
             tracing::debug!(%partition, %error, "the replica could not store its leader epoch");
         }
         let me = self.state.context.spu();
+        let awaits_sync = self.state.awaits_sync(&partition);
         let Some(replica) = self.state.replicas.get_mut(&partition) else { return };
         let term = term(image, wanted, me, replica.flush_ack());
-        let ends = LogEnds { log_end: log.log_end, durable_end: log.durable_end };
+        let ends = LogEnds { log_end: log.log_end, durable_end: log.durable_end, awaits_sync };
         let leader =
             Leader::new(term, ends, log.high_watermark, REPLICA_LAG_MAX, now).unproven(replica.is_unproven);
         replica.epoch = epoch;
@@ -499,7 +500,7 @@ impl Reconcile<'_> {
         }
 
         tracing::debug!(%partition, %epoch, log_end = %log.log_end, "the replica leads now");
-        if matches!(replica.settings.flush, FlushPolicy::Ack) {
+        if self.state.counts_only_synced(&partition) {
             // Only synced records count. So sync the records that this leader took over.
             self.state.due.settle(partition);
         }

@@ -2,6 +2,7 @@
 
 use plimsoll_proto::ids::Offset;
 
+use super::audit::{CleaningViolation, require};
 use super::outlook::is_sound;
 use super::pass::{Pass, Rewrite};
 use super::swap::{PendingSwap, Swap};
@@ -22,6 +23,18 @@ fn has(log: &PartitionLog, read: &SealedSegment, cut: Cut) -> bool {
 fn put_checkpoint(log: &mut PartitionLog, env: &Env<'_>) -> Result<(), DiskError> {
     log.checkpoint.outdate();
     log.checkpoint.file().put(env.disk, &log.to_checkpoint(false))
+}
+
+/// Asserts that the new segment may take the place of the old ones.
+pub(crate) fn check(log: &PartitionLog, rewrite: &Rewrite) -> Result<(), CleaningViolation> {
+    let Rewrite { old, new, replaced_to, .. } = rewrite;
+    let from = rewrite.head.map_or(rewrite.cut.offset, |head| head.end_offset);
+    let has_same_offsets = new.base_offset == from
+        && old.last().is_some_and(|last| last.end_offset == new.end_offset)
+        && old.windows(2).all(|pair| pair[0].end_offset == pair[1].base_offset);
+    require(has_same_offsets, from, "change the offsets of the log")?;
+    require(*replaced_to <= log.high_watermark, from, "replace records by uncommitted ones")?;
+    require(*replaced_to <= log.durability.end(), from, "replace records by unsynced ones")
 }
 
 /// Notes in the checkpoint which records are about to go. [`Pass::prepare`] makes that durable.

@@ -43,6 +43,10 @@ impl<S: BuildHasher + Default> KeyMap<S> {
         Self { slots, entries, keys: 0, bytes_max, hasher: S::default() }
     }
 
+    pub(super) fn key_count(&self) -> usize {
+        self.keys
+    }
+
     fn hash(&self, key: &[u8]) -> u32 {
         let mut hasher = self.hasher.build_hasher();
         hasher.write(key);

@@ -10,11 +10,13 @@
 //! | [`outlook`] | tells if a pass is due, and how far it may go |
 //! | [`pass`] | reads and writes on another thread, in steps, and never changes the log |
 //! | [`key_map`], [`rules`] | decide which records stay |
+//! | [`audit`] | checks these decisions |
 //! | [`workspace`] | the files into which a pass writes |
 //! | [`changes`] | lets the log use a new segment |
 //! | [`swap`] | makes that durable, also after a crash |
 //! | [`state`] | what the log remembers |
 
+mod audit;
 pub(crate) mod changes;
 mod key_map;
 pub(crate) mod outlook;
@@ -28,6 +30,8 @@ pub(crate) mod workspace;
 use std::time::Duration;
 
 use plimsoll_proto::ids::Offset;
+
+pub use self::audit::CleaningViolation;
 
 /// The settings of a compacted log. Pressure never trims such a log. It is cleaned once its volume has the feature level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -114,6 +118,8 @@ pub enum CleaningHold {
     MinLag,
     /// A tombstone or marker is past its deadline, but another replica may still need it.
     Replicas,
+    /// An invariant does not hold. The log is not cleaned until it is opened again.
+    Stopped(CleaningViolation),
 }
 
 fn wide(bytes: usize) -> u64 {

@@ -1,7 +1,7 @@
 //! One pass over a log. It runs in short steps on another thread, and writes only into the [`Workspace`].
 //!
 //! 1. *Learn:* read all segments, and fill the key map from the dirty ones.
-//! 2. *Survey:* find out how much stays of each segment.
+//! 2. *Survey:* find out how much stays of each segment, and [audit](super::audit) that.
 //! 3. *Copy:* write what stays of some neighbours into one new segment. Those that free most per copied byte come first. If
 //!    no segment fits into the room, copy only the end of one.
 
@@ -10,6 +10,7 @@ use std::ops::Range;
 use plimsoll_proto::batch::{BatchHeader, Compression, HEADER_BYTES};
 use plimsoll_proto::ids::{Offset, PartitionId};
 
+use super::audit::{Audit, CleaningViolation};
 use super::key_map::KeyMap;
 use super::outlook::{self, Outlook};
 use super::rules::{Fate, Rules, Tombstones};
@@ -52,6 +53,7 @@ pub(crate) enum Step {
     },
     /// Work is left, but none of it fits.
     NoRoom,
+    Violation(CleaningViolation),
     Done,
 }
 
@@ -104,7 +106,7 @@ impl Input {
 
 enum Phase {
     Learn,
-    Survey,
+    Survey(Audit),
     /// A second survey of one segment.
     Mark,
     Choose,
@@ -206,7 +208,7 @@ impl Pass {
         let mut left = STEP_BYTES;
         while left > 0 {
             let result = match self.phase {
-                Phase::Learn | Phase::Survey | Phase::Mark => self.read(disk, &mut left).map(|()| None),
+                Phase::Learn | Phase::Survey(_) | Phase::Mark => self.read(disk, &mut left).map(|()| None),
                 Phase::Choose => self.choose(disk, workspace, free_bytes).map_err(Stop::Disk),
                 Phase::Copy(_) => self.copy(disk, workspace, &mut left),
             };
@@ -225,6 +227,7 @@ impl Pass {
                     self.room_max = copying.likely_bytes / 2;
                     (self.phase, self.scan) = (Phase::Choose, None);
                 }
+                (Err(Stop::Violation(violation)), _) => return Ok(Step::Violation(violation)),
                 (Err(Stop::Disk(error)), _) => return Err(error),
             }
         }
@@ -236,12 +239,19 @@ impl Pass {
         let Some(input) = self.inputs.get_mut(self.at).filter(|input| input.cut.offset < self.rules.end())
         else {
             self.inputs.truncate(self.at);
-            self.phase = if matches!(self.phase, Phase::Learn) { Phase::Survey } else { Phase::Choose };
+            let start = self.inputs.first().map_or(Offset::ZERO, |first| first.cut.offset);
+            self.phase = match &self.phase {
+                Phase::Learn => Phase::Survey(self.rules.audit(start)),
+                Phase::Survey(audit) => audit.finish().map(|()| Phase::Choose)?,
+                Phase::Mark | Phase::Choose | Phase::Copy(_) => Phase::Choose,
+            };
             // The map may have become full at the first record of an input, whose scan is open then.
             (self.at, self.scan) = (0, None);
             return Ok(());
         };
-        if self.scan.is_none() && input.stage != Stage::LeftOut {
+        if input.stage == Stage::LeftOut {
+            self.rules.leave_out(input.segment.base_offset);
+        } else if self.scan.is_none() {
             self.scan = Some(Scan::open(disk, &self.dir, input.segment, input.cut.begin())?);
             (input.stays, self.is_in_gap) = (Tally::default(), false);
         }
@@ -270,6 +280,9 @@ impl Pass {
             self.is_in_gap = false;
         }
         let verdict = self.rules.judge(&found.header, bytes);
+        if let Phase::Survey(audit) = &mut self.phase {
+            audit.check(&found.header, self.rules.removal(&found.header, &verdict))?;
+        }
         let goes = matches!(verdict.fate, Fate::Goes);
         input.stays.bytes += wide(if goes && !self.is_in_gap { HEADER_BYTES } else { verdict.bytes });
         input.stays.changes |= verdict.changes(&found.header);
@@ -396,11 +409,6 @@ impl Pass {
         let old: Vec<SealedSegment> = self.inputs[inputs.clone()].iter().map(|input| input.segment).collect();
         let last_append_ms = old.iter().map(|segment| segment.last_append_ms).max().unwrap_or(0);
         let (new, cut) = (output.seal(disk, workspace, last_append_ms)?, self.inputs[inputs.start].cut);
-        assert_eq!(
-            Some(new.end_offset),
-            old.last().map(|last| last.end_offset),
-            "cleaning keeps every offset"
-        );
         let head =
             SealedSegment { end_offset: from.offset, size_bytes: from.position, unused_bytes: 0, ..old[0] };
         let rewrite = Rewrite {
@@ -470,7 +478,12 @@ impl Pass {
         let left_out =
             self.inputs.iter().find(is_dirty).map_or(Offset::MAX, |input| input.segment.base_offset);
         let reached = if self.is_gapless { self.rules.end() } else { outlook::cleaned_to(log) };
-        (reached.min(left_out), self.rules.end(), self.waiting)
+        // A repair may bring the marker of an undecided transaction. Its records must then replace others.
+        (
+            log.transactions().undecided().fold(reached.min(left_out), Offset::min),
+            self.rules.end(),
+            self.waiting,
+        )
     }
 }
 

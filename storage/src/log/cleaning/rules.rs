@@ -11,6 +11,7 @@ use plimsoll_proto::batch::{
 };
 use plimsoll_proto::ids::{Offset, ProducerId};
 
+use super::audit::{Audit, Removal};
 use super::key_map::KeyMap;
 use super::state::{Deadline, Waiting};
 use crate::log::{Producers, Transactions};
@@ -138,10 +139,34 @@ impl Rules {
         self.mapped.end
     }
 
+    /// Notes that the pass can't read all batches from this offset on. They may have the records of any later marker, or a value
+    /// of any later tombstone.
+    pub(super) fn leave_out(&mut self, from: Offset) {
+        self.tombstones.drop_below = self.tombstones.drop_below.min(from);
+    }
+
+    /// The audit of a survey that begins at `start`.
+    pub(super) fn audit(&self, start: Offset) -> Audit {
+        Audit::new(start, self.mapped.clone(), super::wide(self.keys.key_count()))
+    }
+
+    pub(super) fn removal(&self, header: &BatchHeader, verdict: &Verdict<'_>) -> Removal {
+        let kept_records = match &verdict.fate {
+            Fate::Stays => header.record_count,
+            Fate::Goes | Fate::Emptied => 0,
+            Fate::Thinned { keep, .. } => keep.iter().copied().map(u32::from).sum(),
+        };
+        let is_aborted = self.transactions.aborted_with(header).is_some();
+        Removal { kept_records, is_aborted, drops: verdict.dropped_to > Offset::ZERO }
+    }
+
     /// Takes the next batch of the log. Returns the number of bytes that it has looked at.
     pub(super) fn learn(&mut self, header: &BatchHeader, bytes: &[u8]) -> usize {
         self.learn_producer(header);
-        if header.control || self.transactions.aborted_with(header).is_some() {
+        if header.control
+            || self.transactions.is_undecided(header)
+            || self.transactions.aborted_with(header).is_some()
+        {
             return bytes.len();
         }
         let batch = (header.end_offset() > self.mapped.start).then(|| Thinning::open(bytes));

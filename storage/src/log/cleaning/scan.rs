@@ -3,6 +3,7 @@
 use plimsoll_proto::batch::{self, HEADER_BYTES, Limits};
 use plimsoll_proto::ids::Offset;
 
+use super::CleaningViolation;
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
 use crate::segment::{Expect, FileKind, Found, SealedSegment, check_header, path_of};
 
@@ -14,11 +15,18 @@ pub(super) enum Stop {
     /// There is no good batch at this offset. The segment is damaged, or the log has removed it.
     Unreadable(Offset),
     Disk(DiskError),
+    Violation(CleaningViolation),
 }
 
 impl From<DiskError> for Stop {
     fn from(error: DiskError) -> Self {
         Self::Disk(error)
+    }
+}
+
+impl From<CleaningViolation> for Stop {
+    fn from(violation: CleaningViolation) -> Self {
+        Self::Violation(violation)
     }
 }
 

@@ -6,6 +6,7 @@
 use plimsoll_proto::batch::{self, BatchHeader};
 use plimsoll_proto::ids::{LeaderEpoch, Offset};
 
+use super::audit::require;
 use super::rules::{Fate, Verdict};
 use super::scan::Stop;
 use super::wide;
@@ -217,6 +218,7 @@ impl Output {
     /// Adds what stays of the next batch.
     pub(super) fn push(&mut self, found: &Found, bytes: &[u8], verdict: Verdict<'_>) -> Result<(), Stop> {
         let (from, to, epoch) = (found.header.base_offset, found.header.end_offset(), found.epoch);
+        require(from == self.gap.map_or(self.segment.end_offset, |gap| gap.to), from, "leave offsets out")?;
         let goes = matches!(verdict.fate, Fate::Goes);
         // Followers learn from the batches where each leader epoch begins.
         let joins = |gap: &&mut Gap| goes && gap.epoch == epoch && to.distance_from(gap.from) <= 1 << 31;
@@ -247,7 +249,6 @@ impl Output {
 
     fn count(&mut self, at: usize) {
         let header = BatchHeader::parse(&self.buffer[at..]).expect("the batch was just written");
-        assert_eq!(header.base_offset, self.segment.end_offset, "cleaning leaves no offset out");
         self.segment.advance(&header, self.likely_bytes, 0);
     }
 

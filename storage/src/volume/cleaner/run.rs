@@ -188,7 +188,13 @@ impl Run {
             {
                 Turn::End(Outcome::Void)
             }
+            Turn::Stepped(Step::Violation(violation)) => Turn::End(Outcome::Stopped(violation)),
             Turn::Stepped(Step::Written(rewrite)) => {
+                if let Some(Err(violation)) =
+                    logs.get(&partition).map(|it| changes::check(it.log(), &rewrite))
+                {
+                    return Ok(Turn::End(Outcome::Stopped(violation)));
+                }
                 logs.change(&partition, cx, "clean", |log, env| changes::announce(log, env, &rewrite))?;
                 Turn::Prepare(rewrite)
             }

@@ -7,7 +7,9 @@ use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::Offset;
 
 use crate::log::cleaning::outlook::{self, Outlook, Urge};
-use crate::log::{Cleaned, CleaningBounds, CleaningHold, CleaningPolicy, CleaningView, LogSettings};
+use crate::log::{
+    Cleaned, CleaningBounds, CleaningHold, CleaningPolicy, CleaningView, CleaningViolation, LogSettings,
+};
 use crate::volume::context::Context;
 use crate::volume::logs::{Entry, Logs};
 
@@ -35,6 +37,7 @@ pub(super) enum Outcome {
     NoRoom,
     /// An error of the disk, or a segment that can't be read.
     Incomplete,
+    Stopped(CleaningViolation),
 }
 
 #[derive(Debug, Default)]
@@ -47,6 +50,7 @@ pub(crate) struct Schedule {
     running: Option<(Duration, u64, u64)>,
     paused_until: Duration,
     lacks_room: bool,
+    violation: Option<CleaningViolation>,
     /// The share of its dirty bytes that the last pass has not freed, in millionths.
     kept_ppm: u128,
     passes: u64,
@@ -87,13 +91,16 @@ impl Schedule {
         let freed = self.freed_bytes - freed_before;
         let pause = match outcome {
             Outcome::Done if freed >= LogSettings::SEGMENT_BYTES_MIN => Duration::ZERO,
-            Outcome::Void => Duration::ZERO,
+            Outcome::Void | Outcome::Stopped(_) => Duration::ZERO,
             Outcome::Done => PAUSE_MIN,
             Outcome::NoRoom | Outcome::Incomplete => {
                 (now.saturating_sub(began) * 10).clamp(PAUSE_MIN, PAUSE_MAX)
             }
         };
         (self.paused_until, self.lacks_room) = (now + pause, outcome == Outcome::NoRoom);
+        if let Outcome::Stopped(violation) = outcome {
+            self.violation = Some(violation);
+        }
         self.passes += u64::from(outcome == Outcome::Done);
         if matches!(outcome, Outcome::Done | Outcome::Incomplete) && dirty_bytes > 0 {
             self.kept_ppm = u128::from(dirty_bytes.saturating_sub(freed)) * MILLION / u128::from(dirty_bytes);
@@ -125,6 +132,8 @@ pub(super) fn policy(entry: &Entry, cx: &Context) -> Option<Result<CleaningPolic
         Err(CleaningHold::Off)
     } else if !cx.time.knows_cluster_time() {
         Err(CleaningHold::Clock)
+    } else if let Some(violation) = entry.cleaning.violation {
+        Err(CleaningHold::Stopped(violation))
     } else {
         Ok(policy)
     })

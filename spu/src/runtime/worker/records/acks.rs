@@ -62,7 +62,8 @@ impl Acknowledger {
 /// Finishes the appends of this turn. Syncs each log at most once.
 pub(crate) fn settle_dirty(state: &mut State, reads: &mut Reads) {
     for partition in state.due.take_unsettled() {
-        let needs_sync = state.replicas.get(&partition).is_some_and(Replica::needs_sync);
+        let needs_sync =
+            state.replicas.get(&partition).is_some_and(Replica::needs_sync) || state.awaits_sync(&partition);
         if !needs_sync || state.flush(&partition) {
             settle(state, reads, &partition);
         }
@@ -72,10 +73,11 @@ pub(crate) fn settle_dirty(state: &mut State, reads: &mut Reads) {
 /// Acknowledges what the ends of the log allow now.
 pub(crate) fn settle(state: &mut State, reads: &mut Reads, partition: &PartitionId) {
     let Some(view) = state.volume.log(partition) else { return };
+    let awaits_sync = state.awaits_sync(partition);
     let Some(replica) = state.replicas.get_mut(partition) else { return };
     replica.waiting_followers.wake(*partition);
     if let Role::Leads(leader) = &mut replica.role {
-        leader.on_own_log(LogEnds { log_end: view.log_end, durable_end: view.durable_end });
+        leader.on_own_log(LogEnds { log_end: view.log_end, durable_end: view.durable_end, awaits_sync });
     }
     let synced: Vec<_> =
         replica.waiting_syncs.extract_if(.., |token| token.end <= view.durable_end).collect();

@@ -8,8 +8,7 @@ use bytes::Bytes;
 use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
-use plimsoll_storage::log::LogView;
-use plimsoll_storage::log::ReadError;
+use plimsoll_storage::log::{CommittedRead, LogView, ReadError};
 
 use crate::replica::ProduceRefusal;
 use crate::runtime::convert::offset;
@@ -230,13 +229,19 @@ fn read(state: &mut State, job: &FetchJob, resume: Option<Offset>) -> Outcome {
     }
     match state.volume.read(&job.partition, from, end, job.bytes_max) {
         Ok(batches) => {
+            let CommittedRead { batches, aborted, is_undecided } =
+                match state.volume.transactions(&job.partition).filter(|_| job.read_committed) {
+                    Some(log) => log.committed_read(batches),
+                    None => CommittedRead { batches, aborted: Vec::new(), is_undecided: false },
+                };
             let next_offset = end_of(&batches).unwrap_or(from);
+            if is_undecided {
+                return Outcome::Answer(Err(refusal::undecided(from, next_offset, readable.log.log_end)));
+            }
             if let Some(replica) = state.replicas.get(&job.partition) {
                 let bytes = u64::try_from(batches.len()).unwrap_or(u64::MAX);
                 replica.tracked.traffic.gave(bytes, next_offset.get().saturating_sub(from.get()));
             }
-            let transactions = state.volume.transactions(&job.partition).filter(|_| job.read_committed);
-            let aborted = transactions.map(|log| log.aborted_among(&batches)).unwrap_or_default();
             Outcome::Answer(Ok(Fetched { batches, aborted, ..readable.nothing_from(next_offset) }))
         }
         Err(ReadError::Damaged { .. } | ReadError::Lost { .. }) if from < readable.remote_end => {

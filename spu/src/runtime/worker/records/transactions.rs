@@ -1,12 +1,13 @@
 //! The leader's part of transactions: it verifies each before its first append, and appends the markers that end them.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use plimsoll_proto::batch::{Decision, Marker};
 use plimsoll_proto::feature::Feature;
-use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerEpoch};
+use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
 use plimsoll_proto::transaction::Producer;
 use plimsoll_proto::v1::{Acks, ErrorDetail, Reason};
 use plimsoll_storage::log::{AppendError, KnownProducer, TransactionView};
@@ -36,6 +37,9 @@ pub(crate) struct Verifier {
     verified: Verified<QueuedProduce>,
     answers: FuturesUnordered<BoxFuture<'static, Answer>>,
     held: usize,
+    /// Producers that have gone on to a later epoch although the log has their transaction open: the first offset of that
+    /// transaction, and the number of a later one.
+    overtaken: BTreeMap<(PartitionId, ProducerId), (Offset, u32)>,
 }
 
 impl Verifier {
@@ -114,6 +118,10 @@ impl Verifier {
         let (is_verified, mut held) =
             self.verified.on_answer(writer, number.filter(|number| !is_over(number)));
         self.held -= held.len();
+        let open = log.and_then(|log| log.open_of(writer.producer)).filter(|open| open.epoch < writer.epoch);
+        if let Some((open, number)) = open.zip(number) {
+            self.overtaken.entry((writer.partition, writer.producer)).or_insert((open.first_offset, number));
+        }
         if !is_verified {
             let why = "the transaction has ended before this batch was appended";
             let detail = answer
@@ -129,6 +137,22 @@ impl Verifier {
     /// Forgets what was verified for leaderships that have ended.
     pub(crate) fn tick(&mut self, state: &State) {
         self.verified.retain_led(|writer| leader_of(state, &writer.partition, writer.leader_epoch).is_ok());
+        self.overtaken.retain(|(partition, producer), (first_offset, _)| {
+            let open = state.volume.transactions(partition).and_then(|log| log.open_of(*producer));
+            open.is_some_and(|open| open.first_offset == *first_offset)
+        });
+    }
+
+    /// True if the marker would decide an earlier transaction than its own. That one has lost its marker with the end of the
+    /// log, for example in an unclean election. It hangs until an operator aborts it.
+    fn is_foreign(&self, partition: PartitionId, log: TransactionView<'_>, marker: Marker) -> bool {
+        let Some(open) = log.certainly_open(marker.producer) else { return false };
+        let is_later = |(first_offset, number): &(Offset, u32)| {
+            *first_offset == open.first_offset && !Marker::is_after(*number, marker.number)
+        };
+        // The end of a transaction raises its epoch by one at most.
+        marker.epoch.0 > open.epoch.0.saturating_add(1)
+            || self.overtaken.get(&(partition, marker.producer)).is_some_and(is_later)
     }
 
     pub(crate) fn take_held(&mut self) -> Vec<QueuedProduce> {
@@ -171,14 +195,16 @@ impl Verifier {
         };
         let last_end = log.marker_end(marker.producer).unwrap_or(Offset::ZERO);
         let is_open = log.open_of(marker.producer).is_some();
+        let is_foreign = self.is_foreign(*partition, log, marker);
         let is_over = log.is_over(marker.producer, marker.epoch, marker.number);
         let (now, wall_ms) = (state.now(), state.context.cluster_ms());
         state.leader(partition).into_iter().for_each(|leader| leader.expect_marker(now));
-        if is_over || !self.verified.on_marker(*partition, &marker) {
+        let is_forced = matches!(ending, Ending::Forced { .. });
+        if is_over || !(self.verified.on_marker(*partition, &marker) || is_forced) {
             return Ok((last_end, None));
         }
         // No follower holds room for a marker that ends nothing. A full one would commit nothing behind it.
-        if is_open || has_room {
+        if (is_open || has_room) && !is_foreign {
             match state.volume.append_marker(partition, marker, epoch, now, wall_ms) {
                 Ok(appended) => return Ok((appended.map_or(last_end, |at| at.end_offset), None)),
                 Err(AppendError::OutOfSpace(_) | AppendError::Later { .. }) if !is_open => {}

@@ -117,10 +117,10 @@ pub(crate) fn read(state: &mut State, partition: &PartitionId, offsets: Range<Of
             let Some(log) = state.volume.transactions(partition).filter(|log| log.is_certain()) else {
                 return Piece::Later;
             };
-            let aborted = log.aborted_among(&batches).iter().map(aborted_to_wire).collect();
+            let read = log.committed_read(batches);
             Piece::Batches {
-                batches,
-                aborted,
+                batches: read.batches,
+                aborted: read.aborted.iter().map(aborted_to_wire).collect(),
                 appended_ms: state.volume.appended_ms(partition, offsets.start),
             }
         }
@@ -134,7 +134,8 @@ pub(crate) fn read(state: &mut State, partition: &PartitionId, offsets: Range<Of
     }
 }
 
-/// True while a log takes no batches, because a replica is short of room and an upload will make some. A full volume refuses at once.
+/// True while a log takes no batches, because a replica is short of room and an upload will make some. A full volume refuses at once,
+/// and so does a leader that lacks followers with room.
 pub(crate) fn waits_for_upload(state: &State, partition: &PartitionId) -> bool {
     let waits = || {
         let progress = state.tiered.logs.get(partition)?;
@@ -145,6 +146,7 @@ pub(crate) fn waits_for_upload(state: &State, partition: &PartitionId) -> bool {
         Some(
             (uploads.is_short() || leader.has_throttled_member())
                 && state.volume.level().level < DiskLevel::ReadOnly
+                && leader.admit(v1::Acks::All, true).is_ok()
                 && uploads.behind().0 > 0
                 && !is_stalled()
                 && state.context.shared.remote.failure.borrow().is_none(),

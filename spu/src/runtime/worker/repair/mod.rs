@@ -28,6 +28,8 @@ use crate::runtime::request::{Found, Lacking};
 
 /// Pause before the node asks again for a range that no copy had.
 const LOST_PAUSE: Duration = Duration::from_secs(60);
+/// Pause between such a range and the next damaged one. Readers wait for that one.
+const NEXT_RANGE_PAUSE: Duration = Duration::from_millis(100);
 /// Pause after another copy did not answer.
 const UNANSWERED_PAUSE: Duration = Duration::from_secs(1);
 /// Pause after the records of another copy did not fit into the log, or found no room on the disk.
@@ -42,6 +44,8 @@ struct Damage {
     /// Time at which a reader first met the damage.
     met_at: Option<Duration>,
     not_before: Duration,
+    /// The same for a range that is known to be lost.
+    lost_not_before: Duration,
     /// Set if no copy has the beginning of a range that lies within a file. The rest of the range, from this
     /// offset on, is then filled first.
     end_from: Option<Offset>,
@@ -84,6 +88,7 @@ impl Repairs {
             stop: MendingStop::Unspecified,
             met_at: None,
             not_before: Duration::ZERO,
+            lost_not_before: Duration::ZERO,
             end_from: None,
         });
         if met {
@@ -117,6 +122,9 @@ impl Repairs {
         let now = state.now();
         let due = self.damaged.iter().filter(|(_, damage)| damage.not_before <= now);
         let ranges = due.filter_map(|(id, damage)| Some((id, damage, next_range(state, id)?)));
+        let ranges = ranges.filter(|(id, damage, range)| {
+            damage.lost_not_before <= now || !state.volume.is_lost(id, range.from)
+        });
         let (partition, damage, range) =
             ranges.min_by_key(|(id, damage, _)| (damage.met_at.is_none(), damage.met_at, **id))?;
         let image = state.context.image();
@@ -197,7 +205,8 @@ impl Repairs {
                 );
             }
         } else if let Some(damage) = self.damaged.get_mut(partition) {
-            (damage.not_before, damage.stop) = (now + pause, stop);
+            let for_others = if pause == LOST_PAUSE { NEXT_RANGE_PAUSE } else { pause };
+            (damage.not_before, damage.lost_not_before, damage.stop) = (now + for_others, now + pause, stop);
         }
         state.check_failed();
     }
@@ -317,7 +326,9 @@ impl Repairs {
             .filter_map(|(partition, damage)| {
                 let range = next_range(state, partition)?;
                 let records = |range: DamagedRange| range.to.get().saturating_sub(range.from.get());
+                let undecided = state.volume.transactions(partition).map_or(0, |log| log.undecided().count());
                 Some(v1::DamagedReplica {
+                    undecided_transactions: u32::try_from(undecided).unwrap_or(u32::MAX),
                     lost: state.volume.is_lost(partition, range.from),
                     lacking_records: state.volume.damaged(partition).map(records).sum(),
                     damaged_ms: millis(now.saturating_sub(damage.found_at)),

@@ -19,7 +19,7 @@ use crate::runtime::worker::doubts::{Doubts, can_wait_to_lead, counts_as_complet
 use crate::runtime::worker::records::reads::Reads;
 use crate::runtime::worker::repair::Repairs;
 use crate::runtime::worker::state::State;
-use crate::runtime::worker::state::replica::{Replica, Role, epoch_lookup};
+use crate::runtime::worker::state::replica::{Role, epoch_lookup};
 
 /// Pause after an error that will probably last.
 const BROKEN_PAUSE: Duration = Duration::from_secs(5);
@@ -374,7 +374,7 @@ fn share_doubt(state: &mut State, partition: &PartitionId) {
 /// Returns the offset up to which the replica may claim to have the committed records. An offset store that is behind
 /// takes no records before the sync has ended, because it must follow each trim to have room.
 fn sync_what_was_left(state: &mut State, partition: &PartitionId, high_watermark: Offset) -> Offset {
-    let counts = state.replicas.get(partition).is_some_and(Replica::flush_ack);
+    let counts = state.counts_only_synced(partition);
     let left = state.volume.log(partition).filter(|log| log.durable_end < log.log_end);
     let Some(log) = left.filter(|_| counts && !state.has_failed()) else { return high_watermark };
     if log.durable_end < high_watermark && state.volume.is_offset_store(partition) {
@@ -405,7 +405,7 @@ fn appended_as_follower(state: &mut State, partition: &PartitionId, bytes: u64) 
     let Some(replica) = state.replicas.get_mut(partition) else { return false };
     replica.tracked.stored_bytes += bytes;
     replica.paused_until = Duration::ZERO;
-    if replica.flush_ack() {
+    if state.counts_only_synced(partition) {
         return state.flush(partition);
     }
     state.due.settle(*partition);

@@ -343,7 +343,7 @@ fn compare(
     let durable_end = offset(position.durable_end).min(log_end);
     let report = ReportedPosition {
         incarnation,
-        ends: LogEnds { log_end, durable_end },
+        ends: LogEnds { log_end, durable_end, awaits_sync: position.awaits_sync },
         level,
         incomplete: position.incomplete,
     };

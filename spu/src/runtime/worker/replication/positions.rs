@@ -107,7 +107,7 @@ fn position(
         return None;
     }
     // More records would keep the durable end behind the leader's high watermark.
-    let awaits_sync = replica.complete_at.is_some();
+    let is_completing = replica.complete_at.is_some();
     let log = followed_log(state, partition)?;
     let is_lent = state.volume.is_lent(partition);
     let trim = follower.trim.filter(|request| request.to() > log.log_start && !is_lent);
@@ -122,8 +122,9 @@ fn position(
         log_end: log.log_end.get(),
         durable_end: log.durable_end.get(),
         last_epoch: state.last_record_epoch(partition, &log).map_or(0, |epoch| epoch.0),
+        awaits_sync: state.awaits_sync(partition),
         level: 0,
-        paused: is_full || awaits_sync || is_lent,
+        paused: is_full || is_completing || is_lent,
         incomplete: log.damaged,
         has_more: follower.has_more,
         cleaned: cleaned_to_wire(state.volume.cleaned(partition)),

@@ -37,15 +37,24 @@ impl CleaningSummary {
         }
         self.renewed_at = Some(now);
         let before = std::mem::take(&mut self.freed_bytes);
-        let mut logs = Vec::new();
-        for (log, partition, freed_bytes) in each_log(volume, replicas, now) {
+        let (mut logs, mut stopped) = (Vec::new(), Vec::new());
+        for (log, partition, CleaningView { freed_bytes, hold, .. }) in each_log(volume, replicas, now) {
+            if let Some(CleaningHold::Stopped(violation)) = hold
+                && stopped.len() < v1::VolumeFacts::HELD_LOGS_MAX
+            {
+                let (topic_id, violation) = (log.topic_id.clone(), violation.to_string());
+                stopped.push(v1::StoppedCleaning { topic_id, partition: log.partition, violation });
+            }
             self.freed_bytes_total +=
                 freed_bytes.saturating_sub(before.get(&partition).copied().unwrap_or(0));
             self.freed_bytes.insert(partition, freed_bytes);
             logs.push(log);
         }
-        self.facts =
-            sum(logs).map(|sum| v1::VolumeCleaning { freed_bytes_total: self.freed_bytes_total, ..sum });
+        self.facts = sum(logs).map(|sum| v1::VolumeCleaning {
+            freed_bytes_total: self.freed_bytes_total,
+            stopped,
+            ..sum
+        });
     }
 
     /// `None` if the volume has no compacted log.
@@ -71,12 +80,12 @@ pub(crate) fn of_log(
     Some(wire(volume, partition, replica, &volume.cleaning(partition)?, now))
 }
 
-/// Each compacted log with its partition, and the bytes that its cleaning has freed.
+/// Each compacted log with its partition, and its state as the volume has it.
 fn each_log(
     volume: &Volume,
     replicas: &Replicas,
     now: Duration,
-) -> impl Iterator<Item = (v1::CleaningOfLog, PartitionId, u64)> {
+) -> impl Iterator<Item = (v1::CleaningOfLog, PartitionId, CleaningView)> {
     let compacted = replicas.iter().filter(|(_, replica)| replica.settings.cleaning.is_some());
     compacted.filter_map(move |(partition, replica)| {
         let view = volume.cleaning(partition)?;
@@ -86,7 +95,7 @@ fn each_log(
             bytes: volume.log(partition)?.bytes,
             cleaning: Some(wire(volume, partition, replica, &view, now)),
         };
-        Some((log, *partition, view.freed_bytes))
+        Some((log, *partition, view))
     })
 }
 
@@ -114,7 +123,7 @@ fn wait(view: &CleaningView) -> CleaningWait {
         // Both end as soon as the node has heard from the controllers.
         Some(CleaningHold::Off | CleaningHold::Clock) => CleaningWait::Unspecified,
         Some(CleaningHold::NoRoom) => CleaningWait::Room,
-        Some(CleaningHold::Damaged) => CleaningWait::Repair,
+        Some(CleaningHold::Damaged | CleaningHold::Stopped(_)) => CleaningWait::Repair,
         Some(CleaningHold::OpenTransaction) => CleaningWait::Transaction,
         Some(CleaningHold::MinLag) => CleaningWait::MinLag,
         Some(CleaningHold::Uncommitted) => CleaningWait::Records,

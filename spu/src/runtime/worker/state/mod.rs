@@ -16,7 +16,7 @@ use std::time::Duration;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::v1::ErrorDetail;
 use plimsoll_storage::fs::DiskError;
-use plimsoll_storage::log::{FlushPolicy, LogSettings, LogView};
+use plimsoll_storage::log::{FlushPolicy, LogSettings, LogView, TransactionView};
 use plimsoll_storage::space::Refusal;
 use plimsoll_storage::volume::{LogChange, Volume};
 
@@ -121,6 +121,17 @@ impl State {
                 remote::name_failure(self, detail).retry_after(retry_after)
             }
         }
+    }
+
+    /// True if a log has unsynced parts of transactions. A power loss must take none that was acknowledged, because their
+    /// coordinator's decision survives it.
+    pub(crate) fn awaits_sync(&self, partition: &PartitionId) -> bool {
+        self.volume.transactions(partition).is_some_and(TransactionView::awaits_sync)
+    }
+
+    /// True if only the synced records of a replica count at the moment.
+    pub(crate) fn counts_only_synced(&self, partition: &PartitionId) -> bool {
+        self.replicas.get(partition).is_some_and(Replica::flush_ack) || self.awaits_sync(partition)
     }
 
     /// Syncs a log, now or by a job. Returns false if that has failed.

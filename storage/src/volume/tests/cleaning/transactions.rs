@@ -167,3 +167,78 @@ fn committed_records_whose_marker_a_repair_takes_open_no_transaction() {
     assert_eq!(other.volume.transactions(&LOG).unwrap().settled_end(), other.end());
     history.check(&mut other, "repaired");
 }
+
+#[test]
+fn no_marker_goes_behind_a_segment_whose_damage_the_pass_finds() {
+    let (mut log, mut other, mut history) = (Replica::new(lazy()), Replica::new(lazy()), History::default());
+    log.write(&mut history, [(1, Some(5000))]);
+    log.send(&mut history, ID, &[(2, Some(10))]).unwrap();
+    log.write(&mut history, (100..400).map(|key| (key, Some(500))));
+    let commit = transact(&mut log, &mut history, &[], Decision::Commit);
+    let abort = transact(&mut log, &mut history, &[(3, Some(10))], Decision::Abort);
+    log.clean(Offset::MAX);
+    other.catch_up(&mut log);
+    spoil(&log.memory, &log_files(&log.memory)[0], 2);
+    log.write(&mut history, [(4, Some(10))]);
+    log.clean(Offset::MAX);
+    assert_eq!(log.view().hold, Some(CleaningHold::Damaged));
+    log.repair(&mut other, 1 << 20).unwrap();
+    assert_eq!(markers(&mut log), [commit, abort]);
+    let mut fresh = Replica::new(lazy());
+    fresh.catch_up(&mut log);
+    history.check(&mut fresh, "a copy of the repaired log");
+}
+
+#[test]
+fn a_pass_that_contradicts_the_markers_stops_and_the_log_goes_on() {
+    let [(mut log, mut history), (mut other, _)] = [Decision::Abort, Decision::Commit].map(|decision| {
+        let (mut log, mut history) = (Replica::new(lazy()), History::default());
+        transact(&mut log, &mut history, &[(1, Some(10))], decision);
+        (log, history)
+    });
+    // A misplaced write has valid checksums.
+    let misplaced: Vec<u8> = other.batches().into_iter().flat_map(|(_, bytes)| bytes).collect();
+    log.memory.open(&log_files(&log.memory)[0], OpenMode::Write).unwrap().write_at(&misplaced, 0).unwrap();
+    for records in [21, 41] {
+        log.write(&mut history, few_keys(20));
+        log.clean(Offset::MAX);
+        let Some(CleaningHold::Stopped(violation)) = log.view().hold else { panic!("{:?}", log.view()) };
+        assert_eq!(
+            violation.to_string(),
+            "at offset 1, cleaning would remove a committed transaction as aborted"
+        );
+        assert_eq!((stored(&mut log), log.view().freeable_bytes), (records, 0));
+    }
+}
+
+#[test]
+fn records_whose_marker_is_lost_stay_undecided_and_replace_nothing_until_it_is_back() {
+    for (lost, next) in [(Decision::Abort, Decision::Commit), (Decision::Commit, Decision::Abort)] {
+        let (mut whole, mut copy, mut history) =
+            (Replica::new(lazy()), Replica::new(lazy()), History::default());
+        whole.write(&mut history, [(1, Some(10))]);
+        let marker = offset(transact(&mut whole, &mut history, &[(1, Some(20))], lost));
+        transact(&mut whole, &mut history, &[(2, Some(30))], next);
+        (0..2).for_each(|_| assert!(copy.fetch(&mut whole, 1).unwrap()));
+        copy.volume.skip(&LOG, offset(3)).unwrap();
+        copy.catch_up(&mut whole);
+        for _ in 0..2 {
+            copy.volume.give_up(&LOG, marker, offset(3), true);
+            copy.commit();
+            (0..2).for_each(|_| copy.clean(Offset::ZERO));
+            let reads = [0, 1].map(|from| {
+                let batches = copy.volume.read(&LOG, offset(from), marker, 1 << 20).unwrap();
+                let read = copy.volume.transactions(&LOG).unwrap().committed_read(batches);
+                let records: u32 = iter_batches(&read.batches).map(|it| it.unwrap().0.record_count).sum();
+                (records, read.aborted.len(), read.is_undecided)
+            });
+            assert_eq!(reads, [(1, 0, false), (1, 1, true)], "{lost:?}");
+            assert_eq!(copy.volume.cleaned(&LOG).cleaned_to, offset(1));
+            copy = copy.reopen(None, |_| {}).0;
+        }
+        copy.repair(&mut whole, 1 << 20).unwrap();
+        (0..2).for_each(|_| copy.clean(Offset::ZERO));
+        history.check(&mut copy, "the marker is back");
+        assert_eq!(stored(&mut copy), if next == Decision::Commit { 2 } else { 1 });
+    }
+}
