@@ -6,8 +6,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
-use x509_parser::x509::X509Name;
 
+use super::subject::name_of;
 use crate::net::Certificate;
 
 /// URI name in the certificate of a server of the cluster.
@@ -96,12 +96,12 @@ impl CertificateFacts {
         let usage = certificate.extended_key_usage().ok()?.map(|usage| usage.value);
         let expires_s = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
         let mut facts = Self {
-            owner: Certificate::Client(common_name(certificate.subject()).unwrap_or_default()),
+            owner: Certificate::Client(name_of(certificate.subject()).unwrap_or_default()),
             names,
             uris,
             may_serve: usage.is_none_or(|usage| usage.server_auth),
             may_connect: usage.is_none_or(|usage| usage.client_auth),
-            issuer: common_name(certificate.issuer()).unwrap_or_default(),
+            issuer: name_of(certificate.issuer()).unwrap_or_default(),
             is_authority: certificate.is_ca(),
             expires_ms: expires_s.saturating_mul(1000),
             earlier_authority: None,
@@ -120,11 +120,6 @@ fn parsed(der: &[u8]) -> Option<X509Certificate<'_>> {
 fn has_signed(authority: &X509Certificate<'_>, certificate: &X509Certificate<'_>) -> bool {
     authority.subject() == certificate.issuer()
         && certificate.verify_signature(Some(authority.public_key())).is_ok()
-}
-
-fn common_name(name: &X509Name<'_>) -> Option<String> {
-    let name = name.iter_common_name().next()?;
-    name.as_str().ok().map(str::to_owned)
 }
 
 /// The address in four or sixteen bytes.

@@ -11,6 +11,7 @@ mod error;
 mod handshake;
 mod loaded;
 mod servers;
+mod subject;
 #[cfg(test)]
 pub(crate) mod testing;
 mod web;

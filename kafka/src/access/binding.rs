@@ -96,9 +96,10 @@ impl Binding {
         let Some(user) = acl.principal.strip_prefix("User:") else {
             return Err(invalid("the principal must be 'User:NAME' or 'User:*'"));
         };
-        if user.split(',').any(|part| part.trim_start().starts_with("CN=")) {
+        // With several common names, the user is the whole subject.
+        if user.split([',', '+']).filter(|part| part.trim_start().starts_with("CN=")).count() == 1 {
             return Err(invalid(
-                "the user of a certificate is its common name alone: write 'User:app' for 'User:CN=app'",
+                "the user of a certificate with one common name is that name alone: write 'User:app' for 'User:CN=app'",
             ));
         }
         let pattern = Pattern {

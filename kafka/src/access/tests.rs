@@ -95,6 +95,7 @@ fn an_acl_that_would_mean_more_is_refused() {
         assert!(refused.message.contains(words), "{}", refused.message);
     }
     let with = |other| acls::checked(&[good(), other]).iter().map(Result::is_ok).collect::<Vec<_>>();
+    assert_eq!(with(good().with_principal(text("User:CN=alice,CN=Users,DC=example"))), [true, true]);
     assert_eq!(with(good().with_host(text("10.0.0.1"))), [true, false]);
     assert_eq!(
         with(good().with_permission_type(DENY)),
