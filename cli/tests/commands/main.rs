@@ -25,6 +25,7 @@ mod records;
 mod relief;
 mod script;
 mod secrets;
+mod slow_exports;
 mod surroundings;
 mod taken_at_its_word;
 mod terminal;

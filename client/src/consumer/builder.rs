@@ -6,10 +6,11 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, TryStreamExt};
-use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
+use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
 use tokio::sync::broadcast;
 
 use super::Consumer;
+use super::end::{FirstReports, ReadEnd};
 use super::partitions::Partitions;
 use super::settings::{OnTrimmed, Settings, StartAt, Which};
 use super::source::Source;
@@ -94,8 +95,19 @@ impl ConsumerBuilder {
     /// Ends the consumer at the high watermark that each partition's leader has now. With
     /// [`replica`](Self::replica), the consumer reads until the copy has caught up with that point; if the
     /// leader does not answer, up to the copy's own high watermark.
+    ///
+    /// In a compacted topic, cleaning may remove an unread value in favour of one behind that end. The consumer then reads on,
+    /// so that it has every key. If it can't catch up, or may have missed a tombstone, it ends with a refusal whose reason is
+    /// `OFFSET_TRIMMED`: discard the records, and read again from the start. Neither applies with `replica`.
     pub fn until_end(mut self) -> Self {
-        self.settings.until_end = true;
+        (self.settings.until_end, self.settings.is_end_fixed) = (true, false);
+        self
+    }
+
+    /// As [`until_end`](Self::until_end), but cleaning neither moves the end nor fails the consumer. Use it to look at a range of
+    /// offsets. The records of a compacted topic may then lack keys and deletions.
+    pub fn until_fixed_end(mut self) -> Self {
+        (self.settings.until_end, self.settings.is_end_fixed) = (true, true);
         self
     }
 
@@ -144,25 +156,26 @@ impl ConsumerBuilder {
             settings,
             events,
             trimmed: Arc::new(AtomicU64::new(0)),
+            first_reports: FirstReports::default(),
         };
         let ends = ends(&source, &indexes).await?;
         let start = source.settings.start;
         let mut partitions = Partitions::new(source, first_events);
         for index in indexes {
-            partitions.start(index, start, ends.get(&index).copied());
+            partitions.start(index, start, ends.get(&index).cloned());
         }
         Ok(Consumer::new(partitions, count))
     }
 }
 
 /// Returns the current end of each partition if the consumer stops there, otherwise nothing.
-async fn ends(source: &Source, indexes: &[u32]) -> Result<BTreeMap<u32, Offset>, ConsumeError> {
+async fn ends(source: &Source, indexes: &[u32]) -> Result<BTreeMap<u32, ReadEnd>, ConsumeError> {
     if !source.settings.until_end {
         return Ok(BTreeMap::new());
     }
     let ask = |index: &u32| {
         let source = source.of(*index);
-        async move { Ok((source.partition.index, source.end().await?)) }
+        async move { Ok((source.partition.index, ReadEnd::new(&source, source.end().await?))) }
     };
     indexes.iter().map(ask).collect::<FuturesUnordered<_>>().try_collect().await
 }

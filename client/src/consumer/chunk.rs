@@ -104,6 +104,10 @@ impl Decoder {
     pub(crate) fn decode(&mut self, bytes_max: usize) -> Result<Option<Decoded>, BatchError> {
         let mut decoded = None;
         for batch in self.batches.by_ref() {
+            // The position must not pass records that the application does not get.
+            if self.end.is_some_and(|end| self.next >= end) {
+                break;
+            }
             let (header, batch) = batch?;
             batch::verify(&batch, &LIMITS)?;
             if header.base_offset > self.next {
@@ -207,6 +211,12 @@ mod tests {
         assert_eq!(decoded.next, offset(20));
         assert_eq!(decoded.records[0].leader_epoch, LeaderEpoch(3));
         assert_eq!(decoded.records[0].value.as_deref(), Some(&[2u8][..]));
+    }
+
+    #[test]
+    fn batches_behind_the_end_do_not_move_the_position() {
+        let bytes = Bytes::from([batch(10, 5), batch(15, 5)].concat());
+        assert_eq!(decode(&bytes, 1, offset(10), Some(offset(15))).expect("whole batches").next, offset(15));
     }
 
     #[test]

@@ -4,6 +4,8 @@ mod aborted;
 mod beyond;
 mod builder;
 mod chunk;
+mod coverage;
+mod end;
 mod gap;
 mod owed;
 mod partitions;

@@ -19,6 +19,7 @@ use tokio::sync::{Semaphore, broadcast, mpsc};
 use tracing::Instrument as _;
 
 use super::chunk::{Chunk, Item, News};
+use super::end::ReadEnd;
 use super::gap::Gap;
 use super::reader::{Outlet, Reader};
 use super::settings::{ConsumerEvent, StartAt, Which};
@@ -50,7 +51,7 @@ struct Reading {
     generation: u64,
     /// The position of the application.
     next: StartAt,
-    end: Option<Offset>,
+    end: Option<ReadEnd>,
     state: State,
 }
 
@@ -90,7 +91,7 @@ impl Partitions {
     }
 
     /// Reads a partition from `start`. Replaces an earlier reader of the partition.
-    pub(crate) fn start(&mut self, partition: u32, start: StartAt, end: Option<Offset>) {
+    pub(crate) fn start(&mut self, partition: u32, start: StartAt, end: Option<ReadEnd>) {
         self.generation += 1;
         let planned = self.reading.len().max(self.source.partitions_planned());
         let outlet = Outlet {
@@ -102,7 +103,7 @@ impl Partitions {
         let source = self.source.of(partition);
         let tasks = source.client.shared.host.tasks.clone();
         let span = tracing::debug_span!("consume", topic = %source.topic, partition);
-        let reader = Reader::new(Arc::new(source), self.generation, start, end, outlet);
+        let reader = Reader::new(Arc::new(source), self.generation, start, end.clone(), outlet);
         let task = tasks.spawn("consumer", reader.run().instrument(span));
         let state = State::Reading(task);
         self.reading.insert(partition, Reading { generation: self.generation, next: start, end, state });
@@ -117,10 +118,11 @@ impl Partitions {
     /// paused.
     pub(crate) fn seek(&mut self, partition: u32, to: StartAt) -> bool {
         let Some(reading) = self.reading.get_mut(&partition) else { return false };
+        reading.end = reading.end.as_ref().map(|end| ReadEnd::new(&self.source, end.offset()));
         match reading.state {
             State::Paused => reading.next = to,
             State::Reading(_) | State::Ended => {
-                let end = reading.end;
+                let end = reading.end.clone();
                 self.start(partition, to, end);
             }
         }
@@ -142,7 +144,7 @@ impl Partitions {
         if let Some(reading) = self.reading.get(&partition)
             && matches!(reading.state, State::Paused)
         {
-            let (next, end) = (reading.next, reading.end);
+            let (next, end) = (reading.next, reading.end.clone());
             self.start(partition, next, end);
         }
     }

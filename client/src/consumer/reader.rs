@@ -16,6 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::aborted::Aborted;
 use super::beyond::BeyondEnd;
 use super::chunk::{Chunk, Decoder, Item, News};
+use super::end::ReadEnd;
 use super::gap::Gap;
 use super::owed::Owed;
 use super::retry::Retry;
@@ -46,7 +47,7 @@ pub(crate) struct Reader {
     /// Separates the items of this reader from those of a reader that it replaced.
     generation: u64,
     credit_bytes: usize,
-    end: Option<Offset>,
+    end: Option<ReadEnd>,
     waiting: Arc<Semaphore>,
     decoding: Arc<Semaphore>,
     items: mpsc::Sender<Item>,
@@ -93,7 +94,7 @@ impl Reader {
         source: Arc<Source>,
         generation: u64,
         start: StartAt,
-        end: Option<Offset>,
+        end: Option<ReadEnd>,
         outlet: Outlet,
     ) -> Self {
         let position = match start {
@@ -127,7 +128,7 @@ impl Reader {
     pub(crate) async fn run(mut self) {
         let news = loop {
             if self.finished() {
-                break News::End;
+                break self.ending().await;
             }
             if self.source.gone() {
                 break News::Failed(ConsumeError::UnknownTopic(self.source.topic.clone()));
@@ -143,7 +144,7 @@ impl Reader {
                 }
             };
             match stop {
-                Stop::Done => break News::End,
+                Stop::Done => break self.ending().await,
                 Stop::Failed(error) => break News::Failed(error),
                 Stop::Again { why, pause } => {
                     if let Some(refusal) = self.source.without_copy() {
@@ -161,6 +162,16 @@ impl Reader {
         self.hand_over(news).await;
     }
 
+    /// The last news of a reader that has reached its end.
+    async fn ending(&self) -> News {
+        let Some(end) = &self.end else { return News::End };
+        end.confirm(&self.source).await.map_or_else(News::Failed, |()| News::End)
+    }
+
+    fn end(&self) -> Option<Offset> {
+        self.end.as_ref().map(ReadEnd::offset)
+    }
+
     /// Returns the node to read from now.
     fn place(&mut self) -> Option<Place> {
         let known = self.source.place();
@@ -173,7 +184,7 @@ impl Reader {
     }
 
     fn finished(&self) -> bool {
-        let Some(end) = self.end else { return false };
+        let Some(end) = self.end() else { return false };
         match self.position {
             Position::At(next) => next >= end,
             // After the newest record, there is nothing to read before the end. The same holds for an empty
@@ -207,6 +218,9 @@ impl Reader {
 
     async fn read_from(&mut self, place: &Place) -> Stop {
         let partition = self.source.partition.index;
+        if let Some(end) = &self.end {
+            end.prepare(&self.source, place.spu).await;
+        }
         let stop = self.stream_from(place).await;
         if let Stop::Again { why, .. } = &stop {
             let event = ConsumerEvent::Disconnected { partition, spu: place.spu, why: why.clone() };
@@ -344,7 +358,12 @@ impl Reader {
             }
         }
         let Position::At(next) = self.position else { return ControlFlow::Break(malformed()) };
-        let decoder = Decoder::new(&answer.batches, self.source.partition.index, next, self.end);
+        if let Some(end) = &self.end
+            && let Err(error) = end.follow(&self.source, &answer, next)
+        {
+            return ControlFlow::Break(Stop::Failed(error));
+        }
+        let decoder = Decoder::new(&answer.batches, self.source.partition.index, next, self.end());
         let mut decoder = decoder.without(Aborted::new(&answer.aborted));
         loop {
             let Ok(turn) = Arc::clone(&self.decoding).acquire_owned().await else {
@@ -449,7 +468,7 @@ impl Reader {
                 (end, Position::Start(StartAt::Latest))
             }
         };
-        let wanted_end = self.end.map_or(log_start, |end| end.min(log_start));
+        let wanted_end = self.end().map_or(log_start, |end| end.min(log_start));
         let lost_records = if lost { wanted_end.distance_from(requested) } else { 0 };
         let why = if lost { "records are lost: no copy has them" } else { "records were trimmed" };
         tracing::warn!(topic = %self.source.topic, partition, from = %requested, to = %to, lost_records, "{why}");

@@ -116,6 +116,7 @@ pub(crate) struct Settings {
     pub(crate) on_trimmed: OnTrimmed,
     pub(crate) replica: Option<SpuId>,
     pub(crate) until_end: bool,
+    pub(crate) is_end_fixed: bool,
     pub(crate) read_committed: bool,
     /// For all partitions together.
     pub(crate) prefetch_bytes: usize,
@@ -129,6 +130,7 @@ impl Default for Settings {
             on_trimmed: OnTrimmed::Earliest,
             replica: None,
             until_end: false,
+            is_end_fixed: false,
             read_committed: false,
             prefetch_bytes: 32 * 1024 * 1024,
         }
@@ -141,6 +143,11 @@ const CREDIT_MIN: usize = 64 * 1024;
 const CREDIT_MAX: usize = 2 * 1024 * 1024;
 
 impl Settings {
+    /// True if the end moves when cleaning removes records before it.
+    pub(crate) fn follows_cleaning(&self) -> bool {
+        !self.is_end_fixed && self.replica.is_none()
+    }
+
     /// The offset at which the records for this consumer end now.
     pub(crate) fn end(&self, ends: &ListOffsetsResponse) -> u64 {
         ends.last_stable_offset.filter(|_| self.read_committed).unwrap_or(ends.high_watermark)

@@ -9,6 +9,7 @@ use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::v1::{self, ErrorDetail, ListOffsetsRequest, Reason};
 use tokio::sync::broadcast;
 
+use super::end::FirstReports;
 use super::retry::Retry;
 use super::settings::{ConsumerEvent, Settings, Which};
 use crate::client::Client;
@@ -31,6 +32,7 @@ pub(crate) struct Source {
     pub(crate) events: broadcast::Sender<ConsumerEvent>,
     /// Number of records that were trimmed before they were read, in all partitions.
     pub(crate) trimmed: Arc<AtomicU64>,
+    pub(crate) first_reports: FirstReports,
 }
 
 /// A node to read from.

@@ -106,7 +106,7 @@ impl Drop for Ending {
 pub(super) async fn consumer(client: &Client, topic: &str, partition: u32, from: u64) -> Answer<Consumer> {
     let start = StartAt::Offset(Offset::new(from).map_err(|why| Problem::wrong(why.to_string()))?);
     let settings = client.consumer(topic).partitions([partition]).start(start);
-    Ok(settings.until_end().prefetch_bytes(2 << 20).build().await?)
+    Ok(settings.until_fixed_end().prefetch_bytes(2 << 20).build().await?)
 }
 
 impl Search {

@@ -16,11 +16,17 @@ pub(crate) struct Gaps {
     of: Vec<Receiver<Gap>>,
     /// True if there are several topics, so that messages must name them.
     name_topics: bool,
+    has_trimmed: bool,
 }
 
 impl Gaps {
     pub(crate) fn new(of: impl IntoIterator<Item = Receiver<Gap>>, name_topics: bool) -> Self {
-        Self { of: of.into_iter().collect(), name_topics }
+        Self { of: of.into_iter().collect(), name_topics, has_trimmed: false }
+    }
+
+    /// True if a reported gap had another cause than lost records.
+    pub(crate) fn has_trimmed(&self) -> bool {
+        self.has_trimmed
     }
 
     /// Waits for the next record. Reports the gaps before it at once, even while no record comes.
@@ -39,6 +45,7 @@ impl Gaps {
             loop {
                 match gaps.try_recv() {
                     Ok(gap) => {
+                        self.has_trimmed |= gap.lost_records == 0;
                         let topic =
                             if self.name_topics { format!("topic {}, ", gap.topic) } else { String::new() };
                         let what = missing(gap.from, gap.to, gap.lost_records);
