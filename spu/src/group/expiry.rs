@@ -5,13 +5,16 @@
 //! | of a deleted topic | at once |
 //! | of a group without members | after the retention time, from its commit or from the last member, whichever is later |
 //! | of a topic to which no member subscribes | after the retention time, from its commit |
+//!
+//! A pending offset counts as a commit, because the group needs its old offset if the transaction aborts. So a transaction that
+//! hangs delays the expiry by the retention time at most.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_storage::offsets::{GroupOffsets, OffsetValue};
+use plimsoll_storage::offsets::{GroupOffsets, OffsetValue, PendingOffsets};
 
 /// Number of checks within the retention time.
 const LOOKS: u32 = 10;
@@ -80,19 +83,40 @@ impl Expiry {
         image: &MetadataImage,
         before_ms: u64,
     ) {
-        let unknown_before_ms =
-            before_ms.saturating_add(millis(self.keep)).saturating_sub(millis(UNKNOWN_TOPIC_GRACE));
         let is_left_long_ago =
             kept.group.is_none_or(|group| !group.has_members && group.changed_ms < before_ms);
         let may_expire = *reading != Reading::Nothing || is_left_long_ago;
-        let goes = |partition: &PartitionId, value: &mut OffsetValue| match image
-            .topics
-            .get(&partition.topic_id)
-        {
-            Some(topic) => may_expire && value.committed_ms < before_ms && !reading.may_include(&topic.name),
-            None => self.deleted.contains_key(&partition.topic_id) || value.committed_ms < unknown_before_ms,
-        };
-        kept.offsets.retain(goes);
+        let pending = kept.pending.latest();
+        kept.offsets.retain(|partition, value| match image.topics.get(&partition.topic_id) {
+            Some(topic) => {
+                let written_ms =
+                    pending.get(partition).map_or(0, |it| it.committed_ms).max(value.committed_ms);
+                may_expire && written_ms < before_ms && !reading.may_include(&topic.name)
+            }
+            None => self.is_deleted(partition.topic_id, value, before_ms),
+        });
+    }
+
+    /// The partitions of deleted topics in which a group has pending offsets.
+    pub(super) fn orphans(
+        &self,
+        pending: &PendingOffsets,
+        image: &MetadataImage,
+        before_ms: u64,
+    ) -> Vec<PartitionId> {
+        let mut latest = pending.latest();
+        latest.retain(|partition, value| {
+            !image.topics.contains_key(&partition.topic_id)
+                && self.is_deleted(partition.topic_id, value, before_ms)
+        });
+        latest.into_keys().collect()
+    }
+
+    /// True if the topic of an offset is deleted, given that the metadata lacks it.
+    fn is_deleted(&self, topic_id: TopicId, value: &OffsetValue, before_ms: u64) -> bool {
+        let unknown_before_ms =
+            before_ms.saturating_add(millis(self.keep)).saturating_sub(millis(UNKNOWN_TOPIC_GRACE));
+        self.deleted.contains_key(&topic_id) || value.committed_ms < unknown_before_ms
     }
 
     /// If a check is due, returns the time before which unused groups are dead, in milliseconds since 1970.
@@ -117,7 +141,8 @@ fn millis(time: Duration) -> u64 {
 
 /// Returns whether a group has no members and its log entries show no change since `before_ms`.
 pub(super) fn is_dead(kept: &GroupOffsets, before_ms: u64) -> bool {
-    let committed = kept.offsets.values().map(|value| value.committed_ms);
+    let committed =
+        kept.offsets.values().chain(kept.pending.latest().into_values()).map(|value| value.committed_ms);
     let changed = kept.group.map(|group| group.changed_ms);
     let newest = committed.chain(changed).max().unwrap_or(0);
     !kept.group.is_some_and(|group| group.has_members) && newest < before_ms

@@ -18,7 +18,7 @@ use super::kafka_groups::KafkaMember;
 use super::kafka_requests::KafkaJob;
 use super::request;
 use super::thread::Job;
-use crate::runtime::{LedOffsets, NodeHandle, keys_deleted_at_once};
+use crate::runtime::{LedOffsets, NodeHandle};
 
 /// The stored leader epoch of an offset that a Kafka client has committed with the epoch 0. Otherwise 0 stands for none.
 /// Needs feature level 5.
@@ -170,21 +170,20 @@ impl Groups {
         request::commit_size(group, offsets.len() + cleared.len())?;
         let only_clears = offsets.is_empty() && !cleared.is_empty();
         let commits = if only_clears { BTreeMap::new() } else { request::commits(offsets)? };
+        let clearing = match cleared {
+            [] => Vec::new(),
+            _ => self.kept(group).await?.1.unwrap_or_default().pending.deletion(group, cleared),
+        };
         let partitions = commits.keys().chain(cleared).copied().collect();
         let may = self.ask_kafka(group, |reply| KafkaJob::MayCommit(member, partitions, reply));
         let (led, epochs) = may.await?;
         let mut changes =
             self.changes(group, &commits, |partition| epochs.get(partition).copied().unwrap_or(0));
-        let clear = |partition: &PartitionId| Change::Offset {
-            group: group.to_owned(),
-            partition: *partition,
-            value: None,
-        };
-        changes.extend(cleared.iter().map(clear));
+        changes.extend(clearing);
         Ok(self.node.offsets().store_offsets(led, changes, request::timeout(0)).await?)
     }
 
-    /// Deletes committed offsets, except in topics that members of the group may read. Returns the partitions of these
+    /// Deletes committed and pending offsets, except in topics that members of the group may read. Returns the partitions of these
     /// topics.
     ///
     /// # Errors
@@ -194,10 +193,10 @@ impl Groups {
         group: &str,
         partitions: &[PartitionId],
     ) -> Result<BTreeSet<PartitionId>, ErrorDetail> {
-        request::name(group)?;
+        let (led, kept) = self.kept(group).await?;
         let (reply, answer) = oneshot::channel();
-        let (led, reading) = self.ask(Job::Reading { group: group.to_owned(), reply }, answer).await??;
-        if matches!(reading, Reading::Nothing) && self.kept(group).await?.1.is_none() {
+        let (_, reading) = self.ask(Job::Reading { group: group.to_owned(), reply }, answer).await??;
+        if matches!(reading, Reading::Nothing) && kept.is_none() {
             return Err(unknown(group));
         }
         let image = self.node.metadata();
@@ -205,17 +204,8 @@ impl Groups {
             partitions.iter().partition(|partition| {
                 image.topics.get(&partition.topic_id).is_some_and(|topic| reading.may_include(&topic.name))
             });
-        let offset = |partition: &PartitionId| Change::Offset {
-            group: group.to_owned(),
-            partition: *partition,
-            value: None,
-        };
-        for part in partitions.chunks(keys_deleted_at_once(group)) {
-            self.node
-                .offsets()
-                .store_offsets(led, part.iter().map(offset).collect(), request::timeout(0))
-                .await?;
-        }
+        let pending = kept.unwrap_or_default().pending;
+        self.node.offsets().delete_offsets(led, group, &partitions, &pending, request::timeout(0)).await?;
         Ok(read.into_iter().collect())
     }
 
@@ -325,7 +315,7 @@ impl Groups {
                 let kept = kept.get(name);
                 let offsets = kept.map_or(0, |kept| kept.offsets.len());
                 let members = members.get(name).copied().unwrap_or(0);
-                if offsets == 0 && members == 0 {
+                if members == 0 && !kept.is_some_and(GroupOffsets::has_offsets) {
                     continue;
                 }
                 let committed = kept.and_then(|kept| kept.offsets.values().map(|v| v.committed_ms).max());
@@ -348,8 +338,8 @@ impl Groups {
         let (_, kept) = self.kept(&group).await?;
         let (reply, answer) = oneshot::channel();
         let (_, described) = self.ask(Job::Describe { group: group.clone(), reply }, answer).await??;
-        let offsets = kept.map(|kept| kept.offsets).unwrap_or_default();
-        if described.is_none() && offsets.is_empty() {
+        let kept = kept.unwrap_or_default();
+        if described.is_none() && !kept.has_offsets() {
             return Err(unknown(&group));
         }
         let (group_epoch, members) = described.unwrap_or_default();
@@ -357,12 +347,12 @@ impl Groups {
             group,
             group_epoch,
             members,
-            offsets: offsets.iter().map(on_wire).collect(),
+            offsets: kept.offsets.iter().map(on_wire).collect(),
             coordinator: self.node.identity().0.0,
         })
     }
 
-    /// Deletes a group without members, and its offsets.
+    /// Deletes a group without members, and its offsets, also those in open transactions.
     ///
     /// # Errors
     /// GROUP_ACTIVE, UNKNOWN_GROUP, or another [`ErrorDetail`].
@@ -370,21 +360,11 @@ impl Groups {
         let (led, kept) = self.kept(&group).await?;
         self.idle(&group).await?;
         let kept = kept.ok_or_else(|| unknown(&group))?;
-        let offset = |partition: &PartitionId| Change::Offset {
-            group: group.clone(),
-            partition: *partition,
-            value: None,
-        };
-        let mut changes =
-            kept.offsets.keys().map(offset).chain([Change::Group { group: group.clone(), value: None }]);
-        loop {
-            let part: Vec<Change> = changes.by_ref().take(keys_deleted_at_once(&group)).collect();
-            if part.is_empty() {
-                break;
-            }
-            self.node.offsets().store_offsets(led, part, request::timeout(0)).await?;
-        }
-        Ok(())
+        let partitions: BTreeSet<PartitionId> =
+            kept.offsets.keys().copied().chain(kept.pending.partitions()).collect();
+        let (store, timeout) = (self.node.offsets(), request::timeout(0));
+        store.delete_offsets(led, &group, &Vec::from_iter(partitions), &kept.pending, timeout).await?;
+        store.store_offsets(led, vec![Change::Group { group, value: None }], timeout).await
     }
 }
 

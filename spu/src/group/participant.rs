@@ -151,12 +151,16 @@ mod tests {
 
     use plimsoll_proto::feature::FeatureLevel;
     use plimsoll_proto::group::OFFSETS_TOPIC;
+    use plimsoll_proto::ids::TopicId;
 
     use super::*;
+    use crate::group::expiry::{self, Expiry, Reading};
     use crate::group::{GroupService, JoinRequest, SyncRequest};
     use crate::runtime::testing::{LIMIT, PARTITION, TestCluster, config};
 
     const FIRST: TransactionSerial = TransactionSerial { producer: ProducerId(7), serial: 1 };
+
+    const READ: PartitionId = PartitionId { topic_id: TopicId([1; 16]), index: 0 };
 
     async fn start() -> (TestCluster, GroupService, GroupParticipant) {
         let config = v1::TopicConfig { offsets_area_bytes: 64 << 10, ..config(1, 1) };
@@ -193,6 +197,60 @@ mod tests {
         let asked = v1::FetchOffsetsRequest { group: "g".to_owned(), partitions: Vec::new() };
         let (fetched, pending) = of.groups.fetch_with_pending(asked).await.expect("it coordinates");
         (fetched.offsets.len(), pending.len())
+    }
+
+    /// Apache Kafka 4.4 does the same when a group or an offset is deleted.
+    #[tokio::test]
+    async fn a_deletion_takes_the_pending_offsets_along() {
+        let (_cluster, _service, participant) = start().await;
+        let groups = &participant.groups;
+        for (serial, way) in (1..).zip(["group", "offset", "negative commit"]) {
+            assert_eq!(commit(&participant, &Committer::Anyone, async { serial }).await, Ok(()));
+            assert_eq!(groups.list_kafka().await.expect("a list").len(), 1, "{way}");
+            let nobody = KafkaMember { id: String::new(), instance_id: None, generation: -1 };
+            match way {
+                "group" => groups.delete("g".to_owned()).await.expect(way),
+                "offset" => drop(groups.forget("g", &[READ]).await.expect(way)),
+                _ => groups.commit_kafka("g", nobody, &[], &[READ]).await.expect(way),
+            }
+            assert_eq!(counts(&participant).await, (0, 0), "{way}");
+            participant.end("g", TransactionSerial { serial, ..FIRST }, true).await.expect("it ends");
+            assert!(groups.list_kafka().await.expect("a list").is_empty(), "{way}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_pending_offset_delays_the_expiry_and_goes_with_its_topic() {
+        let (mut cluster, _service, participant) = start().await;
+        let topic =
+            v1::TopicInfo { name: "t".to_owned(), topic_id: READ.topic_id.to_bytes(), ..Default::default() };
+        cluster.image.topics.insert(READ.topic_id, topic);
+        cluster.publish();
+        assert_eq!(commit(&participant, &Committer::Anyone, async { 1 }).await, Ok(()));
+        participant.end("g", FIRST, true).await.expect("it ends");
+        assert_eq!(commit(&participant, &Committer::Anyone, async { 2 }).await, Ok(()));
+
+        let mut kept = participant.groups.all().await.expect("it coordinates")[0].kept["g"].clone();
+        kept.offsets.values_mut().for_each(|value| value.committed_ms = 0);
+        let pending_ms = kept.pending.latest()[&READ].committed_ms;
+        for (before_ms, expires) in [(pending_ms, false), (pending_ms + 1, true)] {
+            let mut picked = kept.clone();
+            Expiry::new(LIMIT, Duration::ZERO).pick(
+                &mut picked,
+                &Reading::Nothing,
+                &cluster.image,
+                before_ms,
+            );
+            assert_eq!((expiry::is_dead(&kept, before_ms), !picked.offsets.is_empty()), (expires, expires));
+        }
+
+        cluster.image.topics.remove(&READ.topic_id);
+        cluster.publish();
+        let (clock, until) = (&cluster.host.clock, cluster.host.clock.now() + LIMIT);
+        while counts(&participant).await != (0, 0) {
+            assert!(clock.now() < until, "the offsets stay");
+            clock.sleep(Duration::from_millis(5)).await;
+        }
     }
 
     /// KAFKA-15449.

@@ -282,9 +282,15 @@ impl GroupThread {
             if !is_dead {
                 self.expiry.pick(&mut seen, &coordinator.reading(&group), &image, before_ms);
             }
-            if is_dead || !seen.offsets.is_empty() {
+            let expires = is_dead || !seen.offsets.is_empty();
+            let pending = std::mem::take(&mut seen.pending);
+            let orphans = self.expiry.orphans(&pending, &image, before_ms);
+            if expires || !orphans.is_empty() {
                 let deletion: BoxFuture<'static, _> = Box::pin(async move {
-                    node.offsets().expire_offsets(led, group, seen, is_dead, STORE_MAX).await
+                    if expires {
+                        node.offsets().expire_offsets(led, group.clone(), seen, is_dead, STORE_MAX).await?;
+                    }
+                    node.offsets().delete_offsets(led, &group, &orphans, &pending, STORE_MAX).await
                 });
                 deletions.push(deletion);
             }

@@ -33,7 +33,7 @@ pub use handle::NodeHandle;
 pub use handle::access::AllowedTopics;
 pub use handle::control::ControlHandle;
 pub use handle::follower_session::FollowerSession;
-pub use handle::offsets::{OffsetsHandle, keys_deleted_at_once};
+pub use handle::offsets::OffsetsHandle;
 pub use handle::orders::OrdersHandle;
 pub use handle::quotas::Allowance;
 pub(crate) use handle::remote::LedPartition;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use plimsoll_proto::ids::{PartitionId, ProducerId};
 
 use super::packed;
-use super::record::OffsetValue;
+use super::record::{Change, OffsetValue};
 use super::table::metadata_bytes;
 
 /// Bytes that name a transaction in a key.
@@ -31,6 +31,32 @@ impl PendingOffsets {
     /// The partitions whose offsets a transaction may still change. Some may come twice.
     pub fn partitions(&self) -> impl Iterator<Item = PartitionId> {
         self.writes.iter().flat_map(|(_, offsets)| offsets.keys().copied())
+    }
+
+    /// The last pending value of each partition.
+    pub fn latest(&self) -> BTreeMap<PartitionId, &OffsetValue> {
+        let all = self.writes.iter().flat_map(|(_, offsets)| offsets);
+        all.map(|(partition, value)| (*partition, value)).collect()
+    }
+
+    /// The changes that delete the committed and the pending offsets of these partitions. They must be stored together, and
+    /// need no room. The transactions go on, with their other offsets.
+    ///
+    /// In the log, a deletion leaves pending offsets alone, but a commit replaces them. So a commit comes first, which no reader
+    /// ever sees. Servers of every feature level with transactions read that alike.
+    pub fn deletion(&self, group: &str, partitions: &[PartitionId]) -> Vec<Change> {
+        let change = |partition: &PartitionId, value| Change::Offset {
+            group: group.to_owned(),
+            partition: *partition,
+            value,
+        };
+        let replacement = |partition: &PartitionId| {
+            let pending = self.writes.iter().find_map(|(_, offsets)| offsets.get(partition))?;
+            let value = OffsetValue { owner_epoch: u64::MAX, metadata: String::new(), ..*pending };
+            Some(change(partition, Some(value)))
+        };
+        let deletions = partitions.iter().map(|partition| change(partition, None));
+        partitions.iter().filter_map(replacement).chain(deletions).collect()
     }
 
     pub(super) fn writes(&self) -> &[(TransactionSerial, BTreeMap<PartitionId, OffsetValue>)] {

@@ -29,6 +29,11 @@ pub struct GroupOffsets {
 }
 
 impl GroupOffsets {
+    /// True if the group has a committed or a pending offset.
+    pub fn has_offsets(&self) -> bool {
+        !self.offsets.is_empty() || !self.pending.writes().is_empty()
+    }
+
     fn has_topic(&self, topic_id: TopicId) -> bool {
         let [first, last] = [0, u32::MAX].map(|index| PartitionId { topic_id, index });
         self.offsets.range(first..=last).next().is_some()
@@ -86,7 +91,7 @@ impl OffsetsTable {
     pub(crate) fn bytes_after(&self, changes: &[Change]) -> u64 {
         let mut added: BTreeMap<(&str, Option<PartitionId>), u64> = BTreeMap::new();
         let mut for_others = 0;
-        for change in changes {
+        for change in lasting(changes) {
             let (key, bytes) = match change {
                 Change::Members { .. }
                 | Change::Transaction { .. }
@@ -145,7 +150,7 @@ impl OffsetsTable {
     pub(super) fn packed_bytes_after(&self, changes: &[Change]) -> u64 {
         let (mut groups, mut topics) = (BTreeSet::new(), BTreeSet::new());
         let mut bytes = self.packed_bytes;
-        for change in changes {
+        for change in lasting(changes) {
             let kept = self.group(change.group());
             match change {
                 Change::Offset { group, partition, value: Some(value) } => {
@@ -337,6 +342,20 @@ impl OffsetsTable {
         pending
             .chain(ids.map(|(id, value)| Change::Transaction { id: id.clone(), value: Some(value.clone()) }))
     }
+}
+
+/// Leaves out the offsets that a later one of the changes deletes.
+fn lasting(changes: &[Change]) -> impl Iterator<Item = &Change> {
+    let mut deleted_at = BTreeMap::new();
+    for (at, change) in changes.iter().enumerate() {
+        if let Change::Offset { group, partition, value: None } = change {
+            deleted_at.insert((group, partition), at);
+        }
+    }
+    changes.iter().enumerate().filter_map(move |(at, change)| {
+        let Change::Offset { group, partition, .. } = change else { return Some(change) };
+        deleted_at.get(&(group, partition)).is_none_or(|deleted| *deleted <= at).then_some(change)
+    })
 }
 
 /// Bytes that count for the metadata of an offset. They change in steps, so that a consumer whose texts have

@@ -9,7 +9,7 @@ use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, produce_response};
-use plimsoll_storage::offsets::{Change, GroupOffsets, StoredTransactions};
+use plimsoll_storage::offsets::{Change, GroupOffsets, PendingOffsets, StoredTransactions};
 use tokio::sync::oneshot;
 
 use super::NodeHandle;
@@ -21,7 +21,7 @@ use crate::runtime::shared::floors::GroupFloors;
 
 /// Largest number of keys of a group that one log entry deletes. Each key has the name of the group, and the entry must fit
 /// a store that can't grow.
-pub fn keys_deleted_at_once(group: &str) -> usize {
+fn keys_deleted_at_once(group: &str) -> usize {
     (6400 / group.len().max(200)).max(1)
 }
 
@@ -60,6 +60,25 @@ impl<'a> OffsetsHandle<'a> {
         timeout: Duration,
     ) -> Result<(), ErrorDetail> {
         self.store_if(led, changes, None, timeout).await
+    }
+
+    /// Deletes the offsets of a group in these partitions, also the `pending` ones.
+    ///
+    /// # Errors
+    /// As [`Self::store_offsets`]. Some of the offsets may be deleted.
+    pub(crate) async fn delete_offsets(
+        self,
+        led: LedOffsets,
+        group: &str,
+        partitions: &[PartitionId],
+        pending: &PendingOffsets,
+        timeout: Duration,
+    ) -> Result<(), ErrorDetail> {
+        let changes_per_key = if pending.partitions().next().is_some() { 2 } else { 1 };
+        for part in partitions.chunks(keys_deleted_at_once(group).div_ceil(changes_per_key)) {
+            self.store_offsets(led, pending.deletion(group, part), timeout).await?;
+        }
+        Ok(())
     }
 
     /// Deletes the offsets in `seen`, if they and the state of the group are still as seen. With `ends_group`, also

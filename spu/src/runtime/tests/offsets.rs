@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use plimsoll_proto::feature::FeatureLevel;
-use plimsoll_proto::ids::{LeaderEpoch, Offset};
+use plimsoll_proto::ids::{LeaderEpoch, Offset, ProducerId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
-use plimsoll_storage::offsets::{Change, OffsetValue};
+use plimsoll_storage::offsets::{Change, OffsetValue, TransactionSerial};
 use tokio::task::LocalSet;
 
 use crate::runtime::testing::{LIMIT, PARTITION, TestCluster, config, partition, simulated};
@@ -148,4 +148,35 @@ async fn a_commit_that_waits_for_growth_is_not_overtaken_by_a_later_one_of_its_g
         assert_eq!((offsets.len(), offsets[&partition(0)].offset.get()), (1000, 2));
     };
     Box::pin(LocalSet::new().run_until(test)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn deleted_pending_offsets_do_not_return_at_the_next_coordinator() {
+    let test = async {
+        let mut cluster = cluster().await;
+        let (group, transaction) =
+            ("g".repeat(200), TransactionSerial { producer: ProducerId(7), serial: 1 });
+        let Change::Offset { value: Some(value), .. } = &changes(0, 1, 7)[0] else { panic!("an offset") };
+        let partitions: Vec<_> = (0..50).map(partition).collect();
+        let offsets = partitions.iter().map(|partition| (*partition, value.clone())).collect();
+        let (node, led) = leader(&cluster);
+        let deleting = async {
+            let pending = Change::Pending { group: group.clone(), transaction, offsets };
+            node.offsets().store_offsets(led, vec![pending], LIMIT).await?;
+            let kept = node.offsets().read_offsets(led, None, LIMIT).await?;
+            node.offsets().delete_offsets(led, &group, &partitions, &kept[&group].pending, LIMIT).await
+        };
+        fetching(&cluster, &[2, 3], deleting).await.expect("they are deleted");
+        cluster.lead(3);
+        replicate_for(&cluster, &[1, 2], Duration::from_secs(1)).await;
+        let (node, led) = leader(&cluster);
+        let committing = async {
+            node.offsets()
+                .store_offsets(led, vec![Change::End { group, transaction, commit: true }], LIMIT)
+                .await?;
+            node.offsets().read_offsets(led, None, LIMIT).await
+        };
+        assert!(fetching(&cluster, &[1, 2], committing).await.expect("it commits").is_empty());
+    };
+    LocalSet::new().run_until(test).await;
 }
