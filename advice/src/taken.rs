@@ -13,6 +13,9 @@ use crate::words;
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Taken {
     pub topic: String,
+    /// False if the user may not see the topic, or if it is deleted. `topic` then has its id.
+    #[serde(skip)]
+    pub is_listed: bool,
     /// Number of its replicas on these volumes.
     pub replicas: u32,
     pub disk_bytes: u64,
@@ -31,12 +34,17 @@ pub fn taken(sizes: &Sizes, volumes: &[Volume], image: &MetadataImage) -> Vec<Ta
         if !volumes.iter().any(|volume| volume.spu == copy.spu.0 && volume.volume_id == *volume_id) {
             continue;
         }
+        let listed = image.topics.get(&partition.topic_id);
         let topic = topics.entry(partition.topic_id).or_insert_with(|| Taken {
-            // A deleted topic has no name any more. Its files are still being removed.
-            topic: image
-                .topics
-                .get(&partition.topic_id)
-                .map_or_else(|| format!("deleted topic {}", partition.topic_id), |topic| topic.name.clone()),
+            topic: match listed {
+                Some(topic) => topic.name.clone(),
+                // Its files are still being removed.
+                None if image.deleted.contains(&partition.topic_id) => {
+                    format!("deleted topic {}", partition.topic_id)
+                }
+                None => words::unlisted(&partition.topic_id.0),
+            },
+            is_listed: listed.is_some(),
             ..Taken::default()
         });
         topic.replicas = topic.replicas.saturating_add(1);

@@ -98,3 +98,8 @@ pub fn pressure_name(pressure: OnPressure) -> &'static str {
 pub fn milliseconds(span: Span) -> u64 {
     u64::try_from(span.0.as_millis()).unwrap_or(u64::MAX)
 }
+
+/// Stands for the name of a topic that the metadata lacks. The user may not see it, or it was just created or deleted.
+pub(crate) fn unlisted(topic_id: &[u8]) -> String {
+    format!("(unlisted {})", hex(topic_id))
+}

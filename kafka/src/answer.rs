@@ -144,7 +144,8 @@ pub(crate) async fn begin(
             Due::later(ready(client.authenticate(&broker, &message).await))
         }
         ApiKey::DescribeAcls => {
-            later!(|broker, request| ready(acls::describe(&broker.image().access, &request)))
+            let scope = client.scope();
+            later!(|broker, request| ready(acls::describe(&broker.image().access, &scope, &request)))
         }
         ApiKey::CreateAcls => {
             let permit = client.permit();

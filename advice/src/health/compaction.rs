@@ -31,13 +31,13 @@ pub(super) fn not_started(picture: &Picture<'_>, found: &mut Found) {
 /// Adds the partitions that a volume leads and whose expired tombstones wait for another replica.
 pub(super) fn held(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found) {
     for log in facts.cleaning.iter().flat_map(|cleaning| &cleaning.held) {
-        let Some(topic) = picture.topics.iter().find(|topic| topic.topic_id == log.topic_id) else {
+        let Some(name) = super::hidden::partition(picture, &log.topic_id, log.partition) else {
             continue;
         };
         let cleaning = log.cleaning.unwrap_or_default();
         let (spu, time) = (cleaning.tombstones_held_by, words::span(cleaning.held_ms));
         let member = Member {
-            name: format!("{}/{}", topic.name, log.partition),
+            name,
             detail: format!("expired tombstones have waited {time} for the replica on spu {spu}"),
             since_ms: Some(picture.now_ms.saturating_sub(cleaning.held_ms)),
         };

@@ -7,16 +7,11 @@ use plimsoll_proto::v1::{MendingStop, SpuState};
 
 use super::codes::Code;
 use super::evaluate::{Found, Member, Picture};
+use super::hidden::partition;
 use crate::volume::lacks;
 
 /// A follower that has more than its restarted leader normally leads within this time. That is no fault.
 const TAKEOVER_MS: u64 = 5_000;
-
-/// Name of a partition, such as "orders/3". `None` if the topic was deleted, which the node may not know yet.
-fn partition(picture: &Picture<'_>, topic_id: &[u8], index: u32) -> Option<String> {
-    let topic = picture.topics.iter().find(|topic| topic.topic_id == topic_id)?;
-    Some(format!("{}/{index}", topic.name))
-}
 
 /// Replicas that the node counts and does not name.
 fn more(spu: u32, facts: &VolumeFacts, more: u32, are: &str) -> Member {
@@ -119,6 +114,7 @@ pub(super) fn lost(picture: &Picture<'_>, found: &mut Found) {
         let topic = name.rsplit_once('/').map_or_else(String::new, |(topic, _)| topic.to_owned());
         let detail = format!("no replica has offsets {from} to {to}");
         let member = Member { name, detail, since_ms: Some(since_ms) };
-        found.add(Code::RecordsLost, member, vec![("TOPIC", topic)]);
+        let is_listed = picture.topics.iter().any(|listed| listed.name == topic);
+        found.add(Code::RecordsLost, member, if is_listed { vec![("TOPIC", topic)] } else { Vec::new() });
     }
 }

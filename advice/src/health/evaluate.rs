@@ -126,6 +126,7 @@ pub(super) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
     }
     copies::lost(picture, &mut found);
     partitions(picture, &mut found);
+    super::hidden::look(picture, &mut found);
     super::few_copies::look(picture, &mut found);
     compaction::not_started(picture, &mut found);
     headroom(picture, &mut found);

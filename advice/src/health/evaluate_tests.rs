@@ -403,6 +403,20 @@ fn damage_is_told_with_what_stands_in_the_way_and_a_loss_once_for_all_replicas()
     assert_eq!(told(&world).len(), 2, "the other one still says so");
 }
 
+#[test]
+fn a_hidden_topic_is_not_taken_for_deleted_or_healthy() {
+    let mut world = well();
+    world.status.set_enforcement(plimsoll_proto::v1::Enforcement::On);
+    (world.status.topics, world.status.partitions_without_leader) = (1, 1);
+    damage(&mut world, 0, DamagedReplica { lost: true, ..lacking(40, 80) });
+    world.facts().set_aside.push(Default::default());
+    world.topics.clear();
+    let findings = world.findings();
+    let codes: BTreeSet<_> = findings.iter().map(|finding| finding.code).collect();
+    assert_eq!(codes, ["PARTITION_NO_LEADER", "RECORDS_LOST", "RECORDS_SET_ASIDE"].into());
+    assert!(findings.iter().all(|finding| !finding.summary.contains("deleted")), "{findings:?}");
+}
+
 /// Such a leader only waits until another node leads.
 #[test]
 fn a_leader_that_lacks_nothing_is_not_called_damaged() {

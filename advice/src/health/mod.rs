@@ -6,6 +6,7 @@ mod compaction;
 mod copies;
 mod evaluate;
 mod few_copies;
+mod hidden;
 mod object_store;
 mod offsets;
 mod plaintext;

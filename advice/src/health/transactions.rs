@@ -12,7 +12,7 @@ const OLD_MS: u64 = 15 * 60_000;
 /// Adds the partitions that a volume leads, and in which a transaction has been open for some time.
 pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found) {
     for open in &facts.open_transactions {
-        let Some(topic) = picture.topics.iter().find(|topic| topic.topic_id == open.topic_id) else {
+        let Some(name) = super::hidden::partition(picture, &open.topic_id, open.partition) else {
             continue;
         };
         let detail = format!(
@@ -22,7 +22,6 @@ pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found
             open.held_offsets,
             open.first_offset
         );
-        let name = format!("{}/{}", topic.name, open.partition);
         let code = if open.age_ms < OLD_MS { Code::TransactionOpen } else { Code::TransactionOld };
         found.add(
             code,

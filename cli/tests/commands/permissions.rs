@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use plimsoll_host::Host;
+use plimsoll_host::process::Server;
 
 use crate::process::{Folder, Running, WAIT_MAX, block_on, command, free_addresses, plimsoll, terminate};
 
@@ -77,9 +78,9 @@ fn ended(running: &mut Running) -> (Option<i32>, String) {
     (running.0.wait().expect("it ends").code(), said)
 }
 
-#[test]
-fn running_clients_go_on_through_audit_and_enforcement_and_learn_why_they_end() {
-    let folder = Folder::new("permissions");
+/// A server with TLS and without permissions, and with the topics `orders` and `secrets`.
+fn secured(name: &str) -> (Secured, Server) {
+    let folder = Folder::new(name);
     for what in [&["init"][..], &["server", "node", "127.0.0.1"], &["client", "admin"], &["client", JANE]] {
         assert_eq!(plimsoll(&[&["certs"][..], what, &["--dir", &folder.path("")]].concat()).0, 0, "{what:?}");
     }
@@ -88,13 +89,51 @@ fn running_clients_go_on_through_audit_and_enforcement_and_learn_why_they_end() 
     let listen =
         ["--listen", &controller, "--spu-listen", &spu, "--kafka-listen", &kafka, "--http-listen", &http];
     let files = ["--data-dir", &data, "--tls-ca", &ca, "--tls-cert", &cert, "--tls-key", &key];
-    let mut server = folder.serve(&[&["standalone", "--byte-limit", "128MiB"][..], &listen, &files].concat());
-    let password = folder.file("right.txt", "Gr\u{fc}\u{df}e \u{1f511}!\n");
+    let server = folder.serve(&[&["standalone", "--byte-limit", "128MiB"][..], &listen, &files].concat());
+    folder.file("right.txt", "Gr\u{fc}\u{df}e \u{1f511}!\n");
     folder.file("wrong.txt", "Gr\u{f6}\u{df}e \u{1f511}!\n");
     let cluster = Secured { folder, controller };
     for topic in ["orders", "secrets"] {
         cluster.until("admin", &["topic", "create", topic], "");
     }
+    (cluster, server)
+}
+
+#[test]
+fn a_user_who_watches_the_cluster_learns_no_hidden_name() {
+    let (cluster, mut server) = secured("hidden-names");
+    let run = |login, line: &str, words| cluster.until(login, &line.split(' ').collect::<Vec<_>>(), words);
+    let mut producer = cluster.start(&["produce", "orders"]);
+    writeln!(producer.0.stdin.take().expect("a pipe"), "one\ntwo").expect("the producer runs");
+    assert_eq!(ended(&mut producer).0, Some(0));
+    for line in [
+        "consume orders --group secret-readers --count 1",
+        "consume orders --group billing --count 1",
+        "topic create secrets-old orders-old",
+        "topic alter secrets-old --retention 1h",
+        "topic delete secrets-old orders-old",
+        "acl add --user admin --allow admin",
+        "acl add --user * --topic orders* --allow describe",
+        "acl add --user * --group billing --allow describe",
+        "acl add --user * --allow describe",
+    ] {
+        run("admin", line, "");
+    }
+    run("admin", "disk -o json", "secret-readers");
+    run("admin", "events", "secrets-old");
+    for (line, visible) in
+        [("events -o json", "orders-old"), ("disk -o json", "billing"), ("disk", "(unlisted ")]
+    {
+        let shown = run("Jane_Doe", line, visible);
+        assert!(!shown.contains("secret") && !shown.contains("deleted topic"), "{line}: {shown}");
+    }
+    terminate(&mut server);
+}
+
+#[test]
+fn running_clients_go_on_through_audit_and_enforcement_and_learn_why_they_end() {
+    let (cluster, mut server) = secured("permissions");
+    let password = cluster.folder.path("right.txt");
     let mut clients = [cluster.start(&["produce", "orders"]), cluster.start(&["consume", "orders"])];
     let mut input = clients[0].0.stdin.take().expect("a pipe");
     let mut write = |value: &str| {

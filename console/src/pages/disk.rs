@@ -105,12 +105,18 @@ pub(super) fn legend() -> Markup {
     }
 }
 
+/// The name of a topic, as a link if the topic has a page.
+pub(super) fn link(topic: &Taken) -> Markup {
+    html! {
+        @if topic.is_listed { a href=(links::topic(&topic.topic)) { (topic.topic) } } @else { (topic.topic) }
+    }
+}
+
 /// Names what fills a volume. `topics` has the largest first.
 pub(super) fn cause(volume: &Volume, topics: &[Taken]) -> Markup {
     let written: u64 = topics.iter().map(|topic| topic.fill_bytes_per_s).sum();
     let fastest = topics.iter().max_by_key(|topic| topic.fill_bytes_per_s).filter(|_| written > 0);
     let others = volume.others_bytes.unwrap_or(0);
-    let link = |topic: &Taken| html! { a href=(links::topic(&topic.topic)) { (topic.topic) } };
     html! {
         span.cause {
             @match topics.first().filter(|largest| largest.disk_bytes >= others) {

@@ -205,10 +205,11 @@ fn fillers(visit: &Visit, stock: &Stock, topics: &[Taken]) -> Markup {
     growing.sort_by_key(|topic| Reverse(topic.fill_bytes_per_s));
     let stored: u64 = topics.iter().map(|topic| topic.disk_bytes).sum();
     let written: u64 = topics.iter().map(|topic| topic.fill_bytes_per_s).sum();
-    let row = |list: &str, topic: &str, amount: Markup| {
+    let row = |list: &str, taken: &Taken, amount: Markup| {
+        let topic = taken.topic.as_str();
         html! {
             tr id={ (list) "-" (links::encoded(topic)) } {
-                td.name { a href=(links::topic(topic)) { (topic) } }
+                td.name { (disk::link(taken)) }
                 td { (amount) }
                 td.end {
                     @if visit.may_change() && !is_internal(topic) && stock.topic(topic).is_some() {
@@ -225,7 +226,7 @@ fn fillers(visit: &Visit, stock: &Stock, topics: &[Taken]) -> Markup {
                 h2 { "Largest topics" }
                 (table("by-size", &["Topic", "On this disk", ""], html! {
                     @for it in topics.iter().take(SHOWN) {
-                        (row("size", &it.topic, html! { (meter(it.disk_bytes, stored)) (size(it.disk_bytes)) }))
+                        (row("size", it, html! { (meter(it.disk_bytes, stored)) (size(it.disk_bytes)) }))
                     }
                 }))
             }
@@ -233,7 +234,7 @@ fn fillers(visit: &Visit, stock: &Stock, topics: &[Taken]) -> Markup {
                 h2 { "Fastest growing" }
                 (table("by-growth", &["Topic", "Writes, last minutes", ""], html! {
                     @for it in growing.iter().take(SHOWN) {
-                        (row("growth", &it.topic, html! { (meter(it.fill_bytes_per_s, written)) (rate(it.fill_bytes_per_s)) }))
+                        (row("growth", it, html! { (meter(it.fill_bytes_per_s, written)) (rate(it.fill_bytes_per_s)) }))
                     }
                     @if growing.is_empty() { tr { td.dim colspan="3" { "No topic writes here." } } }
                 }))

@@ -1,15 +1,15 @@
 //! Service for operators and clients.
 
 use plimsoll_host::Permit;
-use plimsoll_proto::access::Resource;
+use plimsoll_proto::access::{Resource, Scope};
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, admin_server::Admin};
 use tonic::{Request, Response, Status};
 
 use super::shared::Shared;
 use super::{
-    access, alter, copies, duty, elect, feature_level, maintenance, members, metrics, notify, removal,
-    requested_moves, status, topics,
+    access, alter, copies, duty, elect, events, feature_level, maintenance, members, metrics, notify,
+    removal, requested_moves, status, topics,
 };
 
 /// Most events in one response.
@@ -27,11 +27,15 @@ impl AdminService {
         Self { shared }
     }
 
-    async fn events(&self, request: v1::ListEventsRequest) -> Result<v1::ListEventsResponse, ErrorDetail> {
+    async fn events(
+        &self,
+        scope: &Scope,
+        request: v1::ListEventsRequest,
+    ) -> Result<v1::ListEventsResponse, ErrorDetail> {
         let view = self.shared.read().await?;
         let limit = if request.limit == 0 { EVENTS_MAX } else { request.limit.min(EVENTS_MAX) };
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        let events = whole_entries(view.state.events_after(request.after_index), limit);
+        let events = whole_entries(events::visible(&view.state, scope, request.after_index), limit);
         Ok(v1::ListEventsResponse { events })
     }
 }
@@ -123,7 +127,8 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::ListEventsRequest>,
     ) -> Result<Response<v1::ListEventsResponse>, Status> {
-        Ok(Response::new(self.events(request.into_inner()).await?))
+        let scope = Permit::of(&request)?.scope();
+        Ok(Response::new(self.events(&scope, request.into_inner()).await?))
     }
 
     async fn metrics(

@@ -21,6 +21,7 @@ mod decisions;
 mod duplicates;
 mod duty;
 mod elect;
+mod events;
 mod facts;
 mod feature_level;
 mod first_nodes;

@@ -13,8 +13,8 @@ use kafka_protocol::messages::{
     DescribeAclsResponse,
 };
 use plimsoll_host::Permit;
-use plimsoll_proto::access::Access;
-use plimsoll_proto::v1::AccessEdits;
+use plimsoll_proto::access::{Access, Resource, Scope};
+use plimsoll_proto::v1::{AccessEdits, Operation};
 
 use super::binding::{ALL_HOSTS, ALLOW, Binding, DENY, Filter};
 use super::{Editor, outcome, security_disabled};
@@ -28,7 +28,11 @@ const MATCHES_MAX: usize = 10_000;
 /// The ACLs that one filter matches.
 pub(crate) type Matches = Result<Vec<Binding>, Refused>;
 
-pub(crate) fn describe(access: &Access, request: &DescribeAclsRequest) -> DescribeAclsResponse {
+pub(crate) fn describe(
+    access: &Access,
+    scope: &Scope,
+    request: &DescribeAclsRequest,
+) -> DescribeAclsResponse {
     let filter = Filter {
         resource_type: request.resource_type_filter,
         name: request.resource_name_filter.as_ref(),
@@ -41,8 +45,17 @@ pub(crate) fn describe(access: &Access, request: &DescribeAclsRequest) -> Descri
     described(if access.is_off() {
         Err(security_disabled())
     } else {
-        filter.choose(&Binding::of_rules(access.rules()))
+        let matches = filter.choose(&Binding::of_rules(access.rules()));
+        matches.map(|all| all.into_iter().filter(|binding| is_shown(binding, scope)).collect())
     })
+}
+
+/// True unless the ACL has a name that the client may not see. A client that may change ACLs needs all of them.
+fn is_shown(binding: &Binding, scope: &Scope) -> bool {
+    let rule = binding.rule();
+    binding.pattern.name == "*"
+        || scope.allows(Operation::Alter, Resource::Cluster)
+        || scope.allows(Operation::Describe, Resource::from_fields(&rule.topic, &rule.group))
 }
 
 pub(crate) fn described(matches: Matches) -> DescribeAclsResponse {

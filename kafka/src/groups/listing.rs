@@ -75,7 +75,12 @@ pub(crate) async fn describe(
     let mut groups = Vec::with_capacity(request.groups.len());
     for name in request.groups {
         let answer = match broker.groups.describe_kafka(&name).await {
-            Ok(Some(group)) => classic_group(group.into_classic(&broker.image()), version),
+            Ok(Some(group)) => {
+                let image = broker.image();
+                let mut group = group.into_classic(&image);
+                group.retain_topics(&image, |topic| scope.sees(topic));
+                classic_group(group, version)
+            }
             Ok(None) => {
                 let code = if version >= 6 { Code::GroupIdNotFound.code() } else { 0 };
                 DescribedGroup::default().with_group_state(text("Dead")).with_error_code(code)

@@ -18,14 +18,14 @@ use kafka_protocol::messages::{
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteTopicsRequest, DescribeConfigsRequest, DescribeLogDirsRequest, DescribeLogDirsResponse,
     DescribeQuorumRequest, ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
-    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, alter_configs_response,
-    incremental_alter_configs_request, incremental_alter_configs_response,
+    ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, ResponseKind,
+    alter_configs_response, incremental_alter_configs_request, incremental_alter_configs_response,
 };
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::access::Resource;
 use plimsoll_proto::ids::TopicId;
 
-use super::{CLUSTER, Check, Guarded, TOPIC, Verdict, add, take};
+use super::{CLUSTER, Check, Guarded, TOPIC, Verdict, add, change, take};
 use crate::admin::{Refused, cluster, configs, topics};
 
 /// The kind of resource that is a topic. All others belong to the cluster.
@@ -138,7 +138,14 @@ impl Guarded for IncrementalAlterConfigsRequest {
 impl Guarded for DescribeLogDirsRequest {
     fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
         if check.cluster() {
-            return Ok(None);
+            let scope = check.client.scope();
+            return change(move |answer| {
+                if let ResponseKind::DescribeLogDirs(answer) = answer {
+                    for disk in &mut answer.results {
+                        disk.topics.retain(|topic| scope.sees(&topic.name));
+                    }
+                }
+            });
         }
         Err(DescribeLogDirsResponse::default().with_error_code(CLUSTER).into())
     }
@@ -173,7 +180,15 @@ impl Guarded for AlterReplicaLogDirsRequest {
 impl Guarded for ElectLeadersRequest {
     fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
         if check.cluster() {
-            return Ok(None);
+            if self.topic_partitions.is_some() {
+                return Ok(None);
+            }
+            let scope = check.client.scope();
+            return change(move |answer| {
+                if let ResponseKind::ElectLeaders(answer) = answer {
+                    answer.replica_election_results.retain(|result| scope.sees(&result.topic));
+                }
+            });
         }
         let topic = |topic: &TopicPartitions| {
             let answer = PartitionResult::default().with_error_code(CLUSTER);
@@ -201,7 +216,12 @@ impl Guarded for AlterPartitionReassignmentsRequest {
 impl Guarded for ListPartitionReassignmentsRequest {
     fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
         if check.cluster() {
-            return Ok(None);
+            let scope = check.client.scope();
+            return change(move |answer| {
+                if let ResponseKind::ListPartitionReassignments(answer) = answer {
+                    answer.topics.retain(|topic| scope.sees(&topic.name));
+                }
+            });
         }
         Err(ListPartitionReassignmentsResponse::default().with_error_code(CLUSTER).into())
     }

@@ -7,8 +7,9 @@ use futures::FutureExt as _;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    ApiKey, DeleteTopicsRequest, DeleteTopicsResponse, InitProducerIdRequest, ListGroupsRequest,
-    ListGroupsResponse, MetadataRequest, MetadataResponse, RequestKind,
+    ApiKey, DeleteTopicsRequest, DeleteTopicsResponse, DescribeAclsRequest, DescribeGroupsRequest,
+    ElectLeadersRequest, InitProducerIdRequest, ListGroupsRequest, ListGroupsResponse, MetadataRequest,
+    MetadataResponse, RequestKind,
 };
 use plimsoll_host::gate::Gate;
 use plimsoll_host::{Certificate, Host, Peer};
@@ -405,6 +406,11 @@ async fn a_consumer_group_shows_and_assigns_only_what_the_client_may_have() {
         ),
         (vec![rule("", "", &[Operation::Admin])], 1, 0b1101_0100_1000),
     ] {
+        let classic = DescribeGroupsRequest::default().with_groups(vec![GroupId(text("reads"))]).into();
+        let found = ask(&broker, &mut app(rules.clone()), 5, &classic, ApiKey::DescribeGroups).await;
+        let Ok(Some(ResponseKind::DescribeGroups(found))) = found else { panic!("{found:?}") };
+        let assignment = String::from_utf8_lossy(&found.groups[0].members[0].member_assignment);
+        assert_eq!(assignment.matches(OWN).count(), topics);
         let found = ask(&broker, &mut app(rules), 1, &request, ApiKey::ConsumerGroupDescribe).await;
         let Ok(Some(ResponseKind::ConsumerGroupDescribe(found))) = found else { panic!("{found:?}") };
         let group = &found.groups[0];
@@ -412,6 +418,40 @@ async fn a_consumer_group_shows_and_assigns_only_what_the_client_may_have() {
             (group.members[0].assignment.topic_partitions.len(), group.authorized_operations),
             (topics, operations)
         );
+    }
+}
+
+#[tokio::test]
+async fn answers_about_the_whole_cluster_name_only_visible_topics() {
+    let broker = TestBroker::start().await;
+    broker.change(|image| {
+        image.access = rules(vec![rule(OWN, "", &[Operation::Produce])]);
+        let mut moving = image.topic_by_name(OWN).expect("the topic").clone();
+        moving.partitions[0].reassignment = Some(Default::default());
+        image.topics.insert(TOPIC_ID, moving);
+    });
+    let acls = DescribeAclsRequest::default()
+        .with_resource_type_filter(1)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(1)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(1)
+        .with_permission_type(1);
+    let election = ElectLeadersRequest::default().with_topic_partitions(None);
+    let plain = |api, version| (api, version, request_for(api, version), Operation::Describe);
+    for (api, version, request, on_cluster) in [
+        plain(ApiKey::DescribeLogDirs, 4),
+        plain(ApiKey::ListPartitionReassignments, 0),
+        (ApiKey::DescribeAcls, 3, acls.into(), Operation::Describe),
+        (ApiKey::ElectLeaders, 2, election.into(), Operation::Alter),
+    ] {
+        for visible in [OWN, "another"] {
+            let mut client =
+                app(vec![rule("", "", &[on_cluster]), rule(visible, "", &[Operation::Describe])]);
+            let answer = format!("{:?}", ask(&broker, &mut client, version, &request, api).await);
+            assert_eq!(answer.contains(&format!("{OWN:?}")), visible == OWN, "{answer}");
+        }
     }
 }
 

@@ -37,6 +37,27 @@ pub struct ClassicGroup {
     pub members: Vec<ClassicGroupMember>,
 }
 
+impl ClassicGroup {
+    /// Leaves only the visible topics in a group of consumers. If any member has another topic, all lose their subscriptions
+    /// and the data of their assignor, which may repeat that name.
+    pub fn retain_topics(&mut self, image: &MetadataImage, is_visible: impl Fn(&str) -> bool) {
+        let topics = |member: &ClassicGroupMember| {
+            classic::named_topics(member.metadata.clone(), member.assignment.clone())
+        };
+        if self.protocol_type != CONSUMER
+            || self.members.iter().flat_map(topics).all(|topic| is_visible(&topic))
+        {
+            return;
+        }
+        for member in &mut self.members {
+            let mut assigned = classic::assigned(member.assignment.clone(), image);
+            assigned.retain(|it| image.topics.get(&it.topic_id).is_some_and(|topic| is_visible(&topic.name)));
+            member.assignment = write_assignment(0, assigned.iter(), image);
+            member.metadata = Bytes::new();
+        }
+    }
+}
+
 /// A member of a [`ClassicGroup`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClassicGroupMember {
@@ -98,7 +119,7 @@ impl KafkaGroup {
     /// A group that the coordinator does not have in memory. `None` if it does not exist.
     pub(super) fn of_stored(kept: &GroupOffsets, now_ms: u64) -> Option<Self> {
         let is_recent = |changed_ms: u64| now_ms.saturating_sub(changed_ms) < EMPTY_SHOWN_MS;
-        if kept.offsets.is_empty() && !kept.group.is_some_and(|note| is_recent(note.changed_ms)) {
+        if !kept.has_offsets() && !kept.group.is_some_and(|note| is_recent(note.changed_ms)) {
             return None;
         }
         let protocol_type = match Membership::read(kept.members.as_ref()) {

@@ -160,7 +160,12 @@ impl v1::volumes_server::Volumes for VolumesService {
         &self,
         request: Request<v1::ListGroupLagsRequest>,
     ) -> Result<Response<v1::ListGroupLagsResponse>, Status> {
-        Ok(Response::new(self.node.orders().group_lags(&request.into_inner().volume_id)?))
+        let scope = Permit::of(&request)?.scope();
+        let is_seen = |lag: &v1::GroupLag| {
+            scope.allows(Operation::Describe, Resource::Group(&lag.group))
+                && self.node.is_seen(&scope, &lag.topic_id)
+        };
+        Ok(Response::new(self.node.orders().group_lags(&request.into_inner().volume_id, is_seen)?))
     }
 }
 

@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 pub(super) use member::{Answer, Member};
 pub use member::{JoinRequest, Joined, Peer, Refusal, SyncRequest};
-pub(super) use subscription::{Subscription, assigned, read_assignment, write_assignment};
+pub(super) use subscription::{Subscription, assigned, named_topics, read_assignment, write_assignment};
 
 use super::group::Ticket;
 

@@ -97,6 +97,27 @@ pub(crate) fn assigned(mut assignment: Bytes, image: &MetadataImage) -> BTreeSet
     partitions
 }
 
+/// The topics that the subscription or the assignment of a member names, as far as these can be read.
+pub(crate) fn named_topics(mut subscription: Bytes, mut assignment: Bytes) -> BTreeSet<String> {
+    let mut topics = BTreeSet::new();
+    if read_topics(&mut subscription, &mut topics).is_some_and(|version| version >= 1) {
+        let _ = user_data(&mut subscription).and_then(|_| read_names(&mut subscription, &mut topics));
+    }
+    let _ = assignment.try_get_i16().ok().and_then(|_| read_names(&mut assignment, &mut topics));
+    topics
+}
+
+/// As [`read_partitions`], for the names alone. The topics need not exist.
+fn read_names(from: &mut Bytes, into: &mut BTreeSet<String>) -> Option<()> {
+    for _ in 0..from.try_get_i32().ok()? {
+        into.insert(String::from_utf8(name(from)?.to_vec()).ok()?);
+        for _ in 0..from.try_get_i32().ok()? {
+            from.try_get_i32().ok()?;
+        }
+    }
+    Some(())
+}
+
 /// As [`assigned`], but `None` if the assignment has more than partitions, as those of Kafka Streams do.
 pub(crate) fn read_assignment(mut from: Bytes, image: &MetadataImage) -> Option<BTreeSet<PartitionId>> {
     let mut partitions = BTreeSet::new();

@@ -100,7 +100,11 @@ impl<'a> OrdersHandle<'a> {
     ///
     /// # Errors
     /// `INVALID_ARGUMENT` if this node has no such volume.
-    pub fn group_lags(self, volume_id: &[u8]) -> Result<v1::ListGroupLagsResponse, ErrorDetail> {
+    pub fn group_lags(
+        self,
+        volume_id: &[u8],
+        is_seen: impl Fn(&v1::GroupLag) -> bool,
+    ) -> Result<v1::ListGroupLagsResponse, ErrorDetail> {
         let survey = self.worker(volume_id)?.view.borrow().survey.clone();
         let behind = survey.groups.iter().filter(|(_, lag)| lag.records > 0);
         let lag = |((group, topic), lag): (&(std::sync::Arc<str>, _), &GroupLag)| v1::GroupLag {
@@ -110,7 +114,7 @@ impl<'a> OrdersHandle<'a> {
             unread_records: lag.records,
             next_to_go: lag.next_to_go,
         };
-        let mut lags: Vec<v1::GroupLag> = behind.map(lag).collect();
+        let mut lags: Vec<v1::GroupLag> = behind.map(lag).filter(is_seen).collect();
         lags.sort_by_key(|lag| Reverse((lag.lag_ms, lag.unread_records)));
         lags.truncate(LAGS_MAX);
         Ok(v1::ListGroupLagsResponse { lags })
