@@ -176,7 +176,7 @@ groups:
         labels: { severity: page, kind: fault, code: OBJECT_STORE_FAILED, from: controllers }
         annotations:
           summary: "Storage nodes can't use {{ $labels.subject }}"
-          remedy: "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically."
+          remedy: "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically. A cluster that was started from a back-up needs `plimsoll cluster restore`."
           next: "plimsoll doctor"
 
       - record: plimsoll:out_of_sync

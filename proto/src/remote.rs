@@ -9,6 +9,8 @@ use crate::v1::{AlterTopicRequest, ErrorDetail, ObjectStoreInfo, Reason, RemoteL
 pub const CHANGES_MAX: usize = 256;
 /// Longest URL of a store, and longest name of an object.
 pub const NAME_BYTES_MAX: usize = 512;
+/// Longest name of a manifest. The controllers reserve this much for each tiered partition.
+pub const MANIFEST_NAME_BYTES_MAX: usize = 176;
 
 /// The state of a partition before its first upload.
 pub static NOTHING: RemoteLog = RemoteLog {

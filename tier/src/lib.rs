@@ -4,11 +4,14 @@
 //!
 //! ```text
 //!   store <- names <- manifest <- cache <- manifests <- { reader | sweep <- upload }
+//!                     claims, invariants <- { sweep, upload }
 //! ```
 //!
 //! Start at [`Tier`], and at [`StoreSettings::open`] for its store.
 
 mod cache;
+mod claims;
+mod invariants;
 mod manifest;
 mod manifests;
 mod names;
@@ -24,16 +27,20 @@ use std::sync::Arc;
 
 use plimsoll_proto::ids::ClusterId;
 
+pub use claims::{ClaimRegistry, Claims};
+pub use invariants::{Violation, evictable_to};
 pub use reader::{ReadError, Reader, Records, Wanted};
 pub use retention::Retention;
 pub use store::{Objects, Place, Store, StoreError, StoreSettings, Traffic};
-pub use sweep::Sweeper;
+pub use sweep::{Sweeper, TopicIds};
 pub use upload::{BLOCK_BYTES, Led, Local, Piece, Uploader};
 
 /// The users of the object store in one node. They share their limits of memory.
 pub struct Tier {
     /// The store itself.
     pub store: Store,
+    /// Keeps a copy of the cluster from changing its objects.
+    pub claims: Arc<Claims>,
     /// Serves consumers.
     pub reader: Reader,
     /// Runs for each partition that the node leads.
@@ -48,10 +55,12 @@ impl Tier {
     pub fn new(store: Store, cluster: ClusterId) -> (Arc<Self>, impl Future<Output = ()> + Send + use<>) {
         let (loads, loading) = cache::loads();
         let manifests = Arc::new(manifests::Manifests::new(store.clone(), cluster, loads.clone()));
-        let sweeper = Sweeper::new(store.clone(), cluster, manifests.clone());
+        let claims = Arc::new(Claims::new(store.clone(), cluster));
+        let sweeper = Sweeper::new(store.clone(), cluster, manifests.clone(), claims.clone());
         let tier = Self {
             reader: Reader::new(store.clone(), manifests.clone(), loads),
-            uploader: Uploader::new(store.clone(), cluster, manifests, sweeper.clone()),
+            uploader: Uploader::new(store.clone(), cluster, manifests, sweeper.clone(), claims.clone()),
+            claims,
             sweeper,
             store,
         };

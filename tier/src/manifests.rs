@@ -1,12 +1,14 @@
 //! The manifests and pages that a node has read lately.
 
+use std::cmp::Reverse;
+use std::ops::Range;
 use std::sync::Arc;
 
 use plimsoll_proto::ids::ClusterId;
 use plimsoll_proto::v1::RemoteLog;
 
 use crate::cache::{Cache, Loads};
-use crate::manifest::Manifest;
+use crate::manifest::{Entry, Manifest};
 use crate::names::{self, Origin};
 use crate::{Store, StoreError};
 
@@ -27,6 +29,11 @@ impl Manifests {
     /// False for an object of the cluster from whose back-up this one was restored. That cluster may have deleted it.
     pub(crate) fn is_own(&self, name: &str) -> bool {
         names::is_of(self.cluster, name)
+    }
+
+    /// True if the log still has the manifest from the back-up.
+    pub(crate) fn is_inherited(&self, log: &RemoteLog) -> bool {
+        names::is_inherited(self.cluster, log)
     }
 
     /// The manifest of a log. Unless it [is our own](Self::is_own), it may list records behind the end of the log.
@@ -61,15 +68,48 @@ async fn read(store: &Store, name: &str) -> Result<Manifest, StoreError> {
     Manifest::from_bytes(&store.get(name, None).await?).ok_or_else(|| store.damaged(name))
 }
 
-/// The original cluster went on after the back-up, and has replaced this manifest. Its latest one lists all that is left.
+/// The original cluster went on after the back-up. It has replaced this manifest, or has moved the objects of this page into
+/// its manifest. Returns the objects that are left.
 async fn successor(store: &Store, name: &str) -> Result<Manifest, StoreError> {
+    let version = |name: &str| Origin::of(name).map(|origin| origin.version);
     store.verify().await?;
-    let Some((folder, _)) = name.rsplit_once('/').filter(|_| name.ends_with(names::MANIFEST)) else {
-        return Ok(Manifest::default());
-    };
-    let manifests = store.list(folder).await?.into_iter().filter(|name| name.ends_with(names::MANIFEST));
-    match manifests.max_by_key(|name| Origin::of(name)) {
-        Some(latest) => read(store, &latest).await,
-        None => Ok(Manifest::default()),
+    let mut later = store.list(name.rsplit_once('/').map_or(name, |(folder, _)| folder)).await?;
+    // A directory that is not mounted looks empty.
+    store.verify().await?;
+    later.retain(|other| other.ends_with(names::MANIFEST) && version(other) >= version(name));
+    // The newest one may never be committed, so the one that has kept the most records comes first.
+    later.sort_by_key(|other| {
+        (names::offsets(other).map(|offsets| offsets.start), Reverse(Origin::of(other)))
+    });
+    for other in later {
+        if name.ends_with(names::PAGE) {
+            let manifest = read(store, &other).await?;
+            if manifest.entries.iter().all(|entry| entry.name != name) {
+                return objects_among(store, manifest, names::offsets(name).unwrap_or_default()).await;
+            }
+        } else if version(&other) > version(name) {
+            return read(store, &other).await;
+        }
     }
+    Ok(Manifest::default())
+}
+
+/// The objects of a manifest that have some of these offsets, as a page.
+async fn objects_among(
+    store: &Store,
+    manifest: Manifest,
+    offsets: Range<u64>,
+) -> Result<Manifest, StoreError> {
+    let overlaps =
+        |entry: &Entry| entry.blocks.iter().any(|it| it.from < offsets.end && it.to > offsets.start);
+    let mut entries = Vec::new();
+    for entry in manifest.entries {
+        if !entry.is_page {
+            entries.push(entry);
+        } else if overlaps(&entry) {
+            entries.extend(read(store, &entry.name).await?.entries);
+        }
+    }
+    entries.retain(overlaps);
+    Ok(Manifest { entries })
 }

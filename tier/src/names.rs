@@ -2,12 +2,14 @@
 //!
 //! ```text
 //!   CLUSTER/marker-RANDOM
+//!   CLUSTER/claims/GENERATION-RANDOM
 //!   CLUSTER/TOPIC_ID/PARTITION/VERSION-EPOCH-FROM-TO-RANDOM.{records,page,manifest}
 //! ```
 
 use std::ops::Range;
 
 use plimsoll_proto::ids::{ClusterId, LeaderEpoch, PartitionId};
+use plimsoll_proto::v1::{RemoteLog, StoreClaim};
 
 pub(crate) const RECORDS: &str = "records";
 pub(crate) const PAGE: &str = "page";
@@ -35,11 +37,17 @@ impl Origin {
             self.version, self.epoch, offsets.start, offsets.end
         )
     }
+}
 
-    /// True if the commit can no longer happen once the partition has reached `present`.
-    pub(crate) fn is_over(self, present: Self) -> bool {
-        self.version <= present.version || self.epoch < present.epoch
-    }
+/// The offsets in the name of an object of a partition.
+pub(crate) fn offsets(name: &str) -> Option<Range<u64>> {
+    let mut parts = name.rsplit('/').next()?.split('-').skip(2);
+    Some(parts.next()?.parse().ok()?..parts.next()?.parse().ok()?)
+}
+
+/// True if the name lies directly in the folder.
+pub(crate) fn is_in(folder: &str, name: &str) -> bool {
+    name.rsplit_once('/').is_some_and(|(parent, _)| parent == folder)
 }
 
 pub(crate) fn folder(cluster: ClusterId, partition: &PartitionId) -> String {
@@ -50,6 +58,20 @@ pub(crate) fn marker(cluster: ClusterId, random: u64) -> String {
     format!("{cluster}/marker-{random:016x}")
 }
 
+pub(crate) fn claims(cluster: ClusterId) -> String {
+    format!("{cluster}/claims")
+}
+
+pub(crate) fn claim(cluster: ClusterId, claim: StoreClaim) -> String {
+    format!("{}/{:012}-{:016x}", claims(cluster), claim.generation, claim.random)
+}
+
+/// `None` for a name that is no claim.
+pub(crate) fn claim_in(name: &str) -> Option<StoreClaim> {
+    let (generation, random) = name.rsplit('/').next()?.split_once('-')?;
+    Some(StoreClaim { generation: generation.parse().ok()?, random: u64::from_str_radix(random, 16).ok()? })
+}
+
 /// The folder and the name of an object that only tests the store.
 pub(crate) fn probe(cluster: ClusterId, random: u64) -> (String, String) {
     (cluster.to_string(), format!("{cluster}/probe-{random:016x}"))
@@ -58,4 +80,9 @@ pub(crate) fn probe(cluster: ClusterId, random: u64) -> (String, String) {
 /// False for an object of the cluster from whose back-up this one was restored.
 pub(crate) fn is_of(cluster: ClusterId, name: &str) -> bool {
     name.split('/').next().and_then(|first| first.parse().ok()) == Some(cluster)
+}
+
+/// True if the log of a restored cluster still has the manifest from the back-up.
+pub(crate) fn is_inherited(cluster: ClusterId, log: &RemoteLog) -> bool {
+    !log.manifest.is_empty() && !is_of(cluster, &log.manifest)
 }

@@ -8,12 +8,22 @@ use plimsoll_proto::ids::{ClusterId, LeaderEpoch, PartitionId, TopicId};
 use plimsoll_proto::v1::RemoteLog;
 use tokio::sync::Semaphore;
 
+use crate::invariants::{self, JobError};
 use crate::manifests::Manifests;
 use crate::names::{self, Origin};
-use crate::{Store, StoreError};
+use crate::{Claims, Store, Violation};
 
 /// A sweep has all names of its partition in memory.
 const SWEEPS_AT_ONCE: usize = 2;
+
+/// The topics in one version of the metadata. A topic that is in neither set keeps its objects.
+#[derive(Clone, Debug, Default)]
+pub struct TopicIds {
+    /// The topics that exist.
+    pub live: BTreeSet<TopicId>,
+    /// The topics that were deleted.
+    pub deleted: BTreeSet<TopicId>,
+}
 
 /// Sweeps folders. Clones share the limit of sweeps at a time.
 #[derive(Clone)]
@@ -21,6 +31,7 @@ pub struct Sweeper {
     store: Store,
     cluster: ClusterId,
     manifests: Arc<Manifests>,
+    claims: Arc<Claims>,
     turns: Arc<Semaphore>,
 }
 
@@ -33,52 +44,79 @@ impl Sweeper {
         (pause * 3).min(Duration::from_secs(24 * 3600))
     }
 
-    pub(crate) fn new(store: Store, cluster: ClusterId, manifests: Arc<Manifests>) -> Self {
-        Self { store, cluster, manifests, turns: Arc::new(Semaphore::new(SWEEPS_AT_ONCE)) }
+    pub(crate) fn new(
+        store: Store,
+        cluster: ClusterId,
+        manifests: Arc<Manifests>,
+        claims: Arc<Claims>,
+    ) -> Self {
+        Self { store, cluster, manifests, claims, turns: Arc::new(Semaphore::new(SWEEPS_AT_ONCE)) }
     }
 
-    /// Deletes all objects of the topics that `is_deleted` names. A topic that the metadata just does not know must keep them.
+    /// Deletes all objects of the deleted topics, and retries whatever fails. Cancel safe.
     ///
     /// # Errors
-    /// [`StoreError`]; call it again.
-    pub async fn deleted_topics(&self, is_deleted: impl Fn(TopicId) -> bool) -> Result<(), StoreError> {
+    /// [`Violation`]; do not call it again.
+    pub async fn deleted_topics(&self, topics: &TopicIds) -> Result<(), Violation> {
+        self.store.persist_job(|| self.empty_folders(topics)).await
+    }
+
+    async fn empty_folders(&self, topics: &TopicIds) -> Result<(), JobError> {
         self.store.verify().await?;
-        for topic in self.store.list(&self.cluster.to_string()).await? {
-            if topic.rsplit('/').next().and_then(|id| id.parse().ok()).is_some_and(&is_deleted) {
-                for partition in self.store.list(&topic).await? {
-                    self.store.delete(&self.store.list(&partition).await?).await?;
-                }
+        for folder in self.list(&self.cluster.to_string()).await? {
+            let id = folder.rsplit('/').next().and_then(|id| id.parse::<TopicId>().ok());
+            let Some(id) = id.filter(|id| topics.deleted.contains(id)) else { continue };
+            invariants::require(!topics.live.contains(&id), || {
+                format!("the deleted topic {id} still exists")
+            })?;
+            for partition in self.list(&folder).await? {
+                self.claims.delete(&self.list(&partition).await?).await?;
             }
         }
         Ok(())
     }
 
-    /// Deletes the objects that no manifest will ever list. `committed` returns the log and the leader epoch from one version
-    /// of the metadata, of any age.
+    /// Deletes the objects that no manifest will ever list. `committed` returns the log from metadata of any age,
+    /// in which this node has been elected for `epoch`.
     pub(crate) async fn partition(
         &self,
         partition: PartitionId,
-        committed: impl Fn() -> Option<(RemoteLog, LeaderEpoch)>,
-    ) -> Result<(), StoreError> {
+        epoch: LeaderEpoch,
+        committed: impl Fn() -> Option<RemoteLog>,
+    ) -> Result<(), JobError> {
         let _turn = self.turns.acquire().await;
-        let listed = self.store.list(&names::folder(self.cluster, &partition)).await?;
-        let Some((log, epoch)) = committed() else { return Ok(()) };
-        let present = Origin { version: log.version, epoch };
-        let is_over = |name: &String| Origin::of(name).is_some_and(|origin| origin.is_over(present));
+        let listed = self.list(&names::folder(self.cluster, &partition)).await?;
+        let Some(log) = committed() else { return Ok(()) };
+        invariants::none_ahead(Origin { version: log.version, epoch }, &listed)?;
+        // An object for the next version stays, even if its epoch is over. A copy of the cluster can't tell it from one
+        // that the original has committed.
+        let is_over = |name: &String| Origin::of(name).is_some_and(|origin| origin.version <= log.version);
         let mut unused: BTreeSet<String> = listed.into_iter().filter(is_over).collect();
         unused.remove(&log.manifest);
         if unused.is_empty() {
             return Ok(());
         }
         let manifest = self.manifests.of(&log).await?;
+        invariants::manifest_of(&log, &manifest)?;
         for entry in &manifest.entries {
             unused.remove(&entry.name);
-            if entry.is_page {
-                for object in &self.manifests.named(&entry.name).await?.entries {
+            // The page of another cluster lists no object of this one.
+            if entry.is_page && self.manifests.is_own(&entry.name) {
+                let page = self.manifests.named(&entry.name).await?;
+                invariants::page_of(entry, &page)?;
+                for object in &page.entries {
                     unused.remove(&object.name);
                 }
             }
         }
-        self.store.delete(&Vec::from_iter(unused)).await
+        Ok(self.claims.delete(&Vec::from_iter(unused)).await?)
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<String>, JobError> {
+        let mut listed = self.store.list(folder).await?;
+        // Some stores list a folder as an object within itself.
+        listed.retain(|name| name != folder);
+        invariants::within(folder, &listed)?;
+        Ok(listed)
     }
 }

@@ -87,6 +87,11 @@ codes! {
         effect "While it leads, no topics are created or altered. Votes, elections, deletions and changes of volume states still work."
         remedy "Make room on the disk of that controller. It recovers automatically."
         next "plimsoll cluster status";
+    MetadataNearFull "METADATA_NEARFULL" Degraded
+        cause "The metadata takes 90 % or more of its room in the journal of a controller."
+        effect "At 100 %, the controllers refuse new topics, partitions and replicas. Beyond that, the journal may overflow, which stops all changes of the cluster."
+        remedy "Restart one controller after the other with a larger journal_bytes, or delete topics."
+        next "plimsoll cluster status";
     SpuOffline "SPU_OFFLINE" Critical
         cause "A storage node has sent no heartbeat for too long, or its port refuses connections."
         effect "In-sync replicas on other nodes lead its partitions, which have one copy less."
@@ -140,8 +145,13 @@ codes! {
     ObjectStoreFailed "OBJECT_STORE_FAILED" Critical
         cause "A storage node can't use the object store. The finding has the error of the store."
         effect "No record is lost. Topics with remote storage keep new records on their disks until those are full, and consumers wait for old records."
-        remedy "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically."
+        remedy "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically. A cluster that was started from a back-up needs `plimsoll cluster restore`."
         next "plimsoll doctor";
+    TieringStopped "TIERING_STOPPED" Critical
+        cause "A storage node was about to delete objects or uploaded records, but found that they do not agree with the metadata. The finding names the job and the rule."
+        effect "The job has deleted nothing, and has stopped. Records or objects stay, so a disk or the object store may fill. The node serves as before."
+        remedy "If the cluster was started from a back-up, stop it and run `plimsoll cluster restore`. Otherwise put back the objects that were changed, or report a bug. A restart of the node starts the job again."
+        next "plimsoll disk";
     DiskFull "DISK_FULL" Critical
         cause "A volume has less free space than its read-only mark, or a write failed with ENOSPC."
         effect "It refuses new records with DISK_FULL. Reads, deletions and control still work. If a partition has an in-sync copy on another node, that node leads it."

@@ -161,6 +161,11 @@ fn controllers(picture: &Picture<'_>, found: &mut Found) {
         let name = format!("{all} controllers");
         found.add(Code::ControllerNoQuorum, member(name, "none of them leads"), Vec::new());
     }
+    let percent = status.metadata_bytes.saturating_mul(100).checked_div(status.metadata_bytes_max);
+    if let Some(percent) = percent.filter(|percent| *percent >= 90) {
+        let detail = format!("takes {percent} % of its room");
+        found.add(Code::MetadataNearFull, member("the metadata".to_owned(), &detail), Vec::new());
+    }
     for controller in &status.controllers {
         let name = format!("controller {} at {}", controller.controller_id, controller.address);
         // Without a leader it is not known which controllers are reachable.

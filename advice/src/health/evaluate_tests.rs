@@ -167,6 +167,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             w.status.controllers[1].failure = "its data directory was replaced".to_owned();
         }),
         (Code::ControllerDisk, |w| w.status.controllers[1].disk_full = true),
+        (Code::MetadataNearFull, |w| (w.status.metadata_bytes, w.status.metadata_bytes_max) = (9, 10)),
         (Code::SpuOffline, |w| w.info().state = SpuState::Offline.into()),
         (Code::SpuOutOfService, |w| w.info().duty = SpuDuty::Cordoned.into()),
         (Code::SpuSuspect, |w| w.info().state = SpuState::Suspect.into()),
@@ -186,6 +187,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             w.info().volumes[0].state = VolumeState::Stalled.into();
         }),
         (Code::ObjectStoreFailed, |w| w.facts().remote.get_or_insert_default().failure = "503".to_owned()),
+        (Code::TieringStopped, |w| w.facts().remote.get_or_insert_default().stopped_job = "x".to_owned()),
         (Code::DiskFull, |w| level(w, DiskLevel::ReadOnly, DiskCause::Bytes, GIB)),
         (Code::DiskInodes, |w| level(w, DiskLevel::Reclaim, DiskCause::Inodes, 60 * GIB)),
         (Code::DiskNearFull, |w| level(w, DiskLevel::Reclaim, DiskCause::Bytes, 14 * GIB)),

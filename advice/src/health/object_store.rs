@@ -1,4 +1,4 @@
-//! Storage nodes that can't use the object store.
+//! Storage nodes that can't use the object store, or have stopped a job for it.
 
 use plimsoll_client::{SpuState, SpuStatus};
 
@@ -7,10 +7,16 @@ use super::evaluate::{Found, Member};
 
 pub(super) fn look(spu: &SpuStatus, found: &mut Found) {
     let Some(info) = spu.info.as_ref().filter(|info| info.state() != SpuState::Offline) else { return };
-    let mut reports = spu.volumes.iter().filter_map(|facts| facts.remote.as_ref());
-    if let Some(remote) = reports.find(|remote| !remote.failure.is_empty()) {
-        let member =
-            Member { name: format!("spu {}", info.spu_id), detail: remote.failure.clone(), since_ms: None };
-        found.add(Code::ObjectStoreFailed, member, Vec::new());
+    let reports = || spu.volumes.iter().filter_map(|facts| facts.remote.as_ref());
+    let member = |detail: &str| Member {
+        name: format!("spu {}", info.spu_id),
+        detail: detail.to_owned(),
+        since_ms: None,
+    };
+    if let Some(remote) = reports().find(|remote| !remote.failure.is_empty()) {
+        found.add(Code::ObjectStoreFailed, member(&remote.failure), Vec::new());
+    }
+    if let Some(remote) = reports().find(|remote| !remote.stopped_job.is_empty()) {
+        found.add(Code::TieringStopped, member(&remote.stopped_job), Vec::new());
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use plimsoll_client::{OnFull, Record, TopicConfig};
 
-use super::bars::{Bar, EVERY_PARTITION, NO_REROUTE, NOTHING_FILLS, Without};
-use super::many_full::refused_for_good;
+use super::bars::NOTHING_FILLS;
+use super::many_full::{AT_ONCE, refused_for_good, writable_after};
 use super::run::{Run, TOPIC, millis};
 use super::{DISK_BYTES, Scenario};
 use crate::cluster::Topology;
@@ -17,13 +17,6 @@ const STORE: &str = "store";
 const ARCHIVE: &str = "archive";
 const VALUE_BYTES: usize = 16 << 10;
 const IN_FLIGHT_MAX: usize = 512;
-
-const UPLOADS_MAKE_ROOM: Without = &[
-    (Bar::Detect, "several disks fill at once; see leader-full"),
-    NO_REROUTE,
-    (Bar::Recover, "uploads make the room; store_back_to_ack_ms counts from the return of the store"),
-    EVERY_PARTITION,
-];
 
 pub(super) fn scenarios() -> Vec<Scenario> {
     vec![
@@ -37,7 +30,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
             Box::pin(stopped(run))
         })
         .on(nodes)
-        .without(UPLOADS_MAKE_ROOM)
+        .without(AT_ONCE)
         .within(Duration::from_secs(300)),
     ]
 }
@@ -105,9 +98,7 @@ async fn stopped(run: &mut Run) -> anyhow::Result<()> {
 
     std::fs::rename(&away, &store)?;
     let back = run.now();
-    run.lifted(back);
-    let again = run.until(Duration::from_secs(20), |run| run.first_ack(back, |_| true).is_some()).await;
-    run.figure("store_back_to_ack_ms", again.map(|at| millis(at.saturating_sub(back))), Some(5_000));
+    writable_after(run, back).await;
     for spu in 1..=3 {
         run.end_episode(spu, from).await?;
     }

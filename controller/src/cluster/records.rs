@@ -35,6 +35,8 @@ use super::state::ClusterState;
 
 const VERSION: u8 = 1;
 const SNAPSHOT_MAGIC: &[u8; 4] = b"PLSN";
+/// Most bytes that the record of an event adds to it in a snapshot.
+const EVENT_FRAME_BYTES: usize = 26;
 
 /// The stored state can't be read: its bytes are damaged or a newer build wrote them. The caller refuses to
 /// start, or takes a snapshot from another controller; it never goes on with an empty state.
@@ -229,6 +231,18 @@ impl ClusterState {
         snapshot.extend_from_slice(&checksum(&body).to_be_bytes());
         snapshot.extend_from_slice(&body);
         snapshot
+    }
+
+    /// As [`Self::encode_snapshot`], but with only the newest events, within `event_bytes_max`. No entry depends on them.
+    pub fn encode_snapshot_within(&self, event_bytes_max: u64) -> Vec<u8> {
+        let mut left = usize::try_from(event_bytes_max).ok();
+        let fitting = self.events.iter().rev().take_while(|event| {
+            left = left.and_then(|left| left.checked_sub(EVENT_FRAME_BYTES + event.encoded_len()));
+            left.is_some()
+        });
+        let mut shortened = self.clone();
+        shortened.events.drain(..self.events.len() - fitting.count());
+        shortened.encode_snapshot()
     }
 
     /// Reads a snapshot.

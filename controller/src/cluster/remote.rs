@@ -83,8 +83,12 @@ fn next_store(
     request: &v1::ChangeRemoteRequest,
     (since_index, since_ms): (u64, u64),
 ) -> Option<v1::ObjectStoreInfo> {
-    let offered = || request.store.clone().map(|store| v1::ObjectStoreInfo { fault: None, ..store });
+    let offered =
+        || request.store.clone().map(|store| v1::ObjectStoreInfo { fault: None, claim: None, ..store });
     let mut store = state.object_store.clone().or_else(offered)?;
+    let next_generation = store.claim.unwrap_or_default().generation.checked_add(1);
+    let claim = request.claim.filter(|claim| Some(claim.generation) == next_generation);
+    store.claim = claim.filter(|_| state.feature_level.has(Feature::StoreClaims)).or(store.claim);
     let Some(failure) = &request.failure else { return Some(store) };
     let (first_spu_id, reason) = (request.spu_id, failure.clone());
     let new = v1::ObjectStoreFault { spu_ids: Vec::new(), first_spu_id, reason, since_index, since_ms };

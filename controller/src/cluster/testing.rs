@@ -3,7 +3,7 @@
 use plimsoll_proto::ids::{Incarnation, PartitionId, SpuId, TopicId, VolumeId};
 use plimsoll_proto::v1::{self, entry::Change};
 
-use super::{Applied, ClusterState, Effect, Mismatch, Outcome, Partition, RULES_VERSION};
+use super::{Applied, ClusterState, Effect, Growth, Mismatch, Outcome, Partition, RULES_VERSION, footprint};
 
 /// A cluster state to which tests apply entries one by one.
 #[derive(Clone, Debug)]
@@ -39,11 +39,16 @@ impl Cluster {
         cluster
     }
 
+    /// Also checks that the entry keeps within the room that its kind may take.
     pub(crate) fn apply(&mut self, change: Change) -> Applied {
         self.index += 1;
+        let (growth, before) = (Growth::of(&change), footprint(&self.state));
         let time_ms = self.index * 1000;
         let entry = v1::Entry { rules: RULES_VERSION, time_ms, change: Some(change), ..Default::default() };
-        self.state.apply(self.index, &entry)
+        let applied = self.state.apply(self.index, &entry);
+        let after = footprint(&self.state);
+        assert!(growth != Growth::Reserved || after <= before, "no room is reserved for {entry:?}");
+        applied
     }
 
     pub(crate) fn done(&mut self, change: Change) -> Effect {

@@ -380,3 +380,20 @@ async fn a_lost_metadata_store_is_rebuilt_and_a_lost_journal_is_not() {
     assert!(refused.err().expect("refused").to_string().contains("journal/a.log is missing"));
     end(sites).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_smallest_journal_limits_the_state() {
+    let mut sites = laid_out((0..3).map(|_| Host::real())).await;
+    for site in &mut sites[1..] {
+        site.journal_bytes = 4 << 20;
+        site.start().await;
+    }
+    propose(&sites).await;
+    sites[0].start().await;
+    applied(&sites[0], propose(&sites).await.index).await;
+    let (smallest, mut views) =
+        (sites[0].handle().view().journal_capacity, sites[leader(&sites).await].handle().watch());
+    let limited = views.wait_for(|view| view.budget == super::JournalBudget(smallest));
+    drop(sites[0].host.clock.timeout(LONG, limited).await.expect("the leader learns it").expect("it runs"));
+    end(sites).await;
+}

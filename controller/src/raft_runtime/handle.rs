@@ -11,8 +11,9 @@ use plimsoll_proto::v1::{self, entry::Change};
 use prost::Message as _;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::budget::JournalBudget;
 use super::disk_room::DiskRoom;
-use crate::cluster::{ClusterState, Outcome};
+use crate::cluster::{ClusterState, Growth, Outcome};
 
 /// Result of a proposal that was committed and applied on this controller.
 #[derive(Clone, Debug)]
@@ -49,6 +50,16 @@ pub enum ProposeError {
     NoRoomToGrow {
         /// Names the full disks, for people.
         why: String,
+    },
+    /// The state after the entry might not fit into the journal of a controller. Nothing was proposed; an operator must act.
+    #[error(
+        "the metadata would need {bytes} bytes, but the journals of the controllers have {limit} for it; restart each controller with a larger journal_bytes, or delete topics"
+    )]
+    MetadataFull {
+        /// Footprint of the state after the entry.
+        bytes: u64,
+        /// The limit for this kind of entry.
+        limit: u64,
     },
     /// Too many proposals wait to be committed. Nothing was proposed; the caller should retry with backoff.
     #[error("too many changes wait to be committed")]
@@ -125,6 +136,10 @@ pub struct View {
     pub peers: Vec<PeerStatus>,
     /// Health of this controller's journal.
     pub journal: JournalState,
+    /// Bytes that this controller's journal can hold.
+    pub journal_capacity: u64,
+    /// The limits that follow from the smallest journal that this controller knows of.
+    pub budget: JournalBudget,
     /// Free space on this controller's disk.
     pub disk: DiskRoom,
 }
@@ -177,8 +192,8 @@ pub(super) type Answer<T> = oneshot::Sender<Result<T, ProposeError>>;
 pub(super) enum Kind {
     /// None.
     Plain,
-    /// The entry enlarges the cluster state, so the disks need room.
-    Grows,
+    /// The entry creates or alters a topic, so the disks need room.
+    Topic,
     /// The entry changes the members, so the configuration of the `raft` library must change with it.
     Members { controller: u64, joins: bool },
 }
@@ -191,7 +206,7 @@ impl Kind {
                 | Change::AlterTopic(_)
                 | Change::AddPartitions(_)
                 | Change::AddReplicas(_),
-            ) => Self::Grows,
+            ) => Self::Topic,
             Some(Change::SetControllers(change)) => Self::of_members(change),
             _ => Self::Plain,
         }
@@ -212,9 +227,21 @@ impl Kind {
 
 /// Commands of handles to the Raft thread.
 pub(super) enum Command {
-    Propose { kind: Kind, proposal_id: [u8; 16], data: Vec<u8>, deadline: Duration, answer: Answer<Proposed> },
-    ReadBarrier { deadline: Duration, answer: Answer<u64> },
-    TransferLeader { to: ControllerId },
+    Propose {
+        kind: Kind,
+        growth: Growth,
+        proposal_id: [u8; 16],
+        data: Vec<u8>,
+        deadline: Duration,
+        answer: Answer<Proposed>,
+    },
+    ReadBarrier {
+        deadline: Duration,
+        answer: Answer<u64>,
+    },
+    TransferLeader {
+        to: ControllerId,
+    },
     Stop,
 }
 
@@ -266,6 +293,7 @@ impl RaftHandle {
         let mut proposal_id = [0u8; 16];
         proposal_id.copy_from_slice(&entry.proposal_id);
         let kind = Kind::of(&entry);
+        let growth = entry.change.as_ref().map_or(Growth::Reserved, Growth::of);
         let data = entry.encode_to_vec();
         let bytes = u64::try_from(data.len()).unwrap_or(u64::MAX);
         if bytes > self.entry_bytes_max {
@@ -273,7 +301,7 @@ impl RaftHandle {
         }
         let deadline = self.host.clock.now().saturating_add(timeout);
         let (answer, answered) = oneshot::channel();
-        self.submit(Command::Propose { kind, proposal_id, data, deadline, answer })?;
+        self.submit(Command::Propose { kind, growth, proposal_id, data, deadline, answer })?;
         self.answer(answered, timeout).await
     }
 

@@ -276,6 +276,7 @@ impl DataDir {
             opened.put(opened.slot)?;
             opened.put(opened.slot.next())?;
         }
+        FileJournal::enlarge(disk, settings, id.0)?;
         let journal = FileJournal::open(disk, settings, id.0)?;
         Ok((opened, journal))
     }

@@ -78,7 +78,13 @@ impl Linker {
                 tracing::error!(peer = %id, "this controller did not open a connection to another controller");
             }
         }
-        PeerLink { address: address.to_owned(), outgoing, last_heard: None, disk_full: false }
+        PeerLink {
+            address: address.to_owned(),
+            outgoing,
+            last_heard: None,
+            disk_full: false,
+            journal_capacity: None,
+        }
     }
 }
 

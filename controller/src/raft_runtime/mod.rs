@@ -17,12 +17,15 @@
 //! state and retries by itself. Nothing essential depends on RocksDB. It runs in a child process, because it
 //! aborts its process on a full disk.
 
+mod budget;
 #[cfg(test)]
 mod cluster_test;
 mod disk_room;
 mod election;
 #[cfg(test)]
 mod full_disk_test;
+#[cfg(test)]
+mod full_journal_test;
 mod handle;
 mod identity;
 pub mod journal;
@@ -33,6 +36,7 @@ mod node;
 mod parts;
 mod peers;
 mod pending;
+mod projection;
 mod propose;
 mod publish;
 mod recall;
@@ -49,6 +53,7 @@ mod thread;
 mod vantage;
 mod wire;
 
+pub use budget::JournalBudget;
 pub use disk_room::DiskRoom;
 pub use handle::{JournalState, PeerStatus, ProposeError, Proposed, RaftHandle, View};
 #[cfg(any(test, feature = "memory-metadata"))]

@@ -26,6 +26,7 @@ use super::members::Linker;
 use super::metadata::feed::MetadataFeed;
 use super::peers::{Outgoing, PeerEvent};
 use super::pending::Pending;
+use super::projection::Projection;
 use super::recall::{Memory, Standing};
 use super::service::Incoming;
 use super::settings::RaftSettings;
@@ -42,6 +43,8 @@ pub(super) struct PeerLink {
     pub(super) last_heard: Option<Duration>,
     /// True if the peer last reported too little disk space for more topics.
     pub(super) disk_full: bool,
+    /// Bytes that its journal can hold, if it has told.
+    pub(super) journal_capacity: Option<u64>,
 }
 
 /// Tells if the journal works, which decides if this peer takes part.
@@ -71,6 +74,8 @@ pub(super) struct Node {
     pub(super) state: ClusterState,
     /// Index and term of the last applied entry.
     pub(super) applied: (u64, u64),
+    /// Kept while entries that enlarge the state wait for their commit.
+    pub(super) projection: Option<Projection>,
     pub(super) state_changed: bool,
     pub(super) leader_since: Option<Duration>,
     pub(super) bootstrap_proposed_in: u64,
@@ -165,10 +170,11 @@ impl Node {
 
     /// Handles a message of a peer. `wire::decode` has checked it.
     pub(super) fn step(&mut self, incoming: Incoming, now: Duration) {
-        let Incoming { message, disk_full, heard } = incoming;
+        let Incoming { message, disk_full, journal_capacity, heard } = incoming;
         if let Some(peer) = self.peers.get_mut(&ControllerId(message.from)) {
             peer.last_heard = Some(now);
             peer.disk_full = disk_full;
+            peer.journal_capacity = journal_capacity;
         }
         if !matches!(self.health, Health::Healthy) {
             return;
@@ -217,6 +223,7 @@ impl Node {
         if self.propose_bootstrap() {
             self.drain_ready(now);
         }
+        self.projection.take_if(|projection| !projection.is_ahead(self.applied.0, self.raw.raft.term));
         self.relink();
         self.compact_when_due(now);
         self.publish(now);

@@ -127,6 +127,7 @@ impl PeerSender {
             to: self.peer.0.0,
             message,
             from_address: self.own.1.clone(),
+            journal_capacity: view.journal_capacity,
             disk_full: view.disk != DiskRoom::Ample,
             part: 0,
             parts: 0,

@@ -6,22 +6,21 @@ use std::time::Duration;
 use plimsoll_proto::ids::{ClusterId, ControllerId};
 use plimsoll_proto::v1::{self, entry::Change};
 use prost::Message as _;
+use raft::GetEntriesContext;
 
+use super::budget::JournalBudget;
 use super::handle::{Command, Kind, ProposeError};
 use super::journal::JournalError;
 use super::node::{Health, Node};
-use crate::cluster::{Controllers, rules_of};
-
-/// Entries that enlarge the cluster state must leave one part in this many of the journal free for other
-/// entries.
-const KEPT_FROM_GROWTH: u64 = 4;
+use super::projection::Projection;
+use crate::cluster::{Controllers, Growth, rules_of};
 
 impl Node {
     /// Handles a command. Returns false if the thread must stop.
     pub(super) fn command(&mut self, command: Command, now: Duration) -> bool {
         match command {
-            Command::Propose { kind, proposal_id, data, deadline, answer } => {
-                match self.propose(kind, data, now) {
+            Command::Propose { kind, growth, proposal_id, data, deadline, answer } => {
+                match self.propose(kind, growth, data, now) {
                     Ok(()) => self.pending.add_proposal(proposal_id, deadline, answer),
                     Err(error) => drop(answer.send(Err(error))),
                 }
@@ -64,7 +63,13 @@ impl Node {
         if self.pending.has_room() { Ok(()) } else { Err(ProposeError::Overloaded) }
     }
 
-    fn propose(&mut self, kind: Kind, data: Vec<u8>, now: Duration) -> Result<(), ProposeError> {
+    fn propose(
+        &mut self,
+        kind: Kind,
+        growth: Growth,
+        data: Vec<u8>,
+        now: Duration,
+    ) -> Result<(), ProposeError> {
         self.check_health()?;
         if !self.leads() {
             let leader = ControllerId(self.raw.raft.leader_id);
@@ -83,24 +88,53 @@ impl Node {
             return Err(ProposeError::Overloaded);
         }
         match kind {
-            Kind::Plain => {
-                self.make_room(data.len(), 0, now).inspect_err(|_| self.step_aside())?;
-                self.raw.propose(Vec::new(), data).map_err(|_| ProposeError::Overloaded)
-            }
-            Kind::Grows => {
-                let view = self.view.borrow().clone();
-                view.room_to_grow().map_err(|why| ProposeError::NoRoomToGrow { why })?;
-                let kept = self.raw.store().journal().fill().capacity / KEPT_FROM_GROWTH;
-                self.make_room(data.len(), kept, now).map_err(|_| ProposeError::NoRoomToGrow {
-                    why: "the journal of the leading controller is nearly full".to_owned(),
-                })?;
-                self.raw.propose(Vec::new(), data).map_err(|_| ProposeError::Overloaded)
+            Kind::Plain => {}
+            Kind::Topic => {
+                self.view.borrow().room_to_grow().map_err(|why| ProposeError::NoRoomToGrow { why })?
             }
             Kind::Members { controller, joins } => {
                 self.make_room(data.len(), 0, now)?;
-                self.propose_members(controller, joins, data)
+                return self.propose_members(controller, joins, data);
             }
         }
+        let projection = match growth {
+            Growth::Reserved => self.projection.take(),
+            Growth::Upkeep | Growth::Expansion => Some(self.admit(growth, &data, now)?),
+        };
+        let room = self.make_room(data.len(), 0, now);
+        if room.is_err() && kind == Kind::Plain {
+            self.step_aside();
+        }
+        room?;
+        self.raw.propose(Vec::new(), data).map_err(|_| ProposeError::Overloaded)?;
+        self.projection = projection;
+        Ok(())
+    }
+
+    /// Checks that every controller can store the state after this entry. Returns that state.
+    fn admit(&mut self, growth: Growth, data: &[u8], now: Duration) -> Result<Projection, ProposeError> {
+        let (applied, term) = (self.applied.0, self.raw.raft.term);
+        let kept = self.projection.take().filter(|projection| projection.is_ahead(applied, term));
+        let mut projection = kept.unwrap_or_else(|| Projection::new(self.state.clone(), applied, term));
+        let waiting =
+            self.raw.raft.raft_log.entries(projection.next_index(), None, GetEntriesContext::empty(false));
+        projection.follow(&waiting.map_err(|_| ProposeError::Overloaded)?);
+        let before = projection.footprint();
+        projection.apply(data);
+
+        let budget = self.budget();
+        let (bytes, limit) = (projection.footprint(), budget.footprint_max(growth));
+        // An earlier version, or a larger journal, may have accepted more. Upkeep then goes on while the real size allows it.
+        let is_overbooked = growth == Growth::Upkeep && before > limit;
+        let fits = bytes <= limit.max(before)
+            || (is_overbooked && self.make_room(data.len(), budget.entry_bytes(), now).is_ok());
+        if fits { Ok(projection) } else { Err(ProposeError::MetadataFull { bytes, limit }) }
+    }
+
+    /// The limits that follow from the smallest journal. A controller that this one has not heard from does not count.
+    pub(super) fn budget(&self) -> JournalBudget {
+        let others = self.peers.values().filter_map(|peer| peer.journal_capacity);
+        JournalBudget(others.fold(self.raw.store().journal().fill().capacity, u64::min))
     }
 
     /// Tries to hand the leadership over when this leader's journal is full: another controller may have a
@@ -130,17 +164,13 @@ impl Node {
         if now < self.compact_at {
             return Err(refused);
         }
-        self.compact_at = now.saturating_add(self.settings.disk_retry);
         match self.compact(0) {
-            Ok(()) if needed <= self.raw.store().journal().fill().room() => Ok(()),
-            Ok(()) => Err(refused),
-            Err(error) => {
-                if !error.is_retryable() {
-                    self.fail(error.to_string());
-                }
-                Err(refused)
-            }
+            Ok(()) if needed <= self.raw.store().journal().fill().room() => return Ok(()),
+            Err(error) if !error.is_retryable() => self.fail(error.to_string()),
+            Ok(()) | Err(_) => {}
         }
+        self.compact_at = now.saturating_add(self.settings.disk_retry);
+        Err(refused)
     }
 
     /// The first leader of a new or restored cluster proposes its identity. If two leaders do, the entry that is applied
@@ -255,9 +285,16 @@ impl Node {
         if self.applied.0 == 0 {
             return Ok(());
         }
-        let data = self.state.encode_snapshot();
+        let budget = self.budget();
+        let bytes = |snapshot: &[u8]| u64::try_from(snapshot.len()).unwrap_or(u64::MAX);
+        let mut data = self.state.encode_snapshot_within(budget.event_bytes(0));
+        if bytes(&data) > budget.footprint_max(Growth::Expansion) {
+            let other_bytes = bytes(&self.state.encode_snapshot_within(0));
+            data = self.state.encode_snapshot_within(budget.event_bytes(other_bytes));
+        }
+        let keep_bytes = self.settings.keep_bytes.min(budget.kept_entry_bytes());
         let store = self.raw.mut_store();
-        store.compact(self.applied.0, data, keep_entries, self.settings.keep_bytes)?;
+        store.compact(self.applied.0, data, keep_entries, keep_bytes)?;
         self.used_after_compaction = store.journal().fill().used;
         Ok(())
     }

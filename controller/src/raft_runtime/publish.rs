@@ -53,6 +53,8 @@ impl Node {
             leader_since: self.leader_since,
             peers: self.peer_statuses(now),
             journal: self.journal_state(),
+            journal_capacity: self.raw.store().journal().fill().capacity,
+            budget: self.budget(),
             disk: self.room,
         }
     }
@@ -85,6 +87,7 @@ fn differs(last: &View, next: &View) -> bool {
         || last.is_leader != next.is_leader
         || last.cluster_id != next.cluster_id
         || last.journal != next.journal
+        || last.budget != next.budget
         || !same_room(last.disk, next.disk)
         || last.peers != next.peers
 }

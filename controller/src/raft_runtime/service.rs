@@ -40,6 +40,7 @@ pub struct PeerService {
 pub(super) struct Incoming {
     pub(super) message: Message,
     pub(super) disk_full: bool,
+    pub(super) journal_capacity: Option<u64>,
     /// Last term and entry that the peer has seen of this controller.
     pub(super) heard: Standing,
 }
@@ -62,7 +63,9 @@ impl PeerService {
             .map_err(|why| Box::new(refused(message.from, why)))?;
         self.memory.note(&decoded);
         let heard = Standing { term: message.heard_term, index: message.heard_index };
-        match self.inbox.try_send(Incoming { message: decoded, disk_full: message.disk_full, heard }) {
+        let journal_capacity = Some(message.journal_capacity).filter(|bytes| *bytes > 0);
+        let incoming = Incoming { message: decoded, disk_full: message.disk_full, journal_capacity, heard };
+        match self.inbox.try_send(incoming) {
             Ok(()) => Ok(()),
             // The sender of a snapshot must know, so that it repeats it. The library repeats other messages
             // by itself.

@@ -237,6 +237,7 @@ fn build(parts: NodeInputs) -> Result<Box<Node>, StartError> {
         health: Health::Healthy,
         state: loaded.state,
         applied: loaded.applied,
+        projection: None,
         state_changed: true,
         leader_since: None,
         bootstrap_proposed_in: 0,
@@ -401,6 +402,8 @@ fn take_stored(recovered: &Recovered, stored: Stored) -> Result<Option<Loaded>, 
 
 fn blank_view(cluster_id: Option<ClusterId>) -> View {
     View {
+        journal_capacity: 0,
+        budget: super::JournalBudget::default(),
         state: Arc::new(ClusterState::empty()),
         cluster_id,
         applied_index: 0,

@@ -52,6 +52,9 @@ pub(super) fn from_propose(error: ProposeError) -> ErrorDetail {
             ErrorDetail::not_written(Reason::ControllerDisk, message).retry_after(retry_after)
         }
         ProposeError::NoRoomToGrow { why } => no_room_to_grow(why),
+        ProposeError::MetadataFull { .. } => {
+            ErrorDetail::not_written(Reason::ControllerDisk, message).retry_after(ROOM)
+        }
         ProposeError::Overloaded => {
             ErrorDetail::not_written(Reason::MemoryPressure, message).retry_after(ELECTION)
         }

@@ -81,6 +81,8 @@ mod tests {
             disk_full: false,
         };
         View {
+            journal_capacity: 0,
+            budget: Default::default(),
             state: Arc::new(cluster.state.clone()),
             cluster_id: cluster.state.cluster_id(),
             applied_index: 1,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use plimsoll_proto::remote::{self, CHANGES_MAX, NAME_BYTES_MAX};
+use plimsoll_proto::remote::{self, CHANGES_MAX, MANIFEST_NAME_BYTES_MAX, NAME_BYTES_MAX};
 use plimsoll_proto::v1::entry::Change;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 
@@ -23,16 +23,22 @@ pub(super) async fn change(
     request::sender(&view.state, asked.spu_id, asked.incarnation)?;
     view.state.feature_level().require(plimsoll_proto::feature::Feature::ObjectStore).map_err(|it| *it)?;
     let manifests = asked.changes.iter().filter_map(|change| Some(&change.next.as_ref()?.manifest));
-    let names = asked.store.iter().flat_map(|store| [&store.url, &store.marker]).chain(manifests);
+    let names = asked.store.iter().flat_map(|store| [&store.url, &store.marker]);
     if names.map(String::len).max() > Some(NAME_BYTES_MAX) || asked.changes.len() > CHANGES_MAX {
         let why = format!("a request has at most {CHANGES_MAX} changes, and a name {NAME_BYTES_MAX} bytes");
         return Err(answer::invalid(why));
+    }
+    if manifests.map(String::len).max() > Some(MANIFEST_NAME_BYTES_MAX) {
+        return Err(answer::invalid(format!(
+            "the name of a manifest has at most {MANIFEST_NAME_BYTES_MAX} bytes"
+        )));
     }
     asked.failure = asked.failure.as_deref().map(request::reason);
     if changes_remote(&view.state, &asked) {
         shared.propose(Change::ChangeRemote(asked)).await?;
     }
-    Ok(v1::ChangeRemoteResponse {})
+    let view = shared.current().await?;
+    Ok(v1::ChangeRemoteResponse { claim: object_store(&view.state).and_then(|store| store.claim) })
 }
 
 /// Refuses a node that names another place than the cluster. A node without the setting may join, so that an operator can

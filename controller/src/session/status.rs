@@ -8,6 +8,7 @@ use plimsoll_proto::v1;
 
 use super::shared::Shared;
 use super::{cluster_time, missing};
+use crate::cluster::{Growth, footprint};
 use crate::placement;
 use crate::raft_runtime::{JournalState, View};
 
@@ -26,6 +27,8 @@ pub(super) fn status(shared: &Shared, view: &View) -> v1::ClusterStatusResponse 
         partitions_without_leader: counts.without_leader,
         partitions_under_replicated: counts.under_replicated,
         partitions_below_min_in_sync: counts.below_min_in_sync,
+        metadata_bytes: footprint(state),
+        metadata_bytes_max: view.budget.footprint_max(Growth::Expansion),
         stale: false,
         no_quorum: false,
         enforcement: state.access().enforcement().into(),

@@ -11,9 +11,9 @@ use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::ids::ProducerId;
 use plimsoll_proto::reasons::passes_at_controllers;
-use plimsoll_proto::v1::ChangeRemoteRequest;
 use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::control_client::ControlClient;
+use plimsoll_proto::v1::{ChangeRemoteRequest, ChangeRemoteResponse};
 use plimsoll_proto::v1::{ErrorDetail, InitProducerRequest, Reason};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -143,14 +143,16 @@ impl Controllers {
     }
 
     /// Sends a change about the object store once. The metadata shows whether it had an effect.
-    pub(crate) async fn change_remote(&self, request: ChangeRemoteRequest) {
+    pub(crate) async fn change_remote(&self, request: ChangeRemoteRequest) -> Option<ChangeRemoteResponse> {
         let ask = |mut client: ControlClient<Channel>| {
             let request = request.clone();
             async move { client.change_remote(request).await }
         };
-        if let Err(error) = self.call(CHANGE_REMOTE_MAX, ask).await {
+        let answer = self.call(CHANGE_REMOTE_MAX, ask).await;
+        if let Err(error) = &answer {
             tracing::debug!(%error, "the controllers did not take a change about the object store");
         }
+        answer.ok()
     }
 
     /// As [`Controllers::call`], for any service.

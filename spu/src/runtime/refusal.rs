@@ -269,6 +269,12 @@ pub(crate) fn shutting_down() -> ErrorDetail {
     ErrorDetail::not_written(Reason::ShuttingDown, "the node is shutting down").retry_after(SHORT_RETRY)
 }
 
+/// THROTTLED: the node can hold no more batches until an upload makes room.
+pub(crate) fn uploads_behind() -> ErrorDetail {
+    let why = "the producers of this topic are faster than its uploads to the object store";
+    ErrorDetail::not_written(Reason::Throttled, why).retry_after(MEMORY_RETRY)
+}
+
 /// MEMORY_PRESSURE: a bounded list is full.
 pub(crate) fn busy(what: &str) -> ErrorDetail {
     ErrorDetail::not_written(Reason::MemoryPressure, format!("too many {what}")).retry_after(SHORT_RETRY)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use plimsoll_proto::ids::{SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::SpuState;
-use plimsoll_tier::{Sweeper, Tier};
+use plimsoll_tier::{Sweeper, Tier, TopicIds};
 
 use super::Images;
 use crate::runtime::NodeHandle;
@@ -34,10 +34,20 @@ fn duty(image: &MetadataImage, me: SpuId) -> Option<TopicId> {
 
 /// Sweeps at once, and then ever more rarely: an upload may have been on its way.
 async fn sweep(node: &NodeHandle, tier: &Tier) {
-    let (mut pause, is_deleted) = (Sweeper::FIRST_PAUSE, |topic| node.metadata().deleted.contains(&topic));
+    let mut pause = Sweeper::FIRST_PAUSE;
     loop {
-        tier.store.persist(|| tier.sweeper.deleted_topics(is_deleted)).await;
+        let topics = topic_ids(&node.metadata());
+        if let Err(violation) = tier.sweeper.deleted_topics(&topics).await {
+            tier.store.stop_job("the sweep of deleted topics", violation).await;
+        }
         node.clock().sleep(pause).await;
         pause = Sweeper::pause_after(pause);
+    }
+}
+
+fn topic_ids(image: &MetadataImage) -> TopicIds {
+    TopicIds {
+        live: image.topics.keys().copied().collect(),
+        deleted: image.deleted.iter().copied().collect(),
     }
 }

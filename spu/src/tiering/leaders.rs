@@ -44,7 +44,10 @@ fn follow(
     node: &NodeHandle,
     tier: &Arc<Tier>,
 ) {
-    image.object_store.iter().for_each(|recorded| tier.store.follow(recorded));
+    if let Some(recorded) = &image.object_store {
+        tier.store.follow(recorded);
+        tier.claims.follow(recorded.claim.unwrap_or_default());
+    }
     let wanted = led_by(image, node.identity().0);
     running.retain(|partition, it| wanted.get(partition) == Some(&it.led.epoch));
     for (partition, epoch) in wanted {

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!  task "remote changes"   commits of uploads and deletions, many in one request
-//!  task "store reports"    the place of the store, and whether the node can use it
+//!  task "store reports"    the place of the store, the claim on it, and whether the node can use it
 //!  thread "object store"   uploads of each led partition, downloads, the objects of deleted topics
 //! ```
 

@@ -6,7 +6,7 @@ use plimsoll_host::Host;
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::remote::CHANGES_MAX;
 use plimsoll_proto::v1::{self, ChangeRemoteRequest, SpuState};
-use plimsoll_tier::Store;
+use plimsoll_tier::{ClaimRegistry, Store, Tier};
 use tokio::sync::mpsc;
 
 use super::Images;
@@ -16,8 +16,8 @@ use crate::runtime::NodeHandle;
 /// A shorter fault is not reported. Stores refuse single requests all the time.
 const LASTING: Duration = Duration::from_secs(3);
 const LOOK_AGAIN: Duration = Duration::from_millis(250);
-/// Pause between two readings of the marker. They find a fault while nothing is uploaded.
-const VERIFY_AGAIN: Duration = Duration::from_secs(5);
+/// After a start, the node knows no fault before it has tried for this time.
+const SURE_AFTER: Duration = Duration::from_secs(8);
 
 #[derive(Clone)]
 pub(super) struct Reports {
@@ -39,7 +39,7 @@ impl Reports {
     pub(super) async fn watch_store(self, mut images: Images) {
         match self.node.remote().tier() {
             Some(tier) => {
-                futures::join!(self.keep_verified(&tier.store, images), self.report(Some(&tier.store)));
+                futures::join!(self.keep_verified(tier, images), self.report(Some(&tier.store)));
             }
             None if images.wait_for(|image| image.object_store.is_some()).await.is_ok() => {
                 self.report(None).await;
@@ -48,8 +48,9 @@ impl Reports {
         }
     }
 
-    /// Records the store of this node as that of the cluster, unless it has one. Then reads its marker from time to time.
-    async fn keep_verified(&self, store: &Store, mut images: Images) {
+    /// Records the store of this node as that of the cluster, unless it has one. Then watches its marker and its claims.
+    async fn keep_verified(&self, tier: &Tier, mut images: Images) {
+        let store = &tier.store;
         if images.wait_for(|image| image.feature_level.has(Feature::ObjectStore)).await.is_err() {
             return;
         }
@@ -74,16 +75,12 @@ impl Reports {
                 () = offering => {}
             }
         }
-        loop {
-            store.persist(|| store.verify()).await;
-            self.host.clock.sleep(VERIFY_AGAIN).await;
-        }
+        futures::join!(store.watch(), Box::pin(tier.claims.keep(self)));
     }
 
     /// Keeps the workers, the log and the controllers informed.
     async fn report(&self, store: Option<&Store>) {
-        // After a start, the node knows no fault before it has tried for a while.
-        let sure_at = self.host.clock.now() + VERIFY_AGAIN + LASTING;
+        let sure_at = self.host.clock.now() + SURE_AFTER;
         let mut has_failed = false;
         loop {
             self.host.clock.sleep(LOOK_AGAIN).await;
@@ -120,10 +117,17 @@ impl Reports {
         named.contains(&self.node.identity().0.0) != fails || !named.iter().all(is_live)
     }
 
-    async fn send(&self, request: ChangeRemoteRequest) {
+    async fn send(&self, request: ChangeRemoteRequest) -> Option<v1::ChangeRemoteResponse> {
         let ((spu, incarnation), cluster_id) = (self.node.identity(), self.node.cluster_id().to_bytes());
         let request =
             ChangeRemoteRequest { cluster_id, spu_id: spu.0, incarnation: incarnation.0, ..request };
-        self.controllers.change_remote(request).await;
+        self.controllers.change_remote(request).await
+    }
+}
+
+impl ClaimRegistry for Reports {
+    async fn exchange(&self, next: Option<v1::StoreClaim>) -> Option<v1::StoreClaim> {
+        let answer = self.send(ChangeRemoteRequest { claim: next, ..Default::default() }).await?;
+        Some(answer.claim.unwrap_or_default())
     }
 }

@@ -120,8 +120,9 @@ pub(crate) async fn uploads_go_on_after_everything_has_expired(store: Store) -> 
     rig.has(300..600).await
 }
 
-pub(crate) async fn a_restored_cluster_leaves_the_original_alone(store: Store) -> Result<()> {
-    let mut original = Rig::start(&store, 1, config(1)).await?;
+/// A running cluster whose 300 records are evicted, and a back-up of it.
+async fn backed_up(store: &Store) -> Result<(Rig, Scratch)> {
+    let mut original = Rig::start(store, 1, config(1)).await?;
     original.produce(0..300).await?;
     original.evicted(300).await?;
     let (folder, backup) = (original.cluster.stop().await?, Scratch::new()?);
@@ -131,6 +132,34 @@ pub(crate) async fn a_restored_cluster_leaves_the_original_alone(store: Store) -
         );
     }
     original = Rig::of(Rig::cluster(folder, layout(1), &store.flags())?, None).await?;
+    Ok((original, backup))
+}
+
+pub(crate) async fn a_copy_without_a_restore_leaves_the_original_alone(store: Store) -> Result<()> {
+    let (original, mut backup) = backed_up(&store).await?;
+    original.produce(300..600).await?;
+    original.evicted(600).await?;
+    original.is_tidy(&store).await?;
+    let (objects, folder) = (original.objects(&store).await?, original.cluster.stop().await?);
+
+    for deletes_topic in [false, true] {
+        let copy = Rig::of(Rig::cluster(backup, layout(1), &store.flags())?, None).await?;
+        copy.produce(1000..1300).await?;
+        if deletes_topic {
+            copy.client.admin().delete_topic("t").await?;
+        }
+        copy.says(&["cluster", "health"], "another cluster with this id").await?;
+        assert_eq!(copy.objects(&store).await?, objects);
+        backup = copy.cluster.stop().await?;
+    }
+
+    let original = Rig::of(Rig::cluster(folder, layout(1), &store.flags())?, None).await?;
+    original.has(0..600).await?;
+    original.delete(&store).await
+}
+
+pub(crate) async fn a_restored_cluster_leaves_the_original_alone(store: Store) -> Result<()> {
+    let (original, backup) = backed_up(&store).await?;
     original.produce(300..600).await?;
     original.evicted(600).await?;
     original.is_tidy(&store).await?;

@@ -29,6 +29,8 @@ mod directory {
     cases! { Directory:
         life::records_move_and_every_reader_finds_them,
         life::a_node_that_names_another_place_is_refused,
+        life::a_copy_without_a_restore_leaves_the_original_alone,
+        life::a_restored_cluster_leaves_the_original_alone,
         faults::full_disks_name_the_store_and_recover_with_it,
         kafka::a_mixed_fetch_keeps_its_byte_limit,
         kafka::a_fetch_session_waits_for_downloads,
@@ -42,6 +44,7 @@ mod minio {
         life::the_start_is_readable_after_expiry_and_a_failover,
         life::uploads_go_on_after_everything_has_expired,
         life::a_restored_cluster_leaves_the_original_alone,
+        life::a_copy_without_a_restore_leaves_the_original_alone,
         faults::a_paused_leader_overwrites_nothing,
         faults::kills_after_each_step_leave_a_whole_log_and_no_orphan,
         faults::writes_that_succeed_with_an_error_count_once,

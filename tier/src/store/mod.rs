@@ -15,12 +15,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use plimsoll_host::Host;
 use plimsoll_host::retry::Backoff;
 use plimsoll_proto::ids::ClusterId;
 use plimsoll_proto::v1::ObjectStoreInfo;
+use tokio::sync::Notify;
 
-use crate::{names, size};
+use crate::invariants::JobError;
+use crate::{Violation, names, size};
 use faults::Faults;
 pub use settings::{Place, StoreSettings};
 
@@ -29,6 +32,12 @@ const GET_MAX: Duration = Duration::from_secs(20);
 const WRITE_MAX: Duration = Duration::from_secs(60);
 /// A list takes one request for each 1,000 objects.
 const LIST_MAX: Duration = Duration::from_secs(600);
+/// Longest pause before a retry.
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Pause between two readings of the marker. They find a fault while nothing is uploaded.
+const WATCH_PAUSE: Duration = Duration::from_secs(5);
+/// The same while the store is away. Full disks wait for its return, and only one task of a node asks so often.
+const WATCH_PAUSE_AWAY: Duration = Duration::from_millis(200);
 /// Most objects in one request to delete, as in S3.
 const DELETES_MAX: usize = 1000;
 /// Most characters of the store's own words in an error.
@@ -90,7 +99,10 @@ struct Inner {
     objects: Arc<dyn Objects>,
     /// The store of the cluster, once the metadata names it.
     recorded: OnceLock<ObjectStoreInfo>,
-    faults: Faults,
+    faults: Faults<StoreError>,
+    stopped_jobs: Faults<String>,
+    /// Ends the pauses of all retries.
+    returned: Notify,
     uploaded_bytes: AtomicU64,
     downloaded_bytes: AtomicU64,
     errors: AtomicU64,
@@ -104,7 +116,9 @@ impl Store {
             url,
             objects,
             recorded: OnceLock::new(),
-            faults: Faults::default(),
+            faults: Faults::new(),
+            stopped_jobs: Faults::new(),
+            returned: Notify::new(),
             uploaded_bytes: AtomicU64::new(0),
             downloaded_bytes: AtomicU64::new(0),
             errors: AtomicU64::new(0),
@@ -137,12 +151,40 @@ impl Store {
         self.0.faults.oldest().map(|(since, error)| (self.0.host.clock.now().saturating_sub(since), error))
     }
 
+    /// The job that a violated rule has stopped first, and that rule, for people.
+    pub fn stopped_job(&self) -> Option<String> {
+        self.0.stopped_jobs.oldest().map(|(_, words)| words)
+    }
+
+    /// Takes the place of a job that must not go on. Never returns. [`Store::stopped_job`] names the job until this is dropped.
+    pub async fn stop_job(&self, job: &str, violation: Violation) {
+        let stopped = self.0.stopped_jobs.begin(self.0.host.clock.now());
+        stopped.note(format!("{job}: {violation}"));
+        std::future::pending::<()>().await;
+    }
+
+    /// Reads the marker from time to time. When the store is back after a fault, all retries go on at once. Never returns.
+    pub async fn watch(&self) {
+        loop {
+            let mut attempts = 0_u64;
+            let verify = || {
+                attempts += 1;
+                self.verify()
+            };
+            self.retry(WATCH_PAUSE_AWAY, verify).await;
+            if attempts > 1 {
+                self.0.returned.notify_waiters();
+            }
+            self.0.host.clock.sleep(WATCH_PAUSE).await;
+        }
+    }
+
     /// Writes a new marker, and returns the record that makes this place the store of the cluster. Retries until it works.
     pub async fn offer(&self, cluster: ClusterId) -> ObjectStoreInfo {
         let marker = names::marker(cluster, self.0.host.random.next_u64());
         let text = Bytes::from_static(b"A Plimsoll cluster keeps records here. Do not delete this object.\n");
         self.persist(|| self.put(&marker, vec![text.clone()])).await;
-        ObjectStoreInfo { url: self.0.url.clone(), marker, fault: None }
+        ObjectStoreInfo { url: self.0.url.clone(), marker, fault: None, claim: None }
     }
 
     /// Takes the store that the cluster has recorded. It never changes.
@@ -190,20 +232,40 @@ impl Store {
     }
 
     /// Repeats work until it succeeds. Meanwhile [`Store::fault`] tells its error. Cancel safe.
-    pub async fn persist<T, F>(&self, mut work: impl FnMut() -> F) -> T
+    pub async fn persist<T, F>(&self, work: impl FnMut() -> F) -> T
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        self.retry(RETRY_PAUSE_MAX, work).await
+    }
+
+    /// As [`Store::persist`], but a violated rule ends the retries.
+    pub(crate) async fn persist_job<T, F>(&self, mut job: impl FnMut() -> F) -> Result<T, Violation>
+    where
+        F: Future<Output = Result<T, JobError>>,
+    {
+        let sort = |result| match result {
+            Ok(done) => Ok(Ok(done)),
+            Err(JobError::Violation(violation)) => Ok(Err(violation)),
+            Err(JobError::Store(error)) => Err(error),
+        };
+        self.persist(|| job().map(sort)).await
+    }
+
+    async fn retry<T, F>(&self, pause_max: Duration, mut work: impl FnMut() -> F) -> T
     where
         F: Future<Output = Result<T, StoreError>>,
     {
         let Host { clock, random, .. } = &self.0.host;
-        let mut pauses = Backoff::new(Duration::from_millis(50), Duration::from_secs(2), random);
+        let mut pauses = Backoff::new(Duration::from_millis(50), pause_max, random);
         let mut fault = None;
         loop {
-            let began = clock.now();
+            let (began, returned) = (clock.now(), self.0.returned.notified());
             match work().await {
                 Ok(done) => return done,
                 Err(error) => fault.get_or_insert_with(|| self.0.faults.begin(began)).note(error),
             }
-            clock.sleep(pauses.next_pause()).await;
+            let _ = clock.timeout(pauses.next_pause(), returned).await;
         }
     }
 
@@ -226,6 +288,11 @@ impl Store {
 
     pub(crate) async fn list(&self, folder: &str) -> Result<Vec<String>, StoreError> {
         self.limited(LIST_MAX, self.0.objects.list(folder)).await
+    }
+
+    /// As [`Store::list`], for a folder that one request can list.
+    pub(crate) async fn list_few(&self, folder: &str) -> Result<Vec<String>, StoreError> {
+        self.limited(GET_MAX, self.0.objects.list(folder)).await
     }
 
     pub(crate) async fn delete(&self, names: &[String]) -> Result<(), StoreError> {

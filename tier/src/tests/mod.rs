@@ -1,11 +1,13 @@
+mod copies;
+mod invariants;
 mod rig;
 
 use std::time::Duration;
 
 use plimsoll_proto::v1::{AbortedTransaction, RemoteLog};
 
-use crate::{Retention, StoreError, Wanted, size};
-use rig::{PARTITION, World, batch};
+use crate::{Retention, StoreError, TopicIds, Wanted, size};
+use rig::{PARTITION, World, batch, deleted};
 
 /// Long enough for the uploads, their deletions, and two sweeps.
 const SETTLED: Duration = Duration::from_secs(30);
@@ -46,7 +48,7 @@ async fn a_long_log_is_paged_read_searched_and_expired() {
 #[tokio::test(start_paused = true)]
 async fn a_kill_after_any_step_leaves_a_whole_log_and_no_orphan() {
     // The first steps are those of a round. The last ones are those of its deletions and of a sweep.
-    for (killed_ms, deletes_topic) in (1..25).chain(1995..2025).flat_map(|ms| [(ms, false), (ms, true)]) {
+    for (killed_ms, deletes_topic) in (1..27).chain(1995..2035).flat_map(|ms| [(ms, false), (ms, true)]) {
         let world = World::new();
         world.state().end = 3 * OBJECT;
         world.node(1).await.lead_for(SETTLED).await;
@@ -57,9 +59,9 @@ async fn a_kill_after_any_step_leaves_a_whole_log_and_no_orphan() {
         let next = world.node(1).await;
         assert_eq!(next.read_all(&log_of(&world)).await, Ok(Vec::new()), "killed after {killed_ms} ms");
         if deletes_topic {
-            assert_eq!(next.tier.sweeper.deleted_topics(|_| false).await, Ok(()));
+            assert_eq!(next.tier.sweeper.deleted_topics(&TopicIds::default()).await, Ok(()));
             assert!(!world.needed().is_empty());
-            assert_eq!(next.tier.sweeper.deleted_topics(|topic| topic == PARTITION.topic_id).await, Ok(()));
+            assert_eq!(next.tier.sweeper.deleted_topics(&deleted()).await, Ok(()));
             assert_eq!(world.names().first(), None, "killed after {killed_ms} ms");
         } else {
             next.lead_for(SETTLED).await;
@@ -70,7 +72,7 @@ async fn a_kill_after_any_step_leaves_a_whole_log_and_no_orphan() {
 
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_wakes_after_an_election_harms_nothing() {
-    for paused_ms in 1..14 {
+    for paused_ms in 1..16 {
         let world = World::new();
         world.state().end = 2 * OBJECT + 1;
         let (former, next) = (world.node(1).await, world.node(1).await);
@@ -100,7 +102,7 @@ async fn lost_answers_and_leftovers_do_not_count_towards_the_size() {
     world.state().retention = keeping(4 * OBJECT);
     world.state().loses_answers = true;
     for _ in 0..3 {
-        world.node(1).await.lead_for(Duration::from_millis(8)).await;
+        world.node(1).await.lead_for(Duration::from_millis(10)).await;
     }
     assert!(world.names().len() > 8 && world.needed().is_empty());
 
@@ -226,6 +228,24 @@ async fn a_restored_cluster_reads_what_the_original_has_left_and_deletes_none_of
     restored.lead_for(SETTLED).await;
     let log = log_of(&world);
     assert_eq!((log.start, log.end, restored.read_all(&log).await), (2 * OBJECT, 5 * OBJECT, Ok(Vec::new())));
-    assert_eq!(restored.tier.sweeper.deleted_topics(|_| true).await, Ok(()));
+    assert_eq!(restored.tier.sweeper.deleted_topics(&deleted()).await, Ok(()));
     assert_eq!(world.names(), of_original);
+}
+
+#[tokio::test(start_paused = true)]
+async fn uploads_go_on_as_soon_as_the_store_is_back() {
+    for away_ms in (10_000..12_000).step_by(250) {
+        let world = World::new();
+        let node = world.node(1).await;
+        world.state().end = OBJECT;
+        world.state().is_down = true;
+        let (clock, away) = (&world.host.clock, Duration::from_millis(away_ms));
+        let repair = async {
+            clock.sleep(away).await;
+            world.state().is_down = false;
+        };
+        let work = futures::future::join3(node.elected(), node.tier.store.watch(), repair);
+        let report = node.report_after(away + Duration::from_millis(250), work).await;
+        assert_eq!((report, log_of(&world).end), (None, OBJECT), "away for {away_ms} ms");
+    }
 }

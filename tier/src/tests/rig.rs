@@ -9,9 +9,12 @@ use bytes::Bytes;
 use plimsoll_host::{Clock, Host, Random, Task};
 use plimsoll_proto::batch::{BatchBuilder, Compression, RecordParts, iter_batches, stamp};
 use plimsoll_proto::ids::{ClusterId, LeaderEpoch, Offset, PartitionId, TopicId};
-use plimsoll_proto::v1::{AbortedTransaction, RemoteLog};
+use plimsoll_proto::v1::{AbortedTransaction, RemoteLog, StoreClaim};
 
-use crate::{Led, Local, Objects, Piece, ReadError, Retention, Store, StoreError, Tier, Wanted};
+use crate::{
+    ClaimRegistry, Led, Local, Objects, Piece, ReadError, Retention, Store, StoreError, Tier, TopicIds,
+    Wanted,
+};
 
 pub(super) const PARTITION: PartitionId = PartitionId { topic_id: TopicId([7; 16]), index: 0 };
 /// The partition gives this many records, each a batch, for one block.
@@ -27,6 +30,8 @@ pub(super) struct State {
     pub(super) downloads: Vec<u64>,
     pub(super) log: RemoteLog,
     pub(super) epoch: u32,
+    /// The offsets on the disk of the leader.
+    pub(super) start: u64,
     pub(super) end: u64,
     pub(super) aborted: Vec<AbortedTransaction>,
     pub(super) retention: Retention,
@@ -73,9 +78,14 @@ impl World {
         Node { tier, world: self.clone(), _loading: self.host.tasks.spawn("loading", loading) }
     }
 
-    /// The names of all objects but the markers.
+    /// The names of all objects but the markers and the claims.
     pub(super) fn names(&self) -> BTreeSet<String> {
-        self.state().objects.keys().filter(|name| !name.contains("marker")).cloned().collect()
+        self.state()
+            .objects
+            .keys()
+            .filter(|name| !name.contains("marker") && !name.contains("claims"))
+            .cloned()
+            .collect()
     }
 
     /// The objects that the committed log needs. Panics if the store lacks one.
@@ -151,9 +161,8 @@ pub(super) fn batch(offset: u64) -> Bytes {
 struct Leader<'a>(&'a World, u32);
 
 impl Led for Leader<'_> {
-    fn committed(&self) -> Option<(RemoteLog, LeaderEpoch)> {
-        let state = self.0.state();
-        Some((state.log.clone(), LeaderEpoch(state.epoch)))
+    fn committed(&self) -> Option<RemoteLog> {
+        Some(self.0.state().log.clone())
     }
 
     async fn woken(&self) {
@@ -162,7 +171,12 @@ impl Led for Leader<'_> {
 
     async fn state(&self) -> Option<Local> {
         let state = self.0.state();
-        Some(Local { remote: state.log.clone(), start: 0, due_to: state.end, retention: state.retention })
+        Some(Local {
+            remote: state.log.clone(),
+            start: state.start,
+            due_to: state.end,
+            retention: state.retention,
+        })
     }
 
     async fn read(&self, from: u64, to: u64) -> Piece {
@@ -179,6 +193,33 @@ impl Led for Leader<'_> {
             std::future::pending::<()>().await;
         }
     }
+}
+
+/// The controllers of one cluster, with their claim.
+#[derive(Default)]
+pub(super) struct Registry(Mutex<StoreClaim>);
+
+impl Registry {
+    pub(super) fn claim(&self) -> MutexGuard<'_, StoreClaim> {
+        self.0.lock().expect("no test panics with the lock")
+    }
+
+    pub(super) fn backed_up(&self) -> Self {
+        Self(Mutex::new(*self.claim()))
+    }
+}
+
+impl ClaimRegistry for Registry {
+    async fn exchange(&self, next: Option<StoreClaim>) -> Option<StoreClaim> {
+        let mut claim = self.claim();
+        *claim = next.filter(|next| next.generation == claim.generation + 1).unwrap_or(*claim);
+        Some(*claim)
+    }
+}
+
+/// Metadata in which the topic is deleted.
+pub(super) fn deleted() -> TopicIds {
+    TopicIds { deleted: [PARTITION.topic_id].into(), ..TopicIds::default() }
 }
 
 pub(super) struct Node {
@@ -198,6 +239,13 @@ impl Node {
     /// Is elected, and is killed after this time.
     pub(super) async fn lead_for(&self, time: Duration) {
         assert!(self.world.host.clock.timeout(time, Box::pin(self.elected())).await.is_err());
+    }
+
+    /// Does the work for this time. Returns the stopped job or the fault that the node reports at the end.
+    pub(super) async fn report_after(&self, time: Duration, work: impl Future) -> Option<String> {
+        let mut work = Box::pin(work);
+        assert!(self.world.host.clock.timeout(time, &mut work).await.is_err());
+        self.tier.store.stopped_job().or(self.tier.store.fault().map(|(_, error)| error.to_string()))
     }
 
     /// Reads a whole log, and compares each batch with the original. Returns the gaps.

@@ -4,9 +4,10 @@ use std::collections::VecDeque;
 
 use plimsoll_proto::v1::RemoteLog;
 
+use crate::Retention;
+use crate::invariants::{self, JobError};
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
-use crate::{Retention, StoreError};
 
 pub(super) struct Edit {
     /// Its first entry is no page, so its first block is the one that expires next.
@@ -24,9 +25,12 @@ impl Edit {
         manifests: &Manifests,
         log: &RemoteLog,
         retention: Retention,
-    ) -> Result<Self, StoreError> {
+    ) -> Result<Self, JobError> {
         let committed = manifests.of(log).await?;
-        let is_foreign = !log.manifest.is_empty() && !manifests.is_own(&log.manifest);
+        let is_foreign = manifests.is_inherited(log);
+        if !is_foreign {
+            invariants::manifest_of(log, &committed)?;
+        }
         let mut entries = VecDeque::from(committed.entries.clone());
         // The manifest of another cluster may go on behind this log. An object never lies across a committed end.
         while let Some(last) = entries.pop_back() {
@@ -44,6 +48,9 @@ impl Edit {
         while let Some(mut first) = entries.pop_front() {
             if first.is_page {
                 let page = manifests.named(&first.name).await?;
+                if manifests.is_own(&first.name) {
+                    invariants::page_of(&first, &page)?;
+                }
                 bytes = bytes - bytes_of(&first) + page.entries.iter().map(bytes_of).sum::<u64>();
                 page.entries.iter().rev().for_each(|object| entries.push_front(object.clone()));
                 first.blocks.clear();
@@ -65,6 +72,7 @@ impl Edit {
         for block in entries.iter_mut().flat_map(|entry| &mut entry.blocks) {
             block.appended_ms = retention.corrected(block.appended_ms);
         }
+        invariants::expiry(log, start, retention)?;
         let is_changed = is_foreign || retention.is_due(log) || start > log.start;
         Ok(Self { manifest: Manifest { entries: entries.into() }, start, unlisted, is_changed })
     }

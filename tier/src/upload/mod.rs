@@ -13,10 +13,11 @@ use plimsoll_proto::ids::{ClusterId, LeaderEpoch, PartitionId};
 use plimsoll_proto::v1::{AbortedTransaction, RemoteLog};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc};
 
+use crate::invariants::Commit;
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
 use crate::names::{self, Origin};
-use crate::{Retention, Store, Sweeper};
+use crate::{Claims, Retention, Store, Sweeper, Violation};
 use edit::Edit;
 use object::Object;
 
@@ -48,8 +49,10 @@ pub struct Local {
 
 impl Local {
     /// True if a round has work.
-    pub fn is_due(&self) -> bool {
-        self.from() < self.due_to || self.retention.is_due(&self.remote)
+    pub fn is_due(&self, cluster: ClusterId) -> bool {
+        self.from() < self.due_to
+            || self.retention.is_due(&self.remote)
+            || names::is_inherited(cluster, &self.remote)
     }
 
     fn from(&self) -> u64 {
@@ -77,8 +80,8 @@ pub enum Piece {
 
 /// A partition that this node leads in one epoch.
 pub trait Led: Sync {
-    /// The uploaded part and the leader epoch, from the latest metadata. `None` if the topic is gone.
-    fn committed(&self) -> Option<(RemoteLog, LeaderEpoch)>;
+    /// The uploaded part, from the latest metadata. `None` if the topic is gone.
+    fn committed(&self) -> Option<RemoteLog>;
     /// Waits until the partition may have work.
     fn woken(&self) -> impl Future<Output = ()> + Send;
     /// `None` if the replica does not lead at the moment.
@@ -95,6 +98,7 @@ pub struct Uploader {
     cluster: ClusterId,
     manifests: Arc<Manifests>,
     sweeper: Sweeper,
+    claims: Arc<Claims>,
     memory: Semaphore,
 }
 
@@ -105,46 +109,72 @@ struct Aim {
 }
 
 impl Uploader {
-    pub(crate) fn new(store: Store, cluster: ClusterId, manifests: Arc<Manifests>, sweeper: Sweeper) -> Self {
-        Self { store, cluster, manifests, sweeper, memory: Semaphore::new(OBJECTS_AT_ONCE) }
+    pub(crate) fn new(
+        store: Store,
+        cluster: ClusterId,
+        manifests: Arc<Manifests>,
+        sweeper: Sweeper,
+        claims: Arc<Claims>,
+    ) -> Self {
+        Self { store, cluster, manifests, sweeper, claims, memory: Semaphore::new(OBJECTS_AT_ONCE) }
     }
 
     /// Works for one partition, and retries whatever fails. Never returns; drop it when the epoch ends. That is safe at
-    /// any moment.
+    /// any moment. A violated rule [stops](Store::stopped_job) all work for the partition.
     pub async fn run(&self, partition: PartitionId, epoch: LeaderEpoch, led: &impl Led) {
         let ((unlisted, queued), sweep_soon) = (mpsc::channel(DELETIONS_QUEUED), Notify::new());
-        let rounds = async {
-            loop {
-                let is_adopted =
-                    |log: &RemoteLog| log.manifest.is_empty() || self.manifests.is_own(&log.manifest);
-                let Some(local) = led.state().await.filter(|it| it.is_due() || !is_adopted(&it.remote))
-                else {
-                    led.woken().await;
-                    continue;
-                };
-                let origin = Origin { version: local.remote.version + 1, epoch };
-                let aim = Aim { folder: names::folder(self.cluster, &partition), origin };
-                let names = Box::pin(self.round(led, &aim, local)).await;
-                let is_stuck = names.is_none();
-                if names.is_none_or(|names| unlisted.try_send(names).is_err()) {
-                    sweep_soon.notify_one();
-                }
-                if is_stuck {
-                    self.store.host().clock.sleep(STUCK_PAUSE).await;
-                }
+        let work = futures::future::try_join3(
+            self.rounds(partition, epoch, led, unlisted, &sweep_soon),
+            self.delete(queued).map(Ok),
+            Box::pin(self.sweep(partition, epoch, led, &sweep_soon)),
+        );
+        if let Err(violation) = work.await {
+            self.store.stop_job(&format!("uploads and expiry of {partition}"), violation).await;
+        }
+    }
+
+    async fn rounds(
+        &self,
+        partition: PartitionId,
+        epoch: LeaderEpoch,
+        led: &impl Led,
+        unlisted: mpsc::Sender<Vec<String>>,
+        sweep_soon: &Notify,
+    ) -> Result<(), Violation> {
+        // The objects of a former leader, or of a round that was given up, are useless only after the next commit.
+        let mut may_have_orphans = true;
+        loop {
+            let Some(local) = led.state().await.filter(|local| local.is_due(self.cluster)) else {
+                led.woken().await;
+                continue;
+            };
+            let origin = Origin { version: local.remote.version + 1, epoch };
+            let aim = Aim { folder: names::folder(self.cluster, &partition), origin };
+            let Some(names) = Box::pin(self.round(led, &aim, local)).await? else {
+                may_have_orphans = true;
+                self.store.host().clock.sleep(STUCK_PAUSE).await;
+                continue;
+            };
+            may_have_orphans |= unlisted.try_send(names).is_err();
+            if std::mem::take(&mut may_have_orphans) {
+                sweep_soon.notify_one();
             }
-        };
-        futures::join!(rounds, self.delete(queued), Box::pin(self.sweep(partition, led, &sweep_soon)));
+        }
     }
 
     /// Returns the objects that the commit has made useless. `None` if nothing was committed.
-    async fn round(&self, led: &impl Led, aim: &Aim, local: Local) -> Option<Vec<String>> {
+    async fn round(&self, led: &impl Led, aim: &Aim, local: Local) -> Result<Option<Vec<String>>, Violation> {
         let (store, before) = (&self.store, &local.remote);
         store.persist(|| store.verify()).await;
-        let mut edit = store.persist(|| Edit::begin(&self.manifests, before, local.retention)).await;
+        store.persist(|| self.claims.confirm()).await;
+        let mut edit = store.persist_job(|| Edit::begin(&self.manifests, before, local.retention)).await?;
+        if self.manifests.is_inherited(before) {
+            let Some(objects) = self.upload_again(led, aim, &local, &edit).await else { return Ok(None) };
+            edit.manifest.entries.splice(..0, objects);
+        }
         let (objects, last_epoch) = self.upload(led, aim, local.from(), local.due_to).await;
         if objects.is_empty() && !edit.is_changed {
-            return None;
+            return Ok(None);
         }
         let end = objects.last().map_or(before.end, Entry::to);
         for object in objects {
@@ -158,7 +188,9 @@ impl Uploader {
         let name =
             if is_empty { String::new() } else { self.write(aim, &edit.manifest, names::MANIFEST).await };
         // No retry: if a directory was not mounted for a moment, the objects may lie below its mount point.
-        store.verify().await.ok()?;
+        if store.verify().await.is_err() {
+            return Ok(None);
+        }
 
         let next = edit.manifest.describe(RemoteLog {
             start: edit.start,
@@ -168,13 +200,47 @@ impl Uploader {
             manifest: name.clone(),
             ..RemoteLog::default()
         });
+        edit.unlisted.push(before.manifest.clone());
+        edit.unlisted.retain(|name| self.manifests.is_own(name));
+        Commit {
+            folder: &aim.folder,
+            before,
+            next: &next,
+            manifest: &edit.manifest,
+            unlisted: &edit.unlisted,
+        }
+        .check()?;
+        store.persist(|| self.claims.confirm()).await;
         if !is_empty {
             self.manifests.replace(&before.manifest, &name, edit.manifest);
         }
         led.commit(next).await;
-        edit.unlisted.push(before.manifest.clone());
-        edit.unlisted.retain(|name| self.manifests.is_own(name));
-        Some(edit.unlisted)
+        Ok(Some(edit.unlisted))
+    }
+
+    /// Uploads the local records of a restored cluster whose objects the original has deleted. Returns their objects, which
+    /// come before those of the manifest. `None` if the records can't be read now.
+    async fn upload_again(
+        &self,
+        led: &impl Led,
+        aim: &Aim,
+        local: &Local,
+        edit: &Edit,
+    ) -> Option<Vec<Entry>> {
+        let to = edit.manifest.sum().map_or(local.remote.end, |listed| listed.from);
+        let (mut from, mut all) = (edit.start.max(local.start), Vec::new());
+        while from < to {
+            let (objects, _) = self.upload(led, aim, from, to).await;
+            from = match objects.last() {
+                Some(last) => last.to(),
+                None => match led.read(from, to).await {
+                    Piece::Gone(next) if next > from => next,
+                    Piece::Gone(_) | Piece::Batches { .. } | Piece::Later => return None,
+                },
+            };
+            all.extend(objects);
+        }
+        Some(all)
     }
 
     /// Uploads the first of these records. Returns their objects in order, and the epoch of the last record.
@@ -241,19 +307,24 @@ impl Uploader {
         while queued.recv_many(&mut commits, DELETIONS_QUEUED).await > 0 {
             self.store.host().clock.sleep(GRACE).await;
             let names = std::mem::take(&mut commits).concat();
-            self.store.persist(|| self.store.delete(&names)).await;
+            self.store.persist(|| self.claims.delete(&names)).await;
         }
     }
 
-    async fn sweep(&self, partition: PartitionId, led: &impl Led, soon: &Notify) {
+    async fn sweep(
+        &self,
+        partition: PartitionId,
+        epoch: LeaderEpoch,
+        led: &impl Led,
+        soon: &Notify,
+    ) -> Result<(), Violation> {
         let (clock, mut pause) = (&self.store.host().clock, Sweeper::FIRST_PAUSE);
         loop {
             if clock.timeout(pause, soon.notified()).await.is_ok() {
-                // The objects of a round that was given up are useless only after the next commit.
                 pause = Sweeper::FIRST_PAUSE;
                 continue;
             }
-            self.store.persist(|| self.sweeper.partition(partition, || led.committed())).await;
+            self.store.persist_job(|| self.sweeper.partition(partition, epoch, || led.committed())).await?;
             pause = Sweeper::pause_after(pause);
         }
     }

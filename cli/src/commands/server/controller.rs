@@ -137,7 +137,7 @@ const KEYS: &[Key] = &[
         "journal_bytes",
         Kind::Size,
         "1MiB; at most 1GiB",
-        "Size of each of the two journal files; it limits the metadata, and cannot be changed later",
+        "Size of each of the two journal files; it limits the metadata. A start enlarges smaller files",
     ),
     key(
         "disk_full_bytes",

@@ -5,6 +5,7 @@ mod deletions;
 mod duties;
 mod eligible;
 mod feature_level;
+mod footprint;
 mod former;
 mod leadership;
 mod moves;

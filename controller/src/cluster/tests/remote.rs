@@ -74,3 +74,19 @@ fn the_faults_of_all_nodes_are_one_alert_until_the_last_one_ends() {
     assert_eq!(report(2, ""), first);
     assert_eq!(report(1, ""), []);
 }
+
+#[test]
+fn only_the_next_claim_is_committed_and_only_at_its_level() {
+    let mut cluster = tiered();
+    let claim = |cluster: &Cluster, generation, random| {
+        let claim = Some(v1::StoreClaim { generation, random });
+        Change::ChangeRemote(v1::ChangeRemoteRequest { claim, ..request(cluster, 1) })
+    };
+    cluster.done(claim(&cluster, 1, 5));
+    for generation in [0, 1, 3] {
+        assert_eq!(cluster.refused(claim(&cluster, generation, 6)), Mismatch::Unchanged);
+    }
+    cluster.done(claim(&cluster, 2, 6));
+    cluster.state.feature_level = FeatureLevel::from_wire(6);
+    assert_eq!(cluster.refused(claim(&cluster, 3, 7)), Mismatch::Unchanged);
+}

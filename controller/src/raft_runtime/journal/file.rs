@@ -29,8 +29,8 @@ use super::{Fill, Journal, JournalError, Recovered};
 pub struct JournalSettings {
     /// Directory within the data directory. Default `journal`.
     pub dir: String,
-    /// Size of each of the two files in bytes. Default 16 MiB, minimum 1 MiB, maximum 1 GiB. Fixed when the
-    /// data directory is created; later changes have no effect.
+    /// Size of each of the two files in bytes. Default 16 MiB, minimum 1 MiB, maximum 1 GiB. A start enlarges
+    /// smaller files, and leaves larger ones as they are.
     pub file_bytes: u64,
 }
 
@@ -48,6 +48,8 @@ impl JournalSettings {
 }
 
 const NAMES: [&str; 2] = ["a.log", "b.log"];
+/// A file that is being enlarged.
+const COPY_NAME: &str = "larger.tmp";
 /// Bytes at the end of a file that are reserved for votes.
 const VOTE_RESERVE: u64 = 64 * 1024;
 const CHUNK: usize = 1024 * 1024;
@@ -116,6 +118,42 @@ impl FileJournal {
         }
         disk.sync_dir(&settings.dir).map_err(classify)?;
         disk.sync_dir("").map_err(classify)
+    }
+
+    /// Replaces each file that is smaller than the settings say by a larger copy. After a crash, each file is the old or
+    /// the new one. If the disk has no room, the journal keeps its size. Call it before [`FileJournal::open`].
+    ///
+    /// # Errors
+    /// As [`FileJournal::open`].
+    pub fn enlarge(
+        disk: &SharedDisk,
+        settings: &JournalSettings,
+        controller: u64,
+    ) -> Result<(), JournalError> {
+        let bytes = settings.file_bytes.min(JournalSettings::FILE_BYTES_MAX);
+        let copy = format!("{}/{COPY_NAME}", settings.dir);
+        for name in NAMES {
+            let old = open_file(disk, &settings.dir, name, controller)?;
+            if old.bytes >= bytes {
+                continue;
+            }
+            let path = format!("{}/{name}", settings.dir);
+            let replaced = write_copy(disk, &old, &copy, bytes).and_then(|()| disk.rename(&copy, &path));
+            match replaced.map_err(classify) {
+                Ok(()) => {
+                    tracing::info!(file = path, bytes, "the controller has enlarged a file of its journal")
+                }
+                Err(error) if error.is_retryable() => {
+                    tracing::warn!(%error, "the journal keeps its size; make room, and restart the controller");
+                    // The next attempt removes a copy that stays.
+                    drop(disk.remove_file(&copy));
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        // The last run may have ended directly after a rename. A power loss must not bring the old file back.
+        disk.sync_dir(&settings.dir).map_err(classify)
     }
 
     /// Opens both files; [`Journal::load`] reads them. Needs no free space.
@@ -374,7 +412,9 @@ impl Journal for FileJournal {
     }
 
     fn fill(&self) -> Fill {
-        Fill { capacity: self.file().bytes - BODY - VOTE_RESERVE, used: self.end - BODY }
+        // The contents must also fit into the other file, which is smaller after an unfinished enlargement.
+        let bytes = self.files[0].bytes.min(self.files[1].bytes);
+        Fill { capacity: bytes - BODY - VOTE_RESERVE, used: self.end - BODY }
     }
 
     fn cost(&self, count: u64, entry_bytes: u64) -> u64 {
@@ -439,6 +479,23 @@ fn open_file(disk: &SharedDisk, dir: &str, name: &str, controller: u64) -> Resul
         return Err(damaged("its length has changed since it was created"));
     }
     Ok(LogFile { file, slot, bytes })
+}
+
+/// Writes a copy of `old` that has a size of `bytes`, durably.
+fn write_copy(disk: &SharedDisk, old: &LogFile, path: &str, bytes: u64) -> Result<(), DiskError> {
+    match disk.remove_file(path) {
+        Ok(()) | Err(DiskError::NotFound { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    let file = disk.open(path, OpenMode::CreateNew)?;
+    file.allocate(0, bytes)?;
+    write_zeros(file.as_ref(), bytes)?;
+    file.write_at(&read_all(old)?, 0)?;
+    let head = Slot { file_bytes: bytes, ..old.slot };
+    for slot in [head, head.next()] {
+        file.write_at(&slot.encode(), slot.offset())?;
+    }
+    file.sync_data().map_err(final_error)
 }
 
 fn read_all(file: &LogFile) -> Result<Vec<u8>, DiskError> {

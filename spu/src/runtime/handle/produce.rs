@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_host::memory::MemoryLevel;
+use plimsoll_proto::remote::log_of;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
 use tokio::sync::{mpsc, oneshot};
 
@@ -104,7 +105,8 @@ impl Intake<'_> {
         reply: oneshot::Sender<ProduceResult>,
     ) -> Option<oneshot::Receiver<()>> {
         let now = self.node.clock().now();
-        let slow = refused.is_none() && worker.view.borrow().gate == Gate::Slow;
+        let slow =
+            refused.is_none() && (worker.view.borrow().gate == Gate::Slow || self.may_wait_for_upload(&job));
         let (admitted, let_in) = slow.then(oneshot::channel).unzip();
         let queued =
             QueuedProduce { deadline: now + job.timeout, asked_at: now, admitted, refused, job, reply };
@@ -118,6 +120,13 @@ impl Intake<'_> {
             self.queue_later(worker, queued).await;
         }
         let_in
+    }
+
+    /// True if the session should send the batches of this partition one by one. Then few of them wait for an upload, and
+    /// flow control holds the others back.
+    fn may_wait_for_upload(self, job: &ProduceJob) -> bool {
+        !self.node.shared().remote.waiting_room.is_empty()
+            && log_of(&self.node.metadata(), &job.partition).is_some()
     }
 
     /// Waits for a place in the full queue, unless the volume is stuck.

@@ -198,12 +198,8 @@ impl LedPartition {
 }
 
 impl Led for LedPartition {
-    fn committed(&self) -> Option<(RemoteLog, LeaderEpoch)> {
-        let image = self.node.metadata();
-        Some((
-            log_of(&image, &self.partition)?.clone(),
-            LeaderEpoch(image.partition(&self.partition)?.leader_epoch),
-        ))
+    fn committed(&self) -> Option<RemoteLog> {
+        log_of(&self.node.metadata(), &self.partition).cloned()
     }
 
     async fn woken(&self) {

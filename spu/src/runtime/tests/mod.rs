@@ -23,5 +23,6 @@ mod topic_limit;
 mod transactions;
 mod trim;
 mod unproven;
+mod uploads;
 mod volume;
 mod waiting;

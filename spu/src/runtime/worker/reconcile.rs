@@ -285,7 +285,7 @@ impl Reconcile<'_> {
     ) -> bool {
         let (partition, info, now) = (&wanted.partition, wanted.info, self.state.now());
         let settings = self.shares.limited(partition.topic_id, settings);
-        let settings = remote::with_tiering(self.state, (wanted.config, info), settings);
+        let settings = remote::with_tiering(self.state, image, partition, wanted.config, settings);
         if self.state.volume.log(partition).is_none() {
             if !self.is_registered_for(image) {
                 // First the registration must report that this node has no copy. Otherwise the controllers

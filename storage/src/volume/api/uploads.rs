@@ -19,16 +19,27 @@ pub struct UploadView<'a> {
     log: &'a PartitionLog,
     cx: &'a Context,
     uploaded_to: Offset,
+    eviction_violation: Option<&'static str>,
 }
 
 impl Volume {
     /// The records of a log from `uploaded_to` on. `None` for an offset store.
     pub fn uploads(&self, partition: &PartitionId, uploaded_to: Offset) -> Option<UploadView<'_>> {
-        Some(UploadView { log: self.partitions.logs.get(partition)?.log(), cx: &self.cx, uploaded_to })
+        Some(UploadView {
+            log: self.partitions.logs.get(partition)?.log(),
+            cx: &self.cx,
+            uploaded_to,
+            eviction_violation: self.retention.eviction_violation(partition),
+        })
     }
 }
 
 impl<'a> UploadView<'a> {
+    /// The violated rule, if the log has stopped evicting.
+    pub fn eviction_violation(self) -> Option<&'static str> {
+        self.eviction_violation
+    }
+
     /// True if the volume has so little room that producers should wait for the uploads.
     pub fn is_short(self) -> bool {
         evictions::is_short(self.cx)

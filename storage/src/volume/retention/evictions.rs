@@ -8,7 +8,7 @@ use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::TRIMS_A_TICK;
-use crate::log::TrimmedBy;
+use crate::log::{PartitionLog, TrimmedBy};
 use crate::space::Want;
 use crate::space::reclaim::SegmentFacts;
 use crate::volume::context::Context;
@@ -21,6 +21,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Evictions {
     tiered: BTreeSet<PartitionId>,
+    /// Logs that evict nothing until the volume is opened again, each with the rule that its plan has violated.
+    stopped: BTreeMap<PartitionId, &'static str>,
     next_run_at: Duration,
 }
 
@@ -44,11 +46,47 @@ impl Plan {
     }
 }
 
+/// The offsets that no eviction may pass. They are read from the log again directly before the deletion.
+#[derive(Clone, Copy)]
+struct Bounds {
+    uploaded_to: Option<Offset>,
+    settled_end: Offset,
+    log_end: Offset,
+}
+
+impl Bounds {
+    fn of(log: &PartitionLog) -> Self {
+        Self {
+            uploaded_to: log.settings().tiering.map(|tiering| tiering.uploaded_to),
+            settled_end: log.transactions().settled_end(),
+            log_end: log.offsets().log_end(),
+        }
+    }
+
+    /// The rule that an eviction of the records before `to` would violate.
+    fn violation(self, to: Offset) -> Option<&'static str> {
+        if self.uploaded_to.is_none_or(|uploaded_to| to > uploaded_to) {
+            Some("the records are not uploaded")
+        } else if to > self.log_end {
+            Some("the log would start behind its end")
+        } else if to > self.settled_end {
+            Some("the records are not committed, or their transaction has not ended")
+        } else {
+            None
+        }
+    }
+}
+
 impl Evictions {
     /// Notes that a log with tiering has new settings.
     pub(super) fn add(&mut self, partition: PartitionId) {
         self.tiered.insert(partition);
         self.next_run_at = Duration::ZERO;
+    }
+
+    /// The rule that has stopped the eviction of a log.
+    pub(super) fn violation(&self, partition: &PartitionId) -> Option<&'static str> {
+        self.stopped.get(partition).copied()
     }
 
     /// Evicts the segments beyond the local limits, and then the oldest ones until the volume has its room and `want` is
@@ -62,12 +100,18 @@ impl Evictions {
         if want == Want::default() && cx.time.now() < self.next_run_at {
             return 0;
         }
-        self.tiered.retain(|partition| logs.get(partition).is_some());
+        self.stopped.retain(|partition, _| logs.get(partition).is_some());
+        self.tiered
+            .retain(|partition| logs.get(partition).is_some() && !self.stopped.contains_key(partition));
         let (plan, waits) = self.plan(logs, want, cx);
         let has_more = waits || plan.starts.len() > TRIMS_A_TICK;
         self.next_run_at = cx.time.now() + if has_more { Duration::ZERO } else { PAUSE };
         let mut freed = 0;
         for (partition, to) in plan.starts.into_iter().take(TRIMS_A_TICK) {
+            if let Some(rule) = logs.get(&partition).and_then(|entry| Bounds::of(entry.log()).violation(to)) {
+                self.stopped.insert(partition, rule);
+                continue;
+            }
             // The volume has noted an error of the disk, and the next run tries again.
             freed += trim::trim_head(logs, &partition, (to, TrimmedBy::Evicted), cx).unwrap_or(0);
         }
@@ -144,4 +188,24 @@ fn evictable<'a>(entry: &'a Entry, cx: &Context) -> impl Iterator<Item = Segment
     log.segments()
         .facts(cx.time.ms())
         .take_while(move |it| it.base_offset < it.end_offset && it.end_offset <= bound)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_eviction_passes_none_of_its_bounds() {
+        let [before, to] = [9, 10].map(|offset| Offset::new(offset).unwrap());
+        let exact = Bounds { uploaded_to: Some(to), settled_end: to, log_end: to };
+        assert_eq!(exact.violation(to), None);
+        for bounds in [
+            Bounds { uploaded_to: None, ..exact },
+            Bounds { uploaded_to: Some(before), ..exact },
+            Bounds { settled_end: before, ..exact },
+            Bounds { log_end: before, ..exact },
+        ] {
+            assert!(bounds.violation(to).is_some());
+        }
+    }
 }

@@ -101,6 +101,11 @@ impl Retention {
         self.evictions.add(partition);
     }
 
+    /// The rule that has stopped the eviction of a log.
+    pub(crate) fn eviction_violation(&self, partition: &PartitionId) -> Option<&'static str> {
+        self.evictions.violation(partition)
+    }
+
     /// Evicts uploaded records. Call it before [`Self::run`], which then trims only for the room that is still wanted.
     pub(crate) fn evict(&mut self, logs: &mut Logs, cx: &mut Context) {
         let want = self.wanted.map_or_else(Want::default, |wanted| still_wanted(wanted, cx).want);

@@ -12,6 +12,8 @@ use plimsoll_storage::space::Refusal;
 use super::acks::{Acknowledger, acknowledge};
 use super::pace::Pace;
 use super::transactions::{Answer, Verifier};
+use super::upload_waits::UploadWaits;
+use super::uploads::waits_for_upload;
 use crate::runtime::messages::work::QueuedProduce;
 use crate::runtime::meter::Stopwatch;
 use crate::runtime::refusal;
@@ -35,9 +37,9 @@ const HELD_BYTES_MAX: usize = 32 << 20;
 #[derive(Default)]
 struct Held {
     queue: VecDeque<QueuedProduce>,
-    /// Batches of logs that a job has or creates, that wait for an upload, or whose leader is about to move. They are older than those of
+    /// Batches of logs that a job has or creates, or whose leader is about to move. They are older than those of
     /// their log in `queue`, and delay no other log.
-    for_jobs: BTreeMap<PartitionId, Vec<QueuedProduce>>,
+    for_jobs: BTreeMap<PartitionId, VecDeque<QueuedProduce>>,
     bytes: usize,
     /// Time of the next try to append the first one.
     look_again_at: Duration,
@@ -46,12 +48,20 @@ struct Held {
 impl Held {
     /// Number and bytes of the batches.
     fn size(&self) -> (usize, usize) {
-        (self.queue.len() + self.for_jobs.values().map(Vec::len).sum::<usize>(), self.bytes)
+        (self.queue.len() + self.for_jobs.values().map(VecDeque::len).sum::<usize>(), self.bytes)
     }
 
     fn until_job_ends(&mut self, queued: QueuedProduce) {
         self.bytes += queued.job.batch.bytes().len();
-        self.for_jobs.entry(queued.job.partition).or_default().push(queued);
+        self.for_jobs.entry(queued.job.partition).or_default().push_back(queued);
+    }
+
+    /// Puts each of these batches before the held ones of its log.
+    fn put_first(&mut self, batches: Vec<QueuedProduce>) {
+        for queued in batches.into_iter().rev() {
+            self.bytes += queued.job.batch.bytes().len();
+            self.for_jobs.entry(queued.job.partition).or_default().push_front(queued);
+        }
     }
 
     /// Time of the next try, if a batch waits.
@@ -84,6 +94,8 @@ impl From<ErrorDetail> for NotAppended {
 #[derive(Default)]
 pub(crate) struct Appends {
     held: Held,
+    /// Its batches are older than those of their log in `held`.
+    upload_waits: UploadWaits,
     verifier: Verifier,
     pace: Pace,
 }
@@ -102,7 +114,8 @@ impl Appends {
     }
 
     pub(crate) fn take_held(&mut self) -> VecDeque<QueuedProduce> {
-        self.verifier.take_held().into_iter().chain(self.held.take_all()).collect()
+        let older = self.verifier.take_held().into_iter().chain(self.upload_waits.take(|_| true));
+        older.chain(self.held.take_all()).collect()
     }
 
     pub(crate) fn verifier(&mut self) -> &mut Verifier {
@@ -112,9 +125,8 @@ impl Appends {
     /// Puts the batches that have waited for a coordinator before the later ones of their log.
     pub(crate) fn on_verified(&mut self, state: &State, answer: Answer) {
         let partition = answer.0.partition;
-        let batches = self.verifier.on_answer(state, answer);
-        self.held.bytes += batches.iter().map(|queued| queued.job.batch.bytes().len()).sum::<usize>();
-        self.held.for_jobs.entry(partition).or_default().splice(..0, batches);
+        self.held.put_first(self.upload_waits.take(|log| *log == partition));
+        self.held.put_first(self.verifier.on_answer(state, answer));
     }
 
     pub(crate) fn on_produce(
@@ -138,8 +150,9 @@ impl Appends {
 
     /// Appends held batches in order, until one has to wait longer.
     pub(crate) fn release_held(&mut self, state: &mut State, acks: &mut Acknowledger, doubts: &Doubts) {
+        self.held.put_first(self.upload_waits.take(|log| !waits_for_upload(state, log)));
         for (partition, batches) in std::mem::take(&mut self.held.for_jobs) {
-            if is_with_job(state, &partition) || takes_no_batches(state, &partition) {
+            if is_with_job(state, &partition) || is_handing_over(state, &partition) {
                 self.held.for_jobs.insert(partition, batches);
             } else {
                 batches.into_iter().rev().for_each(|queued| self.held.queue.push_front(queued));
@@ -170,7 +183,7 @@ impl Appends {
         self.next_append_at(state).is_some_and(|at| at <= now)
     }
 
-    /// Appends or refuses the batch, or holds it for the end of a job. Gives it back if it has to wait for room.
+    /// Appends or refuses the batch, or holds it for the end of a job or an upload. Gives it back if it has to wait for room.
     fn try_produce(
         &mut self,
         state: &mut State,
@@ -181,9 +194,15 @@ impl Appends {
         let partition = queued.job.partition;
         if is_with_job(state, &partition)
             || self.held.for_jobs.contains_key(&partition)
-            || (queued.refused.is_none() && takes_no_batches(state, &partition))
+            || (queued.refused.is_none() && is_handing_over(state, &partition))
         {
             self.held.until_job_ends(queued);
+            return None;
+        }
+        if self.upload_waits.concerns(state, &queued) {
+            let mut surplus = self.upload_waits.hold(state, queued)?;
+            let detail = surplus.refused.take().map_or_else(refusal::uploads_behind, |refused| *refused);
+            self.refuse(state, acks, doubts, surplus, detail);
             return None;
         }
         queued = self.verifier.pass(state, queued)?;
@@ -285,10 +304,6 @@ impl Appends {
 /// True while a job has this log or creates it.
 pub(crate) fn is_with_job(state: &State, partition: &PartitionId) -> bool {
     state.volume.is_lent(partition) || state.due.is_being_created(partition)
-}
-
-fn takes_no_batches(state: &State, partition: &PartitionId) -> bool {
-    is_handing_over(state, partition) || super::uploads::waits_for_upload(state, partition)
 }
 
 /// True while the leader appends nothing, so that its successor can get the whole log.

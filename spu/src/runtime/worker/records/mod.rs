@@ -7,4 +7,5 @@ mod pace;
 pub(crate) mod reads;
 pub(crate) mod subscribers;
 pub(crate) mod transactions;
+mod upload_waits;
 pub(crate) mod uploads;

@@ -33,9 +33,26 @@ pub(crate) fn tick(state: &mut State, now: Duration) {
     for (partition, progress) in &mut logs {
         look(state, &image, (partition, progress), &mut summary, now);
     }
+    summary.stopped_job = stopped_job(state, logs.keys()).unwrap_or_default();
+    if !summary.stopped_job.is_empty() && state.tiered.summary.stopped_job.is_empty() {
+        tracing::error!("a check before a deletion has failed, and has stopped {}", summary.stopped_job);
+    }
     let pause = PAUSE_PER_LOG.saturating_mul(u32::try_from(logs.len()).unwrap_or(u32::MAX));
     (state.tiered.logs, state.tiered.summary) = (logs, summary);
     state.tiered.next_look_at = now + pause.min(PAUSE_MAX);
+}
+
+/// A job of the node, or the eviction of one of these logs, that a violated rule has stopped.
+fn stopped_job<'a>(state: &State, mut logs: impl Iterator<Item = &'a PartitionId>) -> Option<String> {
+    let eviction = |partition: &PartitionId| {
+        let rule = match state.tiered.violation(partition) {
+            Some(violation) => violation.to_string(),
+            None => state.volume.uploads(partition, Offset::ZERO)?.eviction_violation()?.to_owned(),
+        };
+        Some(format!("the eviction of {partition}: {rule}"))
+    };
+    let of_node = state.context.shared.remote.tier().and_then(|tier| tier.store.stopped_job());
+    of_node.or_else(|| logs.find_map(eviction))
 }
 
 fn look(
@@ -61,7 +78,7 @@ fn look(
     summary.bytes += remote.bytes;
     summary.behind_bytes += behind_bytes;
     summary.behind_ms = summary.behind_ms.max(millis(behind));
-    if local.is_due() {
+    if local.is_due(image.cluster_id) {
         shared.remote.wake(*partition);
     }
     let replica = state.replicas.get_mut(partition)?;
@@ -79,7 +96,7 @@ fn look(
 /// The figures of the volume for heartbeats. `None` if it has nothing to do with an object store.
 pub(crate) fn facts(state: &State) -> Option<v1::VolumeRemote> {
     let failure = state.context.shared.remote.failure.borrow().clone();
-    (failure.is_some() || !state.tiered.logs.is_empty())
+    (failure.is_some() || !state.tiered.logs.is_empty() || !state.tiered.summary.stopped_job.is_empty())
         .then(|| v1::VolumeRemote { failure: failure.unwrap_or_default(), ..state.tiered.summary.clone() })
 }
 

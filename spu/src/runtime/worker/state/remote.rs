@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
+use plimsoll_proto::ids::{ClusterId, LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::remote::{NOTHING, log_of};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, RemoteLog};
 use plimsoll_storage::log::{LogSettings, LogView, Tiering};
 use plimsoll_storage::volume::LogChange;
+use plimsoll_tier::Violation;
 
 use super::State;
 use super::replica::Role;
@@ -23,6 +24,8 @@ const SEGMENTS_MIN: u64 = 4;
 #[derive(Debug, Default)]
 pub(crate) struct TieredLogs {
     pub(crate) logs: BTreeMap<PartitionId, Progress>,
+    /// The logs that evict nothing, because their metadata violates a rule.
+    violations: BTreeMap<PartitionId, Violation>,
     /// All of them together, as they were a moment ago.
     pub(crate) summary: v1::VolumeRemote,
     pub(crate) next_look_at: Duration,
@@ -43,20 +46,34 @@ impl TieredLogs {
     pub(crate) fn assign<'a>(&mut self, replicas: impl Iterator<Item = (PartitionId, &'a v1::TopicConfig)>) {
         let tiered = replicas.filter(|(_, config)| config.remote_storage);
         self.logs = tiered.map(|(id, _)| (id, self.logs.get(&id).copied().unwrap_or_default())).collect();
+        self.violations.retain(|partition, _| self.logs.contains_key(partition));
+    }
+
+    /// The rule that the metadata of a log violates.
+    pub(crate) fn violation(&self, partition: &PartitionId) -> Option<&Violation> {
+        self.violations.get(partition)
+    }
+
+    fn evictable_to(&mut self, cluster: ClusterId, partition: &PartitionId, remote: &RemoteLog) -> Offset {
+        self.violations.remove(partition);
+        plimsoll_tier::evictable_to(cluster, partition, remote).unwrap_or_else(|violation| {
+            self.violations.insert(*partition, violation);
+            Offset::ZERO
+        })
     }
 }
 
 /// Adds the local limits and the uploaded end to the settings of a tiered log.
 pub(crate) fn with_tiering(
-    state: &State,
-    (config, info): (&v1::TopicConfig, &v1::PartitionInfo),
+    state: &mut State,
+    image: &MetadataImage,
+    partition: &PartitionId,
+    config: &v1::TopicConfig,
     settings: LogSettings,
 ) -> LogSettings {
-    if !config.remote_storage {
-        return settings;
-    }
+    let Some(remote) = log_of(image, partition) else { return settings };
     let tiering = Tiering {
-        uploaded_to: info.remote.as_deref().unwrap_or(&NOTHING).covered_to(),
+        uploaded_to: state.tiered.evictable_to(image.cluster_id, partition, remote),
         age_max: Some(config.local_retention_ms).filter(|ms| *ms > 0).map(Duration::from_millis),
         bytes_max: Some(config.local_retention_bytes).filter(|bytes| *bytes > 0),
     };

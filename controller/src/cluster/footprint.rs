@@ -1,0 +1,179 @@
+//! The room that the state reserves in a journal (`docs/rfcs/0047-room-in-the-journal.md`).
+//!
+//! The patterns in this file name every kind of entry and every field of the state. So a new one does not compile until it is
+//! counted here.
+
+use std::collections::BTreeMap;
+
+use plimsoll_proto::ids::SpuId;
+use plimsoll_proto::remote::MANIFEST_NAME_BYTES_MAX;
+use plimsoll_proto::v1::entry::Change;
+use prost::Message;
+
+use super::{ClusterState, Partition, Replica, Spu, Topic, Volume};
+
+/// The counters, with the most controllers and maintenance windows, and the longest names of an object store.
+const COUNTERS: usize = 32 << 10;
+/// The tags and lengths around a text or a nested message.
+const FRAME: usize = 12;
+const DELETED_TOPIC: usize = 32;
+/// The numbers of a node, and its nonce.
+const NODE: usize = 160;
+/// The numbers of a volume, its holding, and a reason of 256 characters.
+const VOLUME: usize = 128 + 1024;
+/// The key and the id of a topic.
+const TOPIC: usize = 64;
+/// The leader, the epochs, and the heads of the sets.
+const PARTITION: usize = 54;
+/// A volume, without the id of its node.
+const PLACE: usize = 21;
+/// The report of a lost page cache, without the id of its node.
+const CACHE_LOSS: usize = 23;
+const MOVE: usize = 16;
+const REMOTE_LOG: usize = 101 + MANIFEST_NAME_BYTES_MAX;
+
+/// The effect that a kind of entry can have on the [`footprint`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Growth {
+    /// None: its room is reserved. The controllers never refuse it for the size of the state.
+    Reserved,
+    /// It needs room, and keeps the present topics running.
+    Upkeep,
+    /// It needs room for more topics, partitions, replicas or uploads. The controllers refuse it first.
+    Expansion,
+}
+
+impl Growth {
+    /// Classifies an entry.
+    pub fn of(change: &Change) -> Self {
+        match change {
+            Change::CreateTopic(_) | Change::AddPartitions(_) | Change::AddReplicas(_) => Self::Expansion,
+            Change::AlterTopic(alter) => {
+                let [was_tiered, is_tiered] =
+                    [alter.expected, alter.config].map(|config| config.is_some_and(|it| it.remote_storage));
+                if is_tiered && !was_tiered { Self::Expansion } else { Self::Upkeep }
+            }
+            Change::RegisterSpu(_)
+            | Change::StartReassignment(_)
+            | Change::SetAccess(_)
+            | Change::ChangeQuotas(_)
+            | Change::NoteNotified(_) => Self::Upkeep,
+            Change::Bootstrap(_)
+            | Change::Restore(_)
+            | Change::SetSpuState(_)
+            | Change::SetVolumeState(_)
+            | Change::DeleteTopic(_)
+            | Change::SetInSync(_)
+            | Change::MoveLeader(_)
+            | Change::ForceLeader(_)
+            | Change::AllocateProducerIds(_)
+            | Change::HandOver(_)
+            | Change::SetSpuDuty(_)
+            | Change::FinishReassignment(_)
+            | Change::CancelReassignment(_)
+            | Change::SetControllers(_)
+            | Change::NoteLoan(_)
+            | Change::NoteHoldings(_)
+            | Change::RemoveSpu(_)
+            | Change::SetMaintenance(_)
+            | Change::RaiseFeatureLevel(_)
+            | Change::ChangeRemote(_) => Self::Reserved,
+        }
+    }
+}
+
+/// Most bytes of a snapshot without events, after any number of [`Growth::Reserved`] entries.
+pub fn footprint(state: &ClusterState) -> u64 {
+    let ClusterState {
+        spus,
+        topics,
+        deleted,
+        quotas,
+        access,
+        // A snapshot has no names, and only the events that fit.
+        names: _,
+        events: _,
+        // These are in `COUNTERS`.
+        cluster_id: _,
+        version: _,
+        next_producer_id: _,
+        no_ops: _,
+        feature_level: _,
+        controllers: _,
+        event_counts: _,
+        maintenance: _,
+        object_store: _,
+    } = state;
+    let bytes = COUNTERS
+        + spus.values().map(|spu| of_node(spu)).sum::<usize>()
+        + topics.values().map(|topic| of_topic(topic)).sum::<usize>()
+        + deleted.len() * DELETED_TOPIC
+        + quotas.to_wire().encoded_len()
+        + access.to_wire().encoded_len();
+    u64::try_from(bytes).unwrap_or(u64::MAX)
+}
+
+fn of_node(spu: &Spu) -> usize {
+    let Spu {
+        address,
+        rack,
+        kafka_address,
+        kafka_listeners,
+        volumes,
+        notified,
+        incarnation: _,
+        start_nonce: _,
+        state: _,
+        duty: _,
+        since_index: _,
+        since_ms: _,
+        holdings: _,
+    } = spu;
+    let of_volume = |volume: &Volume| {
+        let Volume { path, state: _, since_index: _, since_ms: _, borrowed_bytes: _ } = volume;
+        VOLUME + path.len()
+    };
+    NODE + address.len()
+        + rack.len()
+        + kafka_address.len()
+        + of_texts(kafka_listeners)
+        + volumes.values().map(of_volume).sum::<usize>()
+        + notified.iter().map(|note| FRAME + note.encoded_len()).sum::<usize>()
+}
+
+fn of_topic(topic: &Topic) -> usize {
+    let Topic { name, config, kafka_settings, partitions, was_not_synced: _ } = topic;
+    let remote = if config.remote_storage { REMOTE_LOG } else { 0 };
+    let of_partitions: usize = partitions.iter().map(|partition| of_partition(partition) + remote).sum();
+    TOPIC + name.len() + config.encoded_len() + of_texts(kafka_settings) + of_partitions
+}
+
+fn of_partition(partition: &Partition) -> usize {
+    let Partition {
+        replicas,
+        reassignment,
+        in_sync: _,
+        eligible: _,
+        former: _,
+        leader: _,
+        leader_epoch: _,
+        partition_epoch: _,
+        lossy_epoch: _,
+        remote: _,
+    } = partition;
+    // The id is in the place, in the report, among the incomplete replicas, and in one of the three sets.
+    let of_replica =
+        |Replica { spu, volume: _, cache_lost: _ }: &Replica| PLACE + CACHE_LOSS + 4 * of_id(*spu);
+    let of_move = reassignment.as_ref().map_or(0, |moving| {
+        MOVE + moving.to.iter().chain(&moving.from).map(|(spu, _)| PLACE + of_id(*spu)).sum::<usize>()
+    });
+    PARTITION + replicas.iter().map(of_replica).sum::<usize>() + of_move
+}
+
+fn of_id(spu: SpuId) -> usize {
+    prost::length_delimiter_len(usize::try_from(spu.0).unwrap_or(usize::MAX))
+}
+
+fn of_texts(texts: &BTreeMap<String, String>) -> usize {
+    texts.iter().map(|(key, value)| FRAME + key.len() + value.len()).sum()
+}
