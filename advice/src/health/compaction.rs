@@ -48,10 +48,10 @@ pub(super) fn held(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found
 /// Adds the replicas on a volume whose cleaning has stopped.
 pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Found) {
     for log in facts.cleaning.iter().flat_map(|cleaning| &cleaning.stopped) {
-        let Some(topic) = picture.topics.iter().find(|topic| topic.topic_id == log.topic_id) else {
+        let Some(partition) = super::hidden::partition(picture, &log.topic_id, log.partition) else {
             continue;
         };
-        let name = format!("{}/{} on spu {spu}", topic.name, log.partition);
+        let name = format!("{partition} on spu {spu}");
         let member = Member { name, detail: log.violation.clone(), since_ms: None };
         found.add(Code::CleaningStopped, member, vec![("SPU", spu.to_string())]);
     }
