@@ -201,10 +201,10 @@ fn all_features_work_side_by_side() {
 
 #[test]
 fn a_blackout_changes_no_transaction() {
-    whole_with(1, &Features::of([Feature::Ledger, Feature::Blackout]));
+    whole_with(3, &Features::of([Feature::Transactions, Feature::Blackout]));
 }
 
 #[test]
 fn a_fresh_copy_of_a_repaired_ledger_has_every_commit() {
-    assert!(whole_with(1, &Features::of([Feature::Ledger])).damaged > 0);
+    assert!(whole_with(108, &Features::of([Feature::Ledger])).damaged > 0);
 }

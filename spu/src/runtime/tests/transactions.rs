@@ -415,7 +415,7 @@ simulation! {
             disk.remove_file(&format!("partitions/{PARTITION}/checkpoint")).unwrap();
         })
         .await;
-        setup.cluster.lead(1);
+        setup.cluster.change(|partition| (partition.leader_epoch, partition.leader_incarnation) = (2, 11));
         let (node, clock) = (setup.cluster.node(1), &setup.cluster.host.clock);
         for marker_offset in [2, 8] {
             clock.sleep(10 * STEP).await;
