@@ -156,6 +156,7 @@ mod tests {
     use super::*;
     use crate::group::expiry::{self, Expiry, Reading};
     use crate::group::{GroupService, JoinRequest, SyncRequest};
+    use crate::runtime::TimeHeard;
     use crate::runtime::testing::{LIMIT, PARTITION, TestCluster, config};
 
     const FIRST: TransactionSerial = TransactionSerial { producer: ProducerId(7), serial: 1 };
@@ -244,6 +245,7 @@ mod tests {
             assert_eq!((expiry::is_dead(&kept, before_ms), !picked.offsets.is_empty()), (expires, expires));
         }
 
+        participant.node.control().hear_time(TimeHeard::Agreed(pending_ms));
         cluster.image.topics.remove(&READ.topic_id);
         cluster.publish();
         let (clock, until) = (&cluster.host.clock, cluster.host.clock.now() + LIMIT);
