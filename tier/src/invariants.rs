@@ -104,7 +104,7 @@ impl Commit<'_> {
     pub(crate) fn check(&self) -> Result<(), Violation> {
         let Self { folder, before, next, manifest, unlisted } = *self;
         manifest_of(next, manifest)?;
-        within(folder, unlisted)?;
+        expired(folder, unlisted, next.start)?;
         let advances =
             next.end >= before.end && (before.start..=before.start.max(next.end)).contains(&next.start);
         require(advances, || {
@@ -113,14 +113,19 @@ impl Commit<'_> {
         for name in unlisted {
             let is_listed =
                 *name == next.manifest || manifest.entries.iter().any(|entry| entry.name == *name);
-            let is_live = name.ends_with(names::RECORDS)
-                && names::offsets(name).is_none_or(|offsets| offsets.end > next.start);
-            require(!is_listed && !is_live, || {
-                format!("the log from offset {} on still needs '{name}'", next.start)
-            })?;
+            require(!is_listed, || format!("the next manifest still needs '{name}'"))?;
         }
         Ok(())
     }
+}
+
+/// Checks that these objects are of the partition, and have no record from `start` on.
+pub(crate) fn expired(folder: &str, objects: &[String], start: u64) -> Result<(), Violation> {
+    within(folder, objects)?;
+    objects.iter().filter(|name| name.ends_with(names::RECORDS)).try_for_each(|name| {
+        let is_expired = names::offsets(name).is_some_and(|offsets| offsets.end <= start);
+        require(is_expired, || format!("the log from offset {start} on still needs '{name}'"))
+    })
 }
 
 /// Checks that expiry moves the start of a log only if the topic has a limit.

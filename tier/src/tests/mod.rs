@@ -249,3 +249,31 @@ async fn uploads_go_on_as_soon_as_the_store_is_back() {
         assert_eq!((report, log_of(&world).end), (None, OBJECT), "away for {away_ms} ms");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn retention_and_deleted_records_free_a_full_store() {
+    for by_retention in [true, false] {
+        let world = World::new();
+        let node = world.node(1).await;
+        world.state().end = 130 * OBJECT;
+        node.lead_for(SETTLED).await;
+        world.state().objects_max = Some(130);
+        world.state().end = 132 * OBJECT;
+        let operator = async {
+            world.host.clock.sleep(SETTLED).await;
+            assert!(node.tier.store.fault().is_some());
+            if by_retention {
+                world.state().retention = keeping(32 * OBJECT);
+            } else {
+                world.state().log.start = 100 * OBJECT;
+            }
+        };
+        assert_eq!(
+            node.report_after(2 * SETTLED, futures::future::join(node.elected(), operator)).await,
+            None
+        );
+        let log = log_of(&world);
+        assert_eq!((log.start, log.end, world.names()), (100 * OBJECT, 132 * OBJECT, world.needed()));
+        assert_eq!(node.read_all(&log).await, Ok(Vec::new()));
+    }
+}

@@ -26,6 +26,8 @@ pub(super) struct State {
     /// Writes take effect, but their answer is an error.
     pub(super) loses_answers: bool,
     pub(super) is_down: bool,
+    /// The store refuses writes while it has this many objects.
+    pub(super) objects_max: Option<usize>,
     /// The size of each range that was read.
     pub(super) downloads: Vec<u64>,
     pub(super) log: RemoteLog,
@@ -106,6 +108,9 @@ impl World {
 impl Objects for World {
     async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
         self.request(|state| {
+            if state.objects_max.is_some_and(|max| state.objects.len() >= max) {
+                return Err(StoreError::Failed("403".to_owned()));
+            }
             let bytes = Bytes::from(parts.concat());
             let former = state.objects.insert(name.to_owned(), bytes.clone());
             assert!(former.as_ref().is_none_or(|former| *former == bytes), "{name} got other bytes");
@@ -184,10 +189,18 @@ impl Led for Leader<'_> {
         Piece::Batches { batches, aborted: self.0.state().aborted.clone(), appended_ms: Some(from * 10) }
     }
 
+    async fn commit_start(&self, start: u64) {
+        let apply =
+            |state: &mut State| (state.epoch == self.1).then(|| state.log.start = state.log.start.max(start));
+        if self.0.step(apply).await.is_none() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     async fn commit(&self, next: RemoteLog) {
         let apply = |state: &mut State| {
             let is_next = state.epoch == self.1 && state.log.version + 1 == next.version;
-            is_next.then(|| state.log = next)
+            is_next.then(|| state.log = RemoteLog { start: state.log.start.max(next.start), ..next })
         };
         if self.0.step(apply).await.is_none() {
             std::future::pending::<()>().await;

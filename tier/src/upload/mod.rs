@@ -2,6 +2,7 @@
 
 mod edit;
 mod object;
+mod size;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +14,14 @@ use plimsoll_proto::ids::{ClusterId, LeaderEpoch, PartitionId};
 use plimsoll_proto::v1::{AbortedTransaction, RemoteLog};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc};
 
-use crate::invariants::Commit;
+use crate::invariants::{self, Commit};
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
 use crate::names::{self, Origin};
 use crate::{Claims, Retention, Store, Sweeper, Violation};
 use edit::Edit;
 use object::Object;
+use size::ObjectSize;
 
 /// Size of the batches that [`Led::read`] should return.
 pub const BLOCK_BYTES: usize = 1 << 20;
@@ -29,6 +31,8 @@ const OBJECTS_AT_ONCE: usize = 6;
 const ROUND: Duration = Duration::from_secs(1);
 /// Pause after a round that could do nothing.
 const STUCK_PAUSE: Duration = Duration::from_secs(1);
+/// Expiry does not wait for a round that takes longer.
+const ROUND_OVERDUE: Duration = Duration::from_secs(3);
 /// Objects stay this long after their commit, for the readers whose metadata is older.
 const GRACE: Duration = Duration::from_secs(2);
 /// Commits whose objects wait for their deletion. A sweep finds those of further ones.
@@ -90,6 +94,8 @@ pub trait Led: Sync {
     fn read(&self, from: u64, to: u64) -> impl Future<Output = Piece> + Send;
     /// Returns when the metadata has this version of the log. Never returns if the node has lost the lead.
     fn commit(&self, next: RemoteLog) -> impl Future<Output = ()> + Send;
+    /// As [`Led::commit`], but only moves the start of the log.
+    fn commit_start(&self, start: u64) -> impl Future<Output = ()> + Send;
 }
 
 /// Uploads for all partitions that a node leads.
@@ -100,6 +106,7 @@ pub struct Uploader {
     sweeper: Sweeper,
     claims: Arc<Claims>,
     memory: Semaphore,
+    object_size: ObjectSize,
 }
 
 /// The commit that a round works for.
@@ -116,7 +123,15 @@ impl Uploader {
         sweeper: Sweeper,
         claims: Arc<Claims>,
     ) -> Self {
-        Self { store, cluster, manifests, sweeper, claims, memory: Semaphore::new(OBJECTS_AT_ONCE) }
+        Self {
+            store,
+            cluster,
+            manifests,
+            sweeper,
+            claims,
+            memory: Semaphore::new(OBJECTS_AT_ONCE),
+            object_size: ObjectSize::new(),
+        }
     }
 
     /// Works for one partition, and retries whatever fails. Never returns; drop it when the epoch ends. That is safe at
@@ -150,7 +165,14 @@ impl Uploader {
             };
             let origin = Origin { version: local.remote.version + 1, epoch };
             let aim = Aim { folder: names::folder(self.cluster, &partition), origin };
-            let Some(names) = Box::pin(self.round(led, &aim, local)).await? else {
+            let (round, expiry) =
+                (Box::pin(self.round(led, &aim, local)), Box::pin(self.expire_in_place(led, &aim)));
+            let outcome = tokio::select! {
+                biased;
+                outcome = round => outcome?,
+                Err(violation) = expiry => return Err(violation),
+            };
+            let Some(names) = outcome else {
                 may_have_orphans = true;
                 self.store.host().clock.sleep(STUCK_PAUSE).await;
                 continue;
@@ -218,6 +240,32 @@ impl Uploader {
         Ok(Some(edit.unlisted))
     }
 
+    /// Expires records while a round is stuck. It writes no manifest, so it also frees a store that is full. The manifest
+    /// then lists deleted objects, but only before the start of the log. Cancel safe: a later round deletes the same objects.
+    async fn expire_in_place(&self, led: &impl Led, aim: &Aim) -> Result<(), Violation> {
+        let (store, mut deleted_to) = (&self.store, 0);
+        loop {
+            store.host().clock.sleep(ROUND_OVERDUE).await;
+            let Some(local) = led.state().await.filter(|local| local.retention.is_due(&local.remote)) else {
+                continue;
+            };
+            let edit =
+                store.persist_job(|| Edit::begin(&self.manifests, &local.remote, local.retention)).await?;
+            // The next round needs the pages.
+            let mut expired = edit.unlisted;
+            expired.retain(|name| name.ends_with(names::RECORDS) && self.manifests.is_own(name));
+            if expired.is_empty() || edit.start <= deleted_to {
+                continue;
+            }
+            invariants::expired(&aim.folder, &expired, edit.start)?;
+            store.persist(|| self.claims.confirm()).await;
+            led.commit_start(edit.start).await;
+            store.host().clock.sleep(GRACE).await;
+            store.persist(|| self.claims.delete(&expired)).await;
+            deleted_to = edit.start;
+        }
+    }
+
     /// Uploads the local records of a restored cluster whose objects the original has deleted. Returns their objects, which
     /// come before those of the manifest. `None` if the records can't be read now.
     async fn upload_again(
@@ -280,7 +328,7 @@ impl Uploader {
         to: u64,
     ) -> (Option<Object>, Option<SemaphorePermit<'_>>) {
         let memory = self.memory.acquire().await.ok();
-        (Object::gather(led, from, to).await, memory)
+        (Object::gather(led, from, to, self.object_size.bytes()).await, memory)
     }
 
     async fn put(&self, aim: &Aim, object: Object, _memory: Option<SemaphorePermit<'_>>) -> Entry {
@@ -290,7 +338,10 @@ impl Uploader {
             self.store.host().random.next_u64(),
             names::RECORDS,
         );
+        let clock = &self.store.host().clock;
+        let began = clock.now();
         self.store.persist(|| self.store.put(&name, object.parts())).await;
+        self.object_size.note(object.bytes(), clock.now().saturating_sub(began));
         object.into_entry(name)
     }
 

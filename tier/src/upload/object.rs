@@ -12,8 +12,6 @@ use super::{Led, Piece};
 use crate::manifest::{Block, Entry, TIME_UNKNOWN, Trailer};
 use crate::size;
 
-/// An object is complete when it has this size. It fits into one request.
-const BYTES: u64 = 8 << 20;
 /// Small segments make small blocks, and each takes room in the manifest.
 const BLOCKS_MAX: usize = 16;
 
@@ -25,10 +23,10 @@ pub(super) struct Object {
 }
 
 impl Object {
-    /// Reads the first of these records. `None` if none can be read now.
-    pub(super) async fn gather(led: &impl Led, mut from: u64, to: u64) -> Option<Self> {
+    /// Reads the first of these records, until it has `bytes`. `None` if none can be read now.
+    pub(super) async fn gather(led: &impl Led, mut from: u64, to: u64, bytes: u64) -> Option<Self> {
         let mut object = Self { parts: Vec::new(), blocks: Vec::new(), last_epoch: None };
-        while from < to && object.bytes() < BYTES && object.blocks.len() < BLOCKS_MAX {
+        while from < to && object.bytes() < bytes && object.blocks.len() < BLOCKS_MAX {
             let next = match led.read(from, to).await {
                 Piece::Batches { batches, aborted, appended_ms } => {
                     object.add(from, batches, aborted, appended_ms.unwrap_or(TIME_UNKNOWN))
@@ -71,7 +69,7 @@ impl Object {
         Some(last.end_offset().get())
     }
 
-    fn bytes(&self) -> u64 {
+    pub(super) fn bytes(&self) -> u64 {
         self.blocks.last().map_or(0, |block| block.range().end)
     }
 

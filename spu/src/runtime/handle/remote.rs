@@ -218,4 +218,8 @@ impl Led for LedPartition {
     async fn commit(&self, next: RemoteLog) {
         self.node.remote().commit((self.partition, self.epoch), next.start, Some(next)).await;
     }
+
+    async fn commit_start(&self, start: u64) {
+        self.node.remote().commit((self.partition, self.epoch), start, None).await;
+    }
 }
