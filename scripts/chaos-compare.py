@@ -6,6 +6,7 @@ again without a restart. Then everything is read back, the process is killed and
 The clients of Redis and NATS speak the little of the protocol that they need; that of RabbitMQ is pika.
 """
 import base64
+import contextlib
 import json
 import os
 import shutil
@@ -16,6 +17,10 @@ import sys
 import tempfile
 import threading
 import time
+from pathlib import Path
+
+from testbed import disks
+from testbed.cluster import free_ports
 
 try:
     import pika
@@ -25,12 +30,6 @@ except ImportError:
 
 PAD = "." * 1000
 FILL_AFTER_S, FULL_S, AFTER_S = 5, 20, 20
-
-
-def free_port():
-    with socket.socket() as sock:
-        sock.bind(("127.0.0.1", 0))
-        return sock.getsockname()[1]
 
 
 def which(name):
@@ -44,7 +43,7 @@ class Server:
     """A process that can be killed and started again, with its log beside the disk."""
 
     def __init__(self, folder, data):
-        self.folder, self.data, self.port = folder, data, free_port()
+        self.folder, self.data, self.port = folder, data, free_ports(1)[0]
         self.log = os.path.join(folder, "log")
         self.process = None
 
@@ -216,7 +215,7 @@ class RabbitMq(Server):
 
     def __init__(self, folder, data):
         super().__init__(folder, data)
-        self.dist, self.names = free_port(), free_port()
+        self.dist, self.names = free_ports(2)
 
     def kill(self):
         super().kill()
@@ -355,40 +354,28 @@ def lost_of(server, acked):
         return f"not readable: {str(error)[:60] or type(error).__name__}"
 
 
-def fill(path):
-    file = os.open(path, os.O_CREAT | os.O_WRONLY, 0o600)
-    at, step = 0, 4 << 20
+def fill(disk):
+    """Also takes the room that a system frees in its first two seconds on a full disk."""
     end = time.monotonic() + 2
-    while step >= 4096 or time.monotonic() < end:
-        try:
-            os.posix_fallocate(file, at, max(step, 4096))
-            at += step
-        except OSError:
-            step //= 4
-            if step < 4096:
-                step = 4096
-                time.sleep(0.05)
-                if time.monotonic() >= end:
-                    break
-    os.close(file)
+    while time.monotonic() < end:
+        disks.fill(disk)
+        time.sleep(0.05)
 
 
 def drill(kind):
     folder = tempfile.mkdtemp(prefix="plimsoll-compare-", dir="/tmp")
     os.chmod(folder, 0o755)
-    backing, disk = os.path.join(folder, "backing"), os.path.join(folder, "disk")
-    os.makedirs(backing)
+    backing, disk = Path(folder, "backing"), Path(folder, "disk")
     os.makedirs(disk)
-    server, mounted = None, []
+    server, mounts = None, contextlib.ExitStack()
     try:
-        subprocess.run(["mount", "-t", "tmpfs", "-o", "size=300m", "compare", backing], check=True)
-        mounted.append(backing)
+        mounts.enter_context(disks.small_disk(backing, 300))
         image = os.path.join(backing, "image")
         with open(image, "wb") as file:
             file.truncate(256 << 20)
         subprocess.run(["mkfs.ext4", "-q", "-F", "-m", "0", image], check=True)
         subprocess.run(["mount", "-o", "loop", image, disk], check=True)
-        mounted.append(disk)
+        mounts.callback(subprocess.run, ["umount", "-l", disk], check=False)
         data = os.path.join(disk, "data")
         os.makedirs(data)
         server = kind(folder, data)
@@ -398,8 +385,7 @@ def drill(kind):
         client.start()
         time.sleep(FILL_AFTER_S)
         before = server.log_lines()
-        filler = os.path.join(disk, "foreign-file")
-        fill(filler)
+        fill(disk)
         full = time.monotonic()
         client.errors.clear()
         time.sleep(FULL_S / 2)
@@ -408,7 +394,7 @@ def drill(kind):
         during = sum(1 for at, _ in client.acked if at > full)
         errors = dict(client.errors)
         lines = server.log_lines() - before
-        os.unlink(filler)
+        disks.give_back(disk)
         freed = time.monotonic()
         time.sleep(AFTER_S)
         again = [at - freed for at, _ in client.acked if at > freed]
@@ -433,8 +419,7 @@ def drill(kind):
     finally:
         if server:
             server.kill()
-        for path in reversed(mounted):
-            subprocess.run(["umount", "-l", path], check=False)
+        mounts.close()
         shutil.rmtree(folder, ignore_errors=True)
 
 

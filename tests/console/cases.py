@@ -14,7 +14,8 @@ from typing import Any
 from confluent_kafka import Consumer, Producer
 
 from browser import ENTER, OTHER_NAME, TAB, until
-from rig import Rig, fill
+from rig import Rig
+from testbed.disks import fill, give_back
 
 TOPICS = 9000
 CASES: list[Callable[[Rig], None]] = []
@@ -42,7 +43,7 @@ def send(rig: Rig, topic: str, records: list[dict[str, Any]]) -> None:
 def a_disk_fills_and_recovers(rig: Rig) -> None:
     page = rig.browser
     for spu in (1, 2, 3):
-        rig.disk(rig.dir / f"spu-{spu}", "256m")
+        rig.disk(rig.dir / f"spu-{spu}", 256)
     rig.start(spus=3)
     rig.run("topic create orders --partitions 3 --retention-topic-bytes 64MiB --retention 7d")
     rig.run("topic create clicks --replicas 1")
@@ -108,7 +109,7 @@ def a_disk_fills_and_recovers(rig: Rig) -> None:
 @case
 def with_every_disk_full_a_user_logs_in_and_deletes_a_topic(rig: Rig) -> None:
     page = rig.browser
-    rig.disk(rig.dir, "768m")
+    rig.disk(rig.dir, 768)
     rig.start(spus=2, tls=True)
     rig.add_user("ann", "--allow admin")
     rig.run("topic create old")
@@ -135,7 +136,7 @@ def with_every_disk_full_a_user_logs_in_and_deletes_a_topic(rig: Rig) -> None:
     page.wait("#done", "Deleted topic old")
     assert "old" not in topics(rig)
     until("room on the disk", lambda: os.statvfs(rig.dir).f_bavail)
-    (rig.dir / "junk").unlink()
+    give_back(rig.dir)
 
 
 @case
@@ -292,14 +293,15 @@ def large_numbers_are_exact(rig: Rig) -> None:
     rig.start()
     rig.run("topic create t")
     rig.run("produce t", stdin='{"id":73314510714175488,"next":73314510714175489}\n')
-    rig.stop()
+    rig.cluster.stop_all()
     # No test has the time for that many records. A batch begins with its offset, which no checksum covers.
     [segment] = (rig.dir / "spu-1").rglob("0*.log")
     batch = segment.read_bytes()
     for file in segment.parent.iterdir():
         file.unlink()
     segment.with_name(f"{offset:020}.log").write_bytes(struct.pack(">q", offset) + batch[8:])
-    rig.start()
+    rig.cluster.start_all()
+    rig.start_console()
     page.open(f"{rig.url}/records?topic=t&live=1")
     page.wait(".place", f"offset {offset} ")
     assert '"id": 73314510714175488,\n  "next": 73314510714175489' in page.text("pre")
@@ -409,7 +411,7 @@ def old_figures_are_marked_when_servers_stop(rig: Rig) -> None:
     os.kill(rig.pid("controller", 3), signal.SIGKILL)
     page.wait("#old", "No controller answers")
     assert page.text("h1") == "Unknown"
-    os.kill(int((rig.dir / "console.pid").read_text().split()[0]), signal.SIGKILL)
+    rig.console.kill()
     page.wait("#lost:not([hidden])", "The console does not answer")
 
 
@@ -421,9 +423,9 @@ def processor_s(pid: int) -> float:
 @case
 def nine_thousand_topics_and_twenty_tabs(rig: Rig) -> None:
     page = rig.browser
-    rig.start(limit="64GiB")
+    rig.start(limit_gib=64)
     rig.run("topic create", *(f"t{number:04}" for number in range(TOPICS)), limit_s=1200)
-    console = int((rig.dir / "console.pid").read_text().split()[0])
+    console = rig.console.pid
     for path in (
         "/topics",
         "/",

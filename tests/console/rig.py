@@ -1,98 +1,78 @@
 """The processes and disks of one case. Everything ends with the case."""
 
 import contextlib
-import errno
 import json
-import os
-import random
-import socket
 import subprocess
 from pathlib import Path
 from typing import Any
 
 from browser import WAIT_MAX_S, Browser
+from testbed.cluster import ADMIN, Cluster
+from testbed.disks import small_disk
 
 PASSWORD = "open-sesame"
-
-
-class Skipped(Exception):
-    """This machine can't run the case."""
-
-
-def free_cluster_port() -> int:
-    """The first of 16 free ports, below those that the kernel gives to connections."""
-    while True:
-        first = random.randrange(12_000, 20_000)
-        with contextlib.suppress(OSError), contextlib.ExitStack() as sockets:
-            for port in range(first, first + 16):
-                sockets.enter_context(socket.socket()).bind(("127.0.0.1", port))
-            return first
 
 
 class Rig:
     """A local cluster with its console, and a browser."""
 
+    # `start` sets these.
+    cluster: Cluster
+    console: subprocess.Popen[str]
+    url: str
+
     def __init__(self, binary: Path, folder: Path, shots: Path | None, ends: contextlib.ExitStack) -> None:
         self.binary, self.folder, self.shots, self.ends = binary, folder, shots, ends
         self.dir = folder / "cluster"
-        self.env = {name: value for name, value in os.environ.items() if not name.startswith("PLIMSOLL_")}
-        self.env |= {"XDG_CONFIG_HOME": str(folder), "PLIMSOLL_LOG": "info,plimsoll_console=debug"}
-        self.started: dict[str, Any] = {}
         self.browser = Browser(folder)
         ends.callback(self.browser.close)
 
-    def disk(self, path: Path, size: str) -> None:
-        """Mounts a small real filesystem."""
-        path.mkdir(parents=True)
-        mount = ["mount", "-t", "tmpfs", "-o", f"size={size}", "tmpfs", str(path)]
-        if subprocess.run(mount, capture_output=True).returncode:
-            raise Skipped("a real disk needs the right to mount a tmpfs")
-        self.ends.callback(subprocess.run, ["umount", "--lazy", str(path)])
+    def disk(self, path: Path, mib: int) -> None:
+        self.ends.enter_context(small_disk(path, mib))
 
-    def start(self, controllers: int = 1, spus: int = 1, *, tls: bool = False, limit: str = "1GiB") -> None:
-        self.ends.callback(self.stop)
-        size = f"--controllers {controllers} --spus {spus} --port {free_cluster_port()} --byte-limit {limit}"
-        self.started = self.json(f"cluster start --local {size}" + " --tls" * tls, "--dir", str(self.dir))
-        self.env["PLIMSOLL_CONTROLLER"] = ",".join(self.started["controllers"])
+    def start(self, controllers: int = 1, spus: int = 1, *, tls: bool = False, limit_gib: int = 1) -> None:
+        self.cluster = Cluster(
+            self.binary, self.dir, spus, controllers=controllers, tls=tls, byte_limit=limit_gib << 30
+        )
+        self.cluster.environment["XDG_CONFIG_HOME"] = str(self.folder)
+        self.ends.enter_context(self.cluster)
         if tls:
-            for name, file in (("CA", "ca"), ("CERT", "me"), ("KEY", "me-key")):
-                self.env[f"PLIMSOLL_{name}"] = str(self.dir / "certs" / f"{file}.pem")
-            self.run("acl add --user me --allow admin")
+            self.run(f"acl add --user {ADMIN} --allow admin")
+        self.start_console()
 
-    def stop(self) -> None:
-        self.run("cluster stop --dir", str(self.dir))
-
-    @property
-    def url(self) -> str:
-        return str(self.started["console"])
+    def start_console(self) -> None:
+        """It gets no certificate, so that each user must log in."""
+        environment = self.cluster.environment | {"PLIMSOLL_LOG": "info,plimsoll_console=debug"}
+        for name in ("PLIMSOLL_CERT", "PLIMSOLL_KEY"):
+            environment.pop(name, None)
+        self.console = self._spawn(["console", "--listen", "127.0.0.1:0"], "console.log", environment)
+        assert self.console.stdout
+        self.url = self.console.stdout.readline().split()[-1]
 
     @property
     def kafka(self) -> dict[str, Any]:
-        return {"bootstrap.servers": ",".join(self.started["kafka"])}
+        return {"bootstrap.servers": self.cluster.servers}
 
     def pid(self, role: str, number: int) -> int:
-        return next(
-            int(it["pid"]) for it in self.started["processes"] if (it["role"], it["id"]) == (role, number)
-        )
+        return self.cluster.running[f"{role}-{number}"].pid
 
     def console_log(self) -> str:
-        return (self.dir / "console.log").read_text()
+        return (self.folder / "console.log").read_text()
 
     def run(self, line: str, *more: str, stdin: str = "", limit_s: int = WAIT_MAX_S) -> str:
-        command = [str(self.binary), *line.split(), *more]
-        done = subprocess.run(
-            command, input=stdin, capture_output=True, text=True, timeout=limit_s, env=self.env
-        )
-        assert done.returncode == 0, f"plimsoll {line} ended with {done.returncode}: {done.stderr[-2000:]}"
-        return done.stdout
+        return self.cluster.plimsoll(*line.split(), *more, stdin=stdin, limit_s=limit_s)
 
     def json(self, line: str, *more: str) -> Any:  # noqa: ANN401
         return json.loads(self.run(line, *more, "-o", "json"))
 
     def spawn(self, line: str, *more: str) -> subprocess.Popen[str]:
-        command = [str(self.binary), *line.split(), *more]
-        with (self.folder / "commands.log").open("a") as log:
-            process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True, env=self.env)
+        return self._spawn([*line.split(), *more], "commands.log", self.cluster.environment)
+
+    def _spawn(self, args: list[str], log_name: str, environment: dict[str, str]) -> subprocess.Popen[str]:
+        with (self.folder / log_name).open("a") as log:
+            process = subprocess.Popen(
+                [self.binary, *args], stdout=subprocess.PIPE, stderr=log, text=True, env=environment
+            )
         self.ends.enter_context(process)
         self.ends.callback(process.kill)
         return process
@@ -121,15 +101,3 @@ class Rig:
     def shot(self, name: str) -> None:
         if self.shots:
             self.browser.save(self.shots / f"{name}.png")
-
-
-def fill(folder: Path) -> None:
-    """Takes every free byte of the filesystem of this folder, which must be a small one of the case."""
-    assert folder.is_mount()
-    with (folder / "junk").open("ab", buffering=0) as junk:
-        try:
-            while True:
-                junk.write(bytes(1 << 20))
-        except OSError as error:
-            if error.errno != errno.ENOSPC:
-                raise

@@ -11,7 +11,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from cases import CASES
-from rig import Rig, Skipped
+from rig import Rig
+from testbed.disks import MountError
 
 
 def run(case: Callable[[Rig], None], binary: Path, shots: Path | None) -> str:
@@ -24,7 +25,7 @@ def run(case: Callable[[Rig], None], binary: Path, shots: Path | None) -> str:
             assert not complaints, complaints
         print(f"ok {case.__name__} ({time.monotonic() - began:.0f} s)")
         result = "passed"
-    except Skipped as why:
+    except MountError as why:
         print(f"SKIPPED console-{case.__name__}: {why}")
         result = "skipped"
     except Exception:

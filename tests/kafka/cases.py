@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from client import Client, Record
-from cluster import Cluster
+from testbed.cluster import Cluster
 
 HERE = Path(__file__).parent
 WAIT_S = 60

@@ -20,9 +20,9 @@ from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewTopic
 
 from client import Missing
-from cluster import Cluster
 from figures import figure
 from oracle.apache import running
+from testbed.cluster import Cluster
 
 TOPIC = "cleaned"
 PROBE_KEY = b"probe"

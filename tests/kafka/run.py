@@ -13,25 +13,33 @@ from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 
-from applications.names import APPLICATIONS, run_application
+from applications.names import APPLICATIONS, AT_LEAST_ONCE, EXACTLY_ONCE, run_application
 from builds import rust_client
 from cases import CASES, ON_FULL_DISKS, QUICK, Given
 from client import Missing, Unsupported
-from cluster import Cluster
 from libraries import connect
 from oracle.comparison import run_apache_kafka, run_oracle
 from secured import run_secured
 from suites import SUITES, run_suite
+from testbed.cluster import Cluster
 from tools import run_tools
 
 CLIENTS = ("kcat", "confluent-kafka", "kafka-python", "confluent-kafka-rust")
 # The Rust client takes minutes to build.
 QUICK_CLIENTS = CLIENTS[:3]
-ALL_APPLICATIONS = "applications"
 
 # The comparison with the recorded answers of Apache Kafka, and the check of these answers, which needs Java.
 ORACLE, APACHE_KAFKA = "oracle", "apache-kafka"
 KAFKA_TOOLS = "kafka-tools"
+
+# Each is a part of the full suite.
+PARTS = {
+    "clients": [*CLIENTS, APACHE_KAFKA, ORACLE, KAFKA_TOOLS],
+    "at-least-once": [*AT_LEAST_ONCE],
+    "exactly-once": [*EXACTLY_ONCE],
+    "suites": [*SUITES],
+}
+GROUPS = PARTS | {"applications": [*APPLICATIONS]}
 
 Case = Callable[[Given], None]
 
@@ -127,17 +135,15 @@ def run_applications(
 
 
 def read_arguments() -> argparse.Namespace:
-    names = (*CLIENTS, *APPLICATIONS, APACHE_KAFKA, ORACLE, KAFKA_TOOLS, *SUITES)
+    names = [name for part in PARTS.values() for name in part]
     parser = argparse.ArgumentParser(description="Runs outside clients against clusters of real processes.")
     parser.add_argument("binary", type=Path, help="the program plimsoll")
     parser.add_argument("builds", type=Path, help="folder for what must be built, which later runs use again")
     parser.add_argument("--quick", action="store_true", help="a part that takes at most two minutes")
     parser.add_argument("--case", action="append", default=[], help="only this case; may be repeated")
-    parser.add_argument("names", nargs="*", help=f"of {', '.join(names)}, {ALL_APPLICATIONS}")
+    parser.add_argument("names", nargs="*", help=f"of {', '.join([*names, *GROUPS])}")
     given = parser.parse_intermixed_args()
-    if ALL_APPLICATIONS in given.names:
-        others = [name for name in given.names if name not in (ALL_APPLICATIONS, *APPLICATIONS)]
-        given.names = [*others, *APPLICATIONS]
+    given.names = list(dict.fromkeys(name for word in given.names for name in GROUPS.get(word, [word])))
     if unknown := set(given.names) - set(names):
         parser.error(f"no such client or suite: {', '.join(sorted(unknown))}")
     given.names = given.names or list((*QUICK_CLIENTS, ORACLE) if given.quick else names)

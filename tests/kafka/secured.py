@@ -15,12 +15,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from cluster import Cluster, clean_environment
+from testbed.cluster import ADMIN, Cluster
 
 WAIT_S = 60
 # Clients that may not log in try again until their record has waited for this long.
 REFUSED_MAX = {"message.timeout.ms": "3000"}
-ADMIN = "admin"
 PASSWORD = "correct horse"
 ZOE, PASSWORD_OF_ZOE = "Doe, Zoë", "Grüße 🔑!"
 # Begins the names of all topics here.
@@ -33,38 +32,7 @@ class SecuredCluster(Cluster):
     """A cluster with certificates, whose administrator logs in with one."""
 
     def __init__(self, binary: Path, folder: Path, nodes: int = 1, *, auto_create: bool = True) -> None:
-        super().__init__(binary, folder, nodes, auto_create=auto_create)
-        self.certs = folder / "certs"
-        for args in (["init"], ["server", "servers"], ["client", ADMIN]):
-            self.run("certs", *args, "--dir", str(self.certs))
-
-    def start(self, name: str, args: list[str]) -> None:
-        files = {"--tls-ca": "ca.pem", "--tls-cert": "servers.pem", "--tls-key": "servers-key.pem"}
-        own = [word for flag, file in files.items() for word in (flag, str(self.certs / file))]
-        super().start(name, [*args, *own])
-
-    def plimsoll(self, *args: str, stdin: str = "") -> str:
-        return self.run(*args, "--controller", self.controller, stdin=stdin)
-
-    def run(self, *args: str, stdin: str = "") -> str:
-        login = {
-            "PLIMSOLL_CA": str(self.certs / "ca.pem"),
-            "PLIMSOLL_CERT": str(self.certs / f"{ADMIN}.pem"),
-            "PLIMSOLL_KEY": str(self.certs / f"{ADMIN}-key.pem"),
-        }
-        done = subprocess.run(
-            [str(self.binary), *args],
-            input=stdin,
-            capture_output=True,
-            text=True,
-            timeout=WAIT_S,
-            env=clean_environment() | login,
-        )
-        if done.returncode:
-            raise RuntimeError(
-                f"plimsoll {' '.join(args)} ended with {done.returncode}: {done.stderr.strip()}"
-            )
-        return done.stdout
+        super().__init__(binary, folder, nodes, tls=True, auto_create=auto_create)
 
     def add_users(self) -> None:
         """Turns permissions on. The user `reader` may only read, and the others may write, too."""

@@ -16,8 +16,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from builds import franz_go, kafka_python_source, librdkafka
-from cluster import Cluster
 from oracle.apache import JAVA, class_path
+from testbed.cluster import Cluster
 from tools import CLASSES
 
 HERE = Path(__file__).parent

@@ -11,9 +11,9 @@ from pathlib import Path
 
 from confluent_kafka import Producer
 
-from cluster import Cluster
 from oracle.apache import JAVA, class_path
 from oracle.session import until
+from testbed.cluster import Cluster
 
 TOOL_MAX_S = 180
 CLASSES = {
@@ -158,7 +158,7 @@ def the_cluster(tools: Tools) -> None:
     tools.run(
         "features describe", r"plimsoll.version.*SupportedMaxVersion: (\d+)\s+FinalizedVersionLevel: \1"
     )
-    tools.run("metadata-quorum describe --status", r"^LeaderId: +1$", re.escape(tools.cluster.controller))
+    tools.run("metadata-quorum describe --status", r"^LeaderId: +1$", re.escape(tools.cluster.controllers[0]))
     tools.run("metadata-quorum describe --replication", r"^1\s.*Leader")
 
 

@@ -6,7 +6,6 @@ After each case both clients read all their records back.
 import contextlib
 import fcntl
 import json
-import os
 import re
 import shutil
 import signal
@@ -20,6 +19,7 @@ from load import Load
 from machine import run, wait_for
 from network import host_address
 from release import NAME, SMALL, Running, World
+from testbed import disks
 
 NODES = ("spu-1", "spu-2", "spu-3")
 CONTROLLERS = ("controller-1", "controller-2", "controller-3")
@@ -97,8 +97,7 @@ class Life(Running):
     def fill(self, node: str, left: float = 0) -> None:
         """Another file takes the room on the volume, except for this share."""
         usage = shutil.disk_usage(self.volume(node))
-        with (self.volume(node) / "ballast").open("wb") as file:
-            os.posix_fallocate(file.fileno(), 0, usage.free - max(int(usage.total * left), 1 << 20))
+        disks.fill(self.volume(node), max(int(usage.total * left), 1 << 20))
 
     def enlarge(self, node: str, size: str) -> None:
         change = f'{{"spec": {{"resources": {{"requests": {{"storage": "{size}"}}}}}}}}'
@@ -192,7 +191,7 @@ def roll_with_a_node_full(life: Life) -> None:
             life.enlarge("spu-1", "480Mi")
             life.settle([other])
     life.stopped_in_order(2)
-    (life.volume("spu-1") / "ballast").unlink()
+    disks.give_back(life.volume("spu-1"))
 
 
 def fill_and_grow(life: Life) -> None:
@@ -219,7 +218,7 @@ def fill_and_grow(life: Life) -> None:
         life.kubectl("rollout", "status", f"statefulset/{NAME}-spu")
         life.settle()
     for server in (*NODES, *CONTROLLERS):
-        (life.volume(server) / "ballast").unlink()
+        disks.give_back(life.volume(server))
 
 
 def slow_recovery(life: Life) -> None:

@@ -2,13 +2,12 @@
 
 import contextlib
 import json
-import os
-import subprocess
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from cases import expect
-from cluster import Cluster
+from testbed import disks
+from testbed.cluster import Cluster
 
 from .trial import NUMBERS_PER_S, Trial
 
@@ -53,38 +52,29 @@ def own_disks(cluster: Cluster) -> Iterator[None]:
     """Gives each node a small filesystem, if this process may mount one."""
     with contextlib.ExitStack() as mounts:
         for spu in range(1, len(cluster.kafka) + 1):
-            folder = cluster.folder / f"spu-{spu}"
-            folder.mkdir()
-            mount = ["mount", "-t", "tmpfs", "-o", "size=768m", "tmpfs", str(folder)]
-            if subprocess.run(mount, capture_output=True).returncode == 0:
-                mounts.callback(subprocess.run, ["umount", "--lazy", str(folder)], check=True)
+            with contextlib.suppress(disks.MountError):
+                mounts.enter_context(disks.small_disk(cluster.folder / f"spu-{spu}", 768))
         yield
 
 
-def filler(trial: Trial, spu: int) -> Path:
-    return trial.cluster.folder / f"spu-{spu}" / "filler"
+def disk_of(trial: Trial, spu: int) -> Path:
+    return trial.cluster.folder / f"spu-{spu}"
 
 
 def fill_for_real(trial: Trial) -> None:
     """Takes the last byte of each filesystem of `own_disks`. Without them, it begins a drill."""
-    if not all(filler(trial, spu).parent.is_mount() for spu in nodes(trial)):
+    if not all(disk_of(trial, spu).is_mount() for spu in nodes(trial)):
         print("note: no filesystem could be mounted, so the disks are full by a drill", flush=True)
         return fill(trial, list(nodes(trial)))
     for spu in nodes(trial):
-        with filler(trial, spu).open("wb") as file:
-            while (room := os.statvfs(file.fileno())).f_bavail:
-                # The node may allocate at the same time.
-                with contextlib.suppress(OSError):
-                    os.posix_fallocate(
-                        file.fileno(), file.seek(0, os.SEEK_END), room.f_bavail * room.f_frsize
-                    )
+        disks.fill(disk_of(trial, spu))
     return until_full(trial, list(nodes(trial)))
 
 
 def make_room(trial: Trial) -> None:
     for spu in nodes(trial):
-        if filler(trial, spu).exists():
-            filler(trial, spu).unlink()
+        if disks.is_filled(disk_of(trial, spu)):
+            disks.give_back(disk_of(trial, spu))
         else:
             trial.cluster.plimsoll("disk", "drill", "--spu", str(spu), "--end")
 

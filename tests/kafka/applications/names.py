@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from client import Missing
-from cluster import Cluster
+from testbed.cluster import Cluster
 
 from .compaction import DISK_BYTES, lost_state
 from .connect import connect, offset_reset
@@ -44,18 +44,21 @@ def exact_trials(start: Start) -> dict[str, Case]:
     return {fault.__name__: partial(run_trial, start, fault) for fault in EXACTLY_ONCE_FAULTS}
 
 
-APPLICATIONS: dict[str, dict[str, Case]] = {
+AT_LEAST_ONCE: dict[str, dict[str, Case]] = {
     "java-classic": trials(partial(java_members, protocol="classic")),
     "java-consumer": trials(partial(java_members, protocol="consumer")),
     "java-acks-1": trials(partial(java_members, protocol="classic", acks="1")),
     "kafkajs": trials(kafkajs_members),
     "streams": trials(streams) | {lost_state.__name__: lost_state},
-    "streams-exactly-once": exact_trials(streams_exactly_once),
-    "flink": exact_trials(partial(flink_exactly_once, naming="INCREMENTING")),
-    "flink-pooling": exact_trials(partial(flink_exactly_once, naming="POOLING")),
     "connect": trials(connect, offset_reset),
     "mirror-maker": {moving_from_kafka.__name__: moving_from_kafka},
 }
+EXACTLY_ONCE = {
+    "streams-exactly-once": exact_trials(streams_exactly_once),
+    "flink": exact_trials(partial(flink_exactly_once, naming="INCREMENTING")),
+    "flink-pooling": exact_trials(partial(flink_exactly_once, naming="POOLING")),
+}
+APPLICATIONS = AT_LEAST_ONCE | EXACTLY_ONCE
 
 
 def run_application(name: str, binary: Path, builds: Path, folder: Path, only: Sequence[str]) -> Counter[str]:

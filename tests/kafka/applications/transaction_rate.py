@@ -9,9 +9,9 @@ import tempfile
 from pathlib import Path
 
 from client import Missing
-from cluster import Cluster
 from figures import figure, ratios
 from oracle.apache import FAST_JAVA, THREE_COPIES, apache_kafka
+from testbed.cluster import Cluster
 
 from .downloads import java
 from .observer import Observer

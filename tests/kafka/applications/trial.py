@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
-from cluster import Cluster
+from testbed.cluster import Cluster
 
 from .observer import Observer
 from .program import Program

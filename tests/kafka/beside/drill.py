@@ -1,7 +1,6 @@
 """Another program fills the disks of all three nodes for 20 s, while a client writes and reads."""
 
 import contextlib
-import errno
 import json
 import subprocess
 import time
@@ -9,8 +8,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from client import Missing
-from cluster import Cluster
 from figures import figure
+from testbed.cluster import Cluster
+from testbed.disks import MountError, fill, give_back, small_disk
 
 from .servers import CLIENT_MAX_S, Clients, Result, Servers, of_kafka, of_plimsoll
 
@@ -25,21 +25,11 @@ def small_disks(folder: Path, name: str) -> Iterator[list[Path]]:
     disks = [folder / f"{name}-{node}" for node in range(1, NODES + 1)]
     with contextlib.ExitStack() as stack:
         for disk in disks:
-            disk.mkdir(parents=True)
-            if subprocess.run(["mount", "-t", "tmpfs", "-o", "size=256m", "tmpfs", disk]).returncode:
-                raise Missing("only root can mount a tmpfs")
-            stack.callback(subprocess.call, ["umount", "--lazy", str(disk)])
+            try:
+                stack.enter_context(small_disk(disk, 256))
+            except MountError as why:
+                raise Missing(str(why)) from why
         yield disks
-
-
-def fill(file: Path) -> None:
-    try:
-        with file.open("wb", buffering=0) as filler:
-            while True:
-                filler.write(bytes(1 << 20))
-    except OSError as error:
-        if error.errno != errno.ENOSPC:
-            raise
 
 
 def drill(servers: Servers, disks: Sequence[Path]) -> Result:
@@ -48,10 +38,10 @@ def drill(servers: Servers, disks: Sequence[Path]) -> Result:
     with subprocess.Popen(command, stdout=subprocess.PIPE) as client:
         time.sleep(BEFORE_S)
         for disk in disks:
-            fill(disk / "filler")
+            fill(disk)
         time.sleep(FULL_S)
         for disk in disks:
-            (disk / "filler").unlink()
+            give_back(disk)
         counts: Result = json.loads(client.communicate(timeout=CLIENT_MAX_S)[0])
     return counts | {"servers_ended": sum(process.poll() is not None for process in servers.processes)}
 

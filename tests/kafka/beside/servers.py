@@ -11,8 +11,8 @@ from pathlib import Path
 
 from applications.downloads import java
 from builds import go_program
-from cluster import Cluster, free_ports
 from oracle import apache
+from testbed.cluster import Cluster, free_ports
 
 CLIENT_MAX_S = 200
 

@@ -7,9 +7,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from cluster import Cluster
 from figures import figure, ratios
 from secured import SecuredCluster
+from testbed.cluster import Cluster
 
 from .servers import Clients, Result, Servers, of_kafka, of_plimsoll
 

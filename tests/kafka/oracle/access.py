@@ -17,8 +17,8 @@ from pathlib import Path
 
 from kafka.protocol import sasl
 
-from cluster import free_ports
-from secured import ADMIN, SecuredCluster
+from secured import SecuredCluster
+from testbed.cluster import ADMIN, free_ports
 
 from . import apache
 from .answers import Answers

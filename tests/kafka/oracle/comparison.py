@@ -4,7 +4,7 @@ import os
 from collections import Counter
 from pathlib import Path
 
-from cluster import Cluster
+from testbed.cluster import Cluster
 
 from . import (
     access,

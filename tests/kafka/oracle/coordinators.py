@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
-from cluster import Cluster
+from testbed.cluster import Cluster
 
 from .consumers import TOPIC, Member, classic_member, describe, probe, settle
 from .groups import commit, member_of

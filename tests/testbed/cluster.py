@@ -1,4 +1,4 @@
-"""A cluster of real processes on this machine, for Kafka clients."""
+"""A cluster of real processes on this machine."""
 
 import contextlib
 import os
@@ -11,6 +11,9 @@ from typing import Self
 
 START_MAX_S = 60
 STOP_MAX_S = 20
+COMMAND_MAX_S = 60
+# The user of the certificate with which commands log in to a cluster with TLS.
+ADMIN = "admin"
 
 
 def free_ports(count: int) -> list[int]:
@@ -23,7 +26,7 @@ def free_ports(count: int) -> list[int]:
 
 
 class Cluster:
-    """One controller and some storage nodes."""
+    """Controllers and storage nodes. They run inside `with`, and keep their data for the next start."""
 
     def __init__(
         self,
@@ -31,6 +34,8 @@ class Cluster:
         folder: Path,
         nodes: int,
         *,
+        controllers: int = 1,
+        tls: bool = False,
         auto_create: bool = True,
         partitions: int = 1,
         byte_limit: int | None = None,
@@ -40,11 +45,26 @@ class Cluster:
         self.partitions = partitions
         self.byte_limit = byte_limit
         folder.mkdir(exist_ok=True)
-        controller, *ports = free_ports(1 + 2 * nodes)
-        self.controller = f"127.0.0.1:{controller}"
+        ports = free_ports(controllers + 2 * nodes)
+        self.controllers = [f"127.0.0.1:{ports.pop()}" for _ in range(controllers)]
+        self._voters = [f"--controller={number}@{at}" for number, at in enumerate(self.controllers, 1)]
         self.listen = [f"127.0.0.1:{port}" for port in ports[:nodes]]
         self.kafka = [f"127.0.0.1:{port}" for port in ports[nodes:]]
         self.running: dict[str, subprocess.Popen[bytes]] = {}
+        self.certs = folder / "certs"
+        # The environment of a command that uses this cluster.
+        self.environment = clean_environment() | {"PLIMSOLL_CONTROLLER": ",".join(self.controllers)}
+        self._tls_flags: list[str] = []
+        if tls:
+            self._make_certificates()
+
+    def _make_certificates(self) -> None:
+        for args in (["init"], ["server", "servers"], ["client", ADMIN]):
+            self.plimsoll("certs", *args, "--dir", str(self.certs))
+        for flag, file in (("ca", "ca"), ("cert", "servers"), ("key", "servers-key")):
+            self._tls_flags += [f"--tls-{flag}", str(self.certs / f"{file}.pem")]
+        for name, file in (("CA", "ca"), ("CERT", ADMIN), ("KEY", f"{ADMIN}-key")):
+            self.environment[f"PLIMSOLL_{name}"] = str(self.certs / f"{file}.pem")
 
     @property
     def servers(self) -> str:
@@ -53,11 +73,7 @@ class Cluster:
 
     def __enter__(self) -> Self:
         try:
-            args = ["controller", "run", "--id", "1", "--listen", self.controller, "--bootstrap"]
-            self.start("controller", [*args, "--controller", f"1@{self.controller}"])
-            for node in range(len(self.kafka)):
-                self.start_node(node)
-            self.wait_until_online()
+            self.start_all()
         except BaseException:
             self.stop_all()
             raise
@@ -68,21 +84,29 @@ class Cluster:
     ) -> None:
         self.stop_all()
 
-    def start(self, name: str, args: list[str]) -> None:
+    def start_all(self) -> None:
+        for number, address in enumerate(self.controllers, 1):
+            args = ["controller", "run", "--id", str(number), "--listen", address, "--bootstrap"]
+            self._start(f"controller-{number}", args)
+        for node in range(len(self.kafka)):
+            self.start_node(node)
+        self.wait_until_online()
+
+    def _start(self, name: str, args: list[str]) -> None:
         data = self.folder / name
         data.mkdir(exist_ok=True)
         with (self.folder / f"{name}.log").open("ab") as log:
-            command = [str(self.binary), *args, "--data-dir", str(data)]
+            command = [str(self.binary), *args, *self._voters, *self._tls_flags, "--data-dir", str(data)]
             self.running[name] = subprocess.Popen(command, stdout=log, stderr=log, env=clean_environment())
 
     def start_node(self, node: int) -> None:
-        args = ["spu", "run", "--id", str(node + 1), "--controller", f"1@{self.controller}"]
+        args = ["spu", "run", "--id", str(node + 1)]
         args += ["--listen", self.listen[node], "--kafka-listen", self.kafka[node]]
         # A test of librdkafka wants these names.
         args += ["--rack", f"RACK{node + 1}", "--default-partitions", str(self.partitions)]
         args += ["--auto-create-topics"] if self.auto_create else []
         args += ["--byte-limit", str(self.byte_limit)] if self.byte_limit else []
-        self.start(f"spu-{node + 1}", args)
+        self._start(f"spu-{node + 1}", args)
 
     def stop(self, name: str) -> None:
         process = self.running.pop(name)
@@ -109,19 +133,19 @@ class Cluster:
             self.start_node(node)
         self.wait_until_online()
 
-    def plimsoll(self, *args: str, stdin: str = "") -> str:
+    def plimsoll(self, *args: str, stdin: str = "", limit_s: int = COMMAND_MAX_S) -> str:
         """Runs a command of our own client and returns what it prints."""
         done = subprocess.run(
-            [str(self.binary), *args, "--controller", self.controller],
+            [str(self.binary), *args],
             input=stdin,
             capture_output=True,
             text=True,
-            timeout=60,
-            env=clean_environment(),
+            timeout=limit_s,
+            env=self.environment,
         )
         if done.returncode:
             raise RuntimeError(
-                f"plimsoll {' '.join(args)} ended with {done.returncode}: {done.stderr.strip()}"
+                f"plimsoll {' '.join(args)[:200]} ended with {done.returncode}: {done.stderr.strip()[-2000:]}"
             )
         return done.stdout
 
