@@ -1,23 +1,24 @@
 //! Administrative calls to the leading controller.
 
+use std::any::Any;
 use std::future::Future;
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use plimsoll_host::retry::Backoff;
 use plimsoll_proto::ids::{MetadataVersion, ProducerEpoch, ProducerId, SpuId, TopicId};
 use plimsoll_proto::reasons::passes_at_controllers;
-use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use tonic::{Response, Status};
 use tracing::Instrument as _;
 
 use crate::client::Client;
 use crate::error::{AdminError, ControllerAttempt, ControllerFailure, Hindrances};
-use crate::login::Channel;
 use crate::quorum::Leaderless;
 use crate::refusal::{Outcome, Refusal};
+use crate::services::{AdminService, Attempt};
 
 /// Administrative calls. Each call goes to the leading controller. If the leader changes or does not answer,
 /// the call finds the new leader and retries until its deadline: the client's [call
@@ -56,14 +57,33 @@ const CREATE_ATTEMPT_MAX: Duration = Duration::from_secs(15);
 /// Longest wait for a change to appear in this client's metadata.
 const VISIBLE_MAX: Duration = Duration::from_secs(5);
 
-enum Answer<T> {
-    Done(T),
+enum Answer {
+    Done(AnyAnswer),
     Final(Refusal),
     /// `sent` is false only if the request certainly never left this client.
     Again {
         failure: ControllerFailure,
         sent: bool,
     },
+}
+
+/// The answer of any call. Without its type, one copy of the code for retries serves all calls.
+type AnyAnswer = Box<dyn Any + Send>;
+type Ask<'a> = dyn Fn(AdminService) -> Attempt<'static, AnyAnswer> + Sync + 'a;
+
+fn untyped<T, A>(ask: impl Fn(AdminService) -> A) -> impl Fn(AdminService) -> Attempt<'static, AnyAnswer>
+where
+    T: Send + 'static,
+    A: Future<Output = Result<Response<T>, Status>> + Send + 'static,
+{
+    move |admin| {
+        let attempt = ask(admin);
+        Box::pin(async move { Ok(attempt.await?.map(|answer| Box::new(answer) as AnyAnswer)) })
+    }
+}
+
+fn typed<T: 'static>(answer: AnyAnswer) -> T {
+    *answer.downcast().expect("an answer has the type of its call")
 }
 
 impl Admin {
@@ -167,7 +187,7 @@ impl Admin {
         let (mut topics, mut after): (Vec<v1::TopicInfo>, _) = (Vec::new(), bytes::Bytes::new());
         loop {
             let request = v1::ListTopicsRequest { in_parts: true, after_topic_id: after };
-            let asking = |mut admin: AdminClient<Channel>| {
+            let asking = |mut admin: AdminService| {
                 let request = request.clone();
                 async move { admin.list_topics(request).await }
             };
@@ -213,7 +233,7 @@ impl Admin {
     /// # Errors
     /// `NoController` when it does not answer within the deadline.
     pub async fn status_of_controller(&self, address: &str) -> Result<v1::ClusterStatusResponse, AdminError> {
-        let ask = |mut admin: AdminClient<Channel>| async move {
+        let ask = |mut admin: AdminService| async move {
             admin.cluster_status(v1::ClusterStatusRequest { stale: true }).await
         };
         self.ask_only(address, ask).await
@@ -222,11 +242,13 @@ impl Admin {
     /// Asks one controller once, whether or not it leads.
     pub(crate) async fn ask_only<T, F, A>(&self, address: &str, ask: F) -> Result<T, AdminError>
     where
-        F: Fn(AdminClient<Channel>) -> A,
-        A: Future<Output = Result<Response<T>, Status>>,
+        T: Send + 'static,
+        F: Fn(AdminService) -> A + Send + Sync,
+        A: Future<Output = Result<Response<T>, Status>> + Send + 'static,
     {
+        let ask = untyped(ask);
         match self.ask(address.to_owned(), self.timeout.min(ATTEMPT_MAX), &ask).await {
-            (_, Answer::Done(answer)) => Ok(answer),
+            (_, Answer::Done(answer)) => Ok(typed(answer)),
             (_, Answer::Final(refusal)) => Err(AdminError::Refused(refusal)),
             (address, Answer::Again { failure, .. }) => {
                 let attempts = vec![ControllerAttempt { address, failure }];
@@ -278,8 +300,7 @@ impl Admin {
     /// # Errors
     /// [`AdminError`]; nothing was changed.
     pub async fn metrics(&self) -> Result<v1::MetricsResponse, AdminError> {
-        let asking =
-            |mut admin: AdminClient<Channel>| async move { admin.metrics(v1::MetricsRequest {}).await };
+        let asking = |mut admin: AdminService| async move { admin.metrics(v1::MetricsRequest {}).await };
         self.call(&mut false, asking).await
     }
 
@@ -308,20 +329,24 @@ impl Admin {
     /// Asks all controllers at once, leader or not, and returns the answer with the greatest `key`.
     pub(crate) async fn newest<T, F, A>(&self, ask: F, key: impl Fn(&T) -> u64) -> Result<T, AdminError>
     where
-        F: Fn(AdminClient<Channel>) -> A,
-        A: Future<Output = Result<Response<T>, Status>>,
+        T: Send + 'static,
+        F: Fn(AdminService) -> A + Send + Sync,
+        A: Future<Output = Result<Response<T>, Status>> + Send + 'static,
     {
         let limit = self.timeout.min(ATTEMPT_MAX);
         let controllers = self.client.shared.controllers();
+        let ask = untyped(ask);
         let asked = controllers.into_iter().map(|address| self.ask(address, limit, &ask));
         let mut attempts = Vec::new();
         let mut best: Option<T> = None;
         for (address, answer) in futures::future::join_all(asked).await {
             match answer {
-                Answer::Done(done) if best.as_ref().is_none_or(|best| key(best) < key(&done)) => {
-                    best = Some(done)
+                Answer::Done(done) => {
+                    let done = typed(done);
+                    if best.as_ref().is_none_or(|best| key(best) < key(&done)) {
+                        best = Some(done);
+                    }
                 }
-                Answer::Done(_) => {}
                 Answer::Final(refusal) => return Err(AdminError::Refused(refusal)),
                 Answer::Again { failure, .. } => attempts.push(ControllerAttempt { address, failure }),
             }
@@ -331,8 +356,9 @@ impl Admin {
 
     pub(crate) async fn call<T, F, A>(&self, unknown: &mut bool, ask: F) -> Result<T, AdminError>
     where
-        F: Fn(AdminClient<Channel>) -> A,
-        A: Future<Output = Result<Response<T>, Status>>,
+        T: Send + 'static,
+        F: Fn(AdminService) -> A + Send + Sync,
+        A: Future<Output = Result<Response<T>, Status>> + Send + 'static,
     {
         self.call_for(ATTEMPT_MAX, unknown, ask).await
     }
@@ -346,9 +372,29 @@ impl Admin {
         ask: F,
     ) -> Result<T, AdminError>
     where
-        F: Fn(AdminClient<Channel>) -> A,
-        A: Future<Output = Result<Response<T>, Status>>,
+        T: Send + 'static,
+        F: Fn(AdminService) -> A + Send + Sync,
+        A: Future<Output = Result<Response<T>, Status>> + Send + 'static,
     {
+        self.repeat_boxed(attempt_max, unknown, &untyped(ask)).await.map(typed)
+    }
+
+    /// Keeps the code of the loop in this crate, as [`crate::services`] explains.
+    fn repeat_boxed<'a>(
+        &'a self,
+        attempt_max: Duration,
+        unknown: &'a mut bool,
+        ask: &'a Ask<'a>,
+    ) -> BoxFuture<'a, Result<AnyAnswer, AdminError>> {
+        Box::pin(self.repeat(attempt_max, unknown, ask))
+    }
+
+    async fn repeat(
+        &self,
+        attempt_max: Duration,
+        unknown: &mut bool,
+        ask: &Ask<'_>,
+    ) -> Result<AnyAnswer, AdminError> {
         let shared = &self.client.shared;
         let clock = &shared.host.clock;
         let began = clock.now();
@@ -367,7 +413,7 @@ impl Admin {
             let limit = deadline.saturating_sub(asked_at).min(attempt_max);
             let (mut attempts, mut said) = (Vec::new(), Vec::new());
             let mut asked: FuturesUnordered<_> =
-                targets.into_iter().map(|address| self.ask(address, limit, &ask)).collect();
+                targets.into_iter().map(|address| self.ask(address, limit, ask)).collect();
             let alone = asked.len() == 1;
             while let Some((address, answer)) = asked.next().await {
                 match answer {
@@ -401,11 +447,7 @@ impl Admin {
         }
     }
 
-    async fn ask<T, F, A>(&self, address: String, limit: Duration, ask: &F) -> (String, Answer<T>)
-    where
-        F: Fn(AdminClient<Channel>) -> A,
-        A: Future<Output = Result<Response<T>, Status>>,
-    {
+    async fn ask(&self, address: String, limit: Duration, ask: &Ask<'_>) -> (String, Answer) {
         let again = |failure, sent| Answer::Again { failure, sent };
         let admin = match self.client.shared.connections.admin(&address) {
             Ok(admin) => admin,

@@ -1,11 +1,10 @@
 //! Alerts, their receivers, and maintenance windows.
 
-use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::{self, change_maintenance_request::Change};
 
 use crate::admin::Admin;
 use crate::error::AdminError;
-use crate::login::Channel;
+use crate::services::AdminService;
 
 impl Admin {
     /// Returns the alerts as the leading controller sends them, and their receivers.
@@ -23,8 +22,7 @@ impl Admin {
     /// # Errors
     /// [`AdminError`]. A receiver that does not answer is no error; its answer says so.
     pub async fn test_alert(&self) -> Result<Vec<v1::TestAnswer>, AdminError> {
-        let ask =
-            |mut admin: AdminClient<Channel>| async move { admin.test_alert(v1::TestAlertRequest {}).await };
+        let ask = |mut admin: AdminService| async move { admin.test_alert(v1::TestAlertRequest {}).await };
         Ok(self.call(&mut false, ask).await?.answers)
     }
 

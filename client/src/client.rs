@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use plimsoll_host::config::{Address, Secret};
 use plimsoll_host::{Host, Task, Tls, TlsFiles};
 use plimsoll_proto::ids::{ClusterId, PartitionId, SpuId, TopicId};
@@ -296,7 +297,12 @@ impl ClientBuilder {
     /// can't be used, or with a password and no encryption.
     /// [`ConnectError::NoController`] when no controller answered in time: start one, or correct the
     /// addresses.
-    pub async fn build(self) -> Result<Client, ConnectError> {
+    pub fn build(self) -> impl Future<Output = Result<Client, ConnectError>> + Send {
+        // The box keeps the code of the tasks in this crate. Otherwise each caller would compile it again.
+        self.connect().boxed()
+    }
+
+    async fn connect(self) -> Result<Client, ConnectError> {
         if self.controllers.is_empty() {
             return Err(ConnectError::Settings(
                 "no controller is given: name at least one HOST:PORT".to_owned(),

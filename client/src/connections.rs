@@ -10,15 +10,12 @@ use std::time::Duration;
 
 use plimsoll_host::{ChannelOptions, HandshakeError, Network, STREAMS_PER_CHANNEL_MAX};
 use plimsoll_proto::invalid::Invalid;
-use plimsoll_proto::v1::admin_client::AdminClient;
-use plimsoll_proto::v1::group_client::GroupClient;
 use plimsoll_proto::v1::metadata_client::MetadataClient;
 use plimsoll_proto::v1::spu_client::SpuClient;
-use plimsoll_proto::v1::transaction_client::TransactionClient;
-use plimsoll_proto::v1::volumes_client::VolumesClient;
 use tokio::sync::Semaphore;
 
 use crate::login::{Channel, Login};
+use crate::services::{AdminService, GroupService, SpuService, TransactionService, VolumesService};
 use crate::streams::SpuStream;
 
 /// Largest message accepted from a server. A batch larger than the credit arrives as a whole.
@@ -97,8 +94,8 @@ impl Connections {
         self.share(authority, usize::MAX).map(|(channel, _)| channel)
     }
 
-    pub(crate) fn spu(&self, authority: &str) -> Result<SpuClient<Channel>, Invalid> {
-        Ok(SpuClient::new(self.channel(authority)?).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    pub(crate) fn spu(&self, authority: &str) -> Result<SpuService, Invalid> {
+        self.channel(authority).map(SpuService::new)
     }
 
     /// Returns a client for a stream that stays open.
@@ -112,20 +109,20 @@ impl Connections {
         Ok(SpuStream { spu, address: authority.to_owned(), login: self.login.clone(), framed, _open: open })
     }
 
-    pub(crate) fn volumes(&self, authority: &str) -> Result<VolumesClient<Channel>, Invalid> {
-        Ok(VolumesClient::new(self.channel(authority)?).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    pub(crate) fn volumes(&self, authority: &str) -> Result<VolumesService, Invalid> {
+        self.channel(authority).map(VolumesService::new)
     }
 
-    pub(crate) fn group(&self, authority: &str) -> Result<GroupClient<Channel>, Invalid> {
-        Ok(GroupClient::new(self.channel(authority)?).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    pub(crate) fn group(&self, authority: &str) -> Result<GroupService, Invalid> {
+        self.channel(authority).map(GroupService::new)
     }
 
-    pub(crate) fn transaction(&self, authority: &str) -> Result<TransactionClient<Channel>, Invalid> {
-        Ok(TransactionClient::new(self.channel(authority)?).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    pub(crate) fn transaction(&self, authority: &str) -> Result<TransactionService, Invalid> {
+        self.channel(authority).map(TransactionService::new)
     }
 
-    pub(crate) fn admin(&self, authority: &str) -> Result<AdminClient<Channel>, Invalid> {
-        Ok(AdminClient::new(self.channel(authority)?).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    pub(crate) fn admin(&self, authority: &str) -> Result<AdminService, Invalid> {
+        self.channel(authority).map(AdminService::new)
     }
 
     pub(crate) fn metadata(&self, authority: &str) -> Result<MetadataClient<Channel>, Invalid> {

@@ -64,6 +64,7 @@ mod raw;
 mod record;
 mod refusal;
 mod retry;
+mod services;
 mod streams;
 #[cfg(feature = "testkit")]
 pub mod testkit;

@@ -5,14 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
-use plimsoll_proto::v1::volumes_client::VolumesClient;
 use plimsoll_proto::v1::{self, ErrorDetail};
 use tonic::{Response, Status};
 
 use crate::client::Client;
-use crate::login::Channel;
 use crate::metadata::why;
 use crate::refusal::Refusal;
+use crate::services::VolumesService;
 
 /// Direct access to one storage node, without a controller: the node answers even if no controller can be
 /// reached. Created by [`Client::node`].
@@ -251,7 +250,7 @@ impl Node {
 
     async fn ask<T>(
         &self,
-        ask: impl AsyncFnOnce(VolumesClient<Channel>) -> Result<Response<T>, Status>,
+        ask: impl AsyncFnOnce(VolumesService) -> Result<Response<T>, Status>,
     ) -> Result<T, NodeError> {
         let address = self.address()?;
         let connections = &self.client.shared.connections;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use plimsoll_host::{AccessNow, Gate, Health, Host, Listener, ServerOptions, Task, server, with_reflection};
 use plimsoll_proto::access::Access;
 use plimsoll_proto::ids::{ClusterId, ControllerId};
@@ -177,7 +178,18 @@ impl Controller {
     ///
     /// # Errors
     /// `Settings`, `Start` and `Listener` of [`ControllerError`].
-    pub async fn start_with(
+    pub fn start_with(
+        host: Host,
+        raft_settings: RaftSettings,
+        session_settings: SessionSettings,
+        parts: Stores,
+        listener: Listener,
+    ) -> BoxFuture<'static, Result<Self, ControllerError>> {
+        // The box keeps the code of the services in this crate. Otherwise each caller would compile it again.
+        Box::pin(Self::assemble(host, raft_settings, session_settings, parts, listener))
+    }
+
+    async fn assemble(
         host: Host,
         raft_settings: RaftSettings,
         session_settings: SessionSettings,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use plimsoll_proto::ids::{Offset, PartitionId};
 use tracing::Instrument as _;
 
@@ -174,7 +175,12 @@ impl GroupBuilder {
     /// created, for example because the cluster has no room (`NO_PLACEMENT`). [`GroupError::TimedOut`]: no
     /// coordinator answers. [`GroupError::Refused`] with `UNSUPPORTED_PROTOCOL`: the coordinator is too old
     /// for groups.
-    pub async fn build(self) -> Result<GroupConsumer, GroupError> {
+    pub fn build(self) -> impl Future<Output = Result<GroupConsumer, GroupError>> + Send {
+        // The box keeps the code of the tasks in this crate. Otherwise each caller would compile it again.
+        self.join_in_span().boxed()
+    }
+
+    async fn join_in_span(self) -> Result<GroupConsumer, GroupError> {
         let span = tracing::debug_span!("join", group = %self.group);
         self.join().instrument(span).await
     }

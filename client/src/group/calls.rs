@@ -9,7 +9,6 @@ use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId};
 use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::reasons::{Help, meaning};
-use plimsoll_proto::v1::group_client::GroupClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use tonic::{Response, Status};
 use tracing::Instrument as _;
@@ -18,8 +17,8 @@ use super::error::GroupError;
 use crate::client::Client;
 use crate::connections::{ANSWER_MAX, Connections};
 use crate::error::{AdminError, LastCause};
-use crate::login::Channel;
 use crate::refusal::{Outcome, Refusal};
+use crate::services::GroupService;
 use crate::transaction;
 
 /// Time for one attempt, in addition to the time that the request itself may wait at the server.
@@ -76,7 +75,7 @@ pub(super) fn call<T, F, A>(
     ask: F,
 ) -> impl Future<Output = Result<T, GroupError>>
 where
-    F: Fn(GroupClient<Channel>) -> A,
+    F: Fn(GroupService) -> A,
     A: Future<Output = Result<Response<T>, Status>>,
 {
     call_service(client, group, Connections::group, ask)

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use plimsoll_proto::batch::{Compression, HEADER_BYTES};
 use plimsoll_proto::ids::TopicId;
 use tokio::sync::Semaphore;
@@ -167,7 +168,12 @@ impl ProducerBuilder {
     /// # Errors
     /// `UnknownTopic`: create the topic first. `Admin`: no controller assigned a producer id; retry later.
     /// `Invalid`: the settings can't work.
-    pub async fn build(self) -> Result<Producer, ProduceError> {
+    pub fn build(self) -> impl Future<Output = Result<Producer, ProduceError>> + Send {
+        // The box keeps the code of the tasks in this crate. Otherwise each caller would compile it again.
+        self.start().boxed()
+    }
+
+    async fn start(self) -> Result<Producer, ProduceError> {
         let Self { client, topic, settings } = self;
         let failed = |kind| Err(ProduceError::new(kind));
         client.wait_metadata(TOPIC_VISIBLE_MAX, |image| image.topic_by_name(&topic).is_some()).await;

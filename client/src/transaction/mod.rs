@@ -7,7 +7,6 @@ mod producer;
 
 use std::future::Future;
 
-use plimsoll_proto::v1::transaction_client::TransactionClient;
 use tonic::{Response, Status};
 
 pub use self::builder::TransactionalProducerBuilder;
@@ -17,7 +16,7 @@ pub use self::producer::TransactionalProducer;
 use crate::client::Client;
 use crate::connections::Connections;
 use crate::group::{GroupError, calls};
-use crate::login::Channel;
+use crate::services::TransactionService;
 
 impl Client {
     /// Returns the settings of a producer that writes in transactions. Choose an id that stays the same when the program
@@ -37,7 +36,7 @@ pub(crate) async fn call<R, T, A>(
     client: &Client,
     name: &str,
     request: R,
-    ask: impl Fn(TransactionClient<Channel>, R) -> A,
+    ask: impl Fn(TransactionService, R) -> A,
 ) -> Result<T, GroupError>
 where
     R: Clone,

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use plimsoll_host::config::ByteSize;
 use plimsoll_host::{Health, Host, Task, with_reflection};
 use plimsoll_proto::ids::{ClusterId, SpuId};
@@ -70,14 +71,24 @@ impl Spu {
     ) -> Result<Self, StartError> {
         settings.validate()?;
         let store = settings.open_store(&host)?;
-        Box::pin(Self::start_with_store(host, settings, disks, store)).await
+        Self::start_with_store(host, settings, disks, store).await
     }
 
     /// As [`Spu::start`], with this store in the place of the one that the settings name.
     ///
     /// # Errors
     /// As [`Spu::start`].
-    pub async fn start_with_store(
+    pub fn start_with_store(
+        host: Host,
+        settings: SpuSettings,
+        disks: Vec<SharedDisk>,
+        store: Option<Store>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
+        // The box keeps the code of the services in this crate. Otherwise each caller would compile it again.
+        Box::pin(Self::assemble(host, settings, disks, store))
+    }
+
+    async fn assemble(
         host: Host,
         settings: SpuSettings,
         disks: Vec<SharedDisk>,
