@@ -3,8 +3,10 @@
 //! Afterwards no acknowledged record is lost, no refused record is visible, and the offsets are consistent.
 //! When space is free again, the same handles accept writes. A failed device makes the volume Failed, and the
 //! volume says so. A new process finds the same state.
+//!
+//! For the long scenarios, only `scripts/prove` tries every call. Other runs take a [`sample`].
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -119,8 +121,30 @@ fn site((operation, path): &(Operation, String)) -> String {
     format!("{} {kind}", operation.name())
 }
 
-/// Runs `step` once for every call and kind. Returns the number of cases in which a call failed.
-fn prove(name: &str, prepare: Prepare, step: Step) -> u64 {
+/// Each kind of fault at each of these calls, once and from then on.
+fn faults_at(calls: impl Iterator<Item = u64>) -> impl Iterator<Item = Fault> {
+    let with_kinds = calls.flat_map(|call| KINDS.map(|kind| (call, kind)));
+    with_kinds.flat_map(|(call, kind)| [Then::Works, Then::StaysSo].map(|then| Fault { kind, call, then }))
+}
+
+/// Chooses the faults to try, from a run without any. It takes one in `stride`.
+type Choice = fn(run: &Faults, stride: usize) -> Vec<Fault>;
+
+fn every_call(run: &Faults, stride: usize) -> Vec<Fault> {
+    faults_at((1..=run.calls()).step_by(stride)).collect()
+}
+
+/// The last call of each operation on each kind of file. With all repetitions, every call.
+fn sample(run: &Faults, stride: usize) -> Vec<Fault> {
+    if in_full() {
+        return every_call(run, stride);
+    }
+    let last_calls: BTreeMap<String, u64> = run.trace().iter().map(site).zip(1..).collect();
+    faults_at(last_calls.into_values()).step_by(stride).collect()
+}
+
+/// Runs `step` once for every chosen fault. Returns the number of cases in which a call failed.
+fn prove(name: &str, choose: Choice, prepare: Prepare, step: Step) -> u64 {
     let mut sites = Sites::default();
     let (mut all_calls, mut cases) = (0, 0);
     for (order, stride) in orders() {
@@ -131,17 +155,12 @@ fn prove(name: &str, prepare: Prepare, step: Step) -> u64 {
         if stride == 1 {
             sites.see(&bench.faults);
         }
-        let calls = bench.faults.calls();
+        let (calls, faults) = (bench.faults.calls(), choose(&bench.faults, stride));
         bench.promises.check(&mut volume, name);
         assert!(calls > 0, "{name} uses the disk");
         all_calls += calls;
-        for kind in KINDS {
-            for then in [Then::Works, Then::StaysSo] {
-                for call in (1..=calls).step_by(stride) {
-                    cases +=
-                        u64::from(one(name, (prepare, step, order), Fault { kind, call, then }, &mut sites));
-                }
-            }
+        for fault in faults {
+            cases += u64::from(one(name, (prepare, step, order), fault, &mut sites));
         }
     }
     sites.tell(name, all_calls, cases);

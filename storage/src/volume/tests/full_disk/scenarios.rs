@@ -8,12 +8,12 @@ use crate::log::LogSettings;
 
 #[test]
 fn produce_and_roll() {
-    let cases = prove("produce", nothing, |volume, promises| {
+    let cases = prove("produce", sample, nothing, |volume, promises| {
         for i in 0..70 {
             let _ = promises.produce(volume, &partition(0), 1000, ms(3000 + i));
         }
     });
-    assert!(cases > 500, "{cases}");
+    assert!(cases > if in_full() { 500 } else { 50 }, "{cases}");
 }
 
 /// A log takes a segment that was created in advance, and the volume creates the next one.
@@ -26,7 +26,7 @@ fn pooled_segments() {
         tick(volume, promises);
         assert!(!volume.partitions.logs.pool().ready.is_empty());
     };
-    prove("pool", prepare, |volume, promises| {
+    prove("pool", every_call, prepare, |volume, promises| {
         for _ in 0..2 {
             let _ = promises.produce(volume, &partition(0), 40_000, ms(3));
         }
@@ -36,7 +36,7 @@ fn pooled_segments() {
 
 #[test]
 fn retention() {
-    prove("retention", nothing, |volume, promises| {
+    prove("retention", every_call, nothing, |volume, promises| {
         let settings = LogSettings { retention_bytes_max: Some(0), ..small_segments() };
         volume.configure(&partition(1), settings);
         volume.set_high_watermark(&partition(1), offset(70));
@@ -50,7 +50,7 @@ fn retention() {
 
 #[test]
 fn trim_and_restart() {
-    prove("trim", nothing, |volume, _| {
+    prove("trim", every_call, nothing, |volume, _| {
         let _ = volume.trim_head(&partition(0), offset(66));
         let _ = volume.trim_head(&partition(0), offset(70));
         let _ = volume.trim_head(&partition(1), offset(500));
@@ -59,7 +59,7 @@ fn trim_and_restart() {
 
 #[test]
 fn truncate() {
-    prove("truncate", nothing, |volume, promises| {
+    prove("truncate", sample, nothing, |volume, promises| {
         for to in [68, 30] {
             // A failed cut may have removed a part. So the records behind it may be gone.
             match volume.truncate_tail(&partition(0), offset(to)) {
@@ -73,7 +73,7 @@ fn truncate() {
 
 #[test]
 fn create_and_delete() {
-    prove("delete", nothing, |volume, promises| {
+    prove("delete", every_call, nothing, |volume, promises| {
         // Once a deletion is requested, the records of the partition may be gone.
         promises.acked.remove(&partition(1));
         let _ = volume.delete_partition(&partition(1));
@@ -94,7 +94,7 @@ fn index_growth() {
         }
         volume.tick(ms(20_000), WALL_MS + 20_000, &ReplicaGuards::new());
     };
-    prove("index", prepare, |volume, promises| {
+    prove("index", sample, prepare, |volume, promises| {
         for _ in 0..6 {
             let _ = promises.produce(volume, &partition(2), 4200, ms(20_001));
         }
@@ -110,7 +110,7 @@ fn producer_snapshot() {
             idempotent(volume, promises, id).unwrap();
         }
     };
-    prove("producers", prepare, |volume, promises| {
+    prove("producers", sample, prepare, |volume, promises| {
         for id in 160..163 {
             let _ = idempotent(volume, promises, id);
         }
@@ -140,7 +140,7 @@ fn replicate() {
     let prepare: Prepare = |volume, _| {
         volume.create_partition(partition(2), small_segments(), ms(2)).unwrap();
     };
-    prove("replicate", prepare, |volume, promises| {
+    prove("replicate", sample, prepare, |volume, promises| {
         // The leader's log has the same contents as partition 0.
         let mut from = offset(0);
         while from < offset(70) {
@@ -163,7 +163,7 @@ fn replicate() {
 /// Sync and checkpoint, with nothing to delete.
 #[test]
 fn checkpoint() {
-    prove("checkpoint", nothing, |volume, promises| {
+    prove("checkpoint", sample, nothing, |volume, promises| {
         for step in 1..4 {
             let _ = promises.produce(volume, &partition(0), 1000, ms(20_000 * step));
             let _ = volume.sync(&partition(0));
@@ -179,7 +179,7 @@ fn transactions() {
 
     use crate::volume::tests::transactions::end;
 
-    prove("transactions", nothing, |volume, promises| {
+    prove("transactions", sample, nothing, |volume, promises| {
         for (id, bytes) in [(1, 100), (2, 40_000), (1, 40_000)] {
             promises.send(volume, id, bytes);
         }

@@ -3,9 +3,17 @@
 use super::*;
 use crate::fs::memory::PowerLoss;
 
-/// Opens the volume after `loss` with a fault and closes it again. Returns the number of calls, and true if
-/// one of them failed.
-fn run(loss: Option<PowerLoss>, fault: Option<Fault>, sites: &mut Sites) -> (u64, bool) {
+/// The use of the disk by one start and close.
+struct Start {
+    calls: u64,
+    /// True if one of the calls failed.
+    struck: bool,
+    /// The faults to try, if this start had none.
+    sample: Vec<Fault>,
+}
+
+/// Opens the volume after `loss` with a fault and closes it again.
+fn run(loss: Option<PowerLoss>, fault: Option<Fault>, sites: &mut Sites) -> Start {
     let (mut bench, mut volume) = Bench::new();
     for index in 0..2 {
         volume.sync(&partition(index)).unwrap();
@@ -33,6 +41,7 @@ fn run(loss: Option<PowerLoss>, fault: Option<Fault>, sites: &mut Sites) -> (u64
         opened.is_ok_and(|(volume, report)| report.failed.is_empty() && volume.close(WALL_MS).is_ok());
     let calls = bench.faults.calls();
     let struck = !bench.faults.fired().is_empty();
+    let sample = if fault.is_none() { sample(&bench.faults, 1) } else { Vec::new() };
     match fault {
         Some(_) => sites.strike(&bench.faults),
         None => sites.see(&bench.faults),
@@ -49,21 +58,13 @@ fn run(loss: Option<PowerLoss>, fault: Option<Fault>, sites: &mut Sites) -> (u64
         again.produce(&mut volume, &partition(index), 1000, ms(60_001)).unwrap();
     }
     again.check(&mut volume, &what);
-    (calls, struck)
+    Start { calls, struck, sample }
 }
 
 fn prove_start(name: &str, loss: Option<PowerLoss>) {
     let mut sites = Sites::default();
-    let (calls, _) = run(loss, None, &mut sites);
-    let mut cases = 0;
-    for kind in KINDS {
-        for then in [Then::Works, Then::StaysSo] {
-            for call in 1..=calls {
-                let (_, struck) = run(loss, Some(Fault { kind, call, then }), &mut sites);
-                cases += u64::from(struck);
-            }
-        }
-    }
+    let Start { calls, sample, .. } = run(loss, None, &mut sites);
+    let cases = sample.into_iter().map(|fault| u64::from(run(loss, Some(fault), &mut sites).struck)).sum();
     sites.tell(name, calls, cases);
 }
 
