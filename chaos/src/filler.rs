@@ -1,7 +1,7 @@
 //! A foreign program that takes space on a volume until there is none.
 
 use std::os::fd::OwnedFd;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
@@ -9,7 +9,7 @@ use plimsoll_host::Clock;
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, open};
 use rustix::io::{Errno, pwrite};
 
-use crate::rig::{Disk, DiskKind, Space};
+use crate::rig::{Disk, DiskKind, Space, space};
 
 /// Result of a fill. Times are those of the given clock.
 #[derive(Clone, Copy, Debug)]
@@ -65,6 +65,18 @@ impl Filler {
             DiskKind::Simulated => None,
         };
         Ok(Self { disk: disk.clone(), file, let_go: None, taken_bytes: 0 })
+    }
+
+    /// Takes every free block of a tmpfs that a test has mounted at `folder`.
+    ///
+    /// # Errors
+    /// As [`Filler::create`] and [`Filler::take`].
+    pub fn of_whole_tmpfs(folder: &Path) -> anyhow::Result<Self> {
+        let bytes = space(folder)?.capacity_bytes;
+        let mut filler =
+            Self::create(&Disk::new(folder.to_owned(), folder.to_owned(), bytes, DiskKind::Tmpfs))?;
+        filler.take(bytes)?;
+        Ok(filler)
     }
 
     /// Bytes taken so far.

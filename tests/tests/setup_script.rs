@@ -62,7 +62,7 @@ fn what_is_missing_is_named_before_anything_compiles() {
         (&old, &["Rust 1.50.0 is too old"]),
         (&no_compiler, &["cc (a C compiler)", "protoc", "apt-get install build-essential protobuf-compiler"]),
     ];
-    for script in ["setup", "demo", "plimsoll", "test"] {
+    for script in ["setup", "demo", "plimsoll", "lint", "test"] {
         for (machine, words) in cases {
             let (output, said) = run(script, machine);
             assert_eq!(output.status.code(), Some(1), "{script}: {said}");

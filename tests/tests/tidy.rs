@@ -127,6 +127,21 @@ fn each_name_in_the_list_of_long_tests_is_a_test_or_a_module() {
     }
 }
 
+/// Cargo does not search this folder, so it would leave such a file out without a word.
+#[test]
+fn each_file_of_tests_belongs_to_a_binary() {
+    let read = |path: &str| std::fs::read_to_string(root().join(path)).expect("a source file");
+    let manifest = read("tests/Cargo.toml");
+    let modules = read("tests/tests/servers.rs") + &read("tests/tests/repository.rs");
+    for path in files().iter().filter_map(|path| path.strip_prefix("tests/tests/")) {
+        let name = path.split(['/', '.']).next().unwrap_or_default();
+        assert!(
+            modules.contains(&format!("mod {name};")) || manifest.contains(&format!("name = \"{name}\"")),
+            "add `mod {name};` to tests/tests/servers.rs"
+        );
+    }
+}
+
 /// Returns the targets of Markdown links into the repository, without their anchors.
 fn links(text: &str) -> Vec<String> {
     let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());

@@ -107,7 +107,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub(super) fn new(folder: PathBuf, data: PathBuf, bytes: u64, kind: DiskKind) -> Self {
+    pub(crate) fn new(folder: PathBuf, data: PathBuf, bytes: u64, kind: DiskKind) -> Self {
         Self { folder, data, bytes, kind, filesystem: Filesystem::Tmpfs, image: None }
     }
 

@@ -2,6 +2,7 @@
 
 mod demo;
 mod drill;
+mod liveness;
 mod operations;
 mod rig;
 mod scenarios;

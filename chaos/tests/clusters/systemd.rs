@@ -116,7 +116,7 @@ fn a_server_that_came_too_early_is_started_again() {
 }
 
 /// `ReadWritePaths=` mounts each path again. Then a missing path stops the service from starting, and the host
-/// can unmount a disk that is in use (`storage/tests/namespaces.rs`).
+/// can unmount a disk that is in use (`storage/tests/disks/namespaces.rs`).
 #[test]
 fn the_units_see_the_disks_as_the_host_mounted_them() {
     for (name, _) in UNITS {

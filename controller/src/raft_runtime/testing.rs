@@ -1,5 +1,8 @@
 //! Shared parts of the tests of this module.
 
+#[path = "../../../storage/tests/rig/mod.rs"]
+pub(crate) mod rig;
+
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -62,7 +62,8 @@ impl Rig {
         self.top.join("disk")
     }
 
-    fn image_path(&self) -> PathBuf {
+    /// Path of the file that holds the filesystem.
+    pub(crate) fn image_path(&self) -> PathBuf {
         self.top.join("store/image")
     }
 

@@ -17,7 +17,7 @@ use super::{PATIENCE, leader, prove, seconds};
 const NAME: &str = "plimsoll-alerts.test";
 /// Set in the child process, which has its own `/etc/hosts`.
 const INSIDE: &str = "PLIMSOLL_TEST_NEW_ADDRESS";
-const TEST: &str = "new_address::an_address_that_leads_nowhere_is_no_news";
+const TEST: &str = "alerts::new_address::an_address_that_leads_nowhere_is_no_news";
 
 /// An IPv6 port with a full accept queue: the kernel drops further connections.
 struct BlackHole {
@@ -79,6 +79,7 @@ async fn an_address_that_leads_nowhere_is_no_news() {
     };
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success(), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
+    assert!(said.contains(" 1 passed;"), "no test has the name {TEST}: {said}");
     let figures = |line: &&str| line.contains("CASES ") || line.contains("SKIPPED ");
     said.lines().filter(figures).for_each(|line| println!("{line}"));
 }

@@ -8,8 +8,8 @@ use plimsoll_host::Clock;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::streams::GREETING;
-use crate::target::Ports;
+use super::streams::GREETING;
+use super::target::Ports;
 
 /// Addresses from which silent clients connect.
 const ADDRESSES: u32 = 20;

@@ -8,7 +8,7 @@ use plimsoll_host::Clock;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::strangers::connect;
+use super::strangers::connect;
 
 /// Beginning of every connection, with empty settings.
 pub(crate) const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";

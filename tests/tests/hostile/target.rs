@@ -162,7 +162,7 @@ impl Target {
             grown >> 10
         );
         ensure!(grown <= GROWTH_MAX_BYTES, "{misuse} cost the server {} MiB", grown >> 20);
-        ensure!(!crate::whole() || p99 <= P99_MAX, "{misuse} delay a good client: p99 {p99:?}");
+        ensure!(!super::whole() || p99 <= P99_MAX, "{misuse} delay a good client: p99 {p99:?}");
         Ok(result)
     }
 }

@@ -1,9 +1,6 @@
 //! Tests on real disks. On one, another program takes every free byte and inode while a journal is created
 //! and used. Others lose power.
 
-#[path = "../../../../../storage/tests/rig/mod.rs"]
-mod rig;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -11,10 +8,10 @@ use plimsoll_proto::ids::ControllerId;
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::fs::{Disk as _, DiskError, OpenMode, SharedDisk};
 
-use self::rig::Rig;
 use super::told::{Call, End, Told};
 use super::{CONTROLLER, Random, Recovered, entry, in_full, seed, settings, snapshot, vote};
 use crate::raft_runtime::journal::{FileJournal, Journal as _, JournalError};
+use crate::raft_runtime::testing::rig::Rig;
 use crate::raft_runtime::{DataDir, DataDirError};
 
 const CALLS: u64 = 60;

@@ -11,7 +11,6 @@ use plimsoll_proto::v1::{self, entry::Change};
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::fs::{Disk as _, OpenMode, SharedDisk};
-use rustix::mount::{MountFlags, UnmountFlags};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 use super::*;
@@ -19,6 +18,7 @@ use crate::cluster::RULES_VERSION;
 use crate::raft_runtime::journal::JournalSettings;
 use crate::raft_runtime::metadata::conformance::{batch, small, stored, suite};
 use crate::raft_runtime::testing::TempDir;
+use crate::raft_runtime::testing::rig::Rig;
 use crate::raft_runtime::{DataDir, RaftHandle, RaftSettings, start};
 
 /// Separates the arguments of the test program from those of the store.
@@ -253,25 +253,16 @@ async fn a_controller_starts_decides_and_stops_whatever_becomes_of_its_store() {
 }
 
 /// A tmpfs that is unmounted when this value is dropped.
-struct SmallDisk(TempDir);
+struct SmallDisk(Rig);
 
 impl SmallDisk {
     /// Mounts the tmpfs. Prints a message and returns `None` if this process may not mount.
-    fn new(name: &str, bytes: u64) -> Option<Self> {
-        let dir = TempDir::new(name);
-        let options = std::ffi::CString::new(format!("size={bytes},mode=0755")).unwrap();
-        let flags = MountFlags::NOSUID | MountFlags::NODEV;
-        match rustix::mount::mount("plimsoll-test", dir.path(), "tmpfs", flags, options.as_c_str()) {
-            Ok(()) => Some(Self(dir)),
-            Err(error) => {
-                println!("SKIPPED {name}: mount a tmpfs: {error}");
-                None
-            }
-        }
+    fn new(name: &str, mib: u64) -> Option<Self> {
+        Rig::tmpfs(mib).inspect_err(|reason| println!("SKIPPED {name}: {reason}")).ok().map(Self)
     }
 
     fn disk(&self) -> RealDisk {
-        RealDisk::open(self.0.path()).unwrap()
+        RealDisk::open(&self.0.path()).unwrap()
     }
 
     /// Fills the disk, except for `leave` bytes.
@@ -288,12 +279,6 @@ impl SmallDisk {
     }
 }
 
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let _gone_already = rustix::mount::unmount(self.0.path(), UnmountFlags::DETACH);
-    }
-}
-
 /// Settings without any margin. The check for free space then succeeds on a full disk, as if another program
 /// had filled it just after the check.
 fn blind() -> RocksSettings {
@@ -303,8 +288,8 @@ fn blind() -> RocksSettings {
 /// In some rounds RocksDB aborts, in others it returns an error. That depends on the timing of its threads.
 #[test]
 fn a_foreign_writer_at_a_write_ends_the_process_of_the_store_only() {
-    let Some(small_disk) = SmallDisk::new("child-full-at-write", 8 << 20) else { return };
-    let root = small_disk.0.path();
+    let Some(small_disk) = SmallDisk::new("child-full-at-write", 8) else { return };
+    let root = &small_disk.0.path();
     for index in (3..23).step_by(2) {
         let mut store = self::store(root, &blind());
         store.write(&batch(index, &[("a", Some("1"))], true)).unwrap();
@@ -328,8 +313,8 @@ fn a_foreign_writer_at_a_write_ends_the_process_of_the_store_only() {
 /// The first check finds the disk full, and RocksDB is not opened.
 #[test]
 fn without_room_the_process_lives_and_touches_nothing() {
-    let Some(small_disk) = SmallDisk::new("child-no-room", 8 << 20) else { return };
-    let root = small_disk.0.path();
+    let Some(small_disk) = SmallDisk::new("child-no-room", 8) else { return };
+    let root = &small_disk.0.path();
     let mut store = store(root, &small());
     store.write(&batch(3, &[("a", Some("1"))], true)).unwrap();
     let pid = the_process(root);

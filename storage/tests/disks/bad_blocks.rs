@@ -4,68 +4,16 @@
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a test with a device of its own")]
 
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::sync::Arc;
 
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::fs::{Disk, DiskError, OpenMode, over_bad_blocks};
 
+use crate::rig::{Rig, run, text};
+
 const BLOCK: usize = 4096;
 const BAD: usize = 5;
-
-/// A btrfs in a file. Unmounted and removed when the test ends.
-struct Btrfs(PathBuf);
-
-impl Btrfs {
-    /// `None` if no btrfs can be made or mounted: it needs root and the program.
-    fn new() -> Option<Self> {
-        let dir = std::env::temp_dir().join(format!("plimsoll-btrfs-{}", std::process::id()));
-        std::fs::create_dir_all(dir.join("mounted")).unwrap();
-        let made = Self(dir);
-        std::fs::File::create(made.image()).unwrap().set_len(128 << 20).unwrap();
-        let formatted = run("mkfs.btrfs", &["-q", "-f", "-m", "single", made.image().to_str()?]);
-        (formatted && made.mount()).then_some(made)
-    }
-
-    fn image(&self) -> PathBuf {
-        self.0.join("image")
-    }
-
-    fn mounted(&self) -> PathBuf {
-        self.0.join("mounted")
-    }
-
-    fn mount(&self) -> bool {
-        run("mount", &["-o", "loop", self.image().to_str().unwrap(), self.mounted().to_str().unwrap()])
-    }
-
-    fn unmount(&self) -> bool {
-        run("umount", &[self.mounted().to_str().unwrap()])
-    }
-}
-
-impl Drop for Btrfs {
-    fn drop(&mut self) {
-        self.unmount();
-        // Best effort: a leftover lies in the folder for temporary files.
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
-}
-
-fn run(program: &str, arguments: &[&str]) -> bool {
-    match Command::new(program).args(arguments).output() {
-        Ok(done) if done.status.success() => true,
-        Ok(done) => {
-            println!("{program}: {}", String::from_utf8_lossy(&done.stderr).trim());
-            false
-        }
-        Err(error) => {
-            println!("{program}: {error}");
-            false
-        }
-    }
-}
 
 /// A block filled with its number. Nothing else on the disk looks the same.
 fn block(number: usize) -> Vec<u8> {
@@ -84,21 +32,21 @@ fn spoil(image: &Path) {
 
 #[test]
 fn the_blocks_around_a_bad_one_are_read_and_it_can_be_written_anew() {
-    let Some(btrfs) = Btrfs::new() else {
-        println!("SKIPPED bad_blocks: no btrfs can be mounted here");
-        return;
+    let mut btrfs = match Rig::image(128, &["mkfs.btrfs", "-q", "-f", "-m", "single"], "loop") {
+        Ok(rig) => rig,
+        Err(reason) => return println!("SKIPPED bad_blocks: {reason}"),
     };
-    let disk = Arc::new(RealDisk::open(&btrfs.mounted()).unwrap());
+    let disk = Arc::new(RealDisk::open(&btrfs.path()).unwrap());
     let file = disk.open("log", OpenMode::CreateNew).unwrap();
     let good: Vec<u8> = (0..10).flat_map(block).collect();
     file.write_at(&good, 0).unwrap();
     file.sync_data().unwrap();
     drop((file, disk));
-    assert!(btrfs.unmount());
-    spoil(&btrfs.image());
-    assert!(btrfs.mount());
+    run("umount", &[text(&btrfs.path())]).unwrap();
+    spoil(&btrfs.image_path());
+    btrfs.mount_again().unwrap();
 
-    let plain = Arc::new(RealDisk::open(&btrfs.mounted()).unwrap());
+    let plain = Arc::new(RealDisk::open(&btrfs.path()).unwrap());
     let mut read = vec![0; good.len()];
     let refused = plain.open("log", OpenMode::Read).unwrap().read_at(&mut read, 0);
     assert!(matches!(refused, Err(DiskError::VolumeFailed { .. })), "{refused:?}");
@@ -115,6 +63,6 @@ fn the_blocks_around_a_bad_one_are_read_and_it_can_be_written_anew() {
     file.write_over(&good[middle..bad.end + 100], at(middle)).unwrap();
     file.sync_data().unwrap();
     drop(file);
-    assert!(btrfs.unmount() && btrfs.mount());
-    assert!(std::fs::read(btrfs.mounted().join("log")).unwrap() == good);
+    btrfs.remount().unwrap();
+    assert!(std::fs::read(btrfs.path().join("log")).unwrap() == good);
 }

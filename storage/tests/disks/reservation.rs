@@ -6,8 +6,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test stops where something is not as it must be")]
 
-mod rig;
-
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -24,9 +22,10 @@ use plimsoll_storage::fs::{
 use plimsoll_storage::log::{AppendError, LogSettings};
 use plimsoll_storage::space::Observation;
 use plimsoll_storage::volume::{Driver, ReplicaGuards, VolumeSettings};
-use rig::Rig;
-use rig::life::{Random, WALL_MS, batch, partition};
 use rustix::fs::{Mode, OFlags};
+
+use crate::rig::Rig;
+use crate::rig::life::{Random, WALL_MS, batch, partition};
 
 const BATCH_BYTES: [usize; 4] = [500, 8_000, 60_000, 400_000];
 /// Longer than the period over which recoveries are counted, so that no recovery is held back.

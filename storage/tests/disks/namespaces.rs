@@ -3,17 +3,16 @@
 
 #![allow(clippy::unwrap_used, reason = "a test stops where something is not as it must be")]
 
-mod rig;
-
 use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::fs::{Disk, DiskError, FailureCause};
-use rig::life::Life;
-use rig::{Rig, run, text};
 use rustix::mount::{MountPropagationFlags, mount_change};
 use rustix::thread::{UnshareFlags, unshare_unsafe};
+
+use crate::rig::life::Life;
+use crate::rig::{Rig, run, text};
 
 const EXT4: [&str; 2] = ["mkfs.ext4", "-qF"];
 

@@ -3,22 +3,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a test stops where something is not as it must be")]
 
-mod rig;
-
-use plimsoll_storage::fs::{Disk, OpenMode};
-use rig::life::{Life, partition};
-use rig::{Rig, run, text};
-
-/// Takes every block that allocation can get.
-fn take_all(disk: &dyn Disk) {
-    let file = disk.open("foreign", OpenMode::CreateNew).unwrap();
-    let mut taken = 0;
-    for step in [8 << 20, 64 << 10, 4 << 10] {
-        while file.allocate(taken, step).is_ok() {
-            taken += step;
-        }
-    }
-}
+use crate::rig::life::{Life, partition};
+use crate::rig::{Rig, run, text};
 
 #[test]
 fn a_copied_volume_stops_starts_and_deletes_without_a_free_block() {
@@ -39,7 +25,7 @@ fn a_copied_volume_stops_starts_and_deletes_without_a_free_block() {
     for _ in 0..3 {
         life.volume.sampler().sample().result.unwrap();
     }
-    take_all(&life.outside);
+    life.take_every_block();
     let mut life = life.again(true, || {});
     assert!(life.opened.clean, "{:?}", life.opened);
     life.check("copied and full");

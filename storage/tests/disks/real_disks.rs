@@ -6,8 +6,6 @@
 
 #![allow(clippy::unwrap_used, reason = "a test stops where something is not as it must be")]
 
-mod rig;
-
 use std::process::Command;
 use std::sync::mpsc::sync_channel;
 use std::time::Duration;
@@ -19,8 +17,9 @@ use plimsoll_storage::fs::{Disk, DiskError, FailureCause, OpenMode};
 use plimsoll_storage::log::{AppendError, LogSettings};
 use plimsoll_storage::space::Observation;
 use plimsoll_storage::volume::ReplicaGuards;
-use rig::life::{Life, WALL_MS, is_full, partition};
-use rig::{Rig, run};
+
+use crate::rig::life::{Life, Random, WALL_MS, is_full, partition};
+use crate::rig::{Rig, run, text};
 
 const EXT4: [&str; 5] = ["mkfs.ext4", "-qF", "-m", "10", "-N"];
 const XFS: [&str; 2] = ["mkfs.xfs", "-q"];
@@ -146,7 +145,7 @@ fn btrfs_with_a_quota() {
 fn reach_a_quota(batch_bytes: usize) {
     let Some(rig) = rig("btrfs-quota", Rig::image(256, &["mkfs.btrfs", "-q"], "loop")) else { return };
     let volume = rig.path().join("volume");
-    let volume = rig::text(&volume);
+    let volume = text(&volume);
     let limited = rig
         .on_disk("btrfs", &["quota", "enable"])
         .and_then(|_| run("btrfs", &["subvolume", "create", volume]))
@@ -340,8 +339,8 @@ fn a_limit_on_the_size_of_files() {
     // A child process inherits an ignored signal. By default SIGXFSZ kills a process, and `plimsoll` ignores
     // it.
     let ran = Command::new("sh")
-        .args(["-c", "trap '' XFSZ; exec prlimit --fsize=524288:unlimited \"$@\"", "sh", rig::text(&itself)])
-        .args(["--exact", "a_limit_on_the_size_of_files", "--nocapture"])
+        .args(["-c", "trap '' XFSZ; exec prlimit --fsize=524288:unlimited \"$@\"", "sh", text(&itself)])
+        .args(["--exact", "real_disks::a_limit_on_the_size_of_files", "--nocapture"])
         .env(BELOW, rig.path())
         .output()
         .unwrap();
@@ -370,7 +369,7 @@ fn power_losses(name: &str, made: Result<Rig, String>) {
     let full = std::env::var_os("PLIMSOLL_PROVE_FULL").is_some();
     let rounds = if full { 20 } else { 2 };
     let seed = std::env::var("PLIMSOLL_SEED").ok().and_then(|seed| seed.parse().ok()).unwrap_or(1);
-    let mut random = rig::life::Random(seed | 1);
+    let mut random = Random(seed | 1);
     let mut life = Life::begin(&rig.path());
     for round in 0..rounds {
         let what = format!("PLIMSOLL_SEED={seed} scripts/prove real-disks: {name}, round {round}");

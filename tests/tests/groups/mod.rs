@@ -6,10 +6,10 @@ mod many;
 mod quiet;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use plimsoll_chaos::filler::Filler;
 use plimsoll_client::{
     Client, FlushPolicy, GroupConsumer, GroupError, Offset, PartitionId, Reason, Record, TopicConfig,
 };
@@ -228,17 +228,6 @@ async fn a_coordinator_that_is_killed_costs_no_commit_and_no_partition() -> anyh
     Ok(())
 }
 
-/// Fills a filesystem to the last byte, as another program might.
-#[expect(clippy::disallowed_methods, reason = "a foreign writer does not use our door")]
-fn fill(folder: &std::path::Path) -> anyhow::Result<std::fs::File> {
-    let mut file = std::fs::File::create(folder.join("foreign"))?;
-    for size in [1 << 20, 4096, 1] {
-        let bytes = vec![7; size];
-        while file.write_all(&bytes).is_ok() {}
-    }
-    Ok(file)
-}
-
 #[tokio::test]
 async fn a_thousand_commits_a_second_go_on_for_a_minute_on_full_disks() -> anyhow::Result<()> {
     let started = on_small_disks("a_thousand_commits_a_second_go_on_for_a_minute_on_full_disks").await?;
@@ -259,7 +248,7 @@ async fn a_thousand_commits_a_second_go_on_for_a_minute_on_full_disks() -> anyho
 
     let mut foreign = Vec::new();
     for id in 1..=3 {
-        foreign.push(fill(cluster.data(id))?);
+        foreign.push(Filler::of_whole_tmpfs(cluster.data(id))?);
     }
     eventually(LIMIT, "produce is refused", || async {
         let producer = client.producer("t").deadline(Duration::from_millis(500)).build().await?;
@@ -272,9 +261,12 @@ async fn a_thousand_commits_a_second_go_on_for_a_minute_on_full_disks() -> anyho
     .await?;
 
     let clock = Host::real().clock;
-    // One minute, or one hour if `scripts/prove` requests the full test.
+    // One minute, or by default one hour if `scripts/prove` requests the full test.
     let is_full = std::env::var_os("PLIMSOLL_PROVE_FULL").is_some();
-    let (seconds, begun) = (if is_full { 3600 } else { 60 }, clock.now());
+    let minutes = std::env::var("PLIMSOLL_PROVE_MINUTES").map_or(Ok(60), |minutes| minutes.parse::<u64>());
+    let minutes =
+        minutes.ok().filter(|minutes| *minutes > 0).context("PLIMSOLL_PROVE_MINUTES is 1 or more")?;
+    let (seconds, begun) = (if is_full { 60 * minutes } else { 60 }, clock.now());
     let commits = (0..20u32).map(|group| {
         let (client, clock) = (client.clone(), clock.clone());
         async move {
@@ -346,7 +338,7 @@ async fn a_first_group_is_used_when_every_disk_is_full_already() -> anyhow::Resu
 
     let mut foreign = Vec::new();
     for id in 1..=3 {
-        foreign.push(fill(cluster.data(id))?);
+        foreign.push(Filler::of_whole_tmpfs(cluster.data(id))?);
     }
     let mut member = client.group("late").topics(["t"]).auto_commit(None).build().await?;
     let mut seen = BTreeMap::new();

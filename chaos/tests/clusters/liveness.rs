@@ -4,6 +4,8 @@
 
 use std::process::{Command, Output, Stdio};
 
+use plimsoll_chaos::scenario::liveness;
+
 /// Parts that run side by side, because they mostly wait. Parts with limits for medians run only in the full
 /// proof.
 const ONCE: [&[&str]; 4] = [
@@ -13,12 +15,30 @@ const ONCE: [&[&str]; 4] = [
     &["silent", "unheard", "--times", "1"],
 ];
 
+/// The names of the parts in a share of the proof, such as `2/3` for the second third.
+fn parts_of(share: &str) -> Vec<&'static str> {
+    let numbers = share.split_once('/').and_then(|(own, all)| own.parse().ok().zip(all.parse().ok()));
+    let (own, all): (usize, usize) = numbers.expect("PLIMSOLL_PROVE_SHARE has the form 2/3");
+    let parts = liveness::parts();
+    assert!((1..=all.min(parts.len())).contains(&own), "there is no share {share}");
+    parts.iter().skip(own - 1).step_by(all).map(|part| part.scenario.name).collect()
+}
+
+#[test]
+fn the_shares_have_each_part_once() {
+    let (mut shared, mut all) = (["1/3", "2/3", "3/3"].map(parts_of).concat(), parts_of("1/1"));
+    shared.sort_unstable();
+    all.sort_unstable();
+    assert_eq!((all.len(), shared), (liveness::parts().len(), all));
+}
+
 #[test]
 fn silence_is_not_death() {
     let built = plimsoll_host::process::find_binary();
     assert!(built.is_ok(), "{built:?}");
     let whole = std::env::var_os("PLIMSOLL_PROVE_FULL").is_some();
-    let orders: &[&[&str]] = if whole { &[&[]] } else { &ONCE };
+    let share = parts_of(std::env::var("PLIMSOLL_PROVE_SHARE").as_deref().unwrap_or("1/1"));
+    let orders: &[&[&str]] = if whole { &[&share] } else { &ONCE };
     let started: Vec<_> = orders
         .iter()
         .map(|order| {
