@@ -32,7 +32,13 @@ class Rig:
 
     def start(self, controllers: int = 1, spus: int = 1, *, tls: bool = False, limit_gib: int = 1) -> None:
         self.cluster = Cluster(
-            self.binary, self.dir, spus, controllers=controllers, tls=tls, byte_limit=limit_gib << 30
+            self.binary,
+            self.dir,
+            spus,
+            controllers=controllers,
+            tls=tls,
+            byte_limit=limit_gib << 30,
+            node_flags=["--http-listen", "127.0.0.1:0"],
         )
         self.cluster.environment["XDG_CONFIG_HOME"] = str(self.folder)
         self.ends.enter_context(self.cluster)

@@ -5,6 +5,7 @@ import os
 import socket
 import subprocess
 import time
+from collections.abc import Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Self
@@ -39,11 +40,12 @@ class Cluster:
         auto_create: bool = True,
         partitions: int = 1,
         byte_limit: int | None = None,
+        node_flags: Sequence[str] = (),
     ) -> None:
         self.binary, self.folder, self.auto_create = binary, folder, auto_create
         # Those of a topic for which the client gives no number.
         self.partitions = partitions
-        self.byte_limit = byte_limit
+        self.byte_limit, self.node_flags = byte_limit, node_flags
         folder.mkdir(exist_ok=True)
         ports = free_ports(controllers + 2 * nodes)
         self.controllers = [f"127.0.0.1:{ports.pop()}" for _ in range(controllers)]
@@ -101,7 +103,7 @@ class Cluster:
 
     def start_node(self, node: int) -> None:
         args = ["spu", "run", "--id", str(node + 1)]
-        args += ["--listen", self.listen[node], "--kafka-listen", self.kafka[node]]
+        args += ["--listen", self.listen[node], "--kafka-listen", self.kafka[node], *self.node_flags]
         # A test of librdkafka wants these names.
         args += ["--rack", f"RACK{node + 1}", "--default-partitions", str(self.partitions)]
         args += ["--auto-create-topics"] if self.auto_create else []
