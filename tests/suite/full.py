@@ -6,6 +6,7 @@ import json
 import math
 import os
 import re
+import signal
 import subprocess
 import sys
 import tempfile
@@ -210,6 +211,8 @@ def main() -> int:
     memory = Memory(memory_file())
     parts = memory.stalest_first(list(dict.fromkeys(it for found in named.values() for it in found)) or parts)
     if given.status:
+        # End quietly if the output goes to `head`.
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         print_status(parts, memory)
         return 0
     return run_parts(parts, memory, given.time or math.inf)
