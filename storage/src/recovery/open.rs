@@ -412,7 +412,11 @@ impl Opening {
         let has_unused =
             !self.transactions.is_used() && unused_bytes(&*file, self.cut_of(base), end.position)? > 0;
         if has_unused || size > end.position {
-            active.give_back(&*file)?;
+            match active.give_back(&*file) {
+                // XFS needs a free block for this if a copy of the file shares its last one. Unused blocks may stay.
+                Err(DiskError::OutOfSpace { .. }) if size == end.position => {}
+                freed => freed?,
+            }
         }
         active.close();
         self.active = Some(active);
