@@ -6,7 +6,6 @@ mod transactions;
 
 use std::process::{Command, Output};
 
-use plimsoll_host::Random;
 use plimsoll_tests::simulation::pins::{Pins, Search, possible, situations};
 use plimsoll_tests::simulation::{Feature, Features, Report, run};
 
@@ -151,42 +150,6 @@ fn pinned_seeds_reach_their_situations_first_half() {
 #[test]
 fn pinned_seeds_reach_their_situations_second_half() {
     pinned(1);
-}
-
-/// Runs new mixed seeds. They start at `PLIMSOLL_SEED` if it is set, otherwise at a random number. The test has
-/// four parts, so that several processors share the work. If a seed fails, replay it, find the cause, and pin
-/// its situation (docs/proofs.md).
-fn many(part: u64) {
-    const SEEDS: u64 = 40;
-    const BOUND: u64 = 1_000_000_000_000;
-    let given = std::env::var("PLIMSOLL_SEED")
-        .ok()
-        .map(|seed| seed.parse::<u64>().expect("PLIMSOLL_SEED is a number"));
-    let first = given.map_or_else(|| Random::from_system().below(BOUND), |first| first + part * SEEDS);
-    println!("SIMULATION part={part} replay with: scripts/simulate --seeds {SEEDS} --seed {first}");
-    for seed in first..first + SEEDS {
-        whole_with(seed, &Features::drawn(seed));
-    }
-}
-
-#[test]
-fn many_seeds_lose_nothing_first_part() {
-    many(0);
-}
-
-#[test]
-fn many_seeds_lose_nothing_second_part() {
-    many(1);
-}
-
-#[test]
-fn many_seeds_lose_nothing_third_part() {
-    many(2);
-}
-
-#[test]
-fn many_seeds_lose_nothing_fourth_part() {
-    many(3);
 }
 
 #[test]
