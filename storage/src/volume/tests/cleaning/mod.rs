@@ -6,6 +6,7 @@ mod faults;
 mod model;
 mod room;
 mod transactions;
+mod waiting_tombstones;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
