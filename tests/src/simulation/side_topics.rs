@@ -21,6 +21,8 @@ pub(super) const LIMITED: &str = "limited";
 pub(super) const TOPICS: [(&str, Feature, u64); 2] =
     [(PLAIN, Feature::AcksLeader, 0), (LIMITED, Feature::Limited, 3 * SEGMENT_BYTES)];
 const SEGMENT_BYTES: u64 = 64 << 10;
+/// A replica may exceed a small limit by this much (`docs/disk-full.md`).
+const OVERSHOOT_BYTES: u64 = 256 << 10;
 const VALUE_BYTES: usize = 4000;
 /// Most bytes that a record takes in a log, with a batch of its own.
 const RECORD_BYTES_MAX: u64 = 4100;
@@ -103,7 +105,7 @@ impl<'a> SideTopic<'a> {
             .wait_for(&format!("all records of {name} have answers"), END_MAX, || self.has_ended.get())
             .await?;
         let until = observer.host.clock.now() + END_MAX;
-        let bytes_max = self.limit_bytes.map_or(u64::MAX, |limit| limit + 2 * SEGMENT_BYTES);
+        let bytes_max = self.limit_bytes.map_or(u64::MAX, |limit| limit + OVERSHOOT_BYTES);
         let mut copies = copies::read_all(observer, name, 0).await?;
         while let Some(copy) = copies.iter().find(|copy| copy.ends.bytes > bytes_max) {
             if observer.host.clock.now() > until {
