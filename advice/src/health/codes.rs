@@ -272,7 +272,7 @@ codes! {
         effect "At 100 %, the first offset of a new group or partition is refused with OFFSETS_FULL. Offsets that were committed before can still be updated."
         remedy "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
         next "plimsoll group list";
-    TransactionUndecided "TRANSACTION_UNDECIDED" Degraded
+    TransactionUndecided "TRANSACTION_UNDECIDED" Critical
         cause "A replica does not know whether a transaction has committed, because its marker may be among records that no replica has."
         effect "While this replica leads, readers of committed records skip that transaction like lost records. Other readers get it."
         remedy "If another replica has no such finding, it still knows the outcome: let it lead. Otherwise read the records without `--read-committed`, and write those again that should count. The finding ends together with RECORDS_LOST."
