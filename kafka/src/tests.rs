@@ -71,7 +71,7 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
             let data = PartitionProduceData::default().with_records(Some(batch()));
             let topic = TopicProduceData::default().with_name(topic(TOPIC)).with_partition_data(vec![data]);
             m::ProduceRequest::default()
-                .with_acks(1)
+                .with_acks(-1)
                 .with_timeout_ms(1000)
                 .with_topic_data(vec![topic])
                 .into()
