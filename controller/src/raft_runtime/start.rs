@@ -170,7 +170,7 @@ pub async fn start(
             match build(parts) {
                 Ok(node) => {
                     drop(started.send(Ok(())));
-                    thread::run(*node, events).await;
+                    Box::pin(thread::run(*node, events)).await;
                 }
                 Err(error) => drop(started.send(Err(error))),
             }

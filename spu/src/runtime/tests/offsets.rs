@@ -178,5 +178,5 @@ async fn deleted_pending_offsets_do_not_return_at_the_next_coordinator() {
         };
         assert!(fetching(&cluster, &[1, 2], committing).await.expect("it commits").is_empty());
     };
-    LocalSet::new().run_until(test).await;
+    LocalSet::new().run_until(Box::pin(test)).await;
 }
