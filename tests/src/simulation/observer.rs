@@ -33,7 +33,7 @@ pub(super) const PARTITIONS: u32 = 2;
 pub(super) const MIN_IN_SYNC: usize = 2;
 const REPLICAS: usize = 3;
 /// Smaller than the smallest segment.
-const BATCH_BYTES_MAX: u32 = 48 << 10;
+pub(super) const BATCH_BYTES_MAX: u32 = 48 << 10;
 /// Number of the producer that tests each partition after the faults.
 const PROBE: u64 = 99;
 /// Number of producers whose last answers the observer waits for.

@@ -12,7 +12,7 @@ use plimsoll_proto::ids::Offset;
 
 use super::copies;
 use super::features::Feature;
-use super::observer::{Observer, Problem};
+use super::observer::{BATCH_BYTES_MAX, Observer, Problem};
 use super::told::Phase;
 
 pub(super) const PLAIN: &str = "plain";
@@ -134,6 +134,7 @@ impl<'a> SideTopic<'a> {
 }
 
 /// The first offset that a size limit must keep. Records that a former leader had, and that were lost, took room, too.
+/// A disk that is short of room deletes the whole batch that lies partly beyond the limit (`docs/disk-full.md`).
 fn first_within(history: &History, limit_bytes: u64) -> Offset {
     let place = |event: &Event| match event {
         Event::Answered { answer: Answer::Acked { offset, .. }, .. } => Some(*offset),
@@ -142,6 +143,7 @@ fn first_within(history: &History, limit_bytes: u64) -> Offset {
     };
     let mut offsets: Vec<Offset> = history.events().iter().filter_map(place).collect();
     offsets.sort_unstable();
-    let fitting = usize::try_from(limit_bytes / RECORD_BYTES_MAX).unwrap_or(usize::MAX);
+    let fitting =
+        usize::try_from((limit_bytes - u64::from(BATCH_BYTES_MAX)) / RECORD_BYTES_MAX).unwrap_or(usize::MAX);
     offsets.get(offsets.len().saturating_sub(fitting)).copied().unwrap_or_default()
 }
