@@ -133,8 +133,8 @@ pub(super) async fn observe(
         }
         try_join_all(side_topics.iter().map(SideTopic::judge)).await?;
         Box::pin(tiered::judge(&observer, doomed)).await?;
-        copies::judge(&observer).await?;
-        observer.committed_events().await
+        observer.committed_events().await?;
+        copies::judge(&observer).await
     };
     tokio::select! {
         biased;
