@@ -354,7 +354,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 39] = [
+    const FREE_TEXT: [&str; 44] = [
         "advertise",
         "allow-host",
         "bundle",
@@ -378,6 +378,11 @@ mod tests {
         "log",
         "moved-from",
         "notify-ca",
+        "object-store",
+        "object-store-ca",
+        "object-store-credentials",
+        "object-store-endpoint",
+        "object-store-region",
         "password-file",
         "peer-token",
         "profile",
