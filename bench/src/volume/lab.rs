@@ -211,3 +211,11 @@ pub(crate) fn plain_write(file: &OwnedFd, bytes: &[u8], at: u64) {
 pub(crate) fn wide(bytes: usize) -> u64 {
     u64::try_from(bytes).expect("usize is at most 64 bits")
 }
+
+/// Measures the time that `work` takes.
+#[expect(clippy::disallowed_methods, reason = "a bench takes the time")]
+pub(crate) fn timed<T>(work: impl FnOnce() -> T) -> (Duration, T) {
+    let start = std::time::Instant::now();
+    let result = work();
+    (start.elapsed(), result)
+}

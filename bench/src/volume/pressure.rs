@@ -14,9 +14,8 @@ use plimsoll_storage::log::{AppendError, LogSettings, OnPressure};
 use plimsoll_storage::space::Observation;
 use plimsoll_storage::volume::{Driver, ReplicaGuard, ReplicaGuards, VolumeSettings};
 
-use super::lab::{BATCH_BYTES, Batches, EPOCH, WALL_MS, partition, wide};
+use super::lab::{BATCH_BYTES, Batches, EPOCH, WALL_MS, partition, timed, wide};
 use super::rig::Rig;
-use super::timing::timed;
 use crate::figure::{Bar, figure_with};
 
 const SEGMENT_BYTES: u64 = 1 << 20;

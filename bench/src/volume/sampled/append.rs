@@ -10,9 +10,11 @@ use plimsoll_storage::log::LogSettings;
 use plimsoll_storage::space::{SpaceLedger, Verdict};
 use plimsoll_storage::volume::Driver;
 
-use super::lab::{BATCH_BYTES, Batches, EPOCH, Lab, NOW, WALL_MS, partition, plain_write, wide};
-use super::timing::{Pairs, timed};
+use super::timing::Pairs;
 use crate::figure::{Bar, figure_with};
+use crate::volume::lab::{
+    BATCH_BYTES, Batches, EPOCH, Lab, NOW, WALL_MS, partition, plain_write, timed, wide,
+};
 
 /// Number of batches that one side writes before the other side's turn: 1 MiB.
 const TURN: usize = 16;

@@ -8,10 +8,10 @@ use criterion::Criterion;
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::log::{FlushPolicy, LogSettings};
 
-use super::lab::{Batches, EPOCH, Lab, NOW, WALL_MS, open_on, partition, plain_write, wide};
 use super::slow::{SlowDisk, at_least};
-use super::timing::{Pairs, timed};
+use super::timing::Pairs;
 use crate::figure::{Bar, figure_with, median};
+use crate::volume::lab::{Batches, EPOCH, Lab, NOW, WALL_MS, open_on, partition, plain_write, timed, wide};
 
 /// Producers that wait at the same time, each for one batch.
 const PRODUCERS: usize = 64;

@@ -11,11 +11,11 @@ use plimsoll_proto::ids::Offset;
 use plimsoll_storage::log::LogSettings;
 use plimsoll_storage::volume::Driver;
 
-use super::lab::{
-    BATCH_BYTES, BATCH_RECORDS, Batches, EPOCH, Lab, NOW, WALL_MS, partition, plain_write, wide,
-};
-use super::timing::{Pairs, timed};
+use super::timing::Pairs;
 use crate::figure::{Bar, figure_with};
+use crate::volume::lab::{
+    BATCH_BYTES, BATCH_RECORDS, Batches, EPOCH, Lab, NOW, WALL_MS, partition, plain_write, timed, wide,
+};
 
 /// Two full segments and a part of a third.
 const BATCHES: usize = 320 * 16;

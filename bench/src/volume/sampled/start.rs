@@ -10,10 +10,9 @@ use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::log::LogSettings;
 use plimsoll_storage::volume::Driver;
 
-use super::lab::{Batches, EPOCH, Lab, NOW, WALL_MS, open_on, partition};
 use super::sparse::SparseDisk;
-use super::timing::timed;
 use crate::figure::{Bar, figure_with};
+use crate::volume::lab::{Batches, EPOCH, Lab, NOW, WALL_MS, open_on, partition, timed};
 
 const PARTITIONS: u32 = 1000;
 /// Batches of nearly 1 MiB in each log: 20 GiB in all.

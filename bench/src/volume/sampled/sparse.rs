@@ -6,7 +6,7 @@ use plimsoll_storage::fs::{
     DirEntry, Disk, DiskError, DiskFile, LockGuard, MountIdentity, OpenMode, SpaceSample,
 };
 
-use super::lab::wide;
+use crate::volume::lab::wide;
 
 /// Bytes of a batch that are really written.
 const KEPT: usize = 4096;

@@ -1,18 +1,10 @@
-//! Measuring times.
+//! Rounds that criterion runs.
 
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, SamplingMode, Throughput};
 
 use crate::figure::{median, ratios};
-
-/// Measures the time that `work` takes.
-#[expect(clippy::disallowed_methods, reason = "a bench takes the time")]
-pub(crate) fn timed<T>(work: impl FnOnce() -> T) -> (Duration, T) {
-    let start = std::time::Instant::now();
-    let result = work();
-    (start.elapsed(), result)
-}
 
 /// Takes few samples, because a round of a figure is long and only pairs within a round are compared.
 pub fn criterion() -> Criterion {
