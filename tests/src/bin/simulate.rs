@@ -21,7 +21,8 @@ Each seed draws its features. With these flags, the runs have only those that ar
   --ledger        transactions in a compacted topic, in whose files bits flip
   --limited       a topic with a size limit
   --acks-leader   producers with acks=leader
-  --blackout      all storage nodes lose their power at once";
+  --blackout      all storage nodes lose their power at once
+  --aftermath     in the end some faults stay and the disks are overfilled; partitions with room must go on";
 
 /// Most runs in the search for one situation.
 const SEARCH_RUNS_MAX: usize = 60;

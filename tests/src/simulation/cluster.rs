@@ -29,11 +29,15 @@ use super::{copies, digest, groups, network, observer, panics, producers, reader
 
 /// A run hangs if it takes longer than this in simulated time.
 const LIMIT: Duration = Duration::from_secs(240);
+/// An aftermath may wait for volumes that are held back.
+const AFTERMATH_LIMIT: Duration = Duration::from_secs(600);
 
 /// Number of log lines that a server may write in a run, besides [`LOG_LINES_PER_FAULT`] for each fault of
 /// the whole cluster. Refused requests must not add lines, although there are hundreds of them.
 const LOG_LINES: u64 = 30;
 const LOG_LINES_PER_FAULT: u64 = 2;
+/// In an aftermath a disk can fill once for each of three workloads, with ten lines each time.
+const AFTERMATH_LOG_LINES: u64 = 30;
 
 /// Number of steps between two checks for volumes that are held back.
 const LOOK_EVERY_STEPS: u64 = 50;
@@ -246,7 +250,9 @@ fn bounds(told: &Told, plan: &Plan, logged: &LogLines) -> Vec<Event> {
     let held = told.held_until.into_iter().flat_map(|until| {
         told.partitions().map(move |partition| Event::HeldBack { partition, from: Regained::FullSet, until })
     });
-    let budget = LOG_LINES + LOG_LINES_PER_FAULT * u64::try_from(plan.faults.len()).unwrap_or(u64::MAX);
+    let budget = LOG_LINES
+        + LOG_LINES_PER_FAULT * u64::try_from(plan.faults.len()).unwrap_or(u64::MAX)
+        + if plan.features.has(Feature::Aftermath) { AFTERMATH_LOG_LINES } else { 0 };
     let servers = Node::SERVERS.map(|node| node.to_string());
     let lines = logged.by_host().into_iter().filter(|(host, _)| servers.contains(host));
     held.chain(lines.map(|(who, lines)| Event::Logged { who, lines, budget })).collect()
@@ -279,8 +285,9 @@ async fn beside_a_copier(
 
 fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut u64) -> Result<(), String> {
     let machine = MachineClock::stopped();
+    let limit = if plan.features.has(Feature::Aftermath) { LIMIT + AFTERMATH_LIMIT } else { LIMIT };
     let mut sim = turmoil::Builder::new()
-        .simulation_duration(LIMIT)
+        .simulation_duration(limit)
         .tick_duration(Duration::from_millis(1))
         .min_message_latency(Duration::from_micros(200))
         .max_message_latency(LATENCY_MAX)
@@ -332,6 +339,10 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
         if std::mem::take(&mut told.borrow_mut().wants_new_node) {
             add_server(&mut sim, plan, Node::Spu(copies::NEW_SPU), random, told);
         }
+        let wanted = std::mem::take(&mut told.borrow_mut().wanted_faults);
+        for fault in wanted {
+            injector.inject(&mut sim, fault);
+        }
         if steps.is_multiple_of(LOOK_EVERY_STEPS) {
             look_at_holds(&mut told.borrow_mut(), sim.elapsed());
         }
@@ -339,8 +350,8 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
         machine.set(sim.elapsed());
         match sim.step() {
             Ok(true) => return Ok(()),
-            Ok(false) if sim.elapsed() >= LIMIT => {
-                return Err(format!("not done after {LIMIT:?} of simulated time"));
+            Ok(false) if sim.elapsed() >= limit => {
+                return Err(format!("not done after {limit:?} of simulated time"));
             }
             Ok(false) => {}
             Err(error) => return Err(error.to_string()),

@@ -25,12 +25,14 @@ pub enum Feature {
     AcksLeader,
     /// All storage nodes lose their power at once. Only the topics with transactions lack `flush = ack` then.
     Blackout,
+    /// In the end some faults stay, and the disks are overfilled.
+    Aftermath,
 }
 
 impl Feature {
     /// Each feature with its flag, and the number of runs in six that draw it. Add new ones at the end, so that
     /// seeds keep theirs.
-    const ALL: [(Self, &str, u64); 7] = [
+    const ALL: [(Self, &str, u64); 8] = [
         (Self::Compacted, "--compacted", 3),
         (Self::Transactions, "--transactions", 2),
         (Self::ObjectStore, "--object-store", 2),
@@ -38,6 +40,7 @@ impl Feature {
         (Self::Limited, "--limited", 3),
         (Self::AcksLeader, "--acks-leader", 3),
         (Self::Blackout, "--blackout", 2),
+        (Self::Aftermath, "--aftermath", 4),
     ];
 
     /// The feature that a flag of `simulate` names.

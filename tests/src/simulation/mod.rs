@@ -26,8 +26,9 @@
 //! | 1/4 | The disk of a controller is damaged, or files of a storage node that hold no records. |
 //!
 //! A *mixed* run also draws its [`Features`] from the seed: further kinds of topics and producers, under the same faults. Every
-//! run ends with a comparison of all replicas with a fresh copy.
+//! run compares all replicas with a fresh copy. Most mixed runs then check progress in an [aftermath] of faults that stay.
 
+mod aftermath;
 mod clocks;
 mod cluster;
 mod compacted;

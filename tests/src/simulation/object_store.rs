@@ -37,6 +37,8 @@ pub(super) struct Bucket {
     arriving: Vec<(Duration, String, Bytes)>,
     /// Number of requests that got an error.
     pub(super) failed: u64,
+    /// True while the store is down for a reason other than its mood.
+    pub(super) is_stopped: bool,
     /// Objects that were written twice with different bytes.
     pub(super) overwritten: Vec<String>,
 }
@@ -87,6 +89,9 @@ impl ObjectStore {
         let moods = [Well, Well, Well, Slow, Failing, LosingAnswers, Late, Down];
         let (mood, only) = (moods[usize::try_from(random.below(8)).unwrap_or(0)], random.below(8));
         let is_concerned = !(1..=3).contains(&only) || only == u64::from(spu);
+        if self.bucket().is_stopped {
+            return Down;
+        }
         if is_concerned && (FIRST..LAST).contains(&now()) { mood } else { Well }
     }
 }

@@ -19,7 +19,7 @@ use super::servers::{EPOCH_MS, controllers};
 use super::side_topics::{self, SideTopic};
 use super::told::{Phase, Shared, Told};
 use super::transactions::{OUTPUT, Transacted};
-use super::{clocks, copies, groups, operators, tiered, transactions};
+use super::{aftermath, clocks, copies, groups, operators, tiered, transactions};
 
 /// The main topic. The producers write to it during the whole run.
 pub(super) const TOPIC: &str = "t";
@@ -134,6 +134,7 @@ pub(super) async fn observe(
         try_join_all(side_topics.iter().map(SideTopic::judge)).await?;
         Box::pin(tiered::judge(&observer, doomed)).await?;
         observer.committed_events().await?;
+        aftermath::prepare(&observer).await?;
         copies::judge(&observer).await
     };
     tokio::select! {
@@ -149,7 +150,8 @@ pub(super) async fn observe(
         Some(result) = OptionFuture::from(compacted.as_ref().map(Compacted::work)) => result,
         Some(()) = OptionFuture::from(ledger.as_ref().map(Ledger::work)) => Ok(()),
         Err(problem) = try_join_all(side_topics.iter().map(SideTopic::work)) => Err(problem),
-    }
+    }?;
+    aftermath::judge(&observer).await
 }
 
 /// The topics that the parts of this run need. `main` is `plain` with the remote storage of the run.

@@ -109,6 +109,8 @@ pub(super) struct Told {
     pub(super) spoiled: Option<Node>,
     /// True if the node for the fresh copies should start.
     pub(super) wants_new_node: bool,
+    /// Faults that the observer asks for, after those of the plan.
+    pub(super) wanted_faults: VecDeque<Fault>,
     /// The object store, if the topics of this run have remote storage.
     pub(super) object_store: Option<ObjectStore>,
     /// Number of records written to the topic with short retention.

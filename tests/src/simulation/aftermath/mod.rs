@@ -1,0 +1,290 @@
+//! The last phase of a run checks progress: some faults stay for good, producers overfill the disks, and nobody makes room.
+//!
+//! 1. Within [`PROGRESS_MAX`], each partition takes a record if enough of its replicas [truly have room](oracle), and each
+//!    such replica is in sync.
+//! 2. If another partition refuses records, health must name a cause. An operator follows its advice, and then all
+//!    partitions must take records.
+
+mod oracle;
+mod plan;
+mod remedies;
+mod workloads;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use plimsoll_advice::health;
+use plimsoll_client::{Acks, Record, TransactionalProducer};
+use plimsoll_proto::v1::AlterTopicRequest;
+use plimsoll_storage::fs::memory::MemoryDisk;
+
+use self::oracle::Oracle;
+use self::plan::{Keys, MIB, Obstacle, Plan};
+use self::remedies::Remedy;
+use self::workloads::{CAPPED, CAPPED_BYTES, KEYED, RECORD_BYTES, RUNAWAY, bulky, write};
+use super::faults::{Fault, Node};
+use super::features::Feature;
+use super::observer::{MIN_IN_SYNC, Observer, Problem};
+use super::servers::disk_bytes;
+
+/// Longest time until a partition with room takes records. The time in which a volume is held back comes on top.
+const PROGRESS_MAX: Duration = Duration::from_secs(30);
+/// Deadline of a record that tests a partition.
+const PROBE_MAX: Duration = Duration::from_secs(2);
+/// Time in which the nodes notice the new sizes of their disks.
+const NOTICED: Duration = Duration::from_millis(1100);
+/// Longer than any run.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
+
+/// Creates the topics of this phase. Call it while the cluster has only its first three nodes.
+pub(super) async fn prepare(observer: &Observer) -> Result<(), Problem> {
+    if observer.has(Feature::Aftermath) {
+        for (name, config) in workloads::topics(observer.has(Feature::ObjectStore)) {
+            observer.client.admin().create_topic(name, config).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Runs the phase, if the run has it.
+pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
+    if !observer.has(Feature::Aftermath) {
+        return Ok(());
+    }
+    let plan = Plan::draw(observer.told.borrow().seed, observer.has(Feature::ObjectStore));
+    observer.line(format!("aftermath: {plan:?}"));
+    let mut aftermath = Aftermath { observer, plan: &plan, oracle: Oracle::default() };
+    let judged = Box::pin(aftermath.run()).await;
+    judged.map_err(|problem| format!("no progress: {problem}; after {plan:?}").into())
+}
+
+/// One partition of a user's topic.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Target {
+    topic: String,
+    index: u32,
+}
+
+struct Aftermath<'a> {
+    observer: &'a Observer,
+    plan: &'a Plan,
+    oracle: Oracle,
+}
+
+/// The faults and the workloads.
+impl Aftermath<'_> {
+    async fn run(&mut self) -> Result<(), Problem> {
+        let _abandoned = self.abandon_transaction().await?;
+        let free_bytes = self.begin_faults().await;
+        self.flood_limited_topic(free_bytes).await?;
+        self.use_keys(free_bytes).await?;
+        if self.plan.has_runaway {
+            let numbers = (0..overflow(free_bytes)).zip((0..3).cycle());
+            let records = numbers.map(|(number, index)| Record::new(bulky(number)).partition(index));
+            self.oracle.runaway_bytes =
+                write(self.observer, RUNAWAY, Acks::All, records).await?.at_most * (RECORD_BYTES + 100);
+        }
+        let refusing = self.await_progress().await?;
+        self.observer.line(format!("every partition with room takes records; refusing: {refusing:?}"));
+        if refusing.is_empty() { Ok(()) } else { self.follow_advice(refusing).await }
+    }
+
+    async fn abandon_transaction(&self) -> Result<Option<TransactionalProducer>, Problem> {
+        if self.plan.obstacle != Obstacle::AbandonedTransaction {
+            return Ok(None);
+        }
+        let producer = self.observer.client.transactional_producer("abandoned").timeout(TRANSACTION_TIMEOUT);
+        let mut producer = producer.build().await?;
+        producer.send(CAPPED, Record::new("open")).await?;
+        producer.flush().await?;
+        Ok(Some(producer))
+    }
+
+    /// Shrinks the disks, and begins the faults that stay. Returns the free bytes of each disk.
+    async fn begin_faults(&mut self) -> [u64; 3] {
+        let free_bytes = [1, 2, 3].map(|node| {
+            let (disk, spare_bytes) = (self.disk(node), self.plan.spare_bytes[usize::from(node - 1)]);
+            let capacity_bytes = oracle::capacity_bytes(disk_bytes() - disk.available_bytes(), spare_bytes);
+            disk.resize(|settings| settings.capacity_bytes = capacity_bytes);
+            let free_bytes = disk.available_bytes();
+            let is_filled = self.plan.filled.contains(&node) && disk.take_all_bytes() > 0;
+            self.oracle.spare_bytes.insert(node.into(), if is_filled { 0 } else { spare_bytes });
+            free_bytes
+        });
+        if let Some(node) = self.plan.dead {
+            self.inject(Fault::Kill(Node::Spu(node)));
+            self.oracle.dead.insert(node.into());
+        }
+        self.set_store_stopped(self.plan.stops_store);
+        self.observer.host.clock.sleep(NOTICED).await;
+        free_bytes
+    }
+
+    async fn flood_limited_topic(&mut self, free_bytes: [u64; 3]) -> Result<(), Problem> {
+        let leader = u8::try_from(self.observer.partition_of(CAPPED, 0)?.1.leader)?;
+        let is_alone = self.plan.obstacle == Obstacle::AbsentFollowers && leader != 0;
+        let links = Node::SPUS.map(|to| (Node::Spu(leader), to));
+        let links = links.iter().copied().filter(|(from, to)| is_alone && from != to);
+        links.clone().for_each(|(from, to)| self.inject(Fault::Cut { from, to, both: true }));
+        let records = (0..overflow(free_bytes)).map(|number| Record::new(bulky(number)));
+        let ack = if is_alone { Acks::Leader } else { Acks::All };
+        // An open transaction or absent followers must not keep the topic above its limit.
+        self.oracle.kept_bytes = CAPPED_BYTES;
+        write(self.observer, CAPPED, ack, records).await?;
+        links.for_each(|(from, to)| self.inject(Fault::Heal(from, to)));
+        Ok(())
+    }
+
+    async fn use_keys(&mut self, free_bytes: [u64; 3]) -> Result<(), Problem> {
+        let observer = self.observer;
+        match self.plan.keys {
+            Keys::Unused => {}
+            Keys::Purged => {
+                let keys = 0..free_bytes.into_iter().min().unwrap_or(0) / RECORD_BYTES;
+                let values = keys.clone().map(|key| Record::new(bulky(key)).key(key.to_string()));
+                let live = write(observer, KEYED, Acks::All, values).await?.at_most;
+                let tombstones = (0..live).map(|key| Record::tombstone(key.to_string()));
+                let deleted = write(observer, KEYED, Acks::All, tombstones).await?.acknowledged;
+                self.oracle.kept_bytes += (live - deleted) * (RECORD_BYTES + 100);
+            }
+            Keys::Fleeting => {
+                let tombstones = (0..overflow(free_bytes)).map(|key| Record::tombstone(bulky(key)));
+                write(observer, KEYED, Acks::All, tombstones).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn disk(&self, node: u8) -> MemoryDisk {
+        self.observer.told.borrow().truth.disks()[&Node::Spu(node)].clone()
+    }
+
+    fn inject(&self, fault: Fault) {
+        self.observer.told.borrow_mut().wanted_faults.push_back(fault);
+    }
+
+    fn set_store_stopped(&self, is_stopped: bool) {
+        if let Some(store) = &self.observer.told.borrow().object_store {
+            store.bucket().is_stopped = is_stopped;
+        }
+    }
+}
+
+/// The checks.
+impl Aftermath<'_> {
+    /// Waits until all partitions with room have taken a record. Returns the others that refuse one.
+    async fn await_progress(&self) -> Result<BTreeSet<Target>, Problem> {
+        let image = self.observer.client.metadata();
+        let topics = image.topics.values().filter(|topic| !plimsoll_proto::group::is_internal(&topic.name));
+        let all: BTreeSet<Target> = topics
+            .flat_map(|topic| {
+                topic.partitions.iter().map(|it| Target { topic: topic.name.clone(), index: it.index })
+            })
+            .collect();
+        let (mut refusing, mut until) = (all.clone(), self.now() + PROGRESS_MAX);
+        loop {
+            refusing = self.probe(refusing).await;
+            let stuck = all.iter().find_map(|target| self.objection(target, refusing.contains(target)));
+            let Some(stuck) = stuck else { return Ok(refusing) };
+            if self.is_over(&mut until) {
+                return Err(
+                    format!("{stuck}; {}; {:?}", self.observer.told.borrow().lacking(), self.oracle).into()
+                );
+            }
+        }
+    }
+
+    /// The reason why the state of this partition is not as good as its room allows.
+    fn objection(&self, Target { topic, index }: &Target, refuses: bool) -> Option<String> {
+        let (_, info) = self.observer.partition_of(topic, *index).ok()?;
+        let nodes = info.replicas.iter().map(|replica| replica.spu_id);
+        let with_room: Vec<u32> =
+            nodes.filter(|node| self.oracle.has_room(*node, topic == RUNAWAY)).collect();
+        if with_room.len() < MIN_IN_SYNC {
+            return None;
+        }
+        if refuses {
+            return Some(format!(
+                "{topic}/{index} takes no record, although the nodes {with_room:?} have room"
+            ));
+        }
+        let behind = with_room.iter().find(|node| !info.in_sync.contains(node))?;
+        Some(format!("{topic}/{index} is not in sync on s{behind}, although that has room"))
+    }
+
+    async fn follow_advice(&self, mut refusing: BTreeSet<Target>) -> Result<(), Problem> {
+        let (mut followed, mut until) = (BTreeSet::new(), self.now() + PROGRESS_MAX);
+        while !refusing.is_empty() {
+            let findings = health::look(&self.observer.client, &self.observer.host).await?.findings;
+            for remedy in remedies::advised(&findings) {
+                if followed.insert(remedy.clone()) {
+                    self.observer.line(format!("health advises {remedy:?}"));
+                    self.apply(remedy).await?;
+                    until = self.now() + PROGRESS_MAX;
+                }
+            }
+            if self.is_over(&mut until) {
+                let summaries: Vec<_> = findings.iter().map(|it| (it.code, &it.summary)).collect();
+                return Err(
+                    format!("{refusing:?} refuse after {followed:?}; health says {summaries:?}").into()
+                );
+            }
+            refusing = self.probe(refusing).await;
+        }
+        self.observer.line(format!("every partition takes records after {followed:?}"));
+        Ok(())
+    }
+
+    async fn apply(&self, remedy: Remedy) -> Result<(), Problem> {
+        match remedy {
+            Remedy::StartNode(node) => self.inject(Fault::Start(Node::Spu(node))),
+            Remedy::RemoveOtherFiles(node) => self.disk(node).release(),
+            Remedy::RepairStore => self.set_store_stopped(false),
+            Remedy::Limit(topic) if topic == KEYED => {
+                (1..=3).for_each(|node| self.disk(node).resize(|it| it.capacity_bytes += 16 * MIB));
+            }
+            Remedy::Limit(name) => {
+                let retention_bytes = Some(workloads::LIMIT_BYTES / 4);
+                let request = AlterTopicRequest { name, retention_bytes, ..Default::default() };
+                self.observer.client.admin().alter_topic(request).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends one record to each of these partitions, and returns those that do not acknowledge it.
+    async fn probe(&self, targets: BTreeSet<Target>) -> BTreeSet<Target> {
+        let takes = async |Target { topic, index }: &Target| {
+            let producer = self.observer.client.producer(topic).deadline(PROBE_MAX).build().await?;
+            producer.send(Record::new("probe").key("probe").partition(*index)).await?.await?;
+            Ok::<(), Problem>(())
+        };
+        let results = join_all(targets.iter().map(|target| Box::pin(takes(target)))).await;
+        self.observer.host.clock.sleep(Duration::from_millis(200)).await;
+        targets
+            .into_iter()
+            .zip(results)
+            .filter(|(_, result)| result.is_err())
+            .map(|(target, _)| target)
+            .collect()
+    }
+
+    /// True if the time is over. It begins anew while a volume is held back because it was full too often.
+    fn is_over(&self, until: &mut Duration) -> bool {
+        let told = self.observer.told.borrow();
+        if told.nodes.values().flat_map(|node| node.volume_facts()).any(|facts| facts.hold_ms > 0) {
+            *until = self.now() + PROGRESS_MAX;
+        }
+        self.now() > *until
+    }
+
+    fn now(&self) -> Duration {
+        self.observer.host.clock.now()
+    }
+}
+
+/// Number of records that no disk has room for.
+fn overflow(free_bytes: [u64; 3]) -> u64 {
+    free_bytes.into_iter().max().unwrap_or(0) / RECORD_BYTES * 9 / 8
+}
