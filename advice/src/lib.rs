@@ -13,6 +13,7 @@ pub mod forecast;
 pub mod given;
 pub mod groups;
 pub mod health;
+pub mod holds;
 pub mod lags;
 pub mod limits;
 pub mod loss;

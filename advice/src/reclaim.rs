@@ -9,6 +9,7 @@ use plimsoll_proto::v1::{PlanReclaimResponse, ReclaimOfLog, ReclaimReason};
 use serde::Serialize;
 
 use crate::cleaning::LogCleaning;
+use crate::holds::Held;
 
 /// One volume of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +36,8 @@ pub struct Plan {
     /// Estimate of the bytes that cleaning would free. `bytes` does not include them.
     pub cleanable_bytes: u64,
     pub cleanings: Vec<CompactedLog>,
+    /// The bytes that no reclaim can free, the largest first.
+    pub holds: Vec<Held>,
 }
 
 #[derive(Serialize)]
@@ -178,6 +181,7 @@ impl Plan {
             cleaning: log.cleaning.unwrap_or_default().into(),
         });
         let cleanings: Vec<CompactedLog> = cleanings.collect();
+        let holds = plan.holds.iter().map(|held| Held::new(name(&held.topic_id), held)).collect();
         let logs = plan.logs.into_iter().map(|log| {
             let group_floor = log.group_floor_plus_1.checked_sub(1);
             let reason = match log.reason() {
@@ -215,6 +219,7 @@ impl Plan {
             logs: logs.collect(),
             cleanable_bytes: cleanings.iter().map(|log| log.cleaning.cleanable_bytes).sum(),
             cleanings,
+            holds,
         }
     }
 }

@@ -19,6 +19,8 @@ pub struct Taken {
     /// Number of its replicas on these volumes.
     pub replicas: u32,
     pub disk_bytes: u64,
+    /// True if one of these volumes refuses the topic, because it fills that volume.
+    pub refused: bool,
     /// Rate at which producers and leaders write to these volumes.
     pub fill_bytes_per_s: u64,
     /// Everything since this time can be read, in milliseconds since 1970. Absent if not known.
@@ -31,9 +33,8 @@ pub fn taken(sizes: &Sizes, volumes: &[Volume], image: &MetadataImage) -> Vec<Ta
     let mut ids = BTreeMap::new();
     for (partition, copy) in sizes.copies() {
         let volume_id = &*ids.entry(&copy.volume_id).or_insert_with(|| words::hex(&copy.volume_id));
-        if !volumes.iter().any(|volume| volume.spu == copy.spu.0 && volume.volume_id == *volume_id) {
-            continue;
-        }
+        let is_here = |volume: &&Volume| volume.spu == copy.spu.0 && volume.volume_id == *volume_id;
+        let Some(volume) = volumes.iter().find(is_here) else { continue };
         let listed = image.topics.get(&partition.topic_id);
         let topic = topics.entry(partition.topic_id).or_insert_with(|| Taken {
             topic: match listed {
@@ -47,6 +48,7 @@ pub fn taken(sizes: &Sizes, volumes: &[Volume], image: &MetadataImage) -> Vec<Ta
             is_listed: listed.is_some(),
             ..Taken::default()
         });
+        topic.refused |= volume.refused_topic_ids.iter().any(|id| *id == words::hex(&partition.topic_id.0));
         topic.replicas = topic.replicas.saturating_add(1);
         topic.disk_bytes = topic.disk_bytes.saturating_add(copy.disk_bytes());
         topic.fill_bytes_per_s = topic.fill_bytes_per_s.saturating_add(copy.fill_bytes_per_s());

@@ -1,6 +1,7 @@
 //! One volume as the last heartbeat and the metadata describe it.
 
 use plimsoll_client::VolumeFacts;
+use plimsoll_host::config::ByteSize;
 use plimsoll_proto::v1::{DamagedReplica, SpuStatus, VolumeInfo};
 use serde::Serialize;
 
@@ -50,6 +51,8 @@ pub struct Volume {
     pub borrowed_bytes: u64,
     pub borrow_ms: Option<u64>,
     pub reclaim_missing_bytes: u64,
+    /// Ids of the topics that fill the volume. It refuses their records, and takes those of the others.
+    pub refused_topic_ids: Vec<String>,
     pub since_ms: u64,
     pub marks: Marks,
     /// Age of these figures. Absent if the leading controller never heard from the node.
@@ -151,6 +154,7 @@ fn from_facts(spu: u32, facts: &VolumeFacts, known: Option<&VolumeInfo>, age: Op
         borrowed_bytes: facts.borrowed_bytes,
         borrow_ms: some(facts.borrow_ms),
         reclaim_missing_bytes: facts.reclaim_missing_bytes,
+        refused_topic_ids: facts.runaways.iter().map(|runaway| words::hex(&runaway.topic_id)).collect(),
         since_ms: facts.since_ms,
         marks: Marks {
             reclaim_enter_bytes: facts.reclaim_enter_bytes,
@@ -220,6 +224,12 @@ pub const STALE_MS: u64 = 3_000;
 /// If a volume is short of space, other files are mentioned if they use more than this part of it: a quarter.
 const OTHERS_PART: u64 = 4;
 
+/// Returns the end of a finding's detail. Empty unless other files take much of the volume.
+pub(crate) fn obstacle(facts: &VolumeFacts) -> String {
+    let much = others(facts).filter(|bytes| *bytes > facts.capacity_bytes / OTHERS_PART);
+    much.map_or_else(String::new, |bytes| format!("; other files take {}", ByteSize(bytes)))
+}
+
 /// Describes the reason for the volume's level. The time until it is full has a column of its own.
 pub fn why(volume: &Volume) -> String {
     let mut parts = Vec::new();
@@ -238,7 +248,7 @@ pub fn why(volume: &Volume) -> String {
         parts.push(format!("DRILL for {} more", span(ms)));
     }
     if let Some(ms) = volume.borrow_ms {
-        let bytes = plimsoll_host::config::ByteSize(volume.borrowed_bytes);
+        let bytes = ByteSize(volume.borrowed_bytes);
         parts.push(format!("mark lowered by {bytes} for {} more", span(ms)));
     }
     match (&volume.reason, volume.cause) {
@@ -250,7 +260,12 @@ pub fn why(volume: &Volume) -> String {
     if let Some(bytes) =
         volume.others_bytes.filter(|bytes| short && *bytes > volume.capacity_bytes / OTHERS_PART)
     {
-        parts.push(format!("other files take {}", plimsoll_host::config::ByteSize(bytes)));
+        parts.push(format!("other files take {}", ByteSize(bytes)));
+    }
+    match volume.refused_topic_ids.len() {
+        0 => {}
+        1 => parts.push("refuses the topic that fills it".to_owned()),
+        topics => parts.push(format!("refuses {topics} topics that fill it")),
     }
     if let Some(ms) = volume.hold_ms {
         parts.push(format!("held {}.{} s more", ms / 1000, ms % 1000 / 100));

@@ -3,6 +3,7 @@
 mod kafka;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,9 +12,9 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use plimsoll_client::{Acks, Client, Delivery, Outcome, Producer, ProducerEvent, Record, StartAt, TopicId};
 use plimsoll_history::{Answer, Event, History, Payload, Promise};
-use plimsoll_host::{Host, Task};
+use plimsoll_host::{Host, Task, percentile};
 use plimsoll_proto::ids::PartitionId;
-use plimsoll_proto::v1::Reason;
+use plimsoll_proto::v1::{ErrorDetail, Reason};
 use tokio::sync::{broadcast, mpsc};
 
 pub use kafka::{Library, kafka_reader};
@@ -95,6 +96,22 @@ pub struct Log {
     pub latencies: Vec<(Duration, Duration)>,
     /// Number of records that failed, and the first error.
     pub failed: (u64, Option<String>),
+    /// The first refusal with the reason `DISK_FULL`.
+    pub disk_full: Option<ErrorDetail>,
+}
+
+impl Log {
+    /// The p99 of the time until the acknowledgement, for the records that were sent in this span.
+    pub fn p99(&self, sent: Range<Duration>) -> Option<Duration> {
+        let within = self.latencies.iter().filter(|(at, _)| sent.contains(at));
+        percentile(&within.map(|(_, took)| *took).collect::<Vec<_>>(), 99)
+    }
+
+    /// Number of refusals at or after `from`. NOT_LEADER does not count, because leaders also move while all is well.
+    pub fn refusals_since(&self, from: Duration) -> u64 {
+        let counts = |refused: &&Refused| refused.at >= from && refused.reason != Reason::NotLeader;
+        u64::try_from(self.refused.iter().filter(counts).count()).unwrap_or(u64::MAX)
+    }
 }
 
 /// The history of a run: everything that was sent, acknowledged and read.
@@ -346,6 +363,9 @@ impl State {
                         after,
                         budget: PATIENCE,
                     });
+                    if refusal.reason() == Reason::DiskFull && log.disk_full.is_none() {
+                        log.disk_full = Some(refusal.detail().clone());
+                    }
                     log.refused.push(Refused { at, partition, spu: spu.0, reason: refusal.reason(), after });
                 }
                 ProducerEvent::Rerouted { .. }

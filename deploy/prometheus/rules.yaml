@@ -179,6 +179,18 @@ groups:
           remedy: "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically. A cluster that was started from a back-up needs `plimsoll cluster restore`."
           next: "plimsoll doctor"
 
+      - alert: PlimsollTopicFillsDisk
+        expr: |
+          max by (cluster, subject) (plimsoll:fault{code="TOPIC_FILLS_DISK"})
+          or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollTopicFillsDisk"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: TOPIC_FILLS_DISK, from: controllers }
+        annotations:
+          summary: "Storage nodes refuse {{ $labels.subject }}, which fills their disks"
+          remedy: "Stop or slow its producers, and give the topic a limit or delete it. Or make room. The topic takes records again automatically."
+          next: "plimsoll cluster health"
+
       - record: plimsoll:out_of_sync
         expr: max by (cluster, spu, volume) (plimsoll_replicas_out_of_sync and on (cluster, instance) plimsoll:informed) > 0
 
@@ -368,7 +380,7 @@ groups:
         labels: { severity: ticket, kind: warning, code: RECLAIM_BLOCKED, from: node }
         annotations:
           summary: "Volume {{ $labels.volume }} of spu {{ $labels.spu }} is short of space, and too little may be deleted"
-          remedy: "Shorten retention, delete a topic, or make room. `plimsoll cluster health` names the topics that are not trimmed."
+          remedy: "Shorten retention, delete a topic, or make room. `plimsoll cluster health` names the records that stay, and the reason."
           next: "plimsoll disk plan --spu {{ $labels.spu }}"
 
       - alert: PlimsollOffsetsNearFull

@@ -33,6 +33,7 @@ impl CleaningWait {
             Self::Room => Some("room"),
             Self::Repair => Some("repair"),
             Self::Transaction => Some("transaction"),
+            Self::Replicas => Some("replicas"),
         }
     }
 
@@ -46,6 +47,7 @@ impl CleaningWait {
             Self::Room => "cleaning waits for room",
             Self::Repair => "cleaning waits for a repair",
             Self::Transaction => "cleaning waits for an open transaction",
+            Self::Replicas => "expired tombstones wait for another replica",
         }
     }
 }

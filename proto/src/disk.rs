@@ -16,6 +16,10 @@ impl v1::VolumeFacts {
     pub const HELD_LOGS_MAX: usize = 16;
     /// Largest number of open transactions that the facts of one volume name.
     pub const OPEN_TRANSACTIONS_MAX: usize = 16;
+    /// Largest number of holds that the facts of one volume name.
+    pub const HOLDS_MAX: usize = 8;
+    /// Largest number of runaway topics that the facts of one volume name.
+    pub const RUNAWAYS_MAX: usize = 16;
     /// Largest number of nonces from earlier registrations that a directory remembers.
     pub const KNOWN_NONCES_MAX: usize = 8;
 }

@@ -18,7 +18,7 @@ impl FeatureLevel {
     /// The level of clusters whose servers know no levels.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports. It supports all lower ones, too.
-    pub const NEWEST: Self = Self(7);
+    pub const NEWEST: Self = Self(8);
 
     /// Reads a level from a message or a file. Servers that know no levels leave the field at 0.
     pub const fn from_wire(level: u32) -> Self {
@@ -168,6 +168,7 @@ features! {
     ManyPartitions = 6, "a topic with more than 4,096 partitions";
     ObjectStore = 6, "moving records to an object store";
     StoreClaims = 7, "keeping a copy of the cluster out of its object store";
+    RunawayTopics = 8, "stopping only the topics that fill a disk";
 }
 
 #[cfg(test)]

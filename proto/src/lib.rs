@@ -14,6 +14,7 @@ pub mod disk;
 pub mod feature;
 pub mod forecast;
 pub mod group;
+pub mod hold;
 pub mod ids;
 pub mod image;
 pub mod invalid;

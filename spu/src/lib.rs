@@ -7,7 +7,7 @@
 //! reach the replicas.
 //!
 //! ```text
-//! replica (pure) <- runtime <- { session | peer | control <- tiering | group <- transaction } <- server
+//! { replica | room } (pure) <- runtime <- { session | peer | control <- tiering | group <- transaction } <- server
 //! ```
 
 pub mod control;
@@ -16,6 +16,7 @@ pub mod markers;
 pub mod offline;
 pub mod peer;
 pub mod replica;
+mod room;
 pub mod runtime;
 pub mod server;
 pub mod session;

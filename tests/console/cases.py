@@ -75,7 +75,7 @@ def a_disk_fills_and_recovers(rig: Rig) -> None:
 
     page.new_tab()
     page.open(rig.volume_page(spu))
-    page.wait("#obstacles", "--on-pressure trim would let it delete the oldest records of")
+    page.wait("#obstacles", "are within the limits of their topic: lower its retention")
     assert "clicks" in page.text("#obstacles") and page.text("#by-growth td").startswith("clicks")
 
     def figures_are_equal() -> bool:

@@ -54,6 +54,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
         "spu/src/group",
         &["crate::transaction", "crate::session", "crate::peer", "crate::control", "crate::server"],
     ),
+    ("spu/src/room", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/assign", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/group", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/coordinator", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),

@@ -171,3 +171,15 @@ fn a_blackout_changes_no_transaction() {
 fn a_fresh_copy_of_a_repaired_ledger_has_every_commit() {
     assert!(whole_with(108, &Features::of([Feature::Ledger])).damaged > 0);
 }
+
+/// Each plan is a dead end for servers that lack one of the ways out in `docs/rfcs/0049-holds.md`.
+#[test]
+fn the_aftermath_of_each_hold_ends_in_progress() {
+    for (seed, hold) in
+        [(5, "AbandonedTransaction"), (9, "Fleeting"), (11, "Purged"), (13, "AbsentFollowers")]
+    {
+        let lines = whole_with(seed, &Features::of([Feature::Aftermath])).lines;
+        let has = |text: &str| lines.iter().any(|line| line.contains(text));
+        assert!(has(hold) && has("every partition with room takes records"), "seed {seed}: {lines:#?}");
+    }
+}

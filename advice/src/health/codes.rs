@@ -157,6 +157,11 @@ codes! {
         effect "It refuses new records with DISK_FULL. Reads, deletions and control still work. If a partition has an in-sync copy on another node, that node leads it."
         remedy "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The volume recovers automatically within 2 s."
         next "plimsoll disk plan --spu SPU";
+    TopicFillsDisk "TOPIC_FILLS_DISK" Critical
+        cause "One topic has filled a volume to its throttle mark, and its settings allow no deletion. The finding names the reason."
+        effect "Its producers are refused with DISK_FULL. Other topics use the remaining room."
+        remedy "Stop or slow its producers, and give the topic a limit or delete it. Or make room. The topic takes records again automatically."
+        next "plimsoll topic describe TOPIC";
     DiskInodes "DISK_INODES" Critical
         cause "A volume is out of inodes, or close to it."
         effect "Below the read-only mark it refuses new records, although it has free bytes."
@@ -170,7 +175,7 @@ codes! {
     ReclaimBlocked "RECLAIM_BLOCKED" Degraded
         cause "A volume is short of space, and retention and the topics do not allow enough records to be deleted."
         effect "It continues to fill until it refuses new records."
-        remedy "Shorten retention, delete a topic, or make room. `plimsoll cluster health` names the topics that are not trimmed."
+        remedy "Shorten retention, delete a topic, or make room. `plimsoll cluster health` names the records that stay, and the reason."
         next "plimsoll disk plan --spu SPU";
     ReclaimCannotKeepUp "RECLAIM_CANNOT_KEEP_UP" Degraded
         cause "A volume fills faster than reclaim frees space: it will be full within 10 minutes."
@@ -229,7 +234,7 @@ codes! {
         next "plimsoll topic alter TOPIC --cleanup-policy POLICY --dry-run";
     TombstonesHeld "TOMBSTONES_HELD" Note
         cause "A replica of a compacted partition is away, full or damaged, and has not cleaned up to tombstones that have expired."
-        effect "All replicas keep these tombstones, so that no deleted key comes back. Replaced values are still removed."
+        effect "All replicas keep these tombstones, so that no deleted key comes back. Replaced values are still removed. If a disk gets short of room, they stop waiting for a replica that is out of sync, and that replica copies the partition afresh."
         remedy "Bring that replica back, or move the partition to another node."
         next "plimsoll spu describe SPU";
     CleaningStopped "CLEANING_STOPPED" Degraded
@@ -272,6 +277,11 @@ codes! {
         effect "At 100 %, the first offset of a new group or partition is refused with OFFSETS_FULL. Offsets that were committed before can still be updated."
         remedy "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
         next "plimsoll group list";
+    TransactionalIdsCrowded "TRANSACTIONAL_IDS_CROWDED" Note
+        cause "The offset store of a volume takes half of the room that it can get, and transactional ids are part of that. Flink uses a new id for each checkpoint."
+        effect "From two thirds on, finished ids are deleted before their 7 days are over, the oldest first. If ids take less than a quarter of the store, new ones are refused instead."
+        remedy "None if your programs never use an id again after a long pause. Otherwise make room on the volume, so that the store can grow, or delete groups that are not needed."
+        next "plimsoll transaction list";
     TransactionUndecided "TRANSACTION_UNDECIDED" Critical
         cause "A replica does not know whether a transaction has committed, because its marker may be among records that no replica has."
         effect "While this replica leads, readers of committed records skip that transaction like lost records. Other readers get it."
@@ -279,12 +289,12 @@ codes! {
         next "plimsoll disk --spu SPU";
     TransactionOld "TRANSACTION_OLD" Degraded
         cause "A transaction has been open in a partition for 15 minutes or more."
-        effect "Readers of committed records wait at its first record. Nothing behind that record is compacted or trimmed."
+        effect "Readers of committed records wait at its first record. Nothing behind that record is compacted or uploaded. Limits of size and age still apply."
         remedy "Find its producer in the list of transactions, and start that program again. Otherwise abort it with `plimsoll transaction abort ID`; a Flink job then loses the records of that checkpoint. If the list lacks it, use `--hanging TOPIC/INDEX`."
         next "plimsoll transaction list";
     TransactionOpen "TRANSACTION_OPEN" Note
         cause "A transaction has been open in a partition for 10 s or more."
-        effect "Readers of committed records wait at its first record. Nothing behind that record is compacted or trimmed."
+        effect "Readers of committed records wait at its first record. Nothing behind that record is compacted or uploaded. Limits of size and age still apply."
         remedy "None if its program commits rarely. Otherwise the transaction ends when the program starts again, or at its time-out."
         next "plimsoll transaction list";
     Watchdog "WATCHDOG" Degraded

@@ -126,6 +126,7 @@ pub(super) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
             }
         }
     }
+    super::holds::runaways(picture, &mut found);
     copies::lost(picture, &mut found);
     partitions(picture, &mut found);
     super::hidden::look(picture, &mut found);
@@ -332,7 +333,12 @@ fn volume(
             let inodes = format!("{} of {} inodes free", facts.free_inodes, facts.capacity_inodes);
             add(Code::DiskInodes, inodes);
         }
-        (DiskLevel::ReadOnly, _) => add(Code::DiskFull, room.clone() + &compaction::obstacle(facts)),
+        (DiskLevel::ReadOnly, _) => {
+            add(
+                Code::DiskFull,
+                room.clone() + &crate::volume::obstacle(facts) + &compaction::obstacle(facts),
+            );
+        }
         (DiskLevel::Reclaim | DiskLevel::Throttle, _) => {
             add(Code::DiskNearFull, format!("{}, {room}{rate}", words::level(facts.level())));
         }

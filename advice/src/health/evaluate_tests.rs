@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use plimsoll_client::{Cleaning, CleaningOfLog, CleaningWait, TopicConfig, VolumeCleaning};
 use plimsoll_proto::v1::{
-    ControllerStatus, DamagedReplica, MemoryLevel, MendingStop, OpenTransaction, ProcessFacts,
-    ReplicaAssignment, SpuInfo, StoppedReplica,
+    ControllerStatus, DamagedReplica, HeldSpace, MemoryLevel, MendingStop, OpenTransaction, ProcessFacts,
+    ReplicaAssignment, RunawayTopic, SpaceHold, SpuInfo, StoppedReplica,
 };
 
 use super::*;
@@ -23,6 +23,10 @@ struct World {
 
 fn open_for(age_ms: u64) -> OpenTransaction {
     OpenTransaction { topic_id: vec![9; 16].into(), age_ms, ..Default::default() }
+}
+
+fn runaway() -> RunawayTopic {
+    RunawayTopic { topic_id: vec![9; 16].into(), bytes: GIB }
 }
 
 fn well() -> World {
@@ -189,6 +193,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::ObjectStoreFailed, |w| w.facts().remote.get_or_insert_default().failure = "503".to_owned()),
         (Code::TieringStopped, |w| w.facts().remote.get_or_insert_default().stopped_job = "x".to_owned()),
         (Code::DiskFull, |w| level(w, DiskLevel::ReadOnly, DiskCause::Bytes, GIB)),
+        (Code::TopicFillsDisk, |w| w.facts().runaways.push(runaway())),
         (Code::DiskInodes, |w| level(w, DiskLevel::Reclaim, DiskCause::Inodes, 60 * GIB)),
         (Code::DiskNearFull, |w| level(w, DiskLevel::Reclaim, DiskCause::Bytes, 14 * GIB)),
         (Code::ReclaimBlocked, |w| {
@@ -231,6 +236,10 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             });
         }),
         (Code::OffsetsNearFull, |w| (w.facts().offsets_bytes, w.facts().offsets_limit_bytes) = (80, 100)),
+        (Code::TransactionalIdsCrowded, |w| {
+            let facts = w.facts();
+            (facts.offsets_bytes, facts.transactional_id_bytes, facts.offsets_limit_bytes) = (50, 40, 100);
+        }),
         (Code::CompactionNotStarted, |w| {
             w.status.feature_level = 4;
             w.topics[0].config.get_or_insert_default().needs_keys = true;
@@ -306,6 +315,38 @@ fn a_disk_that_is_full_of_live_keys_gets_no_advice_to_trim() {
         let summary = &findings.iter().find(|finding| finding.code == code).expect(code).summary;
         assert!(summary.ends_with("compacted topics take 1GiB: only live keys are left"), "{summary}");
     }
+}
+
+#[test]
+fn a_topic_that_fills_several_disks_is_one_member_with_its_hold() {
+    let mut world = well();
+    for facts in world.status.spus.iter_mut().flat_map(|spu| &mut spu.volumes) {
+        facts.runaways.push(runaway());
+        facts.holds.push(HeldSpace {
+            topic_id: runaway().topic_id,
+            hold: SpaceHold::Group.into(),
+            bytes: GIB,
+        });
+    }
+    let [finding] = &world.findings()[..] else { panic!("{:?}", world.findings()) };
+    let told =
+        "orders: fills spu 1 /data with 1GiB and 1 more volume; its records are not read by an active group";
+    assert!(finding.summary.starts_with(told), "{}", finding.summary);
+    assert_eq!(finding.next, "plimsoll topic describe orders");
+}
+
+#[test]
+fn a_blocked_reclaim_names_other_files_and_the_holds() {
+    let mut world = well();
+    level(&mut world, DiskLevel::Throttle, DiskCause::Bytes, 9 * GIB);
+    let facts = world.facts();
+    facts.reclaim_missing_bytes = GIB;
+    facts.holds.push(HeldSpace { topic_id: runaway().topic_id, hold: SpaceHold::Upload.into(), bytes: GIB });
+    let findings = world.findings();
+    let summary =
+        &findings.iter().find(|finding| finding.code == "RECLAIM_BLOCKED").expect("blocked").summary;
+    let told = "; other files take 61GiB; orders keeps 1GiB of records that are not uploaded yet: check the";
+    assert!(summary.contains(told) && !summary.contains("--on-pressure"), "{summary}");
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod copies;
 mod evaluate;
 mod few_copies;
 mod hidden;
+mod holds;
 mod object_store;
 mod offsets;
 mod plaintext;
@@ -81,5 +82,11 @@ pub async fn examine(client: &Client, host: &Host) -> Result<Examined, AdminErro
 
 /// The reasons for which reclaim can't free more on a volume, each after a semicolon.
 pub fn obstacles(topics: &[TopicInfo], spu: u32, facts: &VolumeFacts) -> String {
-    compaction::obstacle(facts) + &trimming::obstacle(topics, spu, &facts.volume_id)
+    // A node of an earlier version reports no holds.
+    let topics = if facts.holds.is_empty() {
+        trimming::obstacle(topics, spu, &facts.volume_id)
+    } else {
+        holds::obstacle(topics, facts)
+    };
+    crate::volume::obstacle(facts) + &compaction::obstacle(facts) + &topics
 }

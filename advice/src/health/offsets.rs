@@ -8,11 +8,20 @@ use super::evaluate::{Found, Member};
 /// The alert `PlimsollOffsetsNearFull` has the same mark.
 const NEAR_FULL_PERCENT: u64 = 80;
 
-/// Adds a volume on which the offsets are near the size to which their store can grow.
+/// New transactional ids give way from two thirds on. The note comes before that.
+const CROWDED_PERCENT: u64 = 50;
+
+/// Adds a volume on which the offsets are near the size to which their store can grow, or on which transactional ids
+/// take much of it.
 pub(super) fn look(spu: u32, facts: &VolumeFacts, found: &mut Found) {
-    let percent = facts.offsets_bytes.saturating_mul(100).checked_div(facts.offsets_limit_bytes);
-    let Some(percent) = percent.filter(|percent| *percent >= NEAR_FULL_PERCENT) else { return };
-    let name = format!("spu {spu} {}", facts.path);
-    let detail = format!("the offsets of groups need {percent} % of the room that they can get");
-    found.add(Code::OffsetsNearFull, Member { name, detail, since_ms: None }, Vec::new());
+    let share = |bytes: u64| bytes.saturating_mul(100).checked_div(facts.offsets_limit_bytes).unwrap_or(0);
+    let (all, ids) = (share(facts.offsets_bytes), share(facts.transactional_id_bytes));
+    let member = |detail| Member { name: format!("spu {spu} {}", facts.path), detail, since_ms: None };
+    if all >= NEAR_FULL_PERCENT {
+        let detail = format!("the offsets of groups need {all} % of the room that they can get");
+        found.add(Code::OffsetsNearFull, member(detail), Vec::new());
+    } else if all >= CROWDED_PERCENT && ids > 0 {
+        let detail = format!("the offset store is {all} % full, and transactional ids take {ids} %");
+        found.add(Code::TransactionalIdsCrowded, member(detail), Vec::new());
+    }
 }

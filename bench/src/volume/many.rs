@@ -26,7 +26,8 @@ pub struct Seen {
     pub files: usize,
 }
 
-pub(super) fn figures() {
+/// Measures and prints the figures.
+pub fn figures() {
     let lab = Lab::in_memory();
     let seen = run(lab.path(), PARTITIONS);
     let detail = format!("partitions={PARTITIONS} filesystem={}", lab.filesystem());

@@ -23,7 +23,8 @@ const SEGMENT_BYTES: u64 = 1 << 20;
 const TICK: Duration = Duration::from_millis(50);
 const HOUR: Duration = Duration::from_secs(3600);
 
-pub(super) fn figures() {
+/// Measures and prints the figures.
+pub fn figures() {
     let rig = || Rig::image(512, &["mkfs.ext4", "-qF", "-N", "16384"], "loop");
     if let Err(reason) = rig() {
         return println!("SKIPPED figure-pressure: {reason}");

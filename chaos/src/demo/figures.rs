@@ -38,11 +38,15 @@ pub struct Figures {
     pub leaders_back_ms: Option<u64>,
     /// Number of log lines of the worst storage node in one episode.
     pub log_lines: u64,
+    /// Refusals of the small topic in act 5.
+    pub beside_refused: Option<u64>,
+    /// Its p99 during the flood, in percent of that before it.
+    pub beside_p99_percent: Option<u64>,
     /// The kind of the disks: `tmpfs` or `simulated`.
     pub disks: &'static str,
     /// Duration of the run.
     pub seconds: u64,
-    /// Number of finished acts, of 4.
+    /// Number of finished acts, of 5.
     pub acts: u32,
     /// The reasons for a failed run. Empty if it passed.
     pub failures: Vec<String>,
@@ -67,7 +71,7 @@ impl Figures {
                 failures.push(what);
             }
         };
-        need(self.acts == 4, format!("only {} of 4 acts ended", self.acts));
+        need(self.acts == 5, format!("only {} of 5 acts ended", self.acts));
         need(self.acked == all, format!("acked={} instead of {all}", self.acked));
         need(self.read == all, format!("read={} instead of {all}", self.read));
         need(self.lost == 0, format!("lost={}", self.lost));
@@ -95,6 +99,7 @@ impl Figures {
             need(figure.is_some(), format!("{name} was never reached"));
         }
         need(self.log_lines <= 10, format!("log_lines={} with a limit of 10", self.log_lines));
+        need(self.beside_refused == Some(0), format!("beside_refused={}", shown(self.beside_refused)));
         self.failures = failures;
         if self.failures.is_empty() { Verdict::Pass } else { Verdict::Fail }
     }
@@ -103,7 +108,8 @@ impl Figures {
     pub fn line(&self, verdict: Verdict) -> String {
         format!(
             "RESULT acked={} read={} lost={} duplicates={} reordered={} refused={} rerouted={} longest_stall_ms={} \
-             detect_ms={} reroute_ms={} recover_ms={} in_sync_ms={} leaders_back_ms={} log_lines={}{} {}",
+             detect_ms={} reroute_ms={} recover_ms={} in_sync_ms={} leaders_back_ms={} log_lines={} \
+             beside_refused={} beside_p99_percent={}{} {}",
             self.acked,
             self.read,
             self.lost,
@@ -118,6 +124,8 @@ impl Figures {
             shown(self.in_sync_ms),
             shown(self.leaders_back_ms),
             self.log_lines,
+            shown(self.beside_refused),
+            shown(self.beside_p99_percent),
             if self.disks == "simulated" { " simulated" } else { "" },
             word(verdict),
         )
@@ -164,7 +172,9 @@ mod tests {
             leaders_back_ms: Some(9_000),
             log_lines: 10,
             disks: "tmpfs",
-            acts: 4,
+            acts: 5,
+            beside_refused: Some(0),
+            beside_p99_percent: Some(150),
             ..Figures::default()
         }
     }
@@ -173,7 +183,7 @@ mod tests {
     fn each_rule_of_pass_can_fail_a_run() {
         assert_eq!(good().judge(), Verdict::Pass);
         type Spoil = fn(&mut Figures);
-        let spoils: [Spoil; 15] = [
+        let spoils: [Spoil; 16] = [
             |f| f.acked -= 1,
             |f| f.read -= 1,
             |f| f.lost = 1,
@@ -187,7 +197,8 @@ mod tests {
             |f| f.in_sync_ms = None,
             |f| f.leaders_back_ms = None,
             |f| f.log_lines = 11,
-            |f| f.acts = 3,
+            |f| f.acts = 4,
+            |f| f.beside_refused = Some(1),
             |f| f.failures.push("two write-offline entries".to_owned()),
         ];
         for (i, spoil) in spoils.into_iter().enumerate() {
@@ -206,7 +217,7 @@ mod tests {
             figures.line(verdict),
             "RESULT acked=336776 read=336776 lost=0 duplicates=0 reordered=0 refused=60000 rerouted=1 \
              longest_stall_ms=900 detect_ms=1000 reroute_ms=2000 recover_ms=2000 in_sync_ms=5000 \
-             leaders_back_ms=9000 log_lines=10 PASS"
+             leaders_back_ms=9000 log_lines=10 beside_refused=0 beside_p99_percent=150 PASS"
         );
         let json: serde_json::Value = serde_json::from_str(&figures.json(verdict)).expect("JSON");
         assert_eq!(json["result"], "PASS");

@@ -5,6 +5,7 @@
 //! act 2   one disk is filled by something else, to ENOSPC
 //! act 3   the foreign file is gone
 //! act 4   all three disks are full; `scratch` is deleted
+//! act 5   one topic floods all nodes; a small one goes on
 //! end     every flight is read back from every replica
 //! ```
 
@@ -12,6 +13,7 @@ mod act_all_full;
 mod act_normal;
 mod act_one_full;
 mod act_recovery;
+mod act_runaway;
 mod audit;
 mod board;
 mod evidence;
@@ -59,7 +61,7 @@ const NODES: u32 = 3;
 
 /// Flights a second at speed 1.
 const PACE_PER_S: f64 = 5_000.0;
-/// Number of flights that are sent after act 4.
+/// Number of flights that are sent after act 5.
 const KEPT_FOR_THE_END: u64 = 30_000;
 /// Time limit of a run.
 const RUN_LIMIT: Duration = Duration::from_secs(220);
@@ -172,6 +174,8 @@ impl Story {
         self.figures.acts = 3;
         self.act_all_full().await.context("act 4")?;
         self.figures.acts = 4;
+        self.act_runaway().await.context("act 5")?;
+        self.figures.acts = 5;
         self.read_back(flights).await.context("reading back")
     }
 
@@ -187,7 +191,7 @@ impl Story {
     fn summarise(&mut self) {
         let replay = &self.board.replay;
         self.figures.acked = replay.acked();
-        if self.figures.acts < 4 {
+        if self.figures.acts < 5 {
             self.figures.read = u64::try_from(self.board.with_audit(|audit| audit.read)).unwrap_or(0);
         }
         let (stall, refused, rerouted, failed) = replay.with_log(|log| {

@@ -31,6 +31,7 @@ mod report;
 mod report_page;
 mod retention;
 mod run;
+mod runaway;
 mod scale;
 mod shapes;
 mod soak;
@@ -95,6 +96,7 @@ pub fn all() -> Vec<Scenario> {
         kafka::scenarios(),
         transactions::scenarios(),
         space::scenarios(),
+        runaway::scenarios(),
         retention::scenarios(),
         compaction::scenarios(),
         object_store::scenarios(),

@@ -19,7 +19,7 @@ const FOLLOW_PAUSE: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1000;
 
 /// Kinds of events, as the controllers name them.
-const KINDS: [&str; 21] = [
+const KINDS: [&str; 22] = [
     "cluster_restored",
     "controllers_changed",
     "feature_level_raised",
@@ -39,6 +39,7 @@ const KINDS: [&str; 21] = [
     "topic_altered",
     "topic_created",
     "topic_deleted",
+    "topic_state",
     "unclean_election",
     "volume_state",
 ];

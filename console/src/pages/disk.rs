@@ -57,6 +57,7 @@ pub(super) fn outlook(volume: &Volume, is_old: bool) -> (String, String) {
         (Some("read-only"), _) if volume.drill_ms.is_some() => ("Full in a drill", "acts as full in a drill"),
         (Some("read-only"), _) if volume.hold_ms.is_some() => ("On hold", "has room again, and is on hold"),
         (Some("read-only"), _) => ("Full", "is full"),
+        _ if !volume.refused_topic_ids.is_empty() => ("Refuses a topic", "refuses a topic that fills it"),
         (_, Some(ms)) if ms <= SOON_MS => {
             return (format!("Full in {}", span(ms)), format!("will be full in {}", span(ms)));
         }
@@ -129,6 +130,9 @@ pub(super) fn cause(volume: &Volume, topics: &[Taken]) -> Markup {
                 (per_mille(fastest.fill_bytes_per_s, written) / 10) " % of the writes"
             }
             "."
+            @for refused in topics.iter().filter(|topic| topic.refused) {
+                " The disk refuses topic " (link(refused)) ", which fills it."
+            }
         }
     }
 }

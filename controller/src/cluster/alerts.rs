@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use plimsoll_proto::hold::RUNAWAY_CODE;
 use plimsoll_proto::ids::{SpuId, VolumeId};
 use plimsoll_proto::v1;
 
@@ -28,7 +29,8 @@ impl ClusterState {
             return Vec::new();
         }
         let volumes = spu.volumes.iter().filter_map(|(volume, record)| of_volume(id, *volume, record));
-        of_spu(id, spu).into_iter().chain(volumes).chain(super::remote::alert(self, id)).collect()
+        let others = super::remote::alert(self, id).into_iter().chain(super::runaways::alerts(self, id));
+        of_spu(id, spu).into_iter().chain(volumes).chain(others).collect()
     }
 
     /// Number of replicas outside the in-sync sets of their partitions, for each volume that has some.
@@ -58,7 +60,7 @@ impl ClusterState {
     /// Time of the entry that ended a former alert, in milliseconds since 1970. `None` if the state does not
     /// tell, for example because the node was removed.
     pub fn ended_ms(&self, alert: &v1::Alert) -> Option<u64> {
-        let spu = self.spu(SpuId(alert.spu_id))?;
+        let spu = self.spu(SpuId(alert.spu_id)).filter(|_| alert.code != RUNAWAY_CODE)?;
         let (index, ms) = match VolumeId::from_slice(&alert.volume_id) {
             Ok(volume) => spu.volumes.get(&volume).map(|volume| (volume.since_index, volume.since_ms))?,
             Err(_) => (spu.since_index, spu.since_ms),

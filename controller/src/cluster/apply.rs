@@ -180,6 +180,7 @@ impl Applying<'_> {
             Change::FinishReassignment(change) => self.finish_reassignment(change),
             Change::CancelReassignment(change) => self.cancel_reassignment(change),
             Change::SetControllers(change) => self.set_controllers(change),
+            Change::NoteRunaway(change) => super::runaways::apply(self, change),
             Change::NoteLoan(change) => self.note_loan(change),
             Change::NoteHoldings(change) => self.note_holdings(change),
             Change::RemoveSpu(change) => self.remove_spu(change),

@@ -54,6 +54,7 @@ impl Growth {
                 if is_tiered && !was_tiered { Self::Expansion } else { Self::Upkeep }
             }
             Change::RegisterSpu(_)
+            | Change::NoteRunaway(_)
             | Change::StartReassignment(_)
             | Change::SetAccess(_)
             | Change::ChangeQuotas(_)
@@ -121,6 +122,7 @@ fn of_node(spu: &Spu) -> usize {
         kafka_listeners,
         volumes,
         notified,
+        runaways,
         incarnation: _,
         start_nonce: _,
         state: _,
@@ -138,6 +140,7 @@ fn of_node(spu: &Spu) -> usize {
         + kafka_address.len()
         + of_texts(kafka_listeners)
         + volumes.values().map(of_volume).sum::<usize>()
+        + runaways.iter().map(|note| FRAME + note.encoded_len()).sum::<usize>()
         + notified.iter().map(|note| FRAME + note.encoded_len()).sum::<usize>()
 }
 

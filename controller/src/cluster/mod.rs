@@ -33,6 +33,7 @@ mod registration;
 mod remote;
 mod removal;
 mod restore;
+mod runaways;
 mod state;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -55,4 +56,5 @@ pub use plimsoll_proto::topic::{ConfigError, PARTITIONS_MAX, REPLICAS_MAX, alter
 pub use records::CorruptState;
 pub use registration::NOT_DECLARED;
 pub use remote::{changes_remote, object_store};
+pub use runaways::{RunawayNote, hide_topic, runaway_noted_by};
 pub use state::{ClusterState, EVENTS_MAX, LeaderlessCounts};

@@ -232,6 +232,8 @@ pub struct Spu {
     pub notified: Vec<v1::Notified>,
     /// Amounts that the volumes of this run held, as last recorded.
     pub holdings: Vec<v1::Holding>,
+    /// The refused topics that this node has reported first.
+    pub runaways: Vec<super::RunawayNote>,
 }
 
 impl Spu {

@@ -96,6 +96,8 @@ struct SpuRecord {
     notified: Vec<v1::Notified>,
     #[prost(message, repeated, tag = "4")]
     holdings: Vec<v1::Holding>,
+    #[prost(message, repeated, tag = "5")]
+    runaways: Vec<super::RunawayNote>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -353,6 +355,7 @@ impl ClusterState {
             since_ms: info.since_ms,
             notified: record.notified,
             holdings: record.holdings,
+            runaways: record.runaways,
         };
         self.spus.insert(SpuId(info.spu_id), Arc::new(spu));
         Ok(())
@@ -428,6 +431,7 @@ fn spu_value(id: SpuId, spu: &Spu) -> Vec<u8> {
         start_nonce: Bytes::from(spu.start_nonce.clone()),
         notified: spu.notified.clone(),
         holdings: spu.holdings.clone(),
+        runaways: spu.runaways.clone(),
     })
 }
 

@@ -66,6 +66,7 @@ impl Applying<'_> {
             since_ms: self.time_ms,
             notified: before.as_ref().map_or_else(Vec::new, |before| before.notified.clone()),
             holdings: Vec::new(),
+            runaways: before.as_ref().map_or_else(Vec::new, |before| before.runaways.clone()),
         };
         self.state.spus.insert(spu_id, Arc::new(spu));
         self.touched.spus.insert(spu_id);

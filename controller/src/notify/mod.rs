@@ -46,7 +46,7 @@ impl Severity {
     pub fn of(code: &str) -> Self {
         match code {
             "SPU_OFFLINE" | "DISK_FULL" | "VOLUME_STALLED" | "VOLUME_FAILED" | FLAPPING => Self::Critical,
-            "OBJECT_STORE_FAILED" => Self::Critical,
+            "OBJECT_STORE_FAILED" | plimsoll_proto::hold::RUNAWAY_CODE => Self::Critical,
             WATCHDOG => Self::None,
             _ => Self::Warning,
         }

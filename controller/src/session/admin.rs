@@ -11,6 +11,7 @@ use super::{
     access, alter, copies, duty, elect, events, feature_level, maintenance, members, metrics, notify,
     removal, requested_moves, status, topics,
 };
+use crate::cluster::hide_topic;
 
 /// Most events in one response.
 const EVENTS_MAX: u32 = 10_000;
@@ -133,9 +134,11 @@ impl Admin for AdminService {
 
     async fn metrics(
         &self,
-        _request: Request<v1::MetricsRequest>,
+        request: Request<v1::MetricsRequest>,
     ) -> Result<Response<v1::MetricsResponse>, Status> {
-        Ok(Response::new(metrics::metrics(&self.shared).await?))
+        let (scope, mut metrics) = (Permit::of(&request)?.scope(), metrics::metrics(&self.shared).await?);
+        metrics.alerts.iter_mut().for_each(|alert| hide_topic(alert, |name| scope.sees(name)));
+        Ok(Response::new(metrics))
     }
 
     async fn init_producer(
@@ -221,9 +224,13 @@ impl Admin for AdminService {
 
     async fn list_alerts(
         &self,
-        _request: Request<v1::ListAlertsRequest>,
+        request: Request<v1::ListAlertsRequest>,
     ) -> Result<Response<v1::ListAlertsResponse>, Status> {
-        Ok(Response::new(notify::list(&self.shared)?))
+        let (scope, mut listed) = (Permit::of(&request)?.scope(), notify::list(&self.shared)?);
+        for alert in listed.alerts.iter_mut().filter_map(|status| status.alert.as_mut()) {
+            hide_topic(alert, |name| scope.sees(name));
+        }
+        Ok(Response::new(listed))
     }
 
     async fn test_alert(

@@ -16,7 +16,7 @@ use super::former::FormerElections;
 use super::loans::next_note;
 use super::offsets_topic::OffsetsTopic;
 use super::shared::{EVENTS_WAITING_MAX, Shared};
-use super::{cluster_time, holdings, probe, topics};
+use super::{cluster_time, holdings, probe, runaways, topics};
 use crate::election::{LeaderMove, leave_damaged, leave_short, next_leader_moves};
 use crate::liveness::{Command, Event, Judge};
 use crate::placement;
@@ -134,7 +134,7 @@ impl Turn {
             self.leave_damaged(at, view);
             self.former.tick(&self.shared, at, view);
             self.move_leaders(at, view);
-            self.note_one_loan(at, view);
+            self.note_one_report(at, view);
             self.note_holdings(at, view);
             self.make_offsets_topic(at, view);
             self.moving.tick(&self.shared, at, view);
@@ -239,16 +239,18 @@ impl Turn {
         }
     }
 
-    /// Records one change of a lowered read-only threshold at a time.
-    fn note_one_loan(&mut self, now: Duration, view: &View) {
+    /// Records one change at a time: of a lowered read-only threshold, or of a topic that volumes refuse.
+    fn note_one_report(&mut self, now: Duration, view: &View) {
         if self.noting.as_ref().is_some_and(|noting| !noting.is_finished()) {
             return;
         }
         let shared = self.shared.clone();
         let since = now.saturating_sub(shared.settings.facts_fresh);
-        if let Some(note) = next_note(&view.state, |spu| shared.facts.get(spu), since) {
-            let task = propose(self.shared.clone(), Change::NoteLoan(note));
-            self.noting = Some(self.shared.host.tasks.spawn("note a loan", task));
+        let heard = |spu| shared.facts.get(spu);
+        let runaway = || runaways::next_note(&view.state, heard, since).map(Change::NoteRunaway);
+        if let Some(note) = next_note(&view.state, heard, since).map(Change::NoteLoan).or_else(runaway) {
+            let task = propose(self.shared.clone(), note);
+            self.noting = Some(self.shared.host.tasks.spawn("note a report", task));
         }
     }
 

@@ -47,6 +47,7 @@ mod replan;
 mod request;
 mod requested_moves;
 mod returning;
+mod runaways;
 mod shared;
 mod status;
 #[cfg(test)]

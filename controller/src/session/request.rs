@@ -119,6 +119,15 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
                 "the list of open transactions of a volume is too long, or names no topic",
             ));
         }
+        if volume.holds.len() > v1::VolumeFacts::HOLDS_MAX
+            || volume.runaways.len() > v1::VolumeFacts::RUNAWAYS_MAX
+            || volume.holds.iter().any(|held| held.topic_id.len() != 16)
+            || volume.runaways.iter().any(|runaway| runaway.topic_id.len() != 16)
+        {
+            return Err(answer::invalid(
+                "the list of holds or runaway topics of a volume is too long, or names no topic",
+            ));
+        }
         if volume.set_aside.len() > v1::VolumeFacts::SET_ASIDE_MAX
             || volume.set_aside.iter().any(|kept| kept.directory.len() > 256 || kept.topic_id.len() > 16)
         {

@@ -36,6 +36,7 @@ impl<'a> Outlook<'a> {
         }
         // A client that is asked to pause sends nothing at all to this node.
         let concerns_node = match detail.reason() {
+            _ if concerns_one_topic(detail) => false,
             Reason::DiskFull | Reason::VolumeFailed => !self.has_other_volume(),
             reason => reason == Reason::MemoryPressure,
         };
@@ -54,6 +55,7 @@ impl<'a> Outlook<'a> {
                 && self.has_room(replica)
         };
         matches!(detail.reason(), Reason::DiskFull | Reason::VolumeFailed)
+            && !concerns_one_topic(detail)
             && self.partition.replicas.iter().any(may_lead)
     }
 
@@ -79,6 +81,11 @@ impl<'a> Outlook<'a> {
     fn awaits_leader(&self, detail: &ErrorDetail) -> bool {
         self.partition.leader == self.me.0 && self.is_moving(detail) && !self.has_other_volume()
     }
+}
+
+/// True if the volume refuses only the topic that fills it. It stays writable, so the metadata does not show that.
+fn concerns_one_topic(detail: &ErrorDetail) -> bool {
+    detail.disk.as_ref().is_some_and(|disk| !disk.topic.is_empty())
 }
 
 /// Waits for the new leaders of partitions whose volume has just filled. Some clients retry only three times in 300 ms.
@@ -160,6 +167,15 @@ mod tests {
     const SECOND_VOLUME: Change = |image| node(image, 1).volumes.push(volume(3, v1::VolumeState::Writable));
     const FAILS: Change =
         |image| topic(image).config = Some(v1::TopicConfig { fail_when_full: true, ..Default::default() });
+
+    #[test]
+    fn the_refusal_of_one_topic_does_not_pause_the_client_for_others() {
+        let disk = v1::DiskDetail { topic: TOPIC.to_owned(), ..Default::default() };
+        let detail = ErrorDetail::not_written(Reason::DiskFull, "").retry_after(Duration::from_secs(1));
+        let outcomes = vec![(text(TOPIC), vec![(0, Err(Refused::ByNode(Box::new(detail.on_disk(disk)))))])];
+        let answer = response(&image(), ME, &Default::default(), outcomes, 7);
+        assert_eq!((answer.responses[0].partition_responses[0].error_code, answer.throttle_time_ms), (56, 0));
+    }
 
     #[test]
     fn code_pause_and_wait_depend_on_the_other_copies_and_volumes() {

@@ -4,13 +4,14 @@ mod doubt;
 mod former;
 mod handover;
 mod rest;
+mod room;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Incarnation, Offset, SpuId};
-use plimsoll_proto::v1::Acks;
+use plimsoll_proto::v1::{Acks, ReplicaRoom};
 
 use self::handover::Handover;
 pub use self::handover::{PlannedMove, Readiness};
@@ -59,6 +60,7 @@ struct Progress {
     /// fetches behind all the time, but only a moment.
     goal: Option<(Offset, Duration)>,
     level: DiskLevel,
+    room: ReplicaRoom,
     /// Number of the last answer that had records for the follower.
     served: u64,
     /// Registered incarnation of its node.
@@ -296,8 +298,8 @@ impl Leader {
         self.marker_waits_until = now + MARKER_WAITS;
     }
 
-    /// Returns whether the committed set has enough members. If it has too few, the high watermark stands
-    /// still, and appends below it are not acknowledged as replicated.
+    /// Returns whether the committed set has enough members. If it has too few, the high watermark
+    /// passes only records that every replica has, and appends below it are not acknowledged as replicated.
     pub fn acknowledges(&self) -> bool {
         self.term.in_sync.len() >= self.term.min_in_sync
     }
@@ -376,7 +378,12 @@ impl Leader {
     }
 
     fn shrink(&self, now: Duration) -> Option<Proposal> {
-        let late = |spu: &SpuId| *spu != self.term.me && (self.is_late(*spu, now) || self.lacks(*spu));
+        // Batches wait for a stopped member, so it leaves at once if the others can go on.
+        let can_go_on = || self.admit(Acks::All, true).is_ok();
+        let late = |spu: &SpuId| {
+            *spu != self.term.me
+                && (self.is_late(*spu, now) || self.lacks(*spu) || (self.is_stopped(*spu) && can_go_on()))
+        };
         if !self.term.in_sync.iter().any(late) {
             return None;
         }
@@ -412,16 +419,20 @@ impl Leader {
     /// removal at once. A follower that stopped fetching could seem to have caught up, because the high
     /// watermark stands still in a set below its minimum.
     fn expand(&self, now: Duration) -> Option<Proposal> {
-        let takes_full = !self.acknowledges() && now < self.marker_waits_until;
         let joins = |(spu, peer): (&SpuId, &Peer)| {
             let progress = self.followers.get(spu)?;
             let fetch = progress.fetched?;
+            let has_caught_up = !self.is_late(*spu, now);
+            // A full follower joins a set that is too small if that commits a marker, or records that it has already.
+            // Retention can free no room until they are committed.
+            let helps = !self.acknowledges()
+                && (progress.level == DiskLevel::ReadOnly || self.is_stopped(*spu))
+                && ((has_caught_up && now < self.marker_waits_until)
+                    || self.counted_end(fetch.ends) > self.high_watermark);
             let ready = !self.term.in_sync.contains(spu)
                 && peer.incarnation == Some(fetch.incarnation)
-                && ((peer.writable && !self.is_full(*spu))
-                    || (takes_full && progress.level == DiskLevel::ReadOnly))
+                && ((peer.writable && !self.is_full(*spu) && has_caught_up) || helps)
                 && now.saturating_sub(fetch.at) <= self.lag_max
-                && !self.is_late(*spu, now)
                 && !self.lacks(*spu)
                 && !self.misses_handover(*spu, now)
                 && self.counted_end(fetch.ends) >= self.high_watermark.max(self.epoch_start);
@@ -462,7 +473,7 @@ impl Leader {
 
     fn is_full(&self, spu: SpuId) -> bool {
         let barred = if self.term.in_reserve { DiskLevel::Failed } else { DiskLevel::ReadOnly };
-        self.followers.get(&spu).is_some_and(|progress| progress.level >= barred)
+        self.followers.get(&spu).is_some_and(|progress| progress.level >= barred) || self.is_stopped(spu)
     }
 
     fn counted_end(&self, ends: LogEnds) -> Offset {
@@ -470,12 +481,17 @@ impl Leader {
     }
 
     /// Moves the high watermark to the end of the records that all members of the committed set and of a
-    /// proposed one have; never back. A set below its minimum commits nothing. That is why members that left
-    /// it stay eligible as leaders.
+    /// proposed one have; never back. A set below its minimum commits nothing that any replica lacks. That is why
+    /// members that left it stay eligible as leaders.
     fn advance(&mut self) -> bool {
-        if !self.acknowledges() {
-            return false;
-        }
+        let bound =
+            if self.acknowledges() { Some(self.end_on_members()) } else { self.end_on_all_replicas() };
+        let moved = bound > Some(self.high_watermark);
+        self.high_watermark = self.high_watermark.max(bound.unwrap_or_default());
+        moved
+    }
+
+    fn end_on_members(&self) -> Offset {
         let proposed = self.proposed.iter().flat_map(|p| &p.proposal.in_sync);
         let ends = self.term.in_sync.iter().chain(proposed).map(|spu| {
             if *spu == self.term.me {
@@ -486,12 +502,7 @@ impl Leader {
         });
         // Before its first comparison a follower may report more records than the leader has. Don't count
         // them.
-        let bound = ends.min().unwrap_or(Offset::ZERO).min(self.ends.log_end);
-        let moved = bound > self.high_watermark;
-        if moved {
-            self.high_watermark = bound;
-        }
-        moved
+        ends.min().unwrap_or(Offset::ZERO).min(self.ends.log_end)
     }
 
     fn follow_assignment(&mut self, now: Duration) {
@@ -503,6 +514,7 @@ impl Leader {
                 caught_up_at: now,
                 goal: None,
                 level: DiskLevel::Normal,
+                room: ReplicaRoom::Enough,
                 served: 0,
                 registered: peer.incarnation,
                 may_object_until: Duration::ZERO,

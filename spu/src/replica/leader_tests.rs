@@ -434,7 +434,8 @@ fn a_full_follower_joins_only_a_set_that_is_too_small_for_a_marker() {
     for (in_sync, has_marker, joined) in
         [(&[1][..], true, true), (&[1], false, false), (&[1, 3], true, false)]
     {
-        let mut leader = leader(in_sync, 2);
+        // All records are committed, so only the marker needs the follower.
+        let mut leader = Leader::new(term(1, in_sync, 2), ends(10), at(10), s(3), s(0));
         if has_marker {
             leader.expect_marker(s(0));
         }

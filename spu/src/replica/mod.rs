@@ -17,6 +17,8 @@ mod follower;
 mod leader;
 mod lease;
 mod position;
+#[cfg(test)]
+mod room_tests;
 mod share;
 mod term;
 mod tombstones;
@@ -41,7 +43,9 @@ pub use share::{Demand, Share};
 pub use term::{
     LogEnds, Peer, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
 };
-pub use tombstones::{CleaningReports, cleaned_from_wire, cleaned_to_wire, may_copy, must_start_afresh};
+pub use tombstones::{
+    CleaningReports, cleaned_from_wire, cleaned_to_wire, gains_by_fresh_start, may_copy, must_start_afresh,
+};
 pub use trim::TrimRequest;
 pub use verified::{Passage, Verified, Writer};
 pub use waiting::WaitingAcks;

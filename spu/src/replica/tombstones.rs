@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use plimsoll_proto::ids::{Offset, SpuId};
 use plimsoll_proto::v1;
-use plimsoll_storage::log::{Cleaned, CleaningBounds};
+use plimsoll_storage::log::{Cleaned, CleaningBounds, LogSettings};
 
 /// Reads a report. A replica that has never cleaned sends none.
 pub fn cleaned_from_wire(wire: Option<v1::Cleaned>) -> Cleaned {
@@ -52,7 +52,14 @@ pub fn must_start_afresh(
     revives(follower, leader, lacks_from) || revives(leader, follower, log_end)
 }
 
-/// A leader's knowledge of how far the other replicas have cleaned. All assigned replicas count, also those out of sync.
+/// True if a follower that has no room to continue its log of `stuck_bytes` gains room by copying the leader's. After that
+/// its log is no larger than the leader's, so it does not start again and again.
+pub fn gains_by_fresh_start(stuck_bytes: u64, leader_bytes: u64) -> bool {
+    stuck_bytes.saturating_sub(leader_bytes) >= (stuck_bytes / 16).max(LogSettings::SEGMENT_BYTES_MIN)
+}
+
+/// A leader's knowledge of how far the other replicas have cleaned. Replicas out of sync count, too, until the leader
+/// gives them up.
 #[derive(Clone, Debug, Default)]
 pub struct CleaningReports {
     followers: BTreeMap<SpuId, Cleaned>,

@@ -17,6 +17,8 @@ use crate::replica::ProduceRefusal;
 /// producer earlier.
 pub(crate) const READ_ONLY_RETRY: Duration = Duration::from_secs(5);
 const SHORT_RETRY: Duration = Duration::from_millis(200);
+/// No metadata tells producers that a runaway topic has room again, so they must try often.
+const RUNAWAY_RETRY: Duration = Duration::from_secs(1);
 /// A node that is out of memory stays so for some seconds.
 const MEMORY_RETRY: Duration = Duration::from_secs(1);
 
@@ -29,7 +31,7 @@ pub(crate) struct Place {
 }
 
 impl Place {
-    fn detail(&self, facts: &VolumeFacts, cause: DiskCause, needed_bytes: u64) -> v1::DiskDetail {
+    pub(crate) fn detail(&self, facts: &VolumeFacts, cause: DiskCause, needed_bytes: u64) -> v1::DiskDetail {
         v1::DiskDetail {
             spu_id: self.spu.0,
             volume_id: self.volume.to_bytes(),
@@ -40,6 +42,7 @@ impl Place {
             needed_bytes,
             capacity_bytes: facts.capacity_bytes,
             free_inodes: facts.free_inodes.unwrap_or(0),
+            topic: String::new(),
         }
     }
 
@@ -277,10 +280,25 @@ pub(crate) fn shutting_down() -> ErrorDetail {
     ErrorDetail::not_written(Reason::ShuttingDown, "the node is shutting down").retry_after(SHORT_RETRY)
 }
 
-/// THROTTLED: the node can hold no more batches until an upload makes room.
-pub(crate) fn uploads_behind() -> ErrorDetail {
-    let why = "the producers of this topic are faster than its uploads to the object store";
+/// THROTTLED: the node can hold no more batches that wait for their own logs.
+pub(crate) fn too_many_waiting() -> ErrorDetail {
+    let why = "the producers of this topic are faster than its followers, its uploads to the object store, or its room allow";
     ErrorDetail::not_written(Reason::Throttled, why).retry_after(MEMORY_RETRY)
+}
+
+/// THROTTLED: a batch has waited for the followers until its timeout.
+pub(crate) fn followers_behind() -> ErrorDetail {
+    let why = "the followers of the partition have not copied its earlier records yet";
+    ErrorDetail::not_written(Reason::Throttled, why).retry_after(SHORT_RETRY)
+}
+
+/// DISK_FULL for the topic that fills a volume.
+pub(crate) fn runaway(disk: v1::DiskDetail) -> ErrorDetail {
+    let v1::DiskDetail { topic, path, spu_id, .. } = &disk;
+    let message = format!(
+        "topic '{topic}' fills volume {path} of SPU {spu_id}, which keeps its last room for other topics; limit this topic, or free space there; reads still work"
+    );
+    ErrorDetail::not_written(Reason::DiskFull, message).retry_after(RUNAWAY_RETRY).on_disk(disk)
 }
 
 /// MEMORY_PRESSURE: a bounded list is full.

@@ -12,10 +12,11 @@ use plimsoll_proto::ids::ProducerId;
 use plimsoll_proto::transaction::Producer;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
 
+use super::crowding::Crowding;
 use super::entry::{Entry, Participant, State};
 use super::rules::{self, Answer, ConnectionNumber, Request, Situation, Step};
 
-/// Time after which an unused id is deleted.
+/// Time after which an unused id is deleted. In a full store it gives way earlier.
 pub(super) const IDLE_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1000;
 /// Longest time for which a request waits for its turn.
 const WAIT_MS_MAX: u64 = 3000;
@@ -95,6 +96,7 @@ struct Slot {
 pub(super) struct Coordinator {
     slots: BTreeMap<String, Slot>,
     timers: BTreeSet<(u64, String)>,
+    crowding: Crowding,
 }
 
 impl Coordinator {
@@ -128,7 +130,42 @@ impl Coordinator {
 
     /// Takes the result of a [`Command::Store`]. An error means that the entry will never be in the store.
     pub(super) fn stored(&mut self, id: &str, result: Result<(), ErrorDetail>, now_ms: u64) -> Vec<Command> {
-        self.change(id, now_ms, |slot, commands| slot.stored(result, now_ms, commands))
+        if let Some(full) = result.as_ref().err().filter(|detail| detail.reason() == Reason::OffsetsFull)
+            && let Some(commands) = self.make_room(id, full.limit, now_ms)
+        {
+            return commands;
+        }
+        let mut commands = self.change(id, now_ms, |slot, commands| slot.stored(result, now_ms, commands));
+        for waiting in self.crowding.on_written(id) {
+            if let Some(Work::Storing { next, .. }) = self.slots.get(&waiting).map(|slot| &slot.work) {
+                commands.push(Command::Store(waiting, next.as_ref().map(Entry::encode)));
+            }
+        }
+        commands
+    }
+
+    /// Deletes the finished ids that were unused for longest, so that the write of `id` can be repeated. `None` if its
+    /// request must be refused.
+    fn make_room(&mut self, id: &str, limit_bytes: u64, now_ms: u64) -> Option<Vec<Command>> {
+        let Work::Storing { cause: Some(cause), .. } = &self.slots.get(id)?.work else { return None };
+        if now_ms >= cause.until_ms {
+            return None;
+        }
+        let mut leaving = Vec::new();
+        if !self.crowding.is_making_room() {
+            let by_age = self.timers.iter().map(|(_, id)| id);
+            let finished = by_age.filter(|id| self.slots.get(*id).is_some_and(Slot::is_finished));
+            leaving.extend(finished.take(self.crowding.surplus(self.slots.len(), limit_bytes)).cloned());
+            leaving.first()?;
+        }
+        let mut commands = Vec::new();
+        for old in &leaving {
+            commands.extend(
+                self.change(old, now_ms, |slot, commands| commands.push(slot.store(old, None, None, false))),
+            );
+        }
+        self.crowding.wait(id, leaving);
+        Some(commands)
     }
 
     /// Notes that every participant has the result of a [`Command::Tell`] for good.
@@ -198,7 +235,9 @@ impl Coordinator {
     ) -> Vec<Command> {
         let mut commands = Vec::new();
         let slot = self.slots.entry(id.to_owned()).or_default();
+        let was_stored = slot.entry.is_some();
         change(slot, &mut commands);
+        self.crowding.count(id, was_stored, slot.entry.is_some());
         slot.go_on(id, now_ms, &mut commands);
         let timer_ms =
             slot.waiting.front().map(|first| first.until_ms).into_iter().chain(slot.own_write_ms()).min();
@@ -215,6 +254,13 @@ impl Coordinator {
 }
 
 impl Slot {
+    /// True if the id only waits for its expiry.
+    fn is_finished(&self) -> bool {
+        matches!(self.work, Work::Idle)
+            && self.save_at_ms.is_none()
+            && self.entry.as_ref().is_some_and(|entry| !entry.is_open())
+    }
+
     fn go_on(&mut self, id: &str, now_ms: u64, commands: &mut Vec<Command>) {
         if let (Work::Idle, Some(entry)) = (&self.work, &self.entry)
             && let State::Ending(decision) = entry.state

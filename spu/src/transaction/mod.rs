@@ -11,6 +11,7 @@
 //! offsets.
 
 mod coordinator;
+mod crowding;
 mod driver;
 mod entry;
 #[cfg(test)]

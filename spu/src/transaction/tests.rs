@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 use plimsoll_proto::batch::Decision::{self, Abort, Commit};
 use plimsoll_proto::ids::{PartitionId, ProducerEpoch, ProducerId, TopicId};
 use plimsoll_proto::transaction::Producer;
+use plimsoll_proto::v1::ErrorDetail;
 use plimsoll_proto::v1::Reason::{self, InvalidTransactionState, ProducerFenced, UnknownTransactionalId};
 
 use super::coordinator::{Command, Coordinator, IDLE_MS_MAX};
@@ -30,6 +31,10 @@ struct Node {
     markers: Vec<(i64, i16, Decision)>,
     last_id: i64,
     now_ms: u64,
+    /// The store refuses a new id if it has this many.
+    ids_max: Option<usize>,
+    /// Bytes that all keys of the store may take.
+    limit_bytes: u64,
 }
 
 type Answered = Result<(i64, i16), Reason>;
@@ -58,6 +63,15 @@ impl Node {
                     let given = given.map(|given| (given.producer.id.0, given.producer.epoch.0));
                     answer = Some(given.map_err(|detail| detail.reason()));
                 }
+                Command::Store(id, _)
+                    if !self.store.contains_key(&id) && Some(self.store.len()) == self.ids_max =>
+                {
+                    let full = ErrorDetail {
+                        limit: self.limit_bytes,
+                        ..ErrorDetail::not_written(Reason::OffsetsFull, "")
+                    };
+                    commands.extend(self.coordinator.stored(&id, Err(full), self.now_ms));
+                }
                 Command::Store(id, value) => {
                     self.store.remove(&id);
                     self.store
@@ -83,6 +97,12 @@ impl Node {
 
     fn ask(&mut self, request: Request) -> Answered {
         let commands = self.coordinator.request("id", request, 1, self.now_ms);
+        self.obey(commands).expect("an answer")
+    }
+
+    fn init_named(&mut self, id: &str) -> Answered {
+        let request = Request::Init { timeout_ms: TIMEOUT_MS, current: None };
+        let commands = self.coordinator.request(id, request, 1, self.now_ms);
         self.obey(commands).expect("an answer")
     }
 
@@ -131,6 +151,31 @@ fn a_new_producer_aborts_the_open_transaction_and_the_former_one_can_not_come_ba
     ];
     assert_eq!(answers, [Err(ProducerFenced); 4]);
     assert_eq!(node.add((9, 2)), Err(UnknownTransactionalId));
+}
+
+/// Flink takes a new id for each checkpoint.
+#[test]
+fn a_year_of_new_ids_fits_because_the_oldest_finished_ones_give_way() {
+    let mut node = Node { ids_max: Some(500), limit_bytes: 75_000, ..Node::default() };
+    for checkpoint in 0..365 * 24 * 12 {
+        assert!(node.init_named(&format!("job-{checkpoint:06}")).is_ok(), "checkpoint {checkpoint}");
+        node.pass(300_000);
+    }
+    let newest = (0..490).map(|back| format!("job-{:06}", 365 * 24 * 12 - 1 - back));
+    assert!(newest.into_iter().all(|id| node.store.contains_key(&id)));
+}
+
+#[test]
+fn no_id_gives_way_if_its_transaction_is_open_or_if_offsets_fill_the_store() {
+    let mut open = Node { ids_max: Some(1), limit_bytes: 100, ..Node::with(0) };
+    assert_eq!(open.add((1, 0)), Ok((1, 0)));
+    assert_eq!(open.init_named("new"), Err(Reason::OffsetsFull));
+    assert_eq!(open.end((1, 0), Commit), Ok((1, 1)));
+    open.pass(60_000);
+    assert!(open.init_named("new").is_ok());
+
+    let mut offsets = Node { ids_max: Some(1), limit_bytes: 1 << 20, ..Node::with(0) };
+    assert_eq!(offsets.init_named("new"), Err(Reason::OffsetsFull));
 }
 
 /// KIP-360.

@@ -213,9 +213,8 @@ impl PartitionLog {
     /// Takes the result of a search. Returns the end of the oldest segment if the search has found batches to delete,
     /// and the segment still has them at that place.
     pub(crate) fn end_search(&mut self, search: &HeadSearch) -> Option<Offset> {
-        let high_watermark = self.transactions().settled_end();
-        let Self { segments, settings, head, .. } = self;
-        head.end_search(Overrun { segments, settings, high_watermark }, search)
+        let Self { segments, settings, head, high_watermark, .. } = self;
+        head.end_search(Overrun { segments, settings, high_watermark: *high_watermark }, search)
     }
 
     /// Deletes the batches that a search has found, after [`Self::end_search`]. Some batches of the segment must stay.

@@ -21,7 +21,7 @@ pub(crate) enum Fit {
 pub(crate) struct Overrun<'a> {
     pub(super) segments: &'a Segments,
     pub(super) settings: &'a LogSettings,
-    /// End of the committed records, or the start of the oldest transaction without a committed marker.
+    /// End of the committed records. The limits also apply to those of open transactions.
     pub(super) high_watermark: Offset,
 }
 

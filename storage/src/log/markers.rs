@@ -47,7 +47,7 @@ impl PartitionLog {
 
     /// True for the marker of an open transaction.
     pub(super) fn is_ending(&self, header: &BatchHeader) -> bool {
-        Marker::of(header).is_some_and(|marker| self.transactions.open().contains_key(&marker.producer))
+        Marker::of(header).is_some_and(|marker| self.transactions().awaits_marker(marker.producer))
     }
 
     /// Bytes that the log must hold for markers behind these next batches. `None` if it holds no room.
@@ -87,7 +87,8 @@ impl PartitionLog {
             self.read_transactions(env)?;
         }
         self.trim_transactions();
-        let open = u64::try_from(self.transactions.open().len()).expect("usize is at most 64 bits");
+        let open = self.transactions.open().len() + self.producers.deleted_transactions(self.log_start);
+        let open = u64::try_from(open).expect("usize is at most 64 bits");
         self.segments.hold_room(env.disk, open * Marker::BYTES)
     }
 
@@ -95,13 +96,15 @@ impl PartitionLog {
     pub(super) fn trim_transactions(&mut self) {
         if self.transactions.is_used() {
             self.transactions.trim_head(self.log_start);
-            self.producers.keep_only_open(|id| self.transactions.open().contains_key(&id));
+            self.producers.keep_only_open(self.log_start, |id| self.transactions.open().contains_key(&id));
         }
     }
 
     /// True if the log holds room that no marker will need.
     pub(crate) fn holds_needless_room(&self) -> bool {
-        self.segments.holds_room() && self.transactions.is_quiet()
+        self.segments.holds_room()
+            && self.transactions.is_quiet()
+            && self.producers.deleted_transactions(self.log_start) == 0
     }
 
     /// Reads whole batches and not only their headers, because a wrong bit could turn an abort into a commit.

@@ -247,8 +247,7 @@ impl PartitionLog {
     }
 
     pub(crate) fn overrun(&self) -> Overrun<'_> {
-        let high_watermark = self.transactions().settled_end();
-        Overrun { segments: &self.segments, settings: &self.settings, high_watermark }
+        Overrun { segments: &self.segments, settings: &self.settings, high_watermark: self.high_watermark }
     }
 
     pub(crate) fn cleaning(&self) -> &CleaningState {

@@ -153,9 +153,18 @@ impl Producers {
         self.known.get(&id)
     }
 
-    /// Notes which producers have an open transaction, after the log was opened or shortened.
-    pub(crate) fn keep_only_open(&mut self, is_open: impl Fn(ProducerId) -> bool) {
-        self.known.iter_mut().for_each(|(id, producer)| producer.is_in_transaction = is_open(*id));
+    /// Notes which producers have an open transaction, after the log was opened or shortened. A transaction whose records
+    /// all lie before `log_start` stays open until its marker comes.
+    pub(crate) fn keep_only_open(&mut self, log_start: Offset, is_open: impl Fn(ProducerId) -> bool) {
+        for (id, producer) in &mut self.known {
+            let is_deleted = producer.is_in_transaction && producer.end_offset() <= log_start;
+            producer.is_in_transaction = is_deleted || is_open(*id);
+        }
+    }
+
+    /// Number of transactions without a marker whose records all lie before `log_start`.
+    pub(crate) fn deleted_transactions(&self, log_start: Offset) -> usize {
+        self.known.values().filter(|it| it.is_in_transaction && it.end_offset() <= log_start).count()
     }
 
     pub(crate) fn forgotten_to(&self) -> Option<ProducerId> {

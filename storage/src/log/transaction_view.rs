@@ -70,7 +70,7 @@ impl<'a> TransactionView<'a> {
         self.is_certain().then(|| self.0.transactions.stable_end(high_watermark).max(self.0.log_start))
     }
 
-    /// Every transaction that begins below this offset has a committed marker. Retention, reclaim and compaction stay below it.
+    /// Every transaction that begins below this offset has a committed marker. Compaction and uploads stay below it.
     pub fn settled_end(self) -> Offset {
         let log = self.0;
         let end = self.is_certain().then(|| log.transactions.settled_end(log.high_watermark));
@@ -147,6 +147,13 @@ impl<'a> TransactionView<'a> {
     /// The open transaction of a producer.
     pub fn open_of(self, producer: ProducerId) -> Option<OpenTransaction> {
         self.0.transactions.open().get(&producer).copied()
+    }
+
+    /// True if the producer has written in a transaction that has no marker yet, even if those records are deleted here.
+    /// Another copy may still have them, so the marker must be written.
+    pub fn awaits_marker(self, producer: ProducerId) -> bool {
+        self.open_of(producer).is_some()
+            || self.0.producers.get(producer).is_some_and(|it| it.is_in_transaction)
     }
 
     /// All producers that the log remembers, with or without transactions.

@@ -54,6 +54,8 @@ pub struct StoreRoom {
     pub wanted_bytes: u64,
     /// Bytes that the keys take. If the copy is too small for the log of its leader, the bytes that they may take there.
     pub keys_bytes: u64,
+    /// The part of `keys_bytes` that transactional ids take.
+    pub transaction_bytes: u64,
     /// Bytes that the keys may take at the size that this copy can reach.
     pub keys_limit_bytes: u64,
 }
@@ -171,6 +173,7 @@ impl OffsetStore {
             } else {
                 self.live_bytes()
             },
+            transaction_bytes: self.table.transaction_bytes(),
             keys_limit_bytes: reach_bytes / SNAPSHOT_SHARE,
         }
     }

@@ -48,6 +48,8 @@ pub type StoredTransactions = Arc<BTreeMap<String, Bytes>>;
 pub struct OffsetsTable {
     groups: BTreeMap<String, Arc<GroupOffsets>>,
     transactions: StoredTransactions,
+    /// The part of both sizes that the transactional ids take.
+    transaction_bytes: u64,
     keys: usize,
     /// Most bytes that a snapshot of this table can take.
     live_bytes: u64,
@@ -64,6 +66,11 @@ impl OffsetsTable {
     /// All transactional ids.
     pub fn transactions(&self) -> &StoredTransactions {
         &self.transactions
+    }
+
+    /// Bytes that the transactional ids take in a snapshot.
+    pub(super) fn transaction_bytes(&self) -> u64 {
+        self.transaction_bytes
     }
 
     /// One group.
@@ -240,7 +247,9 @@ impl OffsetsTable {
     fn change_transaction(&mut self, id: String, value: Option<Bytes>) {
         let before = Arc::make_mut(&mut self.transactions).remove(&id);
         self.keys = self.keys + usize::from(value.is_some()) - usize::from(before.is_some());
-        self.count(transaction_bytes(&id, value.as_ref()), transaction_bytes(&id, before.as_ref()));
+        let [added, removed] = [&value, &before].map(|value| transaction_bytes(&id, value.as_ref()));
+        self.count(added, removed);
+        self.transaction_bytes = self.transaction_bytes + added - removed;
         Arc::make_mut(&mut self.transactions).extend(value.map(|value| (id, value)));
     }
 

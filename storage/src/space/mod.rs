@@ -15,6 +15,7 @@ pub mod admission;
 pub mod canary;
 pub mod changes;
 mod due;
+pub mod holds;
 pub mod ledger;
 pub mod level;
 pub mod marks;
@@ -29,6 +30,7 @@ pub mod trend;
 mod view;
 
 pub use admission::{Demand, Refusal, RunningReclaim, Verdict, admit};
+pub use holds::Account;
 pub use ledger::{Shortage, SpaceLedger};
 pub use level::{Canary, Command, LevelCause, LevelView, Repeat, Transition};
 pub use marks::{MarkSettings, Marks, MarksInvalid};

@@ -1,4 +1,5 @@
-//! Plans which segments to delete, in which order, and why. A pure function over all replicas of a volume.
+//! Plans which segments to delete, in which order, and why. A pure function over all replicas of a volume, with the
+//! rules of [`super::holds`].
 //!
 //! ```text
 //!   log_start                         bound = min(high watermark, replicated to)      log_end
@@ -13,6 +14,8 @@
 use std::time::Duration;
 
 use plimsoll_proto::ids::{Offset, PartitionId};
+
+use super::holds::{self, Shrinking};
 
 /// Number of files of one segment: log, offset index, time index.
 pub const FILES_PER_SEGMENT: u64 = 3;
@@ -70,7 +73,7 @@ pub struct ReplicaFacts {
     pub leads: bool,
     /// The replica's own log start, or the leader's if that is higher.
     pub log_start: Offset,
-    /// End of the committed records, or the start of the oldest transaction without a committed marker.
+    /// End of the committed records. An open transaction holds none of them.
     pub high_watermark: Offset,
     /// End of the records that `min_in_sync` replicas have. `None` if the high watermark is already this
     /// limit.
@@ -86,6 +89,8 @@ pub struct ReplicaFacts {
     pub retention_bytes_max: Option<u64>,
     /// Data that may be deleted when the volume is short of space.
     pub pressure: Pressure,
+    /// Eviction or cleaning. A plan leaves both to the volume.
+    pub shrinking: Shrinking,
     /// Segments in order of their offsets. The active one is the last.
     pub segments: Vec<SegmentFacts>,
 }
@@ -180,41 +185,15 @@ impl<'a> Cursor<'a> {
         Self { facts, next: 0, remaining: sum(|s| s.bytes), remaining_records: sum(|s| s.record_bytes) }
     }
 
-    /// Records at or above this offset are never deleted.
-    fn bound(&self) -> Offset {
-        let committed = self.facts.high_watermark;
-        self.facts.replicated_to.map_or(committed, |end| end.min(committed))
-    }
-
     /// The next segment of this log, if it may be deleted at all.
     fn head(&self) -> Option<&'a SegmentFacts> {
         let segment = self.facts.segments.get(self.next)?;
         let empty_active = !segment.sealed && segment.base_offset == segment.end_offset;
-        (segment.end_offset <= self.bound() && !empty_active).then_some(segment)
-    }
-
-    fn retention_reason(&self, segment: &SegmentFacts) -> Option<ReclaimReason> {
-        if segment.end_offset <= self.facts.log_start {
-            return Some(ReclaimReason::LeaderLogStart);
-        }
-        let age_max = self.facts.retention_age_max.filter(|_| self.facts.ages_trusted);
-        if age_max.is_some_and(|max| segment.last_append_age > max) {
-            return Some(ReclaimReason::Age);
-        }
-        let size_max = self.facts.retention_bytes_max?;
-        let left = self.remaining_records.saturating_sub(segment.record_bytes);
-        (segment.sealed && left >= size_max).then_some(ReclaimReason::Size)
-    }
-
-    fn pressure_allows(&self, segment: &SegmentFacts) -> bool {
-        let Pressure::Trim { min_retention, past_active_groups } = self.facts.pressure else { return false };
-        let unread = self.facts.group_floor.is_some_and(|floor| segment.end_offset > floor);
-        let old_enough = self.facts.ages_trusted && segment.last_append_age >= min_retention;
-        self.facts.leads && (old_enough || min_retention.is_zero()) && (past_active_groups || !unread)
+        (holds::is_committed(self.facts, segment) && !empty_active).then_some(segment)
     }
 
     fn take(&mut self, segment: &SegmentFacts, reason: ReclaimReason, plan: &mut ReclaimPlan) {
-        debug_assert!(segment.end_offset <= self.bound(), "never past the bound");
+        debug_assert!(holds::is_committed(self.facts, segment), "never past the bound");
         let partition = self.facts.partition;
         if !segment.sealed {
             plan.steps.push(Step::Roll { partition });
@@ -238,7 +217,9 @@ pub fn plan(replicas: &[ReplicaFacts], want: Want) -> ReclaimPlan {
     cursors.sort_by_key(|cursor| cursor.facts.partition);
     for cursor in &mut cursors {
         while let Some(segment) = cursor.head() {
-            let Some(reason) = cursor.retention_reason(segment) else { break };
+            let Some(reason) = holds::passed_limit(cursor.facts, segment, cursor.remaining_records) else {
+                break;
+            };
             cursor.take(segment, reason, &mut plan);
         }
     }
@@ -255,7 +236,7 @@ pub fn plan(replicas: &[ReplicaFacts], want: Want) -> ReclaimPlan {
 fn fairest<'c, 'a>(cursors: &'c mut [Cursor<'a>]) -> Option<(&'c mut Cursor<'a>, &'a SegmentFacts)> {
     let allowed = cursors.iter_mut().filter_map(|cursor| {
         let segment = cursor.head()?;
-        cursor.pressure_allows(segment).then_some((cursor, segment))
+        holds::hold_against_trim(cursor.facts, segment).is_none().then_some((cursor, segment))
     });
     allowed.max_by_key(|(cursor, segment)| (cursor.remaining, segment.last_append_age))
 }

@@ -1,5 +1,6 @@
 use super::*;
 use plimsoll_proto::ids::TopicId;
+use plimsoll_proto::v1::SpaceHold;
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -29,6 +30,7 @@ fn replica(index: u32, ages: &[u32]) -> ReplicaFacts {
         retention_age_max: None,
         retention_bytes_max: None,
         pressure: Pressure::Refuse,
+        shrinking: Shrinking::None,
         segments: ages.iter().enumerate().map(segment).collect(),
     }
 }
@@ -185,4 +187,45 @@ fn the_plan_is_the_same_in_any_order_of_replicas() {
     let made = plan(&replicas, Want { bytes: 700, inodes: 0 });
     replicas.reverse();
     assert_eq!(plan(&replicas, Want { bytes: 700, inodes: 0 }), made);
+}
+
+#[test]
+fn the_account_names_what_holds_each_byte() {
+    use SpaceHold::*;
+    let plain = || replica(0, &[9, 8, 7, 6, 5]);
+    let trimmed = |hours| ReplicaFacts { pressure: trim(hours), ..plain() };
+    let tiered = |uploaded, settled| ReplicaFacts {
+        shrinking: Shrinking::Eviction { uploaded_to: offset(uploaded), settled_end: offset(settled) },
+        ..plain()
+    };
+    let cleaning = Shrinking::Cleaning { freeable_bytes: 120, hold: Tombstones };
+    let limited = ReplicaFacts { retention_bytes_max: Some(100), ..plain() };
+    for (facts, freeable_bytes, held) in [
+        (plain(), 0, &[(Retention, 500)][..]),
+        (limited.clone(), 400, &[(Retention, 100)]),
+        (
+            ReplicaFacts { high_watermark: offset(15), ..limited },
+            100,
+            &[(Uncommitted, 300), (Retention, 100)],
+        ),
+        (ReplicaFacts { retention_age_max: Some(HOUR), ages_trusted: false, ..plain() }, 0, &[(Clock, 500)]),
+        (trimmed(0), 500, &[]),
+        (trimmed(7), 300, &[(MinRetention, 200)]),
+        (
+            ReplicaFacts { group_floor: Some(offset(10)), ..trimmed(6) },
+            100,
+            &[(Group, 300), (MinRetention, 100)],
+        ),
+        (ReplicaFacts { leads: false, ..trimmed(0) }, 0, &[(Leader, 500)]),
+        (tiered(20, 50), 200, &[(Upload, 300)]),
+        (tiered(10, 25), 100, &[(Upload, 100), (Transaction, 300)]),
+        (ReplicaFacts { shrinking: cleaning, ..plain() }, 120, &[(Tombstones, 380)]),
+    ] {
+        let expected = holds::Account { freeable_bytes, held_bytes: held.iter().copied().collect() };
+        assert_eq!(holds::account(&facts), expected, "{facts:?}");
+        if facts.shrinking == Shrinking::None {
+            let planned = plan(&[facts], Want { bytes: u64::MAX, inodes: 0 });
+            assert_eq!(planned.bytes, freeable_bytes, "a reclaim frees what the account calls freeable");
+        }
+    }
 }

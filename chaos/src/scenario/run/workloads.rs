@@ -11,7 +11,7 @@ use plimsoll_proto::ids::Offset;
 
 use super::{Run, TOPIC};
 use crate::copies;
-use crate::workload::{Library, Load, LoadSpec, Reader};
+use crate::workload::{Evidence, Library, Load, LoadSpec, Reader};
 
 /// Size of the records in topics that are not judged.
 const RECORD_BYTES: u64 = 16 << 10;
@@ -76,13 +76,15 @@ impl Run {
         spec: LoadSpec,
     ) -> anyhow::Result<()> {
         let spec = LoadSpec { id: u64::try_from(self.loads.len())? + 1, ..spec };
-        // Records of other topics are not judged.
-        let evidence =
-            if self.topics.contains(&spec.topic) { Arc::clone(&self.evidence) } else { Arc::default() };
-        let load = Load::start(&self.host, client, &evidence, spec).await?;
+        let load = Load::start(&self.host, client, &self.evidence_of(&spec.topic), spec).await?;
         self.recorder.add_load(&load);
         self.loads.push(load);
         Ok(())
+    }
+
+    /// Records of other topics are not judged.
+    fn evidence_of(&self, topic: &String) -> Arc<Evidence> {
+        if self.topics.contains(topic) { Arc::clone(&self.evidence) } else { Arc::default() }
     }
 
     /// Starts a consumer that runs until the end.
@@ -132,12 +134,13 @@ impl Run {
         self.flows().await
     }
 
-    /// Starts a Kafka client that writes to some partitions of the judged topic. No other producer may write
+    /// Starts a Kafka client that writes to some partitions of a topic. No other producer may write
     /// to them.
     pub(in crate::scenario) fn kafka_load(&mut self, library: Library, spec: LoadSpec) -> anyhow::Result<()> {
         let spec = LoadSpec { id: u64::try_from(self.loads.len())? + 1, ..spec };
         let certificates = self.cluster.certificates();
-        let load = Load::kafka(&self.host, &self.client, &self.evidence, spec, (library, certificates))?;
+        let evidence = self.evidence_of(&spec.topic);
+        let load = Load::kafka(&self.host, &self.client, &evidence, spec, (library, certificates))?;
         self.recorder.add_load(&load);
         self.loads.push(load);
         Ok(())

@@ -50,6 +50,8 @@ struct Plans {
 
 /// If other files use more than this part of the capacity (one tenth), the plan mentions them.
 const OTHERS_PART: u64 = 10;
+/// Number of holds that the text names.
+const HOLDS_SHOWN: usize = 8;
 
 fn text(plan: &Plan) -> String {
     let mut text = format!(
@@ -102,6 +104,9 @@ fn text(plan: &Plan) -> String {
         text.push_str(&table(&header, &rows));
     }
     text.extend(plan.cleanings.iter().map(|log| log.line() + "\n"));
+    if plan.missing_bytes > 0 {
+        text.extend(plan.holds.iter().take(HOLDS_SHOWN).map(|held| held.line() + "\n"));
+    }
     text.push_str(&readers_table(plan));
     text
 }

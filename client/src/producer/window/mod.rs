@@ -334,7 +334,11 @@ impl Window {
                 self.probing = true;
                 self.called = false;
                 if !self.follow_hint(&refusal, now, out) {
-                    let pause = self.no_room_pause(refusal.reason());
+                    let mut pause = self.no_room_pause(refusal.reason());
+                    // No metadata tells when a disk that refuses only this topic has room again.
+                    if refusal.detail().disk.as_ref().is_some_and(|disk| !disk.topic.is_empty()) {
+                        pause = pause.min(refusal.retry_after().unwrap_or(pause));
+                    }
                     self.pause(pause, Cause::Disk, now);
                 }
             }

@@ -13,6 +13,7 @@ mod notified;
 mod properties;
 mod registration;
 mod remote;
+mod runaways;
 mod safety;
 mod topic_changes;
 mod volumes;

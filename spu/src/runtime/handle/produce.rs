@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use plimsoll_host::memory::MemoryLevel;
-use plimsoll_proto::remote::log_of;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
 use tokio::sync::{mpsc, oneshot};
 
@@ -105,8 +104,7 @@ impl Intake<'_> {
         reply: oneshot::Sender<ProduceResult>,
     ) -> Option<oneshot::Receiver<()>> {
         let now = self.node.clock().now();
-        let slow =
-            refused.is_none() && (worker.view.borrow().gate == Gate::Slow || self.may_wait_for_upload(&job));
+        let slow = refused.is_none() && (worker.view.borrow().gate == Gate::Slow || self.may_wait(&job));
         let (admitted, let_in) = slow.then(oneshot::channel).unzip();
         let queued =
             QueuedProduce { deadline: now + job.timeout, asked_at: now, admitted, refused, job, reply };
@@ -122,11 +120,10 @@ impl Intake<'_> {
         let_in
     }
 
-    /// True if the session should send the batches of this partition one by one. Then few of them wait for an upload, and
+    /// True if the session should send the batches of this partition one by one. Then few of them wait in the worker, and
     /// flow control holds the others back.
-    fn may_wait_for_upload(self, job: &ProduceJob) -> bool {
-        !self.node.shared().remote.waiting_room.is_empty()
-            && log_of(&self.node.metadata(), &job.partition).is_some()
+    fn may_wait(self, job: &ProduceJob) -> bool {
+        self.node.shared().waiting_room.has(job.partition.topic_id)
     }
 
     /// Waits for a place in the full queue, unless the volume is stuck.

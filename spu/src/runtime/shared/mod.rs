@@ -7,6 +7,7 @@ pub(crate) mod missing;
 pub(crate) mod open_files;
 pub(crate) mod remote;
 pub(crate) mod topic_sizes;
+pub(crate) mod waiting_room;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -69,6 +70,7 @@ pub(crate) struct Shared {
 
     pub(crate) topic_sizes: SizeExchange,
     pub(crate) remote: remote::Remote,
+    pub(crate) waiting_room: waiting_room::WaitingRoom,
 }
 
 impl Shared {
@@ -93,6 +95,7 @@ impl Shared {
             meter: NodeMeter::default(),
             topic_sizes: SizeExchange::default(),
             remote: remote::Remote::default(),
+            waiting_room: waiting_room::WaitingRoom::default(),
         }
     }
 

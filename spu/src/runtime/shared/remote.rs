@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
 use plimsoll_proto::v1;
 use plimsoll_tier::Tier;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
 /// The queues of the tasks. If one is full, its sender asks again later.
 #[derive(Debug)]
@@ -18,39 +18,11 @@ pub(crate) struct Links {
     pub(crate) due: mpsc::Sender<PartitionId>,
 }
 
-/// The memory of a node for batches that wait for uploads. They may wait for seconds, so they have a limit of their own, far
-/// below that of all batches in flight.
-#[derive(Debug)]
-pub(crate) struct WaitingRoom(Arc<Semaphore>);
-
-impl Default for WaitingRoom {
-    fn default() -> Self {
-        Self(Arc::new(Semaphore::new(Self::BYTES_MAX)))
-    }
-}
-
-impl WaitingRoom {
-    const BYTES_MAX: usize = 32 << 20;
-    /// A smaller batch counts as this much, which limits their number.
-    const BATCH_BYTES_MIN: usize = 16 << 10;
-
-    /// Takes room for a batch, until the result is dropped. `None` if there is too little.
-    pub(crate) fn enter(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        let bytes = u32::try_from(bytes.clamp(Self::BATCH_BYTES_MIN, Self::BYTES_MAX)).ok()?;
-        self.0.clone().try_acquire_many_owned(bytes).ok()
-    }
-
-    pub(crate) fn is_empty(&self) -> bool {
-        self.0.available_permits() == Self::BYTES_MAX
-    }
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Remote {
     pub(crate) links: OnceLock<Links>,
     /// The reason why the node has not been able to use the store for some seconds.
     pub(crate) failure: watch::Sender<Option<String>>,
-    pub(crate) waiting_room: WaitingRoom,
 }
 
 impl Remote {

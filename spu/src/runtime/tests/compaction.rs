@@ -241,6 +241,59 @@ async fn a_tombstone_waits_for_a_replica_that_is_away_or_full() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_short_disk_stops_waiting_for_a_dead_replica_and_the_deleted_key_stays_away() {
+    simulate(async |mut world| {
+        world.write("a=1 b=2").await;
+        world.until_held(&[1, 2, 3], "a=1 b=2").await;
+        world.present = vec![1, 2];
+        world.steps(LONG_STEPS).await;
+        world.in_sync(&[1, 2]);
+        world.write("a b=3").await;
+        world.steps(LONG_STEPS).await;
+        assert_eq!(world.held(1).await.unwrap(), "a b=3");
+
+        let disk = &world.cluster.node(1).disk;
+        disk.take_bytes(disk.available_bytes() - DISK_BYTES * 13 / 100);
+        world.until_held(&[1, 2], "b=3").await;
+        world.present = vec![1, 2, 3];
+        world.until_held(&[3], "b=3").await;
+        world.third_leads();
+        world.write("c=4").await;
+        world.until_held(&[3, 1, 2], "b=3 c=4").await;
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_that_is_full_of_deleted_keys_copies_afresh_unless_it_is_needed() {
+    for is_needed in [false, true] {
+        simulate(async |mut world| {
+            let value = "v".repeat(100_000);
+            for key in 0..40 {
+                world.write(&format!("{key}={value}")).await;
+            }
+            world.steps(LONG_STEPS).await;
+            world.cluster.node(3).disk.take_all_bytes();
+            world.steps(LONG_STEPS).await;
+            if !is_needed {
+                world.in_sync(&[1, 2]);
+            }
+            for key in 0..40 {
+                world.write(&format!("{key}")).await;
+            }
+            world.write("a=1").await;
+            world.steps(2 * LONG_STEPS).await;
+            if is_needed {
+                assert_eq!(world.held(3).await.unwrap().len(), 40 * 100_003 + 29, "a member keeps its log");
+            } else {
+                world.until_held(&[1, 2, 3], "a=1").await;
+            }
+        })
+        .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn markers_wait_for_a_replica_that_has_only_their_records() {
     simulate(async |mut world| {
         let mut questions = world.cluster.node(1).handle.transactions().verifications().unwrap();

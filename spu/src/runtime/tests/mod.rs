@@ -18,6 +18,7 @@ mod order;
 mod overload;
 mod repair;
 mod repeated;
+mod room;
 mod stop;
 mod topic_limit;
 mod transactions;

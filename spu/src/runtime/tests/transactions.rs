@@ -315,7 +315,7 @@ simulation! {
         while setup.cluster.nodes[0].requests.try_recv().is_ok() {}
         let last = marker(2, 1, Decision::Abort, 1);
         assert_eq!(setup.run(setup.ending(last)).await, Err(Reason::TimedOut));
-        assert_eq!(setup.read().await, (5, vec![1, 2]), "readers go on meanwhile");
+        assert_eq!(setup.read().await, (6, vec![1, 2]), "every replica has the marker, so readers go on");
         assert_eq!(setup.ending(marker(9, 0, Decision::Abort, 1)).await, Err(Reason::NotEnoughInSync));
         let requests = std::iter::from_fn(|| setup.cluster.nodes[0].requests.recv().now_or_never().flatten());
         let mut sizes = requests.filter_map(|request| match request {

@@ -238,7 +238,8 @@ async fn a_killed_leader_keeps_what_it_acknowledged_although_an_old_copy_has_oth
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_old_copy_is_not_proven_by_the_low_high_watermark_of_a_new_leader() {
-    let mut cluster = TestCluster::new(3, 64 << 20, config(3, 2)).await;
+    // The disks are large enough for four uncommitted batches.
+    let mut cluster = TestCluster::new(3, 256 << 20, config(3, 2)).await;
     let large = "v".repeat(700_000);
     for _ in 0..4 {
         write(&cluster, 1, 1, &large).await;

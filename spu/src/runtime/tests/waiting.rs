@@ -12,7 +12,8 @@ use crate::runtime::{POSITIONS_MAX, ProduceJob, ProduceResult};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn appends_that_wait_for_followers_are_bounded_and_go_on_when_these_catch_up() {
-    let cluster = TestCluster::new(2, 64 << 20, config(2, 2)).await;
+    // The disks are so large that the number of the batches is reached before the bound on their bytes.
+    let cluster = TestCluster::new(2, 1 << 30, config(2, 2)).await;
     drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"first"))).await);
     let waits = || ProduceJob { timeout: Duration::from_secs(600), ..job(1, Acks::All, batch(b"x")) };
     let mut waiting = Vec::with_capacity(WAITING_ACKS_MAX);

@@ -59,8 +59,8 @@ use self::replication::handovers::Handovers;
 use self::replication::leaders::{Leaders, on_proposal, update_followers};
 use self::replication::surplus::check_surplus;
 use self::replication::tombstones::review_reports;
-use self::state::State;
 use self::state::replica::Role;
+use self::state::{State, holds, usage};
 use self::topic_limits::Shares;
 use super::messages::work::Work;
 use super::refusal;
@@ -273,6 +273,7 @@ impl Worker {
         self.offsets.tick(state, &mut self.acks, now);
         settle_dirty(state, &mut self.reads);
         for partition in state.volume.watchlist().take_changed() {
+            usage::note(state, partition);
             self.followers.review(state, partition);
             update_followers(state, partition);
             self.subscribers.tell(state, partition);
@@ -313,6 +314,8 @@ impl Worker {
         self.leaders.tick(&mut self.state, &watched, now);
         self.appends.verifier().tick(&self.state);
         review_reports(&mut self.state, &watched, now);
+        usage::tick(&mut self.state);
+        holds::tick(&mut self.state, now);
         self.state.cleaning.renew(&self.state.volume, &self.state.replicas, now);
     }
 

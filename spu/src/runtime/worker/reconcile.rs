@@ -13,10 +13,10 @@ use super::doubts::{Doubts, MayLead, may_take_over};
 use super::records::acks::{committed, step_down};
 use super::records::reads::Reads;
 use super::repair::Repairs;
-use super::state::State;
 use super::state::context::Context;
 use super::state::remote;
 use super::state::replica::{Replica, Role, log_settings};
+use super::state::{State, usage};
 use super::topic_limits::Shares;
 use crate::replica::{Follower, Leader, LogEnds, Peer, Term};
 use crate::runtime::meter::survey::Tracked;
@@ -237,6 +237,7 @@ impl Reconcile<'_> {
                 continue;
             }
             self.state.replicas.remove(&partition);
+            usage::note(self.state, partition);
             self.state.due.report();
             self.doubts.forget(self.state, &partition);
             self.repairs.forget(&partition);

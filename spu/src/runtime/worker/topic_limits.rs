@@ -5,7 +5,7 @@
 //!                       +--> exchange --> heartbeat --> share by the controller ---+
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use plimsoll_proto::ids::{PartitionId, TopicId};
@@ -37,6 +37,8 @@ struct Measured {
     led: LedSizes,
     /// Logs with their new size limits.
     changed: Vec<(PartitionId, u64)>,
+    /// The topics whose limit deletes records here.
+    reached: BTreeSet<TopicId>,
 }
 
 #[derive(Debug)]
@@ -87,10 +89,6 @@ impl Shares {
         LogSettings { retention_bytes_max: shared.or(settings.retention_bytes_max), ..settings }
     }
 
-    fn is_due(&self, now: Duration) -> bool {
-        !self.topics.is_empty() && now >= self.due
-    }
-
     /// Computes all shares again. `told` returns the controller's share for a topic and its limit, if that is still valid.
     fn measure(
         &mut self,
@@ -110,6 +108,9 @@ impl Shares {
             if topic.bytes_max() != before {
                 measured.changed.extend(logs.iter().map(|(index, _)| (id(index), topic.bytes_max())));
             }
+            if logs.iter().any(|(_, log)| log.bytes >= topic.share - topic.share / 16) {
+                measured.reached.insert(*topic_id);
+            }
             let led = logs.iter().filter(|(_, log)| log.leads).map(|(index, log)| (*index, log.bytes));
             measured.led.insert(*topic_id, led.collect());
             pause = pause
@@ -121,7 +122,10 @@ impl Shares {
 
     /// Measures the logs of topics with a limit, and gives them their new shares.
     pub(crate) fn tick(&mut self, state: &mut State, now: Duration) {
-        if !self.is_due(now) {
+        if self.topics.is_empty() {
+            return state.usage.set_at_topic_limit(BTreeSet::new());
+        }
+        if now < self.due {
             return;
         }
         let size = |partition: &PartitionId| {
@@ -132,6 +136,7 @@ impl Shares {
         let exchange = &state.context.shared.topic_sizes;
         let measured = self.measure(now, size, |topic, limit| exchange.share(topic, limit, now));
         exchange.publish(state.context.place.volume, measured.led, now);
+        state.usage.set_at_topic_limit(measured.reached);
         for (partition, bytes_max) in measured.changed {
             if let Some(replica) = state.replicas.get_mut(&partition) {
                 replica.settings.retention_bytes_max = Some(bytes_max);

@@ -203,6 +203,20 @@ impl Segments {
         })
     }
 
+    /// Size of the batches from `offset` on. Between two known positions, all records count as equally large.
+    pub(crate) fn bytes_from(&self, offset: Offset) -> u64 {
+        let share = |bytes: u64, from: u64, to: Offset| {
+            let (all, behind) = (to.get().saturating_sub(from), to.get().saturating_sub(offset.get()));
+            let share = (u128::from(bytes) * u128::from(behind.min(all))).checked_div(all.into());
+            share.map_or(0, |share| u64::try_from(share).expect("at most all of them"))
+        };
+        let active = &self.active;
+        let (from, position) = active.index.floor(offset.get()).unwrap_or((active.base_offset.get(), 0));
+        let sealed = self.sealed.iter().rev().take_while(|segment| segment.end_offset > offset);
+        sealed.map(|it| share(it.size_bytes, it.base_offset.get(), it.end_offset)).sum::<u64>()
+            + share(active.size.saturating_sub(position), from, active.end_offset)
+    }
+
     /// Cluster time from which the age of the record at `offset` counts, if it is known.
     pub(crate) fn appended_ms(&self, offset: Offset) -> Option<u64> {
         let sealed = self.sealed.get(self.sealed.partition_point(|s| s.end_offset <= offset));

@@ -30,6 +30,12 @@ impl Volume {
         self.partitions.view(partition)
     }
 
+    /// Size of the batches from the high watermark on. Within a sealed segment, that is an estimate. 0 for an offset store.
+    pub fn uncommitted_bytes(&self, partition: &PartitionId) -> u64 {
+        let log = self.partitions.logs.get(partition).map(|entry| entry.log());
+        log.map_or(0, |log| log.segments().bytes_from(log.offsets().high_watermark()))
+    }
+
     /// Gives a log its settings. In each run, retention ignores a log until this was called.
     pub fn configure(&mut self, partition: &PartitionId, settings: LogSettings) {
         if settings.tiering.is_some() {

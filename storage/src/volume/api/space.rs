@@ -5,9 +5,9 @@ use std::time::Duration;
 use plimsoll_proto::disk::WriteClass;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
-use crate::space::{Borrowed, Drill, LevelView, Marks, Observation, ReclaimPlan, Verdict, Want};
+use crate::space::{Account, Borrowed, Drill, LevelView, Marks, Observation, ReclaimPlan, Verdict, Want};
 use crate::volume::cleaner::schedule;
-use crate::volume::retention::{self, followers};
+use crate::volume::retention::{self, account, followers};
 use crate::volume::{
     Backlog, Measured, ReplicaGuard, ReplicaGuards, SpaceSampler, Volume, VolumeEvent, VolumeFacts,
 };
@@ -50,6 +50,11 @@ impl Volume {
         self.cx.space.admit(class, bytes, waited)
     }
 
+    /// Free bytes at the last sample, less the appends since then.
+    pub fn free_bytes(&self) -> u64 {
+        self.cx.space.free_bytes()
+    }
+
     /// The current marks.
     pub fn marks(&self) -> &Marks {
         self.cx.space.marks()
@@ -87,6 +92,11 @@ impl Volume {
     /// True if a tick at `now` deletes records. Only then does the tick need its guards.
     pub fn reclaims_at(&self, now: Duration) -> bool {
         self.retention.is_due(now)
+    }
+
+    /// For each log: the bytes that could go, and what holds the others. Looks at every segment.
+    pub fn accounts(&self, guards: &ReplicaGuards) -> Vec<(PartitionId, Account)> {
+        account::of_all(&self.partitions.logs, guards, &self.cx)
     }
 
     /// Returns the plan of a reclaim for `want` without carrying it out.

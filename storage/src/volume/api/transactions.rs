@@ -44,7 +44,7 @@ impl Volume {
         let timestamp_ms = i64::try_from(wall_ms).unwrap_or(-1);
         let write =
             |log: &mut PartitionLog, env: &mut Env<'_>| log.append_marker(env, (marker, timestamp_ms), epoch);
-        let appended = if transactions.open_of(marker.producer).is_some() {
+        let appended = if transactions.awaits_marker(marker.producer) {
             self.on_logs(|logs, cx| markers::append_when_full(logs, (partition, Marker::BYTES), write, cx))
         } else {
             self.append(partition, (WriteClass::Produce, Marker::BYTES, Duration::MAX), write)

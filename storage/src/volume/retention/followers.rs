@@ -30,7 +30,7 @@ pub(crate) fn trim_for(
         OnPressure::Trim => guard.group_floor,
         OnPressure::TrimPastActiveGroups => None,
     };
-    let (start, committed) = (log.offsets().log_start(), log.transactions().settled_end());
+    let (start, committed) = (log.offsets().log_start(), log.offsets().high_watermark());
     let to = [guard.replicated_to, group_floor].into_iter().flatten().fold(to.min(committed), Offset::min);
     if !guard.leads || age < log.settings().min_retention || to <= start {
         return;

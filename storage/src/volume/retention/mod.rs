@@ -3,6 +3,7 @@
 //! A log that passes a limit makes retention due at the next tick. If appends outrun the deletions on a volume that is
 //! short of room, they wait.
 
+pub(crate) mod account;
 pub(crate) mod evictions;
 pub(crate) mod followers;
 mod limits;
@@ -22,6 +23,7 @@ use super::logs::trim::delete_segments;
 use super::logs::{Entry, Logs};
 use crate::log::{AppendError, OnPressure, TrimmedBy};
 use crate::space::admission::RECLAIM_WAIT_MAX;
+use crate::space::holds::Shrinking;
 use crate::space::reclaim::{Deletion, Pressure, ReclaimReason};
 use crate::space::{ReclaimPlan, ReplicaFacts, Want, reclaim};
 use evictions::{Evictions, evictable_bytes};
@@ -281,7 +283,7 @@ fn facts_of(partition: PartitionId, entry: &Entry, guards: &ReplicaGuards, cx: &
         partition,
         leads: guard.leads || guard.asks_leader,
         log_start: offsets.log_start(),
-        high_watermark: entry.log().transactions().settled_end(),
+        high_watermark: offsets.high_watermark(),
         replicated_to: guard.replicated_to,
         group_floor: guard.group_floor,
         ages_trusted: cx.time.knows_cluster_time(),
@@ -292,6 +294,7 @@ fn facts_of(partition: PartitionId, entry: &Entry, guards: &ReplicaGuards, cx: &
             OnPressure::Trim => trim(false),
             OnPressure::TrimPastActiveGroups => trim(true),
         },
+        shrinking: Shrinking::None,
         segments: entry.log().segments().facts(cx.time.ms()).collect(),
     }
 }

@@ -85,7 +85,7 @@ pub(super) fn check(volume: &mut Driver, what: &str) {
         stable = if next.is_none() { stable.min(at) } else { stable };
         settled = if next.is_none_or(|(at, _)| at >= log.high_watermark) { settled.min(at) } else { settled };
     }
-    // Only a deletion by an operator leaves a transaction whose first records are gone. It then begins at the log start.
+    // A transaction whose first records are deleted begins at the log start.
     let is_beheaded = view.open().any(|open| open.first_offset < log.log_start);
     assert_eq!(
         view.stable_end(log.high_watermark),
@@ -366,7 +366,7 @@ fn repeated_and_outdated_markers_change_nothing_and_epochs_fence() {
 }
 
 #[test]
-fn neither_age_nor_size_nor_pressure_deletes_records_of_a_transaction_without_a_committed_marker() {
+fn age_size_and_pressure_pass_an_open_transaction_and_it_still_ends_on_a_full_disk() {
     for (settings, want) in [
         (LogSettings { retention_age_max: Some(NOW), ..small_segments() }, 0),
         (LogSettings { retention_bytes_max: Some(1), ..small_segments() }, 0),
@@ -385,18 +385,17 @@ fn neither_age_nor_size_nor_pressure_deletes_records_of_a_transaction_without_a_
         }
         replica.commit_all();
         replica.volume.configure(&LOG, settings);
+        assert_eq!(replica.stable_end(), Some(15));
+        for _ in 0..3 {
+            replica.volume.reclaim_now(Want { bytes: want, inodes: 0 });
+            replica.pass(60 * NOW);
+        }
+        assert!(replica.volume.log(&LOG).unwrap().log_start.get() >= 28);
+        // A slower copy may still have the record, and needs the marker.
+        replica.fill();
         end(&mut replica.volume, 1, Decision::Commit).unwrap();
-        let start = |replica: &mut Replica| {
-            for _ in 0..3 {
-                replica.volume.reclaim_now(Want { bytes: want, inodes: 0 });
-                replica.pass(60 * NOW);
-            }
-            replica.volume.log(&LOG).unwrap().log_start.get()
-        };
-        assert_eq!(replica.stable_end(), Some(31), "readers need not wait for the commit of the marker");
-        assert!((12..=15).contains(&start(&mut replica)));
         replica.commit_all();
-        assert!(start(&mut replica) >= 28);
+        assert_eq!(replica.stable_end(), Some(32));
     }
 }
 

@@ -67,7 +67,7 @@ pub(super) async fn write(
             && let Some(record) = records.next()
         {
             match producer.send(record).await {
-                Ok(delivery) => waiting.push(async move { delivery.await }),
+                Ok(delivery) => waiting.push(delivery),
                 Err(_) => has_failed = true,
             }
         }

@@ -16,14 +16,16 @@ use crate::runtime::messages::work::Order;
 use crate::runtime::meter::survey::Tracked;
 use crate::runtime::refusal;
 use crate::runtime::worker::repair::scrub::Scrubbing;
-use crate::runtime::worker::replication::trims::guards;
+use crate::runtime::worker::state::guards::guards;
 use crate::runtime::worker::state::remote;
-use crate::runtime::worker::state::{State, cleaning};
+use crate::runtime::worker::state::{State, cleaning, holds};
 
 /// Largest number of logs in one answer. They take half a megabyte.
 const LOGS_MAX: usize = 10_000;
 /// Largest number of compacted logs in a plan.
 const CLEANINGS_MAX: usize = 1000;
+/// Largest number of holds in a plan.
+const HOLDS_MAX: usize = 100;
 
 pub(crate) fn on_order(state: &mut State, scrubbing: &mut Scrubbing, order: Order) {
     // Sending fails if the caller no longer waits. The order is carried out anyway.
@@ -60,6 +62,7 @@ fn reclaim_to(state: &mut State, target_free_bytes: u64, execute: bool) -> v1::P
     cleanings.truncate(CLEANINGS_MAX);
     v1::PlanReclaimResponse {
         cleanings,
+        holds: holds::largest(state, HOLDS_MAX),
         free_bytes: facts.free_bytes,
         capacity_bytes: facts.capacity_bytes,
         // A drill pretends that space is taken. With the real number here, that space would seem to

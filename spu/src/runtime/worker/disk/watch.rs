@@ -15,8 +15,9 @@ use super::volume_state::VolumeStateRequests;
 use crate::runtime::convert::offset;
 use crate::runtime::shared::cluster_time::ClusterTime;
 use crate::runtime::worker::repair::Repairs;
-use crate::runtime::worker::replication::trims::{ask_for_trim, guards, review_trim_requests};
+use crate::runtime::worker::replication::trims::{ask_for_trim, review_trim_requests};
 use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::guards::guards;
 
 /// Pause between two times that the page cache is told to forget old records.
 const FORGET: Duration = Duration::from_secs(10);

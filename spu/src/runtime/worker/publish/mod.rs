@@ -161,7 +161,11 @@ fn wire_facts(state: &State, facts: &VolumeFacts, now: Duration) -> v1::VolumeFa
     shown.cleaning = state.cleaning.facts().cloned();
     shown.remote = super::records::uploads::facts(state);
     (shown.set_aside, shown.records_set_aside) = records_set_aside(state);
-    (shown.offsets_bytes, shown.offsets_limit_bytes) = fullest_offsets(state);
+    if let Some(room) = fullest_offsets(state) {
+        (shown.offsets_bytes, shown.offsets_limit_bytes) = (room.keys_bytes, room.keys_limit_bytes);
+        shown.transactional_id_bytes = room.transaction_bytes;
+    }
+    (shown.holds, shown.runaways) = (state.holds.largest().to_vec(), state.usage.stopped());
     shown.known_nonces = state.volume.known_runs().iter().map(|nonce| nonce.to_vec().into()).collect();
     let marks = state.volume.marks();
     shown.reclaim_enter_bytes = marks.bytes(DiskLevel::Reclaim).enter;

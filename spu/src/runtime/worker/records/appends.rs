@@ -4,25 +4,26 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{self, Acks, ErrorDetail, produce_response};
 use plimsoll_storage::log::{AppendError, Appended};
 use plimsoll_storage::space::Refusal;
+use plimsoll_storage::space::admission::DELAY_MAX;
 
 use super::acks::{Acknowledger, acknowledge};
+use super::admission::{Admission, of_leader};
 use super::pace::Pace;
 use super::transactions::{Answer, Verifier};
-use super::upload_waits::UploadWaits;
-use super::uploads::waits_for_upload;
+use super::waits::LogWaits;
 use crate::runtime::messages::work::QueuedProduce;
 use crate::runtime::meter::Stopwatch;
 use crate::runtime::refusal;
 use crate::runtime::request::ProduceJob;
 use crate::runtime::shared::Shared;
 use crate::runtime::worker::doubts::Doubts;
-use crate::runtime::worker::state::State;
-use crate::runtime::worker::state::remote::name_failure;
 use crate::runtime::worker::state::replica::{AckToken, Role};
+use crate::runtime::worker::state::{State, usage};
 
 /// Largest number of appends in one partition that wait for followers.
 pub(crate) const WAITING_ACKS_MAX: usize = 65_536;
@@ -95,7 +96,7 @@ impl From<ErrorDetail> for NotAppended {
 pub(crate) struct Appends {
     held: Held,
     /// Its batches are older than those of their log in `held`.
-    upload_waits: UploadWaits,
+    waits: LogWaits,
     verifier: Verifier,
     pace: Pace,
 }
@@ -114,7 +115,7 @@ impl Appends {
     }
 
     pub(crate) fn take_held(&mut self) -> VecDeque<QueuedProduce> {
-        let older = self.verifier.take_held().into_iter().chain(self.upload_waits.take(|_| true));
+        let older = self.verifier.take_held().into_iter().chain(self.waits.take(|_| true));
         older.chain(self.held.take_all()).collect()
     }
 
@@ -125,7 +126,7 @@ impl Appends {
     /// Puts the batches that have waited for a coordinator before the later ones of their log.
     pub(crate) fn on_verified(&mut self, state: &State, answer: Answer) {
         let partition = answer.0.partition;
-        self.held.put_first(self.upload_waits.take(|log| *log == partition));
+        self.held.put_first(self.waits.take(|first| first.job.partition == partition));
         self.held.put_first(self.verifier.on_answer(state, answer));
     }
 
@@ -150,7 +151,7 @@ impl Appends {
 
     /// Appends held batches in order, until one has to wait longer.
     pub(crate) fn release_held(&mut self, state: &mut State, acks: &mut Acknowledger, doubts: &Doubts) {
-        self.held.put_first(self.upload_waits.take(|log| !waits_for_upload(state, log)));
+        self.held.put_first(self.waits.take_due(state));
         for (partition, batches) in std::mem::take(&mut self.held.for_jobs) {
             if is_with_job(state, &partition) || is_handing_over(state, &partition) {
                 self.held.for_jobs.insert(partition, batches);
@@ -183,7 +184,7 @@ impl Appends {
         self.next_append_at(state).is_some_and(|at| at <= now)
     }
 
-    /// Appends or refuses the batch, or holds it for the end of a job or an upload. Gives it back if it has to wait for room.
+    /// Appends or refuses the batch, or holds it for its own log. Gives it back if it has to wait for room.
     fn try_produce(
         &mut self,
         state: &mut State,
@@ -199,11 +200,16 @@ impl Appends {
             self.held.until_job_ends(queued);
             return None;
         }
-        if self.upload_waits.concerns(state, &queued) {
-            let mut surplus = self.upload_waits.hold(state, queued)?;
-            let detail = surplus.refused.take().map_or_else(refusal::uploads_behind, |refused| *refused);
-            self.refuse(state, acks, doubts, surplus, detail);
-            return None;
+        match self.waits.admission(state, &queued) {
+            Admission::Go => {}
+            Admission::Refuse(detail) => queued.refused = Some(detail),
+            Admission::Wait => {
+                let mut surplus = self.waits.hold(state, queued)?;
+                let detail =
+                    surplus.refused.take().map_or_else(refusal::too_many_waiting, |refused| *refused);
+                self.refuse(state, acks, doubts, surplus, detail);
+                return None;
+            }
         }
         queued = self.verifier.pass(state, queued)?;
         queued.job.batch.set_append_time(state.context.clock.wall_ms());
@@ -265,6 +271,7 @@ impl Appends {
     ) {
         let QueuedProduce { job, deadline, reply, .. } = queued;
         state.due.settle(job.partition);
+        usage::note(state, job.partition);
 
         let now = state.now();
         let Some(replica) = state.replicas.get_mut(&job.partition) else { return };
@@ -344,11 +351,15 @@ fn append(state: &mut State, queued: &QueuedProduce) -> Result<Appended, NotAppe
     if job.leader_epoch != epoch {
         return Err(refusal::stale_epoch(job.leader_epoch.0, epoch.0, hint()).into());
     }
-    leader.admit(job.acks, lease_runs).map_err(|why| name_failure(state, refusal::produce_refusal(why)))?;
+    leader.admit(job.acks, lease_runs).map_err(|why| of_leader(state, leader, &job.partition, why))?;
     if replica.is_some_and(|replica| replica.waiting_acks.len() >= WAITING_ACKS_MAX) {
         return Err(refusal::busy("batches wait for the in-sync replicas").into());
     }
-    let (waited, wall_ms) = (now.saturating_sub(queued.asked_at), state.context.cluster_ms());
+    let (mut waited, wall_ms) = (now.saturating_sub(queued.asked_at), state.context.cluster_ms());
+    if state.usage.has_culprit() && state.volume.level().level == DiskLevel::Throttle {
+        // The culprit has had its delay, and the other topics get none.
+        waited = waited.max(DELAY_MAX);
+    }
     if state.volume.prepare_soon(&job.partition, job.batch.size(), now, wall_ms) {
         return Err(NotAppended::Prepared);
     }

@@ -277,8 +277,8 @@ fn offsets_error(state: &State, error: &OffsetsError) -> ErrorDetail {
     }
 }
 
-/// For the fullest store of this volume, the bytes that its keys take and their limit.
-pub(crate) fn fullest_offsets(state: &State) -> (u64, u64) {
-    let all = state.volume.offsets_rooms().map(|(_, room)| (room.keys_bytes, room.keys_limit_bytes));
-    all.max_by_key(|(bytes, limit)| bytes.saturating_mul(1000) / limit.max(&1)).unwrap_or_default()
+/// The figures of the fullest store of this volume.
+pub(crate) fn fullest_offsets(state: &State) -> Option<StoreRoom> {
+    let rooms = state.volume.offsets_rooms().map(|(_, room)| room);
+    rooms.max_by_key(|room| room.keys_bytes.saturating_mul(1000) / room.keys_limit_bytes.max(1))
 }

@@ -18,8 +18,8 @@ use crate::runtime::convert::{offset, partition_of};
 use crate::runtime::worker::doubts::{Doubts, can_wait_to_lead, counts_as_complete, may_take_over};
 use crate::runtime::worker::records::reads::Reads;
 use crate::runtime::worker::repair::Repairs;
-use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::replica::{Role, epoch_lookup};
+use crate::runtime::worker::state::{State, usage};
 
 /// Pause after an error that will probably last.
 const BROKEN_PAUSE: Duration = Duration::from_secs(5);
@@ -286,7 +286,7 @@ impl Followers {
                 if state.volume.log(partition).is_some_and(|log| log.log_start < log.log_end) {
                     state.context.tell(
                         partition,
-                        "the replica copies its log again, because it may have missed deletions of keys",
+                        "the replica copies its log again, because it may have missed deletions of keys, or has no room for them",
                     );
                     doubts.created_again(*partition);
                     state.due.report();
@@ -405,6 +405,7 @@ fn appended_as_follower(state: &mut State, partition: &PartitionId, bytes: u64) 
     let Some(replica) = state.replicas.get_mut(partition) else { return false };
     replica.tracked.stored_bytes += bytes;
     replica.paused_until = Duration::ZERO;
+    usage::note(state, *partition);
     if state.counts_only_synced(partition) {
         return state.flush(partition);
     }

@@ -85,7 +85,9 @@ impl Leaders {
         {
             one.result = Some(replica_batches::Result::Batches(bytes::Bytes::new()));
             // A paused follower has no room for new records, or is throttled.
-            if let Some(told) = told(state, &asked.partition).filter(|_| !asked.position.paused) {
+            let takes_records =
+                !asked.position.paused && state.leader(&asked.partition).is_some_and(|it| it.serves(spu));
+            if let Some(told) = told(state, &asked.partition).filter(|_| takes_records) {
                 state
                     .replicas
                     .entry(asked.partition)
@@ -298,7 +300,7 @@ fn demand(
     let Role::Leads(leader) = &state.replicas.get(partition)?.role else { return None };
     let live = leader.counts(spu);
     let log_end = state.volume.log(partition)?.log_end;
-    let wants = !position.paused && offset(position.log_end) < log_end;
+    let wants = !position.paused && leader.serves(spu) && offset(position.log_end) < log_end;
     Some((wants.then(|| Demand { at, live, served: leader.served(spu) }), live))
 }
 
@@ -337,6 +339,7 @@ fn compare(
     answer.epoch_start = leader.epoch_start().get();
     answer.complete_since = replica.complete_since.0;
     let level = position.level().known().unwrap_or(DiskLevel::Normal);
+    leader.on_room(spu, position.room());
     let log_end = offset(position.log_end);
     let last_epoch = (position.last_epoch > 0).then_some(LeaderEpoch(position.last_epoch));
     let ends = (log.log_start, log.log_end);

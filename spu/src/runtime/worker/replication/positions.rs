@@ -9,10 +9,11 @@ use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
 use plimsoll_proto::v1;
 
 use super::surplus::followed_log;
+use super::tombstones::stuck_bytes;
 use super::trims::waits_for_trim;
 use crate::replica::{Follower, cleaned_to_wire};
-use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::replica::{Replica, Role};
+use crate::runtime::worker::state::{State, usage};
 
 /// After this time a follower names a kept position again. So a change that either side has missed is only late.
 const KEPT_MAX: Duration = Duration::from_secs(120);
@@ -113,7 +114,10 @@ fn position(
     let trim = follower.trim.filter(|request| request.to() > log.log_start && !is_lent);
     let is_full = replica.paused_until > now || waits_for_trim(state, trim);
     let store = state.volume.offsets_room(partition).map(|room| room.size);
+    let room = usage::room_of_follower(state, partition);
     Some(v1::ReplicaPosition {
+        room: room.into(),
+        stuck_bytes: stuck_bytes(state, partition, replica, room),
         area_bytes: store.map_or(0, |store| store.bytes),
         area_reach_bytes: store.map_or(0, |store| store.reach_bytes),
         topic_id: Bytes::new(),

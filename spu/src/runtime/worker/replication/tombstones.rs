@@ -3,25 +3,30 @@
 
 use std::time::Duration;
 
+use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
-use plimsoll_proto::v1::{self, replica_batches};
-use plimsoll_storage::log::CleaningBounds;
+use plimsoll_proto::v1::{self, ReplicaRoom, replica_batches};
+use plimsoll_storage::log::{CleaningBounds, CleaningHold};
 use plimsoll_storage::volume::Volume;
 
-use crate::replica::{cleaned_from_wire, must_start_afresh};
+use crate::replica::{cleaned_from_wire, gains_by_fresh_start, must_start_afresh};
 use crate::runtime::convert::offset;
 use crate::runtime::refusal;
 use crate::runtime::worker::state::State;
-use crate::runtime::worker::state::replica::Role;
+use crate::runtime::worker::state::replica::{Replica, Role};
 
 /// Lets the leaders of the `watched` compacted partitions compute their bounds again.
 pub(crate) fn review_reports(state: &mut State, watched: &[PartitionId], now: Duration) {
+    let is_pressed = state.volume.level().level >= DiskLevel::Reclaim && state.volume.facts().drill.is_none();
     for partition in watched {
         if let Some(replica) = state.replicas.get_mut(partition)
             && let Role::Leads(leader) = &replica.role
             && replica.settings.cleaning.is_some()
         {
+            // Tombstones must not fill the disks of the others. A replica that is given up starts afresh later.
+            let gives_up = is_pressed || leader.has_pressed_member();
             let assigned = leader.term().peers.keys().copied();
+            let assigned = assigned.filter(|spu| !(gives_up && leader.is_left_behind(*spu, now)));
             replica.cleaning_reports.review(state.volume.cleaned(partition), assigned, now);
             set_bounds(&mut state.volume, partition, replica.cleaning_reports.bounds());
         }
@@ -45,18 +50,41 @@ pub(crate) fn hear_report(
 
     let (log_start, log_end) = (offset(answer.log_start), offset(position.log_end));
     let lacks_from = if position.incomplete { log_start } else { log_end };
-    if !must_start_afresh(reported, (lacks_from, log_end), own) {
-        return None;
-    }
+    let Role::Leads(leader) = &replica.role else { return None };
     // A member may be elected at any moment, and a damaged leader may need the follower's records.
-    let is_member = matches!(&replica.role, Role::Leads(leader) if leader.counts(spu));
-    if is_member || volume.damaged(partition).any(|range| !volume.is_lost(partition, range.from)) {
+    let is_needed = || {
+        leader.counts(spu) || volume.damaged(partition).any(|range| !volume.is_lost(partition, range.from))
+    };
+    if !must_start_afresh(reported, (lacks_from, log_end), own) {
+        let gains = position.stuck_bytes > 0
+            && volume.log(partition).is_some_and(|log| gains_by_fresh_start(position.stuck_bytes, log.bytes));
+        let is_spare = || leader.acknowledges() && !leader.is_in_doubt() && !is_needed();
+        return (gains && is_spare()).then_some(replica_batches::Result::StartAfresh(own.dropped_to.get()));
+    }
+    if is_needed() {
         let why = "the follower may lack tombstones, and will have to start afresh";
         return Some(replica_batches::Result::Error(refusal::not_available(
             log_end, log_start, log_end, why,
         )));
     }
     Some(replica_batches::Result::StartAfresh(own.dropped_to.get()))
+}
+
+/// Size of a follower's compacted log, if that has no room for further records and can't make any. Otherwise 0. The records
+/// that would let it shrink may be among those that it lacks.
+pub(crate) fn stuck_bytes(
+    state: &State,
+    partition: &PartitionId,
+    replica: &Replica,
+    room: ReplicaRoom,
+) -> u64 {
+    let lacks_room = room == ReplicaRoom::Stopped || !replica.paused_until.is_zero();
+    let stuck = || {
+        let cleaning = state.volume.cleaning(partition)?;
+        let is_stuck = cleaning.hold == Some(CleaningHold::NoRoom) || cleaning.freeable_bytes == 0;
+        is_stuck.then_some(state.volume.log(partition)?.bytes)
+    };
+    if lacks_room { stuck().unwrap_or(0) } else { 0 }
 }
 
 /// Gives a follower the bounds of its leader.

@@ -1,47 +1,16 @@
-//! Reclaim among replicas: the records that other copies or consumer groups still need, and the trims that followers ask
-//! of their leaders (`docs/rfcs/0028-trims-for-followers.md`).
+//! The trims that followers ask of their leaders (`docs/rfcs/0028-trims-for-followers.md`).
 
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{Offset, PartitionId};
 use plimsoll_proto::v1;
-use plimsoll_storage::volume::{ReplicaGuard, ReplicaGuards};
 
 use crate::replica::TrimRequest;
 use crate::runtime::convert::offset;
 use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::guards::guard;
 use crate::runtime::worker::state::replica::Role;
-
-pub(crate) fn guards(state: &State) -> ReplicaGuards {
-    let guard = guard(state);
-    state.replicas.iter().map(|(partition, replica)| (*partition, guard(partition, &replica.role))).collect()
-}
-
-/// Returns the function that gives the guard of one replica.
-fn guard(state: &State) -> impl Fn(&PartitionId, &Role) -> ReplicaGuard {
-    let (floors, now) = (state.context.shared.group_floors.borrow(), state.now());
-    let groups = state.context.image().topic_by_name(OFFSETS_TOPIC).is_some();
-    move |partition, role| {
-        let group_floor = floors.floor(partition, groups, state.volume.log(partition));
-        match role {
-            Role::Leads(leader) => ReplicaGuard {
-                leads: true,
-                asks_leader: false,
-                replicated_to: Some(leader.replicated_to()),
-                group_floor,
-            },
-            Role::Follows(follower) => ReplicaGuard {
-                asks_leader: follower.stopped.is_none()
-                    && follower.trim.is_none_or(|request| !request.is_overdue(now)),
-                group_floor,
-                ..ReplicaGuard::default()
-            },
-            Role::Idle => ReplicaGuard::default(),
-        }
-    }
-}
 
 /// Lets the next fetches of a follower ask for a log that starts at `to`.
 pub(crate) fn ask_for_trim(state: &mut State, partition: &PartitionId, to: Offset) {

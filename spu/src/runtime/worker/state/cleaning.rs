@@ -127,7 +127,8 @@ fn wait(view: &CleaningView) -> CleaningWait {
         Some(CleaningHold::OpenTransaction) => CleaningWait::Transaction,
         Some(CleaningHold::MinLag) => CleaningWait::MinLag,
         Some(CleaningHold::Uncommitted) => CleaningWait::Records,
-        Some(CleaningHold::Replicas) | None if view.dirty_bytes == 0 => CleaningWait::Records,
+        Some(CleaningHold::Replicas) if view.dirty_bytes == 0 => CleaningWait::Replicas,
+        None if view.dirty_bytes == 0 => CleaningWait::Records,
         Some(CleaningHold::Replicas) | None => CleaningWait::DirtyRatio,
     }
 }

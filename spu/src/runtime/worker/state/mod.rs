@@ -4,10 +4,13 @@ pub(crate) mod cleaning;
 pub(crate) mod context;
 mod due;
 mod fresh;
+pub(crate) mod guards;
+pub(crate) mod holds;
 pub(crate) mod remote;
 pub(crate) mod replica;
 #[cfg(test)]
 pub(crate) mod testing;
+pub(crate) mod usage;
 pub(crate) mod waiting_followers;
 
 use std::collections::BTreeMap;
@@ -35,6 +38,8 @@ pub(crate) struct State {
     pub(crate) replicas: BTreeMap<PartitionId, Replica>,
     pub(crate) due: Due,
     pub(crate) cleaning: CleaningSummary,
+    pub(crate) holds: holds::HoldSummary,
+    pub(crate) usage: usage::Usage,
     pub(crate) fresh: FreshBatches,
     pub(crate) tiered: remote::TieredLogs,
     has_failed: bool,
@@ -49,6 +54,8 @@ impl State {
             replicas: BTreeMap::new(),
             due: Due::default(),
             cleaning: CleaningSummary::default(),
+            holds: holds::HoldSummary::default(),
+            usage: usage::Usage::default(),
             fresh: FreshBatches::default(),
             tiered: remote::TieredLogs::default(),
             has_failed: false,
@@ -60,6 +67,7 @@ impl State {
     /// Forgets all roles, because the failed volume was opened again.
     pub(crate) fn begin_again(&mut self) {
         self.replicas.clear();
+        self.usage = usage::Usage::default();
         self.due.take_unsettled();
         self.adopt(&self.volume.partitions());
         self.has_failed = false;
@@ -74,6 +82,7 @@ impl State {
             let tracked = Tracked::new(self.context.shared.meter.topics.of(partition.topic_id));
             let replica = Replica { is_unproven: true, ..Replica::new(settings, tracked) };
             self.replicas.insert(*partition, replica);
+            usage::note(self, *partition);
         }
     }
 
@@ -114,6 +123,7 @@ impl State {
             Refusal::Full(shortage) => {
                 let retry_after = self.volume.level().retry_after(self.now());
                 let mut detail = self.context.place.disk_full(&facts, shortage.cause, shortage.needed_bytes);
+                detail.message += &self.holds.in_words(facts.capacity_bytes);
                 if let Some(cleaning) = self.cleaning.facts() {
                     let (bytes, wait) = (cleaning.bytes, cleaning.waits_for().in_words());
                     detail.message += &format!("; compacted topics take {bytes} bytes: {wait}");

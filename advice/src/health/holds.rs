@@ -1,0 +1,60 @@
+//! The topics that fill a volume, and the reasons why their records stay. Pure, as [`super::evaluate`].
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use plimsoll_client::{SpuState, TopicInfo, VolumeFacts};
+use plimsoll_host::config::ByteSize;
+use plimsoll_proto::v1::SpaceHold;
+
+use super::codes::Code;
+use super::evaluate::{Found, Member, Picture};
+use crate::holds::Held;
+use crate::words;
+
+/// Number of holds that a finding names.
+const NAMED_MAX: usize = 3;
+
+fn name(topics: &[TopicInfo], topic_id: &[u8]) -> String {
+    let topic = topics.iter().find(|topic| topic.topic_id == topic_id);
+    topic.map_or_else(|| words::unlisted(topic_id), |topic| topic.name.clone())
+}
+
+/// Returns the end of a finding's detail: the largest holds, each after a semicolon.
+pub(super) fn obstacle(topics: &[TopicInfo], facts: &VolumeFacts) -> String {
+    let held = facts.holds.iter().take(NAMED_MAX).map(|held| Held::new(name(topics, &held.topic_id), held));
+    held.map(|held| format!("; {}", held.line())).collect()
+}
+
+/// Adds each topic that volumes refuse because it fills them.
+pub(super) fn runaways(picture: &Picture<'_>, found: &mut Found) {
+    let mut places = BTreeMap::<&Bytes, Vec<(u32, &VolumeFacts, u64)>>::new();
+    for spu in &picture.status.spus {
+        let Some(info) = spu.info.as_ref().filter(|info| info.state() != SpuState::Offline) else { continue };
+        for facts in &spu.volumes {
+            for runaway in &facts.runaways {
+                places.entry(&runaway.topic_id).or_default().push((info.spu_id, facts, runaway.bytes));
+            }
+        }
+    }
+    for (topic_id, places) in places {
+        let Some((spu, facts, bytes)) = places.first() else { continue };
+        let more = match places.len() - 1 {
+            0 => String::new(),
+            1 => " and 1 more volume".to_owned(),
+            more => format!(" and {more} more volumes"),
+        };
+        let hold = facts.holds.iter().find(|held| held.topic_id == topic_id).map(|held| held.hold());
+        let hold = hold.unwrap_or(SpaceHold::Retention);
+        let detail = format!(
+            "fills spu {spu} {} with {}{more}; its records {}: {}",
+            facts.path,
+            ByteSize(*bytes),
+            hold.in_words(),
+            hold.release()
+        );
+        let name = name(picture.topics, topic_id);
+        let names = vec![("TOPIC", name.clone())];
+        found.add(Code::TopicFillsDisk, Member { name, detail, since_ms: None }, names);
+    }
+}

@@ -1,0 +1,41 @@
+//! Records that a volume can't delete, with the reason and the way out.
+
+use plimsoll_host::config::ByteSize;
+use plimsoll_proto::v1::HeldSpace;
+use serde::Serialize;
+
+/// The bytes of one topic that stay for one reason.
+#[derive(Debug, Serialize)]
+pub struct Held {
+    pub topic: String,
+    pub bytes: u64,
+    /// The name of the reason, as `docs/disk-full.md` lists it.
+    pub hold: &'static str,
+    /// The step that releases these bytes.
+    pub release: &'static str,
+    #[serde(skip)]
+    in_words: &'static str,
+}
+
+impl Held {
+    pub(crate) fn new(topic: String, held: &HeldSpace) -> Self {
+        let hold = held.hold();
+        Self {
+            topic,
+            bytes: held.bytes,
+            hold: hold.name(),
+            release: hold.release(),
+            in_words: hold.in_words(),
+        }
+    }
+
+    pub fn line(&self) -> String {
+        format!(
+            "{} keeps {} of records that {}: {}",
+            self.topic,
+            ByteSize(self.bytes),
+            self.in_words,
+            self.release
+        )
+    }
+}

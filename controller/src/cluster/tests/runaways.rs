@@ -1,0 +1,37 @@
+//! A topic that fills volumes has one alert.
+
+use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::v1::{self, entry::Change};
+
+use crate::cluster::testing::{Cluster, TOPIC};
+use crate::cluster::{ClusterState, Mismatch, hide_topic};
+
+fn note(spu_id: u32, is_stopped: bool) -> Change {
+    Change::NoteRunaway(v1::NoteRunaway { topic_id: TOPIC.to_bytes(), spu_id, is_stopped })
+}
+
+#[test]
+fn a_topic_has_one_alert_that_is_stored_and_names_it_to_those_who_may_see_it() {
+    let mut cluster = Cluster::with_topic();
+    cluster.done(note(2, true));
+    for repeated in [note(1, true), note(2, true), note(1, false)] {
+        assert_eq!(cluster.refused(repeated), Mismatch::Unchanged);
+    }
+    let [mut alert] = <[v1::Alert; 1]>::try_from(cluster.state.alerts()).unwrap();
+    let name = &cluster.state.topic(TOPIC).unwrap().name;
+    assert_eq!((alert.code.as_str(), &alert.subject), ("TOPIC_FILLS_DISK", &format!("topic {name}")));
+    hide_topic(&mut alert, |_| false);
+    assert_eq!(alert.subject, "a topic");
+    assert_eq!(ClusterState::decode_snapshot(&cluster.state.encode_snapshot()).unwrap(), cluster.state);
+    assert_eq!(ClusterState::from_records(cluster.state.to_records()).unwrap(), cluster.state);
+
+    cluster.done(note(2, false));
+    assert_eq!(cluster.state.alerts(), []);
+}
+
+#[test]
+fn a_note_needs_its_feature_level() {
+    let mut cluster = Cluster::with_topic();
+    cluster.state.feature_level = FeatureLevel::FIRST;
+    assert_eq!(cluster.refused(note(1, true)), Mismatch::UnknownRules);
+}

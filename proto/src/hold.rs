@@ -1,0 +1,68 @@
+//! The words for each reason that keeps records on a disk. Refusals, health, dry runs and the console share them.
+
+use crate::v1::SpaceHold;
+
+/// The code of the alert and of the finding for a topic that fills a disk.
+pub const RUNAWAY_CODE: &str = "TOPIC_FILLS_DISK";
+
+impl SpaceHold {
+    /// The name in documents.
+    pub fn name(self) -> &'static str {
+        self.words().0
+    }
+
+    /// The reason, as it follows "the records", for example "are not uploaded yet".
+    pub fn in_words(self) -> &'static str {
+        self.words().1
+    }
+
+    /// The step that releases the records.
+    pub fn release(self) -> &'static str {
+        self.words().2
+    }
+
+    fn words(self) -> (&'static str, &'static str, &'static str) {
+        match self {
+            Self::Unspecified => {
+                ("unknown", "are kept for a reason that this version does not know", "upgrade it")
+            }
+            Self::Retention => (
+                "retention",
+                "are within the limits of their topic",
+                "lower its retention, or set --on-pressure trim",
+            ),
+            Self::Uncommitted => {
+                ("uncommitted", "are not committed", "bring the other replicas back, or lower --min-in-sync")
+            }
+            Self::Transaction => {
+                ("transaction", "wait for an open transaction", "end it, see `plimsoll transaction list`")
+            }
+            Self::Group => (
+                "group",
+                "are not read by an active group",
+                "let the group catch up, or set --on-pressure trim-past-groups",
+            ),
+            Self::MinRetention => ("min_retention", "are too young to be trimmed", "lower --min-retention"),
+            Self::Leader => ("leader", "wait for their leader to trim them", "bring the leader back"),
+            Self::Clock => ("clock", "have no known age", "let the node reach the controllers"),
+            Self::Upload => {
+                ("upload", "are not uploaded yet", "check the object store with `plimsoll doctor`")
+            }
+            Self::LiveKeys => {
+                ("live_keys", "are the last of their keys", "delete keys, or lower --delete-retention")
+            }
+            Self::Tombstones => (
+                "tombstones",
+                "include expired tombstones that another replica needs",
+                "repair or move that replica",
+            ),
+            Self::CompactionLag => {
+                ("compaction_lag", "are too young to be cleaned", "lower --min-compaction-lag")
+            }
+            Self::CleaningRoom => ("cleaning_room", "can't be cleaned without room", "free a few megabytes"),
+            Self::Repair => {
+                ("repair", "are not cleaned until the replica is repaired", "see `plimsoll cluster health`")
+            }
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! The memory of a node for batches that wait for their own log. They may wait for seconds, so they have a limit of their
+//! own, far below that of all batches in flight.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use plimsoll_proto::ids::TopicId;
+
+const BYTES_MAX: usize = 32 << 20;
+/// A smaller batch counts as this much, which limits their number.
+const BATCH_BYTES_MIN: usize = 16 << 10;
+
+/// Bytes of the waiting batches, by their topic.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct WaitingRoom(Arc<Mutex<BTreeMap<TopicId, usize>>>);
+
+/// The room of one batch, until this is dropped.
+pub(crate) struct Seat {
+    room: WaitingRoom,
+    topic: TopicId,
+    bytes: usize,
+}
+
+impl WaitingRoom {
+    /// `None` if there is too little room.
+    pub(crate) fn enter(&self, topic: TopicId, bytes: usize) -> Option<Seat> {
+        let (mut topics, bytes) = (self.lock(), bytes.clamp(BATCH_BYTES_MIN, BYTES_MAX));
+        if topics.values().sum::<usize>() + bytes > BYTES_MAX {
+            return None;
+        }
+        *topics.entry(topic).or_default() += bytes;
+        Some(Seat { room: self.clone(), topic, bytes })
+    }
+
+    /// True if a batch of this topic waits.
+    pub(crate) fn has(&self, topic: TopicId) -> bool {
+        self.lock().contains_key(&topic)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TopicId, usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        let mut topics = self.room.lock();
+        let left = topics.remove(&self.topic).map(|bytes| bytes - self.bytes).filter(|left| *left > 0);
+        topics.extend(left.map(|left| (self.topic, left)));
+    }
+}

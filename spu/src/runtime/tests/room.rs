@@ -1,0 +1,169 @@
+//! Uncommitted records have a bound, and a topic that fills a volume stops only itself. Time is simulated.
+
+use std::time::Duration;
+
+use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::v1::{self, Acks, DiskLevel, ErrorDetail, Reason, SpaceHold};
+
+use crate::runtime::testing::{PARTITION, TestCluster, batch, config, job, produce_when_led, simulated};
+use crate::runtime::{ProduceJob, ProduceResult, VolumeTuning};
+
+const DISK_BYTES: u64 = 64 << 20;
+const RECORD_BYTES: usize = 128 << 10;
+/// Number of such records that would fill a disk.
+const DISK_RECORDS: u64 = 512;
+const STEP: Duration = Duration::from_millis(50);
+/// The partition of a second topic, which has the same replicas.
+const SMALL: PartitionId = PartitionId { topic_id: TopicId([8; 16]), index: 0 };
+
+/// Node 1 leads. The other nodes fetch only while they are present.
+struct World {
+    cluster: TestCluster,
+    followers_fetch: bool,
+}
+
+fn simulate(config: v1::TopicConfig, test: impl AsyncFnOnce(World)) -> impl Future<Output = ()> {
+    let run = async move {
+        let tuning = VolumeTuning::default();
+        let mut cluster = TestCluster::on(simulated(), config.replicas, DISK_BYTES, config, tuning).await;
+        let first = cluster.image.topics[&PARTITION.topic_id].clone();
+        let small = v1::TopicInfo { topic_id: SMALL.topic_id.to_bytes(), name: "small".to_owned(), ..first };
+        cluster.image.topics.insert(SMALL.topic_id, small);
+        cluster.image.feature_level = FeatureLevel::NEWEST;
+        cluster.publish();
+        let world = World { cluster, followers_fetch: true };
+        world.steps(4).await;
+        test(world).await;
+    };
+    Box::pin(async { tokio::task::LocalSet::new().run_until(run).await })
+}
+
+impl World {
+    async fn steps(&self, count: u32) {
+        let clock = &self.cluster.host.clock;
+        for _ in 0..count {
+            if self.followers_fetch {
+                self.cluster.replicate_round().await;
+            }
+            self.cluster.nodes.iter().for_each(|node| node.handle.control().heartbeat_answered(clock.now()));
+            clock.sleep(STEP).await;
+        }
+    }
+
+    /// Writes one record with `acks=1`, while time passes.
+    async fn write(&self, partition: PartitionId, bytes: usize) -> Result<(), ErrorDetail> {
+        let job =
+            ProduceJob { partition, timeout: 40 * STEP, ..job(1, Acks::Leader, batch(&vec![7; bytes])) };
+        let answer = tokio::select! {
+            biased;
+            answer = produce_when_led(self.cluster.node(1), job) => answer,
+            () = self.steps(200) => panic!("the batch gets no answer"),
+        };
+        self.steps(1).await;
+        match answer {
+            ProduceResult::Ack(_) => Ok(()),
+            ProduceResult::Error(detail) => Err(detail),
+        }
+    }
+
+    /// Writes to the first topic until it is refused. Returns the number of its records, and the refusal.
+    async fn flood(&self) -> (u64, ErrorDetail) {
+        for taken in 0..DISK_RECORDS {
+            if let Err(detail) = self.write(PARTITION, RECORD_BYTES).await {
+                return (taken, detail);
+            }
+        }
+        panic!("the flood is never refused");
+    }
+
+    fn facts(&self, id: usize) -> v1::VolumeFacts {
+        self.cluster.node(id).handle.volume_facts().remove(0)
+    }
+
+    fn limit(&mut self, retention_bytes: u64) {
+        let topic = self.cluster.image.topics.get_mut(&PARTITION.topic_id).unwrap();
+        topic.config.get_or_insert_default().retention_bytes = retention_bytes;
+        self.cluster.publish();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn producers_wait_for_absent_followers_and_go_on_when_they_are_back() {
+    for (in_sync, reason) in [(vec![1, 2, 3], Reason::Throttled), (vec![1], Reason::NotEnoughInSync)] {
+        simulate(v1::TopicConfig { retention_bytes: 1 << 20, ..config(3, 2) }, async |mut world| {
+            world.followers_fetch = false;
+            world.cluster.change(|partition| partition.in_sync = in_sync);
+            let (taken, refusal) = world.flood().await;
+            assert_eq!((taken, refusal.reason()), (DISK_RECORDS / 32, reason), "{}", refusal.message);
+            assert_eq!(world.write(SMALL, 100).await, Ok(()));
+
+            world.followers_fetch = true;
+            world.steps(20).await;
+            world.cluster.change(|partition| partition.in_sync = vec![1, 2, 3]);
+            for _ in 0..DISK_RECORDS / 8 {
+                assert_eq!(world.write(PARTITION, RECORD_BYTES).await, Ok(()));
+            }
+        })
+        .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_stops_only_its_topic_also_where_it_fills_a_follower() {
+    for fullest in [1, 2] {
+        simulate(config(2, 2), async |mut world| {
+            world.cluster.node(fullest).disk.take_bytes(DISK_BYTES / 4);
+            world.steps(40).await;
+            let (_, refusal) = world.flood().await;
+            let disk = refusal.disk.clone().unwrap_or_default();
+            let blamed = (refusal.reason(), disk.topic.as_str(), usize::try_from(disk.spu_id).unwrap());
+            assert_eq!(blamed, (Reason::DiskFull, "t", fullest), "{}", refusal.message);
+            for _ in 0..100 {
+                assert_eq!(world.write(SMALL, 1000).await, Ok(()));
+            }
+            let facts = world.facts(fullest);
+            assert_eq!(facts.level(), DiskLevel::Throttle);
+            let [runaway] = &facts.runaways[..] else { panic!("{:?}", facts.runaways) };
+            assert_eq!(runaway.topic_id, PARTITION.topic_id.to_bytes());
+            assert_eq!(
+                (&facts.holds[0].topic_id, facts.holds[0].hold()),
+                (&runaway.topic_id, SpaceHold::Retention)
+            );
+
+            world.limit(4 << 20);
+            world.steps(40).await;
+            assert_eq!(world.write(PARTITION, RECORD_BYTES).await, Ok(()));
+            assert_eq!(world.facts(fullest).runaways, []);
+        })
+        .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_at_its_limit_goes_on_for_ever_beside_a_flood() {
+    simulate(config(1, 1), async |mut world| {
+        let small = world.cluster.image.topics.get_mut(&SMALL.topic_id).unwrap();
+        small.config.get_or_insert_default().retention_bytes = 1 << 20;
+        world.cluster.publish();
+        world.flood().await;
+        for _ in 0..2 * DISK_RECORDS {
+            assert_eq!(world.write(SMALL, RECORD_BYTES).await, Ok(()));
+        }
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_topic_is_blamed_for_the_files_of_another_program() {
+    simulate(config(1, 1), async |world| {
+        while world.facts(1).level() != DiskLevel::ReadOnly {
+            assert_eq!(world.facts(1).runaways, []);
+            world.cluster.node(1).disk.take_bytes(DISK_BYTES / 200);
+            world.write(PARTITION, 1000).await.ok();
+        }
+        let refusal = world.write(PARTITION, 1000).await.unwrap_err();
+        assert_eq!((refusal.reason(), refusal.disk.unwrap().topic), (Reason::DiskFull, String::new()));
+    })
+    .await;
+}

@@ -1,0 +1,139 @@
+//! Decides if a batch waits or is refused because of its own log or topic. The volume then judges its free space.
+
+use plimsoll_proto::disk::{DiskLevel, WriteClass};
+use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
+use plimsoll_proto::v1::{self, Acks, ErrorDetail, ReplicaRoom};
+use plimsoll_storage::space::Verdict;
+use plimsoll_storage::space::admission::DELAY_MAX;
+
+use super::uploads::waits_for_upload;
+use crate::replica::{Leader, ProduceRefusal};
+use crate::room::Restraint;
+use crate::runtime::messages::work::QueuedProduce;
+use crate::runtime::refusal;
+use crate::runtime::worker::state::remote::name_failure;
+use crate::runtime::worker::state::replica::Role;
+use crate::runtime::worker::state::{State, usage};
+
+#[derive(Debug, PartialEq)]
+pub(super) enum Admission {
+    /// Try to append. That may still fail for a reason that concerns the leadership or the whole volume.
+    Go,
+    /// Ask again in the next turn.
+    Wait,
+    Refuse(Box<ErrorDetail>),
+}
+
+impl From<ErrorDetail> for Admission {
+    fn from(detail: ErrorDetail) -> Self {
+        Self::Refuse(Box::new(detail))
+    }
+}
+
+pub(super) fn judge(state: &State, queued: &QueuedProduce) -> Admission {
+    let job = &queued.job;
+    let Some(Role::Leads(leader)) = state.replicas.get(&job.partition).map(|replica| &replica.role) else {
+        return Admission::Go;
+    };
+    if queued.refused.is_some()
+        || leader.term().epoch != job.leader_epoch
+        || state.volume.level().level >= DiskLevel::ReadOnly
+        || leader.admit(job.acks, state.context.lease_runs()).is_err()
+    {
+        return Admission::Go;
+    }
+    match judge_topic(state, leader, queued) {
+        Admission::Go if waits_for_upload(state, &job.partition) => Admission::Wait,
+        Admission::Go => judge_uncommitted(state, leader, queued),
+        other => other,
+    }
+}
+
+/// Holds back a topic that fills this volume, or that of a follower.
+fn judge_topic(state: &State, leader: &Leader, queued: &QueuedProduce) -> Admission {
+    let (partition, bytes) = (&queued.job.partition, queued.job.batch.size());
+    let waited = state.now().saturating_sub(queued.asked_at);
+    let restraint = usage::restraint(state, partition, bytes);
+    // With a successor, the controllers move the leadership off this volume in a moment.
+    if restraint == Some(Restraint::Stopped)
+        && (!leader.has_successor() || usage::space(state).is_below_floor())
+    {
+        let disk =
+            state.context.place.detail(&state.volume.facts(), state.volume.level().disk_cause(), bytes);
+        return runaway(state, partition, disk).into();
+    }
+    // This follower is about to leave the in-sync set.
+    if let Some(follower) = leader.member_with(ReplicaRoom::Stopped) {
+        return if waited < DELAY_MAX {
+            Admission::Wait
+        } else {
+            on_follower(state, partition, follower).into()
+        };
+    }
+    let is_delayed = match restraint {
+        Some(Restraint::Stopped) => waited < DELAY_MAX,
+        Some(Restraint::Slowed) => {
+            matches!(state.volume.admit(WriteClass::Produce, bytes, waited), Verdict::Delay { .. })
+        }
+        None => false,
+    };
+    if is_delayed { Admission::Wait } else { Admission::Go }
+}
+
+fn judge_uncommitted(state: &State, leader: &Leader, queued: &QueuedProduce) -> Admission {
+    let partition = &queued.job.partition;
+    let uncommitted_bytes = state.usage.uncommitted_bytes(partition);
+    let is_follower_short = uncommitted_bytes > 0 && leader.member_with(ReplicaRoom::Short).is_some();
+    if leader.term().peers.is_empty()
+        || (!is_follower_short && usage::admits_uncommitted(state, partition, leader.acknowledges()))
+    {
+        return Admission::Go;
+    }
+    match leader.admit(Acks::All, true) {
+        Ok(()) if state.now() < queued.deadline => Admission::Wait,
+        Ok(()) => refusal::followers_behind().into(),
+        Err(why) => {
+            let mut detail = of_leader(state, leader, partition, why);
+            detail.message += &format!(
+                "; {uncommitted_bytes} bytes of the partition are not committed, and it takes no more until they are"
+            );
+            detail.into()
+        }
+    }
+}
+
+/// Converts the refusal of a leader. If this topic fills the volume of a follower, that is the cause.
+pub(super) fn of_leader(
+    state: &State,
+    leader: &Leader,
+    partition: &PartitionId,
+    why: ProduceRefusal,
+) -> ErrorDetail {
+    match leader.stopped_follower().filter(|_| why != ProduceRefusal::LeaseRanOut) {
+        Some(follower) => on_follower(state, partition, follower),
+        None => name_failure(state, refusal::produce_refusal(why)),
+    }
+}
+
+fn on_follower(state: &State, partition: &PartitionId, follower: SpuId) -> ErrorDetail {
+    let image = state.context.image();
+    let volume = || {
+        let replica = image.partition(partition)?.replicas.iter().find(|it| it.spu_id == follower.0)?;
+        let volume_id = VolumeId::from_slice(&replica.volume_id).ok()?.to_bytes();
+        image.spus.get(&follower)?.volumes.iter().find(|volume| volume.volume_id == volume_id).cloned()
+    };
+    let v1::VolumeInfo { volume_id, path, .. } = volume().unwrap_or_default();
+    let (cause, level) = (v1::DiskCause::Bytes.into(), v1::DiskLevel::Throttle.into());
+    runaway(
+        state,
+        partition,
+        v1::DiskDetail { spu_id: follower.0, volume_id, path, cause, level, ..Default::default() },
+    )
+}
+
+fn runaway(state: &State, partition: &PartitionId, disk: v1::DiskDetail) -> ErrorDetail {
+    let image = state.context.image();
+    let topic = image.topics.get(&partition.topic_id).map(|topic| topic.name.clone());
+    let topic = topic.unwrap_or_else(|| partition.topic_id.to_string());
+    name_failure(state, refusal::runaway(v1::DiskDetail { topic, ..disk }))
+}
