@@ -118,7 +118,8 @@ impl Segments {
             // An empty log on a full disk follows each trim of its leader. It must not gain a file each time.
             unless_full(trace::keep_last(env.disk, self.dir.path(), to))?;
         }
-        Ok(())
+        // A transaction whose records are all deleted still gets its marker.
+        self.hold_room_again(env.disk)
     }
 
     /// Removes the records from `to` on, where a batch begins. The caller has noted the cut in [`Self::cuts`].
