@@ -82,13 +82,14 @@ async fn flood(run: &mut Run) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits for an alert. Returns the code and the subject of each.
+/// Waits for the alert of a fault. Returns the code and the subject of each.
 async fn first_alerts(run: &Run) -> anyhow::Result<Vec<String>> {
     let deadline = run.now() + Duration::from_secs(90);
     loop {
         let listed =
             run.client.admin().list_alerts().await?.alerts.into_iter().filter_map(|status| status.alert);
-        let alerts: Vec<String> = listed.map(|alert| format!("{} {}", alert.code, alert.subject)).collect();
+        let faults = listed.filter(|alert| alert.code != "WATCHDOG");
+        let alerts: Vec<String> = faults.map(|alert| format!("{} {}", alert.code, alert.subject)).collect();
         if !alerts.is_empty() || run.now() > deadline {
             return Ok(alerts);
         }

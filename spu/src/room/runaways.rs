@@ -50,6 +50,11 @@ impl VolumeSpace {
         (self.stop_below + self.window()).saturating_sub(self.free_bytes)
     }
 
+    /// Most bytes that a follower should copy at once. A whole fetch could take the last room before a review sees it.
+    pub(crate) fn copy_bytes_max(self) -> u64 {
+        self.free_bytes.saturating_sub(self.stop_below).max(self.window() / 2)
+    }
+
     /// The marks that the free space has passed.
     fn stage(self) -> [bool; 3] {
         [self.free_bytes < self.slow_below, self.free_bytes < self.stop_below, self.is_below_floor()]

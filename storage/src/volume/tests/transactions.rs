@@ -391,7 +391,9 @@ fn age_size_and_pressure_pass_an_open_transaction_and_it_still_ends_on_a_full_di
             replica.pass(60 * NOW);
         }
         assert!(replica.volume.log(&LOG).unwrap().log_start.get() >= 28);
-        // A slower copy may still have the record, and needs the marker.
+        // A slower copy may still have the record, and needs the marker. No limit empties the log from now on, because the
+        // other program would take the room that this frees for a moment.
+        replica.volume.configure(&LOG, small_segments());
         replica.fill();
         end(&mut replica.volume, 1, Decision::Commit).unwrap();
         replica.commit_all();

@@ -189,6 +189,7 @@ impl Followers {
         let skips = matches!(step, Some(FollowerStep::Skip(_)));
         let has_failed = step.is_some_and(|step| match step {
             FollowerStep::Append(batches) => {
+                let batches = usage::fitting_batches(state, partition, batches);
                 !append_copy(state, partition, Copied::from_wire(batches, answer.appended_ms))
             }
             other => !self.take_step(state, doubts, partition, other),

@@ -4,6 +4,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
+use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, TopicId};
@@ -188,6 +190,26 @@ pub(crate) fn room_of_follower(state: &State, partition: &PartitionId) -> Replic
         None if is_ahead() => ReplicaRoom::Short,
         None => ReplicaRoom::Enough,
     }
+}
+
+/// The first of these batches, as many as a follower should copy at once, and at least one. It fetches the others again.
+pub(crate) fn fitting_batches(state: &State, partition: &PartitionId, batches: Bytes) -> Bytes {
+    let bytes_max = usize::try_from(space(state).copy_bytes_max()).unwrap_or(usize::MAX);
+    // A full volume takes only what fits into room that the log holds.
+    if batches.len() <= bytes_max
+        || state.volume.is_offset_store(partition)
+        || state.volume.level().level >= DiskLevel::ReadOnly
+    {
+        return batches;
+    }
+    let mut end = 0;
+    for (header, _) in iter_batches(&batches).map_while(Result::ok) {
+        if end > 0 && end + header.size_bytes > bytes_max {
+            return batches.slice(..end);
+        }
+        end += header.size_bytes;
+    }
+    batches
 }
 
 fn capacity_bytes(state: &State) -> u64 {
