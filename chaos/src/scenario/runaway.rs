@@ -9,6 +9,7 @@ use super::Scenario;
 use super::bars::{Bar, EVERY_PARTITION, Without};
 use super::run::{Run, TOPIC, millis};
 use crate::cluster::Topology;
+use crate::copies;
 use crate::rig::{Filesystem, VolumeSpec};
 use crate::workload::{Library, LoadSpec};
 
@@ -58,9 +59,10 @@ async fn flood(run: &mut Run) -> anyhow::Result<()> {
     let alerts = first_alerts(run).await?;
     run.expect(alerts == [format!("{RUNAWAY_CODE} topic {FLOOD}")], || format!("the alerts are {alerts:?}"));
     run.pause(2.0).await;
-    let taken = run.loads[FLOODING].acked();
+    let stopped_at = flood_records(run).await?;
     run.pause(8.0).await;
-    run.expect(run.loads[FLOODING].acked() == taken, || "the flood goes on without room".to_owned());
+    let (stored, taken) = (flood_records(run).await?, run.loads[FLOODING].acked());
+    run.expect(stored == stopped_at, || format!("the flood goes on from {stopped_at} to {stored} records"));
     let later = first_alerts(run).await?;
     run.expect(later == alerts, || format!("the alerts became {later:?}"));
     judge_small_topic(run, from);
@@ -80,6 +82,17 @@ async fn flood(run: &mut Run) -> anyhow::Result<()> {
         run.until(Duration::from_secs(60), |run| kafka.iter().all(|load| run.loads[*load].finished())).await;
     run.expect(ended.is_some(), || "a Kafka client waits for answers 60 s after its last record".to_owned());
     Ok(())
+}
+
+/// Number of the flood's records on all nodes. Its client may report acknowledgements seconds late.
+async fn flood_records(run: &Run) -> anyhow::Result<u64> {
+    let mut records = 0;
+    for spu in 1..=3 {
+        for partition in 0..3 {
+            records += copies::offsets(&run.client, spu, FLOOD, partition).await?.log_end;
+        }
+    }
+    Ok(records)
 }
 
 /// Waits for the alert of a fault. Returns the code and the subject of each.
