@@ -8,6 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "common",
         "control",
         "metadata",
+        "moves",
         "peer",
         "raft",
         "spu",

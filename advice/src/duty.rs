@@ -27,7 +27,9 @@ pub async fn set(
         SpuDuty::Draining => ("drain", "draining"),
         SpuDuty::Offline => ("take offline", "took offline"),
     };
-    let of = |verb: &str| format!("{verb} storage node {id}, which was {}", words::duty(before));
+    let lacking = if duty == SpuDuty::Draining && dry_run { missing_room(client, id).await } else { None };
+    let lacking = lacking.map(|text| format!("; {text}")).unwrap_or_default();
+    let of = |verb: &str| format!("{verb} storage node {id}, which was {}{lacking}", words::duty(before));
     let back = match before {
         _ if before == duty => None,
         SpuDuty::Serving => Some("online"),
@@ -37,6 +39,12 @@ pub async fn set(
     };
     let undo = back.map(|verb| format!("plimsoll spu {verb} {id}").into()).into_iter().collect();
     Ok(Told { would: of(would), done: of(done), deletes: None, undo })
+}
+
+/// Tells how much room a drain of this node lacks. `None` if it lacks none, or if the controllers are too old to say.
+pub async fn missing_room(client: &Client, id: SpuId) -> Option<String> {
+    let summary = client.admin().plan_drain(id).await.ok()?.summary?;
+    summary.shortfalls.iter().find(|it| it.missing_bytes > 0).map(crate::moves::shortfall)
 }
 
 /// Replicas that are still on a draining node.

@@ -3,7 +3,7 @@
 //!
 //! This crate prints nothing and reads no file.
 //!
-//! Start at [`health::examine`]. Changes are in [`alter`], [`reclaim`], [`reset`] and [`duty`]; each has a dry run.
+//! Start at [`health::examine`]. Changes are in [`alter`], [`reclaim`], [`reset`], [`duty`] and [`moves`]; each has a dry run.
 
 pub mod alter;
 pub mod cleaning;
@@ -17,6 +17,7 @@ pub mod holds;
 pub mod lags;
 pub mod limits;
 pub mod loss;
+pub mod moves;
 pub mod place;
 mod plan;
 pub mod reclaim;

@@ -54,6 +54,7 @@ mod login;
 mod metadata;
 #[cfg(test)]
 mod mock;
+mod moves;
 mod node;
 mod online;
 mod operations;
@@ -121,6 +122,7 @@ pub use words::ids::{
     ClusterId, Compression, ControllerId, Host, Invalid, LeaderEpoch, MetadataVersion, Offset, PartitionId,
     SpuId, TlsFiles, TopicId, VolumeId,
 };
+pub use words::moves::{ListMovesResponse, MoveStatus, MoveSummary};
 pub use words::quotas::Quota;
 pub use words::topics::{
     AddReplicasResponse, AlterTopicRequest, CleanupPolicy, ElectLeaderResponse, ElectionCandidate,

@@ -101,7 +101,7 @@ impl Admin {
     ///
     /// # Errors
     /// `UNKNOWN_TOPIC`, `UNKNOWN_PARTITION`, `INVALID_ARGUMENT`: correct the request. `NO_PLACEMENT`: a node
-    /// has no volume at level normal. `EXPECTATION_FAILED`: the partition is already moving; cancel that move
+    /// has no volume with room for the replica. `EXPECTATION_FAILED`: the partition is already moving; cancel that move
     /// first.
     pub async fn reassign(
         &self,
@@ -115,7 +115,7 @@ impl Admin {
             partition,
             to: to.into_iter().map(|spu| spu.0).collect(),
             dry_run,
-            cancel: false,
+            ..Default::default()
         };
         Ok(self.send_reassign(request).await?.r#move)
     }
@@ -130,7 +130,10 @@ impl Admin {
         self.send_reassign(request).await.map(drop)
     }
 
-    async fn send_reassign(&self, request: v1::ReassignRequest) -> Result<v1::ReassignResponse, AdminError> {
+    pub(crate) async fn send_reassign(
+        &self,
+        request: v1::ReassignRequest,
+    ) -> Result<v1::ReassignResponse, AdminError> {
         let dry_run = request.dry_run;
         let answer = self
             .call(&mut false, move |mut admin| {

@@ -44,6 +44,8 @@ service!(AdminService(v1::admin_client::AdminClient<Channel>) {
     set_spu_duty(SetSpuDutyRequest) -> SetSpuDutyResponse;
     reassign(ReassignRequest) -> ReassignResponse;
     relieve(RelieveRequest) -> RelieveResponse;
+    list_moves(ListMovesRequest) -> ListMovesResponse;
+    pause_moves(PauseMovesRequest) -> PauseMovesResponse;
     elect_leader(ElectLeaderRequest) -> ElectLeaderResponse;
     change_controller(ChangeControllerRequest) -> ChangeControllerResponse;
     remove_spu(RemoveSpuRequest) -> RemoveSpuResponse;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_advice::groups::{self, Described};
+use plimsoll_advice::moves::MovePlan;
 use plimsoll_advice::words::hex;
 use plimsoll_client::{Client, GroupInfo, Invalid, TransactionInfo};
 use plimsoll_host::Host;
@@ -57,6 +58,7 @@ pub(crate) struct Session {
     groups: Recent<Answer<Vec<GroupInfo>>>,
     described: Recent<Answer<Described>>,
     transactions: Recent<Answer<Vec<TransactionInfo>>>,
+    moves: Recent<Answer<MovePlan>>,
 }
 
 impl Session {
@@ -73,6 +75,7 @@ impl Session {
             groups: Recent::new(host),
             described: Recent::new(host),
             transactions: Recent::new(host),
+            moves: Recent::new(host),
         }
     }
 
@@ -101,6 +104,14 @@ impl Session {
         self.transactions.get("", |_| in_time(self.host.clone(), ask)).await
     }
 
+    pub(crate) async fn moves(&self) -> Arc<Answer<MovePlan>> {
+        let client = self.client.clone();
+        let ask = async move {
+            client.admin().list_moves().await.map(|listed| MovePlan::of(&client.metadata(), listed))
+        };
+        self.moves.get("", |_| in_time(self.host.clone(), ask)).await
+    }
+
     /// Makes the next page ask the cluster, after a change.
     pub(crate) fn forget(&self) {
         self.look.forget();
@@ -108,6 +119,7 @@ impl Session {
         self.volumes.forget();
         self.groups.forget();
         self.described.forget();
+        self.moves.forget();
     }
 }
 

@@ -28,7 +28,8 @@ use crate::raft_runtime::{
     DataDir, DataDirError, Identity, RaftHandle, RaftSettings, StartError, recall, start,
 };
 use crate::session::{
-    AdminService, ControlService, MetadataService, Notices, SessionSettings, Shared, decide, notify,
+    AdminService, ControlService, MetadataService, Notices, SessionSettings, Shared, decide, move_replicas,
+    notify,
 };
 
 /// Time that open streams have to end when the controller stops.
@@ -211,6 +212,8 @@ impl Controller {
         let gate = Gate::new(&host, access_of(raft.clone()));
         let peers = peer_service.into_server(vantage);
         let serve = serve(shared.clone(), gate, peers, health, listener, stopped);
+        let planning = shared.clone();
+        host.tasks.spawn_thread("planner", move || Box::pin(move_replicas(planning)));
         let tasks = vec![
             health_task,
             host.tasks.spawn("notify", notify(shared.clone())),

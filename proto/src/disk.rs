@@ -24,7 +24,15 @@ impl v1::VolumeFacts {
     pub const KNOWN_NONCES_MAX: usize = 8;
 }
 
+impl v1::ProcessFacts {
+    /// Largest number of unreachable leaders that a node names.
+    pub const UNREACHABLE_MAX: usize = 64;
+}
+
 impl v1::ReplicaReport {
+    /// Largest number of reports in one heartbeat.
+    pub const PER_HEARTBEAT_MAX: usize = 512;
+
     /// Reports a replica whose log the node could not open yet. Nobody knows its end, so it may have more
     /// records than any other replica, or fewer.
     pub fn unopened(partition: &PartitionId) -> Self {

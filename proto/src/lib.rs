@@ -20,6 +20,7 @@ pub mod image;
 pub mod invalid;
 pub mod listeners;
 pub mod methods;
+mod moves;
 pub mod parts;
 pub mod quota;
 pub mod reasons;

@@ -234,8 +234,10 @@ mod tests {
             cache_lost: true,
             lost_end: true,
             is_damaged: true,
+            volume_id: vec![1; 16].into(),
+            bytes: u64::MAX,
         };
-        for (replicas, parts) in [(0, 1), (60_000, 1), (120_000, 6)] {
+        for (replicas, parts) in [(0, 1), (45_000, 1), (120_000, 6)] {
             let request = v1::RegisterRequest {
                 spu_id: 3,
                 replicas: vec![replica.clone(); replicas],

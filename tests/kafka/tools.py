@@ -123,6 +123,30 @@ def reassignment(tools: Tools) -> None:
     tools.run("leader-election --election-type preferred --all-topic-partitions")
 
 
+def log_directories(tools: Tools) -> None:
+    cluster, second = tools.cluster, tools.cluster.folder / "second"
+    tools.run("topics --create --topic relocated --replica-assignment 3:1")
+    cluster.plimsoll("produce", "relocated", stdin="one\ntwo\n")
+    second.mkdir()
+    cluster.stop("spu-3")
+    cluster.start_node(2, "--data-dir", str(second))
+    cluster.wait_until_online()
+    plan = cluster.folder / "directories.json"
+    move = f"reassign-partitions --reassignment-json-file {plan}"
+
+    def write_plan(directory: str) -> None:
+        target = {"topic": "relocated", "partition": 0, "replicas": [3, 1], "log_dirs": [directory, "any"]}
+        plan.write_text(json.dumps({"version": 1, "partitions": [target]}))
+
+    write_plan("/nowhere")
+    tools.run(f"{move} --execute", "Failed to alter dir", fails=True)
+    write_plan(str(second))
+    tools.run(f"{move} --execute", "Successfully started moving log directory")
+    until("the end of the move", lambda: "relocated-0-3 completed" in tools.run(f"{move} --verify"))
+    assert len(list(second.glob("partitions/*/*.log"))) >= 1
+    assert cluster.plimsoll("consume", "relocated", "--from", "earliest", "--until-end") == "one\ntwo\n"
+
+
 def offsets_and_logs(tools: Tools) -> None:
     tools.cluster.plimsoll("topic", "create", "read")
     tools.cluster.plimsoll("produce", "read", stdin="a\nb\nc\n")
@@ -167,6 +191,7 @@ CASES: tuple[Callable[[Tools], None], ...] = (
     topic_settings,
     node_settings,
     reassignment,
+    log_directories,
     offsets_and_logs,
     transactions,
     the_cluster,

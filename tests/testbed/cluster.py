@@ -101,8 +101,8 @@ class Cluster:
             command = [str(self.binary), *args, *self._voters, *self._tls_flags, "--data-dir", str(data)]
             self.running[name] = subprocess.Popen(command, stdout=log, stderr=log, env=clean_environment())
 
-    def start_node(self, node: int) -> None:
-        args = ["spu", "run", "--id", str(node + 1)]
+    def start_node(self, node: int, *flags: str) -> None:
+        args = ["spu", "run", "--id", str(node + 1), *flags]
         args += ["--listen", self.listen[node], "--kafka-listen", self.kafka[node], *self.node_flags]
         # A test of librdkafka wants these names.
         args += ["--rack", f"RACK{node + 1}", "--default-partitions", str(self.partitions)]

@@ -307,6 +307,31 @@ codes! {
         effect "None now. But after the loss of a node, the others have no room for all its replicas."
         remedy "Add a node or disks, or shorten retention."
         next "plimsoll disk";
+    MoveStalled "MOVE_STALLED" Degraded
+        cause "A move of replicas has copied nothing for 30 s."
+        effect "The partition keeps its old replicas. The controllers cancel a move of their own and choose another target. A move that an operator began waits for its target as long as rebuild_after says."
+        remedy "Start the target or make room on it, or cancel the move (`plimsoll partition reassign TOPIC/INDEX --cancel`)."
+        next "plimsoll partition moves";
+    NoRoomToMove "NO_ROOM_TO_MOVE" Degraded
+        cause "Replicas should leave a drained or lost node, but no other node can take them: it has the partition already, or would come too near to its marks."
+        effect "The replicas that fit have moved. The drain does not end, or the partitions keep a copy less."
+        remedy "Add a node or a disk, or shorten retention. The moves then go on by themselves."
+        next "plimsoll partition moves";
+    MovesPaused "MOVES_PAUSED" Note
+        cause "An operator has paused the moves that the controllers begin by themselves."
+        effect "No replica leaves a full disk, a dead node or a drained node."
+        remedy "Resume the moves when the work is done."
+        next "plimsoll partition resume-moves";
+    RackShared "RACK_SHARED" Degraded
+        cause "Two replicas of a partition are in one rack, although another rack has none."
+        effect "The loss of that rack takes both, and may stop the partition."
+        remedy "The controllers move one of them as soon as the other rack has a node with room. If somebody has chosen the nodes, move it by hand, or release the partition (`plimsoll partition release TOPIC/INDEX`)."
+        next "plimsoll partition moves";
+    FewRacks "FEW_RACKS" Note
+        cause "Two replicas of a partition are in one rack, because the cluster has fewer racks than the partition has replicas."
+        effect "The loss of that rack takes both, and may stop the partition."
+        remedy "Add a node in another rack, or mute this note."
+        next "plimsoll spu list";
     ClocksDiffer "CLOCKS_DIFFER" Degraded
         cause "The wall clock of a machine differs by more than 5 minutes from most others."
         effect "The machine writes wrong dates. Records still expire at the right time. But if half of the clocks or more are wrong when all nodes start, no records expire until the clocks agree."

@@ -131,6 +131,8 @@ pub(super) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
     partitions(picture, &mut found);
     super::hidden::look(picture, &mut found);
     super::few_copies::look(picture, &mut found);
+    super::moves::look(picture, &mut found);
+    super::moves::racks(picture, &mut found);
     compaction::not_started(picture, &mut found);
     headroom(picture, &mut found);
     found.findings()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use plimsoll_client::{Cleaning, CleaningOfLog, CleaningWait, TopicConfig, VolumeCleaning};
 use plimsoll_proto::v1::{
     ControllerStatus, DamagedReplica, HeldSpace, MemoryLevel, MendingStop, OpenTransaction, ProcessFacts,
-    ReplicaAssignment, RunawayTopic, SpaceHold, SpuInfo, StoppedReplica,
+    ReplicaAssignment, RunawayTopic, Shortfall, SpaceHold, SpuInfo, StalledMove, StoppedReplica,
 };
 
 use super::*;
@@ -95,6 +95,12 @@ impl World {
 
     fn info(&mut self) -> &mut SpuInfo {
         self.status.spus[0].info.as_mut().expect("made with one")
+    }
+
+    fn racks(&mut self, racks: &[&str]) {
+        for (spu, rack) in self.status.spus.iter_mut().zip(racks) {
+            spu.info.as_mut().expect("made with one").rack = (*rack).to_owned();
+        }
     }
 
     fn facts(&mut self) -> &mut VolumeFacts {
@@ -222,6 +228,22 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             w.partition().replicas.truncate(1);
         }),
         (Code::TopicFewCopies, |w| w.topics[0].config.as_mut().expect("made with one").replicas = 1),
+        (Code::FewRacks, |w| w.racks(&["a", "a"])),
+        (Code::RackShared, |w| {
+            w.status.spus.push(w.status.spus[1].clone());
+            w.status.spus[2].info.as_mut().expect("made with one").spu_id = 3;
+            w.topics[0].config.as_mut().expect("made with one").replicas = 3;
+            w.racks(&["a", "a", "b"]);
+        }),
+        (Code::MovesPaused, |w| w.status.moves.get_or_insert_default().is_paused = true),
+        (Code::MoveStalled, |w| {
+            let stalled = StalledMove { topic_id: vec![9; 16].into(), ..Default::default() };
+            w.status.moves.get_or_insert_default().stalled.push(stalled);
+        }),
+        (Code::NoRoomToMove, |w| {
+            let shortfall = Shortfall { spu_id: 1, replicas: 1, missing_bytes: GIB, ..Default::default() };
+            w.status.moves.get_or_insert_default().shortfalls.push(shortfall);
+        }),
         (Code::ReplicaStopped, |w| stop_replicas(w, 1, 1)),
         (Code::RecordsLost, |w| damage(w, 0, DamagedReplica { lost: true, ..lacking(40, 80) })),
         (Code::ReplicaDamaged, |w| {

@@ -6,6 +6,7 @@ mod echo;
 mod growth;
 mod kafka;
 mod latencies;
+mod moves;
 mod object_store;
 mod operations;
 mod ours;
@@ -42,6 +43,7 @@ pub(crate) fn run(name: &str) -> Result<()> {
         "write-back" => with_workers(2)?.block_on(costs::write_back()),
         "kafka" => with_workers(2)?.block_on(kafka::run()),
         "object-store" => with_workers(2)?.block_on(object_store::run()),
+        "moves" => with_workers(2)?.block_on(moves::run()),
         "growth" => with_workers(2)?.block_on(growth::run()),
         "scale" => with_workers(2)?.block_on(scale::run()),
         "sdk" => with_workers(1)?.block_on(sdk::run()),

@@ -13,6 +13,7 @@ mod drill;
 mod failures;
 mod full_start;
 mod groups;
+mod healing;
 mod hosts;
 mod inodes;
 mod kafka;
@@ -114,6 +115,7 @@ pub fn all() -> Vec<Scenario> {
         certificates::scenarios(),
         scale::scenarios(),
         moves::scenarios(),
+        healing::scenarios(),
         groups::scenarios(),
         pinned::scenarios(),
         upgrade::scenarios(),

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
-use plimsoll_client::VolumeState;
 use plimsoll_proto::v1::{DiskLevel, VolumeFacts};
 
 use super::Scenario;
@@ -18,12 +17,13 @@ pub(super) fn scenarios() -> Vec<Scenario> {
     vec![
         Scenario::new(
             "reassign-near-the-mark",
-            "a replica moves to a node without room for it, the move is cancelled, and the replica moves again",
+            "a replica moves to a node that loses its room, the move is cancelled, and the replica moves again",
             |run| Box::pin(near_the_mark(run)),
         )
         .on(|| Topology { spus: vec![vec![VolumeSpec::of_bytes(96 << 20)]; 4], ..Topology::default() })
         .without(&[
-            (Bar::Detect, "its own catching up fills the disk, at a speed that nobody sets"),
+            (Bar::Detect, "no disk gets full"),
+            (Bar::Recover, "no disk gets full"),
             (Bar::Reroute, "it leads nothing"),
             (Bar::Unaffected, "the leader's disk has room all the time; the flow is watched"),
         ]),
@@ -92,13 +92,16 @@ async fn near_the_mark(run: &mut Run) -> anyhow::Result<()> {
     let told = told.map_or_else(|error| format!("{error:#}"), |_| "taken".to_owned());
     run.expect(told.contains("NO_PLACEMENT"), || format!("a move to a disk at its mark: {told}"));
 
-    // Leave more free space than all marks, also those for disks that fill quickly, but less than the replica
-    // needs.
+    // Leave more free space than all marks, also those for disks that fill quickly, but less than the replica needs.
     filler.give_back(disk.bytes() / 100 * 22)?;
     let room = gets_to(run, target, |facts| facts.level() == DiskLevel::Normal).await?;
     run.expect(room, || format!("with 34 % left spu {target} is short of room, as it says"));
-    run.cluster.command_line(&reassign).await?;
-    stuck(run, target, &before).await;
+    let told = run.cluster.command_line(&reassign).await;
+    let told = told.map_or_else(|error| format!("{error:#}"), |_| "taken".to_owned());
+    run.expect(told.contains("to stay above its marks"), || format!("a move that does not fit: {told}"));
+
+    begin_and_take_room(run, &mut filler, target, &reassign).await?;
+    waits(run, target, &before).await?;
     run.cluster.command_line(&["partition", "reassign", &partition, "--cancel"]).await?;
     let cancelled = run.now();
     let back = moved_to(run, &before, cancelled).await;
@@ -106,12 +109,10 @@ async fn near_the_mark(run: &mut Run) -> anyhow::Result<()> {
     let room = gets_to(run, target, |facts| facts.level() == DiskLevel::Normal).await?;
     run.expect(room, || format!("spu {target} keeps what was called off"));
 
-    run.cluster.command_line(&reassign).await?;
-    stuck(run, target, &before).await;
+    begin_and_take_room(run, &mut filler, target, &reassign).await?;
+    waits(run, target, &before).await?;
     let removed = run.now();
     filler.remove()?;
-    let recover = run.recover_ms(target, removed).await;
-    run.bar(Bar::Recover, recover);
     let moved = moved_to(run, &after, removed).await;
     run.figure("moved_ms", moved, Some(20_000));
     let in_sync = run.in_sync_ms(target, removed).await;
@@ -119,15 +120,39 @@ async fn near_the_mark(run: &mut Run) -> anyhow::Result<()> {
     run.end_episode(target, from).await
 }
 
-/// Checks that the target is full, the other nodes keep their replicas, and records flow.
-async fn stuck(run: &mut Run, target: u32, before: &[u32]) {
-    let full =
-        run.until(Duration::from_secs(20), |run| run.volume_state(target) == VolumeState::WriteOffline);
-    let full = full.await;
-    run.expect(full.is_some(), || format!("spu {target} accepts a replica that it has no room for"));
+/// Begins the move while the target has room for it. Another program takes that room before the target can copy anything.
+async fn begin_and_take_room(
+    run: &mut Run,
+    filler: &mut Filler,
+    target: u32,
+    reassign: &[&str],
+) -> anyhow::Result<()> {
+    let disk = run.cluster.disk(target).clone();
+    let part = disk.bytes() / 100 * 40;
+    filler.give_back(part)?;
+    let has_room = gets_to(run, target, |facts| facts.free_bytes > disk.bytes() / 100 * 65).await?;
+    run.expect(has_room, || format!("spu {target} does not report its room"));
+    run.cluster.spu(target).pause();
+    let begun = run.cluster.command_line(reassign).await;
+    filler.take(part)?;
+    run.cluster.spu(target).go_on();
+    begun.map(drop)
+}
+
+/// Checks that the target stays above its marks, the other nodes keep their replicas, and records flow.
+async fn waits(run: &mut Run, target: u32, before: &[u32]) -> anyhow::Result<()> {
+    let has_copied = gets_to(run, target, |facts| facts.used_bytes > 8 << 20).await?;
+    run.expect(has_copied, || format!("spu {target} copies nothing, although a part fits"));
     run.expect_flow("while a move waits for room").await;
+    run.pause(3.0).await;
+    for facts in run.facts(target).await? {
+        run.expect(facts.free_bytes >= facts.reclaim_enter_bytes, || {
+            format!("the move leaves spu {target} {} bytes", facts.free_bytes)
+        });
+    }
     let now = on(run);
     run.expect(before.iter().all(|spu| now.contains(spu)), || {
         format!("a copy was removed before the new one was complete: {before:?} became {now:?}")
     });
+    Ok(())
 }

@@ -29,6 +29,13 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         )
         .on(hosts)
         .without(NOTHING_FILLS),
+        Scenario::new(
+            "followers-cut-off",
+            "no other node reaches one node; controllers and clients reach it",
+            |run| Box::pin(without_followers(run)),
+        )
+        .on(hosts)
+        .without(NOTHING_FILLS),
         Scenario::new("full-and-cut-off", "one disk is full while another node is cut off", |run| {
             Box::pin(full_and_cut_off(run))
         })
@@ -97,6 +104,21 @@ async fn without_controllers(run: &mut Run) -> anyhow::Result<()> {
         let flows = led.iter().all(|index| run.first_ack(from, |ack| ack.partition == *index).is_some());
         run.expect(flows, || format!("a partition of spu {spu} acknowledges nothing"));
     }
+    heal(run, spu).await
+}
+
+/// The node is alive, but it can commit nothing. It must give way, and lead nothing while the cut lasts.
+async fn without_followers(run: &mut Run) -> anyhow::Result<()> {
+    run.flowing(3, 500, 512).await?;
+    let spu = run.a_leader()?;
+    let (led, cut) = (run.led_by(TOPIC, spu), run.now());
+    let others: Vec<_> = (1..=3).filter(|other| *other != spu).map(Cluster::spu_host).collect();
+    run.cluster.lan()?.separate(&[Cluster::spu_host(spu)], &others)?;
+    run.say(&format!("no other node reaches spu {spu}"));
+    let moved = run.moved_ms(&led, spu, cut, Duration::from_secs(40)).await;
+    run.figure("replaced_ms", moved, Some(16_000));
+    let returned = run.until(Duration::from_secs(10), |run| !run.led_by(TOPIC, spu).is_empty()).await;
+    run.expect(returned.is_none(), || format!("spu {spu} leads again, although no node reaches it"));
     heal(run, spu).await
 }
 

@@ -19,7 +19,7 @@ const FOLLOW_PAUSE: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1000;
 
 /// Kinds of events, as the controllers name them.
-const KINDS: [&str; 22] = [
+const KINDS: [&str; 24] = [
     "cluster_restored",
     "controllers_changed",
     "feature_level_raised",
@@ -27,11 +27,13 @@ const KINDS: [&str; 22] = [
     "leader_changed",
     "mark_lowered",
     "mark_restored",
+    "moves_state",
     "object_store_state",
     "partitions_added",
     "reassignment_cancelled",
     "reassignment_finished",
     "reassignment_started",
+    "replica_relocated",
     "spu_duty",
     "spu_registered",
     "spu_removed",

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use plimsoll_advice::moves::cause;
 use plimsoll_client::{Admin, Reason, SpuId, TopicInfo};
 use plimsoll_host::Host;
 use plimsoll_proto::v1::{MoveCause, PartitionInfo, PartitionMove, ReplicaAssignment};
@@ -114,15 +115,6 @@ fn way_back(topic: &str, partition: &PartitionInfo) -> Option<Moved> {
         to: spus(&moving.from),
         cause: cause(moving.cause()),
     })
-}
-
-fn cause(cause: MoveCause) -> &'static str {
-    match cause {
-        MoveCause::Unspecified => "unknown",
-        MoveCause::Asked => "asked",
-        MoveCause::Drain => "drain",
-        MoveCause::Relief => "relief",
-    }
 }
 
 pub(crate) async fn reassign(args: ReassignArgs, host: &Host) -> Outcome {

@@ -5,8 +5,7 @@ use plimsoll_client::TopicInfo;
 use plimsoll_host::Host;
 use serde::Serialize;
 
-use crate::commands::elect;
-use crate::commands::moves;
+use crate::commands::{elect, move_plan, moves, placing};
 use crate::connect::ConnectArgs;
 use crate::exit::Outcome;
 use crate::known;
@@ -16,8 +15,18 @@ use crate::output::{ShowArgs, print, table};
 pub(crate) enum PartitionCommand {
     /// Lists partitions with their leaders and replicas
     List(ListArgs),
-    /// Moves a partition to other nodes, without losing a copy
+    /// Shows the moves that run or are planned, with their reasons, their progress and the remaining time
+    Moves(move_plan::MovesArgs),
+    /// Stops the controllers from beginning moves by themselves
+    PauseMoves(move_plan::PauseArgs),
+    /// Lets the controllers begin moves again
+    ResumeMoves(move_plan::PauseArgs),
+    /// Moves a partition to other nodes, without losing a copy; it then counts as placed by hand
     Reassign(moves::ReassignArgs),
+    /// Moves a replica to another volume of its node; the partition then counts as placed by hand
+    Relocate(placing::RelocateArgs),
+    /// Lets the controllers move a partition again that was placed by hand
+    Release(placing::ReleaseArgs),
     /// Moves replicas away from volumes that are short of space
     Relief(moves::ReliefArgs),
     /// Elects a leader; first shows the records of each replica, and the records that its election would lose
@@ -50,12 +59,18 @@ struct Row {
     leader_epoch: u32,
     replicas: Vec<u32>,
     in_sync: Vec<u32>,
+    placed_by_hand: bool,
 }
 
 pub(crate) async fn run(command: PartitionCommand, host: &Host) -> Outcome {
     match command {
         PartitionCommand::List(args) => list(args, host).await,
         PartitionCommand::Reassign(args) => moves::reassign(args, host).await,
+        PartitionCommand::Moves(args) => move_plan::show(args, host).await,
+        PartitionCommand::PauseMoves(args) => move_plan::pause(args, true, host).await,
+        PartitionCommand::ResumeMoves(args) => move_plan::pause(args, false, host).await,
+        PartitionCommand::Relocate(args) => placing::relocate(args, host).await,
+        PartitionCommand::Release(args) => placing::release(args, host).await,
         PartitionCommand::Relief(args) => moves::relief(args, host).await,
         PartitionCommand::Elect(args) => elect::elect(args, host).await,
     }
@@ -78,7 +93,7 @@ async fn list(args: ListArgs, host: &Host) -> Outcome {
                     format!("{}/{}", row.topic, row.partition),
                     row.leader.map_or_else(|| "none".to_owned(), |leader| leader.to_string()),
                     row.leader_epoch.to_string(),
-                    ids(&row.replicas),
+                    ids(&row.replicas) + if row.placed_by_hand { " (by hand)" } else { "" },
                     ids(&row.in_sync),
                 ]
             })
@@ -96,6 +111,7 @@ fn rows(topic: &TopicInfo) -> Vec<Row> {
         leader_epoch: partition.leader_epoch,
         replicas: partition.replicas.iter().map(|replica| replica.spu_id).collect(),
         in_sync: partition.in_sync.clone(),
+        placed_by_hand: partition.is_placed_by_hand,
     };
     topic.partitions.iter().map(row).collect()
 }

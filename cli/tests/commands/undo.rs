@@ -77,6 +77,9 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
         (format!("partition reassign t/0 --to {leader}"), true),
         // If the node leads already, there is nothing to undo.
         (format!("partition elect t/0 --to {leader}"), false),
+        ("partition pause-moves".to_owned(), true),
+        ("partition resume-moves".to_owned(), false),
+        ("partition release t/0".to_owned(), false),
         ("partition relief".to_owned(), false),
         ("partition relief --cancel".to_owned(), false),
         ("retention set t --for 1h".to_owned(), true),
@@ -114,6 +117,8 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
     assert!(all.remove("disk replace"));
     // They need the files of a stopped server: `tests/tests/operating/restores.rs` and `exports.rs` have some.
     assert!(all.remove("cluster restore") && all.remove("log export"));
+    // It needs a node with two volumes: `tests/tests/operating/healing.rs` has one.
+    assert!(all.remove("partition relocate"));
     // It needs an open transaction: `transactions.rs` has one.
     assert!(all.remove("transaction abort"));
     // It needs a receiver of alerts: `tests/tests/alerts` has some.

@@ -10,6 +10,7 @@ pub(crate) mod disks;
 pub(crate) mod errors;
 pub(crate) mod groups;
 pub(crate) mod ids;
+pub(crate) mod moves;
 pub(crate) mod quotas;
 pub(crate) mod topics;
 pub(crate) mod transactions;

@@ -21,6 +21,8 @@ pub(crate) enum Kind {
     Delete,
     Reset,
     Drain,
+    Pause,
+    Resume,
 }
 
 impl Kind {
@@ -32,6 +34,8 @@ impl Kind {
             Self::Delete => "Delete the topic",
             Self::Reset => "Reset the group",
             Self::Drain => "Drain the node",
+            Self::Pause => "Pause the moves",
+            Self::Resume => "Resume the moves",
         }
     }
 }
@@ -91,6 +95,7 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
             (format!("Reset group {}", line(&fields.group)), Some(inputs), links::group(&fields.group))
         }
         Kind::Drain => (format!("Drain node {spu}"), None, "/cluster".to_owned()),
+        Kind::Pause | Kind::Resume => (kind.verb().to_owned(), None, "/cluster".to_owned()),
     };
     let inputs = html! {
         @if let Some(inputs) = inputs { form.card.stack id="inputs" { (inputs) p { button { "Show the dry run" } } } }

@@ -6,7 +6,7 @@ use plimsoll_advice::reclaim::{Chosen, Plan, committed_for};
 use plimsoll_advice::reset::{Wanted, reset};
 use plimsoll_advice::typed::Typed;
 use plimsoll_advice::words::pressure_name;
-use plimsoll_advice::{Told, given, limits, loss};
+use plimsoll_advice::{Told, given, limits, loss, moves};
 use plimsoll_client::{AlterTopicRequest, Client, OnPressure, SpuDuty, SpuId, TopicId};
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::topic::altered;
@@ -26,6 +26,8 @@ enum Action {
     Delete(String),
     Reset(Wanted),
     Drain(SpuId),
+    /// False resumes the moves.
+    Pause(bool),
 }
 
 pub(super) struct Order {
@@ -104,6 +106,8 @@ impl Order {
                 (Action::Reset(Wanted { group, topic, partitions: Vec::new(), to }), command)
             }
             Kind::Drain => (Action::Drain(SpuId(*spu)), Typed::new("spu drain", &[&spu.to_string()])),
+            Kind::Pause => (Action::Pause(true), Typed::new("partition pause-moves", &[])),
+            Kind::Resume => (Action::Pause(false), Typed::new("partition resume-moves", &[])),
         };
         Ok(Some(Self { action, command, topic_id: client.topic_id(topic) }))
     }
@@ -123,6 +127,10 @@ impl Order {
                 Ok(Outcome { told, warnings: Vec::new() })
             }
             Action::Drain(spu) => Box::pin(drain(&session.client, *spu, dry_run)).await,
+            Action::Pause(is_paused) => {
+                let told = Box::pin(moves::pause(&session.client, *is_paused, dry_run)).await?;
+                Ok(Outcome { told, warnings: Vec::new() })
+            }
         }
     }
 }
@@ -195,10 +203,13 @@ async fn delete(session: &Session, topic: &str, dry_run: bool) -> Answer<Outcome
 async fn drain(client: &Client, spu: SpuId, dry_run: bool) -> Answer<Outcome> {
     let left = Left::of(&client.metadata(), spu);
     let mut told = duty::set(client, spu, SpuDuty::Draining, false, dry_run).await?;
-    told.would
-        .push_str(&format!(", and move {} to other nodes", counted(left.all - left.stuck.len(), "replica")));
+    let (first, lacking) =
+        told.would.split_once("; ").map_or((told.would.as_str(), None), |(first, rest)| (first, Some(rest)));
+    let lacking = lacking.map(|text| format!("{}.", crate::text::capital(text)));
+    told.would =
+        format!("{first}, and move {} to other nodes", counted(left.all - left.stuck.len(), "replica"));
     let stuck = counted(left.stuck.len(), "replica");
     let stuck =
         (!left.stuck.is_empty()).then(|| format!("No other node can take {stuck}. Add a node to move them."));
-    Ok(Outcome { told, warnings: stuck.into_iter().collect() })
+    Ok(Outcome { told, warnings: stuck.into_iter().chain(lacking).collect() })
 }

@@ -3,18 +3,17 @@
 use axum::response::Response;
 use maud::{Markup, html};
 use plimsoll_advice::health::Code;
+use plimsoll_advice::moves::MovePlan;
 use plimsoll_advice::words::{self, hex, span};
-use plimsoll_client::{
-    AlertState, ControllerStatus, ListAlertsResponse, MetadataImage, ReplicaAssignment, SpuDuty, SpuState,
-    TransactionInfo,
-};
+use plimsoll_client::{AlertState, ControllerStatus, ListAlertsResponse, SpuDuty, SpuState, TransactionInfo};
+use plimsoll_host::config::ByteSize;
 
 use crate::figures::Figures;
 use crate::layout::{Page, Section};
 use crate::links;
-use crate::parts::{ROWS_MAX, Tone, UNKNOWN, listed, table, tag};
+use crate::parts::{ROWS_MAX, Tone, UNKNOWN, table, tag};
 use crate::session::Answer;
-use crate::text::{last_word, line};
+use crate::text::{capital, last_word, line};
 use crate::visit::Visit;
 
 pub(crate) async fn show(visit: Visit) -> Response {
@@ -23,7 +22,7 @@ pub(crate) async fn show(visit: Visit) -> Response {
 
 async fn page(visit: &Visit) -> Answer<Page> {
     let figures = visit.figures()?;
-    let open = visit.session.open_transactions().await;
+    let (open, plan) = tokio::join!(visit.session.open_transactions(), visit.session.moves());
     let body = html! {
         h1 { "Cluster" }
         p.dim.path { (hex(&figures.status.cluster_id)) " \u{b7} feature level " (figures.status.feature_level.max(1)) }
@@ -34,7 +33,10 @@ async fn page(visit: &Visit) -> Answer<Page> {
                 @for controller in &figures.status.controllers { (controller_row(controller, figures.is_led())) }
             }))
         }
-        section { h2 { "Moves of replicas" } (moves(&visit.session.client.metadata())) }
+        section {
+            h2 { "Moves of replicas" }
+            @match &*plan { Ok(plan) => (moves(visit, plan)), Err(problem) => (problem.notice()), }
+        }
         section {
             h2 { "Open transactions" }
             @match &*open { Ok(open) => (transactions(open, visit.now_ms())), Err(problem) => (problem.notice()), }
@@ -105,22 +107,29 @@ fn controller_row(controller: &ControllerStatus, is_led: bool) -> Markup {
     }
 }
 
-fn moves(image: &MetadataImage) -> Markup {
-    let nodes = |replicas: &[ReplicaAssignment]| listed(replicas.iter().map(|replica| replica.spu_id));
-    let partitions =
-        image.topics.values().flat_map(|topic| topic.partitions.iter().map(move |it| (&topic.name, it)));
-    let rows = partitions.filter_map(|(topic, partition)| {
-        let moving = partition.reassignment.as_ref()?;
-        Some(html! {
-            tr id={ "move-" (topic) ":" (partition.index) } {
-                td.name { a href=(links::topic(topic)) { (topic) "/" (partition.index) } }
-                td { (nodes(&moving.from)) }
-                td { (nodes(&moving.to)) }
-                td { (last_word(moving.cause().as_str_name())) }
+fn moves(visit: &Visit, plan: &MovePlan) -> Markup {
+    let places = |places: &[String]| html! { @for place in places { div { (line(place)) } } };
+    let rows = plan.moves.iter().enumerate().map(|(number, it)| {
+        html! {
+            tr id={ "move-" (number) } {
+                td.name { a href=(links::topic(&it.topic)) { (it.topic) "/" (it.partition) } }
+                td.path { (places(&it.from)) }
+                td.path { (places(&it.to)) }
+                td { (ByteSize(it.bytes)) }
+                td.name { (line(&it.progress())) }
+                td.name { (line(&it.reason)) }
             }
-        })
+        }
     });
-    some("moves", &["Partition", "From nodes", "To nodes", "Cause"], rows, "No replica is moving.")
+    let (link, verb) = if plan.paused { ("/change/resume", "Resume") } else { ("/change/pause", "Pause") };
+    html! {
+        p id="moves-summary" {
+            (capital(&plan.headline())) ". "
+            @if visit.may_change() { a href=(link) { (verb) " automatic moves" } }
+        }
+        @for shortfall in &plan.shortfalls { p.notice.warn { (capital(shortfall)) "." } }
+        @if !plan.moves.is_empty() { (some("moves", &["Partition", "From", "To", "Size", "Progress", "Why"], rows, "")) }
+    }
 }
 
 fn transactions(open: &[TransactionInfo], now_ms: u64) -> Markup {

@@ -181,6 +181,8 @@ impl Applying<'_> {
             Change::CancelReassignment(change) => self.cancel_reassignment(change),
             Change::SetControllers(change) => self.set_controllers(change),
             Change::NoteRunaway(change) => super::runaways::apply(self, change),
+            Change::PauseMoves(change) => super::steering::pause(self, *change),
+            Change::ReleasePartition(change) => super::steering::release(self, change),
             Change::NoteLoan(change) => self.note_loan(change),
             Change::NoteHoldings(change) => self.note_holdings(change),
             Change::RemoveSpu(change) => self.remove_spu(change),
@@ -233,6 +235,21 @@ impl Applying<'_> {
 
     fn set_in_sync(&mut self, change: &v1::SetInSync) -> Result<Effect, Mismatch> {
         let (id, next) = self.state.with_in_sync(change)?;
+        let before = self.state.partition(id).map(Partition::places).unwrap_or_default();
+        for (spu, volume) in next.places().into_iter().filter(|place| !before.contains(place)) {
+            let (kind, topic_id) = ("replica_relocated".to_owned(), id.topic_id.to_bytes());
+            let to = self.state.volume(spu, volume).map(|volume| volume.path.clone()).unwrap_or_default();
+            let (spu_id, volume_id, partition) = (spu.0, volume.to_bytes(), id.index);
+            self.event(v1::ClusterEvent {
+                kind,
+                topic_id,
+                partition,
+                spu_id,
+                volume_id,
+                to,
+                ..Default::default()
+            });
+        }
         self.store_partition(id, next, &change.reason);
         Ok(Effect::Done)
     }

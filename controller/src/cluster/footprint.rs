@@ -23,8 +23,8 @@ const NODE: usize = 160;
 const VOLUME: usize = 128 + 1024;
 /// The key and the id of a topic.
 const TOPIC: usize = 64;
-/// The leader, the epochs, and the heads of the sets.
-const PARTITION: usize = 54;
+/// The leader, the epochs, the heads of the sets, and the note of a placement by hand.
+const PARTITION: usize = 57;
 /// A volume, without the id of its node.
 const PLACE: usize = 21;
 /// The report of a lost page cache, without the id of its node.
@@ -73,6 +73,8 @@ impl Growth {
             | Change::FinishReassignment(_)
             | Change::CancelReassignment(_)
             | Change::SetControllers(_)
+            | Change::PauseMoves(_)
+            | Change::ReleasePartition(_)
             | Change::NoteLoan(_)
             | Change::NoteHoldings(_)
             | Change::RemoveSpu(_)
@@ -103,6 +105,7 @@ pub fn footprint(state: &ClusterState) -> u64 {
         controllers: _,
         event_counts: _,
         maintenance: _,
+        moves_paused: _,
         object_store: _,
     } = state;
     let bytes = COUNTERS
@@ -163,6 +166,7 @@ fn of_partition(partition: &Partition) -> usize {
         partition_epoch: _,
         lossy_epoch: _,
         remote: _,
+        is_placed_by_hand: _,
     } = partition;
     // The id is in the place, in the report, among the incomplete replicas, and in one of the three sets.
     let of_replica =

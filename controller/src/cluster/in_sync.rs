@@ -30,7 +30,22 @@ impl ClusterState {
             Mismatch::StalePartitionEpoch,
         )?;
         let mut next = partition.clone();
-        next.in_sync = self.checked_members(self.rules(id), partition, &change.in_sync)?;
+        let (future, present): (Vec<_>, Vec<_>) = change
+            .in_sync
+            .iter()
+            .partition(|member| partition.future_volume(SpuId(member.spu_id).twin()).is_some());
+        next.in_sync = self.checked_members(self.rules(id), partition, &present)?;
+        for member in &future {
+            let spu = SpuId(member.spu_id).twin();
+            let volume = partition.future_volume(spu).ok_or(Mismatch::IneligibleMember)?;
+            expect(
+                self.incarnation(spu) == Some(Incarnation(member.incarnation)),
+                Mismatch::StaleIncarnation,
+            )?;
+            expect(self.takes_part(spu, volume) && !change.fence, Mismatch::IneligibleMember)?;
+            next.relocate(spu, volume);
+            next.in_sync.insert(spu);
+        }
         expect(next.in_sync.contains(&leader.0), Mismatch::IneligibleMember)?;
         if change.fence {
             expect(next.in_sync == partition.in_sync, Mismatch::Malformed)?;
@@ -44,7 +59,12 @@ impl ClusterState {
         next.former.clear();
         election::remember_eligible(self.min_in_sync(id), partition, &mut next);
         expect(next != *partition, Mismatch::Unchanged)?;
-        Ok((id, election::raise_epochs(partition, self.settled(id, &next))))
+        let mut next = election::raise_epochs(partition, self.settled(id, &next));
+        if !future.is_empty() {
+            // The leader must forget what it knew of the old log.
+            next.leader_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(1));
+        }
+        Ok((id, next))
     }
 
     /// Returns the entry after which `change` can no longer be applied; `None` if `change` can never be
@@ -76,7 +96,7 @@ impl ClusterState {
         &self,
         rules: election::Rules,
         partition: &Partition,
-        members: &[v1::InSyncMember],
+        members: &[&v1::InSyncMember],
     ) -> Result<BTreeSet<SpuId>, Mismatch> {
         let is_short = u32::try_from(partition.in_sync.len()).is_ok_and(|count| count < rules.min_in_sync);
         let takes_full = is_short && self.feature_level.has(Feature::Transactions);

@@ -35,6 +35,7 @@ mod removal;
 mod restore;
 mod runaways;
 mod state;
+mod steering;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -50,11 +51,13 @@ pub use feature_level::{RULES_VERSION, level_of, rules_of};
 pub use footprint::{Growth, footprint};
 pub use maintenance::{Maintenance, WINDOWS_MAX};
 pub use node::{Duty, Spu, SpuState, Volume, VolumeState};
-pub use partition::{CacheLoss, MoveCause, Partition, Reassignment, Replica, Topic};
+pub use partition::{CacheLoss, MoveCause, Partition, Reassignment, Replica, Topic, assignments};
 pub use planned_moves::PlannedMove;
 pub use plimsoll_proto::topic::{ConfigError, PARTITIONS_MAX, REPLICAS_MAX, altered, with_defaults};
+pub use reassignment::may_call_off;
 pub use records::CorruptState;
 pub use registration::NOT_DECLARED;
 pub use remote::{changes_remote, object_store};
 pub use runaways::{RunawayNote, hide_topic, runaway_noted_by};
 pub use state::{ClusterState, EVENTS_MAX, LeaderlessCounts};
+pub use steering::moves_are_paused;

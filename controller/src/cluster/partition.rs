@@ -37,7 +37,7 @@ pub struct Replica {
 pub struct Reassignment {
     /// Replicas after the move, in order of preference.
     pub to: Vec<(SpuId, VolumeId)>,
-    /// Replicas before the move.
+    /// Replicas before the move. A future replica that has taken over stands here in the place of the old one.
     pub from: Vec<(SpuId, VolumeId)>,
     /// Reason for the move.
     pub cause: MoveCause,
@@ -54,6 +54,12 @@ pub enum MoveCause {
     Drain,
     /// A volume is short of room.
     Relief,
+    /// A node or a volume has been away for a long time.
+    Rebuild,
+    /// Two replicas share a rack.
+    Racks,
+    /// The volumes are used unevenly, or will be.
+    Balance,
 }
 
 impl MoveCause {
@@ -63,6 +69,9 @@ impl MoveCause {
             Self::Asked => v1::MoveCause::Asked,
             Self::Drain => v1::MoveCause::Drain,
             Self::Relief => v1::MoveCause::Relief,
+            Self::Rebuild => v1::MoveCause::Rebuild,
+            Self::Racks => v1::MoveCause::Racks,
+            Self::Balance => v1::MoveCause::Balance,
         }
     }
 
@@ -73,6 +82,9 @@ impl MoveCause {
             v1::MoveCause::Asked => Some(Self::Asked),
             v1::MoveCause::Drain => Some(Self::Drain),
             v1::MoveCause::Relief => Some(Self::Relief),
+            v1::MoveCause::Rebuild => Some(Self::Rebuild),
+            v1::MoveCause::Racks => Some(Self::Racks),
+            v1::MoveCause::Balance => Some(Self::Balance),
         }
     }
 
@@ -82,12 +94,15 @@ impl MoveCause {
             Self::Asked => "asked for",
             Self::Drain => "its node is drained",
             Self::Relief => "its volume is short of room",
+            Self::Rebuild => "its node or volume is lost",
+            Self::Racks => "two replicas share a rack",
+            Self::Balance => "the volumes are used unevenly",
         }
     }
 }
 
 /// Converts replicas to their wire format.
-pub(super) fn assignments(places: &[(SpuId, VolumeId)]) -> Vec<v1::ReplicaAssignment> {
+pub fn assignments(places: &[(SpuId, VolumeId)]) -> Vec<v1::ReplicaAssignment> {
     places
         .iter()
         .map(|(spu, volume)| v1::ReplicaAssignment { spu_id: spu.0, volume_id: volume.to_bytes() })
@@ -126,6 +141,8 @@ pub struct Partition {
     pub reassignment: Option<Reassignment>,
     /// The records in the object store. A change of them raises no epoch.
     pub remote: Option<Box<v1::RemoteLog>>,
+    /// True if somebody has chosen its nodes.
+    pub is_placed_by_hand: bool,
 }
 
 impl Partition {
@@ -179,6 +196,7 @@ impl Partition {
             former: self.former.iter().map(|spu| spu.0).collect(),
             lossy_epoch: self.lossy_epoch.0,
             remote: self.remote.clone(),
+            is_placed_by_hand: self.is_placed_by_hand,
             incomplete: self
                 .replicas
                 .iter()

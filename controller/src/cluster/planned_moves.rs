@@ -18,7 +18,7 @@ pub struct PlannedMove {
     pub epoch: LeaderEpoch,
     /// The present leader.
     pub from: SpuId,
-    /// The next leader.
+    /// The next leader, or the [twin](SpuId::twin) of the present one if its future replica takes over.
     pub to: SpuId,
 }
 
@@ -46,7 +46,12 @@ impl ClusterState {
     fn planned_move(&self, id: PartitionId, next: &Partition, after: &Self) -> Option<PlannedMove> {
         let before = self.partition(id)?;
         let ((from, run), to) = (before.leader?, next.leader_spu()?);
-        let replica = before.replica(from).filter(|_| from != to)?;
+        let replica = before.replica(from)?;
+        let to = if from != to {
+            to
+        } else {
+            next.replica(to).filter(|new| new.volume != replica.volume)?.spu.twin()
+        };
         let volume = after.volume(from, replica.volume).map(|volume| &volume.state);
         // A node that an operator takes offline still runs.
         let runs = self.spu_state(from).is_live()

@@ -8,9 +8,13 @@
 //! Adding replicas begins a new leader epoch. A leader uses what it knows of a follower within one epoch
 //! only. So a report about a replica that the node held earlier and has deleted can't be taken for one about
 //! its new replica.
+//!
+//! A node that stays may get another volume. It then fills a future replica there, which takes over with the entry that
+//! would add it to the in-sync set (`docs/rfcs/0052-moves-within-a-node.md`).
 
 use std::collections::BTreeSet;
 
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::v1;
 
@@ -22,18 +26,78 @@ use super::partition::{MoveCause, Partition, Reassignment, Replica};
 use super::state::ClusterState;
 use crate::election;
 
+impl Partition {
+    /// The volume of the node's future replica, if it has one.
+    pub fn future_volume(&self, spu: SpuId) -> Option<VolumeId> {
+        let (_, volume) = self.reassignment.as_ref()?.to.iter().find(|(other, _)| *other == spu)?;
+        (self.replica(spu)?.volume != *volume).then_some(*volume)
+    }
+
+    /// The places of all logs: the replicas, and the future ones.
+    pub fn logs(&self) -> impl Iterator<Item = (SpuId, VolumeId)> {
+        let logs = |replica: &Replica| {
+            [Some(replica.volume), self.future_volume(replica.spu)].map(|it| Some((replica.spu, it?)))
+        };
+        self.replicas.iter().flat_map(logs).flatten()
+    }
+
+    /// True if the partition has a log on this volume.
+    pub fn has_log_at(&self, place: (SpuId, VolumeId)) -> bool {
+        self.logs().any(|log| log == place)
+    }
+
+    /// True if the running move has added the replica of this node.
+    pub fn is_added(&self, spu: SpuId) -> bool {
+        self.reassignment.as_ref().is_some_and(|moving| moving.from.iter().all(|(old, _)| *old != spu))
+    }
+
+    /// True if the running move still fills the log at this place, which is one of its targets.
+    pub fn is_arriving(&self, (spu, _): (SpuId, VolumeId)) -> bool {
+        self.future_volume(spu).is_some() || (self.is_added(spu) && !self.in_sync.contains(&spu))
+    }
+
+    /// The targets that the running move still fills.
+    pub fn arriving(&self) -> impl Iterator<Item = (SpuId, VolumeId)> {
+        self.reassignment
+            .iter()
+            .flat_map(|moving| &moving.to)
+            .copied()
+            .filter(|place| self.is_arriving(*place))
+    }
+
+    /// Lets the future replica of a node take the place of its present one. The old log is then deleted, so a cancelled move
+    /// keeps the new one.
+    pub(super) fn relocate(&mut self, spu: SpuId, volume: VolumeId) {
+        self.replicas
+            .iter_mut()
+            .filter(|replica| replica.spu == spu)
+            .for_each(|replica| replica.volume = volume);
+        let from = self.reassignment.iter_mut().flat_map(|moving| &mut moving.from);
+        from.filter(|(old, _)| *old == spu).for_each(|place| place.1 = volume);
+    }
+}
+
 impl ClusterState {
-    /// True if the old replicas may leave: every new replica is in sync and enough of them can be written.
+    /// True if the old replicas may leave: every new replica is in sync and enough of them can be written. From feature
+    /// level 9 on it is also enough if each replica that leaves is replaced by a fit one, unless that takes the in-sync set
+    /// below its minimum.
     pub fn may_finish(&self, min_in_sync: u32, partition: &Partition) -> bool {
         let Some(moving) = &partition.reassignment else { return false };
         let led = partition.leader_spu().is_some_and(|leader| self.spu_state(leader).is_live());
         let in_sync = moving.to.iter().all(|(spu, _)| partition.in_sync.contains(spu));
-        let fit = moving.to.iter().filter(|(spu, volume)| {
+        let is_fit = |(spu, volume): &&(SpuId, VolumeId)| {
             self.spu_state(*spu).is_live()
                 && self.is_writable(*spu, *volume)
                 && partition.replica(*spu).is_some_and(|replica| replica.cache_lost.is_none())
-        });
-        led && in_sync && fit.count() >= usize::try_from(min_in_sync).unwrap_or(usize::MAX).max(1)
+        };
+        let minimum = usize::try_from(min_in_sync).unwrap_or(usize::MAX).max(1);
+        let are_enough = in_sync && moving.to.iter().filter(is_fit).count() >= minimum;
+        let staying = moving.to.iter().filter(|(spu, _)| partition.in_sync.contains(spu)).count();
+        let replaces_all = self.feature_level.has(Feature::SelfHealing)
+            && moving.to.len() >= moving.from.len()
+            && staying >= partition.in_sync.len().min(minimum)
+            && moving.to.iter().filter(|(spu, _)| partition.is_added(*spu)).all(|place| is_fit(&place));
+        led && partition.arriving().next().is_none() && (are_enough || replaces_all)
     }
 
     /// True if the committed state allows new replicas on this volume. Free space is not considered here.
@@ -42,6 +106,11 @@ impl ClusterState {
             && self.duty(spu) == Duty::Serving
             && self.is_writable(spu, volume)
     }
+}
+
+/// True if an entry could cancel the move of this partition.
+pub fn may_call_off(state: &ClusterState, partition: &Partition) -> bool {
+    called_off(state, partition).is_ok()
 }
 
 /// Returns the partition without the replicas that its move added.
@@ -75,10 +144,21 @@ impl Applying<'_> {
     pub(super) fn start_reassignment(&mut self, change: &v1::StartReassignment) -> Result<Effect, Mismatch> {
         let (id, partition) = self.at_epoch(&change.topic_id, change.partition, change.partition_epoch)?;
         let cause = MoveCause::from_wire(change.cause()).ok_or(Mismatch::Malformed)?;
-        expect(partition.reassignment.is_none(), Mismatch::MoveUnderWay)?;
+        let heals = self.state.feature_level.has(Feature::SelfHealing);
+        expect(heals || cause <= MoveCause::Relief, Mismatch::UnknownRules)?;
+        let running = partition.reassignment.as_ref();
+        let keeps_nodes = |moving: &Reassignment| {
+            moving.to.iter().map(|(spu, _)| spu.0).eq(change.to.iter().map(|it| it.spu_id))
+        };
+        expect(
+            running.is_none_or(|moving| heals && cause == MoveCause::Asked && keeps_nodes(moving)),
+            Mismatch::MoveUnderWay,
+        )?;
         let to = self.checked_places(id, partition, &change.to)?;
-        let from = partition.places();
-        expect(from != to, Mismatch::Unchanged)?;
+        let from = running.map_or_else(|| partition.places(), |moving| moving.from.clone());
+        expect(running.is_none_or(|moving| moving.to != to), Mismatch::MoveUnderWay)?;
+        expect(running.is_some() || from != to, Mismatch::Unchanged)?;
+        let has_new_log = to.iter().any(|place| !partition.has_log_at(*place));
         let mut next = partition.clone();
         let added: Vec<_> = to.iter().filter(|(spu, _)| !partition.is_on(*spu)).copied().collect();
         next.replicas.extend(added.iter().map(|(spu, volume)| Replica {
@@ -88,7 +168,7 @@ impl Applying<'_> {
         }));
         next.reassignment = Some(Reassignment { to, from, cause, since_index: self.index });
         let mut next = election::raise_epochs(partition, self.state.settled(id, &next));
-        if !added.is_empty() {
+        if has_new_log {
             next.leader_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(1));
         }
         self.store_move(id, next, "reassignment_started", cause.name());
@@ -105,6 +185,8 @@ impl Applying<'_> {
         expect(self.state.may_finish(minimum, partition), Mismatch::NotInSyncYet)?;
         let mut next = with_replicas(partition, &moving.to);
         next.reassignment = None;
+        next.is_placed_by_hand |=
+            moving.cause == MoveCause::Asked && self.state.feature_level.has(Feature::SelfHealing);
         let next = election::raise_epochs(partition, self.state.settled(id, &next));
         self.store_move(id, next, "reassignment_finished", moving.cause.name());
         self.follow_partitions(id.topic_id);
@@ -134,8 +216,7 @@ impl Applying<'_> {
         Ok((id, partition))
     }
 
-    /// Checks the wanted replicas. A replica that stays keeps its volume; a new one needs a node and a volume
-    /// that may hold new replicas.
+    /// Checks the wanted replicas. Each new log needs a node and a volume that may hold new replicas.
     fn checked_places(
         &self,
         id: PartitionId,
@@ -151,10 +232,11 @@ impl Applying<'_> {
             let spu = SpuId(assignment.spu_id);
             let volume = VolumeId::from_slice(&assignment.volume_id).map_err(|_| Mismatch::Malformed)?;
             expect(seen.insert(spu), Mismatch::Malformed)?;
-            let fit = match partition.replica(spu) {
-                Some(replica) => replica.volume == volume,
-                None => self.state.may_hold_new(spu, volume),
-            };
+            // The id of a future replica must not be that of a node.
+            let may_relocate =
+                self.state.feature_level.has(Feature::SelfHealing) && self.state.spu(spu.twin()).is_none();
+            let fit = partition.has_log_at((spu, volume))
+                || (self.state.may_hold_new(spu, volume) && (!partition.is_on(spu) || may_relocate));
             expect(fit, Mismatch::PlacementChanged)?;
             places.push((spu, volume));
         }

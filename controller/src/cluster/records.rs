@@ -84,6 +84,8 @@ struct CountersRecord {
     maintenance: Option<v1::SetMaintenance>,
     #[prost(message, optional, tag = "11")]
     object_store: Option<v1::ObjectStoreInfo>,
+    #[prost(bool, tag = "12")]
+    moves_paused: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -290,6 +292,7 @@ impl ClusterState {
             event_counts: self.event_counts(),
             maintenance: self.maintenance.to_wire(),
             object_store: self.object_store.clone(),
+            moves_paused: self.moves_paused,
         })
     }
 
@@ -311,6 +314,7 @@ impl ClusterState {
         self.next_producer_id = record.next_producer_id;
         self.no_ops = record.no_ops;
         self.object_store = record.object_store;
+        self.moves_paused = record.moves_paused;
         self.maintenance = Maintenance::from_wire(record.maintenance);
         self.event_counts = record.event_counts.into_iter().map(|count| (count.kind, count.total)).collect();
         Ok(())
@@ -421,6 +425,7 @@ fn partition_from(info: &v1::PartitionInfo) -> Result<Partition, CorruptState> {
         partition_epoch: PartitionEpoch(info.partition_epoch),
         lossy_epoch: LeaderEpoch(info.lossy_epoch),
         remote: info.remote.clone(),
+        is_placed_by_hand: info.is_placed_by_hand,
         reassignment,
     })
 }

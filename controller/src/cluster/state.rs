@@ -41,6 +41,7 @@ pub struct ClusterState {
     /// of a missing topic only if this list names it.
     pub(super) deleted: VecDeque<(u64, TopicId)>,
     pub(super) maintenance: Maintenance,
+    pub(super) moves_paused: bool,
     pub(super) quotas: Arc<Quotas>,
     pub(super) access: Arc<Access>,
     pub(super) object_store: Option<v1::ObjectStoreInfo>,

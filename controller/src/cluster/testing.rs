@@ -39,6 +39,11 @@ impl Cluster {
         cluster
     }
 
+    /// Lets the rules of another feature level apply.
+    pub(crate) fn set_level(&mut self, level: plimsoll_proto::feature::FeatureLevel) {
+        self.state.feature_level = level;
+    }
+
     /// Also checks that the entry keeps within the room that its kind may take.
     pub(crate) fn apply(&mut self, change: Change) -> Applied {
         self.index += 1;
@@ -208,6 +213,7 @@ pub(crate) fn topic(name: &str, id: TopicId, replicas: &[&[u32]], min_in_sync: u
             .iter()
             .map(|spu| v1::ReplicaAssignment { spu_id: *spu, volume_id: volume(*spu).to_bytes() })
             .collect(),
+        is_by_hand: false,
     };
     Change::CreateTopic(v1::CreateTopicEntry {
         topic_id: id.to_bytes(),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, TopicId, TopicName};
 use plimsoll_proto::topic::check;
 use plimsoll_proto::v1::{self, FlushPolicy};
@@ -23,7 +24,7 @@ impl Applying<'_> {
         let partitions = change
             .partitions
             .iter()
-            .map(|placement| self.new_partition(&config, &placement.replicas))
+            .map(|placement| self.new_partition(&config, placement))
             .collect::<Result<Vec<_>, _>>()?;
         self.event(v1::ClusterEvent {
             kind: "topic_created".to_owned(),
@@ -42,10 +43,10 @@ impl Applying<'_> {
     pub(super) fn new_partition(
         &self,
         config: &v1::TopicConfig,
-        placement: &[v1::ReplicaAssignment],
+        placement: &v1::PartitionPlacement,
     ) -> Result<Partition, Mismatch> {
-        expect(u32::try_from(placement.len()) == Ok(config.replicas), Mismatch::Malformed)?;
-        let replicas = self.state.new_replicas(placement)?;
+        expect(u32::try_from(placement.replicas.len()) == Ok(config.replicas), Mismatch::Malformed)?;
+        let replicas = self.state.new_replicas(&placement.replicas)?;
         let fit = replicas.iter().filter(|replica| self.state.takes_part(replica.spu, replica.volume));
         let in_sync: BTreeSet<_> = fit.map(|replica| replica.spu).collect();
         expect(!in_sync.is_empty(), Mismatch::PlacementChanged)?;
@@ -60,6 +61,7 @@ impl Applying<'_> {
             lossy_epoch: LeaderEpoch(0),
             reassignment: None,
             remote: None,
+            is_placed_by_hand: placement.is_by_hand && self.state.feature_level.has(Feature::SelfHealing),
         };
         let settled = election::settle(self.state, config, &partition);
         Ok(election::raise_epochs(&partition, settled))

@@ -61,7 +61,7 @@ impl Applying<'_> {
         let new = change
             .partitions
             .iter()
-            .map(|placement| self.new_partition(&config, &placement.replicas))
+            .map(|placement| self.new_partition(&config, placement))
             .collect::<Result<Vec<_>, _>>()?;
         if let Some(topic) = self.state.topics.get_mut(&id) {
             let topic = Arc::make_mut(topic);

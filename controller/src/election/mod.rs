@@ -25,9 +25,11 @@
 mod damaged;
 mod eligible;
 mod former;
+mod reach;
 mod risk;
 mod slow_return;
 
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, SpuId, VolumeId};
 use plimsoll_proto::v1;
 
@@ -36,6 +38,7 @@ use crate::cluster::{CacheLoss, ClusterState, Duty, Partition, Replica, SpuState
 pub use damaged::{leave_damaged, leave_short};
 pub use eligible::remember_eligible;
 pub use former::{longest_log, remember_former, waits_for_former};
+pub use reach::Reach;
 pub use risk::{Candidates, at_risk, candidates, is_clean};
 pub use slow_return::{LeaderMove, VolumeLevels, next_leader_moves};
 
@@ -277,7 +280,15 @@ fn dismiss_members(state: &ClusterState, rules: Rules, partition: &mut Partition
             partition.in_sync.remove(&replica.spu);
         }
     }
-    for replica in partition.replicas.iter().rev().filter(|replica| Some(replica.spu) != leader) {
+    let mut followers: Vec<_> =
+        partition.replicas.iter().rev().filter(|replica| Some(replica.spu) != leader).collect();
+    // A member that a move is about to remove must not push out one that stays.
+    if let Some(moving) = &partition.reassignment
+        && state.feature_level().has(Feature::SelfHealing)
+    {
+        followers.sort_by_key(|replica| moving.to.iter().any(|(spu, _)| *spu == replica.spu));
+    }
+    for replica in followers {
         let slow = match volume(replica) {
             Some(VolumeState::WriteOffline { .. }) => !rules.in_reserve,
             Some(VolumeState::Stalled { .. }) => true,

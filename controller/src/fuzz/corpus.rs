@@ -132,6 +132,7 @@ fn change(index: u64) -> Vec<u8> {
             }),
             partitions: vec![v1::PartitionPlacement {
                 replicas: vec![v1::ReplicaAssignment { spu_id: 1, volume_id: vec![1; 16].into() }],
+                is_by_hand: false,
             }],
             ..Default::default()
         }),

@@ -315,9 +315,8 @@ fn a_short_lived_node_causes_no_election_and_gets_no_replica() {
         world.beating.push((4, 0));
         for _ in 0..5 {
             world.run_to(world.now + 500);
-            let (targets, _) = crate::placement::targets(&world.cluster.state, &facts_of_all(&world.cluster));
-            assert!(targets.iter().all(|target| target.spu != SpuId(4)), "younger than 3 s");
-            assert_eq!(targets.len(), 3);
+            let ready = crate::placement::ready_nodes(&world.cluster.state, &facts_of_all(&world.cluster));
+            assert_eq!(ready, [1, 2, 3].map(SpuId).into(), "the fourth is younger than 3 s");
         }
         world.close(4);
         world.now += 10;

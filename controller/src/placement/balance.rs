@@ -1,59 +1,156 @@
-//! Plans moves that even out the numbers of replicas, above all after a node was added. Pure.
+//! Evens out the use of the volumes: first their bytes, then their numbers of replicas.
 //!
-//! Each move lowers a difference of at least two replicas, so the moves come to an end. A replica never goes to a volume with less
-//! free space, because relief would soon move it back.
+//! A step for bytes brings a volume nearer to a band around the mean use, and takes none out of it. A step for numbers keeps
+//! both volumes in the inner half of the band. So no step undoes another one.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use plimsoll_proto::ids::{SpuId, TopicId};
+use plimsoll_proto::ids::TopicId;
 
-use super::{Facts, Move, Target, targets};
-use crate::cluster::{ClusterState, MoveCause, Partition};
+use super::draft::Aim;
+use super::plan::Planning;
+use super::volume::Volume;
 
-/// Plans one move from a volume with many replicas to one with few. `None` if no move would help.
-pub fn balance(state: &ClusterState, facts: &Facts) -> Option<Move> {
-    let (mut fullest, _) = targets(state, facts);
-    fullest.sort_by_key(|target| Reverse(target.replicas));
-    let pairs = fullest.iter().rev().flat_map(|to| fullest.iter().map(move |from| (from, to)));
-    let mut uneven = pairs.filter(|(from, to)| from.replicas >= to.replicas + 2 && to.weight >= from.weight);
-    uneven.find_map(|(from, to)| between(state, from, to))
+/// Most steps in one plan. Only one of them runs at a time.
+const STEPS_MAX: usize = 256;
+/// A volume that is used completely, in the unit of [`Volume::share`].
+const WHOLE: u128 = 1 << 32;
+
+/// The uses that count as even: the mean, and a tenth of a volume to each side.
+#[derive(Clone, Copy)]
+struct Band {
+    mean: u128,
+    width: u128,
+}
+
+impl Band {
+    fn of<'a>(volumes: impl Iterator<Item = &'a Volume>) -> Self {
+        let add = |(expected, usable), it: &Volume| {
+            (expected + u128::from(it.expected), usable + u128::from(it.usable))
+        };
+        let (expected, usable) = volumes.fold((0, 0), add);
+        let mean = (expected << 32) / usable.max(1);
+        Self { mean, width: mean.max(WHOLE) / 10 }
+    }
+
+    fn has(self, used: u128) -> bool {
+        used.abs_diff(self.mean) <= self.width
+    }
+
+    fn inner_half(self) -> Self {
+        Self { width: self.width / 2, ..self }
+    }
+
+    /// Bytes between the use of the volume and the mean.
+    fn distance(self, volume: &Volume) -> u64 {
+        let bytes = used(volume).abs_diff(self.mean).saturating_mul(volume.usable.into()) >> 32;
+        u64::try_from(bytes).unwrap_or(u64::MAX)
+    }
+}
+
+fn used(volume: &Volume) -> u128 {
+    volume.share(volume.expected)
+}
+
+/// The uses of the source and the target after a step of this size.
+fn used_after([source, target]: [&Volume; 2], bytes: u64) -> [u128; 2] {
+    [source.share(source.expected.saturating_sub(bytes)), target.share(target.expected.saturating_add(bytes))]
+}
+
+/// The measure by which volumes are ordered.
+type Load = fn(&Volume) -> u128;
+/// Chooses the partition for a step between two volumes.
+type Choice = fn(&Planning<'_>, Band, (usize, usize)) -> Option<usize>;
+
+pub(super) fn balance(planning: &mut Planning<'_>) {
+    let draft = &planning.draft;
+    let mut ready: Vec<usize> = (0..draft.held.len()).filter(|at| draft.volume(*at).is_ready()).collect();
+    let band = Band::of(ready.iter().map(|at| draft.volume(*at)));
+    let rules: [(Load, Choice); 2] =
+        [(used, for_bytes), (|volume| volume.share(volume.replicas << 20), for_numbers)];
+    for (load, choose) in rules {
+        let mut barren = BTreeSet::new();
+        while planning.draft.plan.steps.len() < STEPS_MAX {
+            ready.sort_by_key(|at| load(planning.draft.volume(*at)));
+            let mut pairs =
+                (0..ready.len()).flat_map(|low| (low + 1..ready.len()).rev().map(move |high| (high, low)));
+            let step = pairs.find_map(|(high, low)| {
+                let pair = Some((ready[high], ready[low])).filter(|pair| !barren.contains(pair))?;
+                let part = choose(planning, band, pair);
+                barren.extend(part.is_none().then_some(pair));
+                Some((part?, pair))
+            });
+            let Some((part, pair)) = step else { break };
+            planning.draft.step(part, pair, Aim::Balance);
+        }
+    }
+}
+
+/// The partitions on the source that may go to the target.
+fn movable<'a>(
+    planning: &'a Planning<'_>,
+    (from, to): (usize, usize),
+    suits: impl Fn(u64) -> bool + 'a,
+) -> impl Iterator<Item = usize> {
+    planning.draft.held[from].iter().copied().filter(move |at| {
+        let part = planning.draft.part(*at);
+        planning.is_at_rest(part)
+            && !part.in_reserve
+            && suits(part.expected)
+            && planning.allows((*at, &planning.draft.others(*at, from)), (from, to), Aim::Balance)
+    })
+}
+
+/// Takes the partition that comes nearest to evening out one of the two volumes.
+fn for_bytes(planning: &Planning<'_>, band: Band, (from, to): (usize, usize)) -> Option<usize> {
+    let volumes @ [source, target] = [from, to].map(|at| planning.draft.volume(at));
+    if used(source) <= band.mean
+        || used(target) >= band.mean
+        || (band.has(used(source)) && band.has(used(target)))
+    {
+        return None;
+    }
+    // If one large replica causes the difference, the small ones beside it can't make up for it.
+    let least = (source.expected / source.replicas.max(1) / 4).max(1);
+    let suits = |bytes| {
+        let [source_after, target_after] = used_after(volumes, bytes);
+        bytes >= least
+            && source_after + band.width >= band.mean
+            && target_after <= band.mean + band.width
+            && keeps_room(target, bytes)
+    };
+    let wanted = band.distance(source).min(band.distance(target));
+    movable(planning, (from, to), suits).min_by_key(|at| planning.draft.part(*at).expected.abs_diff(wanted))
 }
 
 /// Takes a partition of the topic that is spread most unevenly over the two volumes. So a new node gets a part of each topic.
-fn between(state: &ClusterState, from: &Target, to: &Target) -> Option<Move> {
-    let is_on = |partition: &Partition, target: &Target| {
-        partition.replica(target.spu).is_some_and(|replica| replica.volume == target.volume)
-    };
-    let mut surplus = BTreeMap::<TopicId, i64>::new();
-    for (id, _, partition) in state.partitions() {
-        *surplus.entry(id.topic_id).or_default() +=
-            i64::from(is_on(partition, from)) - i64::from(is_on(partition, to));
+fn for_numbers(planning: &Planning<'_>, band: Band, (from, to): (usize, usize)) -> Option<usize> {
+    let draft = &planning.draft;
+    let volumes @ [source, target] = [from, to].map(|at| draft.volume(at));
+    // Both products are numbers of replicas for each usable byte.
+    let [many, few] = [target.usable, source.usable]
+        .map(|other| move |replicas: u64| u128::from(replicas) * u128::from(other));
+    let is_uneven = source.replicas > 0
+        && 4 * few(target.replicas) < 3 * many(source.replicas)
+        && few(target.replicas + 1) <= many(source.replicas - 1) + many(source.replicas - 1) / 16;
+    if !is_uneven || !volumes.into_iter().all(|volume| band.has(used(volume))) {
+        return None;
     }
-    let movable = state.partitions().filter(|(_, _, partition)| {
-        is_on(partition, from)
-            && !partition.is_on(to.spu)
-            && is_calm(partition)
-            && keeps_racks(state, partition, from, to)
-    });
-    let (id, _, partition) = movable.min_by_key(|(id, ..)| Reverse(surplus[&id.topic_id]))?;
-    let places = partition.places();
-    let moved =
-        places.iter().map(|place| if place.0 == from.spu { (to.spu, to.volume) } else { *place }).collect();
-    // The operator has asked for these moves with a setting.
-    Some(Move { partition: id, from: places, to: moved, cause: MoveCause::Asked })
-}
-
-fn is_calm(partition: &Partition) -> bool {
-    partition.reassignment.is_none() && partition.in_sync.len() == partition.replicas.len()
-}
-
-/// True if the partition is on as many racks after the move as before.
-fn keeps_racks(state: &ClusterState, partition: &Partition, from: &Target, to: &Target) -> bool {
-    let is_in = |spu: SpuId, rack: &str| state.spu(spu).is_some_and(|spu| spu.rack == rack);
-    let is_taken = |rack: &str| {
-        let mut staying = partition.replicas.iter().filter(|replica| replica.spu != from.spu);
-        !rack.is_empty() && staying.any(|replica| is_in(replica.spu, rack))
+    let mut surplus = BTreeMap::<TopicId, i64>::new();
+    for (volume, sign) in [(from, 1), (to, -1)] {
+        draft.held[volume]
+            .iter()
+            .for_each(|at| *surplus.entry(draft.part(*at).id.topic_id).or_default() += sign);
+    }
+    let suits = |bytes| {
+        used_after(volumes, bytes).into_iter().all(|used| band.inner_half().has(used))
+            && keeps_room(target, bytes)
     };
-    !is_taken(&to.rack) || is_taken(&from.rack)
+    movable(planning, (from, to), suits).min_by_key(|at| Reverse(surplus[&draft.part(*at).id.topic_id]))
+}
+
+/// False if the step would give the target more than it can hold, although it had less. The forecast would undo it.
+fn keeps_room(target: &Volume, bytes: u64) -> bool {
+    target.has_lasting_room(bytes) || !target.has_lasting_room(0)
 }

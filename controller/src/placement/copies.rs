@@ -1,48 +1,49 @@
-//! Gives partitions all their replicas, even if too few nodes have room.
+//! Places the replicas of new partitions, and added replicas.
 //!
-//! Pure. Nodes with room come first. The remaining replicas go to the other nodes that serve, and wait there.
+//! Nodes with room come first. If there are too few, the remaining replicas go to the other nodes that serve, and wait there.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::ids::{SpuId, VolumeId};
+use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1;
 
-use super::{Excluded, Facts, NoPlacement, Target, load, nodes, pick, place, targets, weight};
-use crate::cluster::{ClusterState, Duty, Partition, SpuState, Topic, VolumeState};
+use super::Facts;
+use super::draft::Draft;
+use super::layout::Layout;
+use super::targets::{NoPlacement, Readiness, readiness};
+use crate::cluster::{ClusterState, Topic};
 
-/// Prospects of a new replica on a volume, the best first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Readiness {
-    /// The volume has room.
-    Ready,
-    /// The volume takes writes, but is short of room.
-    Tight,
-    /// The volume took writes when it was last heard of. Its node is joining, stopping or silent.
-    Unsure,
-    /// The replica waits for room.
-    Full,
-    /// The replica waits for its node, or for a stalled volume.
-    Away,
-    /// The replica waits until the disk is repaired or replaced.
-    Failed,
-}
-
-/// Places all replicas of new partitions. The first replica of each partition leads.
+/// Places all replicas of new partitions of a topic. The first replica of each partition leads.
 ///
 /// # Errors
 /// [`NoPlacement`] if fewer nodes than replicas are [`assignable`], or if no volume takes writes, so that none could lead.
 pub fn assign(
-    state: &ClusterState,
-    facts: &Facts,
+    layout: Layout,
+    config: &v1::TopicConfig,
     partitions: u32,
-    replicas: u32,
 ) -> Result<Vec<v1::PartitionPlacement>, NoPlacement> {
-    let (candidates, excluded) = candidates(state, facts);
-    if candidates.iter().all(|candidate| candidate.readiness > Readiness::Tight) {
-        return Err(NoPlacement { wanted: replicas, available: 0, excluded });
+    let (wanted, expected) = (config.replicas, layout.expected_of_new(config));
+    let can_lead = layout.volumes.iter().any(|volume| can_lead(volume.readiness));
+    let available = if can_lead { nodes(&layout) } else { 0 };
+    if available < wanted || wanted == 0 {
+        return Err(NoPlacement { wanted, available, excluded: layout.excluded });
     }
-    place(partitions, replicas, candidates, excluded)
+    let mut draft = Draft::of(layout);
+    let mut place_one = |_| {
+        let mut chosen = Vec::new();
+        for _ in 0..wanted {
+            add(&mut draft, &mut chosen, (0, expected), |_, _| true);
+        }
+        // A leadership costs processor time and network, not disk space. So leaderships are spread by the number of replicas.
+        chosen.sort_by_key(|at| {
+            let volume = draft.volume(*at);
+            let led = (u128::from(volume.leaders + 1) << 64) / u128::from(volume.replicas);
+            (volume.readiness, led, volume.load_with(0, draft.layout.nominal), *at)
+        });
+        chosen.first().into_iter().for_each(|first| draft.layout.volumes[*first].leaders += 1);
+        placement(&draft, &chosen)
+    };
+    Ok((0..partitions).map(&mut place_one).collect())
 }
 
 /// Places new partitions on chosen nodes, each replica on the best volume of its node.
@@ -50,39 +51,45 @@ pub fn assign(
 /// # Errors
 /// [`NoPlacement`] if a node may get no replica, or if no node of a partition takes writes, so that none could lead.
 pub fn assign_to(
-    state: &ClusterState,
-    facts: &Facts,
-    chosen: &[v1::PartitionNodes],
+    layout: Layout,
+    config: &v1::TopicConfig,
+    nodes: &[v1::PartitionNodes],
 ) -> Result<Vec<v1::PartitionPlacement>, NoPlacement> {
-    let (mut candidates, excluded) = candidates(state, facts);
-    let all: BTreeSet<SpuId> = candidates.iter().map(|candidate| candidate.spu).collect();
-    let mut placed = Vec::with_capacity(chosen.len());
-    for v1::PartitionNodes { spu_ids } in chosen {
-        let (mut replicas, mut can_lead) = (Vec::new(), false);
+    let expected = layout.expected_of_new(config);
+    let (mut draft, mut placed) = (Draft::of(layout), Vec::with_capacity(nodes.len()));
+    for v1::PartitionNodes { spu_ids } in nodes {
+        let mut chosen = Vec::new();
         for spu_id in spu_ids {
-            let others = all.iter().copied().filter(|spu| spu.0 != *spu_id).collect();
-            let Some(best) = pick(&candidates, &others, &BTreeSet::new()) else { continue };
-            let best = &mut candidates[best];
-            best.replicas += 1;
-            can_lead |= best.readiness <= Readiness::Tight;
-            replicas.push(v1::ReplicaAssignment { spu_id: *spu_id, volume_id: best.volume.to_bytes() });
+            add(&mut draft, &mut chosen, (0, expected), |draft, at| draft.volume(at).place.0.0 == *spu_id);
         }
-        if replicas.len() < spu_ids.len() || !can_lead {
-            let count = |nodes: usize| u32::try_from(nodes).unwrap_or(u32::MAX);
+        let has_leader = chosen.iter().any(|at| can_lead(draft.volume(*at).readiness));
+        if chosen.len() < spu_ids.len() || !has_leader {
             return Err(NoPlacement {
                 wanted: count(spu_ids.len()),
-                available: if can_lead { count(replicas.len()) } else { 0 },
-                excluded: excluded.into_iter().filter(|volume| spu_ids.contains(&volume.spu.0)).collect(),
+                available: if has_leader { count(chosen.len()) } else { 0 },
+                excluded: draft
+                    .layout
+                    .excluded
+                    .into_iter()
+                    .filter(|volume| spu_ids.contains(&volume.spu.0))
+                    .collect(),
             });
         }
-        placed.push(v1::PartitionPlacement { replicas });
+        placed.push(v1::PartitionPlacement { is_by_hand: true, ..placement(&draft, &chosen) });
     }
     Ok(placed)
 }
 
 /// Most replicas that a new partition can get now.
 pub fn assignable(state: &ClusterState, facts: &Facts) -> u32 {
-    nodes(&candidates(state, facts).0)
+    let may_get = |spu, volume| readiness(state, facts, (spu, volume)).is_some();
+    count(
+        state
+            .spus()
+            .iter()
+            .filter(|(spu, node)| node.volumes.keys().any(|volume| may_get(**spu, *volume)))
+            .count(),
+    )
 }
 
 /// For each partition of the topic, places the replicas that it lacks to have `total`.
@@ -90,69 +97,62 @@ pub fn assignable(state: &ClusterState, facts: &Facts) -> u32 {
 /// # Errors
 /// [`NoPlacement`] if too few nodes serve.
 pub fn additions(
-    state: &ClusterState,
-    facts: &Facts,
-    topic: &Topic,
+    layout: Layout,
+    (topic_id, topic): (TopicId, &Topic),
     total: u32,
 ) -> Result<Vec<v1::PartitionPlacement>, NoPlacement> {
-    let (mut candidates, excluded) = candidates(state, facts);
-    let added = topic.partitions.iter().map(|partition| add(state, partition, total, &mut candidates));
-    let added: Option<Vec<_>> = added.collect();
-    added.ok_or_else(|| NoPlacement { wanted: total, available: nodes(&candidates), excluded })
-}
-
-fn add(
-    state: &ClusterState,
-    partition: &Partition,
-    total: u32,
-    candidates: &mut [Target],
-) -> Option<v1::PartitionPlacement> {
-    let mut taken: BTreeSet<SpuId> = partition.replicas.iter().map(|replica| replica.spu).collect();
-    let mut replicas = Vec::new();
-    for _ in 0..partition.lacks(total) {
-        let racks = taken.iter().filter_map(|spu| Some(state.spu(*spu)?.rack.as_str())).collect();
-        let best = pick(candidates, &taken, &racks)?;
-        let best = &mut candidates[best];
-        best.replicas += 1;
-        taken.insert(best.spu);
-        replicas.push(v1::ReplicaAssignment { spu_id: best.spu.0, volume_id: best.volume.to_bytes() });
-    }
-    Some(v1::PartitionPlacement { replicas })
-}
-
-/// Returns all volumes that may be assigned a replica, and the reasons why volumes are not ready.
-fn candidates(state: &ClusterState, facts: &Facts) -> (Vec<Target>, Vec<Excluded>) {
-    let (ready, excluded) = targets(state, facts);
-    let mut all: BTreeMap<_, _> =
-        ready.into_iter().map(|target| ((target.spu, target.volume), target)).collect();
-    let load = load(state);
-    for (spu, node) in state.spus().iter().filter(|(_, node)| node.duty == Duty::Serving) {
-        for (volume, known) in node.volumes.iter().filter(|(volume, _)| state.may_assign(*spu, **volume)) {
-            let place: (SpuId, VolumeId) = (*spu, *volume);
-            let (replicas, leaders) = load.get(&place).copied().unwrap_or_default();
-            all.entry(place).or_insert_with(|| Target {
-                spu: *spu,
-                volume: *volume,
-                rack: node.rack.clone(),
-                weight: facts.get(&place).map_or(1, weight),
-                replicas: replicas.into(),
-                leaders: leaders.into(),
-                readiness: readiness(node.state, &known.state, facts.get(&place)),
-            });
+    let (mut draft, mut placed) = (Draft::of(layout), Vec::new());
+    for (index, partition) in (0..).zip(&topic.partitions) {
+        let size = draft
+            .layout
+            .part(PartitionId { topic_id, index })
+            .map_or((0, 0), |part| (part.bytes, part.expected));
+        let mut chosen: Vec<usize> =
+            partition.places().into_iter().filter_map(|place| draft.layout.index(place)).collect();
+        let had = chosen.len();
+        for _ in 0..partition.lacks(total) {
+            let fits = |draft: &Draft, at| draft.volume(at).is_ready() && draft.volume(at).room >= size.0;
+            if !add(&mut draft, &mut chosen, size, fits) && !add(&mut draft, &mut chosen, size, |_, _| true) {
+                return Err(NoPlacement {
+                    wanted: total,
+                    available: nodes(&draft.layout),
+                    excluded: draft.layout.excluded,
+                });
+            }
         }
+        placed.push(placement(&draft, &chosen[had..]));
     }
-    (all.into_values().collect(), excluded)
+    Ok(placed)
 }
 
-/// Readiness of a volume that is not ready.
-fn readiness(node: SpuState, volume: &VolumeState, facts: Option<&v1::VolumeFacts>) -> Readiness {
-    let level = facts.filter(|facts| !facts.unknown).and_then(|facts| facts.level().known());
-    match (volume, level) {
-        (VolumeState::Failed { .. }, _) | (_, Some(DiskLevel::Failed)) => Readiness::Failed,
-        _ if !node.is_live() => Readiness::Away,
-        (VolumeState::Stalled { .. }, _) => Readiness::Away,
-        (VolumeState::WriteOffline { .. }, _) | (_, Some(DiskLevel::ReadOnly)) => Readiness::Full,
-        (VolumeState::Writable, Some(_)) if node == SpuState::Online => Readiness::Tight,
-        (VolumeState::Writable, _) => Readiness::Unsure,
-    }
+/// Adds the best `allowed` volume to the `chosen` ones, if there is one. `size` has the present and the expected bytes.
+fn add(
+    draft: &mut Draft,
+    chosen: &mut Vec<usize>,
+    size: (u64, u64),
+    allowed: impl Fn(&Draft, usize) -> bool,
+) -> bool {
+    let Some(best) = draft.choose(chosen, size.1, |at| allowed(draft, at)) else { return false };
+    draft.add(best, chosen, size);
+    chosen.push(best);
+    true
+}
+
+fn can_lead(readiness: Option<Readiness>) -> bool {
+    readiness.is_some_and(|readiness| readiness <= Readiness::Tight)
+}
+
+/// Number of nodes that may get a replica.
+fn nodes(layout: &Layout) -> u32 {
+    let open = layout.volumes.iter().filter(|volume| volume.readiness.is_some());
+    count(open.map(|volume| volume.place.0).collect::<BTreeSet<_>>().len())
+}
+
+fn count(number: usize) -> u32 {
+    u32::try_from(number).unwrap_or(u32::MAX)
+}
+
+fn placement(draft: &Draft, volumes: &[usize]) -> v1::PartitionPlacement {
+    let places: Vec<_> = volumes.iter().map(|at| draft.volume(*at).place).collect();
+    v1::PartitionPlacement { replicas: crate::cluster::assignments(&places), is_by_hand: false }
 }

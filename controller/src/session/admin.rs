@@ -8,8 +8,8 @@ use tonic::{Request, Response, Status};
 
 use super::shared::Shared;
 use super::{
-    access, alter, copies, duty, elect, events, feature_level, maintenance, members, metrics, notify,
-    removal, requested_moves, status, topics,
+    access, alter, copies, duty, elect, events, feature_level, maintenance, members, metrics, move_plan,
+    notify, removal, requested_moves, status, topics,
 };
 use crate::cluster::hide_topic;
 
@@ -199,6 +199,21 @@ impl Admin for AdminService {
         request: Request<v1::RelieveRequest>,
     ) -> Result<Response<v1::RelieveResponse>, Status> {
         Ok(Response::new(requested_moves::relieve(&self.shared, request.into_inner()).await?))
+    }
+
+    async fn list_moves(
+        &self,
+        request: Request<v1::ListMovesRequest>,
+    ) -> Result<Response<v1::ListMovesResponse>, Status> {
+        let scope = Permit::of(&request)?.scope();
+        Ok(Response::new(move_plan::list(&self.shared, &scope, request.into_inner()).await?))
+    }
+
+    async fn pause_moves(
+        &self,
+        request: Request<v1::PauseMovesRequest>,
+    ) -> Result<Response<v1::PauseMovesResponse>, Status> {
+        Ok(Response::new(move_plan::pause(&self.shared, request.into_inner()).await?))
     }
 
     async fn change_controller(

@@ -163,8 +163,10 @@ impl ControlService {
             return Err(ErrorDetail::not_written(Reason::UnknownPartition, text));
         };
         let limit = usize::try_from(crate::cluster::REPLICAS_MAX).unwrap_or(usize::MAX);
-        if !(1..=limit).contains(&request.in_sync.len()) {
-            return Err(answer::invalid("an in-sync set must have 1 to 16 members"));
+        if !(1..=2 * limit).contains(&request.in_sync.len()) {
+            return Err(answer::invalid(
+                "an in-sync set must have 1 to 16 members, and their future replicas",
+            ));
         }
         let change = v1::SetInSync {
             topic_id: request.topic_id,
@@ -178,7 +180,8 @@ impl ControlService {
             fence: false,
         };
         // If the leader runs on an old directory, only the members that it calls late have all committed records.
-        let stays = |spu: SpuId| change.in_sync.iter().any(|member| member.spu_id == spu.0);
+        let names = |spu: SpuId| change.in_sync.iter().any(|member| member.spu_id == spu.0);
+        let stays = |spu: SpuId| names(spu) && !names(spu.twin());
         let may_have_more = |spu: SpuId| {
             view.state.spu_state(spu).is_live()
                 && self.shared.facts.may_have_more(spu, id, partition.leader_epoch)

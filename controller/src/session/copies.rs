@@ -23,7 +23,8 @@ pub(super) fn awaits_reports(state: &ClusterState, facts: &Facts, replicas: u32)
         node == SpuState::Joining || node == SpuState::Online && facts.keys().all(|(spu, _)| *spu != id)
     };
     state.spus().iter().any(|(id, spu)| spu.duty == Duty::Serving && is_due(*id, spu.state))
-        && placement::nodes(&placement::targets(state, facts).0) < or_default(state, replicas)
+        && u32::try_from(placement::ready_nodes(state, facts).len())
+            .is_ok_and(|ready| ready < or_default(state, replicas))
 }
 
 /// The refusal of a placement. It names the feature level if that is the obstacle.
@@ -58,8 +59,7 @@ pub(super) async fn add(
         }
         state.feature_level().require(Feature::AddReplicas).map_err(|refusal| *refusal)?;
         none_moves(topic, total)?;
-        let since = shared.host.clock.now().saturating_sub(shared.settings.facts_fresh);
-        let placed = placement::additions(state, &shared.facts.volumes(since), topic, total);
+        let placed = placement::additions(shared.layout(state), (id, topic), total);
         let placed = placed.map_err(|error| no_placement(shared, state, &error))?;
         if request.dry_run {
             return Ok(response(state.version().0));
@@ -129,7 +129,9 @@ mod tests {
         cluster.create_topic(OFFSETS_TOPIC, TOPIC, &[&[1]], 1);
         assert_eq!(offsets_minimum(&cluster.state), None);
         let topic = cluster.state.topic(TOPIC).unwrap();
-        let added = placement::additions(&cluster.state, &Facts::new(), topic, 3).unwrap();
+        let added =
+            placement::additions(placement::testing::layout(&cluster, &Facts::new()), (TOPIC, topic), 3)
+                .unwrap();
         cluster.done(Change::AddReplicas(v1::AddReplicasEntry {
             topic_id: TOPIC.to_bytes(),
             total: 3,

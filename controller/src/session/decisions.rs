@@ -10,11 +10,11 @@ use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::v1::{self, entry::Change};
 use tokio::sync::mpsc;
 
-use super::background_moves::Moving;
 use super::cluster_time::ClusterTime;
 use super::former::FormerElections;
 use super::loans::next_note;
 use super::offsets_topic::OffsetsTopic;
+use super::reach::Reaching;
 use super::shared::{EVENTS_WAITING_MAX, Shared};
 use super::{cluster_time, holdings, probe, runaways, topics};
 use crate::election::{LeaderMove, leave_damaged, leave_short, next_leader_moves};
@@ -55,7 +55,6 @@ async fn lead(shared: &Shared, queue: &mut mpsc::Receiver<(Duration, Event)>) {
     let judge = Judge::new(shared.settings.liveness, now, newest_ms, &view.state);
     shared.judges_in(term);
     let logged = view.state.version().0;
-    let moving = Moving::default();
     let mut turn = Turn {
         shared: shared.clone(),
         judge,
@@ -68,7 +67,7 @@ async fn lead(shared: &Shared, queue: &mut mpsc::Receiver<(Duration, Event)>) {
         holdings_at: now,
         noting_holdings: None,
         offsets: OffsetsTopic::new(now),
-        moving,
+        reaching: Reaching::default(),
         logged,
     };
     loop {
@@ -116,7 +115,7 @@ struct Turn {
     holdings_at: Duration,
     noting_holdings: Option<Task>,
     offsets: OffsetsTopic,
-    moving: Moving,
+    reaching: Reaching,
     /// Index up to which events were logged.
     logged: u64,
 }
@@ -132,12 +131,16 @@ impl Turn {
             self.tick_at = at.saturating_add(self.shared.settings.tick);
             cluster_time::keep(&self.shared, at, view);
             self.leave_damaged(at, view);
+            let given_up = self.reaching.tick(&self.shared, at, &view.state);
+            given_up
+                .into_iter()
+                .filter_map(|next| move_leader(view, next))
+                .for_each(|change| self.propose(change));
             self.former.tick(&self.shared, at, view);
             self.move_leaders(at, view);
             self.note_one_report(at, view);
             self.note_holdings(at, view);
             self.make_offsets_topic(at, view);
-            self.moving.tick(&self.shared, at, view);
             self.log(view);
         }
     }
@@ -150,6 +153,7 @@ impl Turn {
             match event.kind.as_str() {
                 "leader_changed"
                 | "in_sync_changed"
+                | "replica_relocated"
                 | "reassignment_started"
                 | "reassignment_finished"
                 | "reassignment_cancelled" => {
@@ -226,11 +230,10 @@ impl Turn {
         }
         self.moves_at = now.saturating_add(self.shared.settings.leader_move_interval);
         let since = now.saturating_sub(self.shared.settings.facts_fresh);
-        let next = next_leader_moves(
-            &view.state,
-            &self.shared.facts.levels(since),
-            &self.shared.facts.damaged(since),
-        );
+        let mut levels = self.shared.facts.levels(since);
+        // A volume without a level gets no leadership.
+        levels.retain(|(spu, _), _| self.reaching.may_lead(&view.state, *spu));
+        let next = next_leader_moves(&view.state, &levels, &self.shared.facts.damaged(since));
         let changes = next.into_iter().filter_map(|next| move_leader(view, next));
         let moves: Vec<_> = changes.map(|change| propose(self.shared.clone(), change)).collect();
         if !moves.is_empty() {

@@ -12,7 +12,7 @@ use super::cluster_time::ClockHeard;
 use super::topic_sizes::{Report, TopicSizes};
 use crate::cluster::ClusterState;
 use crate::election::VolumeLevels;
-use crate::placement::Facts;
+use crate::placement::{Facts, Sizes};
 
 /// The last heartbeat of one node.
 #[derive(Clone, Debug)]
@@ -53,6 +53,7 @@ pub(super) struct FactsTable {
     waiting: Arc<Mutex<BTreeMap<SpuId, Waiting>>>,
     rivals: Arc<Mutex<BTreeMap<SpuId, Rival>>>,
     topic_sizes: Arc<Mutex<TopicSizes>>,
+    log_sizes: Arc<Mutex<Sizes>>,
 }
 
 impl FactsTable {
@@ -87,6 +88,27 @@ impl FactsTable {
         now: Duration,
     ) -> Vec<v1::TopicShare> {
         self.topic_sizes.lock().unwrap_or_else(PoisonError::into_inner).exchange(state, report, now)
+    }
+
+    /// The sizes of all logs. They outlast a term, because nodes repeat them only once a minute.
+    pub(super) fn sizes(&self) -> Sizes {
+        self.log_sizes.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn change_sizes(&self, change: impl FnOnce(&mut Sizes)) {
+        change(&mut self.log_sizes.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+
+    /// The nodes with a heartbeat since `since`, each with the leaders that it can't reach.
+    pub(super) fn unreachable_leaders(&self, since: Duration) -> BTreeMap<SpuId, Vec<SpuId>> {
+        let named = |heard: &Heard| {
+            heard.process.iter().flat_map(|it| &it.unreachable_leaders).copied().map(SpuId).collect()
+        };
+        self.lock()
+            .iter()
+            .filter(|(_, heard)| heard.at >= since && heard.is_open)
+            .map(|(spu, heard)| (*spu, named(heard)))
+            .collect()
     }
 
     pub(super) fn note_rival(&self, spu: SpuId, address: String, at: Duration) {

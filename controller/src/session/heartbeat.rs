@@ -62,6 +62,7 @@ impl HeartbeatStream {
             sequence: heartbeat.sequence,
             error,
             topic_shares,
+            move_bytes_per_second: self.shared.settings.moves.bytes_per_second,
             controller_term: view.term,
             cluster_time_ms: agreed_ms.unwrap_or(0),
             cluster_time_agreed: agreed_ms.is_some(),
@@ -114,6 +115,7 @@ impl HeartbeatStream {
             encrypted: self.encrypted,
         };
         self.shared.facts.put(spu, heard);
+        self.shared.facts.change_sizes(|sizes| sizes.hear(&view.state, spu, &heartbeat.replicas, at));
         let data_paths = request::data_paths(&heartbeat.volumes);
         self.shared.tell(at, Event::Heartbeat { spu, incarnation, data_paths });
         Ok(())

@@ -155,7 +155,16 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
 
 /// Memory and files of a heartbeat, for people. A long name is truncated: the heartbeat counts in any case.
 pub(super) fn process(process: Option<&v1::ProcessFacts>) -> Option<v1::ProcessFacts> {
-    process.map(|process| v1::ProcessFacts { memory_limit: reason(&process.memory_limit), ..process.clone() })
+    process.map(|process| v1::ProcessFacts {
+        memory_limit: reason(&process.memory_limit),
+        unreachable_leaders: process
+            .unreachable_leaders
+            .iter()
+            .take(v1::ProcessFacts::UNREACHABLE_MAX)
+            .copied()
+            .collect(),
+        ..process.clone()
+    })
 }
 
 /// Checks `host:port`.

@@ -1,13 +1,14 @@
 //! Moves of replicas that operators request.
 
-use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 
 use super::replan::{self, Failed};
 use super::shared::Shared;
-use super::{answer, topics};
-use crate::cluster::{ClusterState, MoveCause, Outcome, REPLICAS_MAX};
-use crate::placement::{self, Move};
+use super::{answer, request, topics};
+use crate::cluster::{ClusterState, MoveCause, Outcome, REPLICAS_MAX, assignments};
+use crate::placement::{self, Move, Place};
 
 /// Moves one partition. The request may also ask for the plan only, or cancel a running move.
 pub(super) async fn reassign(
@@ -30,9 +31,19 @@ async fn attempt(shared: &Shared, request: &v1::ReassignRequest) -> Result<v1::R
         let version = cancel(shared, &view.state, id).await?;
         return Ok(v1::ReassignResponse { r#move: None, version });
     }
-    let to = wanted(&request.to, topic.config.min_in_sync)?;
-    let since = shared.host.clock.now().saturating_sub(shared.settings.facts_fresh);
-    let planned = placement::reassign(&view.state, &shared.facts.volumes(since), id, &to);
+    if request.release {
+        return Ok(v1::ReassignResponse {
+            r#move: None,
+            version: release(shared, &view.state, id, request.dry_run).await?,
+        });
+    }
+    let (state, layout) = (&view.state, shared.layout(&view.state));
+    let planned = match &request.volume {
+        Some(volume) => {
+            placement::relocate(state, layout, id, other_volume(state, id, (volume, &request.to))?)
+        }
+        None => placement::reassign(state, layout, id, &wanted(&request.to, topic.config.min_in_sync)?),
+    };
     let planned = planned.map_err(|error| {
         ErrorDetail::not_written(Reason::NoPlacement, error.to_string())
             .retry_after(shared.settings.facts_fresh)
@@ -43,7 +54,7 @@ async fn attempt(shared: &Shared, request: &v1::ReassignRequest) -> Result<v1::R
     if request.dry_run {
         return Ok(v1::ReassignResponse { r#move: Some(shown), version });
     }
-    let change = start(&view.state, &planned)
+    let change = start(shared, &view.state, &planned)
         .ok_or_else(|| answer::invalid("the partition was deleted in the meantime"))?;
     let version = replan::change(shared, change).await?;
     Ok(v1::ReassignResponse { r#move: Some(shown), version })
@@ -61,14 +72,49 @@ fn wanted(to: &[u32], min_in_sync: u32) -> Result<Vec<SpuId>, ErrorDetail> {
     Ok(to)
 }
 
+/// Checks the request for a move within a node.
+fn other_volume(
+    state: &ClusterState,
+    id: PartitionId,
+    (wanted, to): (&v1::ReplicaAssignment, &[u32]),
+) -> Result<Place, ErrorDetail> {
+    state.feature_level().require(Feature::SelfHealing).map_err(|detail| *detail)?;
+    let (spu, volume) = (SpuId(wanted.spu_id), request::volume_id(&wanted.volume_id)?);
+    let stays = state.partition(id).is_some_and(|partition| {
+        partition
+            .reassignment
+            .as_ref()
+            .map_or(partition.is_on(spu), |moving| moving.to.iter().any(|(other, _)| *other == spu))
+    });
+    match (to.is_empty(), state.volume(spu, volume), stays) {
+        (false, ..) => Err(answer::invalid("name either nodes or a volume")),
+        (_, None, _) => Err(answer::invalid(format!("storage node {spu} has no such volume"))),
+        (.., false) => Err(answer::invalid(format!("storage node {spu} has no replica of this partition"))),
+        _ => Ok((spu, volume)),
+    }
+}
+
+async fn release(
+    shared: &Shared,
+    state: &ClusterState,
+    id: PartitionId,
+    dry_run: bool,
+) -> Result<u64, ErrorDetail> {
+    if dry_run || state.partition(id).is_none_or(|partition| !partition.is_placed_by_hand) {
+        return Ok(state.version().0);
+    }
+    let change = v1::ReleasePartition { topic_id: id.topic_id.to_bytes(), partition: id.index };
+    Ok(shared.propose(Change::ReleasePartition(change)).await?.index)
+}
+
 async fn cancel(shared: &Shared, state: &ClusterState, id: PartitionId) -> Result<u64, Failed> {
     let partition = state.partition(id).filter(|partition| partition.reassignment.is_some());
     let Some(partition) = partition else {
         let text = "the partition is not being moved";
         return Err(ErrorDetail::not_written(Reason::ExpectationFailed, text).into());
     };
-    if partition.reassignment.as_ref().is_some_and(|moving| moving.cause == MoveCause::Relief) {
-        shared.hold_relief();
+    if partition.reassignment.as_ref().is_some_and(|moving| moving.cause > MoveCause::Drain) {
+        shared.hold_moves();
     }
     let change = v1::CancelReassignment {
         topic_id: id.topic_id.to_bytes(),
@@ -98,7 +144,7 @@ pub(super) async fn relieve(
     let mut version = view.state.version().0;
     let mut moves = Vec::new();
     if request.cancel {
-        shared.hold_relief();
+        shared.hold_moves();
         let relieving: Vec<PartitionId> = view
             .state
             .partitions()
@@ -113,13 +159,10 @@ pub(super) async fn relieve(
         }
         return Ok(v1::RelieveResponse { moves, version });
     }
-    let since = shared.host.clock.now().saturating_sub(shared.settings.facts_fresh);
-    let facts = shared.facts.volumes(since);
-    let short = short_volumes(&view.state, &facts);
-    for planned in placement::relief(&view.state, &facts, &short, usize::MAX) {
+    for planned in placement::reliefs(&view.state, shared.layout(&view.state)) {
         if !request.dry_run {
             let state = shared.raft.view().state.clone();
-            let Some(change) = start(&state, &planned) else { continue };
+            let Some(change) = start(shared, &state, &planned) else { continue };
             let proposed = shared.propose(change).await?;
             version = proposed.index;
             if !matches!(proposed.applied, Outcome::Changed(_)) {
@@ -131,18 +174,12 @@ pub(super) async fn relieve(
     Ok(v1::RelieveResponse { moves, version })
 }
 
-/// Volumes with so little room that replicas should leave them.
-pub(super) fn short_volumes(
-    state: &ClusterState,
-    facts: &placement::Facts,
-) -> std::collections::BTreeSet<(SpuId, VolumeId)> {
-    let volumes = state.spus().iter().flat_map(|(id, spu)| spu.volumes.keys().map(|volume| (*id, *volume)));
-    volumes.filter(|(spu, volume)| placement::is_short(state, facts, *spu, *volume)).collect()
-}
-
 /// Returns the entry that begins a move; `None` if the partition was deleted.
-pub(super) fn start(state: &ClusterState, planned: &Move) -> Option<Change> {
+pub(super) fn start(shared: &Shared, state: &ClusterState, planned: &Move) -> Option<Change> {
     let partition = state.partition(planned.partition)?;
+    // The sizes of former logs at these places would count as progress.
+    let new = planned.to.iter().filter(|place| !partition.has_log_at(**place));
+    shared.facts.change_sizes(|sizes| new.for_each(|place| sizes.forget(planned.partition, *place)));
     Some(Change::StartReassignment(v1::StartReassignment {
         topic_id: planned.partition.topic_id.to_bytes(),
         partition: planned.partition.index,
@@ -161,12 +198,4 @@ fn to_wire(state: &ClusterState, planned: &Move) -> v1::PartitionMove {
         to: assignments(&planned.to),
         cause: planned.cause.to_wire().into(),
     }
-}
-
-fn assignments(places: &[(SpuId, VolumeId)]) -> Vec<v1::ReplicaAssignment> {
-    let assignment = |(spu, volume): &(SpuId, VolumeId)| v1::ReplicaAssignment {
-        spu_id: spu.0,
-        volume_id: volume.to_bytes(),
-    };
-    places.iter().map(assignment).collect()
 }

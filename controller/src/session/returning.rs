@@ -46,7 +46,14 @@ pub(super) fn doubts(state: &ClusterState, request: &v1::RegisterRequest, heard:
     let mut reported: BTreeMap<PartitionId, &v1::ReplicaReport> = BTreeMap::new();
     for report in &request.replicas {
         if let Ok(topic_id) = TopicId::from_slice(&report.topic_id) {
-            reported.insert(PartitionId { topic_id, index: report.partition }, report);
+            let id = PartitionId { topic_id, index: report.partition };
+            // A future replica, or a log that one has replaced, does not stand for the node.
+            let assigned = state.partition(id).and_then(|partition| partition.replica(spu));
+            if report.volume_id.is_empty()
+                || assigned.is_none_or(|replica| replica.volume.0[..] == report.volume_id[..])
+            {
+                reported.insert(id, report);
+            }
         }
     }
     let declared: BTreeMap<VolumeId, Age> = request
@@ -84,7 +91,9 @@ fn doubted(
     let empty =
         v1::ReplicaReport { topic_id: id.topic_id.to_bytes(), partition: id.index, ..Default::default() };
     let report = found.unwrap_or(&empty);
-    let registered = |is_damaged| Some(v1::ReplicaReport { cache_lost: true, is_damaged, ..report.clone() });
+    // The entry needs neither the volume nor the size, and a node may have a million replicas.
+    let short = || v1::ReplicaReport { volume_id: Default::default(), bytes: 0, ..report.clone() };
+    let registered = |is_damaged| Some(v1::ReplicaReport { cache_lost: true, is_damaged, ..short() });
     if partition.replica(spu)?.cache_lost == Some(CacheLoss::AWAITED) {
         return registered(true);
     }

@@ -17,16 +17,17 @@ use super::facts::FactsTable;
 use super::handover::{self, Urgency};
 use super::notify::SharedBoard;
 use super::producer_ids::ProducerIds;
-use crate::cluster::{Effect, Outcome, rules_of};
+use crate::cluster::{ClusterState, Effect, Outcome, rules_of};
 use crate::liveness::{Event, LivenessSettings};
 use crate::notify::NotifySettings;
+use crate::placement::{Layout, PlannerSettings};
 use crate::raft_runtime::{ProposeError, Proposed, RaftHandle, Vantage, View};
 
 /// Most events that wait for the judge. Further ones are dropped; the next heartbeat comes soon anyway.
 pub(super) const EVENTS_WAITING_MAX: usize = 4096;
 
-/// After an operator cancels a relief, none begins automatically for this time.
-const RELIEF_HELD: Duration = Duration::from_secs(600);
+/// After an operator cancels an automatic move, only drains and rebuilds begin for this time.
+const MOVES_HELD: Duration = Duration::from_secs(600);
 
 /// Settings of sessions and decisions. [`SessionSettings::default`] has the values for production.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -49,14 +50,9 @@ pub struct SessionSettings {
     pub facts_fresh: Duration,
     /// Time limit of one probe. Default 1 s.
     pub probe_timeout: Duration,
-    /// Most partitions that move at the same time because a node is drained or a volume is short of room.
-    /// Default 4; with 0 partitions move only on request.
-    pub replica_moves_max: u32,
-    /// Replicas leave a volume after it has been short of room (at Throttle or worse) for this time. Default
-    /// 60 s.
-    pub relief_after: Duration,
-    /// True if replicas move to volumes that have fewer, such as those of a new node. Default false.
-    pub balance_replicas: bool,
+    /// The moves that begin by themselves. By default four run at a time, at 50 MiB/s for each node. Relief begins after
+    /// 60 s, and a rebuild after 15 minutes.
+    pub moves: PlannerSettings,
     /// True if the internal topic of consumer groups is created before the first group needs it. Default
     /// true.
     pub offsets_topic_early: bool,
@@ -82,9 +78,13 @@ impl Default for SessionSettings {
             leader_move_interval: Duration::from_millis(500),
             facts_fresh: Duration::from_secs(3),
             probe_timeout: Duration::from_secs(1),
-            replica_moves_max: 4,
-            relief_after: Duration::from_secs(60),
-            balance_replicas: false,
+            moves: PlannerSettings {
+                moves_max: 4,
+                relief_after: Duration::from_secs(60),
+                rebuild_after: Duration::from_secs(900),
+                balances: None,
+                bytes_per_second: 50 << 20,
+            },
             offsets_topic_early: true,
             join_token: None,
             spus: BTreeSet::new(),
@@ -139,8 +139,10 @@ pub struct Shared {
     pub(super) board: watch::Sender<Option<SharedBoard>>,
     /// Term in which this controller leads and its judge tracks every registered node.
     judging: watch::Sender<u64>,
-    /// No relief begins automatically before this time, because an operator cancelled one.
-    relief_held_until: watch::Sender<Duration>,
+    /// The last plan of moves, while this controller leads.
+    pub(super) outlook: watch::Sender<Option<Arc<v1::ListMovesResponse>>>,
+    /// See [`MOVES_HELD`].
+    moves_held_until: watch::Sender<Duration>,
     stopping: watch::Receiver<bool>,
 }
 
@@ -161,7 +163,7 @@ impl Shared {
         let producer_ids = Arc::new(ProducerIds::default());
         let board = watch::Sender::new(None);
         let judging = watch::Sender::new(0);
-        let relief_held_until = watch::Sender::new(Duration::ZERO);
+        let moves_held_until = watch::Sender::new(Duration::ZERO);
         (
             Self {
                 host,
@@ -175,7 +177,8 @@ impl Shared {
                 producer_ids,
                 board,
                 judging,
-                relief_held_until,
+                outlook: watch::Sender::new(None),
+                moves_held_until,
                 stopping,
             },
             queue,
@@ -187,15 +190,23 @@ impl Shared {
         self.judging.send_replace(term);
     }
 
-    /// Stops automatic relief for a while, because an operator cancelled one. Another leading controller does
-    /// not know of this.
-    pub(super) fn hold_relief(&self) {
-        self.relief_held_until.send_replace(self.host.clock.now().saturating_add(RELIEF_HELD));
+    /// Stops automatic moves for a while, because an operator cancelled one. Another leading controller does not know of this.
+    pub(super) fn hold_moves(&self) {
+        self.moves_held_until.send_replace(self.host.clock.now().saturating_add(MOVES_HELD));
     }
 
-    /// True if relief may begin automatically.
-    pub(super) fn may_relieve(&self, now: Duration) -> bool {
-        now >= *self.relief_held_until.borrow()
+    pub(super) fn end_hold_of_moves(&self) {
+        self.moves_held_until.send_replace(Duration::ZERO);
+    }
+
+    pub(super) fn holds_moves(&self, now: Duration) -> bool {
+        now < *self.moves_held_until.borrow()
+    }
+
+    /// Counts the bytes of the cluster, from the recent reports.
+    pub(super) fn layout(&self, state: &ClusterState) -> Layout {
+        let since = self.host.clock.now().saturating_sub(self.settings.facts_fresh);
+        Layout::of(state, &self.facts.volumes(since), &self.facts.sizes())
     }
 
     /// Checks that the disks of the controllers have room for more topics.

@@ -7,7 +7,7 @@ use plimsoll_proto::ids::VolumeId;
 use plimsoll_proto::v1;
 
 use super::shared::Shared;
-use super::{cluster_time, missing};
+use super::{cluster_time, missing, move_plan};
 use crate::cluster::{Growth, footprint};
 use crate::placement;
 use crate::raft_runtime::{JournalState, View};
@@ -29,6 +29,7 @@ pub(super) fn status(shared: &Shared, view: &View) -> v1::ClusterStatusResponse 
         partitions_below_min_in_sync: counts.below_min_in_sync,
         metadata_bytes: footprint(state),
         metadata_bytes_max: view.budget.footprint_max(Growth::Expansion),
+        moves: move_plan::summary(shared, state),
         stale: false,
         no_quorum: false,
         enforcement: state.access().enforcement().into(),

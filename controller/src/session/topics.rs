@@ -127,19 +127,19 @@ fn plan(
     // work, so it begins with fewer copies there, and health reports that.
     let nodes = if internal { placement::assignable(state, &facts) } else { state.members() };
     let config = with_defaults(wanted, nodes).map_err(|error| answer::invalid(error.to_string()))?;
-    Ok(Some((config, place(shared, state, &facts, (config.partitions, config.replicas), chosen)?)))
+    Ok(Some((config, place(shared, state, (&config, config.partitions), chosen)?)))
 }
 
 /// Places new partitions: on the nodes that the request has chosen, if it names any.
 pub(super) fn place(
     shared: &Shared,
     state: &ClusterState,
-    facts: &placement::Facts,
-    (partitions, replicas): (u32, u32),
+    (config, partitions): (&v1::TopicConfig, u32),
     chosen: &[v1::PartitionNodes],
 ) -> Result<Vec<v1::PartitionPlacement>, ErrorDetail> {
+    let (layout, replicas) = (shared.layout(state), config.replicas);
     if chosen.is_empty() {
-        let placed = placement::assign(state, facts, partitions, replicas);
+        let placed = placement::assign(layout, config, partitions);
         return placed.map_err(|error| copies::no_placement(shared, state, &error));
     }
     state.feature_level().require(Feature::ChosenNodes).map_err(|detail| *detail)?;
@@ -151,7 +151,7 @@ pub(super) fn place(
         let why = format!("name {replicas} different storage nodes for each of {partitions} new partitions");
         return Err(answer::invalid(why));
     }
-    placement::assign_to(state, facts, chosen).map_err(|error| copies::no_placement(shared, state, &error))
+    placement::assign_to(layout, config, chosen).map_err(|error| copies::no_placement(shared, state, &error))
 }
 
 /// True if more volumes may become available soon. That is so if nodes are joining, if fewer nodes than

@@ -1,6 +1,7 @@
-//! DescribeLogDirs: the disks of this node, with their sizes and the partitions on them.
+//! DescribeLogDirs and AlterReplicaLogDirs: the disks of this node, with their sizes and the partitions on them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
@@ -14,9 +15,12 @@ use kafka_protocol::messages::{
 };
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::ids::{PartitionId, TopicId};
-use plimsoll_proto::v1::{DiskLevel, LogSize, LogsOfTopic, VolumeFacts};
+use plimsoll_proto::v1::{
+    DiskLevel, LogSize, LogsOfTopic, Reason, ReassignRequest, ReplicaAssignment, VolumeFacts,
+};
 
 use crate::broker::Broker;
+use crate::records::find;
 use crate::wire::text::{signed, signed_long, text, topic as name_of};
 
 /// First version with the sizes of the disks.
@@ -41,45 +45,77 @@ pub(crate) async fn describe(
                 !logs.is_empty()
             });
         }
-        results.push(response(&volume, logs, version));
+        let mut result = response(&volume, logs, version);
+        mark_future_logs(broker, &volume, &mut result);
+        results.push(result);
     }
     DescribeLogDirsResponse::default().with_results(results)
 }
 
-/// Moves logs between the disks of this node. The controllers do that, so only a log that is in its place already
-/// gets a yes.
+fn mark_future_logs(broker: &Broker, volume: &VolumeFacts, result: &mut DescribeLogDirsResult) {
+    let (image, me) = (broker.image(), broker.node.identity().0);
+    for topic in &mut result.topics {
+        for log in &mut topic.partitions {
+            let future = find(&image, &topic.name, log.partition_index)
+                .ok()
+                .and_then(|(.., info)| info.future_volume(me));
+            log.is_future_key = future.is_some_and(|future| future.0[..] == volume.volume_id[..]);
+        }
+    }
+}
+
+/// Moves logs between the disks of this node.
 pub(crate) async fn alter(
     broker: &Broker,
     request: AlterReplicaLogDirsRequest,
 ) -> AlterReplicaLogDirsResponse {
-    let volumes = broker.node.volume_facts();
-    let mut results = Vec::new();
+    let (volumes, mut results) = (broker.node.volume_facts(), Vec::new());
     for dir in request.dirs {
-        let logs = match volumes.iter().find(|volume| *volume.path == *dir.path) {
-            Some(volume) => Some(logs(broker, volume).await),
-            None => None,
-        };
+        let volume = volumes.iter().find(|volume| Path::new(&volume.path) == Path::new(&*dir.path));
         for topic in dir.topics {
-            let code = |index: i32| match &logs {
-                None => Code::LogDirNotFound.code(),
-                Some(logs) if has(logs, &topic.name, index) => 0,
-                Some(_) => Code::InvalidRequest.code(),
-            };
-            let one = |index| {
-                AlterReplicaLogDirPartitionResult::default()
-                    .with_partition_index(index)
-                    .with_error_code(code(index))
-            };
-            let partitions = topic.partitions.iter().copied().map(one).collect();
-            let answer = AlterReplicaLogDirTopicResult::default().with_topic_name(topic.name);
-            results.push(answer.with_partitions(partitions));
+            let mut partitions = Vec::with_capacity(topic.partitions.len());
+            for index in topic.partitions {
+                let code =
+                    relocate(broker, volume, &topic.name, index).await.err().map_or(0, |code| code.code());
+                partitions.push(
+                    AlterReplicaLogDirPartitionResult::default()
+                        .with_partition_index(index)
+                        .with_error_code(code),
+                );
+            }
+            results.push(
+                AlterReplicaLogDirTopicResult::default()
+                    .with_topic_name(topic.name)
+                    .with_partitions(partitions),
+            );
         }
     }
     AlterReplicaLogDirsResponse::default().with_results(results)
 }
 
-fn has(logs: &Logs, topic: &str, index: i32) -> bool {
-    logs.get(topic).is_some_and(|logs| logs.iter().any(|log| signed(log.partition) == index))
+async fn relocate(
+    broker: &Broker,
+    volume: Option<&VolumeFacts>,
+    topic: &str,
+    index: i32,
+) -> Result<(), Code> {
+    let (image, me) = (broker.image(), broker.node.identity().0);
+    let volume = volume.ok_or(Code::LogDirNotFound)?;
+    // Kafka's tool asks again after this error, until a reassignment has given this node the replica.
+    let (partition, _, info) = find(&image, topic, index).map_err(|_| Code::ReplicaNotAvailable)?;
+    let replicas = info.reassignment.as_ref().map_or(&info.replicas, |moving| &moving.to);
+    let own = replicas.iter().find(|replica| replica.spu_id == me.0).ok_or(Code::ReplicaNotAvailable)?;
+    if own.volume_id == volume.volume_id {
+        return Ok(());
+    }
+    let volume = Some(ReplicaAssignment { spu_id: me.0, volume_id: volume.volume_id.clone() });
+    let request =
+        ReassignRequest { topic: topic.to_owned(), partition: partition.index, volume, ..Default::default() };
+    super::moves::reassign(broker, request).await.map_err(|detail| match detail.reason() {
+        Reason::NoPlacement => Code::KafkaStorageError,
+        Reason::FeatureDisabled => Code::InvalidRequest,
+        _ => Code::ReplicaNotAvailable,
+    })
 }
 
 /// Logs of a volume. If it does not answer, those that were read until then.

@@ -83,16 +83,20 @@ async fn move_one(
         partition: partition.index,
         cancel: to.is_none(),
         to: to.unwrap_or_default(),
-        dry_run: false,
+        ..Default::default()
     };
+    reassign(broker, request).await.map_err(assignment::refusal)
+}
+
+/// Asks the controllers, and waits until this node has the result.
+pub(super) async fn reassign(broker: &Broker, request: v1::ReassignRequest) -> Result<(), v1::ErrorDetail> {
     let moved = broker
         .controllers
         .call(|mut admin| {
             let request = request.clone();
             async move { admin.reassign(request).await }
         })
-        .await
-        .map_err(assignment::refusal)?;
+        .await?;
     broker.controllers.visible(moved.version).await;
     Ok(())
 }
@@ -112,7 +116,10 @@ pub(crate) fn list(
         replicas.map(|replica| id_of(SpuId(replica.spu_id))).collect::<Vec<_>>()
     };
     let one = |partition: &v1::PartitionInfo| {
-        let moving = partition.reassignment.as_ref()?;
+        // Kafka does not count a move between the volumes of a node.
+        let changes_nodes =
+            |moving: &&v1::Reassignment| nodes(&mut moving.from.iter()) != nodes(&mut moving.to.iter());
+        let moving = partition.reassignment.as_ref().filter(changes_nodes)?;
         let is_in =
             |all: &[ReplicaAssignment], one: &&ReplicaAssignment| all.iter().any(|r| r.spu_id == one.spu_id);
         let moving = OngoingPartitionReassignment::default()

@@ -427,7 +427,8 @@ async fn answers_about_the_whole_cluster_name_only_visible_topics() {
     broker.change(|image| {
         image.access = rules(vec![rule(OWN, "", &[Operation::Produce])]);
         let mut moving = image.topic_by_name(OWN).expect("the topic").clone();
-        moving.partitions[0].reassignment = Some(Default::default());
+        let to = moving.partitions[0].replicas.clone();
+        moving.partitions[0].reassignment.get_or_insert_default().to = to;
         image.topics.insert(TOPIC_ID, moving);
     });
     let acls = DescribeAclsRequest::default()

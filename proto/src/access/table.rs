@@ -49,6 +49,8 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Admin/SetSpuDuty", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/Reassign", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/Relieve", Needs::Cluster(Admin)),
+    ("plimsoll.v1.Admin/ListMoves", Needs::Cluster(Describe)),
+    ("plimsoll.v1.Admin/PauseMoves", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/ElectLeader", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/ChangeController", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/RemoveSpu", Needs::Cluster(Admin)),

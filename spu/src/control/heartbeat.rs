@@ -13,6 +13,7 @@ use tonic::Streaming;
 
 use super::controllers::{ALL, Controllers, describe};
 use super::link::ControlSettings;
+use super::log_sizes::LogSizes;
 use crate::runtime::{NodeHandle, TimeHeard};
 
 /// Largest number of heartbeats in flight.
@@ -120,6 +121,7 @@ impl Heartbeats {
             incarnation,
             out,
             sent: Sent::default(),
+            log_sizes: LogSizes::default(),
             next_beat: clock.now(),
             silent_at: clock.now() + timings.answer_wait_max,
             answered,
@@ -142,6 +144,7 @@ struct Session<'a> {
     incarnation: Incarnation,
     out: mpsc::Sender<v1::HeartbeatRequest>,
     sent: Sent,
+    log_sizes: LogSizes,
     next_beat: Duration,
     silent_at: Duration,
     answered: &'a mut bool,
@@ -183,6 +186,7 @@ impl Session<'_> {
             wall_was_ahead_ms: self.thread.node.control().clock_was_ahead_ms(),
             process: Some(self.thread.node.control().process_facts()),
             topic_sizes: self.thread.node.control().topic_sizes(),
+            replicas: self.log_sizes.next(self.thread.node.control().reports_by_volume(), now),
         };
         // A full queue means that the connection is stuck. The timeout for answers then ends the session.
         drop(self.out.try_send(request));
@@ -209,6 +213,7 @@ impl Session<'_> {
             node.control().heartbeat_answered(sent_at);
             node.control().hear_shares(&answer.topic_shares, sent_at);
         }
+        node.replication().move_rate().set(answer.move_bytes_per_second);
         if !answer.refused_rival.is_empty() {
             let what = "the controllers refused another process that tried to register as this node; it has the same data directory or a copy of it; stop that process";
             controllers.complain("node", what, &answer.refused_rival);

@@ -17,6 +17,7 @@ mod discover;
 mod endpoints;
 mod heartbeat;
 mod link;
+mod log_sizes;
 #[cfg(test)]
 mod lost_event_tests;
 mod metadata;

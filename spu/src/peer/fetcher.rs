@@ -44,6 +44,14 @@ pub(super) struct Fetcher {
     next_position: usize,
     /// Time of the first failure since the last answer.
     interrupted_at: Option<Duration>,
+    /// False while the heartbeats say that the leader can't be reached.
+    reaches: bool,
+}
+
+impl Drop for Fetcher {
+    fn drop(&mut self) {
+        self.set_reaches(true);
+    }
 }
 
 /// Reason for which a stream ended.
@@ -85,6 +93,7 @@ impl Fetcher {
             next_fetch: 1,
             next_position: 0,
             interrupted_at: None,
+            reaches: true,
         }
     }
 
@@ -93,6 +102,7 @@ impl Fetcher {
         let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX, &self.host.random);
         loop {
             let Err(ended) = self.stream(&mut backoff).await;
+            self.set_reaches(matches!(ended, Ended::Refused(_) | Ended::Closed));
             let now = self.host.clock.now();
             let since = *self.interrupted_at.get_or_insert(now);
             if now.saturating_sub(since) >= LASTING
@@ -111,7 +121,14 @@ impl Fetcher {
         Key::new("fetcher", format!("spu {}", self.following.leader), "fetch")
     }
 
+    fn set_reaches(&mut self, reaches: bool) {
+        if std::mem::replace(&mut self.reaches, reaches) != reaches {
+            self.node.replication().set_reaches(&self.following, reaches);
+        }
+    }
+
     fn works(&mut self) {
+        self.set_reaches(true);
         if self.interrupted_at.take().is_some()
             && let Some(total) = self.log_budget.recovered(&self.key())
         {
@@ -133,6 +150,7 @@ impl Fetcher {
             let has_kept = stream.as_ref().is_some_and(|stream| stream.has_kept);
             if positions.is_empty() && !has_kept {
                 // Either nothing may be fetched now, or nothing is followed. The stream stays open meanwhile.
+                self.set_reaches(true);
                 self.pause(&mut changes).await;
                 continue;
             }
@@ -199,6 +217,11 @@ impl Fetcher {
     ) -> Result<(), Ended> {
         let (spu, incarnation) = self.node.identity();
         self.node.replication_throttle(Side::Follower).pause(&Transfer::now(&self.node, spu), &mut positions);
+        self.node.replication().move_rate().pause(
+            &self.node.metadata(),
+            &mut positions,
+            self.host.clock.now(),
+        );
         stream.under_way.push_back(positions.clone());
         let request = v1::ReplicateRequest {
             cluster_id: self.node.cluster_id().to_bytes(),
@@ -251,6 +274,8 @@ impl Fetcher {
             self.node
                 .replication_throttle(Side::Follower)
                 .count(&Transfer::now(&self.node, me), &answer.partitions);
+            let (rate, now) = (self.node.replication().move_rate(), self.host.clock.now());
+            rate.count(&self.node.metadata(), (&asked, &answer.partitions), now);
             self.node.replication().replicated(&self.following, asked, answer.partitions).await;
         }
         Ok(())

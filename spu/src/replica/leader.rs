@@ -16,7 +16,7 @@ use plimsoll_proto::v1::{Acks, ReplicaRoom};
 use self::handover::Handover;
 pub use self::handover::{PlannedMove, Readiness};
 use super::term::{
-    LogEnds, Peer, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
+    LogEnds, Peer, PeerKind, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
 };
 
 /// If more time than this passes between two ticks, the leader itself was paused, and no follower is late.
@@ -288,7 +288,7 @@ impl Leader {
         Err(ProduceRefusal::NotEnoughInSync {
             in_sync: self.term.in_sync.iter().copied().collect(),
             min_in_sync: self.term.min_in_sync,
-            out: self.term.peers.keys().filter_map(|spu| Some((*spu, why(spu)?))).collect(),
+            out: self.term.other_nodes().filter_map(|spu| Some((spu, why(&spu)?))).collect(),
         })
     }
 
@@ -306,7 +306,7 @@ impl Leader {
 
     /// Number of replicas, including the leader, that have all records below `end`.
     pub fn copies(&self, end: Offset) -> u32 {
-        let followers = self.followers.values().filter_map(|p| p.fetched);
+        let followers = self.term.other_nodes().filter_map(|spu| self.followers.get(&spu)?.fetched);
         let having = followers.filter(|fetch| self.counted_end(fetch.ends) >= end).count();
         u32::try_from(having)
             .unwrap_or(u32::MAX)
@@ -419,6 +419,21 @@ impl Leader {
     /// removal at once. A follower that stopped fetching could seem to have caught up, because the high
     /// watermark stands still in a set below its minimum.
     fn expand(&self, now: Duration) -> Option<Proposal> {
+        // An older replica is deleted soon after a move has filled this one. A power loss must not take the old records then.
+        let has_arrived = |spu: SpuId, kind, fetch: Fetch| {
+            let is_synced = fetch.ends.durable_end >= self.epoch_start;
+            // The log that is replaced may have records that a leader in doubt lacks.
+            let may_have_more = |old: SpuId| {
+                self.is_in_doubt() && self.followers.get(&old).is_some_and(|old| old.fetched.is_none())
+            };
+            match kind {
+                PeerKind::Settled => true,
+                PeerKind::Added => is_synced,
+                PeerKind::Future { replaces_complete } => {
+                    is_synced && !(replaces_complete && may_have_more(spu.twin()))
+                }
+            }
+        };
         let joins = |(spu, peer): (&SpuId, &Peer)| {
             let progress = self.followers.get(spu)?;
             let fetch = progress.fetched?;
@@ -426,6 +441,7 @@ impl Leader {
             // A full follower joins a set that is too small if that commits a marker, or records that it has already.
             // Retention can free no room until they are committed.
             let helps = !self.acknowledges()
+                && !peer.is_future()
                 && (progress.level == DiskLevel::ReadOnly || self.is_stopped(*spu))
                 && ((has_caught_up && now < self.marker_waits_until)
                     || self.counted_end(fetch.ends) > self.high_watermark);
@@ -435,6 +451,7 @@ impl Leader {
                 && now.saturating_sub(fetch.at) <= self.lag_max
                 && !self.lacks(*spu)
                 && !self.misses_handover(*spu, now)
+                && has_arrived(*spu, peer.kind, fetch)
                 && self.counted_end(fetch.ends) >= self.high_watermark.max(self.epoch_start);
             ready.then_some(*spu)
         };
@@ -442,7 +459,11 @@ impl Leader {
         if joining.is_empty() {
             return None;
         }
-        let names: Vec<String> = joining.iter().map(ToString::to_string).collect();
+        let name = |spu: &SpuId| match self.term.peers.get(spu).is_some_and(Peer::is_future) {
+            true => format!("{} on another volume", spu.twin()),
+            false => spu.to_string(),
+        };
+        let names: Vec<String> = joining.iter().map(name).collect();
         let set = self.term.in_sync.union(&joining).copied().collect();
         Some(self.propose(set, format!("caught up: spu {}", names.join(", "))))
     }

@@ -24,7 +24,7 @@ pub(super) fn set(members: &[u32]) -> BTreeSet<SpuId> {
 }
 
 pub(super) fn term(partition_epoch: u32, in_sync: &[u32], min_in_sync: usize) -> Term {
-    let peer = Peer { incarnation: Some(Incarnation(5)), writable: true };
+    let peer = Peer { incarnation: Some(Incarnation(5)), writable: true, kind: super::PeerKind::Settled };
     Term {
         me: SpuId(1),
         epoch: LeaderEpoch(4),
@@ -84,7 +84,10 @@ fn an_unproven_leader_changes_no_set_while_a_follower_may_object() {
         let mut waiting = leader(&[1, 2], 2).unproven(is_unproven);
         assert_eq!(proposed(&mut waiting, 0, 2), None);
         let mut returned = term(1, &[1, 2], 2);
-        returned.peers.insert(SpuId(2), Peer { incarnation: Some(Incarnation(6)), writable: true });
+        returned.peers.insert(
+            SpuId(2),
+            Peer { incarnation: Some(Incarnation(6)), writable: true, kind: super::PeerKind::Settled },
+        );
         waiting.on_term(returned, s(3));
         assert_eq!(proposed(&mut waiting, 3, 9), Some((3 + wait, set(&[1]))));
     }
@@ -252,7 +255,10 @@ fn who_joins_has_reached_the_high_watermark_and_not_only_the_start_of_the_epoch(
 fn nobody_joins_whose_volume_is_out_of_service_for_writes() {
     let mut leading = leader(&[1, 2], 1);
     let mut offline = term(1, &[1, 2], 1);
-    offline.peers.insert(SpuId(3), Peer { incarnation: Some(Incarnation(5)), writable: false });
+    offline.peers.insert(
+        SpuId(3),
+        Peer { incarnation: Some(Incarnation(5)), writable: false, kind: super::PeerKind::Settled },
+    );
     leading.on_term(offline, s(0));
     // The follower reports free space, but the committed state of its volume does not show it yet.
     fetch(&mut leading, 3, 10, DiskLevel::Normal, s(0));
@@ -332,7 +338,10 @@ fn only_the_registered_run_of_a_node_is_proposed_as_a_member() {
     assert_eq!(leading.on_fetch(SpuId(3), newer, s(0)), Ok(false));
     assert_eq!(leading.tick(s(0)), None, "the metadata still know an earlier run");
     let mut known = term(1, &[1, 2], 1);
-    known.peers.insert(SpuId(3), Peer { incarnation: Some(Incarnation(6)), writable: true });
+    known.peers.insert(
+        SpuId(3),
+        Peer { incarnation: Some(Incarnation(6)), writable: true, kind: super::PeerKind::Settled },
+    );
     leading.on_term(known, s(0));
     assert_eq!(leading.tick(s(1)).map(|proposal| proposal.in_sync), Some(set(&[1, 2, 3])));
 }
@@ -373,7 +382,10 @@ fn the_former_run_of_a_member_does_not_count() {
     fetch(&mut leading, 3, 10, DiskLevel::Normal, s(0));
     assert_eq!(leading.high_watermark(), at(6));
     let mut later = term(2, &[1, 3], 2);
-    later.peers.insert(SpuId(3), Peer { incarnation: Some(Incarnation(9)), writable: true });
+    later.peers.insert(
+        SpuId(3),
+        Peer { incarnation: Some(Incarnation(9)), writable: true, kind: super::PeerKind::Settled },
+    );
     assert!(!leading.on_term(later, s(1)));
     assert_eq!((leading.high_watermark(), leading.copies(at(10))), (at(6), 1));
 }

@@ -27,6 +27,8 @@ mod verified;
 mod waiting;
 
 #[cfg(test)]
+mod arrival_tests;
+#[cfg(test)]
 mod divergence_tests;
 #[cfg(test)]
 mod handover_tests;
@@ -41,7 +43,7 @@ pub use lease::Lease;
 pub use position::{EpochEnd, Position};
 pub use share::{Demand, Share};
 pub use term::{
-    LogEnds, Peer, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
+    LogEnds, Peer, PeerKind, ProduceRefusal, Proposal, ProposalOutcome, ReportedPosition, StaleFetch, Term,
 };
 pub use tombstones::{
     CleaningReports, cleaned_from_wire, cleaned_to_wire, gains_by_fresh_start, may_copy, must_start_afresh,

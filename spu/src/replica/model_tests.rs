@@ -312,7 +312,7 @@ impl World {
         if meta.epoch < node.epoch {
             return;
         }
-        let peer = Peer { incarnation: Some(Incarnation(1)), writable: true };
+        let peer = Peer { incarnation: Some(Incarnation(1)), writable: true, kind: super::PeerKind::Settled };
         let term = Term {
             has_former: false,
             me: SpuId(to),

@@ -36,6 +36,36 @@ pub struct Peer {
     pub incarnation: Option<Incarnation>,
     /// True if its node is online and its volume is writable.
     pub writable: bool,
+    /// Its part in a move.
+    pub kind: PeerKind,
+}
+
+/// The part that a replica has in a move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PeerKind {
+    /// No move is filling it.
+    Settled,
+    /// A move has added it.
+    Added,
+    /// It will replace the log on another volume of its node. Its id is the [twin](SpuId::twin) of that node.
+    Future {
+        /// True if that log counts as complete.
+        replaces_complete: bool,
+    },
+}
+
+impl Term {
+    /// The other replicas without future ones, which are no further copies.
+    pub fn other_nodes(&self) -> impl Iterator<Item = SpuId> {
+        self.peers.iter().filter(|(_, peer)| !peer.is_future()).map(|(spu, _)| *spu)
+    }
+}
+
+impl Peer {
+    /// True for [`PeerKind::Future`].
+    pub fn is_future(&self) -> bool {
+        matches!(self.kind, PeerKind::Future { .. })
+    }
 }
 
 /// Ends of the leader's own log.

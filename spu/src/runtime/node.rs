@@ -169,7 +169,10 @@ impl Node {
         for told in opening {
             match told.await {
                 Ok(Ok((worker, opened, partitions))) => {
-                    found.extend(partitions.into_iter().map(|partition| (partition, opened.id)));
+                    for partition in partitions {
+                        // Only the metadata tells which of two logs counts.
+                        found.entry(partition).and_modify(|volume| *volume = None).or_insert(Some(opened.id));
+                    }
                     report.volumes.push(opened);
                     workers.insert(worker.id, worker);
                 }
@@ -180,8 +183,10 @@ impl Node {
             }
         }
         let failure = forbidden.or_else(|| report.failed.first().filter(|_| workers.is_empty()).cloned());
+        let by_partition =
+            found.into_iter().filter_map(|(partition, volume)| Some((partition, volume?))).collect();
         shared.routes.send_modify(|routes| {
-            *routes = Arc::new(Routes { image: routes.image.clone(), by_partition: found });
+            *routes = Arc::new(Routes { image: routes.image.clone(), by_partition });
         });
         let handle = NodeHandle::new(host, shared, workers, Mutex::new(Some(requests)));
         if let Some(error) = failure {

@@ -22,6 +22,7 @@ Each seed draws its features. With these flags, the runs have only those that ar
   --limited       a topic with a size limit
   --acks-leader   producers with acks=leader
   --blackout      all storage nodes lose their power at once
+  --relocations   replicas move between the volumes of a node, which crashes meanwhile
   --aftermath     in the end some faults stay and the disks are overfilled; partitions with room must go on";
 
 /// Most runs in the search for one situation.

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use plimsoll_controller::cluster::MoveCause;
 use plimsoll_history::transactions as history_of_transactions;
 use plimsoll_history::{Event, History, LIVE_WITHIN, Regained, check};
 use plimsoll_host::{Random, WallSteps};
@@ -25,7 +26,7 @@ use super::timeline::{Seen, Sign, Timeline};
 use super::told::{Phase, Shared, Told};
 use super::transactions::{self, Transacted};
 use super::truth::Truth;
-use super::{copies, digest, groups, network, observer, panics, producers, reader, servers, situations};
+use super::{digest, groups, network, observer, panics, producers, reader, servers, situations};
 
 /// A run hangs if it takes longer than this in simulated time.
 const LIMIT: Duration = Duration::from_secs(240);
@@ -38,6 +39,8 @@ const LOG_LINES: u64 = 30;
 const LOG_LINES_PER_FAULT: u64 = 2;
 /// In an aftermath a disk can fill once for each of three workloads, with ten lines each time.
 const AFTERMATH_LOG_LINES: u64 = 30;
+/// A restart after the faults of the plan counts like a kill and a start among them.
+const LOG_LINES_PER_RESTART: u64 = 2 * LOG_LINES_PER_FAULT;
 
 /// Number of steps between two checks for volumes that are held back.
 const LOOK_EVERY_STEPS: u64 = 50;
@@ -252,10 +255,22 @@ fn bounds(told: &Told, plan: &Plan, logged: &LogLines) -> Vec<Event> {
     });
     let budget = LOG_LINES
         + LOG_LINES_PER_FAULT * u64::try_from(plan.faults.len()).unwrap_or(u64::MAX)
-        + if plan.features.has(Feature::Aftermath) { AFTERMATH_LOG_LINES } else { 0 };
+        + if plan.features.has(Feature::Aftermath) { AFTERMATH_LOG_LINES } else { 0 }
+        + LOG_LINES_PER_RESTART * told.restarts
+        + automatic_moves(told);
     let servers = Node::SERVERS.map(|node| node.to_string());
     let lines = logged.by_host().into_iter().filter(|(host, _)| servers.contains(host));
     held.chain(lines.map(|(who, lines)| Event::Logged { who, lines, budget })).collect()
+}
+
+/// Number of moves that the controllers have begun by themselves. A node logs one line when it deletes the old replica.
+fn automatic_moves(told: &Told) -> u64 {
+    let Some(view) = told.truth.newest() else { return 0 };
+    let started = view
+        .state
+        .events_after(0)
+        .filter(|it| it.kind == "reassignment_started" && it.reason != MoveCause::Asked.name());
+    u64::try_from(started.count()).unwrap_or(u64::MAX)
 }
 
 /// Runs `work`, and a member of the consumer group on the same host if the run has a group.
@@ -285,7 +300,11 @@ async fn beside_a_copier(
 
 fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut u64) -> Result<(), String> {
     let machine = MachineClock::stopped();
-    let limit = if plan.features.has(Feature::Aftermath) { LIMIT + AFTERMATH_LIMIT } else { LIMIT };
+    let limit = if plan.features.has(Feature::Aftermath) || plan.features.has(Feature::Relocations) {
+        LIMIT + AFTERMATH_LIMIT
+    } else {
+        LIMIT
+    };
     let mut sim = turmoil::Builder::new()
         .simulation_duration(limit)
         .tick_duration(Duration::from_millis(1))
@@ -336,8 +355,9 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
             told.phase = Phase::Liveness;
             told.healed(sim.elapsed());
         }
-        if std::mem::take(&mut told.borrow_mut().wants_new_node) {
-            add_server(&mut sim, plan, Node::Spu(copies::NEW_SPU), random, told);
+        let wanted_node = told.borrow_mut().wanted_node.take();
+        if let Some(node) = wanted_node.map(Node::Spu) {
+            injector.disks.insert(node, add_server(&mut sim, plan, node, random, told));
         }
         let wanted = std::mem::take(&mut told.borrow_mut().wanted_faults);
         for fault in wanted {

@@ -9,11 +9,11 @@ use futures::future::try_join_all;
 use plimsoll_client::{ConsumedRecord, OnTrimmed, StartAt};
 use plimsoll_proto::compaction::is_cleaned;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
-use plimsoll_proto::v1::{ListOffsetsResponse, PartitionInfo, SpuState};
+use plimsoll_proto::v1::{ListOffsetsResponse, PartitionInfo};
 
 use super::faults::Node;
-use super::ledger;
 use super::observer::{COMPARED, Observer, Problem};
+use super::{growth, ledger};
 
 /// Number of the storage node that starts for the fresh copies.
 pub(super) const NEW_SPU: u8 = 4;
@@ -73,7 +73,7 @@ async fn settled_ends(
 }
 
 /// Repeats a step until it succeeds. Returns its last error if that takes too long.
-async fn retry<T>(
+pub(super) async fn retry<T>(
     observer: &Observer,
     what: &str,
     step: impl AsyncFn() -> Result<T, Problem>,
@@ -94,16 +94,7 @@ async fn retry<T>(
 
 /// Copies each partition to a new node, from the node whose disk was damaged if there is one. All replicas must then agree.
 pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
-    observer.told.borrow_mut().wants_new_node = true;
-    let is_online = || {
-        observer
-            .client
-            .metadata()
-            .spus
-            .get(&SpuId(NEW_SPU.into()))
-            .is_some_and(|it| it.state() == SpuState::Online)
-    };
-    observer.wait_for("the new node is online", STEP_MAX, is_online).await?;
+    growth::add_node(observer, NEW_SPU).await?;
     let image = observer.client.metadata();
     let topics = COMPARED.iter().filter_map(|name| image.topic_by_name(name));
     let partitions = topics.flat_map(|topic| topic.partitions.iter().map(move |info| (topic, info.index)));

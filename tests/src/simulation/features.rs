@@ -27,12 +27,14 @@ pub enum Feature {
     Blackout,
     /// In the end some faults stay, and the disks are overfilled.
     Aftermath,
+    /// Replicas move between the volumes of a node that crashes.
+    Relocations,
 }
 
 impl Feature {
     /// Each feature with its flag, and the number of runs in six that draw it. Add new ones at the end, so that
     /// seeds keep theirs.
-    const ALL: [(Self, &str, u64); 8] = [
+    const ALL: [(Self, &str, u64); 9] = [
         (Self::Compacted, "--compacted", 3),
         (Self::Transactions, "--transactions", 2),
         (Self::ObjectStore, "--object-store", 2),
@@ -41,6 +43,7 @@ impl Feature {
         (Self::AcksLeader, "--acks-leader", 3),
         (Self::Blackout, "--blackout", 2),
         (Self::Aftermath, "--aftermath", 4),
+        (Self::Relocations, "--relocations", 2),
     ];
 
     /// The feature that a flag of `simulate` names.

@@ -19,7 +19,7 @@ use super::servers::{EPOCH_MS, controllers};
 use super::side_topics::{self, SideTopic};
 use super::told::{Phase, Shared, Told};
 use super::transactions::{OUTPUT, Transacted};
-use super::{aftermath, clocks, copies, groups, operators, tiered, transactions};
+use super::{aftermath, clocks, copies, groups, operators, relocations, tiered, transactions};
 
 /// The main topic. The producers write to it during the whole run.
 pub(super) const TOPIC: &str = "t";
@@ -151,6 +151,7 @@ pub(super) async fn observe(
         Some(()) = OptionFuture::from(ledger.as_ref().map(Ledger::work)) => Ok(()),
         Err(problem) = try_join_all(side_topics.iter().map(SideTopic::work)) => Err(problem),
     }?;
+    Box::pin(relocations::judge(&observer)).await?;
     aftermath::judge(&observer).await
 }
 

@@ -10,6 +10,7 @@ use plimsoll_proto::v1::SpuDuty;
 
 use super::faults::{EVERYWHERE, Fault, Node};
 use super::observer::{COMPARED, Observer, PARTITIONS, Problem, TOPIC};
+use super::told::Phase;
 
 /// Longest time that an operator waits for an answer.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -36,7 +37,23 @@ pub(super) async fn operate(observer: &Observer) {
                 let outcome = deed_done(observer, deed).await;
                 observer.line(format!("operator {deed:?}: {outcome:?}"));
             }
-            None => observer.host.clock.sleep(Duration::from_millis(20)).await,
+            None => {
+                release(observer).await;
+                observer.host.clock.sleep(Duration::from_millis(20)).await;
+            }
+        }
+    }
+}
+
+/// In runs with relief, the controllers may move the partitions that the operators have placed.
+async fn release(observer: &Observer) {
+    if !observer.told.borrow().relieved || observer.told.borrow().phase != Phase::Safety {
+        return;
+    }
+    let image = observer.client.metadata();
+    for topic in COMPARED.iter().filter_map(|name| image.topic_by_name(name)) {
+        if let Some(placed) = topic.partitions.iter().find(|partition| partition.is_placed_by_hand) {
+            drop(observer.client.admin().timeout(AGAIN).release_partition(&topic.name, placed.index).await);
         }
     }
 }

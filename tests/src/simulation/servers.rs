@@ -108,7 +108,7 @@ fn session(told: &Shared) -> SessionSettings {
         told.grouped || told.transacted != Transacted::No || told.features.has(Feature::Ledger);
     let mut session = SessionSettings { offsets_topic_early, ..SessionSettings::default() };
     if told.relieved {
-        session.relief_after = RELIEF_AFTER;
+        session.moves.relief_after = RELIEF_AFTER;
     }
     session
 }
@@ -143,9 +143,12 @@ async fn run_controller(
 }
 
 async fn run_spu(n: u8, seed: u64, disk: MemoryDisk, told: &Shared) -> turmoil::Result {
+    let second = told.borrow().second_disks.get(&Node::Spu(n)).cloned();
+    let disks: Vec<SharedDisk> =
+        [disk].into_iter().chain(second).map(|disk| Arc::new(disk) as SharedDisk).collect();
     let mut settings = SpuSettings {
         id: n.into(),
-        data_dirs: vec![format!("/s{n}").into()],
+        data_dirs: (0..disks.len()).map(|number| format!("/s{n}-{number}").into()).collect(),
         listen: "0.0.0.0:7301".to_owned(),
         advertise: Some(format!("s{n}:7301")),
         controllers: controllers(),
@@ -156,8 +159,7 @@ async fn run_spu(n: u8, seed: u64, disk: MemoryDisk, told: &Shared) -> turmoil::
     }
     let host = host_with(seed, &told.borrow().wall_clock(Node::Spu(n)));
     let store = told.borrow().object_store.as_ref().map(|store| store.seen_by(n, &host));
-    let running =
-        Box::pin(Spu::start_with_store(host, settings, vec![Arc::new(disk) as SharedDisk], store)).await?;
+    let running = Box::pin(Spu::start_with_store(host, settings, disks, store)).await?;
     told.borrow_mut().nodes.insert(Node::Spu(n), running.node().clone());
     Err(running.failed().await.into())
 }

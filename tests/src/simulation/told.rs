@@ -9,6 +9,7 @@ use plimsoll_history::{Event, Regained};
 use plimsoll_host::WallSteps;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, SpuId, TopicId};
 use plimsoll_spu::runtime::NodeHandle;
+use plimsoll_storage::fs::memory::MemoryDisk;
 
 use super::faults::{Disturbed, Fault, Node};
 use super::features::Features;
@@ -107,8 +108,12 @@ pub(super) struct Told {
     pub(super) flipped: Option<Node>,
     /// The storage node whose disk was damaged last. Without `flush = ack`, all other disks keep their data from then on.
     pub(super) spoiled: Option<Node>,
-    /// True if the node for the fresh copies should start.
-    pub(super) wants_new_node: bool,
+    /// A further storage node that should start.
+    pub(super) wanted_node: Option<u8>,
+    /// The disks that storage nodes got in addition. They use them from their next start on.
+    pub(super) second_disks: BTreeMap<Node, MemoryDisk>,
+    /// Number of restarts that the observer has asked for.
+    pub(super) restarts: u64,
     /// Faults that the observer asks for, after those of the plan.
     pub(super) wanted_faults: VecDeque<Fault>,
     /// The object store, if the topics of this run have remote storage.

@@ -5,6 +5,7 @@ mod controllers;
 mod copies;
 mod damaged_disks;
 mod earlier_data;
+mod healing;
 mod libraries;
 mod missing_disks;
 mod moved_hosts;

@@ -80,6 +80,8 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Admin/Relieve", ADMINS, |_| {
         v1::RelieveRequest { dry_run: true, cancel: false }.encode_to_vec()
     }),
+    call("plimsoll.v1.Admin/ListMoves", WATCHERS, nothing),
+    call("plimsoll.v1.Admin/PauseMoves", ADMINS, nothing),
     call("plimsoll.v1.Admin/ElectLeader", ADMINS, nothing),
     call("plimsoll.v1.Admin/ChangeController", ADMINS, nothing),
     call("plimsoll.v1.Admin/RemoveSpu", ADMINS, |_| {

@@ -62,7 +62,9 @@ pub(crate) struct ControllerFile {
     pub(super) leader_move_interval: Span,
     pub(super) replica_moves_max: u32,
     pub(super) relief_after: Span,
-    pub(super) balance_replicas: bool,
+    pub(super) rebuild_after: Span,
+    pub(super) move_bytes_per_second: ByteSize,
+    pub(super) balance_replicas: Option<bool>,
     pub(super) suspect_after: Span,
     pub(super) confirm: Span,
     pub(super) mass_hold: Span,
@@ -171,20 +173,23 @@ const KEYS: &[Key] = &[
         "replica_moves_max",
         Kind::Number,
         "0: no automatic moves",
-        "Most partitions that move at the same time off drained nodes and volumes short of space",
+        "Most partitions that move at the same time; as many again may move to end an outage",
     ),
     key(
         "relief_after",
         Kind::Span,
         "1s",
-        "How long a volume must be at throttle or worse before replicas move off it",
+        "How long a volume must be short of space, or racks or volumes be used badly, before replicas move; a partition that takes no records waits at most 3 s",
     ),
+    key("rebuild_after", Kind::Span, "1s", "How long a storage node must be offline, or a volume failed, before its replicas are copied anew elsewhere"),
+    key("move_bytes_per_second", Kind::Size, "0: no limit", "Rate at which one storage node copies replicas for automatic moves"),
     key(
         "balance_replicas",
         Kind::Switch,
         "",
-        "Moves replicas, one at a time, to volumes that have fewer replicas and more room, such as those of a new node",
-    ),
+        "Moves replicas, one at a time, to volumes that are used less, such as those of a new node; false in the file turns that off",
+    )
+    .absent("true from feature level 9 on"),
     key("suspect_after", Kind::Span, "6s", "Time without heartbeats after which a storage node is suspect"),
     key("confirm", Kind::Span, "3s", "How long the controllers probe a suspect node before it is offline"),
     key(
@@ -264,9 +269,11 @@ impl Default for ControllerFile {
             read_timeout: Span(session.read_timeout),
             placement_wait: Span(session.placement_wait),
             leader_move_interval: Span(session.leader_move_interval),
-            replica_moves_max: session.replica_moves_max,
-            relief_after: Span(session.relief_after),
-            balance_replicas: session.balance_replicas,
+            replica_moves_max: session.moves.moves_max,
+            relief_after: Span(session.moves.relief_after),
+            rebuild_after: Span(session.moves.rebuild_after),
+            move_bytes_per_second: ByteSize(session.moves.bytes_per_second),
+            balance_replicas: session.moves.balances,
             suspect_after: Span(liveness.suspect_after),
             confirm: Span(liveness.confirm),
             mass_hold: Span(liveness.mass_hold),
@@ -413,6 +420,7 @@ impl ControllerFile {
             ("placement_wait", self.placement_wait, ms(100), s(10)),
             ("leader_move_interval", self.leader_move_interval, ms(50), s(60)),
             ("relief_after", self.relief_after, s(1), s(86_400)),
+            ("rebuild_after", self.rebuild_after, s(1), s(365 * 86_400)),
             // A storage node trusts its lease for 9 s. No other node may be elected in its place before that.
             ("suspect_after", self.suspect_after, s(6), s(3600)),
             ("confirm", self.confirm, s(3), s(3600)),
@@ -433,9 +441,11 @@ impl ControllerFile {
         session.read_timeout = self.read_timeout.0;
         session.placement_wait = self.placement_wait.0;
         session.leader_move_interval = self.leader_move_interval.0;
-        session.replica_moves_max = self.replica_moves_max;
-        session.relief_after = self.relief_after.0;
-        session.balance_replicas = self.balance_replicas;
+        session.moves.moves_max = self.replica_moves_max;
+        session.moves.relief_after = self.relief_after.0;
+        session.moves.rebuild_after = self.rebuild_after.0;
+        session.moves.bytes_per_second = self.move_bytes_per_second.0;
+        session.moves.balances = self.balance_replicas;
         let liveness = &mut session.liveness;
         liveness.suspect_after = self.suspect_after.0;
         liveness.confirm = self.confirm.0;

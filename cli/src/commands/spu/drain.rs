@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use plimsoll_advice::duty::Left;
+use plimsoll_advice::duty::{Left, missing_room};
 use plimsoll_client::{Client, SpuDuty, SpuId};
 use plimsoll_host::Host;
 use plimsoll_host::config::Span;
@@ -86,7 +86,8 @@ async fn wait(client: &Client, id: SpuId, limit: Duration, host: &Host) -> Outco
             return Err(Failure::new(Code::TimedOut, why));
         }
         if now >= tell_at {
-            say(format!("{} replicas are left on storage node {id}", left.all));
+            let lacking = missing_room(client, id).await.map(|text| format!("; {text}")).unwrap_or_default();
+            say(format!("{} replicas are left on storage node {id}{lacking}", left.all));
             tell_at = now.saturating_add(PROGRESS);
         }
         // A change ends the wait at once. Otherwise look again when the next message is due.

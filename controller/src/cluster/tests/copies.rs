@@ -6,6 +6,7 @@ use plimsoll_proto::v1::{self, DiskLevel, SpuDuty, SpuState, VolumeState, entry:
 
 use crate::cluster::testing::{Cluster, TOPIC, topic, volume};
 use crate::cluster::{ClusterState, Mismatch, Partition, with_defaults};
+use crate::placement::testing::layout;
 use crate::placement::{self, Facts, NoPlacement};
 
 /// Makes a cluster with one node for each letter: room, tight, full, down, stalled, broken disk, cordoned.
@@ -30,7 +31,7 @@ fn cluster(nodes: &str) -> (Cluster, Facts) {
 /// Creates a topic that leaves the number of replicas to the cluster.
 fn create(cluster: &mut Cluster, facts: &Facts) -> Result<(), NoPlacement> {
     let config = with_defaults(v1::TopicConfig::default(), cluster.state.members()).unwrap();
-    let partitions = placement::assign(&cluster.state, facts, 1, config.replicas)?;
+    let partitions = placement::assign(layout(cluster, facts), &config, 1)?;
     let (topic_id, name) = (TOPIC.to_bytes(), "t".to_owned());
     cluster.done(Change::CreateTopic(v1::CreateTopicEntry {
         topic_id,
@@ -50,8 +51,11 @@ fn nodes(partition: &Partition) -> Vec<u32> {
 fn chosen_nodes_get_the_replicas_in_their_order_if_one_can_lead() {
     let (cluster, facts) = cluster("rrfdc");
     let placed = |spu_ids: &[u32]| {
-        let placed =
-            placement::assign_to(&cluster.state, &facts, &[v1::PartitionNodes { spu_ids: spu_ids.to_vec() }]);
+        let placed = placement::assign_to(
+            layout(&cluster, &facts),
+            &Default::default(),
+            &[v1::PartitionNodes { spu_ids: spu_ids.to_vec() }],
+        );
         placed.ok().map(|placed| placed[0].replicas.iter().map(|replica| replica.spu_id).collect::<Vec<_>>())
     };
     for possible in [&[2, 1][..], &[4, 3, 2]] {
@@ -63,7 +67,8 @@ fn chosen_nodes_get_the_replicas_in_their_order_if_one_can_lead() {
 }
 
 fn raise(cluster: &Cluster, facts: &Facts, total: u32) -> Change {
-    let added = placement::additions(&cluster.state, facts, cluster.state.topic(TOPIC).unwrap(), total);
+    let added =
+        placement::additions(layout(cluster, facts), (TOPIC, cluster.state.topic(TOPIC).unwrap()), total);
     Change::AddReplicas(v1::AddReplicasEntry { topic_id: TOPIC.to_bytes(), total, added: added.unwrap() })
 }
 
@@ -130,7 +135,12 @@ fn added_partitions_get_all_replicas() {
     create(&mut cluster, &facts).unwrap();
     cluster.fill(1);
     cluster.offline(2);
-    let partitions = placement::assign(&cluster.state, &facts, 2, 3).unwrap();
+    let partitions = placement::assign(
+        layout(&cluster, &facts),
+        &v1::TopicConfig { replicas: 3, ..Default::default() },
+        2,
+    )
+    .unwrap();
     cluster.done(Change::AddPartitions(v1::AddPartitionsEntry {
         topic_id: TOPIC.to_bytes(),
         expected: 1,
@@ -172,7 +182,10 @@ fn added_replicas_begin_outside_the_set_and_the_number_follows() {
     assert_eq!(cluster.refused(change), Mismatch::OtherConfig);
     assert_eq!(cluster.refused(stale), Mismatch::OtherConfig);
     assert_eq!(cluster.refused(raise(&cluster, &facts, 3)), Mismatch::Unchanged);
-    assert!(placement::additions(&cluster.state, &facts, cluster.state.topic(TOPIC).unwrap(), 4).is_err());
+    assert!(
+        placement::additions(layout(&cluster, &facts), (TOPIC, cluster.state.topic(TOPIC).unwrap()), 4)
+            .is_err()
+    );
 }
 
 fn start_move(cluster: &mut Cluster, to: &[u32]) {

@@ -44,6 +44,7 @@ fn largest_partition(spus: [SpuId; 3]) -> Partition {
         leader_epoch: epoch,
         partition_epoch: PartitionEpoch(u32::MAX),
         lossy_epoch: epoch,
+        is_placed_by_hand: true,
         reassignment: Some(Reassignment {
             to: places.clone(),
             from: places,

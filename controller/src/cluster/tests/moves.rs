@@ -1,9 +1,10 @@
 //! Moves of replicas: new ones are added and catch up, and only then the old ones leave.
 
-use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch};
+use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::ids::{LeaderEpoch, PartitionEpoch, SpuId};
 use plimsoll_proto::v1::{self, SpuState, VolumeState, entry::Change};
 
-use crate::cluster::testing::{Cluster, TOPIC, volume};
+use crate::cluster::testing::{Cluster, TOPIC, registration, volume};
 use crate::cluster::{Mismatch, MoveCause};
 
 fn start(cluster: &Cluster, to: &[u32]) -> Change {
@@ -168,4 +169,86 @@ fn a_drain_that_is_called_off_calls_its_moves_off() {
     cluster.done(cluster.duty(1, v1::SpuDuty::Serving, v1::SpuDuty::Draining));
     cluster.done(cluster.duty(1, v1::SpuDuty::Draining, v1::SpuDuty::Serving));
     assert_eq!(replicas(&cluster), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_replica_is_replaced_although_the_others_are_full_or_behind() {
+    let mut cluster = five();
+    (1..=3).for_each(|spu| cluster.fill(spu));
+    let (had, [stays, leaves]) = (cluster.set().len(), [cluster.set()[0], cluster.set()[1]]);
+    let behind = 6 - stays - leaves;
+    cluster.done(start_because(&cluster, &[stays, 4, behind], MoveCause::Relief));
+    assert_eq!(cluster.refused(finish(&cluster)), Mismatch::NotInSyncYet);
+    join(&mut cluster, &[stays, leaves, 4]);
+    let mut at_level_8 = cluster.clone();
+    at_level_8.set_level(FeatureLevel::from_wire(8));
+    assert_eq!(at_level_8.refused(finish(&at_level_8)), Mismatch::NotInSyncYet);
+    cluster.done(finish(&cluster));
+    assert_eq!((replicas(&cluster), cluster.leader()), (vec![stays, 4, behind], 4));
+    assert!(cluster.set().len() + cluster.p().eligible.len() >= had, "{:?}", cluster.p());
+}
+
+/// Three nodes with the topic. Node `spu` has a second volume, number 9, and its replica moves there.
+fn relocating(spu: u32) -> Cluster {
+    let mut cluster = Cluster::of(3);
+    let mut registration = registration(spu, 2);
+    registration
+        .volumes
+        .push(v1::VolumeDeclared { volume_id: volume(9).to_bytes(), path: "/second".to_owned() });
+    cluster.done(Change::RegisterSpu(registration));
+    cluster.done(cluster.spu_state(spu, SpuState::Joining, SpuState::Online));
+    cluster.create_topic("t", TOPIC, &[&[1, 2, 3]], 2);
+    let Change::StartReassignment(mut change) = start(&cluster, &[1, 2, 3]) else { panic!("a move") };
+    change.to[spu as usize - 1].volume_id = volume(9).to_bytes();
+    let mut at_level_8 = cluster.clone();
+    at_level_8.set_level(FeatureLevel::from_wire(8));
+    assert_eq!(at_level_8.refused(Change::StartReassignment(change.clone())), Mismatch::PlacementChanged);
+    cluster.done(Change::StartReassignment(change));
+    cluster
+}
+
+fn with_future(cluster: &Cluster, spu: u32) -> v1::SetInSync {
+    let mut change = cluster.in_sync(&[1, 2, 3]);
+    change
+        .in_sync
+        .push(v1::InSyncMember { spu_id: SpuId(spu).twin().0, incarnation: cluster.incarnation(spu) });
+    change
+}
+
+#[test]
+fn a_future_replica_takes_over_in_one_entry_and_the_set_stays_whole() {
+    for spu in [1, 2] {
+        let mut cluster = relocating(spu);
+        let (on, epoch) =
+            (|cluster: &Cluster| cluster.p().replica(SpuId(spu)).unwrap().volume, cluster.p().leader_epoch);
+        assert_eq!((on(&cluster), cluster.refused(finish(&cluster))), (volume(spu), Mismatch::NotInSyncYet));
+        let change = Change::SetInSync(with_future(&cluster, spu));
+        let handovers =
+            cluster.state.planned_moves(&v1::Entry { change: Some(change.clone()), ..Default::default() });
+        assert_eq!(
+            handovers.first().map(|it| it.to),
+            (spu == 1).then(|| SpuId(1).twin()),
+            "only a leader hands over"
+        );
+        cluster.done(change);
+        assert_eq!((on(&cluster), cluster.set(), cluster.leader()), (volume(9), vec![1, 2, 3], 1));
+        assert!(cluster.p().leader_epoch > epoch);
+        let mut cancelled = cluster.clone();
+        cancelled.done(cancel(&cancelled));
+        assert_eq!(on(&cancelled), volume(9), "the old log is gone");
+        cluster.done(finish(&cluster));
+        assert!(cluster.p().is_placed_by_hand && !cancelled.p().is_placed_by_hand);
+    }
+}
+
+#[test]
+fn a_future_replica_of_a_former_run_or_of_a_cancelled_move_takes_nothing_over() {
+    let mut cluster = relocating(2);
+    let mut stale = with_future(&cluster, 2);
+    stale.in_sync[3].incarnation -= 1;
+    assert_eq!(cluster.refused(Change::SetInSync(stale)), Mismatch::StaleIncarnation);
+    let late = with_future(&cluster, 2);
+    cluster.done(cancel(&cluster));
+    assert_eq!(cluster.refused(Change::SetInSync(late)), Mismatch::StalePartitionEpoch);
+    assert_eq!(cluster.refused(Change::SetInSync(with_future(&cluster, 2))), Mismatch::IneligibleMember);
 }

@@ -163,7 +163,8 @@ fn change(cluster: &Cluster, step: &Step, last: Option<&Change>) -> Option<Chang
         }
         Step::Grow => {
             let there = u32::try_from(cluster.state.topic(TOPIC)?.partitions.len()).unwrap();
-            let placement = v1::PartitionPlacement { replicas: [2, 3, 1].map(place).to_vec() };
+            let placement =
+                v1::PartitionPlacement { replicas: [2, 3, 1].map(place).to_vec(), is_by_hand: false };
             Change::AddPartitions(v1::AddPartitionsEntry {
                 topic_id: TOPIC.to_bytes(),
                 expected: there,

@@ -101,6 +101,7 @@ fn partitions_are_added_behind_the_others() {
             .iter()
             .map(|spu| v1::ReplicaAssignment { spu_id: *spu, volume_id: volume(*spu).to_bytes() })
             .collect(),
+        is_by_hand: false,
     };
     let add = |expected, partitions| {
         Change::AddPartitions(v1::AddPartitionsEntry { topic_id: TOPIC.to_bytes(), expected, partitions })

@@ -9,7 +9,10 @@ use crate::cluster::MoveCause;
 async fn a_relief_that_began_by_itself_is_called_off() {
     let host = Host::real();
     let session = SessionSettings {
-        relief_after: Duration::ZERO,
+        moves: crate::placement::PlannerSettings {
+            relief_after: Duration::ZERO,
+            ..SessionSettings::default().moves
+        },
         offsets_topic_early: false,
         ..SessionSettings::default()
     };

@@ -21,7 +21,7 @@ impl Leader {
 
     /// A follower whose volume this topic fills.
     pub fn stopped_follower(&self) -> Option<SpuId> {
-        self.followers.keys().copied().find(|spu| self.is_stopped(*spu))
+        self.term.other_nodes().find(|spu| self.is_stopped(*spu))
     }
 
     /// True if the partition could go on without this leader, because enough followers in sync have room.

@@ -61,6 +61,11 @@ impl ControlHandle<'_> {
         self.node.inner.workers.values().flat_map(|worker| worker.view.borrow().replicas.to_vec()).collect()
     }
 
+    /// The same for each volume, without a copy. A volume replaces its list when it has looked at its logs again.
+    pub(crate) fn reports_by_volume(self) -> Vec<Arc<Vec<v1::ReplicaReport>>> {
+        self.node.inner.workers.values().map(|worker| worker.view.borrow().replicas.clone()).collect()
+    }
+
     /// Notes that the controllers accepted a registration. From now on, the controllers remember which
     /// replicas lost their page cache. The directories of the volumes `old` are older copies of themselves.
     /// If a worker's queue is full, the next registration repeats the call.
@@ -139,6 +144,7 @@ impl ControlHandle<'_> {
             open_files: files.open,
             open_files_max: files.most.unwrap_or(0),
             refuses_connections: files.refuses_connections,
+            unreachable_leaders: shared.unreached.leaders(),
         }
     }
 

@@ -5,8 +5,10 @@
 pub(crate) mod access;
 pub(crate) mod control;
 pub(crate) mod follower_session;
+mod move_rate;
 pub(crate) mod offsets;
 pub(crate) mod orders;
+mod pace;
 mod produce;
 pub(crate) mod quotas;
 mod readiness;
@@ -72,6 +74,7 @@ struct Inner {
     access: plimsoll_host::Gate,
     /// One for each [`Side`].
     throttles: [ReplicationThrottle; 2],
+    move_rate: move_rate::MoveRate,
     readiness: Readiness,
     quotas: QuotaUse,
 }
@@ -97,6 +100,7 @@ impl NodeHandle {
                 serving,
                 access,
                 throttles,
+                move_rate: move_rate::MoveRate::default(),
                 readiness: Readiness::default(),
                 quotas: QuotaUse::default(),
             }),

@@ -9,6 +9,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason, replica_batches};
 use tokio::sync::{oneshot, watch};
 
 use super::follower_session::{FollowerSession, Round};
+use super::move_rate::MoveRate;
 use super::{NodeHandle, STUCK};
 use crate::runtime::convert::partition_of;
 use crate::runtime::messages::work::{Announced, FollowerPosition, ReplicateWork, Work};
@@ -32,7 +33,7 @@ pub struct ReplicationHandle<'a> {
     pub(super) node: &'a NodeHandle,
 }
 
-impl ReplicationHandle<'_> {
+impl<'a> ReplicationHandle<'a> {
     /// Answers a follower's fetch. Waits up to its `wait_ms_max` for records. Cancel safe.
     pub async fn replicate(self, request: v1::ReplicateRequest) -> v1::ReplicateResponse {
         self.replicate_until(&mut FollowerSession::default(), request, std::future::pending()).await
@@ -167,16 +168,26 @@ impl ReplicationHandle<'_> {
         let routes = self.node.shared().routes.borrow().clone();
         let me = self.node.shared().spu;
         let leader = |partition| routes.image.partition(partition).map_or(0, |info| info.leader);
-        let pairs: BTreeSet<_> = routes
-            .by_partition
-            .iter()
-            .map(|(partition, volume)| (SpuId(leader(partition)), *volume))
-            .collect();
-        let following =
-            pairs.into_iter().filter(|(leader, _)| *leader != me).filter_map(|(leader, volume)| {
-                Some(Following { leader, address: routes.image.address(leader)?.to_owned(), volume })
-            });
+        let present =
+            routes.by_partition.iter().map(|(partition, volume)| (SpuId(leader(partition)), *volume));
+        // A future replica also follows a leader on its own node.
+        let all = routes.image.topics.values().flat_map(|topic| &topic.partitions);
+        let future = all.filter_map(|info| Some((SpuId(info.leader), info.future_volume(me)?)));
+        let pairs: BTreeSet<_> = present.filter(|(leader, _)| *leader != me).chain(future).collect();
+        let following = pairs.into_iter().filter_map(|(leader, volume)| {
+            Some(Following { leader, address: routes.image.address(leader)?.to_owned(), volume })
+        });
         following.collect()
+    }
+
+    /// Notes whether the fetcher gets a connection to its leader.
+    pub(crate) fn set_reaches(self, following: &Following, reaches: bool) {
+        self.node.shared().unreached.set(following, reaches);
+    }
+
+    /// The rate at which this node copies replicas for moves.
+    pub(crate) fn move_rate(self) -> &'a MoveRate {
+        &self.node.inner.move_rate
     }
 
     /// Changes when the durable end of a follower has moved between two fetches.

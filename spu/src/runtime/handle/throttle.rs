@@ -11,9 +11,7 @@ use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, replica_batches};
 
 use super::NodeHandle;
-
-/// Unused time that counts for later records. A paused fetch can take half a second.
-const CREDIT_MAX: Duration = Duration::from_secs(1);
+use super::pace::Pace;
 
 /// The part that a node has in replication.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,14 +41,7 @@ impl Transfer {
 #[derive(Debug)]
 pub struct ReplicationThrottle {
     side: Side,
-    limit: Mutex<Option<Limit>>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Limit {
-    bytes_per_second: u64,
-    /// Time at which the rate allows all bytes so far.
-    paused_until: Duration,
+    limit: Mutex<Option<Pace>>,
 }
 
 impl ReplicationThrottle {
@@ -60,18 +51,17 @@ impl ReplicationThrottle {
 
     /// Bytes per second; `None` for no limit.
     pub fn rate(&self) -> Option<u64> {
-        self.limit().map(|limit| limit.bytes_per_second)
+        self.limit().map(Pace::bytes_per_second)
     }
 
     /// Sets or removes the limit. It counts from now.
     pub fn set_rate(&self, bytes_per_second: Option<u64>) {
-        *self.limit() =
-            bytes_per_second.map(|bytes_per_second| Limit { bytes_per_second, paused_until: Duration::ZERO });
+        *self.limit() = bytes_per_second.map(Pace::new);
     }
 
     /// Pauses the throttled replicas of a fetch, if the node is over its rate.
     pub(crate) fn pause(&self, transfer: &Transfer, positions: &mut [v1::ReplicaPosition]) {
-        if self.limit().is_some_and(|limit| limit.paused_until > transfer.now) {
+        if self.limit().is_some_and(|limit| limit.is_ahead(transfer.now)) {
             for position in positions {
                 position.paused |= self.applies(transfer, &position.topic_id, position.partition);
             }
@@ -93,9 +83,7 @@ impl ReplicationThrottle {
         };
         let bytes: u64 = answers.iter().map(throttled).sum();
         if let Some(limit) = &mut *self.limit() {
-            let nanos = bytes.saturating_mul(1_000_000_000) / limit.bytes_per_second.max(1);
-            let since = limit.paused_until.max(transfer.now.saturating_sub(CREDIT_MAX));
-            limit.paused_until = since.saturating_add(Duration::from_nanos(nanos));
+            limit.count(bytes, transfer.now);
         }
     }
 
@@ -114,7 +102,7 @@ impl ReplicationThrottle {
         list.is_some_and(|list| list.split(',').any(|listed| listed == "*" || listed == replica))
     }
 
-    fn limit(&self) -> MutexGuard<'_, Option<Limit>> {
+    fn limit(&self) -> MutexGuard<'_, Option<Pace>> {
         self.limit.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

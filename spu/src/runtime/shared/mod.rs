@@ -7,6 +7,7 @@ pub(crate) mod missing;
 pub(crate) mod open_files;
 pub(crate) mod remote;
 pub(crate) mod topic_sizes;
+mod unreached;
 pub(crate) mod waiting_room;
 
 use std::collections::BTreeMap;
@@ -70,6 +71,7 @@ pub(crate) struct Shared {
 
     pub(crate) topic_sizes: SizeExchange,
     pub(crate) remote: remote::Remote,
+    pub(crate) unreached: unreached::Unreached,
     pub(crate) waiting_room: waiting_room::WaitingRoom,
 }
 
@@ -95,6 +97,7 @@ impl Shared {
             meter: NodeMeter::default(),
             topic_sizes: SizeExchange::default(),
             remote: remote::Remote::default(),
+            unreached: unreached::Unreached::default(),
             waiting_room: waiting_room::WaitingRoom::default(),
         }
     }

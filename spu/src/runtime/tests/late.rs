@@ -129,7 +129,9 @@ async fn register(cluster: &mut TestCluster, incarnation: u8) -> Vec<v1::Replica
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_that_was_not_opened_leads_only_after_it_was_compared() {
     let (mut cluster, is_short) = with_an_unopened_log(2).await;
-    assert_eq!(register(&mut cluster, 21).await, [v1::ReplicaReport::unopened(&PARTITION)]);
+    let reports = register(&mut cluster, 21).await;
+    let volume_id = reports[0].volume_id.clone();
+    assert_eq!(reports, [v1::ReplicaReport { volume_id, ..v1::ReplicaReport::unopened(&PARTITION) }]);
     // All other replicas lost records, so the partition waits for this one.
     cluster.change(|partition| {
         (partition.leader, partition.leader_incarnation, partition.leader_epoch) = (2, 21, 2);

@@ -251,7 +251,7 @@ pub(crate) fn may_take_over(state: &State, image: &MetadataImage, partition: &Pa
 /// Returns whether the controllers believe that this replica has all committed records.
 pub(crate) fn counts_as_complete(state: &State, image: &MetadataImage, partition: &PartitionId) -> bool {
     let me = state.context.spu();
-    image.partition(partition).is_some_and(|info| {
+    image.partition(partition).filter(|_| !state.is_future(partition)).is_some_and(|info| {
         (info.in_sync.contains(&me.0) || info.eligible.contains(&me.0)) && !info.incomplete.contains(&me.0)
     })
 }

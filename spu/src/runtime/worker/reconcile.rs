@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionEpoch, PartitionId, SpuId, TopicId, VolumeId};
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_storage::log::{AppendError, FlushPolicy, LogSettings};
@@ -13,12 +14,13 @@ use super::doubts::{Doubts, MayLead, may_take_over};
 use super::records::acks::{committed, step_down};
 use super::records::reads::Reads;
 use super::repair::Repairs;
+use super::replication::term::term;
 use super::state::context::Context;
 use super::state::remote;
 use super::state::replica::{Replica, Role, log_settings};
 use super::state::{State, usage};
 use super::topic_limits::Shares;
-use crate::replica::{Follower, Leader, LogEnds, Peer, Term};
+use crate::replica::{Follower, Leader, LogEnds};
 use crate::runtime::meter::survey::Tracked;
 use crate::runtime::refusal;
 use crate::runtime::request::ControlRequest;
@@ -74,6 +76,7 @@ struct Desired<'a> {
     config: &'a v1::TopicConfig,
     /// True if the topic has had `flush = ack` from its beginning.
     always_synced: bool,
+    arrival: v1::Arrival,
 }
 
 impl<'a> Desired<'a> {
@@ -86,9 +89,11 @@ impl<'a> Desired<'a> {
         let (me, volume) = (context.spu(), context.place.volume);
         let is_here =
             |at: &v1::ReplicaAssignment| at.spu_id == me.0 && at.volume_id.as_ref() == volume.0.as_slice();
-        let config = topic.config.as_ref().filter(|_| info.replicas.iter().any(is_here))?;
+        let arrival = info.arrival(me, volume);
+        let is_wanted = arrival == v1::Arrival::Future || info.replicas.iter().any(is_here);
+        let config = topic.config.as_ref().filter(|_| is_wanted)?;
         let partition = PartitionId { topic_id, index: info.index };
-        Some(Self { partition, info, config, always_synced: !topic.was_not_synced })
+        Some(Self { partition, info, config, always_synced: !topic.was_not_synced, arrival })
     }
 
     fn find(context: &Context, image: &'a MetadataImage, partition: &PartitionId) -> Option<Self> {
@@ -303,7 +308,7 @@ impl Reconcile<'_> {
             // In its first leader epoch, a partition has no older records that this copy could lack.
             let may_lack =
                 info.leader_epoch > 1 && (info.in_sync.contains(&me) || info.eligible.contains(&me));
-            if may_lack {
+            if may_lack && wanted.arrival != v1::Arrival::Future {
                 self.doubts.created_again(*partition);
             }
             if self.state.volume.create_soon(*partition, &settings) {
@@ -346,6 +351,8 @@ impl Reconcile<'_> {
         let new = || Replica { is_unproven, ..Replica::new(settings.clone(), tracked()) };
         let replica = self.state.replicas.entry(*partition).or_insert_with(new);
         replica.settings = settings;
+        replica.arrival =
+            if image.feature_level.has(Feature::SelfHealing) { wanted.arrival } else { v1::Arrival::None };
         if replica.flush_ack() && wanted.always_synced && !damaged {
             self.doubts.was_synced(self.state, partition);
         }
@@ -409,8 +416,10 @@ impl Reconcile<'_> {
             self.state.volume.watchlist().note_change(partition);
         }
         let me = self.state.context.spu();
+        let follows = info.leader != 0 && (info.leader != me.0 || wanted.arrival == v1::Arrival::Future);
         // Only one incarnation leads in an epoch. After a restart, the node waits for a new epoch.
         let mine = info.leader == me.0
+            && !follows
             && self.state.context.incarnation() == Some(Incarnation(info.leader_incarnation))
             && may_lead == MayLead::Yes;
         let not_leader = || refusal::not_leader(&partition, Shared::hint(image, &partition), me);
@@ -419,7 +428,7 @@ impl Reconcile<'_> {
             // On a failed device no more records become committed, even if the in-sync set shrinks.
             (Role::Leads(_), true) if replica.epoch == epoch && has_failed => {}
             (Role::Leads(leader), true) if replica.epoch == epoch => {
-                let term = term(image, wanted, me, flush_ack);
+                let term = term(image, (info, wanted.config), me, flush_ack);
                 if *leader.term() != term {
                     leader.on_term(term, now);
                     // The leader may need new reports, for example from a follower that has left the in-sync set.
@@ -435,7 +444,7 @@ impl Reconcile<'_> {
                     follower.yield_to_leader();
                 }
             }
-            (Role::Idle, false) if replica.epoch == epoch && (info.leader == 0 || info.leader == me.0) => {}
+            (Role::Idle, false) if replica.epoch == epoch && !follows => {}
             (_, true) => {
                 step_down(self.state, self.reads, &partition, &not_leader());
                 self.lead(image, wanted, epoch);
@@ -445,7 +454,7 @@ impl Reconcile<'_> {
                 let Some(replica) = self.state.replicas.get_mut(&partition) else { return };
                 replica.epoch = epoch;
                 replica.fetch_not_before = now;
-                if info.leader != 0 && info.leader != me.0 {
+                if follows {
                     let follower = Follower::new(SpuId(info.leader), epoch);
                     replica.role = Role::Follows(follower.after_loss(LeaderEpoch(info.lossy_epoch)));
                 }
@@ -490,7 +499,7 @@ impl Reconcile<'_> {
         let me = self.state.context.spu();
         let awaits_sync = self.state.awaits_sync(&partition);
         let Some(replica) = self.state.replicas.get_mut(&partition) else { return };
-        let term = term(image, wanted, me, replica.flush_ack());
+        let term = term(image, (wanted.info, wanted.config), me, replica.flush_ack());
         let ends = LogEnds { log_end: log.log_end, durable_end: log.durable_end, awaits_sync };
         let leader =
             Leader::new(term, ends, log.high_watermark, REPLICA_LAG_MAX, now).unproven(replica.is_unproven);
@@ -515,40 +524,4 @@ fn desired<'a>(context: &Context, image: &'a MetadataImage) -> BTreeMap<Partitio
         topic.partitions.iter().filter_map(move |info| Desired::of(context, (*id, topic), info))
     });
     all.map(|wanted| (wanted.partition, wanted)).collect()
-}
-
-fn term(image: &MetadataImage, wanted: &Desired<'_>, me: SpuId, flush_ack: bool) -> Term {
-    let info = wanted.info;
-    let in_reserve = wanted.config.offsets_area_bytes > 0;
-    let peer = |replica: &v1::ReplicaAssignment| {
-        let spu = SpuId(replica.spu_id);
-        let node = image.spus.get(&spu);
-        let online = node.is_some_and(|node| {
-            // A node in the state Joining may not lead yet, but its copies are as good as others.
-            matches!(
-                node.state(),
-                v1::SpuState::Joining | v1::SpuState::Online | v1::SpuState::Draining | v1::SpuState::Suspect
-            )
-        });
-        let state = VolumeId::from_slice(&replica.volume_id)
-            .map_or(v1::VolumeState::Unspecified, |volume| image.volume_state(spu, volume));
-        let peer = Peer {
-            incarnation: node.map(|node| Incarnation(node.incarnation)),
-            writable: online
-                && (state == v1::VolumeState::Writable
-                    || (in_reserve && state == v1::VolumeState::WriteOffline)),
-        };
-        (spu, peer)
-    };
-    Term {
-        me,
-        epoch: LeaderEpoch(info.leader_epoch),
-        partition_epoch: PartitionEpoch(info.partition_epoch),
-        in_sync: info.in_sync.iter().map(|spu| SpuId(*spu)).collect(),
-        has_former: !info.former.is_empty(),
-        peers: info.replicas.iter().filter(|replica| replica.spu_id != me.0).map(peer).collect(),
-        min_in_sync: usize::try_from(wanted.config.min_in_sync).unwrap_or(usize::MAX).max(1),
-        flush_ack,
-        in_reserve,
-    }
 }

@@ -1,8 +1,9 @@
 //! The last phase of a run checks progress: some faults stay for good, producers overfill the disks, and nobody makes room.
 //!
-//! 1. Within [`PROGRESS_MAX`], each partition takes a record if enough of its replicas [truly have room](oracle), and each
-//!    such replica is in sync.
-//! 2. If another partition refuses records, health must name a cause. An operator follows its advice, and then all
+//! 1. Within [`PROGRESS_MAX`], each partition takes a record if enough nodes [truly have room](oracle), whether they hold it
+//!    or not. Each replica on such a node is in sync.
+//! 2. If partitions still refuse records, an operator may add a node or volumes. The first check then applies again.
+//! 3. If another partition refuses records, health must name a cause. An operator follows its advice, and then all
 //!    partitions must take records.
 
 mod oracle;
@@ -20,11 +21,12 @@ use plimsoll_proto::v1::AlterTopicRequest;
 use plimsoll_storage::fs::memory::MemoryDisk;
 
 use self::oracle::Oracle;
-use self::plan::{Keys, MIB, Obstacle, Plan};
+use self::plan::{Added, Keys, MIB, Obstacle, Plan};
 use self::remedies::Remedy;
 use self::workloads::{CAPPED, CAPPED_BYTES, KEYED, RECORD_BYTES, RUNAWAY, bulky, write};
 use super::faults::{Fault, Node};
 use super::features::Feature;
+use super::growth;
 use super::observer::{MIN_IN_SYNC, Observer, Problem};
 use super::servers::disk_bytes;
 
@@ -34,6 +36,8 @@ const PROGRESS_MAX: Duration = Duration::from_secs(30);
 const PROBE_MAX: Duration = Duration::from_secs(2);
 /// Time in which the nodes notice the new sizes of their disks.
 const NOTICED: Duration = Duration::from_millis(1100);
+/// Number of the node that an operator may add.
+const ADDED_SPU: u8 = 5;
 /// Longer than any run.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(900);
 
@@ -85,7 +89,12 @@ impl Aftermath<'_> {
             self.oracle.runaway_bytes =
                 write(self.observer, RUNAWAY, Acks::All, records).await?.at_most * (RECORD_BYTES + 100);
         }
-        let refusing = self.await_progress().await?;
+        let mut refusing = self.await_progress().await?;
+        if !refusing.is_empty() && self.plan.added != Added::Nothing {
+            self.observer.line(format!("room is added for {refusing:?}"));
+            self.add_room().await?;
+            refusing = self.await_progress().await?;
+        }
         self.observer.line(format!("every partition with room takes records; refusing: {refusing:?}"));
         if refusing.is_empty() { Ok(()) } else { self.follow_advice(refusing).await }
     }
@@ -156,6 +165,17 @@ impl Aftermath<'_> {
         Ok(())
     }
 
+    async fn add_room(&mut self) -> Result<(), Problem> {
+        match &self.plan.added {
+            Added::Nothing => Ok(()),
+            Added::Node => growth::add_node(self.observer, ADDED_SPU).await,
+            Added::Volumes(nodes) => {
+                self.oracle.enlarged.extend(nodes.iter().copied().map(u32::from));
+                growth::add_volumes(self.observer, nodes).await
+            }
+        }
+    }
+
     fn disk(&self, node: u8) -> MemoryDisk {
         self.observer.told.borrow().truth.disks()[&Node::Spu(node)].clone()
     }
@@ -198,18 +218,20 @@ impl Aftermath<'_> {
     /// The reason why the state of this partition is not as good as its room allows.
     fn objection(&self, Target { topic, index }: &Target, refuses: bool) -> Option<String> {
         let (_, info) = self.observer.partition_of(topic, *index).ok()?;
-        let nodes = info.replicas.iter().map(|replica| replica.spu_id);
+        let nodes: Vec<u32> = self.observer.client.metadata().spus.keys().map(|spu| spu.0).collect();
         let with_room: Vec<u32> =
-            nodes.filter(|node| self.oracle.has_room(*node, topic == RUNAWAY)).collect();
+            nodes.into_iter().filter(|node| self.oracle.has_room_anywhere(*node, topic == RUNAWAY)).collect();
         if with_room.len() < MIN_IN_SYNC {
             return None;
         }
         if refuses {
             return Some(format!(
-                "{topic}/{index} takes no record, although the nodes {with_room:?} have room"
+                "{topic}/{index} takes no record, although the nodes {with_room:?} have room: {info:?}"
             ));
         }
-        let behind = with_room.iter().find(|node| !info.in_sync.contains(node))?;
+        let mut nodes = info.replicas.iter().map(|replica| replica.spu_id);
+        let behind = nodes
+            .find(|node| self.oracle.has_room(*node, topic == RUNAWAY) && !info.in_sync.contains(node))?;
         Some(format!("{topic}/{index} is not in sync on s{behind}, although that has room"))
     }
 

@@ -17,6 +17,8 @@ pub(super) struct Oracle {
     /// The room of each node before the workloads. A node that is not listed has plenty.
     pub(super) spare_bytes: BTreeMap<u32, u64>,
     pub(super) dead: BTreeSet<u32>,
+    /// The nodes that have plenty on a second volume.
+    pub(super) enlarged: BTreeSet<u32>,
     /// Bytes that each replica of the limited and of the compacted topic must keep.
     pub(super) kept_bytes: u64,
     /// Bytes that the runaway topic may have taken.
@@ -24,7 +26,12 @@ pub(super) struct Oracle {
 }
 
 impl Oracle {
-    /// True if the node runs, and could store another record of a topic. A runaway topic takes only its own room.
+    /// True if the node has room on any of its volumes.
+    pub(super) fn has_room_anywhere(&self, node: u32, is_runaway: bool) -> bool {
+        self.enlarged.contains(&node) || self.has_room(node, is_runaway)
+    }
+
+    /// True if the node runs, and its first volume could store another record of a topic. A runaway topic takes only its own room.
     pub(super) fn has_room(&self, node: u32, is_runaway: bool) -> bool {
         let needed = self.kept_bytes + if is_runaway { self.runaway_bytes } else { 0 };
         !self.dead.contains(&node) && self.spare_bytes.get(&node).is_none_or(|spare| *spare >= needed)

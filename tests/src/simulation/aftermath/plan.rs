@@ -26,6 +26,15 @@ pub(super) enum Keys {
     Fleeting,
 }
 
+/// The room that an operator adds while partitions still refuse records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Added {
+    Nothing,
+    Node,
+    /// A second volume for each of these nodes.
+    Volumes(Vec<u8>),
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     /// For the storage nodes 1 to 3: the bytes that topics may add before the node counts as short of room.
@@ -38,6 +47,7 @@ pub(super) struct Plan {
     pub(super) keys: Keys,
     /// True if a topic without a limit is flooded last.
     pub(super) has_runaway: bool,
+    pub(super) added: Added,
 }
 
 impl Plan {
@@ -65,6 +75,14 @@ impl Plan {
             spare_bytes[usize::from(node() - 1)] = 2 * MIB;
         }
         let stops_store = one_in(2) && has_store;
-        Self { spare_bytes, dead, filled, stops_store, obstacle, keys, has_runaway: one_in(3) || stops_store }
+        let has_runaway = one_in(3) || stops_store;
+        let added = match random.below(3) {
+            0 => Added::Nothing,
+            1 => Added::Node,
+            _ => Added::Volumes(
+                (1..=3).filter(|node| Some(*node) != dead).take(1 + usize::from(one_in(2))).collect(),
+            ),
+        };
+        Self { spare_bytes, dead, filled, stops_store, obstacle, keys, has_runaway, added }
     }
 }

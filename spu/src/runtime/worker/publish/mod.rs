@@ -196,6 +196,7 @@ fn stopped_replicas(state: &State, now: Duration) -> (Vec<v1::StoppedReplica>, u
     let mut stopped: Vec<_> = state
         .replicas
         .iter()
+        .filter(|(_, replica)| replica.arrival != v1::Arrival::Future)
         .filter_map(|(partition, replica)| Some((replica.stopped_at, partition, replica.stopped()?)))
         .collect();
     let count = u32::try_from(stopped.len()).unwrap_or(u32::MAX);
@@ -225,6 +226,7 @@ fn log_ends_total(state: &State) -> u64 {
 }
 
 fn reports(state: &State, doubts: &Doubts) -> Vec<v1::ReplicaReport> {
+    let volume_id = state.context.place.volume.to_bytes();
     let report = |partition: &plimsoll_proto::ids::PartitionId| {
         let log = state.volume.log(partition)?;
         // Records beyond the durable end do not count after a failed sync.
@@ -238,9 +240,13 @@ fn reports(state: &State, doubts: &Doubts) -> Vec<v1::ReplicaReport> {
             cache_lost: doubts.is_uncertain(state, partition),
             is_damaged: false,
             lost_end: doubts.has_lost_end(partition),
+            volume_id: volume_id.clone(),
+            bytes: log.bytes + log.preallocated_bytes,
         })
     };
     let opened = state.volume.partitions();
     let unopened = state.volume.unread_partitions();
-    opened.iter().filter_map(report).chain(unopened.iter().map(v1::ReplicaReport::unopened)).collect()
+    let unopened = unopened.iter().map(v1::ReplicaReport::unopened);
+    let unopened = unopened.map(|report| v1::ReplicaReport { volume_id: volume_id.clone(), ..report });
+    opened.iter().filter_map(report).chain(unopened).collect()
 }

@@ -22,7 +22,7 @@ use tokio::sync::oneshot;
 use super::doubts::Doubts;
 use super::state::State;
 use crate::replica::cleaned_to_wire;
-use crate::runtime::convert::millis;
+use crate::runtime::convert::{millis, partition_of};
 use crate::runtime::refusal;
 use crate::runtime::request::{Found, Lacking};
 
@@ -133,7 +133,7 @@ impl Repairs {
             .replicas
             .iter()
             .map(|at| SpuId(at.spu_id))
-            .filter(|spu| *spu != state.context.spu())
+            .filter(|spu| *spu != state.context.spu() || state.is_future(partition))
             .collect();
         others.sort_by_key(|spu| spu.0 != info.leader);
         Some(Lacking {
@@ -339,11 +339,15 @@ impl Repairs {
             .collect();
         // A copy that may lack its last records should not lead while another copy is complete. So report it
         // as damaged, too.
-        damaged.extend(doubts.unsure().filter_map(|partition| {
-            let end = state.volume.log(partition)?.log_end;
-            Some(shown(partition, end, end))
-        }));
+        damaged.extend(doubts.unsure().filter(|partition| !state.is_future(partition)).filter_map(
+            |partition| {
+                let end = state.volume.log(partition)?.log_end;
+                Some(shown(partition, end, end))
+            },
+        ));
+        // The controllers would blame the log that stands for this node. A future replica only counts, so that it gets repaired.
         let count = u32::try_from(damaged.len()).unwrap_or(u32::MAX);
+        damaged.retain(|it| partition_of(&it.topic_id, it.partition).is_none_or(|id| !state.is_future(&id)));
         damaged.sort_by_key(|replica| !replica.leads);
         damaged.truncate(v1::VolumeFacts::DAMAGED_REPLICAS_MAX);
         (damaged, count)

@@ -188,10 +188,15 @@ impl Followers {
         let step = step.map(|step| protect(state, partition, step));
         let skips = matches!(step, Some(FollowerStep::Skip(_)));
         let has_failed = step.is_some_and(|step| match step {
-            FollowerStep::Append(batches) => {
-                let batches = usage::fitting_batches(state, partition, batches);
-                !append_copy(state, partition, Copied::from_wire(batches, answer.appended_ms))
-            }
+            FollowerStep::Append(batches) => match usage::fitting_batches(state, partition, batches) {
+                Some(batches) => {
+                    !append_copy(state, partition, Copied::from_wire(batches, answer.appended_ms))
+                }
+                None => {
+                    state.replicas.entry(*partition).and_modify(|it| it.paused_until = now + FULL_PAUSE);
+                    true
+                }
+            },
             other => !self.take_step(state, doubts, partition, other),
         });
         if skips {
@@ -216,7 +221,10 @@ impl Followers {
         let (image, now) = (state.context.image(), state.now());
         let may_take_over = may_take_over(state, &image, partition);
         let is_whole = state.volume.log(partition).is_some_and(|log| !log.damaged);
-        let may_join = leader.invites && is_whole && can_wait_to_lead(state, &image, partition);
+        let may_join = leader.invites
+            && is_whole
+            && can_wait_to_lead(state, &image, partition)
+            && !state.is_future(partition);
         let Some((own, replica)) = own_log(state, partition).zip(state.replicas.get_mut(partition)) else {
             return false;
         };
@@ -377,7 +385,14 @@ fn share_doubt(state: &mut State, partition: &PartitionId) {
 fn sync_what_was_left(state: &mut State, partition: &PartitionId, high_watermark: Offset) -> Offset {
     let counts = state.counts_only_synced(partition);
     let left = state.volume.log(partition).filter(|log| log.durable_end < log.log_end);
-    let Some(log) = left.filter(|_| counts && !state.has_failed()) else { return high_watermark };
+    let Some(log) = left.filter(|_| !state.has_failed()) else { return high_watermark };
+    if !counts {
+        // The leader lets the replica of a move join only when its old records are synced.
+        if state.replicas.get(partition).is_some_and(|replica| replica.arrival != v1::Arrival::None) {
+            state.flush(partition);
+        }
+        return high_watermark;
+    }
     if log.durable_end < high_watermark && state.volume.is_offset_store(partition) {
         if !state.volume.change_soon(partition, LogChange::Sync) {
             state.sync(partition);

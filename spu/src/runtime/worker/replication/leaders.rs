@@ -54,7 +54,12 @@ impl Leaders {
         let (mut any_live, mut demands) = (has_kept, Vec::new());
         // Records get at least the other half.
         let mut for_producers = bytes_max.div_ceil(2).max(1);
+        let follower = |position: &v1::ReplicaPosition| match position.arrival() {
+            v1::Arrival::Future => spu.twin(),
+            v1::Arrival::Added | v1::Arrival::None => spu,
+        };
         for (at, asked) in positions.iter().enumerate() {
+            let spu = follower(&asked.position);
             let (mut one, demand) = replicate_one(state, reads, offsets, (spu, incarnation), asked, at);
             add_producers(state, &asked.partition, &mut one, &mut for_producers);
             answer.ready |= one.result.is_some();
@@ -69,7 +74,9 @@ impl Leaders {
             let Some(FollowerPosition { partition, position, .. }) = positions.get(demand.at) else {
                 continue;
             };
-            let Some(result) = self.batches_for(state, spu, partition, position, bytes) else { continue };
+            let Some(result) = self.batches_for(state, follower(position), partition, position, bytes) else {
+                continue;
+            };
             if let replica_batches::Result::Batches(batches) = &result {
                 share.took(demand, batches.len());
             }
@@ -84,6 +91,7 @@ impl Leaders {
             answer.partitions.iter_mut().zip(&positions).filter(|(one, _)| one.result.is_none())
         {
             one.result = Some(replica_batches::Result::Batches(bytes::Bytes::new()));
+            let spu = follower(&asked.position);
             // A paused follower has no room for new records, or is throttled.
             let takes_records =
                 !asked.position.paused && state.leader(&asked.partition).is_some_and(|it| it.serves(spu));
@@ -156,8 +164,10 @@ impl Leaders {
 
     fn propose(&mut self, state: &State, partition: PartitionId, epoch: LeaderEpoch, proposal: &Proposal) {
         let image = state.context.image();
-        let incarnation_of =
-            |spu: &SpuId| image.spus.get(spu).map_or(Incarnation(0), |info| Incarnation(info.incarnation));
+        let incarnation_of = |spu: &SpuId| {
+            let node = image.spus.get(spu).or_else(|| image.spus.get(&spu.twin()));
+            node.map_or(Incarnation(0), |info| Incarnation(info.incarnation))
+        };
         let expected = proposal.partition_epoch;
         let (answer, answered) = oneshot::channel();
         let request = ControlRequest::ChangeInSync(ChangeInSync {

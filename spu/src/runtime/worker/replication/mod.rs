@@ -5,5 +5,6 @@ pub(crate) mod handovers;
 pub(crate) mod leaders;
 mod positions;
 pub(crate) mod surplus;
+pub(crate) mod term;
 pub(crate) mod tombstones;
 pub(crate) mod trims;

@@ -117,6 +117,7 @@ fn position(
     let room = usage::room_of_follower(state, partition);
     Some(v1::ReplicaPosition {
         room: room.into(),
+        arrival: replica.arrival.into(),
         stuck_bytes: stuck_bytes(state, partition, replica, room),
         area_bytes: store.map_or(0, |store| store.bytes),
         area_reach_bytes: store.map_or(0, |store| store.reach_bytes),

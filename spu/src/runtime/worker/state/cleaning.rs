@@ -106,7 +106,11 @@ fn wire(
     view: &CleaningView,
     now: Duration,
 ) -> v1::Cleaning {
-    let holder = replica.cleaning_reports.holder(now).filter(|_| matches!(replica.role, Role::Leads(_)));
+    let holder = replica.cleaning_reports.holder(now).and_then(|(spu, held)| {
+        let Role::Leads(leader) = &replica.role else { return None };
+        let is_future = leader.term().peers.get(&spu).is_some_and(|peer| peer.is_future());
+        Some((if is_future { spu.twin() } else { spu }, held))
+    });
     v1::Cleaning {
         cleaned_to: volume.cleaned(partition).cleaned_to.get(),
         dirty_bytes: view.dirty_bytes,

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
-use plimsoll_proto::v1::ErrorDetail;
+use plimsoll_proto::v1::{Arrival, ErrorDetail};
 use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{FlushPolicy, LogSettings, LogView, TransactionView};
 use plimsoll_storage::space::Refusal;
@@ -95,6 +95,11 @@ impl State {
             Role::Leads(leader) => Some(leader),
             _ => None,
         }
+    }
+
+    /// True for a log that will replace the one on another volume. Until then, that one stands for this node.
+    pub(crate) fn is_future(&self, partition: &PartitionId) -> bool {
+        self.replicas.get(partition).is_some_and(|replica| replica.arrival == Arrival::Future)
     }
 
     /// True if the device has failed, and all appends that waited then were answered.

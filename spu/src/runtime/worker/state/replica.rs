@@ -32,6 +32,8 @@ pub(crate) struct Replica {
     /// Version of the partition in the latest metadata.
     pub(crate) partition_epoch: u32,
     pub(crate) settings: LogSettings,
+    /// Tells whether a move is still filling this log.
+    pub(crate) arrival: v1::Arrival,
     /// True if the log was found on the disk or replaces a lost one, and has not caught up with a leader since. A leader
     /// in doubt proves nothing, and passes its doubt on to the followers that were behind.
     pub(crate) is_unproven: bool,
@@ -69,6 +71,7 @@ impl Replica {
             epoch: LeaderEpoch(0),
             partition_epoch: 0,
             settings,
+            arrival: v1::Arrival::None,
             is_unproven: false,
             follows_doubt: false,
             complete_since: LeaderEpoch(0),

@@ -193,13 +193,28 @@ pub(crate) fn room_of_follower(state: &State, partition: &PartitionId) -> Replic
 }
 
 /// The first of these batches, as many as a follower should copy at once, and at least one. It fetches the others again.
-pub(crate) fn fitting_batches(state: &State, partition: &PartitionId, batches: Bytes) -> Bytes {
-    let bytes_max = usize::try_from(space(state).copy_bytes_max()).unwrap_or(usize::MAX);
+/// `None` if a move fills this log, and the first batch would take the volume to a mark.
+pub(crate) fn fitting_batches(state: &State, partition: &PartitionId, batches: Bytes) -> Option<Bytes> {
+    if state.volume.is_offset_store(partition) {
+        return Some(batches);
+    }
+    let is_arriving =
+        state.replicas.get(partition).is_some_and(|replica| replica.arrival != v1::Arrival::None);
+    if is_arriving {
+        let mark = state.volume.marks().bytes(DiskLevel::Reclaim);
+        // The planner leaves the room up to the exit. Half of that is for preallocation, and for logs that grow meanwhile.
+        let room = state.volume.free_bytes().saturating_sub(mark.enter.midpoint(mark.exit));
+        let fitting = first_batches(batches, room);
+        return u64::try_from(fitting.len()).is_ok_and(|bytes| bytes <= room).then_some(fitting);
+    }
     // A full volume takes only what fits into room that the log holds.
-    if batches.len() <= bytes_max
-        || state.volume.is_offset_store(partition)
-        || state.volume.level().level >= DiskLevel::ReadOnly
-    {
+    let is_full = state.volume.level().level >= DiskLevel::ReadOnly;
+    Some(if is_full { batches } else { first_batches(batches, space(state).copy_bytes_max()) })
+}
+
+fn first_batches(batches: Bytes, bytes_max: u64) -> Bytes {
+    let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
+    if batches.len() <= bytes_max {
         return batches;
     }
     let mut end = 0;

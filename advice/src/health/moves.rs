@@ -1,0 +1,148 @@
+//! Moves that do not end or find no room, and replicas that share a rack. Pure, as [`super::evaluate`].
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use plimsoll_client::{PartitionInfo, SpuDuty};
+
+use super::codes::Code;
+use super::evaluate::{Found, Member, Picture};
+use super::hidden::partition;
+use crate::moves::shortfall;
+
+pub(super) fn look(picture: &Picture<'_>, found: &mut Found) {
+    let Some(moves) = &picture.status.moves else { return };
+    for stalled in &moves.stalled {
+        let Some(name) = partition(picture, &stalled.topic_id, stalled.partition) else { continue };
+        let (detail, since_ms) =
+            (stalled.obstacle.clone(), Some(picture.now_ms.saturating_sub(stalled.stalled_ms)));
+        found.add(Code::MoveStalled, Member { name, detail, since_ms }, Vec::new());
+    }
+    // A drain that lacks a node, not room, has the note of its node.
+    for lacking in moves.shortfalls.iter().filter(|it| it.missing_bytes > 0) {
+        let member =
+            Member { name: format!("spu {}", lacking.spu_id), detail: shortfall(lacking), since_ms: None };
+        found.add(Code::NoRoomToMove, member, Vec::new());
+    }
+    if moves.is_paused {
+        let detail = format!("automatic moves are paused; {} wait", moves.planned);
+        found.add(
+            Code::MovesPaused,
+            Member { name: "cluster".to_owned(), detail, since_ms: None },
+            Vec::new(),
+        );
+    }
+}
+
+/// Adds one member for each topic that has two replicas of a partition in one rack.
+pub(super) fn racks(picture: &Picture<'_>, found: &mut Found) {
+    let nodes = || picture.status.spus.iter().filter_map(|spu| spu.info.as_ref());
+    // A node without a rack shares it with no other.
+    let rack_of: BTreeMap<u32, (&str, u32)> = nodes()
+        .map(|it| (it.spu_id, (it.rack.as_str(), if it.rack.is_empty() { it.spu_id } else { 0 })))
+        .collect();
+    let serving: BTreeSet<_> =
+        nodes().filter(|it| it.duty() == SpuDuty::Serving).map(|it| rack_of[&it.spu_id]).collect();
+    for topic in picture.topics {
+        let mut sharing = BTreeMap::<Code, (usize, u32, &str)>::new();
+        for info in &topic.partitions {
+            let mut used = BTreeSet::new();
+            let racks = settled(info).filter_map(|spu| rack_of.get(&spu));
+            if let Some((rack, _)) =
+                racks.fold(None, |shared, rack| if used.insert(*rack) { shared } else { Some(*rack) })
+            {
+                let code = if serving.is_subset(&used) { Code::FewRacks } else { Code::RackShared };
+                sharing.entry(code).or_insert((0, info.index, rack)).0 += 1;
+            }
+        }
+        for (code, (count, first, rack)) in sharing {
+            let more = if count > 1 {
+                format!(", and {} more partitions share a rack", count - 1)
+            } else {
+                String::new()
+            };
+            let detail = format!("partition {first} has two replicas in rack {rack}{more}");
+            found.add(code, Member { name: topic.name.clone(), detail, since_ms: None }, Vec::new());
+        }
+    }
+}
+
+/// The nodes of a partition, without those that a running move has added.
+fn settled(info: &PartitionInfo) -> impl Iterator<Item = u32> {
+    info.reassignment
+        .as_ref()
+        .map_or(&info.replicas, |moving| &moving.from)
+        .iter()
+        .map(|replica| replica.spu_id)
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_client::{
+        ClusterStatusResponse, MoveCause, MoveSummary, ReplicaAssignment, SpuInfo, SpuStatus, TopicInfo,
+    };
+    use plimsoll_proto::v1::{Shortfall, StalledMove};
+
+    use super::*;
+
+    /// The findings for nodes in these racks, with one partition on the first three.
+    fn findings(racks: [&str; 4], moves: MoveSummary) -> Vec<(&'static str, String)> {
+        let node = |(spu_id, rack): (u32, &str)| SpuStatus {
+            info: Some(SpuInfo { spu_id, rack: rack.to_owned(), ..Default::default() }),
+            ..Default::default()
+        };
+        let status = ClusterStatusResponse {
+            spus: (1..).zip(racks).map(node).collect(),
+            moves: Some(moves),
+            ..Default::default()
+        };
+        let replicas = (1..=3).map(|spu_id| ReplicaAssignment { spu_id, ..Default::default() }).collect();
+        let topics = [TopicInfo {
+            name: "t".to_owned(),
+            partitions: vec![PartitionInfo { replicas, ..Default::default() }],
+            ..Default::default()
+        }];
+        let (picture, mut found) = (
+            Picture { status: &status, topics: &topics, events: &[], encrypted: true, now_ms: 0 },
+            Found::default(),
+        );
+        look(&picture, &mut found);
+        super::racks(&picture, &mut found);
+        found.findings().into_iter().map(|finding| (finding.code, finding.summary)).collect()
+    }
+
+    #[test]
+    fn a_shared_rack_is_a_fault_if_another_one_is_there_and_otherwise_a_note() {
+        for (racks, expected) in [
+            (["a", "b", "c", "a"], None),
+            ([""; 4], None),
+            (["a", "b", "a", "c"], Some("RACK_SHARED")),
+            (["a", "b", "a", "b"], Some("FEW_RACKS")),
+        ] {
+            let expected =
+                expected.map(|code| (code, "t: partition 0 has two replicas in rack a".to_owned()));
+            assert_eq!(findings(racks, MoveSummary::default()), Vec::from_iter(expected), "{racks:?}");
+        }
+    }
+
+    #[test]
+    fn stalled_moves_missing_room_and_a_pause_are_named() {
+        let moves = MoveSummary {
+            stalled: vec![StalledMove { obstacle: "no room".to_owned(), ..Default::default() }],
+            shortfalls: vec![Shortfall {
+                spu_id: 2,
+                cause: MoveCause::Drain.into(),
+                replicas: 3,
+                missing_bytes: 1 << 20,
+            }],
+            is_paused: true,
+            planned: 5,
+            ..Default::default()
+        };
+        let expected = [
+            ("MOVE_STALLED", "t/0: no room"),
+            ("NO_ROOM_TO_MOVE", "spu 2: the drain finds no place for 3 replicas; 1MiB of room are missing"),
+            ("MOVES_PAUSED", "cluster: automatic moves are paused; 5 wait"),
+        ];
+        assert_eq!(findings([""; 4], moves), expected.map(|(code, summary)| (code, summary.to_owned())));
+    }
+}

@@ -1,0 +1,71 @@
+//! The moves that the controllers plan, and moves between the volumes of a node.
+
+use plimsoll_proto::ids::{SpuId, VolumeId};
+use plimsoll_proto::v1;
+
+use crate::admin::Admin;
+use crate::error::AdminError;
+
+impl Admin {
+    /// Returns the moves that run and those that the controllers plan, with their reasons and progress.
+    ///
+    /// # Errors
+    /// [`AdminError`]; nothing was changed.
+    pub async fn list_moves(&self) -> Result<v1::ListMovesResponse, AdminError> {
+        self.plan_drain(SpuId(0)).await
+    }
+
+    /// Returns the moves that a drain of this node would need, and the bytes that fit nowhere. Changes nothing.
+    ///
+    /// # Errors
+    /// [`AdminError`].
+    pub async fn plan_drain(&self, spu: SpuId) -> Result<v1::ListMovesResponse, AdminError> {
+        let request = v1::ListMovesRequest { drained_spu_id: spu.0 };
+        self.call(&mut false, move |mut admin| async move { admin.list_moves(request).await }).await
+    }
+
+    /// Pauses or resumes the moves that the controllers begin by themselves. Running moves end as usual. Returns whether
+    /// they were paused before.
+    ///
+    /// # Errors
+    /// `FEATURE_DISABLED` below feature level 9.
+    pub async fn pause_moves(&self, is_paused: bool) -> Result<bool, AdminError> {
+        let request = v1::PauseMovesRequest { is_paused };
+        let answer =
+            self.call(&mut false, move |mut admin| async move { admin.pause_moves(request).await }).await?;
+        Ok(answer.was_paused)
+    }
+
+    /// Starts to move the replica of a node to another volume of that node. Returns the planned move at once, or `None` if
+    /// the replica is there already, or on its way. With `dry_run` the move is not started.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`: the node lacks the volume or a replica. `NO_PLACEMENT`: the volume has no room.
+    /// `FEATURE_DISABLED` below feature level 9.
+    pub async fn relocate(
+        &self,
+        topic: impl Into<String>,
+        partition: u32,
+        (spu, volume): (SpuId, VolumeId),
+        dry_run: bool,
+    ) -> Result<Option<v1::PartitionMove>, AdminError> {
+        let volume = Some(v1::ReplicaAssignment { spu_id: spu.0, volume_id: volume.to_bytes() });
+        let request =
+            v1::ReassignRequest { topic: topic.into(), partition, volume, dry_run, ..Default::default() };
+        Ok(self.send_reassign(request).await?.r#move)
+    }
+
+    /// Lets the controllers move a partition again whose nodes somebody has chosen.
+    ///
+    /// # Errors
+    /// `UNKNOWN_TOPIC`, `UNKNOWN_PARTITION`: correct the request.
+    pub async fn release_partition(
+        &self,
+        topic: impl Into<String>,
+        partition: u32,
+    ) -> Result<(), AdminError> {
+        let request =
+            v1::ReassignRequest { topic: topic.into(), partition, release: true, ..Default::default() };
+        self.send_reassign(request).await.map(drop)
+    }
+}

@@ -1,0 +1,129 @@
+//! Checks and completes the moves that operators ask for.
+
+use std::collections::BTreeSet;
+
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::ids::{PartitionId, SpuId};
+
+use super::Place;
+use super::draft::{Draft, Step};
+use super::layout::Layout;
+use super::plan::{Aims, plan};
+use super::targets::{Excluded, NoPlacement};
+use crate::cluster::{ClusterState, MoveCause};
+
+/// A planned move of a partition to other replicas.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Move {
+    /// The partition.
+    pub partition: PartitionId,
+    /// Present places of its replicas.
+    pub from: Vec<Place>,
+    /// New places, in order of preference.
+    pub to: Vec<Place>,
+    /// Reason for the move.
+    pub cause: MoveCause,
+}
+
+impl Move {
+    /// The move that takes a step of a plan. `None` if the partition no longer has the replica.
+    pub fn of(state: &ClusterState, step: &Step) -> Option<Self> {
+        let from =
+            Some(state.partition(step.partition)?.places()).filter(|from| from.contains(&step.from))?;
+        let to = from.iter().map(|place| if *place == step.from { step.to } else { *place }).collect();
+        Some(Self { partition: step.partition, from, to, cause: step.aim.cause() })
+    }
+}
+
+/// Plans the move of a partition to the given nodes. `None` if it is there already.
+///
+/// # Errors
+/// [`NoPlacement`] if a node without a replica has no volume with room for one.
+pub fn reassign(
+    state: &ClusterState,
+    layout: Layout,
+    partition: PartitionId,
+    to: &[SpuId],
+) -> Result<Option<Move>, NoPlacement> {
+    let Some(current) = state.partition(partition) else { return Ok(None) };
+    let (draft, mut places) = (Draft::of(layout), Vec::new());
+    for spu in to {
+        places.push(match current.replica(*spu) {
+            Some(replica) => (*spu, replica.volume),
+            None => with_room(state, &draft, partition, (*spu, to.len()), |_| true)?,
+        });
+    }
+    let from = current.places();
+    Ok((from != places).then_some(Move { partition, from, to: places, cause: MoveCause::Asked }))
+}
+
+/// Plans the move of a node's replica to another volume of that node, in addition to a running move. `None` if it is there
+/// already, or on its way, or if the node will have no replica.
+///
+/// # Errors
+/// [`NoPlacement`] if the volume has no room for it.
+pub fn relocate(
+    state: &ClusterState,
+    layout: Layout,
+    partition: PartitionId,
+    place: Place,
+) -> Result<Option<Move>, NoPlacement> {
+    let Some(current) = state.partition(partition) else { return Ok(None) };
+    let from = current.reassignment.as_ref().map_or_else(|| current.places(), |moving| moving.to.clone());
+    let to: Vec<Place> = from.iter().map(|other| if other.0 == place.0 { place } else { *other }).collect();
+    if from != to && !current.has_log_at(place) {
+        with_room(state, &Draft::of(layout), partition, (place.0, to.len()), |other| other == place)?;
+    }
+    Ok((from != to).then_some(Move { partition, from, to, cause: MoveCause::Asked }))
+}
+
+/// Plans one move off each volume that is short of room, unless a running move leaves it already.
+pub fn reliefs(state: &ClusterState, layout: Layout) -> Vec<Move> {
+    let running = state.partitions().filter_map(|(_, _, partition)| partition.reassignment.as_ref());
+    let mut left: BTreeSet<Place> =
+        running.flat_map(|moving| moving.from.iter().filter(|it| !moving.to.contains(it))).copied().collect();
+    let aims =
+        Aims { heals: state.feature_level().has(Feature::SelfHealing), is_asked: true, ..Aims::default() };
+    let steps = plan(layout, &aims).steps.into_iter();
+    let steps =
+        steps.filter(|step| step.is_next && step.aim.cause() == MoveCause::Relief && left.insert(step.from));
+    steps.filter_map(|step| Move::of(state, &step)).collect()
+}
+
+/// Chooses among the `allowed` volumes of a node. The partition has `wanted` replicas.
+fn with_room(
+    state: &ClusterState,
+    draft: &Draft,
+    partition: PartitionId,
+    (spu, wanted): (SpuId, usize),
+    allowed: impl Fn(Place) -> bool,
+) -> Result<Place, NoPlacement> {
+    let (bytes, expected) = draft.layout.part(partition).map_or((0, 0), |part| (part.bytes, part.expected));
+    let is_meant = |at: &usize| {
+        let volume = draft.volume(*at);
+        volume.place.0 == spu && allowed(volume.place) && volume.is_ready()
+    };
+    if let Some(best) = draft.choose(&[], expected, |at| is_meant(&at) && draft.volume(at).room >= bytes) {
+        return Ok(draft.volume(best).place);
+    }
+    let too_small = (0..draft.held.len()).filter(is_meant).map(|at| {
+        let (volume, id) = (draft.volume(at), draft.volume(at).place.1);
+        let path = state.volume(spu, id).map(|it| it.path.clone()).unwrap_or_default();
+        Excluded {
+            spu,
+            path,
+            why: format!("it lacks {} bytes to stay above its marks with this replica", bytes - volume.room),
+        }
+    });
+    let mut excluded: Vec<_> =
+        draft.layout.excluded.iter().filter(|it| it.spu == spu).cloned().chain(too_small).collect();
+    if excluded.is_empty() {
+        excluded.push(Excluded {
+            spu,
+            path: String::new(),
+            why: "the storage node is not registered".to_owned(),
+        });
+    }
+    let wanted = u32::try_from(wanted).unwrap_or(u32::MAX);
+    Err(NoPlacement { wanted, available: wanted.saturating_sub(1), excluded })
+}

@@ -1,0 +1,80 @@
+//! Even use of the volumes.
+
+use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::v1::SpuDuty;
+
+use crate::placement::testing::World;
+
+#[test]
+fn a_new_node_gets_its_share_of_the_bytes_one_replica_at_a_time() {
+    let mut world = World::of(&[1000; 3]);
+    world.topic(&[&[1, 2, 3][..]; 12], 50);
+    world.settle();
+    assert_eq!(world.started, [], "a balanced cluster moves nothing");
+    world.add(4, 1000, "");
+    assert_eq!(world.review_after(0).start, [], "the node may not stay");
+    assert_eq!((world.review_after(60).start.len(), world.review_after(1).start.len()), (1, 0));
+    world.settle();
+    assert!(
+        (8..=9).contains(&world.replicas_on(4)) && world.started.len() == world.replicas_on(4),
+        "{:?}",
+        world.places()
+    );
+}
+
+#[test]
+fn a_new_node_gets_a_replica_of_the_topic_of_which_it_lacks_most() {
+    let mut world = World::of(&[1000; 4]);
+    world.topic(&[&[1, 2, 3]], 1);
+    let wide = world.topic(&[&[2, 1, 3], &[3, 2, 1]], 1);
+    world.settle();
+    assert_eq!(world.started[0].partition.topic_id, wide);
+    assert_eq!((world.started.len(), world.replicas_on(4)), (2, 2));
+}
+
+#[test]
+fn nothing_moves_to_a_volume_that_is_cordoned_or_has_little_room_or_while_balancing_is_off() {
+    type Obstacle = fn(&mut World);
+    let obstacles: [(Obstacle, usize); 7] = [
+        (|_| {}, 2),
+        (|world| world.disks.get_mut(&4).unwrap().foreign = 700, 0),
+        (|world| _ = world.cluster.done(world.cluster.duty(4, SpuDuty::Serving, SpuDuty::Cordoned)), 0),
+        (|world| world.set(|settings| settings.balances = Some(false)), 0),
+        (|world| world.set(|settings| settings.moves_max = 0), 0),
+        (|world| world.cluster.set_level(FeatureLevel::from_wire(8)), 0),
+        (
+            |world| {
+                world.cluster.set_level(FeatureLevel::from_wire(8));
+                world.set(|settings| settings.balances = Some(true));
+            },
+            2,
+        ),
+    ];
+    for (number, (obstacle, moved)) in obstacles.into_iter().enumerate() {
+        let mut world = World::of(&[1000; 4]);
+        world.topic(&[&[1, 2, 3][..]; 3], 1);
+        obstacle(&mut world);
+        world.settle();
+        assert_eq!(world.replicas_on(4), moved, "obstacle {number}");
+    }
+}
+
+#[test]
+fn small_differences_and_partitions_that_lack_a_copy_are_left_alone() {
+    let mut world = World::of(&[1000; 5]);
+    world.topic(&[&[1, 2, 3], &[4, 5, 1]], 1);
+    world.settle();
+    assert_eq!(world.started, []);
+    world.topic(&[&[1, 2, 3][..]; 4], 1);
+    world.cluster.offline(3);
+    world.review_after(0);
+    assert!(world.review_after(60).outlook.moves.is_empty());
+}
+
+#[test]
+fn balancing_keeps_racks_apart() {
+    let mut world = World::in_racks("abb");
+    world.topic(&[&[1, 2], &[1, 2]], 1);
+    world.settle();
+    assert_eq!(world.places(), [[1, 3], [1, 2]]);
+}

@@ -1,0 +1,80 @@
+//! Replicas on dead nodes and failed volumes.
+
+use plimsoll_proto::v1::{self, SpuDuty, VolumeState, entry::Change};
+
+use crate::placement::testing::World;
+
+/// Six nodes with replicas. Node 1 has just died.
+fn without_first() -> World {
+    let mut world = World::of(&[1000; 6]);
+    world.set(|settings| settings.balances = Some(false));
+    world.topic(&[&[1, 2, 3], &[4, 5, 6], &[2, 3, 1]], 100);
+    world.cluster.offline(1);
+    world.review_after(0);
+    world
+}
+
+#[test]
+fn the_replicas_of_a_dead_node_are_rebuilt_after_a_quarter_of_an_hour() {
+    let mut world = without_first();
+    assert_eq!(world.review_after(899).start, []);
+    assert_eq!(world.review_after(1).start.len(), 2);
+    world.catch_up();
+    assert_eq!(world.replicas_on(1), 0);
+}
+
+#[test]
+fn nothing_is_rebuilt_during_maintenance_or_while_the_network_is_suspected() {
+    let window = |spu_id| {
+        let windows = vec![v1::MaintenanceWindow { spu_id, until_ms: 1_000_000, ..Default::default() }];
+        move |_: &World| {
+            Change::SetMaintenance(v1::SetMaintenance { since_index: 0, windows: windows.clone() })
+        }
+    };
+    type Excuse<'a> = &'a dyn Fn(&World) -> Change;
+    let excuses: [(Excuse<'_>, bool); 6] = [
+        (&window(0), true),
+        (&window(1), true),
+        (&window(2), false),
+        (&|world| world.cluster.duty(1, SpuDuty::Serving, SpuDuty::Cordoned), true),
+        (&|world| world.cluster.duty(1, SpuDuty::Serving, SpuDuty::Offline), true),
+        (&|world| world.cluster.spu_state(4, v1::SpuState::Online, v1::SpuState::Offline), true),
+    ];
+    for (number, (excuse, waits)) in excuses.into_iter().enumerate() {
+        let mut world = without_first();
+        world.cluster.done(excuse(&world));
+        assert_eq!(world.review_after(950).start.is_empty(), waits, "excuse {number}");
+    }
+    let mut world = without_first();
+    world.cluster.done(window(1)(&world));
+    world.review_after(950);
+    assert_eq!(world.review_after(100).start, [], "the wait begins anew after the window");
+    assert_eq!(world.review_after(900).start.len(), 2);
+}
+
+#[test]
+fn a_node_that_returns_and_catches_up_ends_its_rebuilds() {
+    let mut world = without_first();
+    let before = world.places();
+    world.slow = (4..=6).collect();
+    world.review_after(900);
+    world.start(1, "");
+    assert_eq!(world.review_after(1).cancel, [], "it may have come back with an empty disk");
+    world.catch_up();
+    world.settle();
+    assert_eq!(world.cancelled, ["the old replica is in sync again"; 2]);
+    assert_eq!(world.places(), before);
+}
+
+#[test]
+fn the_replicas_of_a_failed_volume_are_rebuilt_on_its_own_node_if_they_fit() {
+    for (capacity, rebuilt) in [(1000, 1), (100, 0)] {
+        let mut world = World::of(&[1000; 3]);
+        world.topic(&[&[1, 2, 3]], 100);
+        world.add(102, capacity, "");
+        world.cluster.done(world.cluster.volume_state(2, VolumeState::Writable, VolumeState::Failed));
+        world.settle();
+        assert_eq!(world.replicas_on(102), rebuilt);
+        assert_eq!(world.review_after(0).outlook.summary.unwrap().shortfalls.len(), 1 - rebuilt);
+    }
+}

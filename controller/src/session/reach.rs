@@ -1,0 +1,83 @@
+//! Takes leaderships from nodes that their followers can't reach, and probes nodes before leaderships return to them.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use plimsoll_host::Task;
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::ids::{Incarnation, SpuId};
+use tokio::sync::oneshot;
+
+use super::shared::Shared;
+use crate::cluster::ClusterState;
+use crate::election::{LeaderMove, Reach};
+
+const LOOK_EVERY: Duration = Duration::from_millis(300);
+/// A node counts as heard for two heartbeats.
+const HEARD_FOR: Duration = Duration::from_millis(1200);
+const PROBES_MAX: usize = 32;
+/// Number of nodes that probe one node.
+const WITNESSES: usize = 2;
+
+/// A run of a node, and the witnesses that did not reach it.
+type Probed = ((SpuId, Incarnation), BTreeSet<SpuId>);
+
+#[derive(Debug, Default)]
+pub(super) struct Reaching {
+    reach: Reach,
+    look_at: Duration,
+    probing: Option<(Task, oneshot::Receiver<Vec<Probed>>)>,
+}
+
+impl Reaching {
+    /// Returns the leaderships that must move now.
+    pub(super) fn tick(&mut self, shared: &Shared, now: Duration, state: &ClusterState) -> Vec<LeaderMove> {
+        if now < self.look_at || !state.feature_level().has(Feature::SelfHealing) {
+            return Vec::new();
+        }
+        self.look_at = now + LOOK_EVERY;
+        let heard = shared.facts.unreachable_leaders(now.saturating_sub(HEARD_FOR));
+        self.reach.hear(&heard, now);
+        if let Some((_, mut results)) = self.probing.take_if(|(task, _)| task.is_finished()) {
+            results
+                .try_recv()
+                .unwrap_or_default()
+                .into_iter()
+                .for_each(|(run, failed)| self.reach.probed(run, failed));
+        }
+        if self.probing.is_none() {
+            let due = self.reach.to_probe(state).take(PROBES_MAX).filter_map(|(spu, failed)| {
+                let mut others: Vec<SpuId> = heard.keys().copied().filter(|other| *other != spu).collect();
+                others.sort_by_key(|other| !failed.contains(other));
+                others.truncate(WITNESSES);
+                Some(probe(shared.clone(), (spu, state.incarnation(spu)?), others))
+            });
+            let (probes, (tell, results)) = (due.collect::<Vec<_>>(), oneshot::channel());
+            self.probing = (!probes.is_empty()).then(|| {
+                (
+                    shared.host.tasks.spawn("probe reach", async { drop(tell.send(join_all(probes).await)) }),
+                    results,
+                )
+            });
+        }
+        self.reach.give_way(state, now)
+    }
+
+    /// True if leaderships may return to this node.
+    pub(super) fn may_lead(&self, state: &ClusterState, spu: SpuId) -> bool {
+        self.reach.is_reached(state, spu) || !state.feature_level().has(Feature::SelfHealing)
+    }
+}
+
+/// A witness that does not answer says nothing against the node.
+async fn probe(shared: Shared, run: (SpuId, Incarnation), witnesses: Vec<SpuId>) -> Probed {
+    let (state, limit) = (shared.raft.view().state.clone(), shared.settings.probe_timeout.saturating_mul(3));
+    let (state, vantage) = (&state, &shared.vantage);
+    let ask = |witness: SpuId| async move {
+        let (from, to) = (&state.spu(witness)?.address, &state.spu(run.0)?.address);
+        let answer = vantage.ping(state.cluster_id(), from, to, limit).await?;
+        (!answer.probe_reached).then_some(witness)
+    };
+    (run, join_all(witnesses.into_iter().map(ask)).await.into_iter().flatten().collect())
+}
