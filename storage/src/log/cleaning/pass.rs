@@ -16,7 +16,7 @@ use super::outlook::{self, Outlook};
 use super::rules::{Fate, Rules, Tombstones};
 use super::scan::{Scan, Stop};
 use super::state::Waiting;
-use super::swap::unseal;
+use super::swap::{empty_indexes, unseal};
 use super::workspace::{Output, Workspace};
 use super::{CleaningPolicy, millis, wide};
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
@@ -433,7 +433,10 @@ impl Pass {
     /// Does the slow work that must precede the switch to a new segment.
     pub(crate) fn prepare(&self, disk: &dyn Disk, rewrite: &mut Rewrite) -> Result<(), DiskError> {
         self.sync_checkpoint(disk)?;
-        unseal(disk, &self.dir, rewrite.cut.base)?;
+        match rewrite.head {
+            Some(_) => unseal(disk, &self.dir, rewrite.cut.base)?,
+            None => empty_indexes(disk, &self.dir, rewrite.cut.base)?,
+        }
         let open = |old: &SealedSegment| {
             disk.open(&path_of(&self.dir, old.base_offset, FileKind::Log), OpenMode::Write)
         };

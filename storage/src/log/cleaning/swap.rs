@@ -26,9 +26,24 @@ pub(in crate::log) const INDEXES: [(FileKind, IndexKind); 2] =
 
 /// Removes the seal of a segment whose file is about to change. A crash can't pair it with a new file of the same size then.
 pub(in crate::log) fn unseal(disk: &dyn Disk, dir: &str, base: Offset) -> Result<(), DiskError> {
+    change_indexes(disk, dir, base, IndexFile::unseal)
+}
+
+/// Removes the seal and the entries of a segment whose file is about to be replaced. After a crash between the renames, the
+/// new file may become the active segment, which trusts the entries that it finds.
+pub(in crate::log) fn empty_indexes(disk: &dyn Disk, dir: &str, base: Offset) -> Result<(), DiskError> {
+    change_indexes(disk, dir, base, |file| file.unseal().and_then(|()| file.empty()))
+}
+
+fn change_indexes(
+    disk: &dyn Disk,
+    dir: &str,
+    base: Offset,
+    change: fn(&IndexFile) -> Result<(), DiskError>,
+) -> Result<(), DiskError> {
     for (kind, index) in INDEXES {
         if let Some(file) = open_index(disk, dir, base, kind, index)? {
-            file.unseal()?;
+            change(&file)?;
             file.sync()?;
         }
     }

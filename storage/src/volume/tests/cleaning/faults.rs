@@ -42,8 +42,9 @@ fn failures(call: u64) -> Vec<(Fault, Option<PowerLoss>)> {
     let mut all = vec![
         (fault(FaultKind::NoSpace, Then::StaysSo), tears(0)),
         (fault(FaultKind::Dead, Then::StaysSo), tears(1)),
+        (fault(FaultKind::Dead, Then::StaysSo), None),
     ];
-    let losses = [None, Some(PowerLoss::LosesAllUnsynced)].into_iter().chain((2..6).map(tears));
+    let losses = [Some(PowerLoss::LosesAllUnsynced)].into_iter().chain((2..6).map(tears));
     let mut more: Vec<_> = losses.map(|loss| (fault(FaultKind::Dead, Then::StaysSo), loss)).collect();
     let kinds = FaultKind::ALL.into_iter().filter(|kind| *kind != FaultKind::Dead);
     more.extend(
