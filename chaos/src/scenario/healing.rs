@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use plimsoll_client::{DiskLevel, SpuState, TopicConfig};
 
 use super::Scenario;
-use super::bars::{Bar, EVERY_PARTITION, Without};
+use super::bars::{Bar, EVERY_PARTITION, NOTHING_FILLS, Without};
 use super::run::{Run, TOPIC, millis};
 use crate::cluster::Topology;
 use crate::filler::Filler;
@@ -47,7 +47,7 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         .without(SEE_OTHERS),
         Scenario::new("dead-node-ext4", "one of four nodes dies for good", |run| Box::pin(dead_node(run)))
             .on(|| Topology { controller_arguments: vec!["--rebuild-after", "5s"], ..nodes(4, &[disk(96)]) })
-            .without(SEE_OTHERS),
+            .without(NOTHING_FILLS),
     ]
 }
 
@@ -82,18 +82,18 @@ async fn write_mib(run: &mut Run, mib: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Half fills the first disks with records, and the rest with other files. These stay.
-async fn fill_all(run: &mut Run) -> anyhow::Result<Vec<Filler>> {
+/// Half fills the first disks with records, and the rest with other files. Returns the time at which those began.
+async fn fill_all(run: &mut Run) -> anyhow::Result<(Duration, Vec<Filler>)> {
     begin(run, PARTITIONS).await?;
     write_mib(run, 40).await?;
-    let mut fillers = Vec::new();
+    let (from, mut fillers) = (run.now(), Vec::new());
     for spu in 1..=3 {
         fillers.push(run.fill(&run.cluster.disk(spu).clone()).await?.0);
     }
     run.pause(4.0).await;
     let acked = run.acked_in(1.0).await;
     run.expect(acked == 0, || format!("full disks take {acked} records"));
-    Ok(fillers)
+    Ok((from, fillers))
 }
 
 async fn expect_healing(run: &mut Run, added: Duration) {
@@ -122,11 +122,12 @@ async fn end(run: &mut Run, fillers: Vec<Filler>) -> anyhow::Result<()> {
 }
 
 async fn added_node(run: &mut Run) -> anyhow::Result<()> {
-    let fillers = fill_all(run).await?;
+    let (from, fillers) = fill_all(run).await?;
     let added = run.now();
     run.add_spu(&[disk(256)])?;
     expect_healing(run, added).await;
-    end(run, fillers).await
+    end(run, fillers).await?;
+    run.end_episode(1, from).await
 }
 
 async fn added_volumes(run: &mut Run) -> anyhow::Result<()> {
@@ -135,11 +136,12 @@ async fn added_volumes(run: &mut Run) -> anyhow::Result<()> {
         second.push(run.fill(&run.cluster.disks(spu)[1].clone()).await?.0);
     }
     run.pause(3.0).await;
-    let fillers = fill_all(run).await?;
+    let (from, fillers) = fill_all(run).await?;
     let added = run.now();
     second.into_iter().try_for_each(Filler::remove)?;
     expect_healing(run, added).await;
-    end(run, fillers).await
+    end(run, fillers).await?;
+    run.end_episode(1, from).await
 }
 
 fn replicas_on(run: &Run, topic: &str, spu: u32) -> usize {
@@ -153,6 +155,7 @@ async fn harmless_relief(run: &mut Run) -> anyhow::Result<()> {
     write_mib(run, 48).await?;
     run.plain_topic("small", TopicConfig { partitions: 2, ..TopicConfig::default() }).await?;
     run.write("small", 2 << 20).await?;
+    let from = run.now();
     let (filler, _) = run.fill(&run.cluster.disk(1).clone()).await?;
     let small = run.add_spu(&[disk(64)])?;
     let is_online = |run: &Run| {
@@ -175,7 +178,8 @@ async fn harmless_relief(run: &mut Run) -> anyhow::Result<()> {
         format!("{left} small replicas stay on the full disk, although they fit elsewhere")
     });
     run.expect_flow("after the relief").await;
-    end(run, vec![filler]).await
+    end(run, vec![filler]).await?;
+    run.end_episode(1, from).await
 }
 
 async fn dead_node(run: &mut Run) -> anyhow::Result<()> {

@@ -150,10 +150,13 @@ impl Applying<'_> {
         let keeps_nodes = |moving: &Reassignment| {
             moving.to.iter().map(|(spu, _)| spu.0).eq(change.to.iter().map(|it| it.spu_id))
         };
-        expect(
-            running.is_none_or(|moving| heals && cause == MoveCause::Asked && keeps_nodes(moving)),
-            Mismatch::MoveUnderWay,
-        )?;
+        let has_logs = change.to.iter().all(|it| partition.is_on(SpuId(it.spu_id)));
+        // An operator may choose other volumes. The planner may choose other replicas to leave.
+        let may_change = |moving: &Reassignment| match cause {
+            MoveCause::Asked => keeps_nodes(moving),
+            _ => cause == moving.cause && has_logs,
+        };
+        expect(running.is_none_or(|moving| heals && may_change(moving)), Mismatch::MoveUnderWay)?;
         let to = self.checked_places(id, partition, &change.to)?;
         let from = running.map_or_else(|| partition.places(), |moving| moving.from.clone());
         expect(running.is_none_or(|moving| moving.to != to), Mismatch::MoveUnderWay)?;

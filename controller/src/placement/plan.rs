@@ -35,19 +35,21 @@ pub struct Aims {
 /// Plans all moves that the aims ask for and that fit.
 pub fn plan(layout: Layout, aims: &Aims) -> Plan {
     let mut planning = Planning { draft: Draft::of(layout), aims };
+    let mut has_outage = false;
     if aims.heals {
         planning.empty(Aim::Rebuild, |volume| aims.lost.contains(&volume.place) && !volume.is_drained);
-        planning.end_outages();
+        has_outage = !planning.end_outages();
     }
     planning.empty(Aim::Drain, |volume| volume.is_drained);
-    if aims.heals {
+    // The moves that can wait could undo those that make room.
+    if aims.heals && !has_outage {
         planning.separate_racks();
     }
     planning.relieve();
-    if aims.heals {
+    if aims.heals && !has_outage {
         planning.foresee();
     }
-    if aims.balances && planning.draft.plan.steps.is_empty() {
+    if aims.balances && !has_outage && planning.draft.plan.steps.is_empty() {
         balance(&mut planning);
     }
     planning.draft.plan
@@ -165,7 +167,8 @@ impl Planning<'_> {
     }
 
     /// Brings stopped partitions back, the cheapest first. Their steps also free the full volumes, so later ones may need none.
-    fn end_outages(&mut self) {
+    /// Returns false if a partition still lacks room after them.
+    fn end_outages(&mut self) -> bool {
         let cost = |(at, part): (usize, &Part)| {
             let lacking = self.lacking_copies(part);
             (lacking > 0 && part.can_be_copied).then(|| (part.bytes.saturating_mul(lacking as u64), at))
@@ -191,12 +194,17 @@ impl Planning<'_> {
                 }
             }
         }
+        stopped.retain(|(_, at)| {
+            self.lacking_copies(self.draft.part(*at)) > 0 && !self.blocking(*at).is_empty()
+        });
         if self.draft.plan.steps.is_empty() && self.draft.layout.parts.iter().all(|part| !part.is_moving) {
             let _has_step = stopped.iter().take(MAKE_ROOM_MAX).any(|(_, at)| self.make_room(*at));
         }
+        stopped.is_empty()
     }
 
-    /// The volumes with too little room for this partition, those that are nearest to having enough first.
+    /// The volumes with too little room for this partition, those that are nearest to having enough first, and
+    /// then followers.
     fn blocking(&self, at: usize) -> Vec<usize> {
         let part = self.draft.part(at);
         let is_blocking = |at: &usize| {
@@ -209,7 +217,8 @@ impl Planning<'_> {
         let mut volumes: Vec<usize> =
             part.copies.iter().map(|copy| copy.volume).filter(is_blocking).collect();
         volumes.sort_by_key(|at| {
-            self.draft.volume(*at).lack_to_write.saturating_sub(self.draft.volume(*at).leaving)
+            let volume = self.draft.volume(*at);
+            (volume.lack_to_write.saturating_sub(volume.leaving), part.leader == Some(volume.place.0))
         });
         volumes
     }

@@ -11,7 +11,7 @@ use super::draft::{Aim, Plan, Step};
 use super::layout::Layout;
 use super::plan::{Aims, plan};
 use super::progress::{Obstacle, Progress, Running, STALLED_AFTER};
-use super::requested::Move;
+use super::requested::{Move, other_end};
 use super::sizes::Sizes;
 use super::waits::Waits;
 use super::{Facts, Place};
@@ -63,7 +63,7 @@ pub struct Sight<'a> {
 pub struct Decisions {
     /// Moves to cancel, each with the reason.
     pub cancel: Vec<(PartitionId, String)>,
-    /// Moves to begin.
+    /// Moves to begin, and running ones that get another end.
     pub start: Vec<Move>,
     /// The running and the planned moves, for operators.
     pub outlook: v1::ListMovesResponse,
@@ -115,7 +115,12 @@ impl Planner {
                 planned
             })
         });
-        Decisions { cancel, start: start.collect(), outlook: self.outlook(sight, &plan) }
+        let changed = running(state).filter(|_| heals).filter_map(|(id, ..)| other_end(state, id));
+        let changed = changed.filter(|it| cancel.iter().all(|(id, _)| *id != it.partition));
+        let start: Vec<Move> = start.chain(changed).collect();
+        // A short move may end before the next review.
+        self.resting_until.extend(start.iter().map(|planned| (planned.partition, now + REST)));
+        Decisions { cancel, start, outlook: self.outlook(sight, &plan) }
     }
 
     /// Notes the progress of the running moves. Returns those to cancel.

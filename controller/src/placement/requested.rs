@@ -35,6 +35,22 @@ impl Move {
     }
 }
 
+/// Another end for an automatic move that has copied everything, but whose leaving replica is needed in the in-sync set. A
+/// replica that has dropped out of the set leaves in its place.
+pub(super) fn other_end(state: &ClusterState, id: PartitionId) -> Option<Move> {
+    let (minimum, partition) = (state.topic(id.topic_id)?.config.min_in_sync, state.partition(id)?);
+    let moving = partition.reassignment.as_ref().filter(|moving| moving.cause != MoveCause::Asked)?;
+    let is_member = |(spu, _): &&Place| partition.in_sync.contains(spu);
+    let staying = moving.to.iter().filter(is_member).count();
+    if partition.arriving().next().is_some() || staying >= usize::try_from(minimum).ok()? {
+        return None;
+    }
+    let needed = *moving.from.iter().filter(is_member).find(|place| !moving.to.contains(place))?;
+    let dropped = *moving.to.iter().find(|place| !is_member(place))?;
+    let to = moving.to.iter().map(|place| if *place == dropped { needed } else { *place }).collect();
+    Some(Move { partition: id, from: moving.from.clone(), to, cause: moving.cause })
+}
+
 /// Plans the move of a partition to the given nodes. `None` if it is there already.
 ///
 /// # Errors

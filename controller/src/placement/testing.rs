@@ -332,7 +332,7 @@ impl World {
                 assert!(free + 1 >= disk.capacity / 5, "{started:?} leave {free} bytes on {disk:?}");
             }
             idle = if started.is_empty() { idle + 1 } else { 0 };
-            assert!(self.started.len() < 300, "the moves do not end: {:?}", &self.started[290..]);
+            assert!(self.started.len() < 300, "the moves do not end: {:?}", self.started.last());
         }
     }
 

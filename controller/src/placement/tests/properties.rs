@@ -67,7 +67,7 @@ fn world_of(drawn: &Drawn) -> World {
 /// `PLIMSOLL_PROVE_FULL` runs a hundred times as many cases.
 fn check(cases: u32, clusters: impl Strategy<Value = Drawn>, test: impl Fn(&Drawn)) {
     let cases = if std::env::var_os("PLIMSOLL_PROVE_FULL").is_some() { cases * 100 } else { cases };
-    let config = Config { cases, failure_persistence: None, max_shrink_iters: 200, ..Config::default() };
+    let config = Config { cases, failure_persistence: None, max_shrink_iters: 50, ..Config::default() };
     let mut runner = TestRunner::new_with_rng(config, TestRng::deterministic_rng(RngAlgorithm::ChaCha));
     let result = runner.run(&clusters, |drawn| {
         test(&drawn);

@@ -20,9 +20,12 @@ fn full() -> World {
 fn added_nodes_or_volumes_end_an_outage_at_once_and_with_few_bytes() {
     for added in [&[4][..], &[4, 5, 6], &[101, 102, 103], &[101, 102]] {
         let mut world = full();
+        // A new planner waits a minute before it adds relief.
+        world.set(|settings| settings.balances = Some(false));
+        world.review_after(0);
         added.iter().for_each(|volume| world.add(*volume, 4000, ""));
         while world.stopped() > 0 {
-            assert_ne!(world.review_after(1).start, [], "{added:?}: {:?}", world.places());
+            assert_ne!(world.review_after(3).start, [], "{added:?}: {:?}", world.places());
             world.catch_up();
             world.layout();
         }

@@ -82,3 +82,19 @@ fn a_relief_that_has_hardly_begun_ends_when_the_volume_has_room_again() {
     world.review_after(1);
     assert_eq!(world.cancelled, ["its volume has room again"]);
 }
+
+#[test]
+fn a_replica_that_has_left_the_in_sync_set_goes_in_place_of_one_that_is_needed_there() {
+    let mut world = World::of(&[1000; 4]);
+    let id = PartitionId { topic_id: world.topic(&[&[1, 2, 3]], 50), index: 0 };
+    drain(&mut world, 3);
+    world.review_after(0);
+    world.cluster.offline(1);
+    world.cluster.offline(2);
+    world.catch_up();
+    assert_eq!(world.places(), [[1, 2, 3, 4]], "without node 3 only one replica would be in sync");
+    world.review_after(1);
+    world.catch_up();
+    assert_eq!(world.places(), [[3, 2, 4]]);
+    assert_eq!(world.cluster.state.partition(id).unwrap().in_sync.len(), 2);
+}

@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use plimsoll_advice::health;
+use plimsoll_advice::moves::MovePlan;
 use plimsoll_client::{Acks, Record, TransactionalProducer};
 use plimsoll_proto::v1::AlterTopicRequest;
 use plimsoll_storage::fs::memory::MemoryDisk;
@@ -79,6 +80,8 @@ struct Aftermath<'a> {
 /// The faults and the workloads.
 impl Aftermath<'_> {
     async fn run(&mut self) -> Result<(), Problem> {
+        // A move that an operator has cancelled holds the others back for longer than a run.
+        self.observer.client.admin().pause_moves(false).await?;
         let _abandoned = self.abandon_transaction().await?;
         let free_bytes = self.begin_faults().await;
         self.flood_limited_topic(free_bytes).await?;
@@ -208,11 +211,24 @@ impl Aftermath<'_> {
             let stuck = all.iter().find_map(|target| self.objection(target, refusing.contains(target)));
             let Some(stuck) = stuck else { return Ok(refusing) };
             if self.is_over(&mut until) {
-                return Err(
-                    format!("{stuck}; {}; {:?}", self.observer.told.borrow().lacking(), self.oracle).into()
-                );
+                return Err(format!("{stuck}; {:?}; {}", self.oracle, self.describe().await).into());
             }
         }
+    }
+
+    /// The volumes and the moves, for the report of a failed run.
+    async fn describe(&self) -> String {
+        let listed = self.observer.client.admin().list_moves().await.unwrap_or_default();
+        let plan = MovePlan::of(&self.observer.client.metadata(), listed);
+        let told = self.observer.told.borrow();
+        let volumes = told.nodes.iter().flat_map(|(node, handle)| {
+            handle.volume_facts().into_iter().map(move |facts| {
+                let (level, free, mark) = (facts.level(), facts.free_bytes, facts.throttle_enter_bytes);
+                let stopped = facts.runaways.len();
+                format!("{node:?}: {level:?}, {free} free, throttle at {mark}, {stopped} topics stopped")
+            })
+        });
+        format!("{}; {:?}; {plan:?}", told.lacking(), volumes.collect::<Vec<_>>())
     }
 
     /// The reason why the state of this partition is not as good as its room allows.

@@ -18,6 +18,10 @@ pub(super) const CAPPED_BYTES: u64 = LIMIT_BYTES + (256 << 10);
 pub(super) const RECORD_BYTES: u64 = 30 << 10;
 /// Records that a producer has in flight.
 const WINDOW: usize = 16;
+/// The same for the runaway topic. A follower that stops it still gets these, and the batches that their answers set free. All of
+/// that must fit above the floor of the smallest disk, which is 390 KB below the stop (`docs/rfcs/0050-runaway-topics.md`).
+const RUNAWAY_WINDOW: usize = 6;
+const RUNAWAY_BATCH_BYTES: u32 = 40 << 10;
 /// A producer stops when a record has no acknowledgement after this time.
 const PATIENCE: Duration = Duration::from_secs(4);
 
@@ -39,7 +43,15 @@ pub(super) fn topics(has_store: bool) -> [(&'static str, TopicConfig); 3] {
     [
         (CAPPED, TopicConfig { retention_bytes: LIMIT_BYTES, ..plain }),
         (KEYED, keyed),
-        (RUNAWAY, TopicConfig { partitions: 3, remote_storage: has_store, ..plain }),
+        (
+            RUNAWAY,
+            TopicConfig {
+                partitions: 3,
+                remote_storage: has_store,
+                batch_bytes_max: RUNAWAY_BATCH_BYTES,
+                ..plain
+            },
+        ),
     ]
 }
 
@@ -61,8 +73,9 @@ pub(super) async fn write(
     let producer = observer.client.producer(topic).acks(acks).deadline(PATIENCE).build().await?;
     let (mut records, mut waiting) = (records.fuse(), FuturesUnordered::new());
     let (mut written, mut has_failed) = (Written::default(), false);
+    let window = if topic == RUNAWAY { RUNAWAY_WINDOW } else { WINDOW };
     loop {
-        while waiting.len() < WINDOW
+        while waiting.len() < window
             && !has_failed
             && let Some(record) = records.next()
         {
