@@ -230,10 +230,15 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::TopicFewCopies, |w| w.topics[0].config.as_mut().expect("made with one").replicas = 1),
         (Code::FewRacks, |w| w.racks(&["a", "a"])),
         (Code::RackShared, |w| {
-            w.status.spus.push(w.status.spus[1].clone());
-            w.status.spus[2].info.as_mut().expect("made with one").spu_id = 3;
+            for spu_id in [3, 4] {
+                let mut spu = w.status.spus[1].clone();
+                spu.info.as_mut().expect("made with one").spu_id = spu_id;
+                w.status.spus.push(spu);
+            }
+            w.partition().replicas.push(ReplicaAssignment { spu_id: 3, volume_id: vec![1; 16].into() });
+            w.partition().in_sync.push(3);
             w.topics[0].config.as_mut().expect("made with one").replicas = 3;
-            w.racks(&["a", "a", "b"]);
+            w.racks(&["a", "a", "b", "c"]);
         }),
         (Code::MovesPaused, |w| w.status.moves.get_or_insert_default().is_paused = true),
         (Code::MoveStalled, |w| {
