@@ -119,16 +119,17 @@ fn with_room(
         let volume = draft.volume(*at);
         volume.place.0 == spu && allowed(volume.place) && volume.is_ready()
     };
-    if let Some(best) = draft.choose(&[], expected, |at| is_meant(&at) && draft.volume(at).room >= bytes) {
+    let room = |at: usize| draft.volume(at).room + draft.volume(at).margin;
+    if let Some(best) = draft.choose(&[], expected, |at| is_meant(&at) && room(at) >= bytes) {
         return Ok(draft.volume(best).place);
     }
     let too_small = (0..draft.held.len()).filter(is_meant).map(|at| {
-        let (volume, id) = (draft.volume(at), draft.volume(at).place.1);
+        let id = draft.volume(at).place.1;
         let path = state.volume(spu, id).map(|it| it.path.clone()).unwrap_or_default();
         Excluded {
             spu,
             path,
-            why: format!("it lacks {} bytes to stay above its marks with this replica", bytes - volume.room),
+            why: format!("it lacks {} bytes to stay above its marks with this replica", bytes - room(at)),
         }
     });
     let mut excluded: Vec<_> =

@@ -50,6 +50,8 @@ pub(super) struct Volume {
     pub(super) stopped: BTreeSet<TopicId>,
     /// Bytes that it can take above its floor, after those that are on their way.
     pub(super) room: u64,
+    /// Bytes below its floor that an operator's move may take, too. They end shortly before the reclaim mark.
+    pub(super) margin: u64,
     /// Bytes that must leave until it is above its floor.
     pub(super) lack: u64,
     /// Bytes that must leave until it takes writes again.
@@ -72,6 +74,7 @@ impl Volume {
         let reported = facts.get(&place).filter(|facts| !facts.unknown);
         let known = reported.unwrap_or(&unknown);
         let (free, floor) = (known.free_bytes.min(BYTES_MAX), floor(known));
+        let mark = known.reclaim_enter_bytes.min(floor);
         let condition = match (state.volume(place.0, place.1).map(|it| &it.state), known.level().known()) {
             _ if !state.spu_state(place.0).is_live() => Condition::Away,
             (None | Some(VolumeState::Failed { .. } | VolumeState::Stalled { .. }), _) => Condition::Away,
@@ -97,6 +100,7 @@ impl Volume {
             is_drilled: known.drill_ms > 0,
             stopped: known.runaways.iter().filter_map(|it| TopicId::from_slice(&it.topic_id).ok()).collect(),
             room: free.saturating_sub(floor),
+            margin: free.min(floor).saturating_sub(mark + (floor - mark) / 8),
             lack: lack_below(floor),
             lack_to_write: if condition == Condition::Full {
                 lack_below(known.read_only_exit_bytes)

@@ -24,7 +24,7 @@ fn somebody_says_where_and_a_volume_with_room_is_chosen() {
     let id = PartitionId { topic_id: world.topic(&[&[1, 2, 3]], 100), index: 0 };
     assert_eq!(reassign(&mut world, id, &[4, 1]), Ok(Some(vec![4, 1])));
     assert_eq!(reassign(&mut world, id, &[1, 2, 3]), Ok(None));
-    for (foreign, why) in [(860, "level is reclaim"), (730, "lacks 30 bytes")] {
+    for (foreign, why) in [(860, "level is reclaim"), (774, "lacks 30 bytes")] {
         world.disks.get_mut(&4).unwrap().foreign = foreign;
         let refused = reassign(&mut world, id, &[4, 1]).unwrap_err();
         assert!(refused.excluded.len() == 1 && refused.to_string().contains(why), "{refused}");
@@ -77,4 +77,14 @@ fn failed_is_not_short_of_room() {
     world.cluster.done(world.cluster.volume_state(1, VolumeState::Writable, VolumeState::Failed));
     world.fill(1);
     assert_eq!(reliefs(&mut world), []);
+}
+
+#[test]
+fn an_operator_may_use_the_room_between_the_floor_and_the_mark() {
+    for (bytes, fits) in [(40, true), (50, false)] {
+        let mut world = World::of(&[1000; 2]);
+        let id = PartitionId { topic_id: world.topic(&[&[1]], bytes), index: 0 };
+        world.disks.get_mut(&2).unwrap().foreign = 800;
+        assert_eq!(reassign(&mut world, id, &[2]).is_ok(), fits, "{bytes} bytes");
+    }
 }

@@ -202,14 +202,21 @@ pub(crate) fn fitting_batches(state: &State, partition: &PartitionId, batches: B
         state.replicas.get(partition).is_some_and(|replica| replica.arrival != v1::Arrival::None);
     if is_arriving {
         let mark = state.volume.marks().bytes(DiskLevel::Reclaim);
-        // The planner leaves the room up to the exit. Half of that is for preallocation, and for logs that grow meanwhile.
-        let room = state.volume.free_bytes().saturating_sub(mark.enter.midpoint(mark.exit));
+        // The planner leaves the room up to the exit. Half of that is for logs that grow meanwhile. An operator may use more.
+        let kept = (mark.exit - mark.enter) / if is_moved_by_operator(state, partition) { 16 } else { 2 };
+        let room = state.volume.free_bytes().saturating_sub(mark.enter + kept);
         let fitting = first_batches(batches, room);
         return u64::try_from(fitting.len()).is_ok_and(|bytes| bytes <= room).then_some(fitting);
     }
     // A full volume takes only what fits into room that the log holds.
     let is_full = state.volume.level().level >= DiskLevel::ReadOnly;
     Some(if is_full { batches } else { first_batches(batches, space(state).copy_bytes_max()) })
+}
+
+fn is_moved_by_operator(state: &State, partition: &PartitionId) -> bool {
+    let image = state.context.image();
+    let moving = image.partition(partition).and_then(|info| info.reassignment.as_ref());
+    moving.is_some_and(|moving| moving.cause() == v1::MoveCause::Asked)
 }
 
 fn first_batches(batches: Bytes, bytes_max: u64) -> Bytes {
