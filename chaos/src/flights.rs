@@ -5,10 +5,12 @@ use std::io::Cursor;
 
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
-use serde_json::{Value, json};
 
 /// Departures in the data set.
 pub const FLIGHTS: usize = 336_776;
+
+/// The demo makes and reads millions of events. A JSON library would take a quarter of its time.
+const BEFORE_NUMBER: &str = "{\"n\":";
 
 static PACKED: &[u8] = include_bytes!("../data/flights.csv.xz");
 
@@ -46,31 +48,28 @@ fn flight(n: usize, row: &str) -> anyhow::Result<Flight> {
     let [hour, carrier, flight, tail, origin, dest, dep_delay, arr_delay, distance] = columns[..] else {
         bail!("row {n} of flights.csv has {} columns", columns.len());
     };
-    // A cancelled flight has no delays.
-    let number = |text: &str| text.parse::<i64>().ok();
-    let event = json!({
-        "n": n,
-        "hour": hour,
-        "carrier": carrier,
-        "flight": number(flight),
-        "tail": Some(tail).filter(|tail| !tail.is_empty()),
-        "origin": origin,
-        "dest": dest,
-        "dep_delay": number(dep_delay),
-        "arr_delay": number(arr_delay),
-        "distance": number(distance),
-    });
-    Ok(Flight { key: Bytes::copy_from_slice(tail.as_bytes()), value: event.to_string().into() })
+    // A cancelled flight has no delays. No text of the data set needs an escape.
+    let [flight, dep_delay, arr_delay, distance] =
+        [flight, dep_delay, arr_delay, distance].map(|text| if text.is_empty() { "null" } else { text });
+    let known_tail = if tail.is_empty() { "null".to_owned() } else { format!("\"{tail}\"") };
+    let event = format!(
+        "{BEFORE_NUMBER}{n},\"hour\":\"{hour}\",\"carrier\":\"{carrier}\",\"flight\":{flight},\"tail\":{known_tail},\
+         \"origin\":\"{origin}\",\"dest\":\"{dest}\",\"dep_delay\":{dep_delay},\"arr_delay\":{arr_delay},\
+         \"distance\":{distance}}}"
+    );
+    Ok(Flight { key: Bytes::copy_from_slice(tail.as_bytes()), value: event.into() })
 }
 
-/// Returns the number of a flight from its JSON. `None` if the bytes are not a flight.
+/// Returns the number of a flight from the start of its JSON. `None` if the bytes do not begin like a flight.
 pub fn number(value: &[u8]) -> Option<usize> {
-    let event: Value = std::str::from_utf8(value).ok()?.parse().ok()?;
-    event["n"].as_u64()?.try_into().ok()
+    let (digits, _) = std::str::from_utf8(value).ok()?.strip_prefix(BEFORE_NUMBER)?.split_once(',')?;
+    digits.parse().ok()
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::Value;
+
     use super::*;
 
     #[test]
@@ -88,7 +87,7 @@ mod tests {
 
     #[test]
     fn what_is_no_event_has_no_number() {
-        for bytes in [&b""[..], b"{", b"{\"n\":", b"{\"n\":12", b"{\"n\":x}", b"{\"n\":99999999999999999999}"]
+        for bytes in [&b""[..], b"{", b"{\"n\":", b"{\"n\":12", b"{\"n\":x}", b"{\"n\":99999999999999999999,"]
         {
             assert_eq!(number(bytes), None);
         }
