@@ -9,7 +9,7 @@ use bytes::Bytes;
 /// Departures in the data set.
 pub const FLIGHTS: usize = 336_776;
 
-/// The demo makes and reads millions of events. A JSON library would take a quarter of its time.
+/// The demo makes and reads millions of events. In an unoptimised build, a JSON library is too slow for that.
 const BEFORE_NUMBER: &str = "{\"n\":";
 
 static PACKED: &[u8] = include_bytes!("../data/flights.csv.xz");
