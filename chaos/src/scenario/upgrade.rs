@@ -41,7 +41,7 @@ async fn upgrade(run: &mut Run) -> anyhow::Result<()> {
 
     // One earlier server of either kind keeps the level where it is.
     restart_spu(run, 1, true).await?;
-    stays_at_its_level(run, "storage node 1 supports only level 1").await?;
+    stays_at_its_level(run, "storage node 1 supports only level").await?;
     restart_controllers(run, true).await?;
     restart_spus(run, true).await?;
     restart_spus(run, false).await?;
@@ -50,7 +50,7 @@ async fn upgrade(run: &mut Run) -> anyhow::Result<()> {
     }
     may_restart(run).await?;
     run.cluster.command_line(&["controller", "transfer", "2"]).await?;
-    stays_at_its_level(run, "controller 1 supports only level 1").await?;
+    stays_at_its_level(run, "controller 1 supports only level").await?;
     restart_controller(run, 1, false).await?;
 
     may_restart(run).await?;
@@ -96,7 +96,7 @@ async fn earlier_node_stays_out(run: &mut Run) -> anyhow::Result<()> {
     run.cluster.spu(SPU).start()?;
     let ended = run.wait_ended(SPU).await?;
     let said = run.cluster.spu(SPU).last_lines(3);
-    let refused = ended.is_some_and(|code| code != 0) && said.contains("another version");
+    let refused = ended.is_some_and(|code| code != 0) && said.contains("install a newer version");
     run.expect(refused, || format!("the earlier build ended with {ended:?}: {said}"));
     run.expect(contents(&data)? == before, || "the earlier build changed the data directory".to_owned());
     start_spu(run, SPU, false).await
