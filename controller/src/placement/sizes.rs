@@ -22,6 +22,7 @@ const SWEEP_EVERY: Duration = Duration::from_secs(60);
 pub(super) struct LogSize {
     pub(super) bytes: u64,
     pub(super) log_end: u64,
+    high_watermark: u64,
     /// The start of the present window, and the size at that time.
     window: (Duration, u64),
     /// The growth in the last two windows.
@@ -35,7 +36,8 @@ impl LogSize {
     }
 
     fn update(&mut self, report: &v1::ReplicaReport, now: Duration) {
-        (self.bytes, self.log_end) = (report.bytes, report.log_end);
+        (self.bytes, self.log_end, self.high_watermark) =
+            (report.bytes, report.log_end, report.high_watermark);
         let (began, had) = self.window;
         let elapsed = now.saturating_sub(began);
         if elapsed >= WINDOW {
@@ -79,7 +81,13 @@ impl Sizes {
             let log =
                 ids.map(|(topic_id, volume)| (PartitionId { topic_id, index: report.partition }, volume));
             if let Some(log) = log.filter(is_assigned) {
-                let new = LogSize { bytes: 0, log_end: 0, window: (now, report.bytes), grown: [0; 2] };
+                let new = LogSize {
+                    bytes: 0,
+                    log_end: 0,
+                    high_watermark: 0,
+                    window: (now, report.bytes),
+                    grown: [0; 2],
+                };
                 node.logs.entry(log).or_insert(new).update(report, now);
             }
         }
@@ -92,6 +100,11 @@ impl Sizes {
         {
             Arc::make_mut(node).logs.remove(&(partition, volume));
         }
+    }
+
+    /// End of the committed records that a log had at its last report; 0 without a report.
+    pub fn committed_end(&self, partition: PartitionId, place: Place) -> u64 {
+        self.of(partition, place).map_or(0, |log| log.high_watermark)
     }
 
     pub(super) fn of(&self, partition: PartitionId, (spu, volume): Place) -> Option<LogSize> {

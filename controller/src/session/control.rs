@@ -45,7 +45,12 @@ impl ControlService {
         }
         refuse_stuck(&view.state, &request, self.shared.settings.liveness.volume_stalled_after)?;
         let spu = SpuId(request.spu_id);
-        let doubts = returning::doubts(&view.state, &request, self.shared.facts.get(spu).as_ref());
+        let doubts = returning::doubts(
+            &view.state,
+            &request,
+            self.shared.facts.get(spu).as_ref(),
+            &self.shared.facts.sizes(),
+        );
         duplicates::refuse_old_copy(&view.state, &request, &doubts)?;
         if !doubts.replicas.is_empty() {
             tracing::info!(

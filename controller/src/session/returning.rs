@@ -19,6 +19,7 @@ use plimsoll_proto::v1;
 use super::facts::Heard;
 use super::holdings::last_known;
 use crate::cluster::{CacheLoss, ClusterState, Partition, VolumeState};
+use crate::placement::Sizes;
 
 /// Replicas in a registration that may lack acknowledged records.
 #[derive(Clone, Debug, PartialEq, Default)]
@@ -35,7 +36,12 @@ pub(super) struct Doubts {
 }
 
 /// Compares a registration with the committed state and the last report of the node.
-pub(super) fn doubts(state: &ClusterState, request: &v1::RegisterRequest, heard: Option<&Heard>) -> Doubts {
+pub(super) fn doubts(
+    state: &ClusterState,
+    request: &v1::RegisterRequest,
+    heard: Option<&Heard>,
+    sizes: &Sizes,
+) -> Doubts {
     let spu = SpuId(request.spu_id);
     let is_repeated = state
         .spu(spu)
@@ -70,7 +76,12 @@ pub(super) fn doubts(state: &ClusterState, request: &v1::RegisterRequest, heard:
     for (id, topic, partition) in state.partitions() {
         let Some(replica) = partition.replica(spu) else { continue };
         let Some(age) = declared.get(&replica.volume) else { continue };
-        let Some(report) = doubted(state, (id, partition), spu, reported.get(&id).copied(), *age) else {
+        // Such a topic commits only synced records, so no power loss takes any of them.
+        let synced_end =
+            if topic.is_always_synced() { sizes.committed_end(id, (spu, replica.volume)) } else { 0 };
+        let found = reported.get(&id).copied();
+        let lacks_synced = found.is_some_and(|report| report.log_end < synced_end);
+        let Some(report) = doubted(state, id, partition, spu, found, *age, lacks_synced) else {
             continue;
         };
         let lost_itself = reported.get(&id).is_some_and(|report| report.cache_lost);
@@ -83,10 +94,12 @@ pub(super) fn doubts(state: &ClusterState, request: &v1::RegisterRequest, heard:
 /// Returns the report with which a replica is registered, if it may lack records.
 fn doubted(
     state: &ClusterState,
-    (id, partition): (PartitionId, &Partition),
+    id: PartitionId,
+    partition: &Partition,
     spu: SpuId,
     found: Option<&v1::ReplicaReport>,
     age: Age,
+    lacks_synced: bool,
 ) -> Option<v1::ReplicaReport> {
     let empty =
         v1::ReplicaReport { topic_id: id.topic_id.to_bytes(), partition: id.index, ..Default::default() };
@@ -101,9 +114,10 @@ fn doubted(
     if (found.is_none() || report.is_unopened()) && !partition.is_complete(spu) {
         return None;
     }
-    let has_less = found.is_none() || age != Age::Present || report.lost_end;
-    // A lost page cache explains a shorter log, but not a directory from another run.
-    let is_damaged = has_less && !report.is_unopened() && (!report.cache_lost || age == Age::FormerRun);
+    let has_less = found.is_none() || age != Age::Present || report.lost_end || lacks_synced;
+    // A lost page cache explains a shorter log, but neither a directory from another run nor the lack of synced records.
+    let is_explained = report.cache_lost && age != Age::FormerRun && !lacks_synced;
+    let is_damaged = has_less && !report.is_unopened() && !is_explained;
     if partition.is_whole_without(spu) {
         return registered(is_damaged).filter(|_| has_less || report.cache_lost);
     }

@@ -50,6 +50,11 @@ fn heard(log_ends_total: u64) -> Heard {
     }
 }
 
+/// The doubts of a controller that has no reports of single logs.
+fn doubts(state: &ClusterState, request: &v1::RegisterRequest, heard: Option<&Heard>) -> Doubts {
+    super::doubts(state, request, heard, &Sizes::default())
+}
+
 fn doubted(request: &v1::RegisterRequest, heard: Option<&Heard>) -> (usize, usize) {
     let doubts = doubts(&Cluster::with_topic().state, request, heard);
     assert!(doubts.replicas.iter().all(|replica| replica.cache_lost));
@@ -239,4 +244,36 @@ fn an_operator_ends_the_wait_for_other_copies() {
     }));
     cluster.register_as(1, 10, &[(3, 5)]);
     assert_eq!(cluster.leader(), 1, "a later power loss does not begin it again");
+}
+
+#[test]
+fn a_power_loss_does_not_explain_that_synced_records_are_gone() {
+    for (flush, committed_end, is_damaged) in [
+        (v1::FlushPolicy::Ack, ENDS + 1, true),
+        (v1::FlushPolicy::Ack, ENDS, false),
+        (v1::FlushPolicy::Os, ENDS + 1, false),
+    ] {
+        let mut cluster = Cluster::of(3);
+        let Change::CreateTopic(mut created) = topic("t", TOPIC, &[&[1, 2, 3]], 2) else {
+            unreachable!("it creates a topic");
+        };
+        created.config.get_or_insert_default().flush = flush.into();
+        cluster.done(Change::CreateTopic(created));
+        let (mut request, mut sizes) = (request(), Sizes::default());
+        request.replicas[0].cache_lost = true;
+        let (volume_id, log_end) = (volume(1).to_bytes(), ENDS + 5);
+        let before = v1::ReplicaReport {
+            volume_id,
+            log_end,
+            high_watermark: committed_end,
+            ..request.replicas[0].clone()
+        };
+        sizes.hear(&cluster.state, SpuId(1), &[before], Duration::ZERO);
+
+        let replicas = super::doubts(&cluster.state, &request, Some(&heard(log_end)), &sizes).replicas;
+        assert_eq!(replicas[0].is_damaged, is_damaged, "{flush:?} {committed_end}");
+        cluster.done(Change::RegisterSpu(v1::RegisterSpu { replicas, ..registration(1, 9) }));
+        let stays = flush == v1::FlushPolicy::Ack && !is_damaged;
+        assert_eq!(cluster.set().contains(&1), stays, "{flush:?} {committed_end}");
+    }
 }
