@@ -8,7 +8,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, RequestKind, ResponseKind};
 use plimsoll_proto::batch::{BatchBuilder, Compression, NewRecord, iter_batches};
 use plimsoll_proto::ids::{Offset, PartitionId};
-use plimsoll_spu::runtime::{FetchFrom, FetchJob, Found, ListOffsetsJob};
+use plimsoll_spu::runtime::{FetchFrom, FetchJob, ListOffsetsJob, RepairAnswer};
 
 use super::{batch, sample};
 use crate::testing::{TOPIC, TOPIC_ID, TestBroker, Wire};
@@ -130,7 +130,7 @@ async fn a_consumer_goes_on_behind_a_lost_batch() {
         while !node.fetch(job).await.is_err_and(|detail| detail.lost) {
             // The test plays the task that asks the other replicas.
             if let Ok(Some(lacking)) = node.repair().lacking(volume).await {
-                node.repair().found(volume, lacking, Found::Nowhere(None)).await;
+                node.repair().found(volume, lacking, RepairAnswer::Nowhere(None)).await;
             }
         }
     };

@@ -61,8 +61,8 @@ pub(super) async fn run(
             incarnation = incarnation.0,
             "the node has registered with the controllers"
         );
-        node.control().set_incarnation(settings.cluster_id, incarnation);
         node.control().run_accepted(nonce, &old);
+        node.control().set_incarnation(settings.cluster_id, incarnation);
         // The first heartbeat may make the node online. By then no other node may take its new directories for empty ones.
         node.control().fresh_volume_facts(RECORDED_MAX).await;
         former = incarnation;

@@ -275,7 +275,7 @@ impl Fetcher {
                 .replication_throttle(Side::Follower)
                 .count(&Transfer::now(&self.node, me), &answer.partitions);
             let (rate, now) = (self.node.replication().move_rate(), self.host.clock.now());
-            rate.count(&self.node.metadata(), (&asked, &answer.partitions), now);
+            rate.count(&self.node.metadata(), &asked, &answer.partitions, now);
             self.node.replication().replicated(&self.following, asked, answer.partitions).await;
         }
         Ok(())

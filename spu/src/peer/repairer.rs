@@ -8,7 +8,7 @@ use plimsoll_proto::v1::{self, peer_client::PeerClient};
 use plimsoll_storage::log::Copied;
 
 use crate::replica::{cleaned_from_wire, may_copy};
-use crate::runtime::{Found, Lacking, NodeHandle};
+use crate::runtime::{Lacking, NodeHandle, RepairAnswer};
 
 /// Wanted size of one answer in bytes. A larger batch comes whole.
 const BYTES_MAX: u32 = 1 << 20;
@@ -39,16 +39,16 @@ pub(super) async fn repair_volume(host: Host, node: NodeHandle, volume: VolumeId
 }
 
 /// Returns the pause that keeps the rate at [`BYTES_A_SECOND`].
-fn pause_after(found: &Found) -> Duration {
+fn pause_after(found: &RepairAnswer) -> Duration {
     let bytes = match found {
-        Found::Batches(copied) => u64::try_from(copied.batches.len()).unwrap_or(u64::MAX),
-        Found::Trimmed(_) | Found::Nowhere(_) | Found::Unanswered => 0,
+        RepairAnswer::Batches(copied) => u64::try_from(copied.batches.len()).unwrap_or(u64::MAX),
+        RepairAnswer::Trimmed(_) | RepairAnswer::Nowhere(_) | RepairAnswer::Unanswered => 0,
     };
     Duration::from_micros(bytes.saturating_mul(1_000_000) / BYTES_A_SECOND)
 }
 
 /// Asks the other copies one after another, until one of them has the wanted records.
-async fn ask(host: &Host, node: &NodeHandle, lacking: &Lacking) -> Found {
+async fn ask(host: &Host, node: &NodeHandle, lacking: &Lacking) -> RepairAnswer {
     let request = v1::ReadCopyRequest {
         cluster_id: node.cluster_id().to_bytes(),
         topic_id: lacking.partition.topic_id.to_bytes(),
@@ -73,7 +73,7 @@ async fn ask(host: &Host, node: &NodeHandle, lacking: &Lacking) -> Found {
             continue;
         };
         if !answer.batches.is_empty() {
-            return Found::Batches(Copied::from_wire(answer.batches, answer.appended_ms));
+            return RepairAnswer::Batches(Copied::from_wire(answer.batches, answer.appended_ms));
         }
         all_trimmed &= answer.log_start > lacking.from.get();
         log_start = log_start.min(answer.log_start);
@@ -83,9 +83,9 @@ async fn ask(host: &Host, node: &NodeHandle, lacking: &Lacking) -> Found {
     }
     let offset = |offset| Offset::new(offset).unwrap_or(Offset::MAX);
     match (all_answered, all_trimmed) {
-        (false, _) => Found::Unanswered,
-        (true, true) => Found::Trimmed(offset(log_start)),
-        (true, false) => Found::Nowhere(next.map(offset)),
+        (false, _) => RepairAnswer::Unanswered,
+        (true, true) => RepairAnswer::Trimmed(offset(log_start)),
+        (true, false) => RepairAnswer::Nowhere(next.map(offset)),
     }
 }
 
@@ -108,9 +108,9 @@ mod tests {
 
     #[test]
     fn a_repair_takes_at_most_64_mib_a_second() {
-        let answers = (0..64).map(|_| Found::Batches(Copied::from_wire(vec![0; 1 << 20].into(), 0)));
+        let answers = (0..64).map(|_| RepairAnswer::Batches(Copied::from_wire(vec![0; 1 << 20].into(), 0)));
         let pauses: Duration = answers.map(|found| pause_after(&found)).sum();
         assert_eq!(pauses, Duration::from_secs(1));
-        assert_eq!(pause_after(&Found::Unanswered), Duration::ZERO);
+        assert_eq!(pause_after(&RepairAnswer::Unanswered), Duration::ZERO);
     }
 }

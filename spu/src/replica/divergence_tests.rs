@@ -3,7 +3,7 @@
 use plimsoll_proto::ids::{LeaderEpoch, Offset, SpuId};
 use proptest::prelude::*;
 
-use super::{Asked, EpochEnd, Follower, FollowerStep, LeaderAnswer, OwnLog, Position};
+use super::{EpochEnd, Follower, FollowerStep, LeaderAnswer, LogTip, OwnLog, Position};
 
 /// The epoch of each record, by offset. Epoch and offset together identify a record.
 type Log = Vec<u32>;
@@ -35,7 +35,7 @@ fn cuts(leader: &Log, log: &mut Log) -> usize {
             Position::Diverging(end) => end,
             Position::Trimmed => panic!("nothing was trimmed"),
         };
-        let asked = Asked { log_end, last_epoch };
+        let asked = LogTip { log_end, last_epoch };
         let answer = LeaderAnswer::Diverging(end);
         let step = follower.on_answer(own, asked, answer, Offset::ZERO, lookup(log));
         let Some(FollowerStep::TruncateTail(to)) = step else { panic!("{step:?} at {log_end}") };

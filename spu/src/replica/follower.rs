@@ -109,7 +109,7 @@ pub struct OwnLog {
 /// Position with which an answer was requested. End and epoch together identify the state of the log. If the
 /// log has changed since, the answer is late and is ignored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct LogTip {
     /// End of the log at that time.
     pub log_end: Offset,
     /// Epoch of the last record at that time.
@@ -141,7 +141,7 @@ impl Follower {
     pub fn on_answer(
         &mut self,
         own: OwnLog,
-        asked: Asked,
+        asked: LogTip,
         answer: LeaderAnswer,
         leader_log_start: Offset,
         lookup: impl Fn(LeaderEpoch) -> Option<EpochEnd>,
@@ -190,7 +190,7 @@ impl Follower {
     pub fn extends(
         &self,
         own: OwnLog,
-        began: Asked,
+        began: LogTip,
         lookup: impl Fn(LeaderEpoch) -> Option<EpochEnd>,
     ) -> bool {
         let leader = Position::of(began.log_end, began.last_epoch, (own.log_start, own.log_end), lookup);
@@ -208,7 +208,7 @@ impl Follower {
     pub fn doubt_leader(
         &mut self,
         own: OwnLog,
-        (began, committed): (Asked, Offset),
+        (began, committed): (LogTip, Offset),
         lookup: impl Fn(LeaderEpoch) -> Option<EpochEnd>,
     ) -> Option<FollowerStep> {
         let same_epoch = began.last_epoch.and_then(|epoch| lookup(epoch).filter(|mine| mine.epoch == epoch));
@@ -309,7 +309,7 @@ mod tests {
         }
     }
 
-    const ASKED: Asked = Asked { log_end: Offset::ZERO, last_epoch: Some(LeaderEpoch(4)) };
+    const ASKED: LogTip = LogTip { log_end: Offset::ZERO, last_epoch: Some(LeaderEpoch(4)) };
 
     /// Own log: epoch 2 in [0, 10), epoch 4 in [10, 20).
     fn lookup(epoch: LeaderEpoch) -> Option<EpochEnd> {
@@ -339,14 +339,14 @@ mod tests {
             (4, 15, 0, 16, true, false),
         ] {
             let mut follower = Follower::new(SpuId(1), LeaderEpoch(6));
-            let began = Asked { log_end: at(end), last_epoch: (epoch > 0).then_some(LeaderEpoch(epoch)) };
+            let began = LogTip { log_end: at(end), last_epoch: (epoch > 0).then_some(LeaderEpoch(epoch)) };
             assert_eq!(follower.extends(own(0, high_watermark, 20), began, lookup), extends, "{began:?}");
             let step = follower.doubt_leader(own(0, high_watermark, 20), (began, at(committed)), lookup);
             assert_eq!((step.is_some(), follower.stopped.is_some()), (doubts, doubts), "{began:?}");
             follower.yield_to_leader();
             assert_eq!(follower.stopped, None);
         }
-        let late = Asked { log_end: at(10), last_epoch: Some(LeaderEpoch(2)) };
+        let late = LogTip { log_end: at(10), last_epoch: Some(LeaderEpoch(2)) };
         assert_eq!(
             Follower::new(SpuId(1), LeaderEpoch(4)).doubt_leader(own(0, 0, 20), (late, at(0)), lookup),
             None
@@ -404,11 +404,11 @@ mod tests {
         for (epoch, end, expected) in [(4, 15, 15), (4, 25, 20), (3, 12, 10), (2, 8, 8), (2, 10, 10)] {
             let mut follower = Follower::new(SpuId(1), LeaderEpoch(6));
             let answer = LeaderAnswer::Diverging(EpochEnd { epoch: LeaderEpoch(epoch), end: at(end) });
-            let asked = Asked { log_end: at(20), ..ASKED };
+            let asked = LogTip { log_end: at(20), ..ASKED };
             let step = follower.on_answer(own(0, 7, 20), asked, answer.clone(), at(0), lookup);
             assert_eq!(step, Some(FollowerStep::TruncateTail(at(expected))), "{epoch} {end}");
             for late in
-                [Asked { log_end: at(19), ..asked }, Asked { last_epoch: Some(LeaderEpoch(2)), ..asked }]
+                [LogTip { log_end: at(19), ..asked }, LogTip { last_epoch: Some(LeaderEpoch(2)), ..asked }]
             {
                 assert_eq!(follower.on_answer(own(0, 7, 20), late, answer.clone(), at(0), lookup), None);
             }
@@ -419,7 +419,7 @@ mod tests {
     fn a_cut_below_the_high_watermark_stops_until_the_next_epoch() {
         let mut follower = Follower::new(SpuId(1), LeaderEpoch(6));
         let answer = LeaderAnswer::Diverging(EpochEnd { epoch: LeaderEpoch(2), end: at(8) });
-        let asked = Asked { log_end: at(20), ..ASKED };
+        let asked = LogTip { log_end: at(20), ..ASKED };
         let step = follower.on_answer(own(0, 9, 20), asked, answer, at(0), lookup);
         assert!(matches!(step, Some(FollowerStep::Stop(_))), "{step:?}");
         let more = LeaderAnswer::Batches(Bytes::from_static(b"x"));
@@ -432,7 +432,7 @@ mod tests {
         for (lossy_epoch, cut) in [(0, false), (4, false), (5, true)] {
             let mut follower = Follower::new(SpuId(1), LeaderEpoch(6)).after_loss(LeaderEpoch(lossy_epoch));
             let answer = LeaderAnswer::Diverging(EpochEnd { epoch: LeaderEpoch(2), end: at(8) });
-            let asked = Asked { log_end: at(20), ..ASKED };
+            let asked = LogTip { log_end: at(20), ..ASKED };
             let step = follower.on_answer(own(0, 9, 20), asked, answer, at(0), lookup);
             assert_eq!(step == Some(FollowerStep::TruncateTail(at(8))), cut, "{lossy_epoch}: {step:?}");
         }
@@ -447,7 +447,7 @@ mod tests {
         );
         assert!(follower.after_append(own(3, 20, 20), at(10), at(2)).is_empty());
         let mut follower = follower;
-        let asked = Asked { log_end: at(20), ..ASKED };
+        let asked = LogTip { log_end: at(20), ..ASKED };
         let producers = Bytes::from_static(b"x");
         let restart = follower.on_answer(
             own(0, 5, 20),

@@ -5,6 +5,7 @@
 //!
 //! - [`Leader`] tracks followers, moves the high watermark and proposes in-sync sets.
 //! - [`Follower`] turns a leader's answer into steps.
+//! - [`Completeness`] tells whether a replica may lack records.
 //! - [`Position`] tells whether a follower's log continues the leader's.
 //! - [`Share`] divides an answer among partitions.
 //! - [`TrimRequest`] asks a leader for room on a follower's volume.
@@ -13,6 +14,7 @@
 //! - [`Verified`] lets no batch open a transaction behind its marker.
 //! - [`Lease`] stops a leader that is cut off.
 
+mod completeness;
 mod follower;
 mod leader;
 mod lease;
@@ -37,7 +39,8 @@ mod leader_tests;
 #[cfg(test)]
 mod model_tests;
 
-pub use follower::{Asked, Follower, FollowerStep, LeaderAnswer, OwnLog, StopReason};
+pub use completeness::{Completeness, LeaderHistory, MayLead};
+pub use follower::{Follower, FollowerStep, LeaderAnswer, LogTip, OwnLog, StopReason};
 pub use leader::{Leader, PlannedMove, Readiness};
 pub use lease::Lease;
 pub use position::{EpochEnd, Position};

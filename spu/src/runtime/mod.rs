@@ -48,8 +48,8 @@ pub use metrics::{NodeMetrics, VolumeMetrics};
 pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeTuning};
 pub use plimsoll_storage::log::{AbortedTransaction, KnownProducer};
 pub use request::{
-    ChangeInSync, ChangeVolume, ControlRequest, FetchFrom, FetchJob, Fetched, Following, Found, Lacking,
-    LedOffsets, ListOffsetsJob, ProduceJob, ProduceResult, TransactionName, Verification,
+    ChangeInSync, ChangeVolume, ControlRequest, FetchFrom, FetchJob, Fetched, Following, Lacking, LedOffsets,
+    ListOffsetsJob, ProduceJob, ProduceResult, RepairAnswer, TransactionName, Verification,
 };
 pub(crate) use request::{Ending, Unmarked};
 pub use shared::cluster_time::TimeHeard;

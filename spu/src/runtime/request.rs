@@ -200,7 +200,7 @@ pub struct Lacking {
 
 /// Answer of the other copies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Found {
+pub enum RepairAnswer {
     /// Batches from the requested offset on.
     Batches(Copied),
     /// All copies answered. All of them have deleted the records up to this offset by retention.

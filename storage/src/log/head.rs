@@ -15,7 +15,9 @@ use super::limits::Overrun;
 use super::segments::read::walk_over;
 use super::{CheckpointFile, Fit, Holes};
 use crate::fs::{Disk, DiskError, OpenMode};
-use crate::segment::{Cut, Expect, FileKind, Found, IndexKind, WalkEnd, if_readable, load_index, path_of};
+use crate::segment::{
+    Cut, Expect, FileKind, IndexKind, WalkEnd, WalkedBatch, if_readable, load_index, path_of,
+};
 use crate::space::reclaim::{Deletion, ReclaimReason};
 
 /// The cut that the size limit asks for.
@@ -67,7 +69,7 @@ impl HeadSearch {
         let near = near.and_then(|(offset, position)| {
             Some(Expect { position, offset: Offset::new(offset).ok()?, ..from.begin() })
         });
-        let stays = |batch: &Found| {
+        let stays = |batch: &WalkedBatch| {
             let is_within = match fit {
                 Fit::Loose | Fit::Close => batch.end_position() > position,
                 Fit::Within => batch.position >= position,

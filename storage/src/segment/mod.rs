@@ -35,7 +35,7 @@ pub(crate) use pooled::{
 };
 pub(crate) use sealed::SealedSegment;
 pub(crate) use walk::{
-    Anchors, Expect, Found, WalkEnd, check as check_header, find_next, verify_from, walk_headers,
+    Anchors, Expect, WalkEnd, WalkedBatch, check as check_header, find_next, verify_from, walk_headers,
 };
 
 /// Unit of allocation: the block size of the common filesystems.

@@ -31,13 +31,13 @@ pub(crate) struct Expect {
 
 /// A batch that a walk has found.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Found {
+pub(crate) struct WalkedBatch {
     pub(crate) position: u64,
     pub(crate) header: BatchHeader,
     pub(crate) epoch: LeaderEpoch,
 }
 
-impl Found {
+impl WalkedBatch {
     pub(crate) fn end_position(&self) -> u64 {
         self.position + u64::try_from(self.header.size_bytes).expect("bounded by check")
     }
@@ -57,19 +57,19 @@ pub(crate) enum WalkEnd {
 }
 
 /// Checks a header against the requirements and against the room that is left in the file.
-pub(crate) fn check(bytes: &[u8], expect: &Expect, end_position: u64) -> Option<Found> {
+pub(crate) fn check(bytes: &[u8], expect: &Expect, end_position: u64) -> Option<WalkedBatch> {
     let header = BatchHeader::parse(bytes).ok()?;
     let epoch = header.leader_epoch?;
     let good = header.base_offset == expect.offset
         && header.record_count <= header.offset_count()
         && epoch >= expect.epoch
         && header.size_bytes <= BATCH_BYTES_MAX;
-    let found = Found { position: expect.position, header, epoch };
+    let found = WalkedBatch { position: expect.position, header, epoch };
     (good && found.end_position() <= end_position).then_some(found)
 }
 
 /// True if the header tells the right end. Two counts that agree show that. In a thinned batch only the CRC does.
-fn has_right_end(file: &dyn DiskFile, found: &Found, start: &[u8]) -> Result<bool, DiskError> {
+fn has_right_end(file: &dyn DiskFile, found: &WalkedBatch, start: &[u8]) -> Result<bool, DiskError> {
     let size = found.header.size_bytes;
     if found.header.record_count == found.header.offset_count() {
         return Ok(true);
@@ -87,7 +87,7 @@ pub(crate) fn walk_headers(
     file: &dyn DiskFile,
     start: Expect,
     end_position: u64,
-    mut visit: impl FnMut(&Found) -> ControlFlow<()>,
+    mut visit: impl FnMut(&WalkedBatch) -> ControlFlow<()>,
 ) -> Result<WalkEnd, DiskError> {
     let mut chunk = vec![0u8; CHUNK_BYTES_MIN];
     let mut chunk_at = start.position;
@@ -180,7 +180,7 @@ pub(crate) fn verify_from(
     file: &dyn DiskFile,
     start: Expect,
     end_position: u64,
-    mut visit: impl FnMut(&Found) -> ControlFlow<()>,
+    mut visit: impl FnMut(&WalkedBatch) -> ControlFlow<()>,
 ) -> Result<WalkEnd, DiskError> {
     let mut buffer = vec![0u8; 256 * 1024];
     let mut expect = start;

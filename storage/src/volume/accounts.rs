@@ -55,7 +55,7 @@ pub(crate) struct Totals {
 }
 
 /// The files that a volume has found when it opened.
-pub(crate) struct Found {
+pub(crate) struct FoundFiles {
     pub(crate) usage: Usage,
     pub(crate) logs: usize,
     pub(crate) damaged_bytes: u64,
@@ -93,11 +93,11 @@ impl SpaceAccounts {
     pub(crate) fn open(
         disk: &dyn Disk,
         settings: &VolumeSettings,
-        (found, sample): (Found, SpaceSample),
+        (found, sample): (FoundFiles, SpaceSample),
         totals: Totals,
         now: Duration,
     ) -> Result<Self, MarksInvalid> {
-        let Found { usage, logs, damaged_bytes, reserve } = found;
+        let FoundFiles { usage, logs, damaged_bytes, reserve } = found;
         let reserve_bytes = settings
             .reserve_bytes
             .unwrap_or_else(|| default_reserve_bytes(capacity_bytes(settings, &sample)));

@@ -179,7 +179,7 @@ impl Driver {
         change: LogChange,
         now: impl FnOnce(&mut Volume) -> Result<T, DiskError>,
     ) -> Result<T, DiskError> {
-        let result = if self.get_hold_of(partition) && self.volume.change_soon(partition, change) {
+        let result = if self.get_hold_of(partition) && self.volume.begin_change(partition, change) {
             match self.changed(partition) {
                 Ok(()) => Ok(T::default()),
                 Err(AppendError::Temporary(error)) => Err(error),
@@ -219,7 +219,7 @@ impl Driver {
         now: Duration,
     ) -> Result<(), AppendError> {
         self.volume.cx.time.set_now(now);
-        while self.order != JobOrder::ByOwner && self.volume.create_soon(partition, &settings) {
+        while self.order != JobOrder::ByOwner && self.volume.begin_creation(partition, &settings) {
             self.wait_for(JobKind::Create, |finished| (finished == Finished::Created).then_some(()));
         }
         let created = self.volume.create_partition(partition, settings, now);
@@ -264,7 +264,7 @@ impl Driver {
     pub fn sync(&mut self, partition: &PartitionId) -> Result<Offset, DiskError> {
         let synced = loop {
             let has_synced = self.get_hold_of(partition)
-                && self.volume.sync_soon(partition)
+                && self.volume.begin_sync(partition)
                 && self.wait_for(JobKind::Flush, |finished| match finished {
                     Finished::Synced(log) if log == *partition => Some(true),
                     Finished::NotSynced(log) if log == *partition => Some(false),
@@ -348,10 +348,10 @@ impl Driver {
     ) -> Result<(), AppendError> {
         let copied = copied.into();
         self.volume.cx.time.set_now(now);
-        let repaired = if self.get_hold_of(partition) && self.volume.repair_soon(partition, copied.clone()) {
+        let repaired = if self.get_hold_of(partition) && self.volume.begin_repair(partition, copied.clone()) {
             self.changed(partition)
         } else {
-            self.volume.repair(partition, copied, now).map(drop)
+            self.volume.repair_now(partition, copied, now).map(drop)
         };
         self.then_jobs(repaired)
     }

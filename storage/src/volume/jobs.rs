@@ -18,6 +18,16 @@ use super::Volume;
 use crate::fs::{Disk, DiskError, SharedDisk};
 use crate::log::AppendError;
 
+/// The state of a change when its call returns. The volume lets a job do the work if it takes long, and if a job can.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Progress {
+    /// The change is made.
+    Done,
+    /// A job makes it. [`Volume::take_finished`] tells when that has ended.
+    InJob,
+}
+
 /// The content of a job.
 pub(crate) trait Task: Send {
     fn kind(&self) -> JobKind;
@@ -70,15 +80,15 @@ kinds! {
 /// The end of work that the owner of a volume has asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finished {
-    /// After [`Volume::sync_soon`]: the durable end of this log tells which records count now.
+    /// After [`Volume::flush`]: the durable end of this log tells which records count now.
     Synced(PartitionId),
-    /// After [`Volume::sync_soon`]: call [`Volume::sync`], which succeeds or tells the error.
+    /// After [`Volume::flush`]: call [`Volume::sync`], which succeeds or tells the error.
     NotSynced(PartitionId),
     /// After [`Volume::read_soon`] or [`Volume::search_soon`].
     Read(PartitionId),
-    /// After [`Volume::create_soon`].
+    /// After [`Volume::create`].
     Created,
-    /// After [`Volume::change_soon`] or [`Volume::repair_soon`], or after retention has emptied a log. An error of the disk
+    /// After [`Volume::change`] or [`Volume::repair`], or after retention has emptied a log. An error of the disk
     /// is `Temporary`, except for a repair.
     Changed(PartitionId, Result<(), AppendError>),
     /// After [`Volume::prepare_soon`], or after upkeep has freed the unused blocks of a log. Its records are as before.

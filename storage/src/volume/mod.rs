@@ -54,7 +54,7 @@ use plimsoll_proto::ids::VolumeId;
 pub use api::uploads::UploadView;
 pub use driver::{Driver, JobOrder};
 pub use identity::{VolumeIdentity, begun_volume, change_cluster, read_identity};
-pub use jobs::{Finished, Job, JobDone, JobKind};
+pub use jobs::{Finished, Job, JobDone, JobKind, Progress};
 pub use logs::changes::LogChange;
 pub use logs::page_cache::Backlog;
 pub use open::{LOCK_FILE, RebuildError, replace_volume};

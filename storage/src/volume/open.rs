@@ -7,7 +7,7 @@ use std::time::Duration;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::feature::FeatureLevel;
 
-use super::accounts::{Found, SpaceAccounts, Totals, Usage, capacity_bytes};
+use super::accounts::{FoundFiles, SpaceAccounts, Totals, Usage, capacity_bytes};
 use super::cleaner::Cleaner;
 use super::clock_file::ClockFile;
 use super::context::Context;
@@ -93,7 +93,7 @@ impl Volume {
         let kept = KeptFiles::open(disk.as_ref()).map_err(failed)?;
         let (recovered, is_recorded) =
             recover(disk.as_ref(), &settings, (now, wall_ms), &mut report).map_err(failed)?;
-        let found = Found {
+        let found = FoundFiles {
             usage: usage(&recovered),
             logs: recovered.logs.len(),
             damaged_bytes: kept.damaged_bytes(),

@@ -68,11 +68,11 @@ impl ControlHandle<'_> {
 
     /// Notes that the controllers accepted a registration. From now on, the controllers remember which
     /// replicas lost their page cache. The directories of the volumes `old` are older copies of themselves.
-    /// If a worker's queue is full, the next registration repeats the call.
+    /// Call it before [`Self::set_incarnation`]. If a worker's queue is full, the next registration stores the nonce.
     pub fn run_accepted(self, nonce: RunNonce, old: &[VolumeId]) {
+        self.node.inner.shared.old_volumes.send_modify(|volumes| volumes.extend(old));
         for worker in self.node.workers().values() {
-            let is_old = old.contains(&worker.id);
-            if worker.work.try_send(Work::RunAccepted { nonce, is_old }).is_err() {
+            if worker.work.try_send(Work::RunAccepted { nonce }).is_err() {
                 tracing::debug!(volume = %worker.place.path, "the volume is too busy to store its registration; the next one repeats it");
             }
         }

@@ -48,7 +48,8 @@ impl MoveRate {
     pub(crate) fn count(
         &self,
         image: &MetadataImage,
-        (asked, answers): (&[v1::ReplicaPosition], &[v1::ReplicaBatches]),
+        asked: &[v1::ReplicaPosition],
+        answers: &[v1::ReplicaBatches],
         now: Duration,
     ) {
         for (position, partition) in asked.iter().filter_map(|it| Some((it, limited(image, it)?))) {
@@ -127,7 +128,7 @@ mod tests {
         let image = MetadataImage { topics: [(TOPIC, topic)].into(), ..MetadataImage::empty() };
         let rate = MoveRate::default();
         rate.set(1000);
-        rate.count(&image, (&positions, &answers), Duration::from_secs(100));
+        rate.count(&image, &positions, &answers, Duration::from_secs(100));
         let paused = |seconds| {
             let mut positions = positions.clone();
             rate.pause(&image, &mut positions, Duration::from_secs(seconds));

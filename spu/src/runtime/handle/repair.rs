@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::NodeHandle;
 use crate::runtime::messages::work::Work;
 use crate::runtime::refusal;
-use crate::runtime::request::{Found, Lacking};
+use crate::runtime::request::{Lacking, RepairAnswer};
 
 /// A node, for the tasks that fetch missing records from other replicas.
 #[derive(Clone, Copy)]
@@ -38,10 +38,10 @@ impl RepairHandle<'_> {
     }
 
     /// Gives the worker the answer of the other copies to `lacking`. Returns when the records are in the log.
-    pub async fn found(self, volume: VolumeId, lacking: Lacking, found: Found) {
+    pub async fn found(self, volume: VolumeId, lacking: Lacking, found: RepairAnswer) {
         let Some(worker) = self.node.workers().get(&volume) else { return };
         let (reply, done) = oneshot::channel();
-        if worker.work.send(Work::Found { lacking, found, reply }).await.is_ok() {
+        if worker.work.send(Work::RepairAnswer { lacking, found, reply }).await.is_ok() {
             // An error means that the worker has ended.
             drop(done.await);
         }

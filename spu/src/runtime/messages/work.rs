@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use super::watcher::Watcher;
 use crate::runtime::request::{
-    Ending, FetchJob, Fetched, Found, Lacking, LedOffsets, ListOffsetsJob, ProduceJob, ProduceResult,
+    Ending, FetchJob, Fetched, Lacking, LedOffsets, ListOffsetsJob, ProduceJob, ProduceResult, RepairAnswer,
     Unmarked,
 };
 
@@ -96,9 +96,9 @@ pub(crate) enum Work {
         reply: oneshot::Sender<Option<Lacking>>,
     },
     /// Brings the answer of the other copies.
-    Found {
+    RepairAnswer {
         lacking: Lacking,
-        found: Found,
+        found: RepairAnswer,
         reply: oneshot::Sender<()>,
     },
     /// Another copy lacks records that this one may have.
@@ -139,7 +139,6 @@ pub(crate) enum Work {
     /// The registration was accepted. If `is_old` is true, the directory is an older copy of itself.
     RunAccepted {
         nonce: plimsoll_storage::volume::RunNonce,
-        is_old: bool,
     },
     /// Changes an offset store that this node leads. Acknowledged like a produce with acks=all.
     StoreOffsets(StoreOffsets),

@@ -10,7 +10,7 @@ pub(crate) mod topic_sizes;
 mod unreached;
 pub(crate) mod waiting_room;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 
 use plimsoll_host::OpenFiles;
@@ -51,6 +51,9 @@ pub(crate) struct Shared {
     pub(crate) missing: Vec<MissingVolume>,
     pub(crate) routes: watch::Sender<Arc<Routes>>,
     pub(crate) identity: watch::Sender<Option<Identity>>,
+    /// Volumes that the controllers take for older copies of themselves, until their workers have noted that. It is set
+    /// before `identity`, so no replica can lead in the new incarnation without knowing it.
+    pub(crate) old_volumes: watch::Sender<BTreeSet<VolumeId>>,
     pub(crate) lease: watch::Sender<Lease>,
     /// Its receivers are notified when the time becomes known or is set again, but not of small corrections.
     pub(crate) time: watch::Sender<ClusterTime>,
@@ -85,6 +88,7 @@ impl Shared {
             missing,
             routes: watch::Sender::new(Arc::new(Routes { image, by_partition: BTreeMap::new() })),
             identity: watch::Sender::new(None),
+            old_volumes: watch::Sender::default(),
             lease: watch::Sender::new(Lease::new()),
             time: watch::Sender::new(ClusterTime::default()),
             group_floors: watch::Sender::new(GroupFloors::default()),

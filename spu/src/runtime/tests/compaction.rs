@@ -19,7 +19,7 @@ use crate::runtime::testing::{
     PARTITION, TestCluster, config, job, logs_of, produce_when_led, read, restart, simulated,
 };
 use crate::runtime::{
-    Ending, FetchFrom, Found, ProduceJob, ProduceResult, TimeHeard, TransactionName, Verification,
+    Ending, FetchFrom, ProduceJob, ProduceResult, RepairAnswer, TimeHeard, TransactionName, Verification,
     VolumeTuning,
 };
 
@@ -201,7 +201,10 @@ impl World {
             .unwrap();
         let fits = may_copy(lacking.cleaned, cleaned_from_wire(copy.cleaned), lacking.from);
         if fits {
-            node.handle.repair().found(node.volume, lacking, Found::Batches(copy.batches.into())).await;
+            node.handle
+                .repair()
+                .found(node.volume, lacking, RepairAnswer::Batches(copy.batches.into()))
+                .await;
         }
         fits
     }

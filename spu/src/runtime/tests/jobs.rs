@@ -15,7 +15,9 @@ use crate::peer::tests::serve;
 use crate::runtime::testing::{
     LIMIT, PARTITION, TestCluster, batch, config, job, logs_of, produce_when_led, read, values,
 };
-use crate::runtime::{FetchFrom, FetchJob, Found, ListOffsetsJob, ProduceJob, ProduceResult, VolumeTuning};
+use crate::runtime::{
+    FetchFrom, FetchJob, ListOffsetsJob, ProduceJob, ProduceResult, RepairAnswer, VolumeTuning,
+};
 
 /// The first topic has `flush = ack`. This one has `flush = os`.
 pub(super) const OTHER: PartitionId = PartitionId { topic_id: TopicId([0xb1; 16]), index: 0 };
@@ -245,7 +247,7 @@ async fn a_repair_delays_no_other_log_and_its_readers_wait_for_it() {
     let copy = cluster.node(2).handle.repair().read_copy(PARTITION, lacking.from, 10_000).await.unwrap();
     let held = node.disk.hold_syncs();
     let mut mended =
-        pin!(node.handle.repair().found(node.volume, lacking, Found::Batches(copy.batches.into())));
+        pin!(node.handle.repair().found(node.volume, lacking, RepairAnswer::Batches(copy.batches.into())));
     let mut fetched =
         pin!(node.handle.fetch(FetchJob { partition: PARTITION, ..one_batch(FetchFrom::Earliest) }));
     clock.timeout(Duration::from_millis(1), &mut mended).await.unwrap_err();

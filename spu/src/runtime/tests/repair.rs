@@ -12,7 +12,7 @@ use crate::runtime::testing::{
     restart, simulated, values,
 };
 use crate::runtime::{
-    ControlRequest, FetchFrom, FetchJob, Found, Lacking, ProduceJob, ProduceResult, VolumeTuning,
+    ControlRequest, FetchFrom, FetchJob, Lacking, ProduceJob, ProduceResult, RepairAnswer, VolumeTuning,
 };
 
 const RECORDS: u64 = 40;
@@ -57,7 +57,7 @@ async fn repair(cluster: &TestCluster, id: usize) -> Vec<Lacking> {
     }
 }
 
-async fn ask(cluster: &TestCluster, lacking: &Lacking) -> Found {
+async fn ask(cluster: &TestCluster, lacking: &Lacking) -> RepairAnswer {
     for (spu, address) in &lacking.others {
         assert_eq!(address.as_deref(), Some(format!("node-{spu}:1").as_str()));
         let other = cluster.node(usize::try_from(spu.0).expect("small"));
@@ -68,10 +68,10 @@ async fn ask(cluster: &TestCluster, lacking: &Lacking) -> Found {
             .await
             .expect("it has one");
         if !answer.batches.is_empty() {
-            return Found::Batches(answer.batches.into());
+            return RepairAnswer::Batches(answer.batches.into());
         }
     }
-    Found::Nowhere(None)
+    RepairAnswer::Nowhere(None)
 }
 
 /// Waits until the figures for the node's heartbeats meet a condition.
@@ -196,6 +196,20 @@ async fn an_old_copy_that_leads_since_no_other_is_whole_is_not_called_damaged() 
     assert_eq!(node.handle.volume_facts()[0].damaged_replicas, []);
 }
 
+/// After a power loss, the controllers may name an old copy as leader if its topic syncs every record.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_old_copy_does_not_lead_even_if_the_metadata_overtakes_the_message_to_its_worker() {
+    let mut cluster = filled().await;
+    restart(&mut cluster, 1, |_| {}).await;
+    let node = cluster.node(1);
+    node.handle.shared().old_volumes.send_modify(|volumes| volumes.extend([node.volume]));
+    cluster.change(|partition| {
+        partition.leader_incarnation = 11;
+        partition.leader_epoch += 1;
+    });
+    does_not_lead(cluster.node(1)).await;
+}
+
 /// After a power loss of all machines, every log may have been longer before.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_two_old_copies_leads_when_nobody_else_takes_over() {
@@ -277,7 +291,7 @@ async fn it_is_told_why_a_copy_is_not_filled() {
             break lacking;
         }
     };
-    node.handle.repair().found(node.volume, lacking.clone(), Found::Unanswered).await;
+    node.handle.repair().found(node.volume, lacking.clone(), RepairAnswer::Unanswered).await;
     let stops = |why| move |facts: &VolumeFacts| facts.damaged_replicas.iter().any(|at| at.stop() == why);
     facts_until(node, stops(MendingStop::NoAnswer)).await;
     node.disk.take_all_bytes();
@@ -322,8 +336,8 @@ async fn a_range_that_no_copy_has_is_told_and_left_out() {
             break lacking;
         }
     };
-    assert_eq!(ask(&cluster, &lacking).await, Found::Nowhere(None));
-    node.handle.repair().found(node.volume, lacking.clone(), Found::Nowhere(None)).await;
+    assert_eq!(ask(&cluster, &lacking).await, RepairAnswer::Nowhere(None));
+    node.handle.repair().found(node.volume, lacking.clone(), RepairAnswer::Nowhere(None)).await;
     let told = read(node, FetchFrom::Offset(lacking.from), true).await.expect_err("nobody has it");
     assert!(told.lost && told.reason() == Reason::OffsetTrimmed, "{told:?}");
     assert_eq!(told.log_start, lacking.to.get(), "where to go on");
@@ -382,7 +396,7 @@ async fn the_records_that_a_reader_has_waited_for_longest_are_fetched_first() {
             let lacking =
                 node.handle.repair().lacking(node.volume).await.expect("it runs").expect("a damaged replica");
             order.push(lacking.partition.index);
-            node.handle.repair().found(node.volume, lacking, Found::Unanswered).await;
+            node.handle.repair().found(node.volume, lacking, RepairAnswer::Unanswered).await;
         }
         assert_eq!(order, [3, 1, 2, 0]);
     };

@@ -14,7 +14,7 @@ use crate::runtime::testing::{
     CLUSTER, LIMIT, PARTITION, TestCluster, batch, config, job, logs_of, produce, produce_when_led,
     sequenced, start,
 };
-use crate::runtime::{Found, ProduceJob, ProduceResult};
+use crate::runtime::{ProduceJob, ProduceResult, RepairAnswer};
 
 const LARGE: &[u8] = &[b'x'; 4000];
 
@@ -268,7 +268,7 @@ async fn a_batch_that_no_replica_has_any_more_is_not_acknowledged() {
     let lacking =
         node.handle.repair().lacking(node.volume).await.expect("it runs").expect("the follower met it");
     assert_eq!((lacking.from.get(), lacking.to.get()), (1, 2));
-    node.handle.repair().found(node.volume, lacking, Found::Nowhere(None)).await;
+    node.handle.repair().found(node.volume, lacking, RepairAnswer::Nowhere(None)).await;
     let committed =
         || node.handle.control().replica_reports().iter().any(|report| report.high_watermark == 4);
     cluster.replicate_until(committed).await;

@@ -17,8 +17,8 @@ use tokio::task::LocalSet;
 use crate::markers;
 use crate::runtime::testing::{PARTITION, TestCluster, config, job, logs_of, restart, simulated};
 use crate::runtime::{
-    ControlRequest, Ending, FetchFrom, FetchJob, Fetched, Found, ListOffsetsJob, NodeHandle, ProduceJob,
-    ProduceResult, TimeHeard, TransactionName, Unmarked, Verification, VolumeTuning,
+    ControlRequest, Ending, FetchFrom, FetchJob, Fetched, ListOffsetsJob, NodeHandle, ProduceJob,
+    ProduceResult, RepairAnswer, TimeHeard, TransactionName, Unmarked, Verification, VolumeTuning,
 };
 
 const STEP: Duration = Duration::from_millis(50);
@@ -421,7 +421,7 @@ simulation! {
             clock.sleep(10 * STEP).await;
             let lacking = node.handle.repair().lacking(node.volume).await.unwrap().expect("no range waits for a lost one");
             assert_eq!(lacking.from.get(), marker_offset);
-            node.handle.repair().found(node.volume, lacking, Found::Nowhere(None)).await;
+            node.handle.repair().found(node.volume, lacking, RepairAnswer::Nowhere(None)).await;
         }
         clock.sleep(40 * STEP).await;
         let read = async |at| setup.try_fetch(FetchFrom::Offset(Offset::new(at).unwrap()), 1 << 20, Duration::ZERO).await;

@@ -7,12 +7,11 @@
 //! [`State`] and the other parts that it needs as arguments. A part uses only those to its left:
 //!
 //! ```text
-//!   state <- doubts <- records <- repair <- replication <- disk <- topic_limits, reconcile, publish
+//!   state <- records <- repair <- replication <- disk <- topic_limits, reconcile, publish
 //! ```
 
 mod busy_poll;
 mod disk;
-mod doubts;
 mod inbox;
 mod jobs;
 mod postponed;
@@ -39,7 +38,6 @@ use tokio::sync::oneshot;
 use self::disk::orders::on_order;
 use self::disk::rebuild::{Rebuilding, Rebuilt};
 use self::disk::watch::DiskWatch;
-use self::doubts::Doubts;
 use self::inbox::{Inbox, Wake};
 use self::jobs::BackgroundJobs;
 use self::postponed::Postponed;
@@ -60,11 +58,11 @@ use self::replication::leaders::{Leaders, on_proposal, update_followers};
 use self::replication::surplus::check_surplus;
 use self::replication::tombstones::review_reports;
 use self::state::replica::Role;
-use self::state::{State, holds, usage};
+use self::state::{State, doubts, holds, usage};
 use self::topic_limits::Shares;
 use super::messages::work::Work;
 use super::refusal;
-use super::request::{Found, Lacking};
+use super::request::{Lacking, RepairAnswer};
 use records::uploads;
 
 /// Largest number of batches taken in one turn. It limits the wait of other requests, and one sync serves all
@@ -83,7 +81,6 @@ const TICK_MAX: Duration = Duration::from_millis(300);
 struct Worker {
     state: State,
     inbox: Inbox,
-    doubts: Doubts,
     // Requests of clients.
     appends: Appends,
     acks: Acknowledger,
@@ -154,14 +151,14 @@ impl Worker {
             self.follow_routes();
             stop = stop.or(self.take_work(work));
         }
-        self.appends.release_held(&mut self.state, &mut self.acks, &self.doubts);
+        self.appends.release_held(&mut self.state, &mut self.acks);
         for _ in 0..PRODUCES_A_TURN {
             if !self.appends.takes_more(&self.state, self.state.now()) {
                 break;
             }
             let Ok(queued) = self.inbox.produce.try_recv() else { break };
             self.follow_routes();
-            self.appends.on_produce(&mut self.state, &mut self.acks, &self.doubts, queued);
+            self.appends.on_produce(&mut self.state, &mut self.acks, queued);
         }
         self.end_turn();
         stop
@@ -169,9 +166,7 @@ impl Worker {
 
     fn on_wake(&mut self, wake: Wake) -> Option<oneshot::Sender<()>> {
         match wake {
-            Wake::Produce(queued) => {
-                self.appends.on_produce(&mut self.state, &mut self.acks, &self.doubts, queued)
-            }
+            Wake::Produce(queued) => self.appends.on_produce(&mut self.state, &mut self.acks, queued),
             Wake::Work(work) => return self.take_work(work),
             Wake::Routes => self.reconcile(),
             Wake::Sample => {
@@ -187,7 +182,7 @@ impl Worker {
 
     /// Does the work, now or when its job has ended. Returns the reply of an order to stop.
     fn take_work(&mut self, work: Work) -> Option<oneshot::Sender<()>> {
-        let Self { state, doubts, acks, reads, offsets, repairs, .. } = self;
+        let Self { state, acks, reads, offsets, repairs, .. } = self;
         // Sending fails if the caller no longer waits.
         match self.postponed.admit(state, work)? {
             Work::Fetch { job, deadline, reply } => reads.on_fetch(state, job, deadline, reply),
@@ -199,7 +194,7 @@ impl Worker {
             Work::DeleteRecords { partition, to, reply } => {
                 drop(reply.send(delete_records(state, &partition, to)))
             }
-            Work::Marker(work) => self.appends.verifier().on_marker(state, acks, doubts, work),
+            Work::Marker(work) => self.appends.verifier().on_marker(state, acks, work),
             Work::Producers { partition, reply } => drop(reply.send(producers(state, &partition))),
             Work::StoreOffsets(work) => offsets.store(state, acks, work),
             Work::ReadOffsets(work) => on_read_offsets(state, acks, work),
@@ -207,14 +202,14 @@ impl Worker {
             Work::HandOver(announced) => self.handovers.begin(announced),
             Work::Positions { leader, all, reply } => self.followers.on_positions(leader, all, reply),
             Work::ReplicaState { partition, reply } => {
-                let _ = reply.send(replica_state(state, doubts, &partition));
+                let _ = reply.send(replica_state(state, &partition));
             }
             Work::Replicated { leader, asked, answers, reply } => {
-                self.followers.on_replicated(state, doubts, reads, repairs, (leader, &asked), answers);
+                self.followers.on_replicated(state, reads, repairs, (leader, &asked), answers);
                 let _ = reply.send(());
             }
             Work::Lacking { reply } => drop(reply.send(repairs.lacking(state))),
-            Work::Found { lacking, found, reply } => self.on_found(lacking, found, reply),
+            Work::RepairAnswer { lacking, found, reply } => self.on_found(lacking, found, reply),
             Work::ReadCopy { partition, from, bytes_max, reply } => {
                 drop(reply.send(read_copy(state, &partition, from, bytes_max)))
             }
@@ -222,11 +217,11 @@ impl Worker {
             Work::ReadUpload { partition, offsets, reply } => {
                 drop(reply.send(uploads::read(state, &partition, offsets)))
             }
-            Work::Scrub(request) => self.scrubbing.on_request(state, doubts, repairs, request),
+            Work::Scrub(request) => self.scrubbing.on_request(state, repairs, request),
             Work::Order(order) => on_order(state, &mut self.scrubbing, order),
             Work::RunAnnounced { nonce, reply } => {
                 state.volume.run_announced(nonce);
-                doubts.before_registration(state);
+                state.doubts.before_registration(state.context.incarnation());
                 // The registration reports the nonces that the directory knows, and the present state of its replicas.
                 self.publish_all();
                 return self.take_work(Work::RunStored { reply });
@@ -238,8 +233,8 @@ impl Worker {
                 self.publish_all();
                 let _ = reply.send(());
             }
-            Work::RunAccepted { nonce, is_old } => {
-                doubts.on_run_accepted(state, nonce, is_old);
+            Work::RunAccepted { nonce } => {
+                doubts::on_run_accepted(state, nonce);
                 // The upkeep writes into the directory that the cluster knows it.
                 self.tick(self.state.now());
             }
@@ -253,7 +248,7 @@ impl Worker {
         None
     }
 
-    fn on_found(&mut self, lacking: Lacking, found: Found, reply: oneshot::Sender<()>) {
+    fn on_found(&mut self, lacking: Lacking, found: RepairAnswer, reply: oneshot::Sender<()>) {
         let partition = lacking.partition;
         // The next result of an exclusive job must be that of this repair.
         self.state.volume.take_back(&partition);
@@ -337,7 +332,7 @@ impl Worker {
                     self.follow_routes();
                     let created = self.state.due.take_creations();
                     self.reconcile_with(|reconcile, image| reconcile.create_more(image, created));
-                    self.appends.release_held(&mut self.state, &mut self.acks, &self.doubts);
+                    self.appends.release_held(&mut self.state, &mut self.acks);
                 }
                 Finished::Changed(partition, result) => {
                     self.on_changed(&partition, result);
@@ -353,7 +348,7 @@ impl Worker {
         settle(&mut self.state, &mut self.reads, partition);
         if self.state.replicas.get(partition).is_some_and(|replica| matches!(replica.role, Role::Follows(_)))
         {
-            self.doubts.end(&mut self.state, partition);
+            doubts::end(&mut self.state, partition);
             self.state.context.shared.followers_synced.send_replace(());
         }
     }
@@ -407,25 +402,19 @@ impl Worker {
     }
 
     fn reconcile_with(&mut self, work: impl FnOnce(Reconcile<'_>, &MetadataImage)) {
-        let Self { state, doubts, reads, repairs, shares, retry, image, .. } = self;
+        let Self { state, reads, repairs, shares, retry, image, .. } = self;
         if image.version.0 > 0 && !self.rebuilding.awaits_registration(state.context.incarnation()) {
-            work(Reconcile { state, doubts, reads, repairs, shares, retry }, image);
+            work(Reconcile { state, reads, repairs, shares, retry }, image);
         }
     }
 
     fn publish(&mut self, now: Duration) {
         self.disk.report_level(&self.state, &self.rebuilding, now);
-        self.publisher.publish(
-            &mut self.state,
-            &self.doubts,
-            self.disk.answered_at(),
-            now,
-            |state, facts| {
-                facts.replica_stops_total = self.followers.stops();
-                self.repairs.show(state, &self.doubts, facts, now);
-                self.scrubbing.show(state, facts);
-            },
-        );
+        self.publisher.publish(&mut self.state, self.disk.answered_at(), now, |state, facts| {
+            facts.replica_stops_total = self.followers.stops();
+            self.repairs.show(state, facts, now);
+            self.scrubbing.show(state, facts);
+        });
     }
 
     /// Publishes the facts and the reports of the replicas now.
@@ -438,7 +427,7 @@ impl Worker {
     fn begin_again(&mut self, Rebuilt { found, why }: &Rebuilt) {
         self.step_down_all(why);
         self.state.begin_again();
-        self.doubts.opened_again(&self.state.volume, found);
+        doubts::opened_again(&mut self.state, found);
         self.repairs.after_open(&self.state, &found.damaged);
         tracing::info!(
             volume = %self.state.context.place.path, replicas = self.state.replicas.len(), torn_tails = found.cut.len(),
@@ -462,7 +451,7 @@ impl Worker {
         self.inbox.produce.close();
         let queued = std::iter::from_fn(|| self.inbox.produce.try_recv().ok());
         for queued in self.appends.take_held().into_iter().chain(queued) {
-            self.appends.refuse(&mut self.state, &mut self.acks, &self.doubts, queued, why.clone());
+            self.appends.refuse(&mut self.state, &mut self.acks, queued, why.clone());
         }
         self.step_down_all(&why);
         let State { context, volume, .. } = self.state;

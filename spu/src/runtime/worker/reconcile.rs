@@ -8,19 +8,19 @@ use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, SpuId, TopicId}
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_storage::log::{AppendError, FlushPolicy, LogSettings};
-use plimsoll_storage::volume::OpenReport;
+use plimsoll_storage::volume::{OpenReport, Progress};
 
-use super::doubts::{Doubts, MayLead, may_take_over};
 use super::records::acks::{committed, step_down};
 use super::records::reads::Reads;
 use super::repair::Repairs;
 use super::replication::term::term;
 use super::state::context::Context;
+use super::state::doubts::{self, may_take_over};
 use super::state::remote;
 use super::state::replica::{Replica, Role, log_settings};
 use super::state::{State, usage};
 use super::topic_limits::Shares;
-use crate::replica::{Follower, Leader, LogEnds};
+use crate::replica::{Completeness, Follower, Leader, LogEnds, MayLead};
 use crate::runtime::meter::survey::Tracked;
 use crate::runtime::refusal;
 use crate::runtime::request::ControlRequest;
@@ -105,7 +105,6 @@ impl<'a> Desired<'a> {
 /// One pass over the metadata, with the parts of the worker that it changes.
 pub(crate) struct Reconcile<'a> {
     pub(crate) state: &'a mut State,
-    pub(crate) doubts: &'a mut Doubts,
     pub(crate) reads: &'a mut Reads,
     pub(crate) repairs: &'a mut Repairs,
     pub(crate) shares: &'a mut Shares,
@@ -122,9 +121,8 @@ impl Reconcile<'_> {
         self.delete_unwanted(image, &desired);
         self.shares.assign(desired.values().map(|wanted| (wanted.partition, wanted.config)));
         self.state.tiered.assign(desired.values().map(|wanted| (wanted.partition, wanted.config)));
-        self.doubts.retain(|partition| {
-            desired.contains_key(partition) || self.state.volume.log(partition).is_some()
-        });
+        let State { doubts, replicas, volume, .. } = &mut *self.state;
+        doubts.retain(|it| desired.contains_key(it) || replicas.contains_key(it) || volume.log(it).is_some());
         let ends = self.state.now() + CREATING_MAX;
         for wanted in desired.values() {
             if self.state.volume.log(&wanted.partition).is_none() && self.state.now() > ends {
@@ -135,7 +133,7 @@ impl Reconcile<'_> {
             }
         }
         let context = &self.state.context;
-        if self.doubts.need_registration(image, context.spu()) {
+        if self.state.doubts.need_registration(image, context.spu()) {
             self.retry.unfinished = true;
             if let Some(incarnation) = context.incarnation() {
                 // If the queue is full, the worker asks again later.
@@ -244,7 +242,7 @@ impl Reconcile<'_> {
             self.state.replicas.remove(&partition);
             usage::note(self.state, partition);
             self.state.due.report();
-            self.doubts.forget(self.state, &partition);
+            doubts::forget(self.state, &partition);
             self.repairs.forget(&partition);
             match self.state.volume.delete_partition(&partition) {
                 Ok(bytes) => {
@@ -309,18 +307,18 @@ impl Reconcile<'_> {
             let may_lack =
                 info.leader_epoch > 1 && (info.in_sync.contains(&me) || info.eligible.contains(&me));
             if may_lack && wanted.arrival != v1::Arrival::Future {
-                self.doubts.created_again(*partition);
+                self.state.doubts.tell(partition, Completeness::on_emptied);
             }
-            if self.state.volume.create_soon(*partition, &settings) {
-                if self.state.volume.is_being_created(partition) {
-                    self.state.due.await_creation(*partition);
-                } else {
-                    self.retry.uncreated.push_back(*partition);
+            match self.state.volume.create(*partition, settings.clone(), now) {
+                Ok(Progress::InJob) => {
+                    if self.state.volume.is_being_created(partition) {
+                        self.state.due.await_creation(*partition);
+                    } else {
+                        self.retry.uncreated.push_back(*partition);
+                    }
+                    return false;
                 }
-                return false;
-            }
-            match self.state.volume.create_partition(*partition, settings.clone(), now) {
-                Ok(()) => tracing::debug!(%partition, "the node created a replica"),
+                Ok(Progress::Done) => tracing::debug!(%partition, "the node created a replica"),
                 Err(error) => {
                     self.retry.unfinished = true;
                     if !matches!(error, AppendError::OutOfSpace { .. } | AppendError::Later { .. }) {
@@ -347,14 +345,16 @@ impl Reconcile<'_> {
         let damaged = self.state.volume.is_offset_store(partition)
             && self.state.volume.log(partition).is_some_and(|log| log.damaged);
         let tracked = || Tracked::new(self.state.context.shared.meter.topics.of(partition.topic_id));
-        let is_unproven = self.doubts.is_unsure(partition);
-        let new = || Replica { is_unproven, ..Replica::new(settings.clone(), tracked()) };
+        let new = || {
+            self.state.doubts.tell(partition, Completeness::on_created);
+            Replica::new(settings.clone(), tracked())
+        };
         let replica = self.state.replicas.entry(*partition).or_insert_with(new);
         replica.settings = settings;
         replica.arrival =
             if image.feature_level.has(Feature::SelfHealing) { wanted.arrival } else { v1::Arrival::None };
         if replica.flush_ack() && wanted.always_synced && !damaged {
-            self.doubts.was_synced(self.state, partition);
+            doubts::was_synced(self.state, partition);
         }
         true
     }
@@ -388,7 +388,7 @@ impl Reconcile<'_> {
     fn take_late(&mut self, partition: &PartitionId, found: &OpenReport) {
         self.state.adopt(&[*partition]);
         self.state.due.report();
-        self.doubts.opened_late(self.state, *partition, found);
+        doubts::opened_late(self.state, partition, found);
         if !found.damaged.is_empty() {
             self.repairs.add(self.state, *partition, false);
         }
@@ -402,7 +402,9 @@ impl Reconcile<'_> {
         let info = wanted.info;
         let epoch = LeaderEpoch(info.leader_epoch);
         let now = self.state.now();
-        let may_lead = self.doubts.may_lead(self.state, &partition, info);
+        let (me, incarnation) = (self.state.context.spu(), self.state.context.incarnation());
+        doubts::note_old_directory(self.state);
+        let may_lead = self.state.doubts.tell(&partition, |own| own.may_lead(me, incarnation, info, now));
         self.retry.unfinished |= may_lead == MayLead::NotYet;
         let (may_take_over, has_failed) =
             (may_take_over(self.state, image, &partition), self.state.has_failed());
@@ -415,12 +417,11 @@ impl Reconcile<'_> {
             replica.kept = None;
             self.state.volume.watchlist().note_change(partition);
         }
-        let me = self.state.context.spu();
         let follows = info.leader != 0 && (info.leader != me.0 || wanted.arrival == v1::Arrival::Future);
         // Only one incarnation leads in an epoch. After a restart, the node waits for a new epoch.
         let mine = info.leader == me.0
             && !follows
-            && self.state.context.incarnation() == Some(Incarnation(info.leader_incarnation))
+            && incarnation == Some(Incarnation(info.leader_incarnation))
             && may_lead == MayLead::Yes;
         let not_leader = || refusal::not_leader(&partition, Shared::hint(image, &partition), me);
         let flush_ack = replica.flush_ack();
@@ -428,7 +429,7 @@ impl Reconcile<'_> {
             // On a failed device no more records become committed, even if the in-sync set shrinks.
             (Role::Leads(_), true) if replica.epoch == epoch && has_failed => {}
             (Role::Leads(leader), true) if replica.epoch == epoch => {
-                let term = term(image, (info, wanted.config), me, flush_ack);
+                let term = term(image, info, wanted.config, me, flush_ack);
                 if *leader.term() != term {
                     leader.on_term(term, now);
                     // The leader may need new reports, for example from a follower that has left the in-sync set.
@@ -499,22 +500,18 @@ impl Reconcile<'_> {
         let me = self.state.context.spu();
         let awaits_sync = self.state.awaits_sync(&partition);
         let Some(replica) = self.state.replicas.get_mut(&partition) else { return };
-        let term = term(image, (wanted.info, wanted.config), me, replica.flush_ack());
+        let term = term(image, wanted.info, wanted.config, me, replica.flush_ack());
         let ends = LogEnds { log_end: log.log_end, durable_end: log.durable_end, awaits_sync };
-        let leader =
-            Leader::new(term, ends, log.high_watermark, REPLICA_LAG_MAX, now).unproven(replica.is_unproven);
+        let is_unproven = self.state.doubts.of(&partition).is_unproven();
+        let leader = Leader::new(term, ends, log.high_watermark, REPLICA_LAG_MAX, now).unproven(is_unproven);
         replica.epoch = epoch;
         replica.role = Role::Leads(Box::new(leader));
-        if replica.is_unproven {
-            replica.complete_since = epoch;
-        }
-
         tracing::debug!(%partition, %epoch, log_end = %log.log_end, "the replica leads now");
         if self.state.counts_only_synced(&partition) {
             // Only synced records count. So sync the records that this leader took over.
             self.state.due.settle(partition);
         }
-        self.doubts.forget(self.state, &partition);
+        doubts::on_lead(self.state, &partition, epoch);
         committed(self.state, self.reads, &partition);
     }
 }

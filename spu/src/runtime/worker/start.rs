@@ -17,7 +17,6 @@ use super::disk::byte_limit::ByteLimit;
 use super::disk::rebuild::Rebuilding;
 use super::disk::samples::sample_space;
 use super::disk::watch::DiskWatch;
-use super::doubts::Doubts;
 use super::inbox::Inbox;
 use super::jobs::BackgroundJobs;
 use super::postponed::Postponed;
@@ -36,6 +35,7 @@ use super::replication::handovers::Handovers;
 use super::replication::leaders::Leaders;
 use super::state::State;
 use super::state::context::Context;
+use super::state::doubts;
 use super::topic_limits::Shares;
 use crate::runtime::messages::WorkerHandle;
 use crate::runtime::refusal::Place;
@@ -144,10 +144,10 @@ impl Start {
         };
         let context = Context::new(host.clock.clone(), shared, place.clone(), self.control, self.log_budget);
         let activity = context.activity.clone();
-        let state = State::new(context, volume);
+        let mut state = State::new(context, volume);
+        doubts::after_open(&mut state, recovery);
         let mut worker = Worker {
             inbox,
-            doubts: Doubts::after_open(&state.volume, recovery),
             appends: Appends::default(),
             acks: Acknowledger::default(),
             reads: Reads::default(),

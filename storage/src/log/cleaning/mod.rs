@@ -21,6 +21,7 @@ pub(crate) mod changes;
 mod key_map;
 pub(crate) mod outlook;
 pub(crate) mod pass;
+mod phases;
 mod rules;
 mod scan;
 pub(super) mod state;

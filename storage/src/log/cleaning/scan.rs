@@ -5,7 +5,7 @@ use plimsoll_proto::ids::Offset;
 
 use super::CleaningViolation;
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode};
-use crate::segment::{Expect, FileKind, Found, SealedSegment, check_header, path_of};
+use crate::segment::{Expect, FileKind, SealedSegment, WalkedBatch, check_header, path_of};
 
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -48,7 +48,7 @@ impl Scan {
     }
 
     /// Returns the next batch, or `None` at the end of the segment.
-    pub(super) fn next(&mut self) -> Result<Option<(Found, &[u8])>, Stop> {
+    pub(super) fn next(&mut self) -> Result<Option<(WalkedBatch, &[u8])>, Stop> {
         let (at, size) = (self.at, self.segment.size_bytes);
         if at.position == size && at.offset == self.segment.end_offset {
             return Ok(None);

@@ -12,7 +12,8 @@ use super::scan::Stop;
 use super::wide;
 use crate::fs::{Disk, DiskError, DiskFile, OpenMode, unless_full};
 use crate::segment::{
-    ActiveSegment, BLOCK_BYTES, FileKind, Found, IndexFile, IndexKind, Seal, SealedSegment, whole_blocks,
+    ActiveSegment, BLOCK_BYTES, FileKind, IndexFile, IndexKind, Seal, SealedSegment, WalkedBatch,
+    whole_blocks,
 };
 use crate::space::SpareFiles;
 use crate::space::reserve::RESERVE_DIR;
@@ -216,7 +217,12 @@ pub(super) struct Output {
 
 impl Output {
     /// Adds what stays of the next batch.
-    pub(super) fn push(&mut self, found: &Found, bytes: &[u8], verdict: Verdict<'_>) -> Result<(), Stop> {
+    pub(super) fn push(
+        &mut self,
+        found: &WalkedBatch,
+        bytes: &[u8],
+        verdict: Verdict<'_>,
+    ) -> Result<(), Stop> {
         let (from, to, epoch) = (found.header.base_offset, found.header.end_offset(), found.epoch);
         require(from == self.gap.map_or(self.segment.end_offset, |gap| gap.to), from, "leave offsets out")?;
         let goes = matches!(verdict.fate, Fate::Goes);

@@ -11,8 +11,8 @@ use super::Segments;
 use crate::fs::{DiskError, DiskFile, OpenMode};
 use crate::log::{Env, Hole, Holes, ReadError};
 use crate::segment::{
-    ActiveSegment, Anchors, Expect, FileKind, Found, IndexFile, IndexKind, SealedSegment, SegmentReader,
-    SparseIndex, WalkEnd, find_next, path_of, verify_from, walk_headers,
+    ActiveSegment, Anchors, Expect, FileKind, IndexFile, IndexKind, SealedSegment, SegmentReader,
+    SparseIndex, WalkEnd, WalkedBatch, find_next, path_of, verify_from, walk_headers,
 };
 
 /// Each read takes at least this many bytes from the disk, so that a header is never cut.
@@ -76,7 +76,7 @@ pub(in crate::log) fn walk_over(
     file: &dyn DiskFile,
     start: Expect,
     end_position: u64,
-    mut visit: impl FnMut(&Found) -> ControlFlow<()>,
+    mut visit: impl FnMut(&WalkedBatch) -> ControlFlow<()>,
 ) -> Result<WalkEnd, DiskError> {
     let mut at = start;
     loop {
@@ -237,7 +237,12 @@ impl<'a> Reader<'a> {
 
     /// Returns the first record of the batch that reaches the timestamp. If the records can't be decoded,
     /// returns the first record of the batch.
-    fn record_at(&self, target: &Target, found: &Found, timestamp_ms: i64) -> Result<Offset, ReadError> {
+    fn record_at(
+        &self,
+        target: &Target,
+        found: &WalkedBatch,
+        timestamp_ms: i64,
+    ) -> Result<Offset, ReadError> {
         let mut bytes = BytesMut::zeroed(found.header.size_bytes);
         let have = target.source.file().read_at(&mut bytes, found.position)?;
         bytes.truncate(have);

@@ -13,6 +13,7 @@ use crate::log::{
     AppendError, AppendFailure, Appended, Copied, Env, LogSettings, LogView, PartitionLog, ReadError,
     TrimmedBy,
 };
+use crate::volume::Progress;
 use crate::volume::logs::append::{self, bytes_of, fit_gaps, verified_headers};
 use crate::volume::logs::trim::keeps_no_record;
 use crate::volume::logs::{give_back, markers, prepare};
@@ -95,12 +96,25 @@ impl Volume {
 
 /// Creating and deleting.
 impl Volume {
-    /// Creates a log, durable when this returns. If the log exists already, it gets the new settings. If its
-    /// files could not be opened before, tries again and never replaces them.
+    /// Creates a log, which is durable when this is done. After `InJob`, call it again when a creation has finished. If the log
+    /// exists already, it gets the new settings. If its files could not be opened before, tries again and never replaces them.
     ///
     /// # Errors
     /// `OutOfSpace`: no log was created. `VolumeFailed`, `Temporary`. `Later` while a job creates this log.
-    pub fn create_partition(
+    pub fn create(
+        &mut self,
+        partition: PartitionId,
+        settings: LogSettings,
+        now: Duration,
+    ) -> Result<Progress, AppendError> {
+        if self.begin_creation(partition, &settings) {
+            return Ok(Progress::InJob);
+        }
+        self.create_partition(partition, settings, now).map(|()| Progress::Done)
+    }
+
+    /// Creates a log on this thread.
+    pub(crate) fn create_partition(
         &mut self,
         partition: PartitionId,
         settings: LogSettings,
@@ -122,9 +136,8 @@ impl Volume {
         Ok(())
     }
 
-    /// Lets a job create a log, now or at a later call. [`Volume::take_finished`] tells when to look again. Returns
-    /// false if the caller must use [`Volume::create_partition`] instead.
-    pub fn create_soon(&mut self, partition: PartitionId, settings: &LogSettings) -> bool {
+    /// Lets a job create a log, now or at a later call. Returns false if no job can.
+    pub(crate) fn begin_creation(&mut self, partition: PartitionId, settings: &LogSettings) -> bool {
         self.call(|Self { creations, partitions, cx, .. }| {
             creations.begin((partition, settings), partitions, cx)
         })
@@ -150,7 +163,7 @@ impl Volume {
     /// log until [`Volume::configure`].
     ///
     /// # Errors
-    /// The files are unchanged. As [`Volume::create_partition`].
+    /// The files are unchanged. As [`Volume::create`].
     pub fn open_unread(
         &mut self,
         partition: &PartitionId,
@@ -382,8 +395,20 @@ impl Volume {
         self.on_logs(|logs, cx| append::end(logs, partition, bytes, result, cx))
     }
 
-    /// Syncs everything that is written to a log and returns the durable end. For a group commit, append
-    /// several times, then sync once.
+    /// Makes all records of a log durable. For a group commit, append several times, then flush once.
+    ///
+    /// # Errors
+    /// As [`Volume::sync`].
+    pub fn flush(&mut self, partition: &PartitionId) -> Result<Progress, DiskError> {
+        if self.begin_sync(partition) {
+            Ok(Progress::InJob)
+        } else {
+            self.sync(partition).map(|_| Progress::Done)
+        }
+    }
+
+    /// Syncs a log on this thread, after a job has ended with [`NotSynced`](crate::volume::Finished::NotSynced). Returns the
+    /// durable end.
     ///
     /// # Errors
     /// `VolumeFailed` is final: records at or above `durable_end` no longer count.
@@ -391,9 +416,8 @@ impl Volume {
         self.on_partitions(|partitions, cx| partitions.sync(partition, cx))
     }
 
-    /// Lets a job make all records of a log durable. [`Volume::take_finished`] tells when more of them are. Returns
-    /// false if the caller must use [`Volume::sync`] instead.
-    pub fn sync_soon(&mut self, partition: &PartitionId) -> bool {
+    /// Lets a job make all records of a log durable. Returns false if no job can.
+    pub(crate) fn begin_sync(&mut self, partition: &PartitionId) -> bool {
         let is_possible = self.log(partition).is_some_and(|log| !log.sync_failed);
         if is_possible {
             self.flushes.want(*partition);
@@ -409,17 +433,24 @@ impl Volume {
 
 /// Shortening.
 impl Volume {
-    /// Lets an exclusive job make a change. [`Volume::take_finished`] tells its result. Returns false if the caller must use
-    /// [`Self::change_now`] instead.
-    pub fn change_soon(&mut self, partition: &PartitionId, change: LogChange) -> bool {
+    /// Changes a log. After `InJob`, [`Volume::take_finished`] tells the result.
+    ///
+    /// # Errors
+    /// The error of the disk. See [`LogChange`] for the state of the log then.
+    pub fn change(&mut self, partition: &PartitionId, change: LogChange) -> Result<Progress, DiskError> {
+        if self.begin_change(partition, change.clone()) {
+            return Ok(Progress::InJob);
+        }
+        self.change_now(partition, change).map(|()| Progress::Done)
+    }
+
+    /// Lets an exclusive job make a change. Returns false if the change needs none, or can't have one.
+    pub(crate) fn begin_change(&mut self, partition: &PartitionId, change: LogChange) -> bool {
         self.on_partitions(|partitions, cx| partitions.begin_change(partition, change, cx))
     }
 
     /// Makes a change on this thread.
-    ///
-    /// # Errors
-    /// The error of the disk. See [`LogChange`] for the state of the log then.
-    pub fn change_now(&mut self, partition: &PartitionId, change: LogChange) -> Result<(), DiskError> {
+    pub(crate) fn change_now(&mut self, partition: &PartitionId, change: LogChange) -> Result<(), DiskError> {
         match change {
             LogChange::Truncate(to) => self.truncate_tail(partition, to),
             LogChange::SetAside(to) => self.set_aside(partition, to),
@@ -445,12 +476,7 @@ impl Volume {
         }
     }
 
-    /// Truncates a log so that it ends at `to`, or at the start of the batch that contains `to`. The high
-    /// watermark and the durable end fall with it. The caller must know that this is allowed. Needs no space.
-    ///
-    /// # Errors
-    /// The error of the disk. The log is never shorter than requested.
-    pub fn truncate_tail(&mut self, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
+    pub(crate) fn truncate_tail(&mut self, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
         self.on_partitions(|partitions, cx| partitions.truncate_tail(partition, to, cx))
     }
 

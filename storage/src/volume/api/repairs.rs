@@ -8,6 +8,7 @@ use plimsoll_proto::ids::{Offset, PartitionId};
 use crate::fs::DiskError;
 use crate::log::{AppendError, Appended, Copied, SetAside};
 use crate::scrub::{NewIndexes, SegmentToScrub, SmallFiles, Suspected};
+use crate::volume::Progress;
 use crate::volume::logs::repair::{self, Repair};
 use crate::volume::logs::{scrub, set_aside};
 use crate::volume::{DamagedRange, Volume};
@@ -25,13 +26,27 @@ impl Volume {
     }
 
     /// Writes batches of another copy to the beginning of the damaged range that they belong to. Their CRCs,
-    /// offsets and leader epochs must match. They are durable when this returns. Within an existing file this
+    /// offsets and leader epochs must match. They are durable when this is done. Within an existing file this
     /// needs no space.
     ///
     /// # Errors
     /// `NotContiguous` if no damaged range begins there. `StaleEpoch` if the other copy has a different
     /// history.
     pub fn repair(
+        &mut self,
+        partition: &PartitionId,
+        copied: impl Into<Copied>,
+        now: Duration,
+    ) -> Result<Progress, AppendError> {
+        let copied = copied.into();
+        if self.begin_repair(partition, copied.clone()) {
+            return Ok(Progress::InJob);
+        }
+        self.repair_now(partition, copied, now).map(|_| Progress::Done)
+    }
+
+    /// Repairs a log on this thread.
+    pub(crate) fn repair_now(
         &mut self,
         partition: &PartitionId,
         copied: impl Into<Copied>,
@@ -46,8 +61,8 @@ impl Volume {
         repaired
     }
 
-    /// As [`Volume::change_soon`], for [`Volume::repair`].
-    pub fn repair_soon(&mut self, partition: &PartitionId, copied: impl Into<Copied>) -> bool {
+    /// Lets an exclusive job repair a log. Returns false if no job can.
+    pub(crate) fn begin_repair(&mut self, partition: &PartitionId, copied: impl Into<Copied>) -> bool {
         self.on_logs(|logs, cx| repair::begin(logs, partition, copied.into(), cx))
     }
 
@@ -70,20 +85,11 @@ impl Volume {
         })
     }
 
-    /// Skips the offsets up to `to`, which no copy has. The log continues there.
-    ///
-    /// # Errors
-    /// The error of the disk. Nothing changed then.
-    pub fn skip(&mut self, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
+    pub(crate) fn skip(&mut self, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
         self.on_logs(|logs, cx| logs.change(partition, cx, "skip", |log, env| log.skip(env, to)))
     }
 
-    /// As [`Volume::truncate_tail`], but first copies the records into a directory of their own. Does nothing while the
-    /// volume has no room for them; [`Volume::log`] tells that. Not for offset stores.
-    ///
-    /// # Errors
-    /// The error of the disk. Each record is still in the log, or durable in the copy.
-    pub fn set_aside(&mut self, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
+    pub(crate) fn set_aside(&mut self, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {
         self.on_logs(|logs, cx| set_aside::now(logs, partition, to, cx))
     }
 

@@ -12,13 +12,16 @@ use crate::volume::context::Context;
 /// A change of a log that takes long.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogChange {
-    /// As [`truncate_tail`](crate::volume::Volume::truncate_tail).
+    /// Truncates a log so that it ends here, or at the start of the batch that contains this offset. The high watermark and the
+    /// durable end fall with it. The caller must know that this is allowed. Needs no space. After an error, the log is never
+    /// shorter than requested.
     Truncate(Offset),
-    /// As [`set_aside`](crate::volume::Volume::set_aside).
+    /// As `Truncate`, but first copies the records into a directory of their own. Does nothing while the volume has no room for
+    /// them. Not for offset stores. After an error, each record is still in the log, or durable in the copy.
     SetAside(Offset),
     /// As [`trim_head`](crate::volume::Volume::trim_head). It takes long only if no record stays.
     Trim(Offset),
-    /// As [`skip`](crate::volume::Volume::skip).
+    /// Skips the offsets up to here, which no copy has. The log continues there.
     Skip(Offset),
     /// As `Trim`. If no record stays, the log learns from another copy which producers wrote before. So it recognises their retries.
     Restart {

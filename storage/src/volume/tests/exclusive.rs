@@ -58,7 +58,7 @@ fn a_job_gets_the_same_result_as_the_owner() {
         // The owner needs the log before the job begins, before its result comes, or afterwards.
         for steps in 0..3 {
             let (_disk, mut volume) = filled();
-            assert!(volume.change_soon(&log, change.clone()));
+            assert!(volume.begin_change(&log, change.clone()));
             let done = if steps > 0 { run(&mut volume) } else { Vec::new() };
             assert_eq!((ends(&volume), volume.is_lent(&log)), ((0, 100), true));
             if steps < 2 {
@@ -88,7 +88,7 @@ fn a_job_gets_the_same_result_as_the_owner() {
 #[test]
 fn upkeep_leaves_the_log_to_its_job_and_the_cut_is_durable() {
     let (disk, mut volume) = filled();
-    assert!(volume.change_soon(&partition(LOG), LogChange::Truncate(offset(10))));
+    assert!(volume.begin_change(&partition(LOG), LogChange::Truncate(offset(10))));
     let jobs = volume.take_jobs();
     volume.tick(100 * S, WALL_MS + 99_000, &ReplicaGuards::new());
     assert!(volume.read_soon(&partition(LOG), offset(0), 1) && volume.is_locked(&partition(LOG)));
@@ -102,9 +102,9 @@ fn a_sync_that_ends_meanwhile_counts_only_for_records_that_stay() {
     for (change, expected) in [(LogChange::Truncate(offset(1)), 0), (LogChange::Skip(offset(3)), 3)] {
         let (_disk, mut volume) = busy([LOG]);
         append(&mut volume, LOG, 3);
-        assert!(volume.sync_soon(&partition(LOG)));
+        assert!(volume.begin_sync(&partition(LOG)));
         let synced = run(&mut volume);
-        assert!(volume.change_soon(&partition(LOG), change.clone()));
+        assert!(volume.begin_change(&partition(LOG), change.clone()));
         tell(&mut volume, synced);
         volume.set_high_watermark(&partition(LOG), offset(1));
         assert_eq!(finish(&mut volume), changed());
@@ -116,7 +116,7 @@ fn a_sync_that_ends_meanwhile_counts_only_for_records_that_stay() {
 #[test]
 fn a_failed_sync_of_the_job_fails_the_volume() {
     let (disk, mut volume) = filled();
-    assert!(volume.change_soon(&partition(LOG), LogChange::Truncate(offset(10))));
+    assert!(volume.begin_change(&partition(LOG), LogChange::Truncate(offset(10))));
     disk.set_sync_fails(true);
     assert!(matches!(finish(&mut volume)[..], [Finished::Changed(_, Err(AppendError::Temporary(_)))]));
     assert!(volume.facts().failure.is_some() && volume.log(&partition(LOG)).unwrap().sync_failed);
@@ -129,7 +129,7 @@ fn a_job_repairs_a_log_and_another_removes_the_old_bytes() {
     let first = format!("partitions/{log}/{:020}.log", 0);
     disk.open(&first, OpenMode::Write).unwrap().write_at(b"rot", 200).unwrap();
     volume.read(&log, offset(0), offset(1), 1).unwrap_err();
-    assert!(volume.repair_soon(&log, &good));
+    assert!(volume.begin_repair(&log, &good));
     let done = run(&mut volume);
     assert_eq!(volume.damaged(&log).count(), 1, "the volume has no result yet");
     assert_eq!(tell(&mut volume, done), changed());
@@ -198,7 +198,7 @@ fn a_job_gets_the_same_area_as_the_owner() {
         for steps in 0..3 {
             let (disk, mut volume) = written();
             let before = state(&volume);
-            assert!(volume.change_soon(&area, change.clone()));
+            assert!(volume.begin_change(&area, change.clone()));
             let done = if steps > 0 { run(&mut volume) } else { Vec::new() };
             assert_eq!((state(&volume), volume.is_lent(&area)), (before, true));
             volume.set_high_watermark(&area, offset(5));
@@ -269,7 +269,7 @@ fn an_area_overwrites_nothing_before_a_job_has_saved_its_new_start() {
 #[test]
 fn new_settings_and_a_new_cluster_time_wait_for_no_exclusive_job_and_count_afterwards() {
     let ((_disk, mut volume), log) = (filled(), partition(LOG));
-    assert!(volume.change_soon(&log, LogChange::Truncate(offset(90))));
+    assert!(volume.begin_change(&log, LogChange::Truncate(offset(90))));
     let settings = LogSettings { retention_age_max: Some(S), ..small_segments() };
     volume.configure(&log, settings.clone());
     volume.synchronise(S, WALL_MS - 5000);

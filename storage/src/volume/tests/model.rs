@@ -166,7 +166,7 @@ fn step(mut volume: Driver, disk: &MemoryDisk, model: &mut Model, op: &Op) -> Dr
             model.synced = end;
         }
         Op::SyncSoon => {
-            volume.sync_soon(&partition(0));
+            volume.begin_sync(&partition(0));
         }
         Op::TrimTo(share) => {
             let to = between(*share);

@@ -79,7 +79,7 @@ fn one_job_syncs_many_logs_and_what_it_covers_survives_a_power_loss() {
     for batches in [1, 1, 100] {
         let before = ends;
         ends = [LOG, AREA].map(|index| append(&mut volume, index, batches));
-        assert!(volume.sync_soon(&partition(LOG)) && volume.sync_soon(&partition(AREA)));
+        assert!(volume.begin_sync(&partition(LOG)) && volume.begin_sync(&partition(AREA)));
         let done = run(&mut volume);
         assert_eq!((done.len(), [LOG, AREA].map(|index| durable(&volume, index))), (1, before));
         append(&mut volume, LOG, 1);
@@ -95,10 +95,10 @@ fn one_job_syncs_many_logs_and_what_it_covers_survives_a_power_loss() {
 fn a_record_behind_a_job_without_work_waits_for_the_next_job_and_not_for_the_owner() {
     for index in [LOG, AREA] {
         let (_disk, mut volume) = busy([index]);
-        assert!(volume.sync_soon(&partition(index)));
+        assert!(volume.begin_sync(&partition(index)));
         let done = run(&mut volume);
         let end = append(&mut volume, index, 1);
-        assert!(volume.sync_soon(&partition(index)));
+        assert!(volume.begin_sync(&partition(index)));
         assert_eq!(tell(&mut volume, done), [Finished::Synced(partition(index))]);
         assert_eq!(durable(&volume, index), 0);
         assert_eq!(finish(&mut volume), [Finished::Synced(partition(index))]);
@@ -111,7 +111,7 @@ fn a_late_sync_does_not_count_for_other_records_at_the_same_offsets() {
     for (index, deletes) in [(LOG, false), (LOG, true), (AREA, false), (AREA, true)] {
         let (_disk, mut volume) = busy([index]);
         append(&mut volume, index, 3);
-        assert!(volume.sync_soon(&partition(index)));
+        assert!(volume.begin_sync(&partition(index)));
         let done = run(&mut volume);
         if deletes {
             volume.delete_partition(&partition(index)).unwrap();
@@ -130,12 +130,12 @@ fn a_failed_sync_is_final() {
     for index in [LOG, AREA] {
         let (disk, mut volume) = busy([index]);
         append(&mut volume, index, 3);
-        assert!(volume.sync_soon(&partition(index)));
+        assert!(volume.begin_sync(&partition(index)));
         disk.set_sync_fails(true);
         assert_eq!(finish(&mut volume), [Finished::NotSynced(partition(index))]);
         disk.set_sync_fails(false);
         assert!(volume.facts().failure.is_some());
-        assert!(!volume.sync_soon(&partition(index)) && volume.sync(&partition(index)).is_err());
+        assert!(!volume.begin_sync(&partition(index)) && volume.sync(&partition(index)).is_err());
         assert_eq!(durable(&volume, index), 0);
 
         volume.rebuild(2 * S, WALL_MS).unwrap();
@@ -153,7 +153,7 @@ fn no_second_job_syncs_a_log_before_the_error_of_the_first_is_known() {
     let upkeep = run(&mut volume);
     disk.set_sync_fails(false);
     append(&mut volume, BUSY, 1);
-    assert!(volume.sync_soon(&partition(LOG)));
+    assert!(volume.begin_sync(&partition(LOG)));
     assert_eq!(finish(&mut volume), []);
     tell(&mut volume, upkeep);
     assert_eq!((finish(&mut volume), durable(&volume, LOG)), (vec![Finished::NotSynced(partition(LOG))], 0));
@@ -165,7 +165,7 @@ fn each_of_many_busy_logs_gets_its_turn() {
     for _ in 0..3 {
         for index in 10..80 {
             append(&mut volume, index, 1);
-            assert!(volume.sync_soon(&partition(index)));
+            assert!(volume.begin_sync(&partition(index)));
         }
         finish(&mut volume);
     }
@@ -176,7 +176,10 @@ fn each_of_many_busy_logs_gets_its_turn() {
 fn a_job_creates_a_log_once_and_durably() {
     for index in [LOG, AREA] {
         let ((disk, mut volume), new) = (busy([]), partition(index));
-        assert!(volume.create_soon(new, &settings_of(index)) && volume.create_soon(new, &settings_of(index)));
+        assert!(
+            volume.begin_creation(new, &settings_of(index))
+                && volume.begin_creation(new, &settings_of(index))
+        );
         let done = run(&mut volume);
         assert!(done.len() == 1 && volume.log(&new).is_none());
         assert!(matches!(
@@ -185,7 +188,7 @@ fn a_job_creates_a_log_once_and_durably() {
         ));
         assert_eq!(tell(&mut volume, done), [Finished::Created]);
         assert_eq!(volume.is_offset_store(&new), index == AREA);
-        assert!(!volume.create_soon(new, &settings_of(index)), "it would replace the files");
+        assert!(!volume.begin_creation(new, &settings_of(index)), "it would replace the files");
         assert!(after_power_loss(&disk, volume).log(&new).is_some());
     }
 }
@@ -194,12 +197,12 @@ fn a_job_creates_a_log_once_and_durably() {
 fn jobs_also_work_for_the_first_log_of_a_volume() {
     let (mut volume, _) = open(shared(&MemoryDisk::new(MemoryDiskSettings::plain(64 << 20))), S);
     volume.set_order(JobOrder::ByOwner);
-    assert!(volume.create_soon(partition(LOG), &settings_of(LOG)));
+    assert!(volume.begin_creation(partition(LOG), &settings_of(LOG)));
     assert_eq!(finish(&mut volume), [Finished::Created]);
     append(&mut volume, LOG, 2);
-    assert!(volume.sync_soon(&partition(LOG)));
+    assert!(volume.begin_sync(&partition(LOG)));
     assert_eq!((finish(&mut volume), durable(&volume, LOG)), (vec![Finished::Synced(partition(LOG))], 2));
-    assert!(volume.change_soon(&partition(LOG), LogChange::Truncate(offset(1))));
+    assert!(volume.begin_change(&partition(LOG), LogChange::Truncate(offset(1))));
 }
 
 #[test]
@@ -211,13 +214,13 @@ fn a_job_removes_a_deleted_log_before_another_creates_it_again() {
         // Any sync of the owner would fail.
         disk.set_sync_fails(true);
         assert!(volume.delete_partition(&log).unwrap() > 0);
-        assert!(!comes_back || volume.create_soon(log, &settings_of(index)));
+        assert!(!comes_back || volume.begin_creation(log, &settings_of(index)));
         disk.set_sync_fails(false);
         let finished = finish(&mut volume);
         assert_eq!((volume.log(&log), volume.facts().pending_bytes), (None, 0));
         if comes_back {
             assert_eq!(finished, [Finished::Created]);
-            assert!(volume.create_soon(log, &settings_of(index)));
+            assert!(volume.begin_creation(log, &settings_of(index)));
             assert_eq!(finish(&mut volume), [Finished::Created]);
         }
         let end = after_power_loss(&disk, volume).log(&log).map(|log| log.log_end);
@@ -228,10 +231,10 @@ fn a_job_removes_a_deleted_log_before_another_creates_it_again() {
 #[test]
 fn the_owner_gets_the_error_if_a_job_finds_no_room_for_a_log() {
     let ((disk, mut volume), new) = (busy([]), partition(LOG));
-    assert!(volume.create_soon(new, &small_segments()));
+    assert!(volume.begin_creation(new, &small_segments()));
     disk.take_all_bytes();
     assert_eq!(finish(&mut volume), [Finished::Created]);
-    assert!(!volume.create_soon(new, &small_segments()));
+    assert!(!volume.begin_creation(new, &small_segments()));
     assert!(matches!(volume.create_partition(new, small_segments(), S), Err(AppendError::OutOfSpace(_))));
 }
 

@@ -12,10 +12,10 @@ use plimsoll_storage::volume::{VolumeFacts, pause_between_walks};
 use tokio::sync::watch;
 
 use self::survey::Surveyor;
-use super::doubts::Doubts;
 use super::records::offsets::fullest_offsets;
 use super::replication::surplus::records_set_aside;
 use super::state::State;
+use super::state::doubts;
 use super::state::replica::Role;
 use crate::replica::StopReason;
 use crate::runtime::convert::millis;
@@ -82,7 +82,6 @@ impl Publisher {
     pub(crate) fn publish(
         &mut self,
         state: &mut State,
-        doubts: &Doubts,
         sampled_at: Duration,
         now: Duration,
         complete: impl FnOnce(&State, &mut v1::VolumeFacts),
@@ -103,7 +102,7 @@ impl Publisher {
         let mut shown = wire_facts(state, &facts, now);
         state.context.meter().free_space.note(now, &shown);
         complete(state, &mut shown);
-        let replicas = self.walk_replicas(state, doubts, &mut shown, now);
+        let replicas = self.walk_replicas(state, &mut shown, now);
         let survey = self.surveyor.survey(state, now);
         shown.open_transactions.clone_from(&survey.open_transactions);
         let view = VolumeView {
@@ -124,7 +123,6 @@ impl Publisher {
     fn walk_replicas(
         &mut self,
         state: &mut State,
-        doubts: &Doubts,
         shown: &mut v1::VolumeFacts,
         now: Duration,
     ) -> Arc<Vec<v1::ReplicaReport>> {
@@ -149,7 +147,7 @@ impl Publisher {
             before.facts.log_ends_total
         };
         let reports_due = begins(&mut self.reported_at, pause_between_walks(logs, REPORTS));
-        if reports_due { Arc::new(reports(state, doubts)) } else { before.replicas.clone() }
+        if reports_due { Arc::new(reports(state)) } else { before.replicas.clone() }
     }
 }
 
@@ -225,7 +223,7 @@ fn log_ends_total(state: &State) -> u64 {
     ends.fold(0, |total, log| total.wrapping_add(log.log_end.get()))
 }
 
-fn reports(state: &State, doubts: &Doubts) -> Vec<v1::ReplicaReport> {
+fn reports(state: &State) -> Vec<v1::ReplicaReport> {
     let volume_id = state.context.place.volume.to_bytes();
     let report = |partition: &plimsoll_proto::ids::PartitionId| {
         let log = state.volume.log(partition)?;
@@ -237,9 +235,9 @@ fn reports(state: &State, doubts: &Doubts) -> Vec<v1::ReplicaReport> {
             last_epoch: state.last_record_epoch(partition, &log).map_or(0, |epoch| epoch.0),
             log_end: log_end.get(),
             high_watermark: log.high_watermark.min(log_end).get(),
-            cache_lost: doubts.is_uncertain(state, partition),
+            cache_lost: doubts::is_uncertain(state, partition),
             is_damaged: false,
-            lost_end: doubts.has_lost_end(partition),
+            lost_end: state.doubts.of(partition).has_lost_end(),
             volume_id: volume_id.clone(),
             bytes: log.bytes + log.preallocated_bytes,
         })

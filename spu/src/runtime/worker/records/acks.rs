@@ -8,7 +8,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason, produce_response};
 use plimsoll_storage::volume::DamagedRange;
 
 use super::reads::Reads;
-use crate::replica::LogEnds;
+use crate::replica::{Completeness, LogEnds};
 use crate::runtime::refusal;
 use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::remote::start_of;
@@ -156,7 +156,8 @@ pub(crate) fn acknowledge(
 /// Answers all requests that wait for this replica, because it no longer leads.
 pub(crate) fn step_down(state: &mut State, reads: &mut Reads, partition: &PartitionId, why: &ErrorDetail) {
     let Some(replica) = state.replicas.get_mut(partition) else { return };
-    (replica.role, replica.complete_at) = (Role::Idle, None);
+    replica.role = Role::Idle;
+    state.doubts.tell(partition, Completeness::on_step_down);
     replica.kept = None;
     replica.give_up_appends(*partition, why);
     state.volume.watchlist().note_change(*partition);

@@ -21,7 +21,7 @@ use crate::runtime::meter::Stopwatch;
 use crate::runtime::refusal;
 use crate::runtime::request::ProduceJob;
 use crate::runtime::shared::Shared;
-use crate::runtime::worker::doubts::Doubts;
+use crate::runtime::worker::state::doubts;
 use crate::runtime::worker::state::replica::{AckToken, Role};
 use crate::runtime::worker::state::{State, usage};
 
@@ -130,19 +130,10 @@ impl Appends {
         self.held.put_first(self.verifier.on_answer(state, answer));
     }
 
-    pub(crate) fn on_produce(
-        &mut self,
-        state: &mut State,
-        acks: &mut Acknowledger,
-        doubts: &Doubts,
-        queued: QueuedProduce,
-    ) {
+    pub(crate) fn on_produce(&mut self, state: &mut State, acks: &mut Acknowledger, queued: QueuedProduce) {
         // Held batches go first: batches are appended in the order of the queue.
-        let waits = if self.held.queue.is_empty() {
-            self.try_produce(state, acks, doubts, queued)
-        } else {
-            Some(queued)
-        };
+        let waits =
+            if self.held.queue.is_empty() { self.try_produce(state, acks, queued) } else { Some(queued) };
         if let Some(queued) = waits {
             self.held.bytes += queued.job.batch.bytes().len();
             self.held.queue.push_back(queued);
@@ -150,7 +141,7 @@ impl Appends {
     }
 
     /// Appends held batches in order, until one has to wait longer.
-    pub(crate) fn release_held(&mut self, state: &mut State, acks: &mut Acknowledger, doubts: &Doubts) {
+    pub(crate) fn release_held(&mut self, state: &mut State, acks: &mut Acknowledger) {
         self.held.put_first(self.waits.take_due(state));
         for (partition, batches) in std::mem::take(&mut self.held.for_jobs) {
             if is_with_job(state, &partition) || is_handing_over(state, &partition) {
@@ -166,7 +157,7 @@ impl Appends {
                 return self.held.queue.push_front(queued);
             }
             let bytes = queued.job.batch.bytes().len();
-            if let Some(queued) = self.try_produce(state, acks, doubts, queued) {
+            if let Some(queued) = self.try_produce(state, acks, queued) {
                 self.held.queue.push_front(queued);
                 return;
             }
@@ -189,7 +180,6 @@ impl Appends {
         &mut self,
         state: &mut State,
         acks: &mut Acknowledger,
-        doubts: &Doubts,
         mut queued: QueuedProduce,
     ) -> Option<QueuedProduce> {
         let partition = queued.job.partition;
@@ -207,7 +197,7 @@ impl Appends {
                 let mut surplus = self.waits.hold(state, queued)?;
                 let detail =
                     surplus.refused.take().map_or_else(refusal::too_many_waiting, |refused| *refused);
-                self.refuse(state, acks, doubts, surplus, detail);
+                self.refuse(state, acks, surplus, detail);
                 return None;
             }
         }
@@ -235,7 +225,7 @@ impl Appends {
         }
         match outcome {
             Ok(appended) => self.await_ack(state, acks, queued, appended),
-            Err(detail) => self.refuse(state, acks, doubts, queued, *detail),
+            Err(detail) => self.refuse(state, acks, queued, *detail),
         }
         None
     }
@@ -246,13 +236,12 @@ impl Appends {
         &mut self,
         state: &mut State,
         acks: &mut Acknowledger,
-        doubts: &Doubts,
         queued: QueuedProduce,
         mut detail: ErrorDetail,
     ) {
         if let Some(repeated) = state.volume.appended_before(&queued.job.partition, &queued.job.batch) {
             // The metadata may name another leader shortly before this replica steps down.
-            if detail.leader.is_none() && stands_by(state, doubts, &queued.job) {
+            if detail.leader.is_none() && stands_by(state, &queued.job) {
                 return self.await_ack(state, acks, queued, repeated);
             }
             detail.outcome = v1::Outcome::Unknown.into();
@@ -323,13 +312,13 @@ pub(crate) fn is_handing_over(state: &State, partition: &PartitionId) -> bool {
 /// the epoch that the producer knows, with a running lease, and must not have lost records. With acks=all
 /// the in-sync set must also be large enough. The batch is then acknowledged once the high watermark has
 /// reached it, like any append.
-fn stands_by(state: &State, doubts: &Doubts, job: &ProduceJob) -> bool {
+fn stands_by(state: &State, job: &ProduceJob) -> bool {
     let Some(replica) = state.replicas.get(&job.partition) else { return false };
     let Role::Leads(leader) = &replica.role else { return false };
     let all = matches!(job.acks, Acks::All | Acks::Unspecified);
     leader.term().epoch == job.leader_epoch
         && state.context.lease_runs()
-        && !doubts.is_uncertain(state, &job.partition)
+        && !doubts::is_uncertain(state, &job.partition)
         && (!all || leader.acknowledges())
         && replica.waiting_acks.len() < WAITING_ACKS_MAX
 }

@@ -19,8 +19,8 @@ use crate::runtime::messages::work::{MarkerWork, QueuedProduce};
 use crate::runtime::refusal;
 use crate::runtime::request::{Ending, ProduceJob, Unmarked, Verification};
 use crate::runtime::shared::Shared;
-use crate::runtime::worker::doubts::Doubts;
 use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::doubts;
 use crate::runtime::worker::state::replica::{AckToken, Role};
 
 /// Largest number of batches that wait for coordinators. The budgets of the sessions limit their bytes.
@@ -161,15 +161,9 @@ impl Verifier {
     }
 
     /// Appends a marker if it is needed and possible, and answers when it is committed.
-    pub(crate) fn on_marker(
-        &mut self,
-        state: &mut State,
-        acks: &mut Acknowledger,
-        doubts: &Doubts,
-        work: MarkerWork,
-    ) {
+    pub(crate) fn on_marker(&mut self, state: &mut State, acks: &mut Acknowledger, work: MarkerWork) {
         let MarkerWork { partition, leader_epoch, ending, deadline, reply, committed } = work;
-        let (end, unmarked) = match self.end(state, doubts, (&partition, leader_epoch), ending) {
+        let (end, unmarked) = match self.end(state, (&partition, leader_epoch), ending) {
             Ok(ended) => ended,
             // Sending fails if the caller no longer waits.
             Err(detail) => return drop(reply.send(Err(detail))),
@@ -182,7 +176,6 @@ impl Verifier {
     fn end(
         &mut self,
         state: &mut State,
-        doubts: &Doubts,
         (partition, epoch): (&PartitionId, LeaderEpoch),
         ending: Ending,
     ) -> Result<(Offset, Option<Unmarked>), ErrorDetail> {
@@ -213,7 +206,7 @@ impl Verifier {
         }
         let leader = leader_of(state, partition, epoch)?;
         // A replica outside a set that is too small may have become the leader.
-        if !leader.acknowledges() || doubts.is_uncertain(state, partition) {
+        if !leader.acknowledges() || doubts::is_uncertain(state, partition) {
             let why = "too few replicas can confirm that the transaction has no records in this partition";
             return Err(ErrorDetail::not_written(Reason::NotEnoughInSync, why).retry_after(RETRY_AFTER));
         }

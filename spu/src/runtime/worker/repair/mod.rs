@@ -16,15 +16,14 @@ use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
 use plimsoll_proto::v1::{self, ErrorDetail, MendingStop};
 use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{AppendError, ReadError};
-use plimsoll_storage::volume::DamagedRange;
+use plimsoll_storage::volume::{DamagedRange, Progress};
 use tokio::sync::oneshot;
 
-use super::doubts::Doubts;
 use super::state::State;
 use crate::replica::cleaned_to_wire;
 use crate::runtime::convert::{millis, partition_of};
 use crate::runtime::refusal;
-use crate::runtime::request::{Found, Lacking};
+use crate::runtime::request::{Lacking, RepairAnswer};
 
 /// Pause before the node asks again for a range that no copy had.
 const LOST_PAUSE: Duration = Duration::from_secs(60);
@@ -151,7 +150,7 @@ impl Repairs {
         &mut self,
         state: &mut State,
         lacking: Lacking,
-        found: Found,
+        found: RepairAnswer,
         reply: oneshot::Sender<()>,
     ) {
         let (partition, now) = (&lacking.partition, state.now());
@@ -160,24 +159,28 @@ impl Repairs {
             leader.on_gap(None);
         }
         let (pause, stop) = match found {
-            Found::Batches(copied) => {
+            // The job for an earlier answer still runs.
+            RepairAnswer::Batches(_) if self.under_way.is_some() => {
+                (NEXT_RANGE_PAUSE, MendingStop::Unspecified)
+            }
+            RepairAnswer::Batches(copied) => {
                 let bytes = copied.batches.len();
-                if self.under_way.is_none() && state.volume.repair_soon(partition, copied.clone()) {
+                let repaired = state.volume.repair(partition, copied, now);
+                if matches!(repaired, Ok(Progress::InJob)) {
                     self.under_way = Some(Repair { lacking, bytes, reply });
                     return;
                 }
-                let repaired = state.volume.repair(partition, copied, now).map(drop);
-                self.repaired(state, &lacking, bytes, repaired)
+                self.repaired(state, &lacking, bytes, repaired.map(drop))
             }
-            Found::Trimmed(to) => match state.volume.trim_head(partition, to) {
+            RepairAnswer::Trimmed(to) => match state.volume.trim_head(partition, to) {
                 Ok(_) => (Duration::ZERO, MendingStop::Unspecified),
                 Err(error) => {
                     state.context.report_disk_error("the replica can't repair its missing records", &error);
                     (FAILED_PAUSE, MendingStop::Refused)
                 }
             },
-            Found::Nowhere(next) => (self.give_up(state, &lacking, next), MendingStop::Unspecified),
-            Found::Unanswered => (UNANSWERED_PAUSE, MendingStop::NoAnswer),
+            RepairAnswer::Nowhere(next) => (self.give_up(state, &lacking, next), MendingStop::Unspecified),
+            RepairAnswer::Unanswered => (UNANSWERED_PAUSE, MendingStop::NoAnswer),
         };
         self.go_on(state, partition, pause, stop);
         let _ = reply.send(());
@@ -296,18 +299,13 @@ impl Repairs {
     }
 
     /// Fills in the fields about damage and its repair.
-    pub(crate) fn show(&self, state: &State, doubts: &Doubts, facts: &mut v1::VolumeFacts, now: Duration) {
-        (facts.damaged_replicas, facts.replicas_damaged) = self.damaged_replicas(state, doubts, now);
+    pub(crate) fn show(&self, state: &State, facts: &mut v1::VolumeFacts, now: Duration) {
+        (facts.damaged_replicas, facts.replicas_damaged) = self.damaged_replicas(state, now);
         (facts.mended_bytes_total, facts.lost_records_total) = (self.repaired_bytes, self.lost_records);
     }
 
     /// Damaged replicas for the heartbeat, leaders first, and their total number.
-    fn damaged_replicas(
-        &self,
-        state: &State,
-        doubts: &Doubts,
-        now: Duration,
-    ) -> (Vec<v1::DamagedReplica>, u32) {
+    fn damaged_replicas(&self, state: &State, now: Duration) -> (Vec<v1::DamagedReplica>, u32) {
         let image = state.context.image();
         let leads = |partition: &PartitionId| {
             image.partition(partition).is_some_and(|info| info.leader == state.context.spu().0)
@@ -339,7 +337,7 @@ impl Repairs {
             .collect();
         // A copy that may lack its last records should not lead while another copy is complete. So report it
         // as damaged, too.
-        damaged.extend(doubts.unsure().filter(|partition| !state.is_future(partition)).filter_map(
+        damaged.extend(state.doubts.yielding().filter(|partition| !state.is_future(partition)).filter_map(
             |partition| {
                 let end = state.volume.log(partition)?.log_end;
                 Some(shown(partition, end, end))

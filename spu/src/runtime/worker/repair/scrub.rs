@@ -16,8 +16,8 @@ use tokio::sync::{mpsc, watch};
 use super::Repairs;
 use super::findings::{Finding, Scrubs};
 use super::scrubber::{ScrubProgress, ScrubSettings};
+use crate::replica::Completeness;
 use crate::runtime::messages::work::{Plan, ScrubRequest, Work};
-use crate::runtime::worker::doubts::Doubts;
 use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::replica::Role;
 
@@ -50,13 +50,7 @@ impl Scrubbing {
         facts.scrub_ended_at_ms = ended_ms.unwrap_or(0);
     }
 
-    pub(crate) fn on_request(
-        &mut self,
-        state: &mut State,
-        doubts: &mut Doubts,
-        repairs: &Repairs,
-        ask: ScrubRequest,
-    ) {
+    pub(crate) fn on_request(&mut self, state: &mut State, repairs: &Repairs, ask: ScrubRequest) {
         // Sending fails if the caller no longer waits. The same applies below.
         match ask {
             ScrubRequest::DueIn { interval, reply } => {
@@ -97,7 +91,7 @@ impl Scrubbing {
                 Err(error) => state.context.report_disk_error("the node can't rebuild an index", &error),
             },
             ScrubRequest::SmallFiles { partition, reply } => {
-                self.scrub_small_files(state, doubts, &partition);
+                self.scrub_small_files(state, &partition);
                 let _ = reply.send(());
             }
             ScrubRequest::Ended => {
@@ -147,7 +141,7 @@ impl Scrubbing {
 
     /// Checks the small files of a log, and repairs them. In an offset store, a leader replaces bad batches
     /// from memory. A follower truncates them and fetches them from its leader.
-    fn scrub_small_files(&mut self, state: &mut State, doubts: &mut Doubts, partition: &PartitionId) {
+    fn scrub_small_files(&mut self, state: &mut State, partition: &PartitionId) {
         let SmallFiles { checkpoint, offsets_gone, offsets_from } = state.volume.scrub_small_files(partition);
         if checkpoint {
             self.find(Finding::of_file(*partition, ScrubbedFile::Checkpoint));
@@ -166,8 +160,7 @@ impl Scrubbing {
             state.volume.renew_offsets(partition);
             return;
         }
-        doubts.loses_records(*partition);
-        state.replicas.entry(*partition).and_modify(|replica| replica.complete_at = None);
+        state.doubts.tell(partition, Completeness::on_damaged_tail);
         if let Err(error) = state.change(partition, LogChange::Truncate(bad)) {
             state.context.report_disk_error("the node can't remove damaged offsets", &error);
         }

@@ -7,17 +7,17 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, SpuId};
 use plimsoll_proto::v1::{self, Reason, replica_batches};
 use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{AppendError, CleaningBounds, Copied};
-use plimsoll_storage::volume::{Backlog, LogChange};
+use plimsoll_storage::volume::{Backlog, LogChange, Progress};
 use tokio::sync::oneshot;
 
 use super::positions::{Positions, keep};
 use super::surplus::{FULL_PAUSE, REFUSED_PAUSE, followed_log, own_log, protect, set_aside};
 use super::tombstones::follow_bounds;
-use crate::replica::{Asked, EpochEnd, FollowerStep, LeaderAnswer, StopReason};
+use crate::replica::{Completeness, EpochEnd, FollowerStep, LeaderAnswer, LeaderHistory, LogTip, StopReason};
 use crate::runtime::convert::{offset, partition_of};
-use crate::runtime::worker::doubts::{Doubts, can_wait_to_lead, counts_as_complete, may_take_over};
 use crate::runtime::worker::records::reads::Reads;
 use crate::runtime::worker::repair::Repairs;
+use crate::runtime::worker::state::doubts::{self, can_wait_to_lead, counts_as_complete, may_take_over};
 use crate::runtime::worker::state::replica::{Role, epoch_lookup};
 use crate::runtime::worker::state::{State, usage};
 
@@ -69,7 +69,6 @@ impl Followers {
     pub(crate) fn on_replicated(
         &mut self,
         state: &mut State,
-        doubts: &mut Doubts,
         reads: &mut Reads,
         repairs: &mut Repairs,
         (leader, asked): (SpuId, &[v1::ReplicaPosition]),
@@ -95,7 +94,7 @@ impl Followers {
                 (None, None) => continue,
             };
             let (is_kept, ends) = (answer.kept, (offset(answer.log_start), offset(answer.high_watermark)));
-            self.follow(state, doubts, repairs, (leader, &partition), answered, answer);
+            self.follow(state, repairs, (leader, &partition), answered, answer);
             if let Some(position) = named.filter(|_| is_kept) {
                 keep(state, partition, position, ends);
             }
@@ -106,10 +105,9 @@ impl Followers {
     fn follow(
         &mut self,
         state: &mut State,
-        doubts: &mut Doubts,
         repairs: &mut Repairs,
         (leader, partition): (SpuId, &PartitionId),
-        asked: Asked,
+        asked: LogTip,
         answer: v1::ReplicaBatches,
     ) {
         let now = state.now();
@@ -126,15 +124,18 @@ impl Followers {
             replica.fetch_not_before = now + REFUSED_PAUSE;
             return;
         }
-        replica.complete_since = replica.complete_since.max(LeaderEpoch(answer.complete_since));
         let (leader_start, high_watermark) = (offset(answer.log_start), offset(answer.high_watermark));
         // Only a decision to delete records moves a log start. A leader of an older version may report the
         // start of the first file that it found, even if earlier files were lost.
         let decided = answer.log_start_decided || state.volume.is_offset_store(partition);
         let log_start = if decided { leader_start } else { Offset::ZERO };
-        let committed_max = high_watermark.max(offset(answer.epoch_start));
-        replica.follows_doubt =
-            answer.complete_since == answer.leader_epoch && answer.high_watermark <= answer.epoch_start;
+        let history = LeaderHistory {
+            epoch: follower.epoch,
+            complete_since: LeaderEpoch(answer.complete_since),
+            epoch_start: offset(answer.epoch_start),
+            high_watermark,
+        };
+        state.doubts.tell(partition, |own| own.on_answer(history));
         let mut unproven = None;
         follower.has_more = false;
         let told = match answer.result {
@@ -171,13 +172,13 @@ impl Followers {
         }
         if batches && state.volume.is_offset_store(partition) {
             // An offset store is a ring. First trim it as the leader did, so that the new records fit.
-            self.follow_ends(state, doubts, partition, high_watermark, log_start);
+            self.follow_ends(state, partition, high_watermark, log_start);
             if state.volume.is_lent(partition) {
                 return;
             }
         }
         if unproven.is_some_and(|leader| {
-            self.keeps_its_records(state, doubts, partition, leader, (high_watermark, log_start))
+            self.keeps_its_records(state, partition, leader, (high_watermark, log_start))
         }) {
             return;
         }
@@ -197,14 +198,14 @@ impl Followers {
                     true
                 }
             },
-            other => !self.take_step(state, doubts, partition, other),
+            other => !self.take_step(state, partition, other),
         });
         if skips {
             repairs.add(state, *partition, false);
         }
         if continues && !has_failed && !state.volume.is_lent(partition) {
-            self.follow_ends(state, doubts, partition, high_watermark, log_start);
-            compare_with_committed(state, doubts, partition, committed_max);
+            self.follow_ends(state, partition, high_watermark, log_start);
+            compare_with_committed(state, partition, history);
         }
     }
 
@@ -213,7 +214,6 @@ impl Followers {
     fn keeps_its_records(
         &mut self,
         state: &mut State,
-        doubts: &mut Doubts,
         partition: &PartitionId,
         leader: v1::UnprovenLog,
         (high_watermark, log_start): (Offset, Offset),
@@ -233,7 +233,7 @@ impl Followers {
             (place(leader.log_end, leader.last_epoch), epoch_lookup(&state.volume, partition));
         if may_take_over {
             let stop = follower.doubt_leader(own, (began, high_watermark), lookup);
-            return stop.map(|stop| self.take_step(state, doubts, partition, stop)).is_some();
+            return stop.map(|stop| self.take_step(state, partition, stop)).is_some();
         }
         follower.has_more = follower.extends(own, began, lookup) && may_join;
         if !follower.has_more {
@@ -241,7 +241,7 @@ impl Followers {
         }
         replica.fetch_not_before = now + REFUSED_PAUSE;
         // As the next leader it must not bring back records that were deleted.
-        self.follow_ends(state, doubts, partition, high_watermark, log_start);
+        self.follow_ends(state, partition, high_watermark, log_start);
         true
     }
 
@@ -250,7 +250,6 @@ impl Followers {
     fn follow_ends(
         &mut self,
         state: &mut State,
-        doubts: &mut Doubts,
         partition: &PartitionId,
         high_watermark: Offset,
         log_start: Offset,
@@ -261,18 +260,12 @@ impl Followers {
             return;
         };
         for step in follower.after_append(own, claimed, log_start) {
-            self.take_step(state, doubts, partition, step);
+            self.take_step(state, partition, step);
         }
     }
 
     /// Carries out a step. Returns whether it succeeded.
-    fn take_step(
-        &mut self,
-        state: &mut State,
-        doubts: &mut Doubts,
-        partition: &PartitionId,
-        step: FollowerStep,
-    ) -> bool {
+    fn take_step(&mut self, state: &mut State, partition: &PartitionId, step: FollowerStep) -> bool {
         let now = state.now();
         let done = match step {
             FollowerStep::Append(batches) => return append_copy(state, partition, batches.into()),
@@ -297,7 +290,7 @@ impl Followers {
                         partition,
                         "the replica copies its log again, because it may have missed deletions of keys, or has no room for them",
                     );
-                    doubts.created_again(*partition);
+                    state.doubts.tell(partition, Completeness::on_emptied);
                     state.due.report();
                 }
                 state.change(partition, LogChange::Afresh { at, dropped_to })
@@ -317,7 +310,7 @@ impl Followers {
                     replica.stopped_at = now;
                 }
                 state.due.report();
-                doubts.has_more_than_leader(partition);
+                state.doubts.tell(partition, Completeness::on_more_than_leader);
                 if matches!(reason, StopReason::LeaderMayBeOld { .. }) {
                     state.context.tell(
                         partition,
@@ -350,30 +343,18 @@ pub(crate) fn on_changed(state: &mut State, partition: &PartitionId, result: Res
 }
 
 /// The end of a log, from the fields of a message.
-fn place(log_end: u64, last_epoch: u32) -> Asked {
-    Asked { log_end: offset(log_end), last_epoch: (last_epoch > 0).then_some(LeaderEpoch(last_epoch)) }
+fn place(log_end: u64, last_epoch: u32) -> LogTip {
+    LogTip { log_end: offset(log_end), last_epoch: (last_epoch > 0).then_some(LeaderEpoch(last_epoch)) }
 }
 
-/// Notes that the records up to `committed_max` may be committed, and no later ones.
-fn compare_with_committed(
-    state: &mut State,
-    doubts: &mut Doubts,
-    partition: &PartitionId,
-    committed_max: Offset,
-) {
-    share_doubt(state, partition);
-    let has_all = followed_log(state, partition).is_some_and(|log| log.log_end >= committed_max);
-    if let Some(replica) = state.replicas.get_mut(partition).filter(|_| has_all) {
-        replica.complete_at.get_or_insert(committed_max);
-        doubts.end(state, partition);
-    }
-}
-
-/// A follower that was behind has no more than its leader, even if it has never restarted.
-fn share_doubt(state: &mut State, partition: &PartitionId) {
-    let is_new = state.replicas.get(partition).is_some_and(|own| own.follows_doubt && !own.is_unproven);
-    if is_new && !counts_as_complete(state, &state.context.image(), partition) {
-        state.replicas.entry(*partition).and_modify(|replica| replica.is_unproven = true);
+/// Checks whether the follower has all records that its leader may have committed.
+fn compare_with_committed(state: &mut State, partition: &PartitionId, leader: LeaderHistory) {
+    let log_end = followed_log(state, partition).map(|log| log.log_end);
+    let mut own = state.doubts.of(partition);
+    own.on_copied(leader, log_end, || counts_as_complete(state, &state.context.image(), partition));
+    state.doubts.tell(partition, |stored| *stored = own);
+    if log_end.is_some_and(|end| end >= leader.committed_max()) {
+        doubts::end(state, partition);
     }
 }
 
@@ -394,9 +375,14 @@ fn sync_what_was_left(state: &mut State, partition: &PartitionId, high_watermark
         return high_watermark;
     }
     if log.durable_end < high_watermark && state.volume.is_offset_store(partition) {
-        if !state.volume.change_soon(partition, LogChange::Sync) {
-            state.sync(partition);
-            return high_watermark;
+        match state.volume.change(partition, LogChange::Sync) {
+            Ok(Progress::InJob) => {}
+            Ok(Progress::Done) => return high_watermark,
+            Err(error) => {
+                state.context.report_disk_error("the node can't sync a log", &error);
+                state.check_failed();
+                return high_watermark;
+            }
         }
     } else {
         state.flush(partition);
@@ -474,11 +460,7 @@ fn step_failed(state: &mut State, partition: &PartitionId, error: &DiskError) {
 }
 
 /// State of a replica. A controller asks for it before an election that may lose records.
-pub(crate) fn replica_state(
-    state: &State,
-    doubts: &Doubts,
-    partition: &PartitionId,
-) -> Option<v1::StandingResponse> {
+pub(crate) fn replica_state(state: &State, partition: &PartitionId) -> Option<v1::StandingResponse> {
     let log = state.volume.log(partition)?;
     let high_watermark = match state.replicas.get(partition).map(|replica| &replica.role) {
         Some(Role::Leads(leader)) => leader.high_watermark(),
@@ -491,7 +473,7 @@ pub(crate) fn replica_state(
         log_end: log.log_end.get(),
         durable_end: log.durable_end.get(),
         high_watermark: high_watermark.get(),
-        cache_lost: doubts.is_uncertain(state, partition),
+        cache_lost: doubts::is_uncertain(state, partition),
         ..v1::StandingResponse::default()
     })
 }

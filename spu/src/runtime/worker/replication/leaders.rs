@@ -24,7 +24,7 @@ use crate::runtime::worker::records::offsets::Offsets;
 use crate::runtime::worker::records::reads::Reads;
 use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::replica::{Role, epoch_lookup};
-use crate::runtime::worker::state::waiting_followers::Told;
+use crate::runtime::worker::state::waiting_followers::AnswerHeader;
 
 /// The controllers' answer to a proposed in-sync set: the leader's epoch, the version that it expected, and the outcome.
 pub(crate) type ProposalAnswer = (PartitionId, LeaderEpoch, PartitionEpoch, ProposalOutcome);
@@ -216,11 +216,11 @@ pub(crate) fn update_followers(state: &mut State, partition: PartitionId) {
     }
 }
 
-fn told(state: &State, partition: &PartitionId) -> Option<Told> {
+fn told(state: &State, partition: &PartitionId) -> Option<AnswerHeader> {
     let (replica, log) = state.replicas.get(partition).zip(state.volume.log(partition))?;
     let Role::Leads(leader) = &replica.role else { return None };
     let bounds = replica.cleaning_reports.bounds();
-    Some(Told { log_start: log.log_start, high_watermark: leader.high_watermark(), bounds })
+    Some(AnswerHeader { log_start: log.log_start, high_watermark: leader.high_watermark(), bounds })
 }
 
 /// Returns whether the leader keeps a position for which it has no records.
@@ -347,7 +347,8 @@ fn compare(
     answer.log_start = log.log_start.get();
     answer.has_uploaded = replica.settings.tiering.is_some_and(|tiering| tiering.uploaded_to.get() > 0);
     answer.epoch_start = leader.epoch_start().get();
-    answer.complete_since = replica.complete_since.0;
+    let completeness = state.doubts.of(partition);
+    answer.complete_since = completeness.complete_since().0;
     let level = position.level().known().unwrap_or(DiskLevel::Normal);
     leader.on_room(spu, position.room());
     let log_end = offset(position.log_end);
@@ -372,7 +373,7 @@ fn compare(
                 leader.on_offer(spu, report, now);
             }
             let invites = leader.is_in_doubt();
-            let began = replica.is_unproven.then(|| LogView { log_end: leader.epoch_start(), ..log });
+            let began = completeness.is_unproven().then(|| LogView { log_end: leader.epoch_start(), ..log });
             let unproven = began.map(|began| v1::UnprovenLog {
                 last_epoch: state.last_record_epoch(partition, &began).map_or(0, |epoch| epoch.0),
                 log_end: began.log_end.get(),

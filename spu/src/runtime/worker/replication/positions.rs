@@ -108,7 +108,7 @@ fn position(
         return None;
     }
     // More records would keep the durable end behind the leader's high watermark.
-    let is_completing = replica.complete_at.is_some();
+    let is_completing = state.doubts.of(partition).awaits_sync();
     let log = followed_log(state, partition)?;
     let is_lent = state.volume.is_lent(partition);
     let trim = follower.trim.filter(|request| request.to() > log.log_start && !is_lent);

@@ -54,7 +54,12 @@ pub(crate) fn protect(state: &mut State, partition: &PartitionId, step: Follower
     let whole = log.map(|log| as_own(state, partition, &log));
     let Some((whole, replica)) = whole.zip(state.replicas.get_mut(partition)) else { return step };
     let Role::Follows(follower) = &mut replica.role else { return step };
-    follower.protect(step, whole, replica.complete_since, epoch_lookup(&state.volume, partition))
+    follower.protect(
+        step,
+        whole,
+        state.doubts.of(partition).complete_since(),
+        epoch_lookup(&state.volume, partition),
+    )
 }
 
 pub(crate) fn set_aside(state: &mut State, partition: &PartitionId, to: Offset) -> Result<(), DiskError> {

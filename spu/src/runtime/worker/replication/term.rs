@@ -9,7 +9,8 @@ use crate::replica::{Peer, PeerKind, Term};
 
 pub(crate) fn term(
     image: &MetadataImage,
-    (info, config): (&v1::PartitionInfo, &v1::TopicConfig),
+    info: &v1::PartitionInfo,
+    config: &v1::TopicConfig,
     me: SpuId,
     flush_ack: bool,
 ) -> Term {

@@ -2,6 +2,7 @@
 
 pub(crate) mod cleaning;
 pub(crate) mod context;
+pub(crate) mod doubts;
 mod due;
 mod fresh;
 pub(crate) mod guards;
@@ -21,14 +22,15 @@ use plimsoll_proto::v1::{Arrival, ErrorDetail};
 use plimsoll_storage::fs::DiskError;
 use plimsoll_storage::log::{FlushPolicy, LogSettings, LogView, TransactionView};
 use plimsoll_storage::space::Refusal;
-use plimsoll_storage::volume::{LogChange, Volume};
+use plimsoll_storage::volume::{LogChange, Progress, Volume};
 
 use self::cleaning::CleaningSummary;
 use self::context::Context;
+use self::doubts::Doubts;
 use self::due::Due;
 use self::fresh::FreshBatches;
 use self::replica::{Replica, Role};
-use crate::replica::Leader;
+use crate::replica::{Completeness, Leader};
 use crate::runtime::meter::survey::Tracked;
 
 /// The one thing that the parts of a worker share.
@@ -36,6 +38,7 @@ pub(crate) struct State {
     pub(crate) context: Context,
     pub(crate) volume: Volume,
     pub(crate) replicas: BTreeMap<PartitionId, Replica>,
+    pub(crate) doubts: Doubts,
     pub(crate) due: Due,
     pub(crate) cleaning: CleaningSummary,
     pub(crate) holds: holds::HoldSummary,
@@ -52,6 +55,7 @@ impl State {
             context,
             volume,
             replicas: BTreeMap::new(),
+            doubts: Doubts::default(),
             due: Due::default(),
             cleaning: CleaningSummary::default(),
             holds: holds::HoldSummary::default(),
@@ -80,8 +84,8 @@ impl State {
         for partition in partitions {
             let settings = LogSettings { flush: FlushPolicy::Os, ..Default::default() };
             let tracked = Tracked::new(self.context.shared.meter.topics.of(partition.topic_id));
-            let replica = Replica { is_unproven: true, ..Replica::new(settings, tracked) };
-            self.replicas.insert(*partition, replica);
+            self.replicas.insert(*partition, Replica::new(settings, tracked));
+            self.doubts.tell(partition, Completeness::on_found);
             usage::note(self, *partition);
         }
     }
@@ -151,7 +155,8 @@ impl State {
 
     /// Syncs a log, now or by a job. Returns false if that has failed.
     pub(crate) fn flush(&mut self, partition: &PartitionId) -> bool {
-        self.volume.sync_soon(partition) || self.sync(partition)
+        let flushed = self.volume.flush(partition);
+        self.has_synced(flushed.map(drop))
     }
 
     /// Returns whether the sync succeeded. A failed sync is final for the volume.
@@ -159,8 +164,12 @@ impl State {
         let began = self.now();
         let synced = self.volume.sync(partition);
         self.context.meter().sync.observe(self.now().saturating_sub(began));
-        match synced {
-            Ok(_) => true,
+        self.has_synced(synced.map(drop))
+    }
+
+    fn has_synced(&mut self, result: Result<(), DiskError>) -> bool {
+        match result {
+            Ok(()) => true,
             Err(error) => {
                 self.context.report_disk_error("the node can't sync a log", &error);
                 self.check_failed();
@@ -172,8 +181,8 @@ impl State {
     /// Changes a log now, or begins the exclusive job that does it.
     pub(crate) fn change(&mut self, partition: &PartitionId, change: LogChange) -> Result<(), DiskError> {
         let log_end = self.volume.log(partition).map(|log| log.log_end);
-        if !self.volume.change_soon(partition, change.clone()) {
-            return self.volume.change_now(partition, change);
+        if self.volume.change(partition, change.clone())? == Progress::Done {
+            return Ok(());
         }
         let keeps_end =
             matches!(change, LogChange::Trim(to) | LogChange::Restart { at: to, .. } if Some(to) <= log_end);

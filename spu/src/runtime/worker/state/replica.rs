@@ -34,16 +34,6 @@ pub(crate) struct Replica {
     pub(crate) settings: LogSettings,
     /// Tells whether a move is still filling this log.
     pub(crate) arrival: v1::Arrival,
-    /// True if the log was found on the disk or replaces a lost one, and has not caught up with a leader since. A leader
-    /// in doubt proves nothing, and passes its doubt on to the followers that were behind.
-    pub(crate) is_unproven: bool,
-    /// True if the last answer came from a leader that is [in doubt](Leader::is_in_doubt).
-    pub(crate) follows_doubt: bool,
-    /// First epoch of which the history that this replica follows has all committed records. It rises whenever an unproven
-    /// replica leads, and followers take it from their leaders.
-    pub(crate) complete_since: LeaderEpoch,
-    /// A follower has received all records that may be committed, which end here. It is complete when they count.
-    pub(crate) complete_at: Option<Offset>,
     /// True while a job changes the end of the log.
     pub(crate) is_end_unknown: bool,
     pub(crate) waiting_acks: WaitingAcks<AckToken>,
@@ -72,10 +62,6 @@ impl Replica {
             partition_epoch: 0,
             settings,
             arrival: v1::Arrival::None,
-            is_unproven: false,
-            follows_doubt: false,
-            complete_since: LeaderEpoch(0),
-            complete_at: None,
             is_end_unknown: false,
             waiting_acks: WaitingAcks::default(),
 

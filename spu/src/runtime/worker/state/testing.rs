@@ -8,7 +8,7 @@ use plimsoll_host::log_budget::LogBudget;
 use plimsoll_proto::ids::{SpuId, VolumeId};
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
 use plimsoll_storage::log::LogSettings;
-use plimsoll_storage::volume::{Volume, VolumeSettings};
+use plimsoll_storage::volume::{Job, Progress, Volume, VolumeSettings};
 use tokio::sync::mpsc;
 
 use super::State;
@@ -23,7 +23,10 @@ pub(crate) fn with_one_replica() -> State {
     let disk = Arc::new(MemoryDisk::new(MemoryDiskSettings::plain(64 << 20)));
     let settings = VolumeSettings::new(CLUSTER, place.spu, place.volume);
     let (mut volume, _) = Volume::open(disk, settings, Duration::ZERO, None).expect("an empty disk");
-    volume.create_partition(PARTITION, LogSettings::default(), Duration::ZERO).expect("room");
+    while volume.create(PARTITION, LogSettings::default(), Duration::ZERO).expect("room") == Progress::InJob {
+        let done: Vec<_> = volume.take_jobs().into_iter().filter_map(Job::run).collect();
+        done.into_iter().for_each(|done| volume.job_done(done));
+    }
     let shared = Arc::new(Shared::new(place.spu, CLUSTER, Vec::new()));
     State::new(Context::new(Clock::simulated(0), shared, place, mpsc::channel(1).0, LogBudget::new()), volume)
 }

@@ -9,7 +9,7 @@ use crate::runtime::messages::watcher::Watcher;
 
 /// The parts of an answer without records that can change while the log does not grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Told {
+pub(crate) struct AnswerHeader {
     pub(crate) log_start: Offset,
     pub(crate) high_watermark: Offset,
     pub(crate) bounds: CleaningBounds,
@@ -18,7 +18,7 @@ pub(crate) struct Told {
 /// At most one entry for each open replication stream.
 #[derive(Debug, Default)]
 pub(crate) struct WaitingFollowers {
-    watchers: Vec<(Weak<Watcher>, Told)>,
+    watchers: Vec<(Weak<Watcher>, AnswerHeader)>,
 }
 
 impl WaitingFollowers {
@@ -26,7 +26,7 @@ impl WaitingFollowers {
         self.watchers.is_empty()
     }
 
-    pub(crate) fn add(&mut self, watcher: &Arc<Watcher>, told: Told) {
+    pub(crate) fn add(&mut self, watcher: &Arc<Watcher>, told: AnswerHeader) {
         let watcher = Arc::downgrade(watcher);
         self.watchers.retain(|(other, _)| other.strong_count() > 0 && !other.ptr_eq(&watcher));
         self.watchers.push((watcher, told));
@@ -39,7 +39,7 @@ impl WaitingFollowers {
     }
 
     /// Lets the next answers bring `news` to the followers that were told something else.
-    pub(crate) fn update(&mut self, partition: PartitionId, news: Told) {
+    pub(crate) fn update(&mut self, partition: PartitionId, news: AnswerHeader) {
         for (watcher, told) in &mut self.watchers {
             if let Some(watcher) = watcher.upgrade().filter(|_| std::mem::replace(told, news) != news) {
                 watcher.mark(partition);
