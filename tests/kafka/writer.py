@@ -52,6 +52,8 @@ class Librdkafka:
 
         self.topic = topic
         settings = {"bootstrap.servers": servers, "enable.idempotence": True, "linger.ms": 5}
+        # A failed chaos run keeps standard error.
+        settings["debug"] = "broker,eos,metadata,topic"
         if files := certificates():
             names = ("ssl.ca.location", "ssl.certificate.location", "ssl.key.location")
             settings |= {"security.protocol": "SSL", **dict(zip(names, files, strict=True))}

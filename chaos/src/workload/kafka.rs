@@ -68,7 +68,7 @@ impl<'a> Told<'a> {
 impl Load {
     /// Starts an idempotent Kafka client with `acks=all` and the settings in `spec`. An encrypted cluster needs
     /// certificates. No other producer may
-    /// write to its partitions, because the order of their events would be unknown.
+    /// write to its partitions, because the order of their events would be unknown. The library logs its connections to `log`.
     ///
     /// # Errors
     /// [`Missing`] if there is no Python with the libraries. An error if the topic or the program does not
@@ -78,7 +78,9 @@ impl Load {
         client: &Client,
         evidence: &Arc<Evidence>,
         spec: LoadSpec,
-        (library, certificates): (Library, Option<&Certificates>),
+        library: Library,
+        certificates: Option<&Certificates>,
+        log: std::fs::File,
     ) -> anyhow::Result<Self> {
         let python = python()?;
         let topic_id = client.topic_id(&spec.topic).context("a topic that a Kafka client writes to")?;
@@ -90,7 +92,7 @@ impl Load {
             .envs(certificates.into_iter().flat_map(Certificates::variables))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
+            .stderr(log)
             .kill_on_drop(true)
             .spawn()
             .with_context(|| format!("start {}", library.name()))?;

@@ -140,7 +140,10 @@ impl Run {
         let spec = LoadSpec { id: u64::try_from(self.loads.len())? + 1, ..spec };
         let certificates = self.cluster.certificates();
         let evidence = self.evidence_of(&spec.topic);
-        let load = Load::kafka(&self.host, &self.client, &evidence, spec, (library, certificates))?;
+        #[expect(clippy::disallowed_methods, reason = "a log of the test")]
+        let log =
+            std::fs::File::create(self.cluster.root().join(format!("logs/kafka-client-{}.log", spec.id)))?;
+        let load = Load::kafka(&self.host, &self.client, &evidence, spec, library, certificates, log)?;
         self.recorder.add_load(&load);
         self.loads.push(load);
         Ok(())
@@ -151,7 +154,13 @@ impl Run {
         self.reader(TOPIC, None)?;
         let enough = |run: &Self| run.loads.iter().all(|load| load.acked() > 200) && run.read() > 200;
         if self.until(Duration::from_secs(15), enough).await.is_none() {
-            bail!("no records flow: {} acknowledged, {} read", self.acked(), self.read());
+            let sent: u64 = self.loads.iter().map(Load::sent).sum();
+            let ends = Box::pin(copies::offsets(&self.client, 1, TOPIC, 0)).await;
+            bail!(
+                "no records flow: {sent} sent, {} acknowledged, {} read; the first partition on spu 1: {ends:?}",
+                self.acked(),
+                self.read()
+            );
         }
         self.applied_before = self.applied().await?;
         self.note_open_files();
