@@ -4,52 +4,14 @@ use plimsoll_client::{AdminError, AlterTopicRequest, Client, FlushPolicy, TopicC
 use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_proto::compaction::{awaits_policy, is_cleaned};
+use plimsoll_proto::settings::table::FLUSH_INTERVAL;
+use plimsoll_proto::settings::{Kind, TopicSetting};
 use plimsoll_proto::topic::{ConfigError, altered, with_request};
 use serde::Serialize;
 
 use crate::loss::{self, Keeps, Loss};
 use crate::typed::Typed;
-use crate::words::{milliseconds, pressure_name, timestamps_name};
-use crate::{PlanError, cleaning, given};
-
-/// A limit, or none.
-#[derive(Clone, Copy, Debug)]
-pub enum Kept<T> {
-    Limit(T),
-    ForEver,
-}
-
-impl Kept<ByteSize> {
-    /// The limit as the controllers take it.
-    pub fn bytes(self) -> u64 {
-        match self {
-            Self::Limit(size) => size.0,
-            Self::ForEver => 0,
-        }
-    }
-}
-
-impl Kept<Span> {
-    /// The limit as the controllers take it.
-    pub fn milliseconds(self) -> u64 {
-        match self {
-            Self::Limit(span) => milliseconds(span),
-            Self::ForEver => 0,
-        }
-    }
-}
-
-pub fn kept_time(text: &str) -> Result<Kept<Span>, String> {
-    kept(text, given::time)
-}
-
-pub fn kept_size(text: &str) -> Result<Kept<ByteSize>, String> {
-    kept(text, given::size)
-}
-
-fn kept<T>(text: &str, limit: impl Fn(&str) -> Result<T, String>) -> Result<Kept<T>, String> {
-    Ok(given::or_forever(text, limit)?.map_or(Kept::ForEver, Kept::Limit))
-}
+use crate::{PlanError, settings};
 
 /// A change that is checked and not made yet.
 pub struct Alteration {
@@ -180,59 +142,34 @@ fn deletes(loss: &Loss, before: &TopicConfig, after: &TopicConfig) -> String {
     format!("{text}; later: {}", later.join(", and "))
 }
 
-/// Each setting as the name of its flag and its value.
-fn shown(config: &TopicConfig) -> [(&'static str, String); 16] {
-    let span = |ms: u64| Span(std::time::Duration::from_millis(ms)).to_string();
-    let limit = |value: u64, text: String| if value == 0 { "forever".to_owned() } else { text };
-    [
-        ("min-in-sync", config.min_in_sync.to_string()),
-        ("retention", limit(config.retention_ms, span(config.retention_ms))),
-        ("retention-bytes", limit(config.retention_bytes, config.retention_bytes.to_string())),
-        (
-            "retention-topic-bytes",
-            limit(config.retention_topic_bytes, config.retention_topic_bytes.to_string()),
-        ),
-        ("segment-bytes", config.segment_bytes.to_string()),
-        ("flush", config.flush().as_str_name().trim_start_matches("FLUSH_POLICY_").to_lowercase()),
-        ("flush-interval", span(config.flush_interval_ms)),
-        ("on-pressure", pressure_name(config.on_pressure()).to_owned()),
-        ("min-retention", span(config.min_retention_ms)),
-        ("batch-bytes-max", config.batch_bytes_max.to_string()),
-        ("timestamps", timestamps_name(config).to_owned()),
-        ("timestamp-before-max", limit(config.timestamp_before_ms_max, span(config.timestamp_before_ms_max))),
-        ("timestamp-after-max", limit(config.timestamp_after_ms_max, span(config.timestamp_after_ms_max))),
-        ("remote-storage", config.remote_storage.to_string()),
-        ("local-retention", limit(config.local_retention_ms, span(config.local_retention_ms))),
-        (
-            "local-retention-bytes",
-            limit(config.local_retention_bytes, config.local_retention_bytes.to_string()),
-        ),
-    ]
+/// The settings whose values differ, each with its flag.
+fn changed(before: &TopicConfig, after: &TopicConfig) -> Vec<(&'static str, &'static TopicSetting)> {
+    let differs = |setting| settings::value(setting, before) != settings::value(setting, after);
+    settings::with_flags().filter(|(_, setting)| differs(setting)).collect()
 }
 
-/// All settings, each as the name of its flag and its value.
-pub fn settings(config: &TopicConfig) -> impl Iterator<Item = (&'static str, String)> {
-    cleaning::flags(config).into_iter().chain(shown(config))
+fn exact(setting: &TopicSetting, config: &TopicConfig) -> String {
+    settings::exact(setting, settings::value(setting, config))
 }
 
 fn differences(before: &TopicConfig, after: &TopicConfig) -> Vec<Difference> {
-    let pairs = settings(before).zip(settings(after));
-    let different = pairs.filter(|((_, before), (_, after))| before != after);
-    different.map(|((key, before), (_, after))| Difference { key, before, after }).collect()
+    let difference =
+        |(key, setting)| Difference { key, before: exact(setting, before), after: exact(setting, after) };
+    changed(before, after).into_iter().map(difference).collect()
 }
 
 /// The command that restores the settings. `None` if they are the same.
 pub fn undo(name: &str, before: &TopicConfig, after: &TopicConfig) -> Option<Typed> {
-    let flags: Vec<Difference> = differences(before, after)
-        .into_iter()
-        // It can't be turned off.
-        .filter(|change| change.key != "remote-storage")
-        // The interval follows from the flush policy, and is refused with any other policy.
-        .filter(|change| change.key != "flush-interval" || before.flush() == FlushPolicy::Interval)
-        .collect();
-    let alter = Typed::new("topic alter", &[name]);
-    let with = |alter: Typed, flag: &Difference| alter.flag(&format!("--{}", flag.key), &flag.before);
-    (!flags.is_empty()).then(|| flags.iter().fold(alter, with))
+    let mut flags = changed(before, after);
+    // No flag turns a switch off.
+    flags.retain(|(_, setting)| setting.kind != Kind::Switch);
+    // The interval follows from the flush policy, and is refused with any other policy.
+    flags.retain(|(_, setting)| *setting != FLUSH_INTERVAL || before.flush() == FlushPolicy::Interval);
+    let mut alter = Typed::new("topic alter", &[name]);
+    for (flag, setting) in &flags {
+        alter = alter.flag(&format!("--{flag}"), exact(setting, before));
+    }
+    (!flags.is_empty()).then_some(alter)
 }
 
 #[cfg(test)]

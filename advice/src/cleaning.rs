@@ -1,21 +1,8 @@
 //! The cleaning of compacted topics, in words.
 
-use plimsoll_client::{Cleaning, CleaningWait, TopicConfig};
-use plimsoll_host::config::{ByteSize, Span};
-use plimsoll_proto::compaction::{self, CleaningSettings};
+use plimsoll_client::{Cleaning, CleaningWait};
+use plimsoll_host::config::ByteSize;
 use serde::Serialize;
-
-/// Each setting as the name of its flag and its value.
-pub fn flags(config: &TopicConfig) -> [(&'static str, String); 5] {
-    let settings = CleaningSettings::of(config);
-    [
-        ("cleanup-policy", compaction::policy(config).name().to_owned()),
-        ("delete-retention", Span(settings.delete_retention).to_string()),
-        ("min-compaction-lag", Span(settings.min_lag).to_string()),
-        ("max-compaction-lag", settings.max_lag.map_or("forever".to_owned(), |lag| Span(lag).to_string())),
-        ("min-cleanable-dirty-ratio", settings.dirty_ratio().to_string()),
-    ]
-}
 
 /// The state of cleaning in one log, in a document.
 #[derive(Serialize)]

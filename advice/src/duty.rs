@@ -2,7 +2,7 @@
 
 use plimsoll_client::{Client, MetadataImage, PartitionInfo, SpuDuty, SpuId, SpuInfo, SpuState};
 
-use crate::{PlanError, Told, words};
+use crate::{ChangeSummary, PlanError, words};
 
 /// The error for a node that does not exist.
 pub fn unknown(spu: u32) -> PlanError {
@@ -18,7 +18,7 @@ pub async fn set(
     duty: SpuDuty,
     force: bool,
     dry_run: bool,
-) -> Result<Told, PlanError> {
+) -> Result<ChangeSummary, PlanError> {
     let known = client.metadata().spus.get(&id).map(SpuInfo::duty).ok_or_else(|| unknown(id.0))?;
     let before = if dry_run { known } else { client.admin().set_spu_duty(id, duty, force).await? };
     let (would, done) = match duty {
@@ -38,12 +38,12 @@ pub async fn set(
         SpuDuty::Offline => Some("offline"),
     };
     let undo = back.map(|verb| format!("plimsoll spu {verb} {id}").into()).into_iter().collect();
-    Ok(Told { would: of(would), done: of(done), deletes: None, undo })
+    Ok(ChangeSummary { would: of(would), done: of(done), deletes: None, undo })
 }
 
 /// Tells how much room a drain of this node lacks. `None` if it lacks none, or if the controllers are too old to say.
 pub async fn missing_room(client: &Client, id: SpuId) -> Option<String> {
-    let summary = client.admin().plan_drain(id).await.ok()?.summary?;
+    let summary = client.admin().moves().plan_drain(id).await.ok()?.summary?;
     summary.shortfalls.iter().find(|it| it.missing_bytes > 0).map(crate::moves::shortfall)
 }
 

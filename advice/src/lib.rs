@@ -22,6 +22,7 @@ pub mod place;
 mod plan;
 pub mod reclaim;
 pub mod reset;
+pub mod settings;
 pub mod sizes;
 pub mod status;
 pub mod taken;
@@ -29,4 +30,4 @@ pub mod typed;
 pub mod volume;
 pub mod words;
 
-pub use plan::{PlanError, Told};
+pub use plan::{ChangeSummary, PlanError};

@@ -7,7 +7,7 @@ use plimsoll_host::config::ByteSize;
 use plimsoll_proto::v1::Shortfall;
 use serde::Serialize;
 
-use crate::{PlanError, Told, words};
+use crate::{ChangeSummary, PlanError, words};
 
 /// The moves that run or are planned.
 #[derive(Debug, Serialize)]
@@ -135,10 +135,10 @@ pub fn shortfall(shortfall: &Shortfall) -> String {
 }
 
 /// Pauses or resumes the moves that the controllers begin by themselves.
-pub async fn pause(client: &Client, is_paused: bool, dry_run: bool) -> Result<Told, PlanError> {
+pub async fn pause(client: &Client, is_paused: bool, dry_run: bool) -> Result<ChangeSummary, PlanError> {
     let was_paused = match dry_run {
-        true => client.admin().list_moves().await?.summary.is_some_and(|summary| summary.is_paused),
-        false => client.admin().pause_moves(is_paused).await?,
+        true => client.admin().moves().list().await?.summary.is_some_and(|summary| summary.is_paused),
+        false => client.admin().moves().pause(is_paused).await?,
     };
     let (would, done, back) =
         if is_paused { ("pause", "paused", "resume") } else { ("resume", "resumed", "pause") };
@@ -150,5 +150,5 @@ pub async fn pause(client: &Client, is_paused: bool, dry_run: bool) -> Result<To
     };
     let of = |verb: &str| format!("{verb} the automatic moves of replicas{rest}");
     let undo = (was_paused != is_paused).then(|| format!("plimsoll partition {back}-moves").into());
-    Ok(Told { would: of(would), done: of(done), deletes: None, undo: undo.into_iter().collect() })
+    Ok(ChangeSummary { would: of(would), done: of(done), deletes: None, undo: undo.into_iter().collect() })
 }

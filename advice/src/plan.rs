@@ -6,7 +6,7 @@ use crate::typed::Typed;
 
 /// A change in words.
 #[derive(Debug)]
-pub struct Told {
+pub struct ChangeSummary {
     /// For a dry run, such as "drain storage node 2".
     pub would: String,
     /// For afterwards, such as "draining storage node 2".

@@ -9,7 +9,7 @@ use serde::Serialize;
 use crate::groups::name_of;
 use crate::place::Place;
 use crate::typed::Typed;
-use crate::{PlanError, Told};
+use crate::{ChangeSummary, PlanError};
 
 pub struct Wanted {
     pub group: String,
@@ -33,7 +33,7 @@ pub async fn reset(
     host: &Host,
     args: &Wanted,
     dry_run: bool,
-) -> Result<(Told, Vec<ResetTo>), PlanError> {
+) -> Result<(ChangeSummary, Vec<ResetTo>), PlanError> {
     let group = client.group(args.group.clone());
     // Refuse at once while the group is in use, even with `--dry-run`.
     let is_new = match group.describe().await {
@@ -66,7 +66,7 @@ pub async fn reset(
     let undo =
         if is_new { vec![Typed::new("group delete", &[&args.group])] } else { undo(&args.group, &changes) };
     let would = format!("reset {what}");
-    Ok((Told { done: would.clone(), would, deletes: None, undo }, changes))
+    Ok((ChangeSummary { done: would.clone(), would, deletes: None, undo }, changes))
 }
 
 fn text(group: &str, changes: &[ResetTo], is_new: bool) -> String {

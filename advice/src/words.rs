@@ -1,7 +1,8 @@
 //! Names of states, the same in tables and in JSON.
 
-use plimsoll_client::{DiskCause, DiskLevel, OnPressure, TopicConfig, VolumeState};
+use plimsoll_client::{DiskCause, DiskLevel, OnPressure, VolumeState};
 use plimsoll_host::config::Span;
+use plimsoll_proto::settings::table::ON_PRESSURE;
 use plimsoll_proto::v1::{SpuDuty, SpuState};
 
 pub fn level(level: DiskLevel) -> &'static str {
@@ -81,18 +82,9 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Value of `--timestamps` for a topic.
-pub fn timestamps_name(config: &TopicConfig) -> &'static str {
-    if config.log_append_time { "append" } else { "create" }
-}
-
 /// Name of the value on the command line.
 pub fn pressure_name(pressure: OnPressure) -> &'static str {
-    match pressure {
-        OnPressure::Refuse | OnPressure::Unspecified => "refuse",
-        OnPressure::Trim => "trim",
-        OnPressure::TrimPastGroups => "trim-past-groups",
-    }
+    ON_PRESSURE.name_of(pressure as u64).unwrap_or_default()
 }
 
 pub fn milliseconds(span: Span) -> u64 {

@@ -1,7 +1,7 @@
 //! Output of commands that change something: `--dry-run`, and the command that undoes the change.
 
 use clap::{ArgMatches, Command, FromArgMatches};
-use plimsoll_advice::Told;
+use plimsoll_advice::ChangeSummary;
 use serde::Serialize;
 
 use crate::connect;
@@ -115,7 +115,7 @@ impl<T: Serialize> Change<T> {
     }
 
     /// A change in the words that the console has, too.
-    pub(crate) fn told(args: ChangeArgs, told: Told, detail: T) -> Self {
+    pub(crate) fn told(args: ChangeArgs, told: ChangeSummary, detail: T) -> Self {
         Self::with(args, told.would, told.done, detail).deletes(told.deletes).undo_all(told.undo)
     }
 

@@ -66,7 +66,7 @@ enum Command {
     Cluster(cluster::ClusterCommand),
     /// Creates, lists, describes and deletes topics
     #[command(subcommand)]
-    Topic(topic::TopicCommand),
+    Topic(Box<topic::TopicCommand>),
     /// Lists partitions, moves them and elects their leaders
     #[command(subcommand)]
     Partition(partition::PartitionCommand),
@@ -201,7 +201,7 @@ async fn once(command: Command, host: &Host) -> Outcome {
         Command::Spu(command) => spu::run(command, host).await,
         Command::Standalone(args) => server::run_standalone(args, host).await,
         Command::Cluster(command) => cluster::run(command, host).await,
-        Command::Topic(command) => topic::run(command, host).await,
+        Command::Topic(command) => topic::run(*command, host).await,
         Command::Group(command) => group::run(command, host).await,
         Command::Transaction(command) => commands::transaction::run(command, host).await,
         Command::Partition(command) => partition::run(command, host).await,
@@ -292,7 +292,7 @@ mod tests {
     }
 
     /// Required arguments of each command, so that a test can add a single wrong value.
-    const NEEDED: [(&str, &[&str]); 58] = [
+    const NEEDED: [(&str, &[&str]); 60] = [
         ("plimsoll topic create", &["t"]),
         ("plimsoll topic describe", &["t"]),
         ("plimsoll topic delete", &["t"]),
@@ -313,6 +313,8 @@ mod tests {
         ("plimsoll transaction abort", &["id"]),
         ("plimsoll partition reassign", &["t/0", "--to=1"]),
         ("plimsoll partition elect", &["t/0"]),
+        ("plimsoll partition relocate", &["t/0", "--spu=1", "--volume=/a"]),
+        ("plimsoll partition release", &["t/0"]),
         ("plimsoll disk reclaim", &["--spu=1", "--target-free=1GiB"]),
         ("plimsoll disk borrow", &["--spu=1", "--bytes=1MiB"]),
         ("plimsoll disk drill", &["--spu=1"]),

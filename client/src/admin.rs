@@ -27,14 +27,14 @@ use crate::services::{AdminService, Attempt};
 /// Cancel safety: a dropped call may still take effect.
 ///
 /// ```
-/// use plimsoll_client::{Client, Reason, TopicConfig};
+/// use plimsoll_client::{Client, Reason, TopicSettings};
 ///
 /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/doc/cluster.rs"));
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// #     with_cluster(3, |cluster| example(cluster.client))
 /// # }
 /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
-/// let config = TopicConfig { partitions: 3, replicas: 3, min_in_sync: 2, ..Default::default() };
+/// let config = TopicSettings::new().partitions(3).replicas(3).min_in_sync(2).build();
 /// match client.admin().create_topic("delays", config).await {
 ///     Ok(id) => println!("created as {id}"),
 ///     Err(error) if error.reason() == Some(Reason::TopicExists) => println!("it is there already"),

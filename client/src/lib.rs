@@ -7,12 +7,12 @@
 //!
 //! ```no_run
 //! use futures::StreamExt;
-//! use plimsoll_client::{Client, Record, StartAt, TopicConfig};
+//! use plimsoll_client::{Client, Record, StartAt, TopicSettings};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! // All controllers are tried at once; any one that answers is enough.
 //! let client = Client::builder().controllers(["127.0.0.1:7001", "127.0.0.1:7002"]).build().await?;
-//! let config = TopicConfig { partitions: 3, replicas: 3, min_in_sync: 2, ..Default::default() };
+//! let config = TopicSettings::new().partitions(3).replicas(3).min_in_sync(2).build();
 //! client.admin().create_topic("flights", config).await?;
 //!
 //! // The defaults: acks of the whole in-sync set, and idempotence.
@@ -80,6 +80,7 @@ pub use error::{AdminError, ConnectError, ConsumeError, LastCause, ProduceError,
 pub use error::{ControllerAttempt, ControllerFailure};
 pub use group::{Group, GroupBuilder, GroupConsumer, GroupError, GroupEvent, GroupRecord};
 pub use health::{ClusterHealth, HealthWatch, VolumeHealth};
+pub use moves::Moves;
 pub use node::{Node, NodeError};
 pub use producer::{
     AckMeaning, Acks, Delivered, Delivery, OnFull, Producer, ProducerBuilder, ProducerEvent, ProducerSink,
@@ -127,6 +128,6 @@ pub use words::quotas::Quota;
 pub use words::topics::{
     AddReplicasResponse, AlterTopicRequest, CleanupPolicy, ElectLeaderResponse, ElectionCandidate,
     FlushPolicy, ListOffsetsResponse, MoveCause, OnPressure, PartitionInfo, PartitionMove, Reassignment,
-    ReplicaAssignment, TopicConfig, TopicInfo,
+    ReplicaAssignment, TopicConfig, TopicInfo, TopicSettings,
 };
 pub use words::transactions::{TransactionInfo, TransactionState};

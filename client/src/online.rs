@@ -4,6 +4,7 @@ use std::future::pending;
 use std::time::Duration;
 
 use plimsoll_host::Clock;
+#[cfg(feature = "testkit")]
 use plimsoll_host::process::{NotOnline, Servers};
 use plimsoll_proto::v1::SpuState;
 
@@ -12,6 +13,7 @@ use crate::client::{Client, ClientBuilder};
 /// Pause between two looks at the servers.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
 
+#[cfg(feature = "testkit")]
 impl ClientBuilder {
     /// Sets the addresses and the certificates of a test cluster.
     #[doc(hidden)]
@@ -34,7 +36,9 @@ impl ClientBuilder {
         let client = settings.build_online(spus, limit, || servers.check_alive()).await?;
         client.ok_or_else(|| NotOnline::TimedOut(servers.last_lines(20)))
     }
+}
 
+impl ClientBuilder {
     /// Connects, and waits until the controllers have a leader and `spus` storage nodes are online. Returns `None`
     /// after `limit`. Meanwhile it calls `look` again and again, and stops at its first error.
     ///

@@ -137,3 +137,24 @@ fn the_guide_begins_with_a_whole_program_that_is_run() {
     let program = program.split_once("\nuse ").map(|(_, rest)| format!("use {rest}")).expect("a program");
     assert!(guide.contains(&format!("```rust\n{program}```\n")), "docs/client.md has another first program");
 }
+
+/// Programs may match these enums without an arm for others. A new error must be a `Reason`, which they can't match like that.
+#[test]
+fn the_errors_of_the_sdk_get_no_new_variants() {
+    let sources = sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    for (name, released) in [
+        ("AdminError", 4),
+        ("ConnectError", 2),
+        ("ConsumeError", 6),
+        ("ControllerFailure", 8),
+        ("GroupError", 5),
+        ("LastCause", 6),
+        ("NodeError", 3),
+        ("ProduceErrorKind", 9),
+    ] {
+        let begin = format!("pub enum {name} {{\n");
+        let body = sources.iter().find_map(|(_, source)| source.split_once(&begin)?.1.split("\n}").next());
+        let lines = body.expect(name).lines().filter_map(|line| line.strip_prefix("    "));
+        assert_eq!(lines.filter(|line| line.starts_with(char::is_uppercase)).count(), released, "{name}");
+    }
+}

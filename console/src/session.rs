@@ -107,7 +107,7 @@ impl Session {
     pub(crate) async fn moves(&self) -> Arc<Answer<MovePlan>> {
         let client = self.client.clone();
         let ask = async move {
-            client.admin().list_moves().await.map(|listed| MovePlan::of(&client.metadata(), listed))
+            client.admin().moves().list().await.map(|listed| MovePlan::of(&client.metadata(), listed))
         };
         self.moves.get("", |_| in_time(self.host.clone(), ask)).await
     }

@@ -6,17 +6,33 @@
 //!
 //! Start at [`Host`]. A real process uses [`Host::real`]. A simulation builds the parts itself, so that a
 //! whole cluster runs in one thread and the same seed gives the same run.
+//!
+//! Without the feature `server`, only what the SDK needs is built.
+
+#![cfg_attr(
+    not(feature = "server"),
+    allow(
+        dead_code,
+        unused_imports,
+        unreachable_pub,
+        reason = "modules that the SDK shares have parts that only servers call"
+    )
+)]
 
 pub mod clock;
 pub mod config;
+#[cfg(feature = "server")]
 pub mod gate;
 pub mod log_budget;
+#[cfg(feature = "server")]
 pub mod logging;
 pub mod memory;
+#[cfg(feature = "server")]
 pub mod metrics;
 pub mod net;
 mod open_files;
 mod percentile;
+#[cfg(feature = "server")]
 pub mod process;
 pub mod random;
 pub mod retry;
@@ -25,12 +41,12 @@ pub mod text;
 pub mod tls;
 
 pub use clock::{Clock, Elapsed, WallSteps};
+#[cfg(feature = "server")]
 pub use gate::{AccessNow, Gate, GateLayer, Permit};
 pub use memory::Memory;
-pub use net::{
-    BindError, Certificate, ChannelOptions, Health, HttpUrl, Listener, Network, Peer, PostError, Probe,
-    STREAMS_PER_CHANNEL_MAX, ServerOptions, server, with_reflection,
-};
+pub use net::{BindError, Certificate, ChannelOptions, Network, Peer, Probe, STREAMS_PER_CHANNEL_MAX};
+#[cfg(feature = "server")]
+pub use net::{Health, HttpUrl, Listener, PostError, ServerOptions, server, with_reflection};
 pub use open_files::OpenFiles;
 pub use percentile::percentile;
 pub use random::Random;

@@ -2,14 +2,20 @@
 
 use std::time::Duration;
 
-use crate::topic::{ConfigError, KEPT_FOR_EVER_MS, KafkaSettings, keeps_everything};
-use crate::v1::{AlterTopicRequest, CleaningWait, CleanupPolicy, OnPressure, TopicConfig};
+use crate::settings::{TopicSetting, table};
+use crate::topic::{ConfigError, KEPT_FOR_EVER_MS, keeps_everything};
+use crate::v1::{CleaningWait, CleanupPolicy, OnPressure, TopicConfig};
 
 /// `delete_retention_ms` of a topic that gives none.
 pub const DELETE_RETENTION_MS_DEFAULT: u64 = 24 * 3_600_000;
 /// `min_cleanable_dirty_ppm` of a topic that gives none.
 pub const DIRTY_PPM_DEFAULT: u32 = 500_000;
-const MILLION: u32 = 1_000_000;
+/// A share of 1, in millionths.
+pub const MILLION: u32 = 1_000_000;
+
+/// The settings by which retention deletes records.
+pub const LIMITS: [&TopicSetting; 3] =
+    [table::RETENTION, table::RETENTION_BYTES, table::RETENTION_TOPIC_BYTES];
 
 impl CleanupPolicy {
     /// The policy as Kafka writes it.
@@ -61,6 +67,11 @@ pub fn policy(config: &TopicConfig) -> CleanupPolicy {
     }
 }
 
+/// The configuration with the [`policy`] that users see.
+pub fn as_users_see(config: &TopicConfig) -> TopicConfig {
+    TopicConfig { cleanup_policy: policy(config).into(), ..*config }
+}
+
 /// True if the logs of the topic are cleaned.
 pub fn is_cleaned(config: &TopicConfig) -> bool {
     config.cleanup_policy() != CleanupPolicy::Delete
@@ -109,62 +120,25 @@ pub fn parse_ratio(text: &str) -> Option<u32> {
     format!("{:.0}", ratio.abs() * f64::from(MILLION)).parse().ok()
 }
 
-/// The request that gives a topic the four settings as Kafka clients gave them. It leaves out those that they did not give.
-pub fn from_kafka(settings: &KafkaSettings) -> AlterTopicRequest {
-    let time = |name| settings.get(name).and_then(|text| text.parse::<u64>().ok());
-    let never = i64::MAX.unsigned_abs();
-    AlterTopicRequest {
-        delete_retention_ms: time("delete.retention.ms"),
-        min_compaction_lag_ms: time("min.compaction.lag.ms"),
-        max_compaction_lag_ms: time("max.compaction.lag.ms").map(|ms| if ms == never { 0 } else { ms }),
-        min_cleanable_dirty_ppm: settings.get("min.cleanable.dirty.ratio").and_then(|text| parse_ratio(text)),
-        ..AlterTopicRequest::default()
+/// Sets the policy, and ends the settings that contradict it.
+pub(crate) fn set_policy(config: &mut TopicConfig, policy: i32) {
+    config.cleanup_policy = policy;
+    config.needs_keys = is_cleaned(config);
+    if is_cleaned(config) && config.on_pressure() != OnPressure::Unspecified {
+        config.set_on_pressure(OnPressure::Refuse);
     }
-}
-
-/// The configuration without a policy that compacts and without settings for it, as lower feature levels know it.
-pub fn without(config: TopicConfig) -> TopicConfig {
-    TopicConfig {
-        cleanup_policy: CleanupPolicy::Delete.into(),
-        delete_retention_ms: None,
-        min_compaction_lag_ms: 0,
-        max_compaction_lag_ms: 0,
-        min_cleanable_dirty_ppm: None,
-        ..config
+    if config.cleanup_policy() == CleanupPolicy::Compact {
+        remove_limits(config);
+    } else if config.min_retention_ms == KEPT_FOR_EVER_MS {
+        config.min_retention_ms = 0;
     }
-}
-
-/// Applies the policy and the four settings of a request. A new policy ends the settings that contradict it.
-pub(crate) fn apply(config: &mut TopicConfig, request: &AlterTopicRequest) {
-    if let Some(wanted) = request.cleanup_policy {
-        config.cleanup_policy = wanted;
-        config.needs_keys = is_cleaned(config);
-        if is_cleaned(config) && config.on_pressure() != OnPressure::Unspecified {
-            config.set_on_pressure(OnPressure::Refuse);
-        }
-        if config.cleanup_policy() == CleanupPolicy::Compact {
-            (config.retention_ms, config.retention_bytes, config.retention_topic_bytes) = (0, 0, 0);
-        } else if config.min_retention_ms == KEPT_FOR_EVER_MS {
-            config.min_retention_ms = 0;
-        }
-    }
-    if let Some(ms) = request.delete_retention_ms {
-        config.delete_retention_ms = (ms != DELETE_RETENTION_MS_DEFAULT).then_some(ms);
-    }
-    if let Some(ppm) = request.min_cleanable_dirty_ppm {
-        config.min_cleanable_dirty_ppm = (ppm != DIRTY_PPM_DEFAULT).then_some(ppm);
-    }
-    config.min_compaction_lag_ms = request.min_compaction_lag_ms.unwrap_or(config.min_compaction_lag_ms);
-    config.max_compaction_lag_ms = request.max_compaction_lag_ms.unwrap_or(config.max_compaction_lag_ms);
 }
 
 /// Checks the policy and its settings against the rest of a configuration.
 pub(crate) fn check(config: &TopicConfig) -> Result<(), ConfigError> {
     let policy = CleanupPolicy::try_from(config.cleanup_policy).map_err(|_| ConfigError::UnknownPolicy)?;
     let settings = CleaningSettings::of(config);
-    if settings.dirty_ppm > MILLION {
-        Err(ConfigError::DirtyRatio)
-    } else if settings.max_lag.is_some_and(|max| max < settings.min_lag) {
+    if settings.max_lag.is_some_and(|max| max < settings.min_lag) {
         Err(ConfigError::CompactionLag)
     } else if policy == CleanupPolicy::Compact && has_limits(config) {
         Err(ConfigError::CompactWithLimit)
@@ -186,7 +160,12 @@ pub(crate) fn check_change(before: &TopicConfig, after: &TopicConfig) -> Result<
 
 /// True if retention deletes records by age or size.
 pub(crate) fn has_limits(config: &TopicConfig) -> bool {
-    [config.retention_ms, config.retention_bytes, config.retention_topic_bytes] != [0; 3]
+    LIMITS.iter().any(|limit| limit.own_value(config).is_some())
+}
+
+/// Removes the limits of age and size.
+pub fn remove_limits(config: &mut TopicConfig) {
+    LIMITS.iter().for_each(|limit| limit.clear(config));
 }
 
 #[cfg(test)]
@@ -195,6 +174,7 @@ mod tests {
 
     use super::*;
     use crate::topic::{altered, with_defaults};
+    use crate::v1::AlterTopicRequest;
 
     fn topic(config: TopicConfig) -> TopicConfig {
         with_defaults(config, 3).expect("a valid topic")
@@ -255,7 +235,10 @@ mod tests {
         let plain = TopicConfig::default();
         for (config, error) in [
             (TopicConfig { cleanup_policy: 9, ..plain }, ConfigError::UnknownPolicy),
-            (TopicConfig { min_cleanable_dirty_ppm: Some(MILLION + 1), ..plain }, ConfigError::DirtyRatio),
+            (
+                TopicConfig { min_cleanable_dirty_ppm: Some(MILLION + 1), ..plain },
+                ConfigError::OutOfRange(table::MIN_CLEANABLE_DIRTY_RATIO),
+            ),
             (
                 TopicConfig { min_compaction_lag_ms: 2, max_compaction_lag_ms: 1, ..plain },
                 ConfigError::CompactionLag,

@@ -55,14 +55,6 @@ impl FeatureLevel {
         Err(Box::new(ErrorDetail::not_written(Reason::FeatureDisabled, text)))
     }
 
-    /// Checks that a topic may get this limit for all its partitions together. Every level allows 0, which is no limit.
-    ///
-    /// # Errors
-    /// As [`FeatureLevel::require`].
-    pub fn allow_topic_limit(self, bytes: u64) -> Result<(), Box<ErrorDetail>> {
-        if bytes == 0 { Ok(()) } else { self.require(Feature::TopicSizeLimit) }
-    }
-
     /// Checks that a topic may have this many partitions. Controllers of lower levels ignore an entry with more than 4,096.
     ///
     /// # Errors
@@ -76,16 +68,10 @@ impl FeatureLevel {
     /// # Errors
     /// As [`FeatureLevel::require`].
     pub fn allow_config(self, config: &TopicConfig) -> Result<(), Box<ErrorDetail>> {
-        self.allow_topic_limit(config.retention_topic_bytes)?;
         self.allow_partitions(config.partitions)?;
-        if *config != crate::compaction::without(*config) {
-            self.require(Feature::Compaction)?;
-        }
-        if config.remote_storage {
-            self.require(Feature::ObjectStore)?;
-        }
-        let limits = config.timestamp_before_ms_max > 0 || config.timestamp_after_ms_max > 0;
-        if config.log_append_time || limits { self.require(Feature::TimestampRules) } else { Ok(()) }
+        let given = crate::settings::ALL.iter().filter(|setting| setting.own_value(config).is_some());
+        let newest = given.filter_map(|setting| setting.feature).max_by_key(|feature| feature.level());
+        newest.map_or(Ok(()), |feature| self.require(feature))
     }
 
     /// Checks that a new topic of a user may have this name. Servers of lower levels take such a name for damage, or for that

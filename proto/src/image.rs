@@ -241,14 +241,19 @@ fn spu_in_0_1(spu: &v1::SpuInfo) -> Cow<'_, v1::SpuInfo> {
 /// The topic without the fields that version 0.1 does not know.
 fn topic_in_0_1(topic: &v1::TopicInfo) -> Cow<'_, v1::TopicInfo> {
     let config = topic.config.map(|config| v1::TopicConfig {
-        segment_ms: 0,
-        fail_when_full: false,
-        needs_keys: false,
-        retention_topic_bytes: 0,
-        log_append_time: false,
-        timestamp_before_ms_max: 0,
-        timestamp_after_ms_max: 0,
-        ..crate::compaction::without(crate::remote::without(config))
+        partitions: config.partitions,
+        replicas: config.replicas,
+        min_in_sync: config.min_in_sync,
+        retention_ms: config.retention_ms,
+        retention_bytes: config.retention_bytes,
+        segment_bytes: config.segment_bytes,
+        flush: config.flush,
+        flush_interval_ms: config.flush_interval_ms,
+        on_pressure: config.on_pressure,
+        min_retention_ms: config.min_retention_ms,
+        batch_bytes_max: config.batch_bytes_max,
+        offsets_area_bytes: config.offsets_area_bytes,
+        ..v1::TopicConfig::default()
     });
     let are_known = topic.partitions.iter().all(|it| it.former.is_empty() && it.remote.is_none());
     if config == topic.config && topic.kafka_settings.is_empty() && are_known {

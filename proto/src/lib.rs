@@ -20,11 +20,14 @@ pub mod image;
 pub mod invalid;
 pub mod listeners;
 pub mod methods;
+#[cfg(feature = "server")]
 mod moves;
 pub mod parts;
 pub mod quota;
 pub mod reasons;
 pub mod remote;
+mod requests;
+pub mod settings;
 pub mod share;
 pub mod status;
 pub mod steady;
@@ -44,8 +47,12 @@ pub mod transaction;
     reason = "generated; the .proto files are the documentation"
 )]
 pub mod v1 {
+    #[cfg(feature = "server")]
     tonic::include_proto!("plimsoll.v1");
+    #[cfg(not(feature = "server"))]
+    include!("generated/sdk.rs");
 
     /// Descriptors for server reflection.
+    #[cfg(feature = "server")]
     pub const FILE_DESCRIPTOR_SET: &[u8] = tonic::include_file_descriptor_set!("plimsoll_descriptor");
 }

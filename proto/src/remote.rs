@@ -1,9 +1,10 @@
 //! Topics whose old records move to an object store (`docs/rfcs/0041-object-store.md`).
 
+use crate::feature::Feature;
 use crate::ids::{Offset, PartitionId};
 use crate::image::MetadataImage;
 use crate::topic::ConfigError;
-use crate::v1::{AlterTopicRequest, ErrorDetail, ObjectStoreInfo, Reason, RemoteLog, TopicConfig};
+use crate::v1::{ErrorDetail, ObjectStoreInfo, Reason, RemoteLog, TopicConfig};
 
 /// Most changes of partitions in one request.
 pub const CHANGES_MAX: usize = 256;
@@ -62,21 +63,10 @@ pub fn allow(store: Option<&ObjectStoreInfo>, config: &TopicConfig) -> Result<()
     Err(Box::new(ErrorDetail::not_written(Reason::InvalidArgument, why)))
 }
 
-/// The configuration as lower feature levels know it.
-pub fn without(config: TopicConfig) -> TopicConfig {
-    TopicConfig { remote_storage: false, local_retention_ms: 0, local_retention_bytes: 0, ..config }
-}
-
-pub(crate) fn apply(config: &mut TopicConfig, request: &AlterTopicRequest) {
-    config.remote_storage = request.remote_storage.unwrap_or(config.remote_storage);
-    config.local_retention_ms = request.local_retention_ms.unwrap_or(config.local_retention_ms);
-    config.local_retention_bytes = request.local_retention_bytes.unwrap_or(config.local_retention_bytes);
-}
-
 pub(crate) fn check(config: &TopicConfig) -> Result<(), ConfigError> {
     if config.remote_storage && (config.needs_keys || crate::compaction::is_cleaned(config)) {
         Err(ConfigError::CompactWithRemote)
-    } else if !config.remote_storage && *config != without(*config) {
+    } else if !config.remote_storage && *config != crate::settings::without(Feature::ObjectStore, *config) {
         Err(ConfigError::LocalWithoutRemote)
     } else {
         Ok(())
@@ -87,7 +77,7 @@ pub(crate) fn check(config: &TopicConfig) -> Result<(), ConfigError> {
 mod tests {
     use super::*;
     use crate::topic::{altered, with_defaults};
-    use crate::v1::CleanupPolicy;
+    use crate::v1::{AlterTopicRequest, CleanupPolicy};
 
     #[test]
     fn remote_storage_stays_on_and_excludes_compaction() {

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::settings::{self, TopicSetting};
 use crate::v1::{self, CleanupPolicy, FlushPolicy, OnPressure};
 use crate::{compaction, copies};
 
@@ -26,7 +27,7 @@ pub const BATCH_BYTES: std::ops::RangeInclusive<u32> = 1024..=16 * 1024 * 1024;
 pub const BATCH_BYTES_DEFAULT: u32 = 1024 * 1024;
 /// Pauses that a topic can have between two syncs.
 pub const FLUSH_INTERVAL_MS: std::ops::RangeInclusive<u64> = 1..=3_600_000;
-const FLUSH_INTERVAL_MS_DEFAULT: u64 = 1000;
+pub(crate) const FLUSH_INTERVAL_MS_DEFAULT: u64 = 1000;
 
 /// A topic's configuration breaks a rule. The caller must correct it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
@@ -40,13 +41,10 @@ pub enum ConfigError {
     /// `min_in_sync` is 0 or larger than the number of replicas.
     #[error("min_in_sync must be at least 1 and at most the number of replicas")]
     MinInSync,
-    /// `segment_bytes` is out of range.
-    #[error("segment_bytes must be 0 (the node's default) or 64KiB to 2GiB")]
-    SegmentBytes,
-    /// `batch_bytes_max` is out of range.
-    #[error("batch_bytes_max must be 0 (1MiB) or 1KiB to 16MiB")]
-    BatchBytes,
-    /// `flush_interval_ms` is out of range.
+    /// The value of this setting is out of range.
+    #[error("{} must be {}", .0.field, .0.range.as_ref().map_or("in its range", |(_, words)| words))]
+    OutOfRange(&'static TopicSetting),
+    /// `flush_interval_ms` does not fit `flush`.
     #[error("flush_interval_ms must be 1 to 3600000 with flush = interval, and 0 otherwise")]
     FlushInterval,
     /// The largest batch does not fit into a segment.
@@ -67,9 +65,6 @@ pub enum ConfigError {
     /// The two lags of compaction contradict each other.
     #[error("the minimum compaction lag must not exceed the maximum compaction lag")]
     CompactionLag,
-    /// `min_cleanable_dirty_ppm` is out of range.
-    #[error("min_cleanable_dirty_ppm must be 0 to 1000000")]
-    DirtyRatio,
     /// The topic is compacted and has `remote_storage`.
     #[error("a compacted topic stays on the disks, so it can't have remote storage")]
     CompactWithRemote,
@@ -124,12 +119,14 @@ pub fn check(config: &v1::TopicConfig) -> Result<(), ConfigError> {
     rule((1..=PARTITIONS_MAX).contains(&config.partitions), ConfigError::Partitions)?;
     rule((1..=REPLICAS_MAX).contains(&config.replicas), ConfigError::Replicas)?;
     rule((1..=config.replicas).contains(&config.min_in_sync), ConfigError::MinInSync)?;
+    for setting in settings::ALL {
+        rule(setting.is_in_range(config), ConfigError::OutOfRange(setting))?;
+    }
+    rule(config.batch_bytes_max > 0, ConfigError::OutOfRange(settings::table::BATCH_BYTES_MAX))?;
     let segment = config.segment_bytes;
-    rule(segment == 0 || SEGMENT_BYTES.contains(&segment), ConfigError::SegmentBytes)?;
-    rule(BATCH_BYTES.contains(&config.batch_bytes_max), ConfigError::BatchBytes)?;
     rule(segment == 0 || u64::from(config.batch_bytes_max) <= segment, ConfigError::BatchExceedsSegment)?;
     let interval = match config.flush() {
-        FlushPolicy::Interval => FLUSH_INTERVAL_MS.contains(&config.flush_interval_ms),
+        FlushPolicy::Interval => config.flush_interval_ms > 0,
         FlushPolicy::Os | FlushPolicy::Ack => config.flush_interval_ms == 0,
         FlushPolicy::Unspecified => return Err(ConfigError::UnknownPolicy),
     };
@@ -158,27 +155,17 @@ pub fn altered(
 /// As [`altered`], but neither fills in defaults nor checks the result.
 pub fn with_request(config: &v1::TopicConfig, request: &v1::AlterTopicRequest) -> v1::TopicConfig {
     let mut next = *config;
-    compaction::apply(&mut next, request);
-    crate::remote::apply(&mut next, request);
+    if let Some(policy) = request.cleanup_policy {
+        compaction::set_policy(&mut next, policy);
+    }
     if request.flush.is_some() && request.flush() != FlushPolicy::Interval {
         next.flush_interval_ms = 0;
     }
-    next.flush = request.flush.unwrap_or(next.flush);
-    next.on_pressure = request.on_pressure.unwrap_or(next.on_pressure);
-    next.min_in_sync = request.min_in_sync.unwrap_or(next.min_in_sync);
-    next.retention_ms = request.retention_ms.unwrap_or(next.retention_ms);
-    next.retention_bytes = request.retention_bytes.unwrap_or(next.retention_bytes);
-    next.retention_topic_bytes = request.retention_topic_bytes.unwrap_or(next.retention_topic_bytes);
-    next.segment_bytes = request.segment_bytes.unwrap_or(next.segment_bytes);
-    next.flush_interval_ms = request.flush_interval_ms.unwrap_or(next.flush_interval_ms);
-    next.min_retention_ms = request.min_retention_ms.unwrap_or(next.min_retention_ms);
-    next.batch_bytes_max = request.batch_bytes_max.unwrap_or(next.batch_bytes_max);
-    next.segment_ms = request.segment_ms.unwrap_or(next.segment_ms);
-    next.fail_when_full = request.fail_when_full.unwrap_or(next.fail_when_full);
-    next.needs_keys = request.needs_keys.unwrap_or(next.needs_keys);
-    next.log_append_time = request.log_append_time.unwrap_or(next.log_append_time);
-    next.timestamp_before_ms_max = request.timestamp_before_ms_max.unwrap_or(next.timestamp_before_ms_max);
-    next.timestamp_after_ms_max = request.timestamp_after_ms_max.unwrap_or(next.timestamp_after_ms_max);
+    for setting in settings::ALL {
+        if let Some(value) = setting.requested(request) {
+            setting.set(&mut next, value);
+        }
+    }
     next
 }
 

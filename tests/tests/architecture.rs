@@ -99,7 +99,6 @@ const LAYERS: &[(&str, &[&str])] = &[
         "spu/src/runtime/worker",
         &[
             "state",
-            "doubts",
             "records",
             "repair",
             "replication",
@@ -208,6 +207,16 @@ fn the_binary_cannot_reach_anything_in_memory() {
     }
     let memory: Vec<_> = ours.iter().filter(|line| line.contains("memory-")).collect();
     assert!(memory.is_empty(), "{memory:?}");
+}
+
+#[test]
+fn the_sdk_needs_no_part_of_the_servers() {
+    let arguments = "tree -p plimsoll-client -e normal,build -f {p}:{f} --prefix none --offline";
+    let tree = cargo(&arguments.split(' ').collect::<Vec<_>>());
+    assert!(tree.lines().any(|line| line.starts_with("tokio ") && line.contains("net")), "{tree}");
+    for part in ["prost-build ", "axum ", "toml ", "tracing-subscriber ", "prometheus-client ", "test-util"] {
+        assert!(!tree.contains(part), "the SDK needs {part}");
+    }
 }
 
 #[test]

@@ -3,9 +3,9 @@
 use plimsoll_client::Enforcement;
 
 use super::codes::Code;
-use super::evaluate::{Found, Member, Picture};
+use super::evaluate::{Findings, Member, Picture};
 
-pub(super) fn look(picture: &Picture<'_>, found: &mut Found) {
+pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
     if picture.status.enforcement() == Enforcement::Audit {
         let detail = "in the audit mode, so permissions protect nothing".to_owned();
         found.add(

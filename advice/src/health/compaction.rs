@@ -6,12 +6,12 @@ use plimsoll_proto::compaction::{awaits_policy, policy};
 use plimsoll_proto::feature::{Feature, FeatureLevel};
 
 use super::codes::Code;
-use super::evaluate::{Found, Member, Picture};
+use super::evaluate::{Findings, Member, Picture};
 use crate::cleaning::prospect;
 use crate::words;
 
 /// Adds the topics from a lower feature level whose cleaning nobody has started.
-pub(super) fn not_started(picture: &Picture<'_>, found: &mut Found) {
+pub(super) fn not_started(picture: &Picture<'_>, found: &mut Findings) {
     if !FeatureLevel::from_wire(picture.status.feature_level).has(Feature::Compaction) {
         return;
     }
@@ -29,7 +29,7 @@ pub(super) fn not_started(picture: &Picture<'_>, found: &mut Found) {
 }
 
 /// Adds the partitions that a volume leads and whose expired tombstones wait for another replica.
-pub(super) fn held(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found) {
+pub(super) fn held(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Findings) {
     for log in facts.cleaning.iter().flat_map(|cleaning| &cleaning.held) {
         let Some(name) = super::hidden::partition(picture, &log.topic_id, log.partition) else {
             continue;
@@ -46,7 +46,7 @@ pub(super) fn held(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found
 }
 
 /// Adds the replicas on a volume whose cleaning has stopped.
-pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Found) {
+pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Findings) {
     for log in facts.cleaning.iter().flat_map(|cleaning| &cleaning.stopped) {
         let Some(partition) = super::hidden::partition(picture, &log.topic_id, log.partition) else {
             continue;

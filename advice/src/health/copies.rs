@@ -6,7 +6,7 @@ use plimsoll_client::VolumeFacts;
 use plimsoll_proto::v1::{MendingStop, SpuState};
 
 use super::codes::Code;
-use super::evaluate::{Found, Member, Picture};
+use super::evaluate::{Findings, Member, Picture};
 use super::hidden::partition;
 use crate::volume::lacks;
 
@@ -23,7 +23,7 @@ fn more(spu: u32, facts: &VolumeFacts, more: u32, are: &str) -> Member {
 }
 
 /// Adds stopped replicas. They stay stopped until another node leads, or until they are moved or deleted.
-pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Found) {
+pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Findings) {
     for stopped in &facts.stopped_replicas {
         let Some(partition) = partition(picture, &stopped.topic_id, stopped.partition) else { continue };
         let why = if stopped.cut_to < stopped.high_watermark {
@@ -50,7 +50,7 @@ pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, foun
 
 /// Adds records that replicas have moved out of their logs. They stay until an operator removes them, even if their topic
 /// is deleted.
-pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Found) {
+pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Findings) {
     let mut unnamed = facts.records_set_aside;
     for kept in &facts.set_aside {
         let partition = partition(picture, &kept.topic_id, kept.partition);
@@ -71,7 +71,7 @@ pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, fo
 }
 
 /// Adds damaged replicas that other replicas repair, or can't repair at the moment.
-pub(super) fn damaged(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Found) {
+pub(super) fn damaged(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Findings) {
     let names = || vec![("SPU", spu.to_string())];
     for replica in facts.damaged_replicas.iter().filter(lacks).filter(|replica| !replica.lost) {
         let Some(partition) = partition(picture, &replica.topic_id, replica.partition) else { continue };
@@ -97,7 +97,7 @@ pub(super) fn damaged(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, foun
 }
 
 /// Adds records that no replica has. All replicas report them, but they count as one loss.
-pub(super) fn lost(picture: &Picture<'_>, found: &mut Found) {
+pub(super) fn lost(picture: &Picture<'_>, found: &mut Findings) {
     let live = picture.status.spus.iter().filter(|spu| {
         let info = spu.info.as_ref();
         info.is_some_and(|info| info.state() != SpuState::Offline)

@@ -69,9 +69,9 @@ const SOON_MS: u64 = 600_000;
 type Names = Vec<(&'static str, String)>;
 
 #[derive(Default)]
-pub(super) struct Found(BTreeMap<Code, Vec<(Member, Names)>>);
+pub(super) struct Findings(BTreeMap<Code, Vec<(Member, Names)>>);
 
-impl Found {
+impl Findings {
     /// Adds a member to the finding of this code. `names` replace the words in capitals of the next command.
     pub(super) fn add(&mut self, code: Code, member: Member, names: Names) {
         self.0.entry(code).or_default().push((member, names));
@@ -99,7 +99,7 @@ pub fn verdict(findings: &[Finding]) -> Verdict {
 
 /// Returns all findings, the worst first.
 pub(super) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
-    let mut found = Found::default();
+    let mut found = Findings::default();
     plaintext::look(picture, &mut found);
     super::audit::look(picture, &mut found);
     controllers(picture, &mut found);
@@ -159,7 +159,7 @@ fn finding(code: Code, members: Vec<(Member, Names)>) -> Finding {
     }
 }
 
-fn controllers(picture: &Picture<'_>, found: &mut Found) {
+fn controllers(picture: &Picture<'_>, found: &mut Findings) {
     let status = picture.status;
     let member = |name: String, detail: &str| Member { name, detail: detail.to_owned(), since_ms: None };
     if status.leader == 0 || status.no_quorum {
@@ -215,7 +215,7 @@ fn since(picture: &Picture<'_>, concerns: impl Fn(&ClusterEvent) -> bool) -> Opt
     picture.events.iter().rev().find(|event| concerns(event)).map(|event| event.time_ms)
 }
 
-fn node(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Found) {
+fn node(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Findings) {
     let info = spu.info.clone().unwrap_or_default();
     let id = info.spu_id;
     let member = |detail: String| Member {
@@ -284,7 +284,7 @@ fn volume(
     spu: &SpuStatus,
     known: &VolumeInfo,
     facts: Option<&VolumeFacts>,
-    found: &mut Found,
+    found: &mut Findings,
 ) {
     let id = spu.info.as_ref().map_or(0, |info| info.spu_id);
     let live = spu.info.as_ref().is_some_and(|info| info.state() != SpuState::Offline);
@@ -358,7 +358,7 @@ fn volume(
     }
 }
 
-fn partitions(picture: &Picture<'_>, found: &mut Found) {
+fn partitions(picture: &Picture<'_>, found: &mut Findings) {
     // One node may take thousands of partitions with it, so do not search all events for each.
     let changes = picture.events.iter();
     let changes =
@@ -399,7 +399,7 @@ fn partition_fault(partition: &PartitionInfo, min_in_sync: u32) -> Option<(Code,
     }
 }
 
-fn headroom(picture: &Picture<'_>, found: &mut Found) {
+fn headroom(picture: &Picture<'_>, found: &mut Findings) {
     let normal = |facts: &VolumeFacts| facts.level() == DiskLevel::Normal;
     if !picture.status.spus.iter().flat_map(|spu| &spu.volumes).all(normal) {
         // The findings of these volumes already report the lack of space.

@@ -4,10 +4,10 @@ use plimsoll_proto::copies::{default_replicas, fewest, members};
 use plimsoll_proto::group::OFFSETS_TOPIC;
 
 use super::codes::Code;
-use super::evaluate::{Found, Member, Picture};
+use super::evaluate::{Findings, Member, Picture};
 
 /// An ordinary topic may have few copies on purpose, so it is only a note. No user chose the number of the internal one.
-pub(super) fn look(picture: &Picture<'_>, found: &mut Found) {
+pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
     let default = default_replicas(members(picture.status.spus.iter().filter_map(|spu| spu.info.as_ref())));
     for topic in picture.topics.iter().filter(|topic| fewest(topic) < default) {
         let code = if topic.name == OFFSETS_TOPIC { Code::OffsetsFewCopies } else { Code::TopicFewCopies };

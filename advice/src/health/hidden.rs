@@ -3,7 +3,7 @@
 use plimsoll_proto::v1::{Enforcement, SpuState};
 
 use super::codes::Code;
-use super::evaluate::{Found, Member, Picture};
+use super::evaluate::{Findings, Member, Picture};
 use crate::words;
 
 /// True if permissions keep some topics from the user.
@@ -21,7 +21,7 @@ pub(super) fn partition(picture: &Picture<'_>, topic_id: &[u8], index: u32) -> O
 }
 
 /// Adds the partitions that the controllers count as faulty, beyond the visible ones.
-pub(super) fn look(picture: &Picture<'_>, found: &mut Found) {
+pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
     if !has_hidden(picture) {
         return;
     }

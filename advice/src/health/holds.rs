@@ -8,7 +8,7 @@ use plimsoll_host::config::ByteSize;
 use plimsoll_proto::v1::SpaceHold;
 
 use super::codes::Code;
-use super::evaluate::{Found, Member, Picture};
+use super::evaluate::{Findings, Member, Picture};
 use crate::holds::Held;
 use crate::words;
 
@@ -27,7 +27,7 @@ pub(super) fn obstacle(topics: &[TopicInfo], facts: &VolumeFacts) -> String {
 }
 
 /// Adds each topic that volumes refuse because it fills them.
-pub(super) fn runaways(picture: &Picture<'_>, found: &mut Found) {
+pub(super) fn runaways(picture: &Picture<'_>, found: &mut Findings) {
     let mut places = BTreeMap::<&Bytes, Vec<(u32, &VolumeFacts, u64)>>::new();
     for spu in &picture.status.spus {
         let Some(info) = spu.info.as_ref().filter(|info| info.state() != SpuState::Offline) else { continue };

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use plimsoll_client::{PartitionInfo, SpuDuty};
 
 use super::codes::Code;
-use super::evaluate::{Found, Member, Picture};
+use super::evaluate::{Findings, Member, Picture};
 use super::hidden::partition;
 use crate::moves::shortfall;
 
-pub(super) fn look(picture: &Picture<'_>, found: &mut Found) {
+pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
     let Some(moves) = &picture.status.moves else { return };
     for stalled in &moves.stalled {
         let Some(name) = partition(picture, &stalled.topic_id, stalled.partition) else { continue };
@@ -34,7 +34,7 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Found) {
 }
 
 /// Adds one member for each topic that has two replicas of a partition in one rack.
-pub(super) fn racks(picture: &Picture<'_>, found: &mut Found) {
+pub(super) fn racks(picture: &Picture<'_>, found: &mut Findings) {
     let nodes = || picture.status.spus.iter().filter_map(|spu| spu.info.as_ref());
     // A node without a rack shares it with no other.
     let rack_of: BTreeMap<u32, (&str, u32)> = nodes()
@@ -103,7 +103,7 @@ mod tests {
         }];
         let (picture, mut found) = (
             Picture { status: &status, topics: &topics, events: &[], encrypted: true, now_ms: 0 },
-            Found::default(),
+            Findings::default(),
         );
         look(&picture, &mut found);
         super::racks(&picture, &mut found);

@@ -3,9 +3,9 @@
 use plimsoll_client::{SpuState, SpuStatus};
 
 use super::codes::Code;
-use super::evaluate::{Found, Member};
+use super::evaluate::{Findings, Member};
 
-pub(super) fn look(spu: &SpuStatus, found: &mut Found) {
+pub(super) fn look(spu: &SpuStatus, found: &mut Findings) {
     let Some(info) = spu.info.as_ref().filter(|info| info.state() != SpuState::Offline) else { return };
     let reports = || spu.volumes.iter().filter_map(|facts| facts.remote.as_ref());
     let member = |detail: &str| Member {

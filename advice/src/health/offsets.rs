@@ -3,7 +3,7 @@
 use plimsoll_client::VolumeFacts;
 
 use super::codes::Code;
-use super::evaluate::{Found, Member};
+use super::evaluate::{Findings, Member};
 
 /// The alert `PlimsollOffsetsNearFull` has the same mark.
 const NEAR_FULL_PERCENT: u64 = 80;
@@ -13,7 +13,7 @@ const CROWDED_PERCENT: u64 = 50;
 
 /// Adds a volume on which the offsets are near the size to which their store can grow, or on which transactional ids
 /// take much of it.
-pub(super) fn look(spu: u32, facts: &VolumeFacts, found: &mut Found) {
+pub(super) fn look(spu: u32, facts: &VolumeFacts, found: &mut Findings) {
     let share = |bytes: u64| bytes.saturating_mul(100).checked_div(facts.offsets_limit_bytes).unwrap_or(0);
     let (all, ids) = (share(facts.offsets_bytes), share(facts.transactional_id_bytes));
     let member = |detail| Member { name: format!("spu {spu} {}", facts.path), detail, since_ms: None };

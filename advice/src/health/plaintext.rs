@@ -3,10 +3,10 @@
 use plimsoll_host::config::Address;
 
 use super::codes::Code;
-use super::evaluate::{Found, Member, Picture};
+use super::evaluate::{Findings, Member, Picture};
 
 /// Adds each server with an address beyond its own machine, if this command reached the cluster without TLS.
-pub(super) fn look(picture: &Picture<'_>, found: &mut Found) {
+pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
     if picture.encrypted {
         return;
     }

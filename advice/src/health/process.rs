@@ -4,14 +4,14 @@ use plimsoll_host::config::ByteSize;
 use plimsoll_proto::v1::{MemoryLevel, ProcessFacts};
 
 use super::codes::Code;
-use super::evaluate::{Found, Member};
+use super::evaluate::{Findings, Member};
 
 /// A server that has this share of its files open is short of them, in percent. The alert of Prometheus has the same
 /// limit.
 const FILES_PERCENT: u64 = 90;
 
 /// Adds the server `name` if it lacks something.
-pub(super) fn look(name: &str, process: Option<&ProcessFacts>, found: &mut Found) {
+pub(super) fn look(name: &str, process: Option<&ProcessFacts>, found: &mut Findings) {
     let Some(process) = process else { return };
     let mut add = |code, detail: String| {
         found.add(code, Member { name: name.to_owned(), detail, since_ms: None }, Vec::new());
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     fn told(process: &ProcessFacts) -> Vec<(&'static str, String)> {
-        let mut found = Found::default();
+        let mut found = Findings::default();
         look("spu 1", Some(process), &mut found);
         found.findings().into_iter().map(|finding| (finding.code, finding.summary)).collect()
     }

@@ -3,14 +3,14 @@
 use plimsoll_client::VolumeFacts;
 
 use super::codes::Code;
-use super::evaluate::{Found, Member, Picture};
+use super::evaluate::{Findings, Member, Picture};
 use crate::words;
 
 /// The longest time-out that Apache Kafka allows by default.
 const OLD_MS: u64 = 15 * 60_000;
 
 /// Adds the partitions that a volume leads, and in which a transaction has been open for some time.
-pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found) {
+pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Findings) {
     for open in &facts.open_transactions {
         let Some(name) = super::hidden::partition(picture, &open.topic_id, open.partition) else {
             continue;
@@ -32,7 +32,7 @@ pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Found
 }
 
 /// Adds the replicas on a volume that have lost markers for good.
-pub(super) fn undecided(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Found) {
+pub(super) fn undecided(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Findings) {
     for replica in facts.damaged_replicas.iter().filter(|it| it.lost && it.undecided_transactions > 0) {
         let Some(name) = super::hidden::partition(picture, &replica.topic_id, replica.partition) else {
             continue;

@@ -3,7 +3,7 @@
 use plimsoll_client::AlertReceiver;
 
 use super::codes::Code;
-use super::evaluate::{Finding, Found, Member};
+use super::evaluate::{Finding, Findings, Member};
 use crate::lags::Lag;
 use crate::words;
 
@@ -11,7 +11,7 @@ use crate::words;
 const LAG_MAX_MS: u64 = 15 * 60_000;
 
 pub(super) fn evaluate(lags: &[Lag], receivers: &[AlertReceiver]) -> Vec<Finding> {
-    let mut found = Found::default();
+    let mut found = Findings::default();
     for lag in lags.iter().filter(|lag| lag.lag_ms > LAG_MAX_MS) {
         let (behind, unread) = (words::span(lag.lag_ms), lag.unread_records);
         let detail = format!("{behind} behind in {}, {unread} records unread", lag.topic);

@@ -88,7 +88,7 @@ async fn added_room() -> Result<(f64, f64)> {
     futures::future::select_all(probes).await.0?;
     let seconds = clock.now().saturating_sub(began).as_secs_f64();
     let is_relief = |it: &plimsoll_client::MoveStatus| it.cause() == plimsoll_client::MoveCause::Relief;
-    while client.admin().list_moves().await?.moves.iter().any(is_relief) && clock.now() < began + LIMIT {
+    while client.admin().moves().list().await?.moves.iter().any(is_relief) && clock.now() < began + LIMIT {
         clock.sleep(Duration::from_millis(200)).await;
     }
     clock.sleep(Duration::from_secs(2)).await;

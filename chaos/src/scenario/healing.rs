@@ -108,7 +108,7 @@ async fn expect_healing(run: &mut Run, added: Duration) {
 /// Removes the other files, and waits until no replica moves.
 async fn end(run: &mut Run, fillers: Vec<Filler>) -> anyhow::Result<()> {
     fillers.into_iter().try_for_each(Filler::remove)?;
-    run.client.admin().pause_moves(true).await?;
+    run.client.admin().moves().pause(true).await?;
     let is_still = |run: &Run| {
         run.client
             .metadata()

@@ -28,7 +28,7 @@ pub(crate) struct PauseArgs {
 
 pub(crate) async fn show(args: MovesArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
-    let listed = client.admin().list_moves().await?;
+    let listed = client.admin().moves().list().await?;
     print(args.show, &MovePlan::of(&client.metadata(), listed), |plan| {
         let row = |it: &PlannedMove| {
             let (name, size) = (format!("{}/{}", it.topic, it.partition), ByteSize(it.bytes).to_string());

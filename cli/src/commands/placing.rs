@@ -52,7 +52,7 @@ pub(crate) async fn relocate(args: RelocateArgs, host: &Host) -> Outcome {
             format!("storage node {spu} has no volume {}, only {}", args.volume, paths.join(", ")),
         ));
     };
-    let moved = client.admin().relocate(topic.clone(), index, (spu, id), args.change.dry_run).await?;
+    let moved = client.admin().moves().relocate(topic.clone(), index, spu, id, args.change.dry_run).await?;
     let is_old = |volume: &&VolumeInfo| {
         moved.iter().flat_map(|it| &it.from).any(|it| it.spu_id == spu.0 && it.volume_id == volume.volume_id)
     };
@@ -74,7 +74,7 @@ pub(crate) async fn release(args: ReleaseArgs, host: &Host) -> Outcome {
     let (client, (topic, index)) = (args.connect.connect(host).await?, args.partition);
     let info = described(&client, &topic, index).await?;
     if !args.change.dry_run {
-        client.admin().release_partition(topic.clone(), index).await?;
+        client.admin().moves().release(topic.clone(), index).await?;
     }
     let what = match info.is_placed_by_hand {
         true => format!("{topic}/{index}, so that the controllers may move it"),

@@ -1,20 +1,21 @@
 //! `plimsoll topic alter` and `plimsoll topic add-partitions`.
 
 use clap::Args;
-use plimsoll_advice::alter::{Alteration, Altered, Kept, kept_size, kept_time};
-use plimsoll_client::{FlushPolicy, OnPressure, TopicConfig};
+use plimsoll_advice::alter::{Alteration, Altered};
+use plimsoll_client::TopicConfig;
 use plimsoll_host::Host;
-use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_proto::settings::table::{
+    MIN_RETENTION, ON_PRESSURE, RETENTION, RETENTION_BYTES, RETENTION_TOPIC_BYTES,
+};
 use plimsoll_proto::topic::with_request;
 use plimsoll_proto::v1::AlterTopicRequest;
 use serde::Serialize;
 
 use crate::change::{Change, ChangeArgs};
-use crate::commands::topic::cleanup::CleanupArgs;
-use crate::commands::topic::{self, Flush, Pressure, Timestamps, milliseconds};
+use crate::commands::topic;
+use crate::commands::topic::settings::{SettingArgs, help, parser};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
-use crate::given;
 use crate::known;
 use crate::limits;
 use crate::output::warn;
@@ -24,49 +25,8 @@ pub(crate) struct AlterArgs {
     /// Name of the topic; several get the same settings
     #[arg(value_name = "NAME", required = true)]
     names: Vec<String>,
-    /// Copies that must be in sync for acks=all
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
-    min_in_sync: Option<u32>,
-    /// Time for which records are kept, such as 7d, or forever
-    #[arg(long, value_parser = kept_time)]
-    retention: Option<Kept<Span>>,
-    /// Size that each partition keeps, such as 10GiB, or forever
-    #[arg(long, value_parser = kept_size)]
-    retention_bytes: Option<Kept<ByteSize>>,
-    /// Size that all partitions together keep, counting one copy, such as 200GiB, or forever
-    #[arg(long, value_parser = kept_size)]
-    retention_topic_bytes: Option<Kept<ByteSize>>,
-    /// Size of a segment, from the next one on; 0 for the node's default
-    #[arg(long)]
-    segment_bytes: Option<ByteSize>,
-    /// Largest batch
-    #[arg(long, value_parser = given::size)]
-    batch_bytes_max: Option<ByteSize>,
-    /// Time at which records are synced to the disk
-    #[arg(long, value_enum)]
-    flush: Option<Flush>,
-    /// Pause between two syncs, with --flush interval
-    #[arg(long, value_parser = given::time)]
-    flush_interval: Option<Span>,
-    /// Records that a filling disk may delete before they expire
-    #[arg(long, value_enum)]
-    on_pressure: Option<Pressure>,
-    /// Age below which a filling disk never deletes records, with --on-pressure trim; 0s for none
-    #[arg(long)]
-    min_retention: Option<Span>,
-    /// Time that new records have
-    #[arg(long, value_enum)]
-    timestamps: Option<Timestamps>,
-    /// Refuses records whose time is more than this before the leader's clock; forever for no limit
-    #[arg(long, value_parser = kept_time)]
-    timestamp_before_max: Option<Kept<Span>>,
-    /// Refuses records whose time is more than this after the leader's clock; forever for no limit
-    #[arg(long, value_parser = kept_time)]
-    timestamp_after_max: Option<Kept<Span>>,
     #[command(flatten)]
-    cleanup: CleanupArgs,
-    #[command(flatten)]
-    remote: topic::remote::RemoteArgs,
+    settings: SettingArgs<false>,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -79,21 +39,16 @@ pub(crate) struct RetentionArgs {
     /// The topic; several get the same settings
     #[arg(value_name = "TOPIC", required = true)]
     topics: Vec<String>,
-    /// Time for which records are kept, such as 7d, or forever
-    #[arg(long = "for", value_name = "TIME", value_parser = kept_time)]
-    retention: Option<Kept<Span>>,
-    /// Size that each partition keeps, such as 10GiB, or forever
-    #[arg(long, value_name = "SIZE", value_parser = kept_size)]
-    bytes: Option<Kept<ByteSize>>,
-    /// Size that all partitions together keep, counting one copy, such as 200GiB, or forever
-    #[arg(long, value_name = "SIZE", value_parser = kept_size)]
-    topic_bytes: Option<Kept<ByteSize>>,
-    /// Records that a filling disk may delete before they expire
-    #[arg(long, value_enum)]
-    on_pressure: Option<Pressure>,
-    /// Age below which a filling disk never deletes records, with --on-pressure trim; 0s for none
-    #[arg(long, value_name = "TIME")]
-    min: Option<Span>,
+    #[arg(long = "for", value_name = "TIME", value_parser = parser(RETENTION), help = help(RETENTION, false))]
+    retention: Option<u64>,
+    #[arg(long, value_name = "SIZE", value_parser = parser(RETENTION_BYTES), help = help(RETENTION_BYTES, false))]
+    bytes: Option<u64>,
+    #[arg(long, value_name = "SIZE", value_parser = parser(RETENTION_TOPIC_BYTES), help = help(RETENTION_TOPIC_BYTES, false))]
+    topic_bytes: Option<u64>,
+    #[arg(long, value_name = "CHOICE", value_parser = parser(ON_PRESSURE), help = help(ON_PRESSURE, false))]
+    on_pressure: Option<u64>,
+    #[arg(long, value_name = "TIME", value_parser = parser(MIN_RETENTION), help = help(MIN_RETENTION, false))]
+    min: Option<u64>,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -102,23 +57,21 @@ pub(crate) struct RetentionArgs {
 
 impl From<RetentionArgs> for AlterArgs {
     fn from(args: RetentionArgs) -> Self {
+        let mut request = AlterTopicRequest::default();
+        for (setting, value) in [
+            (RETENTION, args.retention),
+            (RETENTION_BYTES, args.bytes),
+            (RETENTION_TOPIC_BYTES, args.topic_bytes),
+            (ON_PRESSURE, args.on_pressure),
+            (MIN_RETENTION, args.min),
+        ] {
+            if let Some(value) = value {
+                setting.request(&mut request, value);
+            }
+        }
         Self {
             names: args.topics,
-            min_in_sync: None,
-            retention: args.retention,
-            retention_bytes: args.bytes,
-            retention_topic_bytes: args.topic_bytes,
-            segment_bytes: None,
-            batch_bytes_max: None,
-            flush: None,
-            flush_interval: None,
-            on_pressure: args.on_pressure,
-            min_retention: args.min,
-            timestamps: None,
-            timestamp_before_max: None,
-            timestamp_after_max: None,
-            cleanup: CleanupArgs::default(),
-            remote: Default::default(),
+            settings: SettingArgs(request),
             connect: args.connect,
             change: args.change,
         }
@@ -127,7 +80,7 @@ impl From<RetentionArgs> for AlterArgs {
 
 pub(crate) async fn retention(args: RetentionArgs, host: &Host) -> Outcome {
     let args = AlterArgs::from(args);
-    if request(&args)? == AlterTopicRequest::default() {
+    if args.settings.0 == AlterTopicRequest::default() {
         let why = "no change is given; see `plimsoll retention set --help`";
         return Err(Failure::new(Code::Usage, why));
     }
@@ -152,7 +105,7 @@ struct Many {
 }
 
 pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
-    let request = request(&args)?;
+    let request = args.settings.0;
     if request == AlterTopicRequest::default() {
         let why = "no setting is given; see `plimsoll topic alter --help`";
         return Err(Failure::new(Code::Usage, why));
@@ -201,36 +154,6 @@ pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
     }
 }
 
-/// Builds the request; the caller adds the name of the topic.
-fn request(args: &AlterArgs) -> Result<AlterTopicRequest, Failure> {
-    let batch_bytes_max = args
-        .batch_bytes_max
-        .map(|size| u32::try_from(size.0))
-        .transpose()
-        .map_err(|_| Failure::new(Code::Usage, "--batch-bytes-max must be below 4GiB"))?;
-    let mut request = AlterTopicRequest {
-        min_in_sync: args.min_in_sync,
-        retention_ms: args.retention.map(Kept::milliseconds),
-        retention_bytes: args.retention_bytes.map(Kept::bytes),
-        retention_topic_bytes: args.retention_topic_bytes.map(Kept::bytes),
-        segment_bytes: args.segment_bytes.map(|size| size.0),
-        flush_interval_ms: args.flush_interval.map(milliseconds),
-        min_retention_ms: args.min_retention.map(milliseconds),
-        batch_bytes_max,
-        log_append_time: args.timestamps.map(|timestamps| timestamps == Timestamps::Append),
-        timestamp_before_ms_max: args.timestamp_before_max.map(Kept::milliseconds),
-        timestamp_after_ms_max: args.timestamp_after_max.map(Kept::milliseconds),
-        ..args.remote.added_to(args.cleanup.request())
-    };
-    if let Some(flush) = args.flush {
-        request.set_flush(FlushPolicy::from(flush));
-    }
-    if let Some(pressure) = args.on_pressure {
-        request.set_on_pressure(OnPressure::from(pressure));
-    }
-    Ok(request)
-}
-
 pub(crate) async fn add_partitions(args: AddPartitionsArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
     let admin = client.admin();
@@ -255,6 +178,7 @@ pub(crate) async fn add_partitions(args: AddPartitionsArgs, host: &Host) -> Outc
 #[cfg(test)]
 mod tests {
     use plimsoll_advice::alter::undo;
+    use plimsoll_client::OnPressure;
 
     use super::*;
     use crate::words::pressure_name;
@@ -275,7 +199,7 @@ mod tests {
             let altered: AlterArgs = parsed(&line).expect("a policy");
             let retention: RetentionArgs = parsed(&line).expect("a policy");
             for args in [altered, retention.into()] {
-                let request = request(&args).expect("a request");
+                let request = args.settings.0;
                 assert_eq!(request.on_pressure, Some(policy.into()), "{word}");
                 let before = TopicConfig { on_pressure: OnPressure::Refuse.into(), ..Default::default() };
                 let after = with_request(&before, &request);

@@ -12,12 +12,12 @@
 //!
 //! ```no_run
 //! use plimsoll_client::testkit::TestCluster;
-//! use plimsoll_client::{Record, TopicConfig};
+//! use plimsoll_client::{Record, TopicSettings};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let mut cluster = TestCluster::builder().spus(3).start().await?;
 //! let client = cluster.client().clone();
-//! let config = TopicConfig { partitions: 3, replicas: 3, min_in_sync: 2, ..Default::default() };
+//! let config = TopicSettings::new().partitions(3).replicas(3).min_in_sync(2).build();
 //! client.admin().create_topic("flights", config).await?;
 //!
 //! let producer = client.producer("flights").build().await?;

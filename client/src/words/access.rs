@@ -19,12 +19,7 @@ pub use plimsoll_proto::v1::ChangeAccessResponse;
 /// ```
 /// use plimsoll_client::{AccessRule, Operation};
 ///
-/// let rule = AccessRule {
-///     user: "app".to_owned(),
-///     topic: "orders*".to_owned(),
-///     allow: vec![Operation::Produce.into(), Operation::Consume.into()],
-///     ..AccessRule::default()
-/// };
+/// let rule = AccessRule::allowing("app", [Operation::Produce, Operation::Consume]).on_topic("orders*");
 /// assert!(rule.group.is_empty(), "it is about topics");
 /// ```
 #[doc(inline)]

@@ -72,7 +72,11 @@ pub use plimsoll_proto::v1::MaintenanceWindow;
 /// A window to add with [`Admin::add_maintenance`](crate::Admin::add_maintenance).
 ///
 /// ```
-/// let window = plimsoll_client::AddMaintenance { spu_id: 3, for_ms: 3_600_000, ..Default::default() };
+/// use std::time::Duration;
+///
+/// use plimsoll_client::{AddMaintenance, SpuId};
+///
+/// let window = AddMaintenance::lasting(Duration::from_secs(3600), "new disks").on_node(SpuId(3));
 /// assert_eq!(window.in_ms, 0, "it begins at once");
 /// ```
 #[doc(inline)]

@@ -160,17 +160,14 @@ pub use plimsoll_proto::v1::FreeSpace;
 /// The request of [`Node::borrow`](crate::Node::borrow).
 ///
 /// ```no_run
+/// use std::time::Duration;
+///
 /// use plimsoll_client::{BorrowRequest, Client, SpuId};
 ///
 /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
 /// let image = client.metadata();
 /// let volume = image.spus.get(&SpuId(3)).and_then(|spu| spu.volumes.first()).ok_or("no such node")?;
-/// let request = BorrowRequest {
-///     volume_id: volume.volume_id.clone(),
-///     bytes: 1 << 30,
-///     ttl_ms: 3_600_000, // an hour
-///     dry_run: false,
-/// };
+/// let request = BorrowRequest::new(volume.volume_id.clone(), 1 << 30, Duration::from_secs(3600));
 /// let borrowed = client.node(SpuId(3)).borrow(request).await?;
 /// println!("read-only below {} bytes of free space", borrowed.read_only_enter_bytes);
 /// # Ok(())
@@ -195,17 +192,14 @@ pub use plimsoll_proto::v1::BorrowResponse;
 /// The request of [`Node::drill`](crate::Node::drill).
 ///
 /// ```no_run
+/// use std::time::Duration;
+///
 /// use plimsoll_client::{Client, DiskLevel, DrillRequest, SpuId};
 ///
 /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
 /// let image = client.metadata();
 /// let volume = image.spus.get(&SpuId(3)).and_then(|spu| spu.volumes.first()).ok_or("no such node")?;
-/// let request = DrillRequest {
-///     volume_id: volume.volume_id.clone(),
-///     level: DiskLevel::ReadOnly.into(),
-///     ttl_ms: 60_000,
-///     dry_run: false,
-/// };
+/// let request = DrillRequest::new(volume.volume_id.clone(), DiskLevel::ReadOnly, Duration::from_secs(60));
 /// let drill = client.node(SpuId(3)).drill(request).await?;
 /// println!("pretends to have {} bytes free for {} ms", drill.pretended_free_bytes, drill.ttl_ms);
 /// # Ok(())
@@ -235,7 +229,7 @@ pub use plimsoll_proto::v1::DrillResponse;
 /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
 /// let image = client.metadata();
 /// let volume = image.spus.get(&SpuId(3)).and_then(|spu| spu.volumes.first()).ok_or("no such node")?;
-/// let request = ReplaceRequest { volume_id: volume.volume_id.clone(), dry_run: true };
+/// let request = ReplaceRequest::new(volume.volume_id.clone()).dry_run();
 /// let disk = client.node(SpuId(3)).replace_volume(request).await?;
 /// println!("an empty directory on a filesystem of {} bytes is in its place", disk.capacity_bytes);
 /// # Ok(())

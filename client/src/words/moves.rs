@@ -1,12 +1,12 @@
 //! The plan of moves.
 
-/// The moves that run or are planned, returned by [`Admin::list_moves`](crate::Admin::list_moves).
+/// The moves that run or are planned, returned by [`Moves::list`](crate::Moves::list).
 ///
 /// ```no_run
 /// use plimsoll_client::{Client, ListMovesResponse};
 ///
 /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
-/// let plan: ListMovesResponse = client.admin().list_moves().await?;
+/// let plan: ListMovesResponse = client.admin().moves().list().await?;
 /// println!("{} bytes are left", plan.summary.unwrap_or_default().left_bytes);
 /// # Ok(())
 /// # }

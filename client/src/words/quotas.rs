@@ -5,8 +5,7 @@
 ///
 /// ```no_run
 /// # async fn example(client: plimsoll_client::Client) -> Result<(), plimsoll_client::AdminError> {
-/// let user = Some("importer".to_owned());
-/// let quota = plimsoll_client::Quota { user, produce_bytes_per_s: Some(10 << 20), ..Default::default() };
+/// let quota = plimsoll_client::Quota::default().for_user("importer").produce_rate(Some(10 << 20));
 /// client.admin().change_quotas(vec![quota], false).await?;
 /// # Ok(())
 /// # }

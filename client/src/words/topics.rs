@@ -1,40 +1,44 @@
 //! Types that describe topics: their configuration, their replicas, and moves of replicas.
 
-/// The configuration of a topic, for [`Admin::create_topic`](crate::Admin::create_topic).
-///
 /// ```
-/// use plimsoll_client::{FlushPolicy, TopicConfig};
+/// use std::time::Duration;
 ///
-/// // A week, at most 200 GiB in all partitions together, and on disk before anything is acknowledged. The rest takes
-/// // the controllers' defaults.
-/// let config = TopicConfig {
-///     partitions: 12,
-///     replicas: 3,
-///     min_in_sync: 2,
-///     retention_ms: 7 * 24 * 3_600_000,
-///     retention_topic_bytes: 200 << 30,
-///     flush: FlushPolicy::Ack.into(),
-///     ..TopicConfig::default()
-/// };
+/// use plimsoll_client::{FlushPolicy, TopicSettings};
+///
+/// // A week, at most 200 GiB in all partitions together, and on disk before anything is acknowledged.
+/// let config = TopicSettings::new()
+///     .partitions(12)
+///     .replicas(3)
+///     .retention(Some(Duration::from_secs(7 * 24 * 3600)))
+///     .retention_topic_bytes(Some(200 << 30))
+///     .flush(FlushPolicy::Ack)
+///     .build();
 /// assert_eq!(config.flush(), FlushPolicy::Ack);
 /// ```
+#[doc(inline)]
+pub use plimsoll_proto::settings::TopicSettings;
+
+/// The configuration of a topic, as the servers send it. [`TopicSettings`](crate::TopicSettings) makes one for
+/// [`Admin::create_topic`](crate::Admin::create_topic).
 ///
-/// With `log_append_time`, consumers get the time at which the leader appended a record instead of its producer's time.
+/// ```
+/// use plimsoll_client::TopicConfig;
+///
+/// let has_size_limit = |config: &TopicConfig| config.retention_bytes > 0 || config.retention_topic_bytes > 0;
+/// assert!(!has_size_limit(&TopicConfig::default()));
+/// ```
 #[doc(inline)]
 pub use plimsoll_proto::v1::TopicConfig;
 
 /// A change of a topic's configuration, for [`Admin::alter_topic`](crate::Admin::alter_topic).
 ///
 /// ```no_run
-/// use plimsoll_client::{AlterTopicRequest, Client};
+/// use plimsoll_client::{Client, TopicSettings};
 ///
 /// # async fn example(client: Client) -> Result<(), Box<dyn std::error::Error>> {
-/// let request = AlterTopicRequest {
-///     name: "flights".to_owned(),
-///     retention_bytes: Some(1 << 30),
-///     ..AlterTopicRequest::default()
-/// };
-/// let config = client.admin().alter_topic(request).await?;
+/// // A limit of size instead of a limit of age.
+/// let change = TopicSettings::new().retention(None).retention_bytes(Some(1 << 30)).change_of("flights");
+/// let config = client.admin().alter_topic(change).await?;
 /// assert_eq!(config.retention_bytes, 1 << 30);
 /// # Ok(())
 /// # }
@@ -45,11 +49,12 @@ pub use plimsoll_proto::v1::AlterTopicRequest;
 /// Tells when the records of a topic are flushed to disk. Part of [`TopicConfig`](crate::TopicConfig).
 ///
 /// ```
-/// use plimsoll_client::{FlushPolicy, TopicConfig};
+/// use std::time::Duration;
 ///
-/// let every_second =
-///     TopicConfig { flush: FlushPolicy::Interval.into(), flush_interval_ms: 1000, ..TopicConfig::default() };
-/// assert_eq!(every_second.flush(), FlushPolicy::Interval);
+/// use plimsoll_client::{FlushPolicy, TopicSettings};
+///
+/// let often = TopicSettings::new().flush(FlushPolicy::Interval).flush_interval(Duration::from_millis(200));
+/// assert_eq!(often.build().flush(), FlushPolicy::Interval);
 /// ```
 #[doc(inline)]
 pub use plimsoll_proto::v1::FlushPolicy;
@@ -57,15 +62,13 @@ pub use plimsoll_proto::v1::FlushPolicy;
 /// Tells whether a topic keeps the last value of every key. Part of [`TopicConfig`](crate::TopicConfig).
 ///
 /// ```
-/// use plimsoll_client::{CleanupPolicy, TopicConfig};
+/// use std::time::Duration;
+///
+/// use plimsoll_client::{CleanupPolicy, TopicSettings};
 ///
 /// // Every value stays for an hour, and the last value of a key for ever.
-/// let state = TopicConfig {
-///     cleanup_policy: CleanupPolicy::Compact.into(),
-///     min_compaction_lag_ms: 3_600_000,
-///     ..TopicConfig::default()
-/// };
-/// assert_eq!(state.cleanup_policy(), CleanupPolicy::Compact);
+/// let state = TopicSettings::new().cleanup_policy(CleanupPolicy::Compact).min_compaction_lag(Duration::from_secs(3600));
+/// assert_eq!(state.build().cleanup_policy(), CleanupPolicy::Compact);
 /// ```
 #[doc(inline)]
 pub use plimsoll_proto::v1::CleanupPolicy;
@@ -73,10 +76,10 @@ pub use plimsoll_proto::v1::CleanupPolicy;
 /// Behaviour of a topic when its disk is short of space. Part of [`TopicConfig`](crate::TopicConfig).
 ///
 /// ```
-/// use plimsoll_client::{OnPressure, TopicConfig};
+/// use plimsoll_client::{OnPressure, TopicSettings};
 ///
-/// let never_trimmed = TopicConfig { on_pressure: OnPressure::Refuse.into(), ..TopicConfig::default() };
-/// assert_eq!(never_trimmed.on_pressure(), OnPressure::Refuse);
+/// let trimmed = TopicSettings::new().on_pressure(OnPressure::Trim).build();
+/// assert_eq!(trimmed.on_pressure(), OnPressure::Trim);
 /// ```
 #[doc(inline)]
 pub use plimsoll_proto::v1::OnPressure;

@@ -1,9 +1,11 @@
 //! The form of each change.
 
+use std::collections::BTreeMap;
+
 use maud::{Markup, html};
-use plimsoll_advice::words::pressure_name;
+use plimsoll_advice::settings;
 use plimsoll_client::{MetadataImage, TopicConfig};
-use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_proto::settings::{Choice, Kind as SettingKind, TopicSetting};
 use serde::Deserialize;
 
 use crate::links;
@@ -45,15 +47,35 @@ impl Kind {
 #[serde(default)]
 pub(crate) struct Fields {
     pub(super) topic: String,
-    pub(super) retention: String,
-    pub(super) retention_bytes: String,
-    pub(super) retention_topic_bytes: String,
-    pub(super) on_pressure: String,
     pub(super) spu: u32,
     pub(super) volume: String,
     pub(super) target_free: String,
     pub(super) group: String,
     pub(super) to: String,
+    /// Settings of a topic, by the [names of their fields](LimitField).
+    #[serde(flatten)]
+    settings: BTreeMap<String, String>,
+}
+
+/// A field of the form for limits.
+pub(super) struct LimitField<'a> {
+    pub(super) setting: &'static TopicSetting,
+    pub(super) flag: &'static str,
+    label: &'static str,
+    name: String,
+    /// The text that the user has typed or chosen.
+    pub(super) text: &'a str,
+}
+
+impl Fields {
+    /// The fields of the settings that have a label.
+    pub(super) fn limits(&self) -> impl Iterator<Item = LimitField<'_>> {
+        settings::with_flags().filter_map(|(flag, setting)| {
+            let name = flag.replace('-', "_");
+            let text = self.settings.get(&name).map_or("", String::as_str);
+            Some(LimitField { setting, flag, label: setting.label?, name, text })
+        })
+    }
 }
 
 pub(super) struct ChangeForm {
@@ -104,22 +126,20 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
 }
 
 fn limits(fields: &Fields, config: &TopicConfig) -> Markup {
-    let now = |limit: u64, shown: String| format!("now {}", if limit == 0 { "forever" } else { &shown });
-    let size = |bytes| now(bytes, ByteSize(bytes).to_string());
-    let age =
-        now(config.retention_ms, Span(std::time::Duration::from_millis(config.retention_ms)).to_string());
-    let unchanged = format!("as now: {}", pressure_name(config.on_pressure()));
-    let policies = [
-        ("", unchanged.as_str()),
-        ("refuse", "refuse: keep all records, and refuse new ones"),
-        ("trim", "trim: delete the oldest that groups have read"),
-        ("trim-past-groups", "trim-past-groups: delete the oldest, read or not"),
-    ];
     html! {
         p.dim { "Fill in what should change: a size such as 10GiB, a time such as 7d, or forever." }
-        (field("Size of the whole topic", "retention_topic_bytes", &fields.retention_topic_bytes, &size(config.retention_topic_bytes)))
-        (field("Size of each partition", "retention_bytes", &fields.retention_bytes, &size(config.retention_bytes)))
-        (field("Age of records", "retention", &fields.retention, &age))
-        (choice("When a disk fills", "on_pressure", &fields.on_pressure, &policies))
+        @for limit in fields.limits() { (input(&limit, config)) }
     }
+}
+
+fn input(limit: &LimitField<'_>, config: &TopicConfig) -> Markup {
+    let now = settings::readable(limit.setting, settings::value(limit.setting, config));
+    let SettingKind::Choice(choices) = limit.setting.kind else {
+        return field(limit.label, &limit.name, limit.text, &format!("now {now}"));
+    };
+    let option = |it: &Choice| (it.name, format!("{}: {}", it.name, it.about.to_lowercase()));
+    let options: Vec<_> =
+        [("", format!("as now: {now}"))].into_iter().chain(choices.iter().map(option)).collect();
+    let options: Vec<_> = options.iter().map(|(value, words)| (*value, words.as_str())).collect();
+    choice(limit.label, &limit.name, limit.text, &options)
 }

@@ -1,13 +1,12 @@
 //! A change whose form is complete. The plans and their words come from the code that the commands use.
 
-use plimsoll_advice::alter::{Alteration, Kept, kept_size, kept_time};
+use plimsoll_advice::alter::Alteration;
 use plimsoll_advice::duty::{self, Left};
 use plimsoll_advice::reclaim::{Chosen, Plan, committed_for};
 use plimsoll_advice::reset::{Wanted, reset};
 use plimsoll_advice::typed::Typed;
-use plimsoll_advice::words::pressure_name;
-use plimsoll_advice::{Told, given, limits, loss, moves};
-use plimsoll_client::{AlterTopicRequest, Client, OnPressure, SpuDuty, SpuId, TopicId};
+use plimsoll_advice::{ChangeSummary, given, limits, loss, moves, settings};
+use plimsoll_client::{AlterTopicRequest, Client, SpuDuty, SpuId, TopicId};
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::topic::altered;
 
@@ -37,7 +36,7 @@ pub(super) struct Order {
 }
 
 pub(super) struct Outcome {
-    pub(super) told: Told,
+    pub(super) told: ChangeSummary,
     pub(super) warnings: Vec<String>,
 }
 
@@ -59,35 +58,24 @@ fn with_flags(command: Typed, flags: &[(&str, &str)]) -> Typed {
     given.fold(command, |command, (flag, value)| command.flag(flag, value.trim()))
 }
 
-fn pressure(name: &str) -> Result<OnPressure, String> {
-    let mut all = [OnPressure::Refuse, OnPressure::Trim, OnPressure::TrimPastGroups].into_iter();
-    all.find(|policy| pressure_name(*policy) == name).ok_or_else(|| format!("'{name}' is not a policy"))
-}
-
 impl Order {
     /// `None` if a needed field is empty.
     pub(super) fn parse(kind: Kind, fields: &Fields, client: &Client) -> Answer<Option<Self>> {
         let Fields { topic, spu, .. } = fields;
         let (action, command) = match kind {
             Kind::Limit => {
-                let request = AlterTopicRequest {
-                    retention_ms: given(&fields.retention, kept_time)?.map(Kept::milliseconds),
-                    retention_bytes: given(&fields.retention_bytes, kept_size)?.map(Kept::bytes),
-                    retention_topic_bytes: given(&fields.retention_topic_bytes, kept_size)?.map(Kept::bytes),
-                    on_pressure: given(&fields.on_pressure, pressure)?.map(Into::into),
-                    ..AlterTopicRequest::default()
-                };
+                let (mut request, mut command) =
+                    (AlterTopicRequest::default(), Typed::new("topic alter", &[topic]));
+                for limit in fields.limits() {
+                    if let Some(value) = given(limit.text, |text| settings::parse(limit.setting, text))? {
+                        limit.setting.request(&mut request, value);
+                        command = command.flag(&format!("--{}", limit.flag), limit.text.trim());
+                    }
+                }
                 if request == AlterTopicRequest::default() {
                     return Ok(None);
                 }
-                let flags = [
-                    ("--retention", fields.retention.as_str()),
-                    ("--retention-bytes", &fields.retention_bytes),
-                    ("--retention-topic-bytes", &fields.retention_topic_bytes),
-                    ("--on-pressure", &fields.on_pressure),
-                ];
-                let request = Box::new(AlterTopicRequest { name: topic.clone(), ..request });
-                (Action::Limit(request), with_flags(Typed::new("topic alter", &[topic]), &flags))
+                (Action::Limit(Box::new(AlterTopicRequest { name: topic.clone(), ..request })), command)
             }
             Kind::Reclaim => {
                 let Some(target) = given(&fields.target_free, given::size)? else { return Ok(None) };
@@ -143,7 +131,7 @@ async fn limit(session: &Session, request: &AlterTopicRequest, dry_run: bool) ->
     }
     let done = Alteration::plan(client, host, request.clone()).await?.run(client, dry_run).await?;
     let (said, losses) = (done.said(), done.losses());
-    let told = Told {
+    let told = ChangeSummary {
         would: format!("alter {said}"),
         done: format!("altered {said}"),
         deletes: (!losses.is_empty()).then(|| losses.join("; ")),
@@ -185,7 +173,7 @@ async fn reclaim(session: &Session, volume: &Chosen, target: ByteSize, dry_run: 
     }
     let what = plan.deletes();
     let (would, done) = (format!("delete {what}"), format!("began to delete {what}"));
-    Ok(Outcome { told: Told { would, done, deletes: None, undo: Vec::new() }, warnings })
+    Ok(Outcome { told: ChangeSummary { would, done, deletes: None, undo: Vec::new() }, warnings })
 }
 
 async fn delete(session: &Session, topic: &str, dry_run: bool) -> Answer<Outcome> {
@@ -195,7 +183,7 @@ async fn delete(session: &Session, topic: &str, dry_run: bool) -> Answer<Outcome
     }
     let (would, done) = (format!("delete topic {topic}"), format!("deleted topic {topic}"));
     Ok(Outcome {
-        told: Told { would, done, deletes: Some(held.to_string()), undo: Vec::new() },
+        told: ChangeSummary { would, done, deletes: Some(held.to_string()), undo: Vec::new() },
         warnings: Vec::new(),
     })
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
-use plimsoll_advice::alter::settings;
+use plimsoll_advice::settings;
 use plimsoll_advice::sizes::Size;
 use plimsoll_advice::words::span;
 use plimsoll_client::{PartitionId, PartitionInfo, SpuId, TopicId};
-use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_host::config::Span;
 use plimsoll_proto::group::is_internal;
 
 use super::Asked;
@@ -139,12 +139,8 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
             h2 { "Settings" }
             dl.card.settings {
                 (figure("replicas", topic.config.replicas))
-                @for (key, value) in settings(&topic.config) {
-                    @match value.parse() {
-                        Ok(0) if key.contains("bytes") => (figure(key, "default")),
-                        Ok(bytes) if key.contains("bytes") => (figure(key, ByteSize(bytes).to_string())),
-                        _ => (figure(key, &value)),
-                    }
+                @for (flag, setting) in settings::with_flags() {
+                    (figure(flag, settings::readable(setting, settings::value(setting, &topic.config))))
                 }
             }
         }

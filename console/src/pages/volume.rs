@@ -32,7 +32,7 @@ const SHOWN: usize = 10;
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Asked {
+pub(crate) struct VolumeQuery {
     spu: u32,
     id: String,
 }
@@ -69,11 +69,11 @@ fn unknown() -> Problem {
     Problem::not_found("This volume does not exist.")
 }
 
-pub(crate) async fn show(visit: Visit, Query(asked): Query<Asked>) -> Response {
+pub(crate) async fn show(visit: Visit, Query(asked): Query<VolumeQuery>) -> Response {
     visit.show(page(&visit, &asked).await)
 }
 
-async fn detail(visit: &Visit, figures: &Figures, asked: &Asked) -> Answer<Arc<Detail>> {
+async fn detail(visit: &Visit, figures: &Figures, asked: &VolumeQuery) -> Answer<Arc<Detail>> {
     let session = &visit.session;
     let volume = chosen(&session.client.metadata(), asked.spu, &asked.id)?;
     let facts =
@@ -85,7 +85,7 @@ async fn detail(visit: &Visit, figures: &Figures, asked: &Asked) -> Answer<Arc<D
     Ok(session.volumes.get(&asked.id, |_| ask).await)
 }
 
-async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
+async fn page(visit: &Visit, asked: &VolumeQuery) -> Answer<Page> {
     let figures = visit.figures()?;
     let volume = figures
         .volumes

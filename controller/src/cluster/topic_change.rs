@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::compaction::CleaningSettings;
 use plimsoll_proto::ids::TopicId;
+use plimsoll_proto::settings;
 use plimsoll_proto::topic::{self, PARTITIONS_MAX};
 use plimsoll_proto::v1::{self, FlushPolicy};
 
@@ -96,42 +96,7 @@ impl Applying<'_> {
 
 /// Lists the settings that differ, for events.
 fn differences(from: &v1::TopicConfig, to: &v1::TopicConfig) -> String {
-    let shown = |config: &v1::TopicConfig| {
-        let cleaning = CleaningSettings::of(config);
-        [
-            ("min_in_sync", config.min_in_sync.to_string()),
-            ("retention_ms", config.retention_ms.to_string()),
-            ("retention_bytes", config.retention_bytes.to_string()),
-            ("retention_topic_bytes", config.retention_topic_bytes.to_string()),
-            ("segment_bytes", config.segment_bytes.to_string()),
-            ("flush", config.flush().as_str_name().trim_start_matches("FLUSH_POLICY_").to_lowercase()),
-            ("flush_interval_ms", config.flush_interval_ms.to_string()),
-            (
-                "on_pressure",
-                config.on_pressure().as_str_name().trim_start_matches("ON_PRESSURE_").to_lowercase(),
-            ),
-            ("min_retention_ms", config.min_retention_ms.to_string()),
-            ("batch_bytes_max", config.batch_bytes_max.to_string()),
-            ("segment_ms", config.segment_ms.to_string()),
-            ("fail_when_full", config.fail_when_full.to_string()),
-            ("needs_keys", config.needs_keys.to_string()),
-            ("log_append_time", config.log_append_time.to_string()),
-            ("timestamp_before_ms_max", config.timestamp_before_ms_max.to_string()),
-            ("timestamp_after_ms_max", config.timestamp_after_ms_max.to_string()),
-            ("cleanup_policy", config.cleanup_policy().name().to_owned()),
-            ("delete_retention_ms", cleaning.delete_retention.as_millis().to_string()),
-            ("min_compaction_lag_ms", config.min_compaction_lag_ms.to_string()),
-            ("max_compaction_lag_ms", config.max_compaction_lag_ms.to_string()),
-            ("min_cleanable_dirty_ppm", cleaning.dirty_ppm.to_string()),
-            ("remote_storage", config.remote_storage.to_string()),
-            ("local_retention_ms", config.local_retention_ms.to_string()),
-            ("local_retention_bytes", config.local_retention_bytes.to_string()),
-        ]
-    };
-    let pairs = shown(from).into_iter().zip(shown(to));
-    let changed = pairs.filter(|(before, after)| before != after);
-    changed
-        .map(|((key, before), (_, after))| format!("{key} {before} -> {after}"))
-        .collect::<Vec<_>>()
-        .join(", ")
+    let changes = settings::ALL.iter().filter(|setting| setting.value(from) != setting.value(to));
+    let texts = changes.map(|it| format!("{} {} -> {}", it.field, it.wire_text(from), it.wire_text(to)));
+    texts.collect::<Vec<_>>().join(", ")
 }

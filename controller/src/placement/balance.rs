@@ -61,7 +61,7 @@ fn used_after([source, target]: [&Volume; 2], bytes: u64) -> [u128; 2] {
 /// The measure by which volumes are ordered.
 type Load = fn(&Volume) -> u128;
 /// Chooses the partition for a step between two volumes.
-type Choice = fn(&Planning<'_>, Band, (usize, usize)) -> Option<usize>;
+type Choice = fn(&Planning<'_>, Band, usize, usize) -> Option<usize>;
 
 pub(super) fn balance(planning: &mut Planning<'_>) {
     let draft = &planning.draft;
@@ -77,12 +77,12 @@ pub(super) fn balance(planning: &mut Planning<'_>) {
                 (0..ready.len()).flat_map(|low| (low + 1..ready.len()).rev().map(move |high| (high, low)));
             let step = pairs.find_map(|(high, low)| {
                 let pair = Some((ready[high], ready[low])).filter(|pair| !barren.contains(pair))?;
-                let part = choose(planning, band, pair);
+                let part = choose(planning, band, pair.0, pair.1);
                 barren.extend(part.is_none().then_some(pair));
                 Some((part?, pair))
             });
-            let Some((part, pair)) = step else { break };
-            planning.draft.step(part, pair, Aim::Balance);
+            let Some((part, (from, to))) = step else { break };
+            planning.draft.step(part, from, to, Aim::Balance);
         }
     }
 }
@@ -90,7 +90,8 @@ pub(super) fn balance(planning: &mut Planning<'_>) {
 /// The partitions on the source that may go to the target.
 fn movable<'a>(
     planning: &'a Planning<'_>,
-    (from, to): (usize, usize),
+    from: usize,
+    to: usize,
     suits: impl Fn(u64) -> bool + 'a,
 ) -> impl Iterator<Item = usize> {
     planning.draft.held[from].iter().copied().filter(move |at| {
@@ -98,12 +99,12 @@ fn movable<'a>(
         planning.is_at_rest(part)
             && !part.in_reserve
             && suits(part.expected)
-            && planning.allows((*at, &planning.draft.others(*at, from)), (from, to), Aim::Balance)
+            && planning.allows(*at, &planning.draft.others(*at, from), from, to, Aim::Balance)
     })
 }
 
 /// Takes the partition that comes nearest to evening out one of the two volumes.
-fn for_bytes(planning: &Planning<'_>, band: Band, (from, to): (usize, usize)) -> Option<usize> {
+fn for_bytes(planning: &Planning<'_>, band: Band, from: usize, to: usize) -> Option<usize> {
     let volumes @ [source, target] = [from, to].map(|at| planning.draft.volume(at));
     if used(source) <= band.mean
         || used(target) >= band.mean
@@ -121,11 +122,11 @@ fn for_bytes(planning: &Planning<'_>, band: Band, (from, to): (usize, usize)) ->
             && keeps_room(target, bytes)
     };
     let wanted = band.distance(source).min(band.distance(target));
-    movable(planning, (from, to), suits).min_by_key(|at| planning.draft.part(*at).expected.abs_diff(wanted))
+    movable(planning, from, to, suits).min_by_key(|at| planning.draft.part(*at).expected.abs_diff(wanted))
 }
 
 /// Takes a partition of the topic that is spread most unevenly over the two volumes. So a new node gets a part of each topic.
-fn for_numbers(planning: &Planning<'_>, band: Band, (from, to): (usize, usize)) -> Option<usize> {
+fn for_numbers(planning: &Planning<'_>, band: Band, from: usize, to: usize) -> Option<usize> {
     let draft = &planning.draft;
     let volumes @ [source, target] = [from, to].map(|at| draft.volume(at));
     // Both products are numbers of replicas for each usable byte.
@@ -147,7 +148,7 @@ fn for_numbers(planning: &Planning<'_>, band: Band, (from, to): (usize, usize)) 
         used_after(volumes, bytes).into_iter().all(|used| band.inner_half().has(used))
             && keeps_room(target, bytes)
     };
-    movable(planning, (from, to), suits).min_by_key(|at| Reverse(surplus[&draft.part(*at).id.topic_id]))
+    movable(planning, from, to, suits).min_by_key(|at| Reverse(surplus[&draft.part(*at).id.topic_id]))
 }
 
 /// False if the step would give the target more than it can hold, although it had less. The forecast would undo it.

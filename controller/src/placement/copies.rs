@@ -32,7 +32,7 @@ pub fn assign(
     let mut place_one = |_| {
         let mut chosen = Vec::new();
         for _ in 0..wanted {
-            add(&mut draft, &mut chosen, (0, expected), |_, _| true);
+            add(&mut draft, &mut chosen, 0, expected, |_, _| true);
         }
         // A leadership costs processor time and network, not disk space. So leaderships are spread by the number of replicas.
         chosen.sort_by_key(|at| {
@@ -60,7 +60,7 @@ pub fn assign_to(
     for v1::PartitionNodes { spu_ids } in nodes {
         let mut chosen = Vec::new();
         for spu_id in spu_ids {
-            add(&mut draft, &mut chosen, (0, expected), |draft, at| draft.volume(at).place.0.0 == *spu_id);
+            add(&mut draft, &mut chosen, 0, expected, |draft, at| draft.volume(at).place.0.0 == *spu_id);
         }
         let has_leader = chosen.iter().any(|at| can_lead(draft.volume(*at).readiness));
         if chosen.len() < spu_ids.len() || !has_leader {
@@ -98,12 +98,13 @@ pub fn assignable(state: &ClusterState, facts: &Facts) -> u32 {
 /// [`NoPlacement`] if too few nodes serve.
 pub fn additions(
     layout: Layout,
-    (topic_id, topic): (TopicId, &Topic),
+    topic_id: TopicId,
+    topic: &Topic,
     total: u32,
 ) -> Result<Vec<v1::PartitionPlacement>, NoPlacement> {
     let (mut draft, mut placed) = (Draft::of(layout), Vec::new());
     for (index, partition) in (0..).zip(&topic.partitions) {
-        let size = draft
+        let (bytes, expected) = draft
             .layout
             .part(PartitionId { topic_id, index })
             .map_or((0, 0), |part| (part.bytes, part.expected));
@@ -111,8 +112,10 @@ pub fn additions(
             partition.places().into_iter().filter_map(|place| draft.layout.index(place)).collect();
         let had = chosen.len();
         for _ in 0..partition.lacks(total) {
-            let fits = |draft: &Draft, at| draft.volume(at).is_ready() && draft.volume(at).room >= size.0;
-            if !add(&mut draft, &mut chosen, size, fits) && !add(&mut draft, &mut chosen, size, |_, _| true) {
+            let fits = |draft: &Draft, at| draft.volume(at).is_ready() && draft.volume(at).room >= bytes;
+            if !add(&mut draft, &mut chosen, bytes, expected, fits)
+                && !add(&mut draft, &mut chosen, bytes, expected, |_, _| true)
+            {
                 return Err(NoPlacement {
                     wanted: total,
                     available: nodes(&draft.layout),
@@ -125,15 +128,16 @@ pub fn additions(
     Ok(placed)
 }
 
-/// Adds the best `allowed` volume to the `chosen` ones, if there is one. `size` has the present and the expected bytes.
+/// Adds the best `allowed` volume to the `chosen` ones, if there is one.
 fn add(
     draft: &mut Draft,
     chosen: &mut Vec<usize>,
-    size: (u64, u64),
+    bytes: u64,
+    expected: u64,
     allowed: impl Fn(&Draft, usize) -> bool,
 ) -> bool {
-    let Some(best) = draft.choose(chosen, size.1, |at| allowed(draft, at)) else { return false };
-    draft.add(best, chosen, size);
+    let Some(best) = draft.choose(chosen, expected, |at| allowed(draft, at)) else { return false };
+    draft.add(best, chosen, bytes, expected);
     chosen.push(best);
     true
 }

@@ -162,7 +162,7 @@ impl Draft {
     }
 
     /// Counts a new replica beside the `others`.
-    pub(super) fn add(&mut self, at: usize, others: &[usize], (bytes, expected): (u64, u64)) {
+    pub(super) fn add(&mut self, at: usize, others: &[usize], bytes: u64, expected: u64) {
         let volume = &mut self.layout.volumes[at];
         volume.replicas += 1;
         volume.room = volume.room.saturating_sub(bytes);
@@ -179,7 +179,7 @@ impl Draft {
     }
 
     /// Plans the move of a replica.
-    pub(super) fn step(&mut self, part: usize, (from, to): (usize, usize), aim: Aim) {
+    pub(super) fn step(&mut self, part: usize, from: usize, to: usize, aim: Aim) {
         let others = self.others(part, from);
         let moved = &mut self.layout.parts[part];
         let (bytes, expected, is_next) =
@@ -188,7 +188,7 @@ impl Draft {
         let freed = std::mem::replace(copy, Copy { volume: to, bytes }).bytes;
         let (partition, places) = (moved.id, [from, to].map(|at| self.layout.volumes[at].place));
         self.plan.steps.push(Step { partition, from: places[0], to: places[1], bytes, aim, is_next });
-        self.add(to, &others, (bytes, expected));
+        self.add(to, &others, bytes, expected);
         let source = &mut self.layout.volumes[from];
         source.replicas -= 1;
         source.leaving = source.leaving.saturating_add(freed);

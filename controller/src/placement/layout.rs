@@ -78,7 +78,7 @@ impl Layout {
         layout.volumes.iter_mut().zip(stored).for_each(|(volume, stored)| volume.holds(stored));
         let largest = layout.largest_usable();
         for (id, topic, partition) in state.partitions() {
-            layout.add(&reported, (id, topic, partition), largest);
+            layout.add(&reported, id, topic, partition, largest);
         }
         let sum = |of: fn(&Volume) -> u64| layout.volumes.iter().map(of).fold(0, u64::saturating_add);
         let average = sum(|it| it.expected) / sum(|it| it.replicas).max(1);
@@ -90,7 +90,9 @@ impl Layout {
     fn add(
         &mut self,
         reported: &Reported<'_>,
-        (id, topic, partition): (PartitionId, &Topic, &Partition),
+        id: PartitionId,
+        topic: &Topic,
+        partition: &Partition,
         largest: u64,
     ) {
         let complete = || {

@@ -72,12 +72,7 @@ impl Planning<'_> {
     }
 
     /// True if the step breaks no rule of its aim.
-    pub(super) fn allows(
-        &self,
-        (at, others): (usize, &[usize]),
-        (from, to): (usize, usize),
-        aim: Aim,
-    ) -> bool {
+    pub(super) fn allows(&self, at: usize, others: &[usize], from: usize, to: usize, aim: Aim) -> bool {
         let (draft, part) = (&self.draft, self.draft.part(at));
         let fits = || match aim {
             Aim::Rebuild | Aim::Outage | Aim::MakeRoom | Aim::Drain => true,
@@ -109,14 +104,16 @@ impl Planning<'_> {
 
     fn target(&self, at: usize, from: usize, aim: Aim) -> Option<usize> {
         let others = self.draft.others(at, from);
-        self.draft
-            .choose(&others, self.draft.part(at).expected, |to| self.allows((at, &others), (from, to), aim))
+        self.draft.choose(&others, self.draft.part(at).expected, |to| self.allows(at, &others, from, to, aim))
     }
 
     /// Plans the step if it has a target.
     fn try_step(&mut self, at: usize, from: usize, aim: Aim) -> bool {
-        let to = self.target(at, from, aim).filter(|_| self.draft.has_space());
-        to.map(|to| self.draft.step(at, (from, to), aim)).is_some()
+        if !self.draft.has_space() {
+            return false;
+        }
+        let to = self.target(at, from, aim);
+        to.map(|to| self.draft.step(at, from, to, aim)).is_some()
     }
 
     fn most_room(&self) -> Option<u64> {
@@ -260,12 +257,12 @@ impl Planning<'_> {
                 let (others, part) = (draft.others(*at, from), draft.part(*at));
                 let evens = |to: usize| draft.volume(to).room > draft.volume(from).room + part.bytes;
                 let to = draft.choose(&others, part.expected, |to| {
-                    evens(to) && self.allows((*at, &others), (from, to), Aim::MakeRoom)
+                    evens(to) && self.allows(*at, &others, from, to, Aim::MakeRoom)
                 });
-                Some((*at, (from, to?)))
+                Some((*at, from, to?))
             })
         });
-        step.map(|(at, volumes)| self.draft.step(at, volumes, Aim::MakeRoom)).is_some()
+        step.map(|(at, from, to)| self.draft.step(at, from, to, Aim::MakeRoom)).is_some()
     }
 }
 

@@ -92,7 +92,7 @@ impl Planner {
     pub fn review(&mut self, sight: &Sight<'_>) -> Decisions {
         let (state, now) = (sight.state, sight.now);
         let layout = Layout::of(state, sight.facts, sight.sizes);
-        self.waits.look(state, &layout, (now, sight.date_ms));
+        self.waits.look(state, &layout, now, sight.date_ms);
         let cancel = self.follow(sight, &layout);
         let heals = state.feature_level().has(Feature::SelfHealing);
         let aims = Aims {
@@ -216,7 +216,8 @@ impl Planner {
                     sight.state,
                     id,
                     moving.cause,
-                    (&only_in(&moving.from, &moving.to), &only_in(&moving.to, &moving.from)),
+                    &only_in(&moving.from, &moving.to),
+                    &only_in(&moving.to, &moving.from),
                 )
             });
         }
@@ -237,7 +238,7 @@ pub fn outlook_of(state: &ClusterState, plan: &Plan) -> v1::ListMovesResponse {
     let listed = plan.steps.iter().take(LISTED_MAX).map(|step| v1::MoveStatus {
         reason: step.aim.in_words().to_owned(),
         bytes: step.bytes,
-        ..status(state, step.partition, step.aim.cause(), (&[step.from], &[step.to]))
+        ..status(state, step.partition, step.aim.cause(), &[step.from], &[step.to])
     });
     let shortfalls = plan.shortfalls.iter().map(|((spu, aim), it)| v1::Shortfall {
         spu_id: spu.0,
@@ -259,7 +260,8 @@ fn status(
     state: &ClusterState,
     id: PartitionId,
     cause: MoveCause,
-    (leaving, arriving): (&[Place], &[Place]),
+    leaving: &[Place],
+    arriving: &[Place],
 ) -> v1::MoveStatus {
     v1::MoveStatus {
         topic_id: id.topic_id.to_bytes(),

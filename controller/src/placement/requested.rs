@@ -66,7 +66,7 @@ pub fn reassign(
     for spu in to {
         places.push(match current.replica(*spu) {
             Some(replica) => (*spu, replica.volume),
-            None => with_room(state, &draft, partition, (*spu, to.len()), |_| true)?,
+            None => with_room(state, &draft, partition, *spu, to.len(), |_| true)?,
         });
     }
     let from = current.places();
@@ -88,7 +88,7 @@ pub fn relocate(
     let from = current.reassignment.as_ref().map_or_else(|| current.places(), |moving| moving.to.clone());
     let to: Vec<Place> = from.iter().map(|other| if other.0 == place.0 { place } else { *other }).collect();
     if from != to && !current.has_log_at(place) {
-        with_room(state, &Draft::of(layout), partition, (place.0, to.len()), |other| other == place)?;
+        with_room(state, &Draft::of(layout), partition, place.0, to.len(), |other| other == place)?;
     }
     Ok((from != to).then_some(Move { partition, from, to, cause: MoveCause::Asked }))
 }
@@ -111,7 +111,8 @@ fn with_room(
     state: &ClusterState,
     draft: &Draft,
     partition: PartitionId,
-    (spu, wanted): (SpuId, usize),
+    spu: SpuId,
+    wanted: usize,
     allowed: impl Fn(Place) -> bool,
 ) -> Result<Place, NoPlacement> {
     let (bytes, expected) = draft.layout.part(partition).map_or((0, 0), |part| (part.bytes, part.expected));

@@ -16,7 +16,7 @@ pub(super) struct Waits {
 
 impl Waits {
     /// `date_ms` is the time of day, for maintenance windows.
-    pub(super) fn look(&mut self, state: &ClusterState, layout: &Layout, (now, date_ms): (Duration, u64)) {
+    pub(super) fn look(&mut self, state: &ClusterState, layout: &Layout, now: Duration, date_ms: u64) {
         let is_short = |condition| (Condition::Near..=Condition::Full).contains(&condition);
         let short = layout.volumes.iter().filter(|volume| is_short(volume.condition));
         keep_since(&mut self.short_since, short.map(|volume| volume.place), now);

@@ -76,7 +76,7 @@ pub(super) async fn add_partitions(
         }
         view.state.feature_level().allow_partitions(request.total).map_err(|detail| *detail)?;
         let config = v1::TopicConfig { partitions: request.total, ..topic.config };
-        let placed = topics::place(shared, &view.state, (&config, request.total - there), &request.nodes)?;
+        let placed = topics::place(shared, &view.state, &config, request.total - there, &request.nodes)?;
         let entry = v1::AddPartitionsEntry { topic_id: id.to_bytes(), expected: there, partitions: placed };
         let proposed = shared.propose(Change::AddPartitions(entry)).await?;
         match proposed.applied {

@@ -59,7 +59,7 @@ pub(super) async fn add(
         }
         state.feature_level().require(Feature::AddReplicas).map_err(|refusal| *refusal)?;
         none_moves(topic, total)?;
-        let placed = placement::additions(shared.layout(state), (id, topic), total);
+        let placed = placement::additions(shared.layout(state), id, topic, total);
         let placed = placed.map_err(|error| no_placement(shared, state, &error))?;
         if request.dry_run {
             return Ok(response(state.version().0));
@@ -130,7 +130,7 @@ mod tests {
         assert_eq!(offsets_minimum(&cluster.state), None);
         let topic = cluster.state.topic(TOPIC).unwrap();
         let added =
-            placement::additions(placement::testing::layout(&cluster, &Facts::new()), (TOPIC, topic), 3)
+            placement::additions(placement::testing::layout(&cluster, &Facts::new()), TOPIC, topic, 3)
                 .unwrap();
         cluster.done(Change::AddReplicas(v1::AddReplicasEntry {
             topic_id: TOPIC.to_bytes(),

@@ -3,8 +3,9 @@
 //! Storage nodes check these settings and translate them. The controllers only store them, and remove those that another client
 //! overrides.
 
-use plimsoll_proto::compaction::from_kafka;
+use plimsoll_proto::compaction::LIMITS;
 use plimsoll_proto::feature::Feature;
+use plimsoll_proto::settings::{self, kafka};
 use plimsoll_proto::topic::{KafkaSettings, keeps_everything};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 
@@ -50,14 +51,13 @@ pub(super) fn completed(topic: &Topic, request: &v1::AlterTopicRequest) -> v1::A
     if request.cleanup_policy() == v1::CleanupPolicy::Delete || request.kafka_settings.is_some() {
         return request.clone();
     }
-    let stored = from_kafka(&topic.kafka_settings);
-    v1::AlterTopicRequest {
-        delete_retention_ms: request.delete_retention_ms.or(stored.delete_retention_ms),
-        min_compaction_lag_ms: request.min_compaction_lag_ms.or(stored.min_compaction_lag_ms),
-        max_compaction_lag_ms: request.max_compaction_lag_ms.or(stored.max_compaction_lag_ms),
-        min_cleanable_dirty_ppm: request.min_cleanable_dirty_ppm.or(stored.min_cleanable_dirty_ppm),
-        ..request.clone()
+    let mut completed = request.clone();
+    for setting in settings::of_feature(Feature::Compaction) {
+        if let Some(value) = setting.requested(request).or_else(|| setting.given_in(&topic.kafka_settings)) {
+            setting.request(&mut completed, value);
+        }
     }
+    completed
 }
 
 /// The Kafka settings of a topic after a request that gives it the configuration `after`.
@@ -76,32 +76,19 @@ pub(super) fn after(
     // A segment may have been raised to the size of the largest batch.
     let segment =
         request.batch_bytes_max.is_some() && before.segment_bytes == u64::from(before.batch_bytes_max);
-    let (past, future) =
-        (request.timestamp_before_ms_max.is_some(), request.timestamp_after_ms_max.is_some());
+    let skew = request.timestamp_before_ms_max.is_some() || request.timestamp_after_ms_max.is_some();
     let opts_in = after.remote_storage && !before.remote_storage;
     let is_overridden = |name: &str| match name {
         "cleanup.policy" => policy || before.needs_keys != after.needs_keys,
-        "delete.retention.ms" => request.delete_retention_ms.is_some(),
-        "min.compaction.lag.ms" => request.min_compaction_lag_ms.is_some(),
-        "max.compaction.lag.ms" => request.max_compaction_lag_ms.is_some(),
-        "min.cleanable.dirty.ratio" => request.min_cleanable_dirty_ppm.is_some(),
-        "retention.ms" => policy || request.retention_ms.is_some(),
-        "retention.bytes" => policy || request.retention_bytes.is_some(),
-        "plimsoll.retention.topic.bytes" => policy || request.retention_topic_bytes.is_some(),
-        "plimsoll.disk.full.policy" => request.fail_when_full.is_some(),
-        "min.insync.replicas" => request.min_in_sync.is_some(),
-        "max.message.bytes" => request.batch_bytes_max.is_some(),
-        "segment.bytes" => segment || request.segment_bytes.is_some(),
-        "segment.ms" => request.segment_ms.is_some(),
         "flush.messages" | "flush.ms" => flush,
-        "message.timestamp.type" => request.log_append_time.is_some(),
-        "message.timestamp.before.max.ms" => past,
-        "message.timestamp.after.max.ms" => future,
-        "message.timestamp.difference.max.ms" => past || future,
+        "message.timestamp.difference.max.ms" => skew,
         "remote.storage.enable" | "remote.log.copy.disable" => opts_in,
-        "local.retention.ms" => opts_in || request.local_retention_ms.is_some(),
-        "local.retention.bytes" => opts_in || request.local_retention_bytes.is_some(),
-        _ => false,
+        "segment.bytes" if segment => true,
+        _ => kafka::named(name).is_some_and(|setting| {
+            setting.requested(request).is_some()
+                || (policy && LIMITS.contains(&setting))
+                || (opts_in && setting.feature == Some(Feature::ObjectStore))
+        }),
     };
     let mut settings = topic.kafka_settings.clone();
     settings.retain(|name, _| !is_overridden(name));

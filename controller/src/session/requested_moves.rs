@@ -39,9 +39,7 @@ async fn attempt(shared: &Shared, request: &v1::ReassignRequest) -> Result<v1::R
     }
     let (state, layout) = (&view.state, shared.layout(&view.state));
     let planned = match &request.volume {
-        Some(volume) => {
-            placement::relocate(state, layout, id, other_volume(state, id, (volume, &request.to))?)
-        }
+        Some(volume) => placement::relocate(state, layout, id, other_volume(state, id, volume, &request.to)?),
         None => placement::reassign(state, layout, id, &wanted(&request.to, topic.config.min_in_sync)?),
     };
     let planned = planned.map_err(|error| {
@@ -76,7 +74,8 @@ fn wanted(to: &[u32], min_in_sync: u32) -> Result<Vec<SpuId>, ErrorDetail> {
 fn other_volume(
     state: &ClusterState,
     id: PartitionId,
-    (wanted, to): (&v1::ReplicaAssignment, &[u32]),
+    wanted: &v1::ReplicaAssignment,
+    to: &[u32],
 ) -> Result<Place, ErrorDetail> {
     state.feature_level().require(Feature::SelfHealing).map_err(|detail| *detail)?;
     let (spu, volume) = (SpuId(wanted.spu_id), request::volume_id(&wanted.volume_id)?);

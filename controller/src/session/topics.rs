@@ -127,14 +127,15 @@ fn plan(
     // work, so it begins with fewer copies there, and health reports that.
     let nodes = if internal { placement::assignable(state, &facts) } else { state.members() };
     let config = with_defaults(wanted, nodes).map_err(|error| answer::invalid(error.to_string()))?;
-    Ok(Some((config, place(shared, state, (&config, config.partitions), chosen)?)))
+    Ok(Some((config, place(shared, state, &config, config.partitions, chosen)?)))
 }
 
 /// Places new partitions: on the nodes that the request has chosen, if it names any.
 pub(super) fn place(
     shared: &Shared,
     state: &ClusterState,
-    (config, partitions): (&v1::TopicConfig, u32),
+    config: &v1::TopicConfig,
+    partitions: u32,
     chosen: &[v1::PartitionNodes],
 ) -> Result<Vec<v1::PartitionPlacement>, ErrorDetail> {
     let (layout, replicas) = (shared.layout(state), config.replicas);

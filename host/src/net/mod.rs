@@ -5,23 +5,31 @@
 //! servers and clients are encrypted ([`crate::tls`]).
 
 mod connections;
+#[cfg(feature = "server")]
 mod crowd;
 mod dial;
 pub mod framed;
 mod happy_eyeballs;
 #[cfg(test)]
 mod hostile_tests;
+#[cfg(feature = "server")]
 pub mod http;
+#[cfg(feature = "server")]
 mod listener;
+#[cfg(feature = "server")]
 mod offered;
 mod peer;
+#[cfg(feature = "server")]
 mod post;
 mod real;
 mod socket;
 mod stall;
 mod transport;
+#[cfg(feature = "server")]
 mod url;
+#[cfg(feature = "server")]
 pub mod web;
+#[cfg(feature = "server")]
 mod web_client;
 
 use std::fmt;
@@ -41,13 +49,20 @@ use self::stall::Stall;
 use crate::tls::{CertificateFacts, HandshakeError, Tls, WebAuthorities};
 
 pub use connections::{Connections, Refusal, files_beside_connections};
+#[cfg(feature = "server")]
 pub use listener::{Incoming, Listener, Protocol};
+#[cfg(feature = "server")]
 pub use offered::{Health, with_reflection};
 pub(crate) use peer::network;
 pub use peer::{Certificate, Peer};
+#[cfg(feature = "server")]
 pub use post::{PostError, Posting};
-pub use transport::{ChannelOptions, STREAMS_PER_CHANNEL_MAX, ServerOptions, server};
+pub use transport::{ChannelOptions, STREAMS_PER_CHANNEL_MAX};
+#[cfg(feature = "server")]
+pub use transport::{ServerOptions, server};
+#[cfg(feature = "server")]
 pub use url::HttpUrl;
+#[cfg(feature = "server")]
 pub use web_client::WebClient;
 
 /// A boxed future of the network.
@@ -166,6 +181,7 @@ impl AsyncWrite for Io {
     }
 }
 
+#[cfg(feature = "server")]
 impl tonic::transport::server::Connected for Io {
     type ConnectInfo = Peer;
 
@@ -271,6 +287,7 @@ impl Network {
     ///
     /// # Errors
     /// [`BindError`].
+    #[cfg(feature = "server")]
     pub async fn bind(&self, address: &str) -> Result<Listener, BindError> {
         match self.provider.bind(address.to_owned()).await {
             Ok(accept) => Ok(Listener::new(accept, self.connections.clone(), self.tls.clone())),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use plimsoll_proto::invalid::Invalid;
-use tonic::transport::{Channel, Endpoint, Server};
+use tonic::transport::{Channel, Endpoint};
 
 use super::Io;
 use super::dial::Dialler;
@@ -79,8 +79,9 @@ impl Default for ServerOptions {
 }
 
 /// A server with every limit set. Add services, and pass in the connections of a listener.
-pub fn server(options: &ServerOptions) -> Server {
-    Server::builder()
+#[cfg(feature = "server")]
+pub fn server(options: &ServerOptions) -> tonic::transport::Server {
+    tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(options.keepalive_interval))
         .http2_keepalive_timeout(Some(options.keepalive_timeout))
         .max_concurrent_streams(SERVER_STREAMS_MAX)

@@ -3,12 +3,13 @@
 use kafka_protocol::ResponseError as Code;
 use plimsoll_proto::copies::{default_replicas, members};
 use plimsoll_proto::feature::Feature;
+use plimsoll_proto::settings::kafka::Values;
 use plimsoll_proto::topic::{BATCH_BYTES_DEFAULT, default_min_in_sync};
 use plimsoll_spu::runtime::Side;
 
 use super::Refused;
 use super::configs::{Change, Edit};
-use super::settings::catalog::{Kind, Values, shown};
+use super::settings::catalog::{Kind, check, shown};
 use super::settings::{Setting, Source};
 use crate::advertised;
 use crate::broker::Broker;
@@ -77,7 +78,7 @@ pub(super) fn alter(broker: &Broker, change: &Change, only_check: bool) -> Resul
             (None, Edit::Remove) => {}
             (Some(side), Edit::Remove) => rates.push((side, None)),
             (Some(side), Edit::Set(value)) => {
-                rates.push((side, Values::Long(0).check(name, value)?.parse().ok()))
+                rates.push((side, check(Values::Long(0), name, value)?.parse().ok()))
             }
             (_, Edit::Set(_) | Edit::List { .. }) => {
                 let why = format!(

@@ -4,3 +4,4 @@ mod batch_encoders;
 mod batch_hostile;
 mod batch_oracle;
 mod descriptors;
+mod generated;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use plimsoll_host::TlsFiles;
 use plimsoll_host::config::{Address, ByteSize, Secret, Span};
 use plimsoll_host::memory::Limit;
+use plimsoll_proto::topic::PARTITIONS_MAX;
 use plimsoll_storage::fs::SharedDisk;
 use plimsoll_storage::fs::real::RealDisk;
 use plimsoll_storage::space::MarkSettings;
@@ -28,9 +29,6 @@ const SUSPECT_AFTER: Duration = Duration::from_secs(6);
 const MEMORY_BASE_BYTES: u64 = 128 << 20;
 /// Length of a lease, counted from the sending of the last answered heartbeat.
 const LEASE: Duration = Duration::from_secs(9);
-
-/// Most partitions of a topic. The controllers refuse more.
-const PARTITIONS_MAX: u32 = 4096;
 
 /// All settings of a storage node. Unknown keys are errors.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -120,7 +118,7 @@ pub struct SpuSettings {
     pub kafka_listeners: Vec<NamedListener>,
     /// Creates a topic when a Kafka client asks for one that does not exist. Default no.
     pub auto_create_topics: bool,
-    /// Partitions of a topic for which a Kafka client gives no number. Default 1; maximum 4096.
+    /// Partitions of a topic for which a Kafka client gives no number. Default 1; maximum as for any topic.
     pub default_partitions: u32,
     /// Address on which the process serves metrics and health over HTTP. Default none.
     pub http_listen: Option<String>,
@@ -492,7 +490,7 @@ mod tests {
             ("fetch_bytes_max", |s| s.fetch_bytes_max = ByteSize(0)),
             ("fetch_heartbeat_interval", |s| s.fetch_heartbeat_interval = Span(Duration::ZERO)),
             ("default_partitions", |s| s.default_partitions = 0),
-            ("default_partitions", |s| s.default_partitions = 4097),
+            ("default_partitions", |s| s.default_partitions = PARTITIONS_MAX + 1),
             ("reserve", |s| s.reserve = Some(ByteSize(1))),
             ("retention_check_interval", |s| s.retention_check_interval = Span(Duration::ZERO)),
             ("offsets_retention", |s| s.offsets_retention = Span(Duration::ZERO)),

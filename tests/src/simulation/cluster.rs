@@ -23,7 +23,7 @@ use super::machine_clock::MachineClock;
 use super::object_store::ObjectStore;
 use super::observer::{MIN_IN_SYNC, Problem};
 use super::timeline::{Seen, Sign, Timeline};
-use super::told::{Phase, Shared, Told};
+use super::told::{Phase, RunFacts, Shared};
 use super::transactions::{self, Transacted};
 use super::truth::Truth;
 use super::{digest, groups, network, observer, panics, producers, reader, servers, situations};
@@ -171,7 +171,7 @@ fn run_here(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Rep
     align_task_ids();
     let random = Random::seeded(seed);
     let plan = plan(&random);
-    let told: Shared = Rc::new(RefCell::new(Told::default()));
+    let told: Shared = Rc::new(RefCell::new(RunFacts::default()));
     let mut steps = 0;
     {
         let mut told = told.borrow_mut();
@@ -249,7 +249,7 @@ fn run_here(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Rep
 }
 
 /// Returns events with totals of the whole run, for the history checker.
-fn bounds(told: &Told, plan: &Plan, logged: &LogLines) -> Vec<Event> {
+fn bounds(told: &RunFacts, plan: &Plan, logged: &LogLines) -> Vec<Event> {
     let held = told.held_until.into_iter().flat_map(|until| {
         told.partitions().map(move |partition| Event::HeldBack { partition, from: Regained::FullSet, until })
     });
@@ -264,7 +264,7 @@ fn bounds(told: &Told, plan: &Plan, logged: &LogLines) -> Vec<Event> {
 }
 
 /// Number of moves that the controllers have begun by themselves. A node logs one line when it deletes the old replica.
-fn automatic_moves(told: &Told) -> u64 {
+fn automatic_moves(told: &RunFacts) -> u64 {
     let Some(view) = told.truth.newest() else { return 0 };
     let started = view
         .state
@@ -395,12 +395,12 @@ fn add_server(
 }
 
 fn watch(told: &Shared, record: impl FnOnce(&mut Seen, &mut Truth)) {
-    let Told { seen, truth, .. } = &mut *told.borrow_mut();
+    let RunFacts { seen, truth, .. } = &mut *told.borrow_mut();
     record(seen, truth);
 }
 
 /// Records after the faults until when volumes are held back because they were short of space too often.
-fn look_at_holds(told: &mut Told, now: Duration) {
+fn look_at_holds(told: &mut RunFacts, now: Duration) {
     if told.phase < Phase::Liveness || told.whole_at.is_some() {
         return;
     }

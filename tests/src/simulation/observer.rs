@@ -17,7 +17,7 @@ use super::features::Feature;
 use super::ledger::{self, Ledger};
 use super::servers::{EPOCH_MS, controllers};
 use super::side_topics::{self, SideTopic};
-use super::told::{Phase, Shared, Told};
+use super::told::{Phase, RunFacts, Shared};
 use super::transactions::{OUTPUT, Transacted};
 use super::{aftermath, clocks, copies, groups, operators, relocations, tiered, transactions};
 
@@ -156,7 +156,11 @@ pub(super) async fn observe(
 }
 
 /// The topics that the parts of this run need. `main` is `plain` with the remote storage of the run.
-fn further_topics(told: &Told, plain: &TopicConfig, main: &TopicConfig) -> Vec<(&'static str, TopicConfig)> {
+fn further_topics(
+    told: &RunFacts,
+    plain: &TopicConfig,
+    main: &TopicConfig,
+) -> Vec<(&'static str, TopicConfig)> {
     let has = |feature| told.features.has(feature);
     let flush = if has(Feature::Blackout) { FlushPolicy::Os.into() } else { main.flush };
     let topics = [

@@ -53,7 +53,7 @@ async fn release(observer: &Observer) {
     let image = observer.client.metadata();
     for topic in COMPARED.iter().filter_map(|name| image.topic_by_name(name)) {
         if let Some(placed) = topic.partitions.iter().find(|partition| partition.is_placed_by_hand) {
-            drop(observer.client.admin().timeout(AGAIN).release_partition(&topic.name, placed.index).await);
+            drop(observer.client.admin().timeout(AGAIN).moves().release(&topic.name, placed.index).await);
         }
     }
 }

@@ -134,7 +134,7 @@ async fn relocate(observer: &Observer, topic: &str, volume: VolumeId) -> Result<
         {
             return Ok(());
         }
-        observer.client.admin().relocate(topic, 0, (NODE, volume), false).await?;
+        observer.client.admin().moves().relocate(topic, 0, NODE, volume, false).await?;
         Err(format!("it is {info:?}").into())
     })
     .await

@@ -40,7 +40,7 @@ pub(super) enum Phase {
 
 /// The recorded facts of a run.
 #[derive(Default)]
-pub(super) struct Told {
+pub(super) struct RunFacts {
     pub(super) phase: Phase,
     pub(super) lines: Vec<String>,
     /// True if lines are printed at once. This is the only output of a run that hangs.
@@ -144,9 +144,9 @@ pub(super) struct Told {
 }
 
 /// A shared handle to the recorded facts.
-pub(super) type Shared = Rc<RefCell<Told>>;
+pub(super) type Shared = Rc<RefCell<RunFacts>>;
 
-impl Told {
+impl RunFacts {
     pub(super) fn line(&mut self, at: Duration, what: impl std::fmt::Display) {
         let line = format!("{:>9} us  {what}", at.as_micros());
         if self.aloud {

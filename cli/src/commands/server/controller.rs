@@ -240,7 +240,9 @@ const KEYS: &[Key] = &[
 ];
 
 impl Keys for ControllerFile {
-    const KEYS: &'static [Key] = KEYS;
+    fn keys() -> Vec<Key> {
+        KEYS.to_vec()
+    }
 }
 
 impl Default for ControllerFile {

@@ -61,7 +61,7 @@ pub(crate) enum Kind {
 }
 
 /// A key of the settings.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Key {
     /// Name of the key in the configuration file.
     pub(super) name: &'static str,
@@ -203,7 +203,7 @@ impl TypedValueParser for Url {
 
 /// Settings of a server, with the table of their keys.
 pub(crate) trait Keys {
-    const KEYS: &'static [Key];
+    fn keys() -> Vec<Key>;
 }
 
 /// `--config` and a flag for each key.
@@ -242,7 +242,7 @@ impl<K: Keys> Args for KeyArgs<K> {
             .value_name("FILE")
             .value_parser(value_parser!(PathBuf))
             .help("Configuration file in TOML; flags and environment override it, unknown keys are errors");
-        command.arg(config).args(K::KEYS.iter().map(Key::argument))
+        command.arg(config).args(K::keys().iter().map(Key::argument))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -252,7 +252,8 @@ impl<K: Keys> Args for KeyArgs<K> {
 
 impl<K: Keys> FromArgMatches for KeyArgs<K> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let given = K::KEYS.iter().filter_map(|key| Some((key.name.to_owned(), key.value(matches)?)));
+        let keys = K::keys();
+        let given = keys.iter().filter_map(|key| Some((key.name.to_owned(), key.value(matches)?)));
         let source = |key: &Key| match matches.value_source(key.name)? {
             ValueSource::CommandLine => Some((key.name.to_owned(), format!("--{}", key.flag_name()))),
             ValueSource::EnvVariable => Some((key.name.to_owned(), key.variable())),
@@ -261,7 +262,7 @@ impl<K: Keys> FromArgMatches for KeyArgs<K> {
         Ok(Self {
             config: matches.get_one("config").cloned(),
             given: given.collect(),
-            sources: K::KEYS.iter().filter_map(source).collect(),
+            sources: keys.iter().filter_map(source).collect(),
             keys: PhantomData,
         })
     }

@@ -142,7 +142,7 @@ where
     }
     let values = Table::try_from(&settings)
         .map_err(|error| Failure::new(Code::Failed, format!("configuration: {error}")))?;
-    let rows = T::KEYS.iter().map(|key| Row {
+    let rows = T::keys().into_iter().map(|key| Row {
         key: key.name.to_owned(),
         // An absent value is valid. The reference documentation explains its meaning.
         value: values.get(key.name).cloned().unwrap_or_else(|| Value::String(String::new())),

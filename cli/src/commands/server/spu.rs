@@ -29,7 +29,7 @@ pub(crate) struct SpuRunArgs {
     log: LogArgs,
 }
 
-pub(super) const KAFKA_LISTENERS: Key = key(
+const KAFKA_LISTENERS: Key = key(
     "kafka_listeners",
     Kind::Listeners,
     "at most 8",
@@ -206,7 +206,7 @@ const KEYS: &[Key] = &[
     key(
         "default_partitions",
         Kind::Number,
-        "1; at most 4096",
+        "1; at most 10000",
         "Partitions of a topic for which a Kafka client gives no number",
     ),
     key("http_listen", Kind::Address, "", "Address on which the process serves metrics and health over HTTP")
@@ -225,7 +225,9 @@ const KEYS: &[Key] = &[
 ];
 
 impl Keys for SpuSettings {
-    const KEYS: &'static [Key] = KEYS;
+    fn keys() -> Vec<Key> {
+        KEYS.to_vec()
+    }
 }
 
 impl From<StartError> for Failure {

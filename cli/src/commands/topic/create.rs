@@ -1,30 +1,25 @@
 //! `plimsoll topic create`.
 
-use clap::{Args, ValueEnum};
+use clap::Args;
+use plimsoll_advice::settings;
 use plimsoll_client::{Client, FlushPolicy, OnPressure, TopicConfig};
 use plimsoll_controller::cluster::{ConfigError, with_defaults};
 use plimsoll_host::Host;
-use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_host::config::ByteSize;
 use plimsoll_proto::copies::DEFAULT_MAX;
 use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::TopicName;
-use plimsoll_proto::topic::with_request;
+use plimsoll_proto::topic::{BATCH_BYTES_DEFAULT, with_request};
 
-use super::cleanup::CleanupArgs;
+use super::settings::SettingArgs;
 use super::{Many, One, Topic, after, copies};
 use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
-use crate::given;
 use crate::limits;
 use crate::output::say;
 use crate::output::warn;
 use crate::typed::Typed;
-use crate::words::milliseconds;
-
-/// Default size of the largest batch.
-const BATCH_DEFAULT: ByteSize = ByteSize(1 << 20);
-const FLUSH_INTERVAL_DEFAULT: Span = Span(std::time::Duration::from_secs(1));
 
 #[derive(Debug, Args)]
 pub(crate) struct CreateArgs {
@@ -37,104 +32,12 @@ pub(crate) struct CreateArgs {
     /// Copies of each partition, each on a different node; default one for each node, at most 3
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     replicas: Option<u32>,
-    /// Copies that must be in sync for acks=all; default one less than the replicas, at least 1
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
-    min_in_sync: Option<u32>,
-    /// Time for which records are kept, such as 7d; without it, for ever
-    #[arg(long, value_parser = given::time)]
-    retention: Option<Span>,
-    /// Size that each partition keeps, such as 10GiB; without it, there is no limit
-    #[arg(long, value_parser = given::size)]
-    retention_bytes: Option<ByteSize>,
-    /// Size that all partitions together keep, counting one copy, such as 200GiB; without it, there is no limit
-    #[arg(long, value_parser = given::size)]
-    retention_topic_bytes: Option<ByteSize>,
-    /// Size of a segment; without it, the node's default
-    #[arg(long, value_parser = given::size)]
-    segment_bytes: Option<ByteSize>,
-    /// Largest batch; default 1MiB
-    #[arg(long, value_parser = given::size)]
-    batch_bytes_max: Option<ByteSize>,
-    /// Time at which records are synced to the disk
-    #[arg(long, value_enum, default_value_t)]
-    flush: Flush,
-    /// Pause between two syncs, with --flush interval; default 1s
-    #[arg(long, value_parser = given::time)]
-    flush_interval: Option<Span>,
-    /// Records that a filling disk may delete before they expire
-    #[arg(long, value_enum, default_value_t)]
-    on_pressure: Pressure,
-    /// Age below which a filling disk never deletes records, with --on-pressure trim
-    #[arg(long)]
-    min_retention: Option<Span>,
-    /// Time that records have
-    #[arg(long, value_enum, default_value_t)]
-    timestamps: Timestamps,
-    /// Refuses records whose time is more than this before the leader's clock; without it, there is no limit
-    #[arg(long, value_parser = given::time)]
-    timestamp_before_max: Option<Span>,
-    /// Refuses records whose time is more than this after the leader's clock; without it, there is no limit
-    #[arg(long, value_parser = given::time)]
-    timestamp_after_max: Option<Span>,
     #[command(flatten)]
-    cleanup: CleanupArgs,
-    #[command(flatten)]
-    remote: super::remote::RemoteArgs,
+    settings: SettingArgs<true>,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
     change: ChangeArgs,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Flush {
-    /// When the operating system decides to
-    #[default]
-    Os,
-    /// Every --flush-interval
-    Interval,
-    /// Before each acknowledgement
-    Ack,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Pressure {
-    /// None: produce is refused
-    #[default]
-    Refuse,
-    /// The oldest, but none that active groups have not read yet
-    Trim,
-    /// The oldest, even if groups have not read them yet
-    TrimPastGroups,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Timestamps {
-    /// The time that their producer gives
-    #[default]
-    Create,
-    /// The time at which the leader appends them
-    Append,
-}
-
-impl From<Flush> for FlushPolicy {
-    fn from(flush: Flush) -> Self {
-        match flush {
-            Flush::Os => Self::Os,
-            Flush::Interval => Self::Interval,
-            Flush::Ack => Self::Ack,
-        }
-    }
-}
-
-impl From<Pressure> for OnPressure {
-    fn from(pressure: Pressure) -> Self {
-        match pressure {
-            Pressure::Refuse => Self::Refuse,
-            Pressure::Trim => Self::Trim,
-            Pressure::TrimPastGroups => Self::TrimPastGroups,
-        }
-    }
 }
 
 pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
@@ -197,69 +100,61 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
 /// # Errors
 /// Flags that contradict each other. They are found without asking the controllers.
 fn config(args: &CreateArgs) -> Result<TopicConfig, Failure> {
-    let batch_bytes_max = u32::try_from(args.batch_bytes_max.map_or(0, |size| size.0))
-        .map_err(|_| Failure::new(Code::Usage, "--batch-bytes-max must be below 4GiB"))?;
-    if args.flush_interval.is_some() && args.flush != Flush::Interval {
+    let shape = TopicConfig {
+        partitions: args.partitions,
+        replicas: args.replicas.unwrap_or(0),
+        ..Default::default()
+    };
+    let mut config = with_request(&shape, &args.settings.0);
+    if config.flush_interval_ms > 0 && config.flush() != FlushPolicy::Interval {
         say("plimsoll: --flush-interval has no effect without --flush interval");
+        config.flush_interval_ms = 0;
     }
-    if args.min_retention.is_some() && args.on_pressure == Pressure::Refuse {
+    let trims = matches!(config.on_pressure(), OnPressure::Trim | OnPressure::TrimPastGroups);
+    if args.settings.0.min_retention_ms.is_some() && !trims {
         say(
             "plimsoll: --min-retention has no effect without --on-pressure trim: nothing is deleted before it expires",
         );
     }
-    let config = TopicConfig {
-        partitions: args.partitions,
-        replicas: args.replicas.unwrap_or(0),
-        min_in_sync: args.min_in_sync.unwrap_or(0),
-        retention_ms: args.retention.map_or(0, milliseconds),
-        retention_bytes: args.retention_bytes.map_or(0, |size| size.0),
-        retention_topic_bytes: args.retention_topic_bytes.map_or(0, |size| size.0),
-        segment_bytes: args.segment_bytes.map_or(0, |size| size.0),
-        flush: FlushPolicy::from(args.flush).into(),
-        flush_interval_ms: match args.flush {
-            Flush::Interval => milliseconds(args.flush_interval.unwrap_or(FLUSH_INTERVAL_DEFAULT)),
-            Flush::Os | Flush::Ack => 0,
-        },
-        on_pressure: OnPressure::from(args.on_pressure).into(),
-        min_retention_ms: args.min_retention.map_or(0, milliseconds),
-        batch_bytes_max,
-        log_append_time: args.timestamps == Timestamps::Append,
-        timestamp_before_ms_max: args.timestamp_before_max.map_or(0, milliseconds),
-        timestamp_after_ms_max: args.timestamp_after_max.map_or(0, milliseconds),
-        ..with_request(&TopicConfig::default(), &args.remote.added_to(args.cleanup.request()))
-    };
     match with_defaults(config, DEFAULT_MAX) {
         Ok(_) => Ok(config),
         Err(error) => {
-            let why = contradiction(error, args);
+            let why = contradiction(error, &config);
             Err(Failure::new(Code::Failed, format!("INVALID_ARGUMENT: {why}")))
         }
     }
 }
 
 /// Explains a broken rule with the flags that break it and their values.
-fn contradiction(error: ConfigError, args: &CreateArgs) -> String {
-    let segment = args.segment_bytes.unwrap_or(ByteSize(0));
-    let batch = match args.batch_bytes_max {
-        Some(size) => format!("--batch-bytes-max {size}"),
-        None => format!("--batch-bytes-max, which is {BATCH_DEFAULT} when it is not given,"),
-    };
+fn contradiction(error: ConfigError, config: &TopicConfig) -> String {
     match error {
-        ConfigError::Partitions => format!("--partitions {}: {error}", args.partitions),
-        ConfigError::Replicas => format!("--replicas {}: {error}", args.replicas.unwrap_or(0)),
+        ConfigError::Partitions => format!("--partitions {}: {error}", config.partitions),
+        ConfigError::Replicas => format!("--replicas {}: {error}", config.replicas),
         ConfigError::MinInSync => format!(
             "--min-in-sync {} is more than --replicas, which is {} (at most {DEFAULT_MAX} when it is not given)",
-            args.min_in_sync.unwrap_or(1),
-            args.replicas.unwrap_or(DEFAULT_MAX)
+            config.min_in_sync,
+            if config.replicas == 0 { DEFAULT_MAX } else { config.replicas }
         ),
-        ConfigError::SegmentBytes => format!("--segment-bytes {segment}: a segment has 64KiB to 2GiB"),
-        ConfigError::BatchBytes => format!("{batch}: a batch has 1KiB to 16MiB"),
-        ConfigError::BatchExceedsSegment => format!(
-            "{batch} does not fit into --segment-bytes {segment}\nraise --segment-bytes, or give --batch-bytes-max {segment} too"
-        ),
-        ConfigError::FlushInterval => {
-            let interval = args.flush_interval.unwrap_or(FLUSH_INTERVAL_DEFAULT);
-            format!("--flush-interval {interval}: the pause between two syncs is 1ms to 1h")
+        ConfigError::OutOfRange(setting) => {
+            let (flag, value) =
+                (setting.flag.unwrap_or(setting.field), settings::readable(setting, setting.value(config)));
+            format!(
+                "--{flag} {value}: give {}",
+                setting.range.as_ref().map_or("another value", |(_, words)| words)
+            )
+        }
+        ConfigError::BatchExceedsSegment => {
+            let segment = ByteSize(config.segment_bytes);
+            let batch = match config.batch_bytes_max {
+                0 => format!(
+                    "--batch-bytes-max, which is {} when it is not given,",
+                    ByteSize(BATCH_BYTES_DEFAULT.into())
+                ),
+                bytes => format!("--batch-bytes-max {}", ByteSize(bytes.into())),
+            };
+            format!(
+                "{batch} does not fit into --segment-bytes {segment}\nraise --segment-bytes, or give --batch-bytes-max {segment} too"
+            )
         }
         ConfigError::CompactWithTrim => {
             "a compacted topic needs --on-pressure refuse: a full disk must not delete keys".to_owned()
@@ -268,7 +163,7 @@ fn contradiction(error: ConfigError, args: &CreateArgs) -> String {
         ConfigError::LocalWithoutRemote => "a local retention needs --remote-storage".to_owned(),
         ConfigError::UnknownPolicy
         | ConfigError::CompactWithLimit
-        | ConfigError::DirtyRatio
+        | ConfigError::FlushInterval
         | ConfigError::CompactWithRemote
         | ConfigError::RemoteStays => error.to_string(),
     }

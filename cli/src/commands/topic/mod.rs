@@ -4,12 +4,16 @@ pub(crate) mod cleanup;
 pub(crate) mod copies;
 mod create;
 mod power_loss;
-pub(crate) mod remote;
+mod remote;
+pub(crate) mod settings;
 
 use clap::{Args, Subcommand};
-use plimsoll_client::{Client, FlushPolicy, PartitionId, SpuId, TopicId, TopicInfo};
+use plimsoll_advice::settings::{SettingFields, exact};
+use plimsoll_client::{Client, PartitionId, SpuId, TopicConfig, TopicId, TopicInfo};
 use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
+use plimsoll_proto::compaction::is_cleaned;
+use plimsoll_proto::settings::table::FLUSH;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -22,8 +26,7 @@ use crate::loss;
 use crate::output::{ShowArgs, print, print_wide, say, table};
 use crate::sizes::{self, Sizes};
 
-pub(crate) use create::{Flush, Pressure, Timestamps};
-pub(crate) use plimsoll_advice::words::{milliseconds, pressure_name, timestamps_name};
+pub(crate) use plimsoll_advice::words::{milliseconds, pressure_name};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {
@@ -96,23 +99,10 @@ pub(crate) struct Topic {
     disk_bytes: Option<u64>,
     id: String,
     replicas: u32,
-    min_in_sync: u32,
-    retention_ms: Option<u64>,
-    retention_bytes: Option<u64>,
-    retention_topic_bytes: Option<u64>,
-    segment_bytes: Option<u64>,
-    batch_bytes_max: Option<u32>,
-    flush: &'static str,
-    flush_interval_ms: Option<u64>,
-    on_pressure: &'static str,
-    min_retention_ms: Option<u64>,
-    timestamps: &'static str,
-    timestamp_before_ms_max: Option<u64>,
-    timestamp_after_ms_max: Option<u64>,
     #[serde(flatten)]
-    cleanup: cleanup::Cleanup,
-    #[serde(flatten)]
-    remote: remote::Remote,
+    settings: SettingFields,
+    /// False for the policy `delete`, and for a topic from before feature level 4 until its policy is set again.
+    is_cleaned: bool,
     partitions: Vec<Partition>,
     /// Names the nodes whose copies are not counted, in one line.
     #[serde(skip)]
@@ -274,7 +264,6 @@ fn known_or_dash(figure: Option<impl ToString>) -> String {
 impl From<TopicInfo> for Topic {
     fn from(info: TopicInfo) -> Self {
         let config = info.config.unwrap_or_default();
-        let some = |value: u64| (value > 0).then_some(value);
         let id: String = info.topic_id.iter().map(|byte| format!("{byte:02x}")).collect();
         let partitions = info.partitions.into_iter().map(|partition| Partition {
             index: partition.index,
@@ -295,31 +284,14 @@ impl From<TopicInfo> for Topic {
             remote: None,
         });
         Self {
-            cleanup: cleanup::Cleanup::of(&info.name, &config),
-            remote: remote::Remote::of(&config),
             name: info.name,
             records: None,
             bytes: None,
             disk_bytes: None,
             id,
             replicas: config.replicas,
-            min_in_sync: config.min_in_sync,
-            retention_ms: some(config.retention_ms),
-            retention_bytes: some(config.retention_bytes),
-            retention_topic_bytes: some(config.retention_topic_bytes),
-            segment_bytes: some(config.segment_bytes),
-            batch_bytes_max: (config.batch_bytes_max > 0).then_some(config.batch_bytes_max),
-            flush: match config.flush() {
-                FlushPolicy::Os | FlushPolicy::Unspecified => "os",
-                FlushPolicy::Interval => "interval",
-                FlushPolicy::Ack => "ack",
-            },
-            flush_interval_ms: some(config.flush_interval_ms),
-            on_pressure: pressure_name(config.on_pressure()),
-            min_retention_ms: some(config.min_retention_ms),
-            timestamps: timestamps_name(&config),
-            timestamp_before_ms_max: some(config.timestamp_before_ms_max),
-            timestamp_after_ms_max: some(config.timestamp_after_ms_max),
+            settings: SettingFields(config),
+            is_cleaned: is_cleaned(&config),
             partitions: partitions.collect(),
             missing: String::new(),
         }
@@ -332,18 +304,19 @@ fn list_table(topics: &Many, wide: bool) -> String {
         .iter()
         .map(|topic| {
             let led = topic.partitions.iter().filter(|partition| partition.leader.is_some()).count();
+            let config = &topic.settings.0;
             let mut row = vec![
                 topic.name.clone(),
                 topic.partitions.len().to_string(),
                 led.to_string(),
                 topic.replicas.to_string(),
-                topic.min_in_sync.to_string(),
-                topic.on_pressure.to_owned(),
+                config.min_in_sync.to_string(),
+                pressure_name(config.on_pressure()).to_owned(),
                 known_or_dash(topic.records),
                 known_or_dash(topic.disk_bytes.map(ByteSize)),
             ];
             if wide {
-                row.extend([kept(topic), topic.flush.to_owned(), topic.id.clone()]);
+                row.extend([kept(config), exact(FLUSH, FLUSH.value(config)), topic.id.clone()]);
             }
             row
         })
@@ -357,34 +330,35 @@ fn list_table(topics: &Many, wide: bool) -> String {
 }
 
 /// Describes how long and how much is kept.
-fn kept(topic: &Topic) -> String {
+fn kept(config: &TopicConfig) -> String {
     let limits = [
-        topic.retention_ms.map(|ms| Span(std::time::Duration::from_millis(ms)).to_string()),
-        topic.retention_bytes.map(|bytes| format!("{} a partition", ByteSize(bytes))),
-        topic.retention_topic_bytes.map(|bytes| format!("{} in all", ByteSize(bytes))),
+        (config.retention_ms, span(config.retention_ms).to_string()),
+        (config.retention_bytes, format!("{} a partition", ByteSize(config.retention_bytes))),
+        (config.retention_topic_bytes, format!("{} in all", ByteSize(config.retention_topic_bytes))),
     ];
-    let limits: Vec<String> = limits.into_iter().flatten().collect();
+    let limits: Vec<String> =
+        limits.into_iter().filter(|(limit, _)| *limit > 0).map(|(_, text)| text).collect();
     if limits.is_empty() { "forever".to_owned() } else { limits.join(" or ") }
 }
 
 /// Describes the rules for timestamps. Empty for the default.
-fn timestamp_rules(topic: &Topic) -> String {
-    if topic.timestamps == "append" {
+fn timestamp_rules(config: &TopicConfig) -> String {
+    if config.log_append_time {
         return "; records get the time of their append".to_owned();
     }
-    let limit = |(ms, side): (Option<u64>, &str)| {
-        Some(format!(
-            "; timestamps at most {} {side} the leader's clock",
-            Span(std::time::Duration::from_millis(ms?))
-        ))
-    };
-    [(topic.timestamp_before_ms_max, "before"), (topic.timestamp_after_ms_max, "after")]
+    [(config.timestamp_before_ms_max, "before"), (config.timestamp_after_ms_max, "after")]
         .into_iter()
-        .filter_map(limit)
+        .filter(|(ms, _)| *ms > 0)
+        .map(|(ms, side)| format!("; timestamps at most {} {side} the leader's clock", span(ms)))
         .collect()
 }
 
+fn span(ms: u64) -> Span {
+    Span(std::time::Duration::from_millis(ms))
+}
+
 fn describe_table(topic: &Topic) -> String {
+    let config = &topic.settings.0;
     let list = |ids: &[u32]| ids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
     let rows: Vec<Vec<String>> = topic
         .partitions
@@ -429,12 +403,12 @@ fn describe_table(topic: &Topic) -> String {
         topic.name,
         topic.id,
         topic.replicas,
-        topic.min_in_sync,
-        kept(topic),
-        topic.flush,
-        topic.on_pressure,
-        timestamp_rules(topic),
-        topic.cleanup.line.clone() + &topic.remote.line(&uploaded),
+        config.min_in_sync,
+        kept(config),
+        exact(FLUSH, FLUSH.value(config)),
+        pressure_name(config.on_pressure()),
+        timestamp_rules(config),
+        cleanup::line(&topic.name, config) + &remote::line(config, &uploaded),
         table(&header, &rows) + &waits + &cleanings + &topic.missing
     )
 }

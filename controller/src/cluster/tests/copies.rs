@@ -68,7 +68,7 @@ fn chosen_nodes_get_the_replicas_in_their_order_if_one_can_lead() {
 
 fn raise(cluster: &Cluster, facts: &Facts, total: u32) -> Change {
     let added =
-        placement::additions(layout(cluster, facts), (TOPIC, cluster.state.topic(TOPIC).unwrap()), total);
+        placement::additions(layout(cluster, facts), TOPIC, cluster.state.topic(TOPIC).unwrap(), total);
     Change::AddReplicas(v1::AddReplicasEntry { topic_id: TOPIC.to_bytes(), total, added: added.unwrap() })
 }
 
@@ -183,7 +183,7 @@ fn added_replicas_begin_outside_the_set_and_the_number_follows() {
     assert_eq!(cluster.refused(stale), Mismatch::OtherConfig);
     assert_eq!(cluster.refused(raise(&cluster, &facts, 3)), Mismatch::Unchanged);
     assert!(
-        placement::additions(layout(&cluster, &facts), (TOPIC, cluster.state.topic(TOPIC).unwrap()), 4)
+        placement::additions(layout(&cluster, &facts), TOPIC, cluster.state.topic(TOPIC).unwrap(), 4)
             .is_err()
     );
 }

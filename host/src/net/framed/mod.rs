@@ -15,12 +15,14 @@ mod frame;
 mod inbound;
 mod outbound;
 mod pieces;
+#[cfg(feature = "server")]
 mod serve;
 #[cfg(test)]
 mod tests;
 
 pub use call::Opened;
 pub use inbound::Inbound;
+#[cfg(feature = "server")]
 pub use serve::{Call, FramedCalls};
 
 /// Messages from the other end of a call, over gRPC or over a framed connection.

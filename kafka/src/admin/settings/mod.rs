@@ -9,8 +9,11 @@ pub(crate) mod catalog;
 mod tests;
 
 use kafka_protocol::ResponseError as Code;
-use plimsoll_proto::compaction::{self, CleaningSettings};
+use plimsoll_proto::compaction;
 use plimsoll_proto::feature::{Feature, FeatureLevel};
+use plimsoll_proto::settings::kafka::{KafkaSetting, items, parse_limit};
+use plimsoll_proto::settings::table::{CLEANUP_POLICY, MIN_IN_SYNC};
+use plimsoll_proto::settings::{self, TopicSetting};
 use plimsoll_proto::topic::{
     self, BATCH_BYTES, BATCH_BYTES_DEFAULT, ConfigError, FLUSH_INTERVAL_MS, KEPT_FOR_EVER_MS, KafkaSettings,
     keeps_everything,
@@ -19,7 +22,7 @@ use plimsoll_proto::v1::{
     AlterTopicRequest, CleanupPolicy, FlushPolicy, KafkaSettingsChange, OnPressure, TopicConfig, TopicInfo,
 };
 
-use self::catalog::{Kind, Known, items};
+use self::catalog::Kind;
 use super::Refused;
 use crate::wire::text::signed_long;
 
@@ -52,18 +55,16 @@ pub(crate) fn is_compacted(config: &TopicConfig) -> bool {
 /// All settings of a topic.
 pub(crate) fn describe(topic: &TopicInfo) -> Vec<Setting> {
     let own = Settings::of(topic);
-    let default = |known: &Known| match known.name {
-        "min.insync.replicas" => Some(topic::default_min_in_sync(topic.config?.replicas).to_string()),
-        "max.message.bytes" => Some(BATCH_BYTES_DEFAULT.to_string()),
-        "segment.bytes" => Some(topic::SEGMENT_BYTES_DEFAULT.to_string()),
-        _ => known.default.map(str::to_owned),
+    let default = |known: &KafkaSetting| match settings::kafka::named(known.name) == Some(MIN_IN_SYNC) {
+        true => Some(topic::default_min_in_sync(topic.config?.replicas).to_string()),
+        false => known.default.map(str::to_owned),
     };
-    let setting = |known: &Known| {
+    let setting = |known: &KafkaSetting| {
         let (value, source) = match own.given.get(known.name) {
             Some(value) => (value.clone(), Source::Topic),
             None => (default(known)?, Source::Default),
         };
-        Some(Setting { name: known.name, value, source, kind: known.values.kind() })
+        Some(Setting { name: known.name, value, source, kind: known.values.into() })
     };
     catalog::ALL.iter().filter_map(setting).collect()
 }
@@ -93,7 +94,7 @@ impl Settings {
     /// # Errors
     /// INVALID_CONFIG if there is no such setting, or if the value is not valid.
     pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), Refused> {
-        let value = catalog::find(name)?.values.check(name, value)?;
+        let value = catalog::check(catalog::find(name)?.values, name, value)?;
         self.given.insert(name.to_owned(), value);
         self.is_policy_set |= name == POLICY;
         Ok(())
@@ -110,10 +111,10 @@ impl Settings {
     /// As [`Settings::set`], and if the setting is not a list.
     pub(crate) fn edit_list(&mut self, name: &str, values: &str, adds: bool) -> Result<(), Refused> {
         let known = catalog::find(name)?;
-        if known.values.kind() != Kind::List {
+        if Kind::from(known.values) != Kind::List {
             return Err(Refused::new(Code::InvalidConfig, format!("{name} is not a list")));
         }
-        let values = known.values.check(name, values)?;
+        let values = catalog::check(known.values, name, values)?;
         let mut list: Vec<&str> = items(self.get(name).or(known.default).unwrap_or_default()).collect();
         for value in items(&values) {
             if !adds {
@@ -149,54 +150,27 @@ impl Settings {
     pub(crate) fn change(self, topic: &TopicInfo, level: FeatureLevel) -> Result<AlterTopicRequest, Refused> {
         let (before, after) = (Self::of(topic).effect(), self.checked_effect(level)?);
         let config = topic.config.unwrap_or_default();
-        let cleaning = self.cleaning_change(&config, &after);
+        let waits = compaction::awaits_policy(&config) && !self.is_policy_set;
         let stored = KafkaSettingsChange { expected: topic.kafka_settings.clone(), wanted: self.given };
-        macro_rules! request {
-            ($($field:ident),*) => {
-                AlterTopicRequest {
-                    name: topic.name.clone(),
-                    expected: topic.config,
-                    kafka_settings: level.has(Feature::KafkaSettings).then_some(stored),
-                    $($field: (before.$field != after.$field).then_some(after.$field),)*
-                    ..cleaning
-                }
-            };
+        let mut request = AlterTopicRequest {
+            name: topic.name.clone(),
+            expected: topic.config,
+            kafka_settings: level.has(Feature::KafkaSettings).then_some(stored),
+            ..AlterTopicRequest::default()
+        };
+        for setting in settings::ALL.iter().filter(|setting| !(waits && **setting == CLEANUP_POLICY)) {
+            // Settings for cleaning that were given below its feature level are stored, but not in the configuration yet.
+            let present = if setting.feature == Some(Feature::Compaction) { &config } else { &before };
+            if setting.value(present) != setting.value(&after) {
+                setting.request(&mut request, setting.value(&after));
+            }
         }
-        let request = request! {
-            min_in_sync, retention_ms, retention_bytes, retention_topic_bytes, segment_bytes, segment_ms, flush,
-            flush_interval_ms, on_pressure, min_retention_ms, batch_bytes_max, fail_when_full, needs_keys,
-            log_append_time, timestamp_before_ms_max, timestamp_after_ms_max, remote_storage, local_retention_ms, local_retention_bytes
-        };
-        let request = match request.cleanup_policy {
-            None => request,
-            // A new policy resets these fields.
-            Some(_) => AlterTopicRequest {
-                min_retention_ms: request
-                    .min_retention_ms
-                    .or(keeps_everything(&after).then_some(KEPT_FOR_EVER_MS)),
-                ..request
-            },
-        };
+        // A new policy resets this field.
+        if request.cleanup_policy.is_some() && keeps_everything(&after) {
+            request.min_retention_ms.get_or_insert(KEPT_FOR_EVER_MS);
+        }
         topic::altered(&config, &request).map_err(|error| refusal(error, config.replicas))?;
         Ok(request)
-    }
-
-    /// The part of a request that changes the policy and the settings for cleaning from those of `config` to those of `after`.
-    fn cleaning_change(&self, config: &TopicConfig, after: &TopicConfig) -> AlterTopicRequest {
-        fn changed<T: PartialEq>(before: T, after: T) -> Option<T> {
-            (before != after).then_some(after)
-        }
-        let (has, wants) = (CleaningSettings::of(config), CleaningSettings::of(after));
-        let waits = compaction::awaits_policy(config) && !self.is_policy_set;
-        AlterTopicRequest {
-            cleanup_policy: changed(config.cleanup_policy, after.cleanup_policy).filter(|_| !waits),
-            delete_retention_ms: changed(has.delete_retention, wants.delete_retention)
-                .map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX)),
-            min_compaction_lag_ms: changed(config.min_compaction_lag_ms, after.min_compaction_lag_ms),
-            max_compaction_lag_ms: changed(config.max_compaction_lag_ms, after.max_compaction_lag_ms),
-            min_cleanable_dirty_ppm: changed(has.dirty_ppm, wants.dirty_ppm),
-            ..AlterTopicRequest::default()
-        }
     }
 
     /// Checks the settings against each other and against the feature level, and returns their effect.
@@ -218,7 +192,7 @@ impl Settings {
         }
         if !level.has(Feature::Compaction) {
             // Earlier versions accept the policy, and keep every record.
-            config = compaction::without(config);
+            config = settings::without(Feature::Compaction, config);
         }
         level.allow_config(&config).map_err(|detail| *detail)?;
         Ok(config)
@@ -226,60 +200,43 @@ impl Settings {
 
     /// The configuration that these settings ask for, with 0 for each default.
     fn effect(&self) -> TopicConfig {
-        let whole = |name| self.number(name).map_or(0, i64::unsigned_abs);
-        let small = |name| u32::try_from(whole(name)).unwrap_or(u32::MAX);
-        let in_policy = |policy| items(self.get(POLICY).unwrap_or("delete")).any(|it| it == policy);
-        let deletes = in_policy("delete");
-        let cleanup_policy = match (in_policy("compact"), deletes) {
-            (false, _) => CleanupPolicy::Delete,
-            (true, false) => CleanupPolicy::Compact,
-            (true, true) => CleanupPolicy::CompactDelete,
-        };
-        let kept = |name| if deletes { self.limit(name) } else { 0 };
-        let local = |name| if self.is_true(REMOTE) { self.limit(name) } else { 0 };
-        let batch = self.get("max.message.bytes").map(|_| small("max.message.bytes"));
-        let batch = batch.map(|bytes| bytes.clamp(*BATCH_BYTES.start(), *BATCH_BYTES.end()));
+        let mut config = TopicConfig::default();
+        for setting in settings::ALL {
+            if let Some(value) = setting.given_in(&self.given) {
+                setting.set(&mut config, value);
+            }
+        }
+        config.needs_keys = compaction::is_cleaned(&config);
+        if !items(self.get(POLICY).unwrap_or("delete")).any(|policy| policy == "delete") {
+            compaction::remove_limits(&mut config);
+            config.min_retention_ms = KEPT_FOR_EVER_MS;
+            config.set_on_pressure(OnPressure::Refuse);
+        }
+        if !config.remote_storage {
+            config = settings::without(Feature::ObjectStore, config);
+        }
+        let mut batch_bytes = BATCH_BYTES_DEFAULT;
+        if self.given.contains_key("max.message.bytes") {
+            batch_bytes = config.batch_bytes_max.clamp(*BATCH_BYTES.start(), *BATCH_BYTES.end());
+            config.batch_bytes_max = batch_bytes;
+        }
+        if config.segment_bytes > 0 {
+            config.segment_bytes = config.segment_bytes.max(batch_bytes.into());
+        }
         // A topic syncs at least as often as each of the two settings asks.
         let (flush, flush_interval_ms) = match (self.limit("flush.messages"), self.limit("flush.ms")) {
             (0, 0) => (FlushPolicy::Os, 0),
-            (0, _) if whole("flush.ms") == 0 => (FlushPolicy::Ack, 0),
+            (0, _) if self.number("flush.ms") == Some(0) => (FlushPolicy::Ack, 0),
             (0, ms) => (FlushPolicy::Interval, ms.min(*FLUSH_INTERVAL_MS.end())),
             (1.., _) => (FlushPolicy::Ack, 0),
         };
         // Kafka 3 has one setting for both directions.
-        let skew = |name| {
-            self.limit(if self.given.contains_key(name) {
-                name
-            } else {
-                "message.timestamp.difference.max.ms"
-            })
-        };
-        TopicConfig {
-            cleanup_policy: cleanup_policy.into(),
-            min_in_sync: small("min.insync.replicas"),
-            retention_ms: kept("retention.ms"),
-            retention_bytes: kept("retention.bytes"),
-            retention_topic_bytes: kept("plimsoll.retention.topic.bytes"),
-            remote_storage: self.is_true(REMOTE),
-            local_retention_ms: local("local.retention.ms"),
-            local_retention_bytes: local("local.retention.bytes"),
-            min_retention_ms: if deletes { 0 } else { KEPT_FOR_EVER_MS },
-            on_pressure: if deletes { OnPressure::Unspecified } else { OnPressure::Refuse }.into(),
-            needs_keys: in_policy("compact"),
-            batch_bytes_max: batch.unwrap_or(0),
-            segment_bytes: match whole("segment.bytes") {
-                0 => 0,
-                bytes => bytes.max(batch.unwrap_or(BATCH_BYTES_DEFAULT).into()),
-            },
-            segment_ms: whole("segment.ms"),
-            flush: flush.into(),
-            flush_interval_ms,
-            fail_when_full: self.get("plimsoll.disk.full.policy") == Some("fail"),
-            log_append_time: self.get("message.timestamp.type") == Some("LogAppendTime"),
-            timestamp_before_ms_max: skew("message.timestamp.before.max.ms"),
-            timestamp_after_ms_max: skew("message.timestamp.after.max.ms"),
-            ..topic::with_request(&TopicConfig::default(), &compaction::from_kafka(&self.given))
+        for setting in [settings::table::TIMESTAMP_BEFORE_MAX, settings::table::TIMESTAMP_AFTER_MAX] {
+            if setting.given_in(&self.given).is_none() {
+                setting.set(&mut config, self.limit("message.timestamp.difference.max.ms"));
+            }
         }
+        TopicConfig { flush: flush.into(), flush_interval_ms, ..config }
     }
 
     fn get(&self, name: &str) -> Option<&str> {
@@ -294,56 +251,35 @@ impl Settings {
         self.get(name)?.parse().ok()
     }
 
-    /// Kafka writes "no limit" as a negative number or as the largest one. Here that is 0, so Kafka's 0 becomes 1.
+    /// 0 stands for no limit.
     fn limit(&self, name: &str) -> u64 {
-        let limit = self.number(name).filter(|limit| (0..i64::MAX).contains(limit));
-        limit.map_or(0, |limit| limit.unsigned_abs().max(1))
+        self.get(name).and_then(parse_limit).unwrap_or(0)
     }
 }
 
 /// The settings that stand for a configuration, as far as it differs from the defaults.
 fn translated(config: &TopicConfig) -> Vec<(&'static str, String)> {
-    let unless = |value: u32, default| if value == default { 0 } else { value.into() };
-    let numbers = [
-        ("flush.messages", (config.flush() == FlushPolicy::Ack).into()),
-        ("flush.ms", config.flush_interval_ms),
-        ("local.retention.bytes", config.local_retention_bytes),
-        ("local.retention.ms", config.local_retention_ms),
-        ("max.compaction.lag.ms", config.max_compaction_lag_ms),
-        ("min.compaction.lag.ms", config.min_compaction_lag_ms),
-        ("max.message.bytes", unless(config.batch_bytes_max, BATCH_BYTES_DEFAULT)),
-        ("message.timestamp.after.max.ms", config.timestamp_after_ms_max),
-        ("message.timestamp.before.max.ms", config.timestamp_before_ms_max),
-        (
-            "min.insync.replicas",
-            match config.replicas {
-                // The effect of settings has no number of replicas.
-                0 => config.min_in_sync.into(),
-                replicas => unless(config.min_in_sync, topic::default_min_in_sync(replicas)),
-            },
-        ),
-        ("plimsoll.retention.topic.bytes", config.retention_topic_bytes),
-        ("retention.bytes", config.retention_bytes),
-        ("retention.ms", config.retention_ms),
-        ("segment.bytes", config.segment_bytes),
-        ("segment.ms", config.segment_ms),
-    ];
-    let policy = match compaction::policy(config) {
-        CleanupPolicy::Delete => keeps_everything(config).then_some(""),
-        compacts => Some(compacts.name()),
-    };
-    let ratio = config.min_cleanable_dirty_ppm.map(|_| CleaningSettings::of(config).dirty_ratio());
-    let words = [
-        (POLICY, policy.map(str::to_owned)),
-        ("delete.retention.ms", config.delete_retention_ms.map(|ms| signed_long(ms).to_string())),
-        ("message.timestamp.type", config.log_append_time.then(|| "LogAppendTime".to_owned())),
-        ("min.cleanable.dirty.ratio", ratio.map(|ratio| format!("{ratio:?}"))),
-        ("plimsoll.disk.full.policy", config.fail_when_full.then(|| "fail".to_owned())),
-        (REMOTE, config.remote_storage.then(|| "true".to_owned())),
-    ];
-    let numbers = numbers.into_iter().filter(|(_, number)| *number > 0);
-    let numbers = numbers.map(|(name, number)| (name, signed_long(number).to_string()));
-    numbers.chain(words.into_iter().filter_map(|(name, word)| Some((name, word?)))).collect()
+    let mut own = compaction::as_users_see(config);
+    if own.batch_bytes_max == BATCH_BYTES_DEFAULT {
+        own.batch_bytes_max = 0;
+    }
+    // The effect of settings has no number of replicas.
+    if own.replicas > 0 && own.min_in_sync == topic::default_min_in_sync(own.replicas) {
+        own.min_in_sync = 0;
+    }
+    let text =
+        |setting: &&TopicSetting| Some((setting.kafka?.name, setting.kafka_text(setting.own_value(&own)?)?));
+    let mut translated: Vec<_> = settings::ALL.iter().filter_map(text).collect();
+    if !config.needs_keys && keeps_everything(config) {
+        translated.push((POLICY, String::new()));
+    }
+    if config.flush() == FlushPolicy::Ack {
+        translated.push(("flush.messages", "1".to_owned()));
+    }
+    if config.flush_interval_ms > 0 {
+        translated.push(("flush.ms", signed_long(config.flush_interval_ms).to_string()));
+    }
+    translated
 }
 
 fn refusal(error: ConfigError, replicas: u32) -> Refused {
@@ -354,14 +290,12 @@ fn refusal(error: ConfigError, replicas: u32) -> Refused {
             Code::InvalidConfig,
             format!("min.insync.replicas must not exceed the number of replicas, which is {replicas}"),
         ),
-        ConfigError::SegmentBytes
-        | ConfigError::BatchBytes
+        ConfigError::OutOfRange(_)
         | ConfigError::FlushInterval
         | ConfigError::BatchExceedsSegment
         | ConfigError::CompactWithLimit
         | ConfigError::CompactWithTrim
         | ConfigError::CompactionLag
-        | ConfigError::DirtyRatio
         | ConfigError::CompactWithRemote
         | ConfigError::LocalWithoutRemote
         | ConfigError::RemoteStays

@@ -81,7 +81,7 @@ struct Aftermath<'a> {
 impl Aftermath<'_> {
     async fn run(&mut self) -> Result<(), Problem> {
         // A move that an operator has cancelled holds the others back for longer than a run.
-        self.observer.client.admin().pause_moves(false).await?;
+        self.observer.client.admin().moves().pause(false).await?;
         let _abandoned = self.abandon_transaction().await?;
         let free_bytes = self.begin_faults().await;
         self.flood_limited_topic(free_bytes).await?;
@@ -218,7 +218,7 @@ impl Aftermath<'_> {
 
     /// The volumes and the moves, for the report of a failed run.
     async fn describe(&self) -> String {
-        let listed = self.observer.client.admin().list_moves().await.unwrap_or_default();
+        let listed = self.observer.client.admin().moves().list().await.unwrap_or_default();
         let plan = MovePlan::of(&self.observer.client.metadata(), listed);
         let told = self.observer.told.borrow();
         let volumes = told.nodes.iter().flat_map(|(node, handle)| {

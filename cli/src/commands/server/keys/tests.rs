@@ -33,7 +33,7 @@ fn table<T: Keys + Default + Serialize>(shown_before: &mut BTreeSet<String>) -> 
     let defaults = defaults::<T>();
     let mut text = "| key | default | minimum | |\n|---|---|---|---|\n".to_owned();
     let mut repeated = Vec::new();
-    for key in T::KEYS {
+    for key in &T::keys() {
         let default = shown(key, &defaults[key.name]);
         let flag = key.flag.map(|flag| format!(" (`--{flag}`)")).unwrap_or_default();
         let minimum = if key.minimum.is_empty() { "-" } else { key.minimum };
@@ -53,7 +53,7 @@ fn table<T: Keys + Default + Serialize>(shown_before: &mut BTreeSet<String>) -> 
 
 fn names<T: Keys + Default + Serialize>() {
     let fields: BTreeSet<String> = defaults::<T>().keys().cloned().collect();
-    let keys: BTreeSet<String> = T::KEYS.iter().map(|key| key.name.to_owned()).collect();
+    let keys: BTreeSet<String> = T::keys().into_iter().map(|key| key.name.to_owned()).collect();
     assert_eq!(keys, fields, "each setting has a key, a flag and a variable");
 }
 
