@@ -31,5 +31,6 @@ mod taken_at_its_word;
 mod terminal;
 mod topic_limits;
 mod transactions;
+mod tutorials;
 mod undo;
 mod unreachable;
