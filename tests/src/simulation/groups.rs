@@ -54,7 +54,7 @@ pub(super) async fn take_part(host: Host, told: Shared) -> Result<(), Problem> {
         let before = told.borrow().group.acknowledged().clone();
         let joined = host.clock.now();
         told.borrow_mut().seen.sign(joined, Sign::Joining);
-        match join(client).await {
+        match join(client, IDLE_MAX).await {
             Ok(consumer) => Member { host: &host, told: &told, consumer, before }.stay(joined).await,
             Err(error) => {
                 told.borrow_mut().line(host.clock.now(), format!("no member: {error}"));
@@ -82,9 +82,9 @@ async fn connect(host: &Host, told: &Shared) -> Option<Client> {
     None
 }
 
-async fn join(client: &Client) -> Result<GroupConsumer, GroupError> {
+async fn join(client: &Client, idle_max: Duration) -> Result<GroupConsumer, GroupError> {
     let settings = client.group(GROUP).topics([TOPIC]).auto_commit(None);
-    settings.session_timeout(SESSION).idle_max(IDLE_MAX).build().await
+    settings.session_timeout(SESSION).idle_max(idle_max).build().await
 }
 
 struct Member<'a> {
@@ -250,7 +250,8 @@ async fn read_to_the_end(observer: &Observer) -> Result<(), Problem> {
     let before = observer.told.borrow().group.acknowledged().clone();
     let ends = observer.told.borrow().ends.clone();
     let mut missing: BTreeSet<u32> = (0..PARTITIONS).collect();
-    let consumer = join(&observer.client).await?;
+    // A question for the lag can wait for a connection that a fault has left dead. The member must not count as idle then.
+    let consumer = join(&observer.client, END_MAX).await?;
     let mut member = Member { host: &observer.host, told: &observer.told, consumer, before };
     let mut delivered = BTreeMap::new();
     loop {
