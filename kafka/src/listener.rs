@@ -18,6 +18,7 @@ use crate::connection;
 pub const KAFKA_LISTEN: &str = "127.0.0.1:9092";
 /// Time that connections get to end.
 const STOP_MAX: Duration = Duration::from_secs(2);
+const FIRST_METADATA_POLL: Duration = Duration::from_millis(10);
 /// Ports that are tried if nobody chose one.
 const PORTS_TRIED: u16 = 100;
 /// Kafka's protocol has no name for a handshake of TLS. A request begins with its length.
@@ -161,6 +162,10 @@ async fn next_free(host: &Host, taken: String) -> Result<Listener, BindError> {
 }
 
 async fn accept(broker: Arc<Broker>, port: Port, is_closed: watch::Receiver<bool>) {
+    // An earlier answer would name no node, and would call every topic unknown. Clients wait in the backlog of the port.
+    while !broker.image().spus.contains_key(&broker.me()) {
+        broker.host.clock.sleep(FIRST_METADATA_POLL).await;
+    }
     let mut incoming = port.listener.speaking(KAFKA).into_incoming();
     while let Some(accepted) = incoming.next().await {
         let Ok(io) = accepted else { continue };

@@ -97,20 +97,22 @@ pub(crate) fn response(
         }
     };
     MetadataResponse::default()
-        .with_brokers(brokers(image, advertised))
+        .with_brokers(brokers(image, me, advertised))
         .with_cluster_id((version >= 2).then(|| text(image.cluster_id.to_string())))
         .with_controller_id(if version >= 1 { id_of(me) } else { BrokerId(-1) })
         .with_topics(topics)
 }
 
-fn brokers(image: &MetadataImage, advertised: &Advertised) -> Vec<MetadataResponseBroker> {
+/// Names this node if no other is up: librdkafka never connects again after an answer without nodes.
+fn brokers(image: &MetadataImage, me: SpuId, advertised: &Advertised) -> Vec<MetadataResponseBroker> {
     let broker = |spu: &v1::SpuInfo| {
         let (host, port) = advertised.endpoint(spu)?;
         let rack = (!spu.rack.is_empty()).then(|| text(spu.rack.clone()));
         let broker = MetadataResponseBroker::default().with_node_id(id_of(SpuId(spu.spu_id)));
         Some(broker.with_host(host).with_port(port).with_rack(rack))
     };
-    image.spus.values().filter(|spu| is_up(spu)).filter_map(broker).collect()
+    let up: Vec<_> = image.spus.values().filter(|spu| is_up(spu)).filter_map(broker).collect();
+    if up.is_empty() { image.spus.get(&me).and_then(broker).into_iter().collect() } else { up }
 }
 
 /// A node that Kafka clients should connect to.
@@ -202,6 +204,22 @@ fn one_partition(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_node_that_counts_as_offline_names_itself_if_no_other_is_up() {
+        let mut image = MetadataImage::empty();
+        for (spu_id, state) in [(1, SpuState::Offline), (2, SpuState::Online)] {
+            let spu = v1::SpuInfo {
+                spu_id,
+                state: state.into(),
+                kafka_address: "node:9092".to_owned(),
+                ..Default::default()
+            };
+            image.spus.insert(SpuId(spu_id), spu);
+            let named = brokers(&image, SpuId(1), &Advertised::default());
+            assert_eq!(named.iter().map(|it| it.node_id).collect::<Vec<_>>(), [id_of(SpuId(spu_id))]);
+        }
+    }
 
     #[test]
     fn a_name_that_no_topic_can_have_is_told_from_a_missing_topic() {

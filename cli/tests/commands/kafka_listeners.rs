@@ -49,3 +49,17 @@ fn each_listener_tells_its_own_address_and_one_with_tls_takes_nothing_else() {
     let (code, _, err) = plimsoll(&["config", "check", "standalone", "--kafka-listener", &listeners]);
     assert!(code == 7 && err.contains("closed has security=tls"), "{code}: {err}");
 }
+
+#[test]
+fn the_first_answer_of_a_starting_node_names_it() {
+    let (folder, [controller, spu, kafka]) = (Folder::new("first-answer"), free_addresses());
+    let data = folder.path("data");
+    let places =
+        ["--data-dir", &data, "--listen", &controller, "--spu-listen", &spu, "--kafka-listen", &kafka];
+    let _server = folder.serve(&[&["standalone", "--byte-limit=256MiB"], &places[..]].concat());
+    let clock = plimsoll_host::Host::real().clock;
+    while TcpStream::connect(&kafka).is_err() {
+        assert!(clock.now() < WAIT_MAX, "the port stays closed");
+    }
+    assert_eq!(first_node(&kafka), Some(kafka));
+}
