@@ -64,6 +64,26 @@ async fn deleting_many_logs_delays_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_log_that_is_deleted_while_a_job_creates_it_leaves_no_files() {
+    let mut cluster = two_topics(1).await;
+    let clock = cluster.host.clock.clone();
+    goes_on(&cluster, OTHER).await;
+    let held = cluster.node(1).disk.hold_syncs();
+    add_topic(&mut cluster, NEW);
+    clock.timeout(LIMIT, until_logs(&cluster, 3)).await.unwrap();
+    for gone in [NEW, OTHER] {
+        cluster.image.topics.remove(&gone.topic_id);
+    }
+    cluster.image.deleted = Arc::new([NEW.topic_id, OTHER.topic_id].into());
+    cluster.publish();
+    let applied =
+        async { while cluster.node(1).handle.replication().replica_state(&OTHER).await.unwrap().held {} };
+    clock.timeout(LIMIT, applied).await.unwrap();
+    held.set(()).unwrap();
+    clock.timeout(LIMIT, until_logs(&cluster, 1)).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn too_many_searches_are_refused_and_delay_no_append() {
     let cluster = two_topics(1).await;
     let (clock, node) = (&cluster.host.clock, cluster.node(1));

@@ -397,7 +397,12 @@ impl Worker {
     /// Applies the latest metadata.
     fn reconcile(&mut self) {
         self.image = self.inbox.routes.borrow_and_update().image.clone();
-        self.state.due.take_creations();
+        // A running job still creates its log, even if this metadata no longer wants it.
+        for partition in self.state.due.take_creations() {
+            if self.state.volume.is_being_created(&partition) {
+                self.state.due.await_creation(partition);
+            }
+        }
         self.reconcile_with(|reconcile, image| reconcile.run(image));
     }
 

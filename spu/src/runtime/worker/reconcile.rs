@@ -156,6 +156,9 @@ impl Reconcile<'_> {
         for partition in created.into_iter().chain(next.iter().copied()) {
             if let Some(wanted) = Desired::find(&self.state.context, image, &partition) {
                 self.apply(image, &wanted);
+            } else {
+                // It was taken away meanwhile. The next pass deletes it.
+                self.retry.unfinished = true;
             }
         }
         // Without a job, nothing would call this again.
