@@ -1,15 +1,15 @@
 //! A change of a topic's settings: the differences, the records that it deletes, and its undo.
 
-use plimsoll_client::{AdminError, AlterTopicRequest, Client, FlushPolicy, TopicConfig};
+use plimsoll_client::{AdminError, AlterTopicRequest, Client, FlushPolicy, OnPressure, TopicConfig};
 use plimsoll_host::Host;
 use plimsoll_host::config::{ByteSize, Span};
-use plimsoll_proto::compaction::{awaits_policy, is_cleaned};
+use plimsoll_proto::compaction::{CleaningSettings, awaits_policy, is_cleaned};
 use plimsoll_proto::settings::table::FLUSH_INTERVAL;
 use plimsoll_proto::settings::{Kind, TopicSetting};
 use plimsoll_proto::topic::{ConfigError, altered, with_request};
 use serde::Serialize;
 
-use crate::loss::{self, Keeps, Loss};
+use crate::loss::{self, Loss};
 use crate::typed::Typed;
 use crate::{PlanError, settings};
 
@@ -34,9 +34,10 @@ impl Alteration {
         {
             return Err(PlanError::Refused(format!("INVALID_ARGUMENT: topic {name}: {error}")));
         }
-        let loss = match keeps_less(&before, &with_request(&before, &request), host.clock.wall_ms()) {
-            Some(keeps) => Some(loss::loss(client, host, name, keeps).await),
-            None => None,
+        let after = with_request(&before, &request);
+        let loss = match later_losses(&before, &after).is_empty() {
+            true => None,
+            false => Some(Box::pin(loss::loss(client, host, name, Some(after))).await),
         };
         Ok(Self { request, before, loss })
     }
@@ -58,7 +59,7 @@ pub struct Altered {
     topic: String,
     changes: Vec<Difference>,
     /// Records that are lost because less is kept. Absent if as much is kept as before.
-    loss: Option<Loss>,
+    pub loss: Option<Loss>,
     #[serde(skip)]
     before: TopicConfig,
     #[serde(skip)]
@@ -76,7 +77,7 @@ impl Altered {
     /// Names the topic and the differences.
     pub fn said(&self) -> String {
         let is_only_start = self.starts_cleaning() && awaits_policy(&self.before) && self.changes.is_empty();
-        let told = if is_only_start { "cleaning starts".to_owned() } else { told(&self.changes) };
+        let told = if is_only_start { "cleaning starts".to_owned() } else { told(&self.before, &self.after) };
         format!("topic {}: {told}", self.topic)
     }
 
@@ -84,7 +85,12 @@ impl Altered {
     pub fn losses(&self) -> Vec<String> {
         let replaced = "every record that a later one with the same key replaces";
         let limited = self.loss.as_ref().map(|loss| deletes(loss, &self.before, &self.after));
-        self.starts_cleaning().then(|| replaced.to_owned()).into_iter().chain(limited).collect()
+        let (before, after) = (CleaningSettings::of(&self.before), CleaningSettings::of(&self.after));
+        let cleans_sooner = is_cleaned(&self.after) && after.min_lag < before.min_lag;
+        let cleaned = (self.starts_cleaning() || cleans_sooner).then(|| replaced.to_owned());
+        let tombstones = (is_cleaned(&self.after) && after.delete_retention < before.delete_retention)
+            .then(|| format!("tombstones {} after they were first cleaned", Span(after.delete_retention)));
+        [cleaned, tombstones, limited].into_iter().flatten().collect()
     }
 
     pub fn undo(&self) -> Option<Typed> {
@@ -96,21 +102,12 @@ impl Altered {
     }
 }
 
-fn told(changes: &[Difference]) -> String {
-    let told = changes.iter().map(|change| format!("{} {} -> {}", change.key, change.before, change.after));
-    match changes {
-        [] => "nothing is different".to_owned(),
-        _ => told.collect::<Vec<_>>().join(", "),
-    }
-}
-
-/// New limits, if the topic will keep less than before.
-fn keeps_less(before: &TopicConfig, after: &TopicConfig, now_ms: u64) -> Option<Keeps> {
-    let age = lowered(before.retention_ms, after.retention_ms)
-        .map(|ms| i64::try_from(now_ms.saturating_sub(ms)).unwrap_or(i64::MAX));
-    let bytes = lowered(before.retention_bytes, after.retention_bytes);
-    let topic_bytes = lowered(before.retention_topic_bytes, after.retention_topic_bytes);
-    Some(Keeps { since_ms: age, bytes, topic_bytes }).filter(|keeps| *keeps != Keeps::default())
+fn told(before: &TopicConfig, after: &TopicConfig) -> String {
+    let text = |setting, config| settings::typed(setting, settings::value(setting, config));
+    let told = changed(before, after)
+        .into_iter()
+        .map(|(key, it)| format!("{key} {} -> {}", text(it, before), text(it, after)));
+    told.reduce(|all, next| format!("{all}, {next}")).unwrap_or_else(|| "nothing is different".to_owned())
 }
 
 /// The new limit if it is lower than the old one; 0 stands for no limit.
@@ -124,13 +121,27 @@ fn deletes(loss: &Loss, before: &TopicConfig, after: &TopicConfig) -> String {
         0 => format!("none of its {} records now", loss.of_records),
         lost => {
             let (bytes, of) = (ByteSize(loss.lost.bytes), ByteSize(loss.of_bytes));
-            format!("up to {lost} of its {} records ({bytes} of {of}) within minutes", loss.of_records)
+            format!("up to {lost} of its {} records ({bytes} of {of}) within a minute", loss.of_records)
         }
     };
     if loss.lost.partitions_unknown > 0 {
         let unknown = loss.lost.partitions_unknown;
         text.push_str(&format!(" (not counted: {unknown} partitions whose leader does not answer)"));
     }
+    format!("{text}{}; later: {}", loss.groups_in_words(), later_losses(before, after).join(", and "))
+}
+
+/// The records that the new settings delete and the old ones keep.
+fn later_losses(before: &TopicConfig, after: &TopicConfig) -> Vec<String> {
+    let trims_more =
+        after.on_pressure() > before.on_pressure() || after.min_retention_ms < before.min_retention_ms;
+    let trimmed = match after.on_pressure() {
+        OnPressure::Trim if trims_more => Some("that active groups have read"),
+        OnPressure::TrimPastGroups if trims_more => Some("even if groups have not read them"),
+        _ => None,
+    };
+    let trimmed =
+        trimmed.map(|which| format!("whenever a disk is short of room, the oldest records {which}"));
     let age = lowered(before.retention_ms, after.retention_ms)
         .map(|ms| format!("records older than {}", Span(std::time::Duration::from_millis(ms))));
     let size = lowered(before.retention_bytes, after.retention_bytes)
@@ -138,8 +149,7 @@ fn deletes(loss: &Loss, before: &TopicConfig, after: &TopicConfig) -> String {
     let whole = lowered(before.retention_topic_bytes, after.retention_topic_bytes).map(|bytes| {
         format!("the oldest records of the largest partitions beyond {} in all", ByteSize(bytes))
     });
-    let later: Vec<String> = age.into_iter().chain(size).chain(whole).collect();
-    format!("{text}; later: {}", later.join(", and "))
+    [age, size, whole, trimmed].into_iter().flatten().collect()
 }
 
 /// The settings whose values differ, each with its flag.
@@ -206,17 +216,28 @@ mod tests {
             retention_bytes,
             ..Default::default()
         };
-        let keeps = |since_ms, bytes| Some(Keeps { since_ms, bytes, topic_bytes: None });
-        for (before, after, expected) in [
-            (config(0, 0), config(60_000, 0), keeps(Some(40_000), None)),
-            (config(90_000, 0), config(60_000, 0), keeps(Some(40_000), None)),
-            (config(60_000, 5), config(60_000, 4), keeps(None, Some(4))),
-            (config(60_000, 5), config(90_000, 0), None),
-            (config(60_000, 5), config(0, 5), None),
+        let trims = |policy: OnPressure, min_retention_ms| TopicConfig {
+            on_pressure: policy.into(),
+            min_retention_ms,
+            ..config(0, 0)
+        };
+        for (before, after, deletes) in [
+            (config(0, 0), config(60_000, 0), true),
+            (config(90_000, 0), config(60_000, 0), true),
+            (config(60_000, 5), config(60_000, 4), true),
+            (config(60_000, 5), config(90_000, 0), false),
+            (config(60_000, 5), config(0, 5), false),
+            (trims(OnPressure::Refuse, 0), trims(OnPressure::Trim, 0), true),
+            (trims(OnPressure::Trim, 0), trims(OnPressure::TrimPastGroups, 0), true),
+            (trims(OnPressure::Trim, 9), trims(OnPressure::Trim, 5), true),
+            (trims(OnPressure::TrimPastGroups, 0), trims(OnPressure::Trim, 0), false),
+            (trims(OnPressure::Refuse, 9), trims(OnPressure::Refuse, 5), false),
         ] {
-            assert_eq!(keeps_less(&before, &after, 100_000), expected, "{before:?} {after:?}");
+            assert_eq!(!later_losses(&before, &after).is_empty(), deletes, "{before:?} {after:?}");
         }
-        let loss = Loss { of_records: 9, of_bytes: 2048, ..Loss::default() };
+        assert_eq!(told(&config(0, 1025), &config(0, 40 << 20)), "retention-bytes 1025 -> 40MiB");
+        let loss =
+            Loss { of_records: 9, of_bytes: 2048, unread_by_group: Some([].into()), ..Loss::default() };
         assert_eq!(
             deletes(&loss, &config(0, 0), &config(60_000, 1024)),
             "none of its 9 records now; later: records older than 1min, and the oldest records of each partition beyond 1KiB"

@@ -8,6 +8,9 @@ use serde::Serialize;
 
 use crate::words;
 
+/// A volume that is full within this time gets attention, whatever its level.
+pub const SOON_MS: u64 = 3_600_000;
+
 /// A step of the cluster, and the time until it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Coming {

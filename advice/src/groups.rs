@@ -1,9 +1,20 @@
 //! A consumer group: its members, and how far it has read.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use plimsoll_client::{Client, GroupError, PartitionId, TopicId};
+use futures::{StreamExt as _, stream};
+use plimsoll_client::{Client, GroupError, ListOffsetsResponse, MetadataImage, PartitionId, TopicId};
+use plimsoll_host::Host;
+use plimsoll_proto::group::OFFSETS_TOPIC;
 use serde::Serialize;
+
+use crate::{ChangeSummary, PlanError};
+
+/// Number of partitions that are asked at the same time.
+pub(crate) const AT_ONCE: usize = 32;
+/// Timeout for one partition. A live leader answers in milliseconds; do not wait for a dead one.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Serialize)]
 pub struct Described {
@@ -12,6 +23,10 @@ pub struct Described {
     pub members: Vec<Member>,
     pub offsets: Vec<Read>,
     pub lag: u64,
+    /// Number of partitions whose leader did not answer. `lag` leaves them out.
+    pub partitions_unknown: usize,
+    /// Records between the committed offsets and the oldest records that still exist.
+    pub deleted_unread: u64,
 }
 
 #[derive(Serialize)]
@@ -31,8 +46,10 @@ pub struct Read {
     pub member: Option<String>,
     pub committed: Option<u64>,
     pub committed_ms: Option<u64>,
-    pub end: u64,
-    pub lag: u64,
+    /// These are absent if the leader did not answer.
+    pub end: Option<u64>,
+    pub lag: Option<u64>,
+    pub deleted_unread: Option<u64>,
 }
 
 pub(crate) fn name_of(client: &Client, topic_id: TopicId) -> String {
@@ -40,7 +57,63 @@ pub(crate) fn name_of(client: &Client, topic_id: TopicId) -> String {
     image.topics.get(&topic_id).map_or_else(|| topic_id.to_string(), |topic| topic.name.clone())
 }
 
-pub async fn describe(client: &Client, group: &str) -> Result<Described, GroupError> {
+/// `None` if the partition is down, or its leader does not answer soon.
+pub(crate) async fn ends(
+    client: &Client,
+    host: &Host,
+    partition: PartitionId,
+) -> Option<ListOffsetsResponse> {
+    let image = client.metadata();
+    image.partition(&partition).filter(|info| !image.is_down(info))?;
+    host.clock.timeout(ANSWER_MAX, client.partition_ends(partition, None)).await.ok()?.ok()
+}
+
+/// A warning, if lists of groups and transactions leave some out.
+pub fn unserved(image: &MetadataImage) -> Option<String> {
+    let all = &image.topic_by_name(OFFSETS_TOPIC)?.partitions;
+    let down = all.iter().filter(|partition| image.is_down(partition)).count();
+    (down > 0).then(|| format!("{down} of {} partitions of {OFFSETS_TOPIC} are down, so their groups and transactions are not listed", all.len()))
+}
+
+/// Deletes a group without members, and its offsets.
+pub async fn delete(client: &Client, name: &str, dry_run: bool) -> Result<ChangeSummary, PlanError> {
+    let group = client.group(name);
+    let described = group.describe().await?;
+    if !dry_run {
+        group.delete().await?;
+    } else if !described.members.is_empty() {
+        return Err(PlanError::Refused(format!(
+            "group {name} has {} members; stop them first",
+            described.members.len()
+        )));
+    }
+    let what = format!("group {name} with offsets of {} partitions", described.offsets.len());
+    Ok(ChangeSummary {
+        would: format!("delete {what}"),
+        done: format!("deleted {what}"),
+        deletes: None,
+        undo: Vec::new(),
+    })
+}
+
+/// The groups that read a topic, or have offsets in it. Leaves out those that do not answer.
+pub async fn of_topic(client: &Client, host: &Host, topic: TopicId) -> Result<Vec<Described>, GroupError> {
+    let names: Vec<String> = client.list_served_groups().await?.into_iter().map(|info| info.group).collect();
+    let ask = |name: String| async move { describe_in(client, host, &name, Some(topic)).await.ok() };
+    let groups: Vec<_> = stream::iter(names).map(ask).buffered(AT_ONCE).collect().await;
+    Ok(groups.into_iter().flatten().filter(|group| !group.offsets.is_empty()).collect())
+}
+
+pub async fn describe(client: &Client, host: &Host, group: &str) -> Result<Described, GroupError> {
+    describe_in(client, host, group, None).await
+}
+
+async fn describe_in(
+    client: &Client,
+    host: &Host,
+    group: &str,
+    only: Option<TopicId>,
+) -> Result<Described, GroupError> {
     let described = client.group(group).describe().await?;
     let mut owners: BTreeMap<PartitionId, String> = BTreeMap::new();
     let mut members = Vec::new();
@@ -72,25 +145,34 @@ pub async fn describe(client: &Client, group: &str) -> Result<Described, GroupEr
     let mut all: Vec<PartitionId> = owners.keys().chain(committed.keys()).copied().collect();
     all.sort_unstable();
     all.dedup();
-    for partition in all {
-        // A deleted topic has no end offset.
-        if client.metadata().partition(&partition).is_none() {
-            continue;
-        }
-        let ends = client.partition_ends(partition, None).await?;
+    // A deleted topic has no end offset.
+    all.retain(|it| {
+        only.is_none_or(|topic| it.topic_id == topic) && client.metadata().partition(it).is_some()
+    });
+    let ask = |partition| async move { (partition, ends(client, host, partition).await) };
+    for (partition, ends) in stream::iter(all).map(ask).buffer_unordered(AT_ONCE).collect::<Vec<_>>().await {
         let at = committed.get(&partition).copied();
-        let from = at.map_or(ends.log_start, |(offset, _)| offset.max(ends.log_start));
+        let next = |ends: ListOffsetsResponse| at.map_or(ends.log_start, |(offset, _)| offset);
+        let last = |ends: ListOffsetsResponse| ends.records_end.unwrap_or(ends.high_watermark);
         offsets.push(Read {
             topic: name_of(client, partition.topic_id),
             partition: partition.index,
             member: owners.get(&partition).cloned(),
             committed: at.map(|(offset, _)| offset),
             committed_ms: at.map(|(_, ms)| ms),
-            end: ends.high_watermark,
-            lag: ends.records_end.unwrap_or(ends.high_watermark).saturating_sub(from),
+            end: ends.map(|ends| ends.high_watermark),
+            lag: ends.map(|ends| last(ends).saturating_sub(next(ends).max(ends.log_start))),
+            deleted_unread: ends.map(|ends| ends.log_start.min(last(ends)).saturating_sub(next(ends))),
         });
     }
     offsets.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
-    let lag = offsets.iter().map(|read| read.lag).sum();
-    Ok(Described { group: group.to_owned(), coordinator: described.coordinator, members, offsets, lag })
+    Ok(Described {
+        group: group.to_owned(),
+        coordinator: described.coordinator,
+        members,
+        lag: offsets.iter().filter_map(|read| read.lag).sum(),
+        partitions_unknown: offsets.iter().filter(|read| read.end.is_none()).count(),
+        deleted_unread: offsets.iter().filter_map(|read| read.deleted_unread).sum(),
+        offsets,
+    })
 }

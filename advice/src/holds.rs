@@ -13,6 +13,8 @@ pub struct Held {
     pub hold: &'static str,
     /// The step that releases these bytes.
     pub release: &'static str,
+    /// The part of them that `--on-pressure trim` would release now.
+    pub trimmable_bytes: u64,
     #[serde(skip)]
     in_words: &'static str,
 }
@@ -25,13 +27,18 @@ impl Held {
             bytes: held.bytes,
             hold: hold.name(),
             release: hold.release(),
+            trimmable_bytes: held.trimmable_bytes,
             in_words: hold.in_words(),
         }
     }
 
     pub fn line(&self) -> String {
+        let trim = match self.trimmable_bytes {
+            0 => String::new(),
+            bytes => format!(", or set --on-pressure trim, which releases {}", ByteSize(bytes)),
+        };
         format!(
-            "{} keeps {} of records that {}: {}",
+            "{} keeps {} of records that {}: {}{trim}",
             self.topic,
             ByteSize(self.bytes),
             self.in_words,

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use plimsoll_client::{Client, GroupLag, MetadataImage, TopicId};
+use plimsoll_client::{Client, GroupLag, MetadataImage, OnPressure, TopicConfig, TopicId};
 use plimsoll_host::Host;
 use plimsoll_proto::v1::SpuState;
 use serde::Serialize;
@@ -28,16 +28,33 @@ pub struct Lag {
 
 /// Asks every node at the same time. Returns the groups that are the furthest behind first.
 pub async fn ask(client: &Client, host: &Host) -> Vec<Lag> {
+    ask_with_losses(client, host).await.0
+}
+
+/// As [`ask`]. Also returns the unread records that the nodes have deleted since they started, by group.
+pub async fn ask_with_losses(client: &Client, host: &Host) -> (Vec<Lag>, BTreeMap<String, u64>) {
     let image = client.metadata();
     let live = image.spus.iter().filter(|(_, info)| info.state() != SpuState::Offline);
     let volumes =
         live.flat_map(|(spu, info)| info.volumes.iter().map(|volume| (*spu, volume.volume_id.clone())));
     let asked = volumes.map(|(spu, volume_id)| async move {
         let node = client.node(spu);
-        host.clock.timeout(ANSWER_MAX, node.group_lags(volume_id)).await.ok()?.ok()
+        Some((spu, host.clock.timeout(ANSWER_MAX, node.group_lags_and_losses(volume_id)).await.ok()?.ok()?))
     });
-    let answers = futures::future::join_all(asked).await;
-    summed(answers.into_iter().flatten().flatten(), &image)
+    let (mut lags, mut by_node, mut losses) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
+    for (spu, answer) in futures::future::join_all(asked).await.into_iter().flatten() {
+        lags.extend(answer.lags);
+        by_node.insert(spu, answer.deleted_unread);
+    }
+    for (group, records) in by_node.into_values().flatten() {
+        *losses.entry(group).or_default() += records;
+    }
+    (summed(lags.into_iter(), &image), losses)
+}
+
+fn ever_deletes(config: TopicConfig) -> bool {
+    let has_limit = [config.retention_ms, config.retention_bytes, config.retention_topic_bytes] != [0; 3];
+    has_limit || matches!(config.on_pressure(), OnPressure::Trim | OnPressure::TrimPastGroups)
 }
 
 /// Adds up the answers of all volumes.
@@ -52,7 +69,7 @@ fn summed(lags: impl Iterator<Item = GroupLag>, image: &MetadataImage) -> Vec<La
         (sum.group, sum.topic) = (lag.group, topic.name.clone());
         sum.lag_ms = sum.lag_ms.max(lag.lag_ms);
         sum.unread_records = sum.unread_records.saturating_add(lag.unread_records);
-        sum.next_to_go |= lag.next_to_go;
+        sum.next_to_go |= lag.next_to_go && topic.config.is_some_and(ever_deletes);
         sum.expires_in_ms = (retention_ms > 0).then(|| retention_ms.saturating_sub(sum.lag_ms));
     }
     let mut lags: Vec<Lag> = sums.into_values().collect();
@@ -62,7 +79,7 @@ fn summed(lags: impl Iterator<Item = GroupLag>, image: &MetadataImage) -> Vec<La
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_client::{TopicConfig, TopicInfo};
+    use plimsoll_client::TopicInfo;
 
     use super::*;
 
@@ -97,5 +114,13 @@ mod tests {
         };
         assert_eq!(summed[0], far);
         assert_eq!((summed.len(), summed[1].expires_in_ms, summed[1].next_to_go), (2, Some(9_900), false));
+
+        image
+            .topics
+            .insert(topic_id, TopicInfo { config: Some(TopicConfig::default()), ..TopicInfo::default() });
+        assert!(
+            !super::summed([lag("far", topic_id, 1, true)].into_iter(), &image)[0].next_to_go,
+            "it never deletes"
+        );
     }
 }

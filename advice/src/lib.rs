@@ -7,6 +7,7 @@
 
 pub mod alter;
 pub mod cleaning;
+pub mod create;
 pub mod duty;
 pub mod events;
 pub mod forecast;
@@ -21,6 +22,7 @@ pub mod moves;
 pub mod place;
 mod plan;
 pub mod reclaim;
+pub mod remedies;
 pub mod reset;
 pub mod settings;
 pub mod sizes;

@@ -1,18 +1,26 @@
 //! Counts the records that a deletion would remove, before it happens. No command brings them back.
+//!
+//! The nodes answer with the code that deletes. Where one does not answer, the count takes the larger loss.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use futures::future::join_all;
 use futures::{StreamExt as _, stream};
-use plimsoll_client::{Client, ListOffsetsResponse, PartitionId};
+use plimsoll_client::{
+    Client, ListOffsetsResponse, PartitionId, PartitionInfo, SpuId, SpuState, TopicConfig, TopicId, TopicInfo,
+};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::share::share;
+use plimsoll_proto::v1::{PlanRetentionRequest, RetentionOfLog};
 use serde::Serialize;
 
-/// Number of partitions that are asked at the same time.
-const AT_ONCE: usize = 32;
-/// Timeout for one partition. A live leader answers in milliseconds; do not wait for a dead one.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
+use crate::groups::{self, AT_ONCE};
+use crate::reclaim::{Committed, committed};
+
+/// A full disk may block the groups, and must not delay the deletion that frees it for longer.
+const GROUPS_WAIT_MAX: Duration = Duration::from_secs(3);
 
 /// Number of records, and their size in one copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
@@ -23,84 +31,133 @@ pub struct Held {
     pub partitions_unknown: u32,
 }
 
-/// Records that a topic will keep.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Keeps {
-    /// Time in milliseconds since 1970. Older records are deleted.
-    pub since_ms: Option<i64>,
-    /// Size that each partition keeps.
-    pub bytes: Option<u64>,
-    /// Size that all partitions together keep.
-    pub topic_bytes: Option<u64>,
-}
-
 /// All records of a topic, and those that it would lose.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Loss {
-    /// Upper limit of the loss. A partition may exceed its limits a little, so some records may stay longer.
+    /// Upper limit of the loss within a minute, if nobody writes or reads meanwhile.
     #[serde(flatten)]
     pub lost: Held,
     pub of_records: u64,
     pub of_bytes: u64,
+    /// The lost records that each group has not read. Absent if the groups did not answer.
+    pub unread_by_group: Option<BTreeMap<String, u64>>,
 }
 
-/// All records of a topic. None if the topic does not exist.
-pub async fn held(client: &Client, host: &Host, topic: &str) -> Held {
-    loss(client, host, topic, Keeps::default()).await.all()
-}
-
-/// Counts the records that a topic would lose if it kept only `keeps`.
-pub async fn loss(client: &Client, host: &Host, topic: &str, keeps: Keeps) -> Loss {
+/// Counts the records that a topic would lose with the settings `after`. Without settings, the topic is deleted.
+pub async fn loss(client: &Client, host: &Host, topic: &str, after: Option<TopicConfig>) -> Loss {
     let image = client.metadata();
-    let partitions = image.topic_by_name(topic).map_or(0, |info| info.partitions.len());
-    let Some(topic_id) = client.topic_id(topic) else { return Loss::default() };
+    let Some((info, topic_id)) = image.topic_by_name(topic).zip(client.topic_id(topic)) else {
+        return Loss::default();
+    };
     let ask = |index| async move {
-        let asked = client.partition_ends(PartitionId { topic_id, index }, keeps.since_ms);
-        let ends = host.clock.timeout(ANSWER_MAX, asked).await.ok()?.ok()?;
+        let ends = groups::ends(client, host, PartitionId { topic_id, index }).await?;
         let bytes = ends.bytes.saturating_add(ends.remote.map_or(0, |remote| remote.evicted_bytes));
         Some(ListOffsetsResponse { bytes, ..ends })
     };
-    let answers = stream::iter(0..u32::try_from(partitions).unwrap_or(u32::MAX)).map(ask);
-    let answers: Vec<Option<ListOffsetsResponse>> = answers.buffer_unordered(AT_ONCE).collect().await;
-    let shared = keeps.topic_bytes.map(|limit| share(limit, answers.iter().flatten().map(|ends| ends.bytes)));
-    let keeps = Keeps { bytes: keeps.bytes.into_iter().chain(shared).min(), ..keeps };
-    answers.iter().fold(Loss::default(), |loss, ends| loss.and(ends.as_ref(), keeps))
+    let indexes = 0..u32::try_from(info.partitions.len()).unwrap_or(u32::MAX);
+    let ends: Vec<_> = stream::iter(indexes).map(ask).buffered(AT_ONCE).collect().await;
+    let plans = match after {
+        Some(after) => ask_replicas(client, info, with_share(after, &ends)).await,
+        None => BTreeMap::new(),
+    };
+    let (mut loss, mut deleted) = (Loss::default(), BTreeMap::new());
+    for (partition, ends) in info.partitions.iter().zip(ends) {
+        let Some(ends) = ends else {
+            loss.lost.partitions_unknown += 1;
+            continue;
+        };
+        let (kept_from, bytes) = largest_loss(partition, &plans);
+        let kept_from = kept_from.min(ends.high_watermark).max(ends.log_start);
+        loss.lost.records += kept_from - ends.log_start;
+        loss.lost.bytes += if kept_from > ends.log_start { bytes.min(ends.bytes) } else { 0 };
+        loss.of_records += ends.high_watermark.saturating_sub(ends.log_start);
+        loss.of_bytes += ends.bytes;
+        deleted.insert(partition.index, ends.log_start..kept_from.min(ends.records_end.unwrap_or(u64::MAX)));
+    }
+    loss.unread_by_group = match loss.lost.records {
+        0 => Some(BTreeMap::new()),
+        _ => {
+            let groups = host.clock.timeout(GROUPS_WAIT_MAX, Box::pin(committed(client))).await;
+            groups.ok().and_then(Result::ok).map(|groups| unread(&groups, topic_id, &deleted))
+        }
+    };
+    loss
+}
+
+/// Turns the limit of the whole topic into one for each partition. A partition of unknown size counts as large.
+fn with_share(config: TopicConfig, ends: &[Option<ListOffsetsResponse>]) -> TopicConfig {
+    let sizes = ends.iter().map(|ends| ends.map_or(u64::MAX, |ends| ends.bytes));
+    let limits = [config.retention_bytes, share(config.retention_topic_bytes, sizes)];
+    TopicConfig {
+        retention_bytes: limits.into_iter().filter(|bytes| *bytes > 0).min().unwrap_or(0),
+        ..config
+    }
+}
+
+/// The answers by partition and node.
+type Plans = BTreeMap<(u32, u32), RetentionOfLog>;
+
+async fn ask_replicas(client: &Client, topic: &TopicInfo, config: TopicConfig) -> Plans {
+    let image = client.metadata();
+    let mut volumes = BTreeSet::new();
+    for replica in topic.partitions.iter().flat_map(|partition| &partition.replicas) {
+        if image.spus.get(&SpuId(replica.spu_id)).is_some_and(|node| node.state() != SpuState::Offline) {
+            volumes.insert((replica.spu_id, replica.volume_id.clone()));
+        }
+    }
+    let asked = volumes.into_iter().map(|(spu, volume_id)| async move {
+        let request =
+            PlanRetentionRequest { volume_id, topic_id: topic.topic_id.clone(), config: Some(config) };
+        let logs = client.node(SpuId(spu)).plan_retention(request).await.unwrap_or_default().logs;
+        logs.into_iter().map(|log| ((log.partition, spu), log)).collect::<Vec<_>>()
+    });
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// The first kept offset and the deleted bytes. Any replica can ask the leader for a trim, so all that are in sync must answer.
+fn largest_loss(partition: &PartitionInfo, plans: &Plans) -> (u64, u64) {
+    if !partition
+        .in_sync
+        .iter()
+        .chain([&partition.leader])
+        .all(|spu| plans.contains_key(&(partition.index, *spu)))
+    {
+        return (u64::MAX, u64::MAX);
+    }
+    let all = plans.range((partition.index, 0)..=(partition.index, u32::MAX));
+    all.fold((0, 0), |(kept_from, bytes), (_, log)| {
+        (log.kept_from.max(kept_from), log.deleted_bytes.max(bytes))
+    })
+}
+
+/// A group that reads the topic has read nothing of a partition without an offset.
+fn unread(
+    groups: &Committed,
+    topic_id: TopicId,
+    deleted: &BTreeMap<u32, std::ops::Range<u64>>,
+) -> BTreeMap<String, u64> {
+    let readers = groups.iter().filter(|(_, offsets)| offsets.keys().any(|it| it.topic_id == topic_id));
+    let counted = readers.map(|(group, offsets)| {
+        let next = |index| offsets.get(&PartitionId { topic_id, index }).map_or(0, |offset| offset.get());
+        (
+            group.clone(),
+            deleted.iter().map(|(index, gone)| gone.end.saturating_sub(next(*index).max(gone.start))).sum(),
+        )
+    });
+    counted.filter(|(_, records)| *records > 0).collect()
 }
 
 impl Loss {
-    /// All records of the topic.
-    fn all(self) -> Held {
-        Held { records: self.of_records, bytes: self.of_bytes, ..self.lost }
-    }
-
-    /// Adds another partition.
-    fn and(mut self, ends: Option<&ListOffsetsResponse>, keeps: Keeps) -> Self {
-        let Some(ends) = ends else {
-            self.lost.partitions_unknown += 1;
-            return self;
+    /// The groups that lose records, each after a semicolon.
+    pub fn groups_in_words(&self) -> String {
+        let Some(groups) = &self.unread_by_group else {
+            return "; it is not known which groups lose unread records".to_owned();
         };
-        let records = ends.high_watermark.saturating_sub(ends.log_start);
-        // If there is no record since that time, all records are older.
-        let kept_from = ends.offset_at_timestamp.unwrap_or(ends.high_watermark);
-        let old = keeps.since_ms.map_or(0, |_| kept_from.saturating_sub(ends.log_start)).min(records);
-        let beyond = keeps.bytes.map_or(0, |kept| ends.bytes.saturating_sub(kept));
-        // An estimate: it assumes that all records have the same size.
-        let lost = old.max(part(records, beyond, ends.bytes));
-        self.lost.records = self.lost.records.saturating_add(lost);
-        self.lost.bytes = self.lost.bytes.saturating_add(part(ends.bytes, lost, records));
-        self.of_records = self.of_records.saturating_add(records);
-        self.of_bytes = self.of_bytes.saturating_add(ends.bytes);
-        self
+        groups
+            .iter()
+            .map(|(group, records)| format!("; group {group} has not read {records} of them"))
+            .collect()
     }
-}
-
-/// `of * share / whole`, rounded up; 0 if `whole` is 0.
-fn part(of: u64, share: u64, whole: u64) -> u64 {
-    if whole == 0 {
-        return 0;
-    }
-    let part = (u128::from(of) * u128::from(share.min(whole))).div_ceil(u128::from(whole));
-    u64::try_from(part).unwrap_or(u64::MAX)
 }
 
 impl Held {
@@ -128,44 +185,25 @@ impl std::fmt::Display for Held {
 mod tests {
     use super::*;
 
-    fn ends(log_start: u64, high_watermark: u64, bytes: u64, since: Option<u64>) -> ListOffsetsResponse {
-        ListOffsetsResponse {
-            log_start,
-            high_watermark,
-            bytes,
-            offset_at_timestamp: since,
-            ..Default::default()
-        }
-    }
-
     #[test]
-    fn what_is_too_old_and_what_is_too_much_goes() {
-        let (age, size) =
-            (Keeps { since_ms: Some(1), ..Keeps::default() }, |bytes| Keeps { bytes, ..Keeps::default() });
-        for (keeps, ends, lost) in [
-            (age, ends(10, 110, 1000, Some(60)), (50, 500)),
-            (age, ends(10, 110, 1000, None), (100, 1000)),
-            (age, ends(10, 110, 1000, Some(10)), (0, 0)),
-            (size(Some(250)), ends(10, 110, 1000, None), (75, 750)),
-            (size(Some(5000)), ends(10, 110, 1000, None), (0, 0)),
-            (size(Some(0)), ends(10, 110, 1000, None), (100, 1000)),
-            (Keeps { bytes: Some(250), ..age }, ends(10, 110, 1000, Some(20)), (75, 750)),
-            (Keeps::default(), ends(10, 110, 1000, None), (0, 0)),
-            (size(Some(0)), ends(7, 7, 0, None), (0, 0)),
-        ] {
-            let found = Loss::default().and(Some(&ends), keeps);
-            assert_eq!((found.lost.records, found.lost.bytes), lost, "{keeps:?} of {ends:?}");
-            assert_eq!(
-                (found.of_records, found.of_bytes),
-                (ends.high_watermark - ends.log_start, ends.bytes)
-            );
-        }
+    fn the_largest_answer_counts_and_a_missing_one_stands_for_everything() {
+        let partition = PartitionInfo { leader: 1, in_sync: vec![1, 2], ..Default::default() };
+        let plan = |spu, kept_from| {
+            ((0, spu), RetentionOfLog { kept_from, deleted_bytes: kept_from, ..Default::default() })
+        };
+        assert_eq!(largest_loss(&partition, &[plan(1, 5), plan(2, 0), plan(3, 7)].into()), (7, 7));
+        assert_eq!(largest_loss(&partition, &[plan(1, 5)].into()), (u64::MAX, u64::MAX));
+
+        let config = TopicConfig { retention_topic_bytes: 100, ..Default::default() };
+        let sized = |bytes| Some(ListOffsetsResponse { bytes, ..Default::default() });
+        assert_eq!(with_share(config, &[sized(500), sized(10)]).retention_bytes, 90);
+        assert_eq!(with_share(config, &[sized(500), None]).retention_bytes, 50);
+        assert_eq!(with_share(TopicConfig::default(), &[sized(500)]).retention_bytes, 0);
     }
 
     #[test]
     fn a_partition_that_is_not_known_is_told() {
-        let known = Loss::default().and(Some(&ends(0, 5, 2048, None)), Keeps::default());
-        let text = known.and(None, Keeps::default()).all().to_string();
+        let text = Held { records: 5, bytes: 2048, partitions_unknown: 1 }.to_string();
         assert_eq!(text, "5 records, 2KiB, and the records of 1 partitions whose leader does not answer");
     }
 }

@@ -84,7 +84,7 @@ pub type Committed = BTreeMap<String, BTreeMap<PartitionId, Offset>>;
 /// Number of groups that are asked at the same time.
 const GROUPS_AT_ONCE: usize = 8;
 
-async fn committed(client: &Client) -> Result<Committed, GroupError> {
+pub(crate) async fn committed(client: &Client) -> Result<Committed, GroupError> {
     let groups = client.list_groups().await?.into_iter().map(|group| group.group);
     committed_of(groups.collect(), |group| async move { client.group(group).committed().await }).await
 }

@@ -60,11 +60,19 @@ pub fn exact(setting: &TopicSetting, value: u64) -> String {
     }
 }
 
+/// As [`exact`], but a size has a unit if that loses nothing.
+pub fn typed(setting: &TopicSetting, value: u64) -> String {
+    Some(readable(setting, value))
+        .filter(|text| parse(setting, text) == Ok(value))
+        .unwrap_or_else(|| exact(setting, value))
+}
+
 /// As [`exact`], but with rounded sizes.
 pub fn readable(setting: &TopicSetting, value: u64) -> String {
     match setting.kind {
         Kind::Size(_) if value > 0 => ByteSize(value).to_string(),
         Kind::Size(Zero::NodeChooses | Zero::Default) => "default".to_owned(),
+        Kind::Time(Zero::NodeChooses) if value == 0 => "default".to_owned(),
         _ => exact(setting, value),
     }
 }

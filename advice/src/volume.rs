@@ -28,7 +28,12 @@ pub struct Volume {
     pub free_inodes: u64,
     pub pending_bytes: u64,
     pub preallocated_unused_bytes: u64,
+    /// Forecast of the time until the volume refuses records.
     pub time_to_full_ms: Option<u64>,
+    /// False while the node has seen too little for a forecast.
+    pub forecast_known: bool,
+    /// Length of the past on which the forecast rests.
+    pub forecast_observed_ms: Option<u64>,
     pub fill_bytes_per_s: i64,
     pub unreserved: bool,
     pub unknown: bool,
@@ -137,7 +142,9 @@ fn from_facts(spu: u32, facts: &VolumeFacts, known: Option<&VolumeInfo>, age: Op
         free_inodes: facts.free_inodes,
         pending_bytes: facts.pending_bytes,
         preallocated_unused_bytes: facts.preallocated_unused_bytes,
-        time_to_full_ms: some(facts.time_to_full_ms),
+        time_to_full_ms: plimsoll_proto::forecast::full_in_ms(facts),
+        forecast_known: facts.forecast.is_none_or(|forecast| forecast.is_known),
+        forecast_observed_ms: facts.forecast.map(|forecast| forecast.observed_ms),
         fill_bytes_per_s: facts.fill_bytes_per_s,
         unreserved: facts.unreserved,
         unknown: facts.unknown,
@@ -163,6 +170,15 @@ fn from_facts(spu: u32, facts: &VolumeFacts, known: Option<&VolumeInfo>, age: Op
             read_only_exit_bytes: facts.read_only_exit_bytes,
         },
         heartbeat_age_ms: age,
+    }
+}
+
+/// The forecast, for a table.
+pub fn full_in(volume: &Volume) -> String {
+    match volume.time_to_full_ms {
+        _ if matches!(volume.level, Some("read-only" | "failed")) => "-".to_owned(),
+        Some(ms) => span(ms),
+        None => if volume.forecast_known { "-" } else { "not known" }.to_owned(),
     }
 }
 

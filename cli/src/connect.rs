@@ -152,24 +152,34 @@ struct Environment {
     identity: Given,
 }
 
+impl Environment {
+    fn read() -> Self {
+        let given = |name: &str| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
+        Self {
+            controllers: given("PLIMSOLL_CONTROLLER"),
+            profile: given("PLIMSOLL_PROFILE"),
+            identity: Given::from_environment(),
+        }
+    }
+}
+
 impl ConnectArgs {
     /// Chooses the controllers and the timeout, and names the source of each.
     ///
     /// # Errors
     /// Exit code 7: the profile does not exist, or the file of profiles can't be read.
     pub(crate) fn target(&self) -> Result<Target, Failure> {
-        let given = |name: &str| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
-        let environment = Environment {
-            controllers: given("PLIMSOLL_CONTROLLER"),
-            profile: given("PLIMSOLL_PROFILE"),
-            identity: Given::from_environment(),
-        };
+        self.choose(&Environment::read(), self.chosen_profile()?.as_ref())
+    }
+
+    /// The profile that this command uses, with its name.
+    pub(crate) fn chosen_profile(&self) -> Result<Option<(String, Profile)>, Failure> {
+        let environment = Environment::read();
         // A broken file of profiles must not stop a command that does not use it.
         if self.profile.is_none() && (!self.controllers.is_empty() || environment.controllers.is_some()) {
-            return self.choose(&environment, None);
+            return Ok(None);
         }
-        let name = self.profile.clone().or_else(|| environment.profile.clone());
-        self.choose(&environment, profiles::chosen(name.as_deref())?.as_ref())
+        profiles::chosen(self.profile.as_deref().or(environment.profile.as_deref()))
     }
 
     fn choose(

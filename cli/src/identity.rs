@@ -3,8 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
+use plimsoll_host::TlsFiles;
 use plimsoll_host::config::Secret;
-use plimsoll_host::{TlsFiles, text};
 
 use crate::exit::{Code, Failure};
 
@@ -21,22 +21,14 @@ impl Login {
     /// # Errors
     /// Exit code 7. The message never has the password in it.
     pub(crate) fn password(&self) -> Result<Secret, Failure> {
-        let wrong = |why: &dyn std::fmt::Display| {
-            let why = format!("password file {}: {why}", self.password_file.display());
-            Failure::new(Code::Configuration, why)
-        };
-        let file = std::fs::read(&self.password_file).map_err(|error| wrong(&error))?;
-        let text = text::decode(&file).map_err(|_| wrong(&"it is not text in UTF-8"))?;
-        match first_line(&text) {
-            "" => Err(wrong(&"it is empty")),
-            password => Ok(Secret::new(password)),
+        let wrong = |why: String| Failure::new(Code::Configuration, why);
+        let password =
+            crate::password::from_file(&self.password_file).map_err(|failure| wrong(failure.message))?;
+        if password.is_empty() {
+            return Err(wrong(format!("password file {}: it is empty", self.password_file.display())));
         }
+        Ok(password)
     }
-}
-
-fn first_line(text: &str) -> &str {
-    let line = text.split('\n').next().unwrap_or_default();
-    line.strip_suffix('\r').unwrap_or(line)
 }
 
 /// Names of files and of the user, from one source.
@@ -102,14 +94,6 @@ pub(crate) fn absolute(path: &Path) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_password_is_the_first_line() {
-        for (text, password) in [("a b\n", "a b"), ("a", "a"), ("a\r\nb\n", "a"), ("a\n\n", "a"), ("\na", "")]
-        {
-            assert_eq!(first_line(text), password, "{text:?}");
-        }
-    }
 
     #[test]
     fn what_belongs_together_is_given_together() {

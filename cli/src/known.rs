@@ -33,6 +33,13 @@ pub(crate) async fn topics(client: &Client, only: Option<&str>) -> Result<Known,
         Err(error) if error.reason() == Some(Reason::NoQuorum) => last_known(client, only, error)?,
         Err(error) => return Err(suggest(client, only.unwrap_or_default(), error.into())),
     };
+    // A leader that is down keeps its title until another replica can take over. It serves nobody, so people see none.
+    let image = client.metadata();
+    for partition in
+        known.topics.iter_mut().flat_map(|topic| &mut topic.partitions).filter(|it| image.is_down(it))
+    {
+        partition.leader = 0;
+    }
     known.topics.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(known)
 }

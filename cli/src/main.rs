@@ -17,6 +17,7 @@ mod output;
 mod pages;
 mod password;
 mod profiles;
+mod registry;
 #[cfg(test)]
 mod samples;
 mod uploads;

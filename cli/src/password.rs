@@ -1,15 +1,15 @@
 //! Reads passwords: from a file, from a pipe, or typed twice on a terminal that does not show them. Never from the
 //! command line, which every user of the machine can see.
 
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::path::Path;
 
 use plimsoll_host::config::Secret;
+use plimsoll_host::text::{self, Encoding};
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
 
 use crate::exit::{Code, Failure};
-use crate::files;
 use crate::interrupts::Interrupts;
 
 /// Much longer than any password that a cluster accepts.
@@ -20,10 +20,8 @@ const BYTES_MAX: u64 = 4096;
 /// # Errors
 /// The file can't be read, or its first line is not text.
 pub(crate) fn from_file(path: &Path) -> Result<Secret, Failure> {
-    let wrong = |why: io::Error| Failure::new(Code::Failed, format!("{}: {why}", path.display()));
-    let mut bytes = Vec::new();
-    files::open(path).map_err(wrong)?.take(BYTES_MAX).read_to_end(&mut bytes).map_err(wrong)?;
-    first_line(bytes)
+    first_line(text::read(path))
+        .map_err(|why| Failure::new(Code::Failed, format!("password file {}: {why}", path.display())))
 }
 
 /// Returns the first line of standard input. At a terminal the user types the password twice.
@@ -59,20 +57,22 @@ fn ask(text: &str) {
 async fn line(input: &mut (impl AsyncBufRead + Unpin)) -> Result<Secret, Failure> {
     let mut bytes = Vec::new();
     input.take(BYTES_MAX).read_until(b'\n', &mut bytes).await?;
-    first_line(bytes)
+    // This line end has a second byte.
+    if bytes.ends_with(b"\n") && Encoding::of(&bytes).0 == Encoding::Utf16LittleEndian {
+        input.take(1).read_to_end(&mut bytes).await?;
+    }
+    first_line(text::of_file(&bytes)).map_err(|why| Failure::new(Code::Failed, why))
 }
 
-fn first_line(mut bytes: Vec<u8>) -> Result<Secret, Failure> {
-    if let Some(end) = bytes.iter().position(|byte| *byte == b'\n') {
-        bytes.truncate(end);
+fn first_line(text: io::Result<String>) -> Result<Secret, String> {
+    match text {
+        Ok(text) => Ok(Secret::new(text.lines().next().unwrap_or_default())),
+        // The bytes themselves are secret, so the message does not show them.
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+            Err("the password is not text in UTF-8".to_owned())
+        }
+        Err(error) => Err(error.to_string()),
     }
-    if bytes.ends_with(b"\r") {
-        bytes.pop();
-    }
-    // The bytes themselves are secret, so the message does not show them.
-    String::from_utf8(bytes)
-        .map(Secret::new)
-        .map_err(|_| Failure::new(Code::Failed, "the password is not text in UTF-8"))
 }
 
 /// A terminal that does not show typed text. It shows it again when this is dropped.
@@ -105,17 +105,25 @@ mod tests {
 
     #[tokio::test]
     async fn a_password_is_a_line_without_its_end() {
-        for (text, password) in [("a b\n", "a b"), ("a b", "a b"), ("a\r\nb\n", "a"), ("", ""), ("\n\n", "")]
-        {
+        for (text, password) in [
+            ("a b\n", "a b"),
+            ("a b", "a b"),
+            ("a\r\nb\n", "a"),
+            ("", ""),
+            ("\n\n", ""),
+            ("\na", ""),
+            ("\u{feff}a\r\n", "a"),
+        ] {
             assert_eq!(
                 line(&mut text.as_bytes()).await.map_err(|failure| failure.message),
                 Ok(Secret::new(password))
             );
-            assert_eq!(first_line(text.into()).map_err(|failure| failure.message), Ok(Secret::new(password)));
+            assert_eq!(first_line(text::of_file(text.as_bytes())), Ok(Secret::new(password)));
         }
         let mut two = &b"one\ntwo\n"[..];
         let read = (line(&mut two).await.ok(), line(&mut two).await.ok());
         assert_eq!(read, (Some(Secret::new("one")), Some(Secret::new("two"))));
-        assert!(first_line(vec![0xff]).is_err_and(|failure| !failure.message.contains("ff")));
+        assert!(first_line(text::of_file(&[0xff])).is_err_and(|why| !why.to_lowercase().contains("ff")));
+        assert_eq!(line(&mut &b"\xff\xfea\0\r\0\n\0"[..]).await.ok(), Some(Secret::new("a")));
     }
 }

@@ -40,6 +40,8 @@ pub(crate) struct Profile {
     pub(crate) user: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) password_file: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) schema_registry: Option<crate::registry::RegistryArgs>,
 }
 
 impl Profile {
@@ -81,11 +83,8 @@ impl Profiles {
             let text = format!("profiles file {}: {why}\ncorrect it or delete it", path.display());
             Failure::new(Code::Configuration, text)
         };
-        match std::fs::read(path) {
-            Ok(file) => {
-                let text = text::decode(&file).map_err(|error| wrong(&error.to_string()))?;
-                toml::from_str(&text).map_err(|error| wrong(error.to_string().trim_end()))
-            }
+        match text::read(path) {
+            Ok(text) => toml::from_str(&text).map_err(|error| wrong(error.to_string().trim_end())),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(wrong(&error.to_string())),
         }

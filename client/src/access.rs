@@ -102,6 +102,16 @@ impl Admin {
             .await
     }
 
+    /// The permissions of this client. The console offers only what they allow.
+    #[doc(hidden)]
+    pub async fn own_permissions(&self) -> Result<v1::OwnPermissionsResponse, AdminError> {
+        self.call(
+            &mut false,
+            |mut admin| async move { admin.own_permissions(v1::OwnPermissionsRequest {}).await },
+        )
+        .await
+    }
+
     async fn change_mode(&self, change: Change) -> Result<v1::ChangeAccessResponse, AdminError> {
         let answer = self.change_access(&mut false, Some(change)).await?;
         // An older controller takes the request for one that only lists.

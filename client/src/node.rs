@@ -83,6 +83,15 @@ impl Node {
         self.ask(async |mut volumes| volumes.plan_reclaim(request.clone()).await).await
     }
 
+    /// The records that a topic would lose on a volume with other settings, for dry runs.
+    #[doc(hidden)]
+    pub async fn plan_retention(
+        &self,
+        request: v1::PlanRetentionRequest,
+    ) -> Result<v1::PlanRetentionResponse, NodeError> {
+        self.ask(async |mut volumes| volumes.plan_retention(request.clone()).await).await
+    }
+
     /// Returns the size of each log on a volume, or only of the logs of one topic.
     ///
     /// # Errors
@@ -121,9 +130,17 @@ impl Node {
     /// # Errors
     /// [`NodeError`].
     pub async fn group_lags(&self, volume_id: Bytes) -> Result<Vec<v1::GroupLag>, NodeError> {
+        Ok(self.group_lags_and_losses(volume_id).await?.lags)
+    }
+
+    /// As [`Node::group_lags`], with the unread records that the node has deleted.
+    #[doc(hidden)]
+    pub async fn group_lags_and_losses(
+        &self,
+        volume_id: Bytes,
+    ) -> Result<v1::ListGroupLagsResponse, NodeError> {
         let request = v1::ListGroupLagsRequest { volume_id };
-        let answer = self.ask(async |mut volumes| volumes.list_group_lags(request.clone()).await).await?;
-        Ok(answer.lags)
+        self.ask(async |mut volumes| volumes.list_group_lags(request.clone()).await).await
     }
 
     /// Returns the free space of a volume during the last hour, or since the node started. The oldest sample comes first.

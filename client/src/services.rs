@@ -55,6 +55,7 @@ service!(AdminService(v1::admin_client::AdminClient<Channel>) {
     list_quotas(ListQuotasRequest) -> ListQuotasResponse;
     change_quotas(ChangeQuotasRequest) -> ChangeQuotasResponse;
     change_access(ChangeAccessRequest) -> ChangeAccessResponse;
+    own_permissions(OwnPermissionsRequest) -> OwnPermissionsResponse;
     list_denials(ListDenialsRequest) -> ListDenialsResponse;
     raise_feature_level(RaiseFeatureLevelRequest) -> RaiseFeatureLevelResponse;
 });
@@ -85,6 +86,7 @@ service!(TransactionService(v1::transaction_client::TransactionClient<Channel>) 
 service!(VolumesService(v1::volumes_client::VolumesClient<Channel>) {
     plan_reclaim(PlanReclaimRequest) -> PlanReclaimResponse;
     reclaim(PlanReclaimRequest) -> PlanReclaimResponse;
+    plan_retention(PlanRetentionRequest) -> PlanRetentionResponse;
     borrow(BorrowRequest) -> BorrowResponse;
     drill(DrillRequest) -> DrillResponse;
     replace(ReplaceRequest) -> ReplaceResponse;

@@ -44,6 +44,8 @@ pub(crate) struct Figures {
     /// The newest first.
     pub(crate) events: Vec<Event>,
     pub(crate) lags: Vec<Lag>,
+    /// Unread records that the nodes have deleted since they started, by group.
+    pub(crate) deleted_unread: std::collections::BTreeMap<String, u64>,
     pub(crate) alerts: Option<ListAlertsResponse>,
     /// Bytes per second in and out, since the figures before.
     pub(crate) traffic: Option<(u64, u64)>,
@@ -112,7 +114,7 @@ fn is_other_cluster(client: &Client, status: &ClusterStatusResponse) -> bool {
 
 impl Figures {
     fn new(found: Examined, client: &Client, at: Duration, before: Option<&Self>) -> Self {
-        let Examined { looked, lags, alerts } = found;
+        let Examined { looked, lags, deleted_unread, alerts } = found;
         let status = looked.status;
         let (volumes, volumes_at) = match before.filter(|_| !is_led(&status)) {
             Some(before) => (before.volumes.clone(), before.volumes_at),
@@ -127,7 +129,19 @@ impl Figures {
         let traffic =
             recent.and_then(|before| traffic(&before.status, &status, at.saturating_sub(before.at)));
         let (findings, forecast) = (looked.findings, forecast(&status));
-        Self { at, status, findings, volumes, volumes_at, forecast, events, lags, alerts, traffic }
+        Self {
+            at,
+            status,
+            findings,
+            volumes,
+            volumes_at,
+            forecast,
+            events,
+            lags,
+            deleted_unread,
+            alerts,
+            traffic,
+        }
     }
 
     pub(crate) fn is_led(&self) -> bool {

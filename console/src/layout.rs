@@ -12,14 +12,18 @@ pub(crate) enum Section {
     Overview,
     Topics,
     Groups,
+    Transactions,
     Cluster,
+    Users,
 }
 
-const SECTIONS: [(Section, &str, &str); 4] = [
+const SECTIONS: [(Section, &str, &str); 6] = [
     (Section::Overview, "/", "Overview"),
     (Section::Topics, "/topics", "Topics"),
     (Section::Groups, "/groups", "Groups"),
+    (Section::Transactions, "/transactions", "Transactions"),
     (Section::Cluster, "/cluster", "Cluster"),
+    (Section::Users, "/users", "Users"),
 ];
 
 pub(crate) struct Page {
@@ -47,6 +51,8 @@ pub(crate) struct Frame<'a> {
     /// The name, and the token for logging out.
     pub(crate) user: Option<(&'a str, String)>,
     pub(crate) read_only: bool,
+    /// True if the user may not describe the cluster.
+    pub(crate) hides_cluster: bool,
     /// The reason why the figures may be old.
     pub(crate) old: Option<String>,
 }
@@ -82,11 +88,13 @@ pub(crate) fn respond(frame: &Frame<'_>, page: Page) -> Response {
 }
 
 fn header(frame: &Frame<'_>, current: Section) -> Markup {
+    let is_offered =
+        |section| !(frame.hides_cluster && matches!(section, Section::Overview | Section::Cluster));
     html! {
         header {
             span.brand { img src="/icon.svg" alt="" width="24" height="24"; "Plimsoll" }
             nav aria-label="Sections" {
-                @for (section, path, name) in SECTIONS {
+                @for (section, path, name) in SECTIONS.into_iter().filter(|(section, ..)| is_offered(*section)) {
                     a href=(path) aria-current=[(section == current).then_some("page")] { (name) }
                 }
             }

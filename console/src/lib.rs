@@ -34,7 +34,7 @@ use plimsoll_client::{ClientBuilder, Invalid};
 use plimsoll_host::net::web;
 use plimsoll_host::{Host, Listener};
 
-use crate::pages::{cluster, groups, login, overview, topics, volume};
+use crate::pages::{cluster, groups, login, overview, topics, transactions, users, volume};
 use crate::records::Searches;
 use crate::sessions::Sessions;
 
@@ -53,6 +53,8 @@ pub struct Settings {
     pub hosts: Vec<String>,
     /// True if the listener has TLS.
     pub is_encrypted: bool,
+    /// Shows records through a schema registry.
+    pub decoder: Option<plimsoll_schema::Decoder>,
 }
 
 /// A console that is ready to serve.
@@ -93,6 +95,8 @@ fn router(console: Arc<Console>) -> Router {
         .route("/groups", get(groups::list))
         .route("/group", get(groups::one))
         .route("/cluster", get(cluster::show))
+        .route("/transactions", get(transactions::show))
+        .route("/users", get(users::show))
         .route("/change/{kind}", get(change::preview).post(change::make))
         .route("/login", get(login::form).post(login::log_in))
         .route("/logout", post(login::log_out))

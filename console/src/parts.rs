@@ -79,6 +79,25 @@ pub(crate) fn table(id: &str, columns: &[&str], rows: Markup) -> Markup {
     }
 }
 
+/// A table of the first rows, or a sentence if there are none.
+pub(crate) fn first_rows(
+    id: &str,
+    columns: &[&str],
+    mut rows: impl Iterator<Item = Markup>,
+    none: &str,
+) -> Markup {
+    let shown: Vec<Markup> = rows.by_ref().take(ROWS_MAX).collect();
+    html! {
+        @if shown.is_empty() { p.dim { (none) } } @else { (table(id, columns, html! { @for row in shown { (row) } })) }
+        @if rows.next().is_some() { p.dim { "Only the first " (ROWS_MAX) " are shown." } }
+    }
+}
+
+/// The lag of a group, as far as it is known.
+pub(crate) fn unread(group: &plimsoll_advice::groups::Described) -> String {
+    format!("{}{}", if group.partitions_unknown > 0 { "at least " } else { "" }, count(group.lag))
+}
+
 /// A text field with its label.
 pub(crate) fn field(label: &str, name: &str, value: &str, hint: &str) -> Markup {
     html! {

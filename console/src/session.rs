@@ -6,10 +6,11 @@ use std::time::Duration;
 use plimsoll_advice::groups::{self, Described};
 use plimsoll_advice::moves::MovePlan;
 use plimsoll_advice::words::hex;
-use plimsoll_client::{Client, GroupInfo, Invalid, TransactionInfo};
+use plimsoll_client::{ChangeAccessResponse, Client, GroupInfo, Invalid, TopicId, TransactionInfo};
 use plimsoll_host::Host;
 use plimsoll_host::config::Secret;
-use plimsoll_proto::access::{keyed_hash, secret_bytes};
+use plimsoll_proto::access::{Scope, keyed_hash, secret_bytes};
+use plimsoll_proto::v1::OwnPermissionsResponse;
 
 use crate::figures::Look;
 use crate::pages::volume::Detail;
@@ -59,6 +60,9 @@ pub(crate) struct Session {
     described: Recent<Answer<Described>>,
     transactions: Recent<Answer<Vec<TransactionInfo>>>,
     moves: Recent<Answer<MovePlan>>,
+    consumers: Recent<Answer<Vec<Described>>>,
+    users: Recent<Answer<ChangeAccessResponse>>,
+    scope: Recent<Scope>,
 }
 
 impl Session {
@@ -76,6 +80,9 @@ impl Session {
             described: Recent::new(host),
             transactions: Recent::new(host),
             moves: Recent::new(host),
+            consumers: Recent::new(host),
+            users: Recent::new(host),
+            scope: Recent::new(host),
         }
     }
 
@@ -89,17 +96,40 @@ impl Session {
 
     pub(crate) async fn groups(&self) -> Arc<Answer<Vec<GroupInfo>>> {
         let client = self.client.clone();
-        self.groups.get("", |_| in_time(self.host.clone(), async move { client.list_groups().await })).await
+        self.groups
+            .get("", |_| in_time(self.host.clone(), async move { client.list_served_groups().await }))
+            .await
     }
 
     pub(crate) async fn group(&self, name: &str) -> Arc<Answer<Described>> {
-        let (client, group) = (self.client.clone(), name.to_owned());
-        let ask = async move { groups::describe(&client, &group).await };
+        let (client, host, group) = (self.client.clone(), self.host.clone(), name.to_owned());
+        let ask = async move { groups::describe(&client, &host, &group).await };
         self.described.get(name, |_| in_time(self.host.clone(), ask)).await
     }
 
+    pub(crate) async fn consumers(&self, topic: TopicId) -> Arc<Answer<Vec<Described>>> {
+        let (client, host) = (self.client.clone(), self.host.clone());
+        let ask = async move { groups::of_topic(&client, &host, topic).await };
+        self.consumers.get(&topic.to_string(), |_| in_time(self.host.clone(), ask)).await
+    }
+
+    pub(crate) async fn users(&self) -> Arc<Answer<ChangeAccessResponse>> {
+        let admin = self.client.admin().timeout_at_most(ANSWER_MAX);
+        self.users.get("", |_| async move { Ok(admin.access().await?) }).await
+    }
+
+    /// The user's permissions. If no controller has told them, the console offers everything, and the servers refuse.
+    pub(crate) async fn scope(&self) -> Arc<Scope> {
+        let admin = self.client.admin().timeout_at_most(ANSWER_MAX);
+        let ask = |before: Option<Arc<Scope>>| async move {
+            let known = admin.own_permissions().await.ok().map(Scope::from).or(before.as_deref().cloned());
+            known.unwrap_or_else(|| OwnPermissionsResponse { is_everything: true, rules: Vec::new() }.into())
+        };
+        self.scope.get("", ask).await
+    }
+
     pub(crate) async fn open_transactions(&self) -> Arc<Answer<Vec<TransactionInfo>>> {
-        let transactions = self.client.transactions();
+        let transactions = self.client.transactions().served();
         let ask = async move { transactions.list_open().await };
         self.transactions.get("", |_| in_time(self.host.clone(), ask)).await
     }
@@ -120,6 +150,7 @@ impl Session {
         self.groups.forget();
         self.described.forget();
         self.moves.forget();
+        self.consumers.forget();
     }
 }
 

@@ -22,7 +22,9 @@ pub(crate) struct Stocked {
     pub(crate) name: String,
     pub(crate) config: TopicConfig,
     pub(crate) partitions: u64,
-    /// Number of partitions that lack a leader or a copy.
+    /// Number of partitions that no node serves.
+    pub(crate) down: u64,
+    /// Number of the others that lack a copy.
     pub(crate) faulty: u64,
     /// False if no node has told a size.
     pub(crate) is_known: bool,
@@ -42,7 +44,7 @@ impl Stock {
     pub(crate) async fn ask(client: Client, host: Host) -> Self {
         let sizes = sizes::ask(&client, &host, None).await;
         let image = client.metadata();
-        let stocked = image.topics.iter().map(|(id, topic)| (*id, Stocked::new(*id, topic, &sizes)));
+        let stocked = image.topics.iter().map(|(id, topic)| (*id, Stocked::new(*id, topic, &sizes, &image)));
         let mut topics: BTreeMap<TopicId, Stocked> = stocked.collect();
         for (partition, copy) in sizes.copies() {
             if let Some(topic) = topics.get_mut(&partition.topic_id) {
@@ -61,13 +63,14 @@ impl Stock {
 }
 
 impl Stocked {
-    fn new(topic_id: TopicId, info: &TopicInfo, sizes: &Sizes) -> Self {
+    fn new(topic_id: TopicId, info: &TopicInfo, sizes: &Sizes, image: &MetadataImage) -> Self {
         let mut topic =
             Self { name: info.name.clone(), config: info.config.unwrap_or_default(), ..Self::default() };
         for partition in &info.partitions {
             topic.partitions += 1;
-            topic.faulty +=
-                u64::from(partition.leader == 0 || partition.in_sync.len() < partition.replicas.len());
+            let is_down = image.is_down(partition);
+            topic.down += u64::from(is_down);
+            topic.faulty += u64::from(!is_down && partition.in_sync.len() < partition.replicas.len());
             let id = PartitionId { topic_id, index: partition.index };
             let Some(size) = sizes.of(id, Some(SpuId(partition.leader))) else { continue };
             topic.is_known = true;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Redirect, Response};
+use plimsoll_client::Operation;
+use plimsoll_proto::access::{Resource, Scope, operation_name};
 
 use crate::figures::{Figures, Look, Trouble};
 use crate::layout::{self, Frame, Page};
@@ -16,6 +18,7 @@ pub(crate) struct Visit {
     pub(crate) console: Arc<Console>,
     pub(crate) session: Arc<Session>,
     pub(crate) look: Arc<Look>,
+    pub(crate) scope: Arc<Scope>,
     /// True if the browser may repeat the request by itself.
     is_safe: bool,
 }
@@ -32,12 +35,12 @@ impl FromRequestParts<Arc<Console>> for Visit {
             true => sessions.of(&parts.headers).ok_or_else(to_login)?,
             false => sessions.shared().await.map_err(failed)?,
         };
-        let look = session.look().await;
+        let (look, scope) = tokio::join!(session.look(), session.scope());
         if let Some(Trouble::Ended(why)) = &look.trouble {
             sessions.end(&session);
             return Err(if session.user.is_some() { to_login() } else { failed(Problem::unavailable(why)) });
         }
-        Ok(Self { console: console.clone(), session, look, is_safe })
+        Ok(Self { console: console.clone(), session, look, scope, is_safe })
     }
 }
 
@@ -46,7 +49,8 @@ impl Visit {
         let Session { client, host, user, signer, .. } = &*self.session;
         let frame = Frame {
             user: user.as_deref().map(|user| (user, signer.sign("log out", ""))),
-            read_only: !self.may_change(),
+            read_only: self.console.settings.read_only,
+            hides_cluster: !self.scope.allows(Operation::Describe, Resource::Cluster),
             old: self.look.why_old(client, host.clock.now()),
         };
         layout::respond(&frame, page.unwrap_or_else(|problem| retried(&problem, self.is_safe)))
@@ -64,12 +68,40 @@ impl Visit {
         }
     }
 
-    pub(crate) fn may_change(&self) -> bool {
-        !self.console.settings.read_only
+    /// True if the page may offer this change.
+    pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.check_may(operation, resource).is_ok()
     }
 
-    pub(crate) fn check_may_change(&self) -> Answer<()> {
-        if self.may_change() { Ok(()) } else { Err(Problem::forbidden("This console is read-only.")) }
+    pub(crate) fn check_may(&self, operation: Operation, resource: Resource<'_>) -> Answer<()> {
+        self.check_writable()?;
+        if self.scope.allows(operation, resource) {
+            return Ok(());
+        }
+        Err(Problem::forbidden(format!(
+            "PERMISSION_DENIED: this needs the permission `{}`.",
+            operation_name(operation)
+        )))
+    }
+
+    pub(crate) fn check_writable(&self) -> Answer<()> {
+        if self.console.settings.read_only {
+            Err(Problem::forbidden("This console is read-only."))
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(crate) fn may_create(&self) -> bool {
+        self.check_writable().is_ok() && self.scope.may_create_topics()
+    }
+
+    pub(crate) fn may_administer(&self) -> bool {
+        self.may(Operation::Admin, Resource::Cluster)
+    }
+
+    pub(crate) fn may_read(&self, topic: &str) -> bool {
+        self.scope.allows(Operation::Consume, Resource::Topic(topic))
     }
 
     /// Milliseconds since 1970.

@@ -14,7 +14,7 @@ pub use address::Address;
 pub use file::load_toml;
 pub use secret::{HIDDEN, Secret};
 
-/// A size in bytes, written "64MiB", "10GB" or "512".
+/// A size in bytes, written "64MiB", "1.5GiB", "18Gi", "10GB" or "512".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ByteSize(pub u64);
 
@@ -46,7 +46,11 @@ pub enum ConfigError {
     Invalid(String),
 }
 
-const SIZE_UNITS: [(&str, u64); 10] = [
+const SIZE_UNITS: [(&str, u64); 14] = [
+    ("Ki", 1 << 10),
+    ("Mi", 1 << 20),
+    ("Gi", 1 << 30),
+    ("Ti", 1 << 40),
     ("KiB", 1 << 10),
     ("MiB", 1 << 20),
     ("GiB", 1 << 30),
@@ -84,11 +88,22 @@ fn scaled(text: &str, units: &[(&str, u64)], bare: Option<u64>) -> Option<u64> {
     number.checked_mul(factor)
 }
 
+/// Rounds up, so that a printed size gives the same text again. Three digits could be thousands, so they are refused.
+fn with_fraction(text: &str) -> Option<u64> {
+    let (whole, rest) = text.trim().split_once('.')?;
+    let (fraction, unit) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit())?);
+    let (_, factor) = SIZE_UNITS.iter().find(|(name, factor)| *name == unit.trim_start() && *factor > 1)?;
+    let parts = [10, 100].get(fraction.len().checked_sub(1)?)?;
+    let below = (fraction.parse::<u64>().ok()? * factor).div_ceil(*parts);
+    whole.parse::<u64>().ok()?.checked_mul(*factor)?.checked_add(below)
+}
+
 impl FromStr for ByteSize {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
         scaled(text, &SIZE_UNITS, Some(1))
+            .or_else(|| with_fraction(text))
             .map(Self)
             .ok_or_else(|| format!("'{text}' is not a size; write it like 64MiB, 10GB or 512"))
     }
@@ -142,14 +157,31 @@ mod tests {
 
     #[test]
     fn sizes() {
-        for (text, bytes) in [("512", 512), ("64MiB", 64 << 20), ("10 GB", 10_000_000_000), ("1KiB", 1024)] {
+        for (text, bytes) in [
+            ("512", 512),
+            ("64MiB", 64 << 20),
+            ("10 GB", 10_000_000_000),
+            ("1KiB", 1024),
+            ("18Gi", 18 << 30),
+            ("1.25GiB", 5 << 28),
+        ] {
             assert_eq!(text.parse(), Ok(ByteSize(bytes)), "{text}");
         }
-        for bad in ["", "10XB", "-1", "MiB", "1.5GiB", "99999999999TiB", "ü"] {
+        for bad in
+            ["", "10XB", "-1", "MiB", "1.5", "1.5B", "1,5GiB", "1.500MB", "1.GiB", "99999999999TiB", "ü"]
+        {
             assert!(bad.parse::<ByteSize>().is_err(), "{bad}");
         }
         assert_eq!(ByteSize(64 << 20).to_string(), "64MiB");
         assert_eq!(ByteSize(1_610_612_736).to_string(), "1.5GiB");
+    }
+
+    #[test]
+    fn every_printed_size_can_be_typed() {
+        for bytes in std::iter::successors(Some(0_u64), |bytes| bytes.checked_add(bytes / 7 + 1)) {
+            let printed = ByteSize(bytes).to_string();
+            assert_eq!(printed.parse::<ByteSize>().map(|size| size.to_string()), Ok(printed));
+        }
     }
 
     #[test]

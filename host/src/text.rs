@@ -3,6 +3,53 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::io::{self, Read as _};
+use std::path::Path;
+
+/// No file of settings, keys or certificates is larger.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// Reads a file that people write, with `\n` as its only line end. Blocks.
+///
+/// # Errors
+/// The error of the system. `InvalidData` if the file is not text or is too large; the message names the first wrong byte.
+pub fn read(path: &Path) -> io::Result<String> {
+    of_file(&bytes_of(path)?)
+}
+
+/// As [`read`], for certificates and keys. The comments between them may have any encoding.
+///
+/// # Errors
+/// The error of the system.
+pub fn read_pem(path: &Path) -> io::Result<Vec<u8>> {
+    bytes_of(path).map(pem_of)
+}
+
+/// As [`read_pem`], for bytes that are read already.
+pub(crate) fn pem_of(bytes: Vec<u8>) -> Vec<u8> {
+    // Files that were joined have a mark at the beginning of each part.
+    of_file(&bytes).map_or(bytes, |text| text.replace('\u{feff}', "").into_bytes())
+}
+
+fn bytes_of(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    #[expect(clippy::disallowed_methods, reason = "a file that somebody names; not a data directory")]
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    Ok(bytes)
+}
+
+/// As [`read`], for bytes that are read already.
+///
+/// # Errors
+/// As [`read`].
+pub fn of_file(bytes: &[u8]) -> io::Result<String> {
+    let invalid = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
+    if bytes.len() as u64 > FILE_BYTES_MAX {
+        return Err(invalid("the file is larger than 4MiB".to_owned()));
+    }
+    let text = decode(bytes).map_err(|wrong| invalid(wrong.to_string()))?;
+    Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
+}
 
 /// Encoding of a file, according to its first bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

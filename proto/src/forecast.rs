@@ -1,15 +1,15 @@
-//! Predicts the future of a volume at its present fill rate.
+//! Reads the forecast of a volume. For an older node, which makes none, it extends the present fill rate.
 
 use std::time::Duration;
 
 use crate::v1::{DiskLevel, VolumeFacts};
 
-/// Time at throttle after which the controllers move replicas away, unless they are set otherwise
+/// Time at reclaim after which the controllers move replicas away, unless they are set otherwise
 /// (`relief_after`).
 const MOVE_AFTER: Duration = Duration::from_secs(60);
 
 /// Steps that are further away are left out: the rate says nothing about them.
-const HORIZON: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const HORIZON: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// A step of the cluster against a volume that fills.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,29 +45,39 @@ pub struct Next {
     pub within: Duration,
 }
 
-/// Returns the steps that happen now, and those that will follow at the present rate, in order. Empty if the
+/// Time until the volume refuses records. `None` if it does not fill, or if that is not known yet.
+pub fn full_in_ms(facts: &VolumeFacts) -> Option<u64> {
+    match facts.forecast {
+        Some(forecast) => forecast.read_only_in_ms,
+        None => Some(facts.time_to_full_ms).filter(|ms| *ms > 0),
+    }
+}
+
+/// Returns the steps that happen now, and those that will follow, in order. Empty if the
 /// volume does not fill, or if its figures are old.
 pub fn upcoming(facts: &VolumeFacts) -> Vec<Next> {
     if facts.unknown || facts.missing || facts.level() == DiskLevel::Failed || facts.capacity_bytes == 0 {
         return Vec::new();
     }
-    let reaches = |level: DiskLevel, mark: u64| {
+    let reaches = |level: DiskLevel, mark: u64, forecast_ms: Option<u64>| {
         if facts.level() >= level {
             return Some(Duration::ZERO);
+        }
+        if facts.forecast.is_some() {
+            return forecast_ms.map(Duration::from_millis);
         }
         let rate = u64::try_from(facts.fill_bytes_per_s).ok().filter(|rate| *rate > 0)?;
         Some(Duration::from_secs(facts.free_bytes.saturating_sub(mark) / rate))
     };
-    let throttled = reaches(DiskLevel::Throttle, facts.throttle_enter_bytes);
-    let throttled_for = match facts.level() >= DiskLevel::Throttle {
-        true => Duration::from_millis(facts.since_ms),
-        false => Duration::ZERO,
-    };
+    let forecast = facts.forecast.unwrap_or_default();
+    let short = reaches(DiskLevel::Reclaim, facts.reclaim_enter_bytes, forecast.reclaim_in_ms);
+    let short_for =
+        Duration::from_millis(if facts.level() >= DiskLevel::Reclaim { facts.since_ms } else { 0 });
     let steps = [
-        (Step::Reclaim, reaches(DiskLevel::Reclaim, facts.reclaim_enter_bytes)),
-        (Step::Throttle, throttled),
-        (Step::Move, throttled.map(|within| (within + MOVE_AFTER).saturating_sub(throttled_for))),
-        (Step::Refuse, reaches(DiskLevel::ReadOnly, facts.read_only_enter_bytes)),
+        (Step::Reclaim, short),
+        (Step::Throttle, reaches(DiskLevel::Throttle, facts.throttle_enter_bytes, forecast.throttle_in_ms)),
+        (Step::Move, short.map(|within| within.saturating_add(MOVE_AFTER).saturating_sub(short_for))),
+        (Step::Refuse, reaches(DiskLevel::ReadOnly, facts.read_only_enter_bytes, forecast.read_only_in_ms)),
     ];
     let steps = steps.into_iter().filter_map(|(step, within)| Some(Next { step, within: within? }));
     let mut steps: Vec<Next> = steps.filter(|next| next.within <= HORIZON).collect();
@@ -95,7 +105,7 @@ mod tests {
             read_only_enter_bytes: 500,
             ..VolumeFacts::default()
         };
-        let all = [("reclaim", 50), ("throttle", 100), ("refuse", 150), ("move", 160)];
+        let all = [("reclaim", 50), ("throttle", 100), ("move", 110), ("refuse", 150)];
         assert_eq!(told(&filling), all);
         let throttled = VolumeFacts {
             level: DiskLevel::Throttle.into(),
@@ -108,6 +118,7 @@ mod tests {
         assert_eq!(told(&full).last(), Some(&("move", 40)));
         for quiet in [
             VolumeFacts { fill_bytes_per_s: -5, ..filling.clone() },
+            VolumeFacts { forecast: Some(crate::v1::VolumeForecast::default()), ..filling.clone() },
             VolumeFacts { unknown: true, ..filling.clone() },
             VolumeFacts { level: DiskLevel::Failed.into(), ..filling },
         ] {

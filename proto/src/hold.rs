@@ -26,11 +26,7 @@ impl SpaceHold {
             Self::Unspecified => {
                 ("unknown", "are kept for a reason that this version does not know", "upgrade it")
             }
-            Self::Retention => (
-                "retention",
-                "are within the limits of their topic",
-                "lower its retention, or set --on-pressure trim",
-            ),
+            Self::Retention => ("retention", "are within the limits of their topic", "lower its retention"),
             Self::Uncommitted => {
                 ("uncommitted", "are not committed", "bring the other replicas back, or lower --min-in-sync")
             }

@@ -83,7 +83,24 @@ pub enum Changed {
     No,
 }
 
+impl v1::PartitionInfo {
+    /// True if no node serves the partition. A leader keeps its title while no other replica can take over, even if it is
+    /// offline or its volume has failed. `leader` is the node with that title.
+    pub fn is_down(&self, leader: Option<&v1::SpuInfo>) -> bool {
+        let Some(leader) = leader.filter(|it| it.state() != v1::SpuState::Offline) else { return true };
+        let replica = self.replicas.iter().find(|replica| replica.spu_id == self.leader);
+        let volume =
+            replica.and_then(|replica| leader.volumes.iter().find(|it| it.volume_id == replica.volume_id));
+        volume.is_some_and(|volume| volume.state() == v1::VolumeState::Failed)
+    }
+}
+
 impl MetadataImage {
+    /// True if no node serves this partition.
+    pub fn is_down(&self, partition: &v1::PartitionInfo) -> bool {
+        partition.is_down(self.spus.get(&SpuId(partition.leader)))
+    }
+
     /// Returns an empty image at version 0.
     pub fn empty() -> Self {
         Self {

@@ -7,10 +7,11 @@
 //! reach the replicas.
 //!
 //! ```text
-//! { replica | room } (pure) <- runtime <- { session | peer | control <- tiering | group <- transaction } <- server
+//! { replica | room | forecast } (pure) <- runtime <- { session | peer | control <- tiering | group <- transaction } <- server
 //! ```
 
 pub mod control;
+mod forecast;
 pub mod group;
 pub mod markers;
 pub mod offline;

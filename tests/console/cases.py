@@ -2,6 +2,7 @@
 
 import html
 import http.server
+import json
 import os
 import signal
 import struct
@@ -13,6 +14,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, Producer
 
+import registry
 from browser import ENTER, OTHER_NAME, TAB, until
 from rig import Rig
 from testbed.disks import fill, give_back
@@ -140,6 +142,74 @@ def with_every_disk_full_a_user_logs_in_and_deletes_a_topic(rig: Rig) -> None:
 
 
 @case
+def daily_work_needs_no_terminal(rig: Rig) -> None:
+    page = rig.browser
+
+    def confirm(would: str) -> None:
+        page.wait("#dry-run", would)
+        page.click("#confirm")
+        page.wait("h1", "Done")
+
+    rig.start()
+    page.open(f"{rig.url}/topics")
+    page.follow("Create")
+    page.fill("topic", "orders")
+    page.fill("partitions", f"2{ENTER}")
+    confirm("create topic orders with 2 partitions")
+    page.follow("Open the topic")
+    rig.run("produce orders --partition 1", stdin=f"{'x' * 1000}\n" * 9000)
+    rig.run("group reset billing --topic orders --to earliest")
+    page.wait("#consumer-billing", "9,000")
+    page.click("a[href*='change/limit']")
+    page.click("#others summary")
+    page.fill("segment_age", "1h")
+    page.fill("retention_bytes", f"2MiB{ENTER}")
+    confirm("group billing has not read")
+
+    page.open(f"{rig.url}/group?name=billing")
+    page.wait("#deleted", "deleted")
+    rig.shot("group")
+    page.click("a[href*='change/reset'][href*='partition=1']")
+    page.fill("to", f"8999{ENTER}")
+    confirm("8999")
+    assert [it["committed"] for it in rig.json("group describe billing")["offsets"]] == [0, 8999]
+    page.follow("Go back")
+    page.follow("Delete")
+    confirm("delete group billing")
+    assert rig.json("group list")["groups"] == []
+
+
+@case
+def records_are_decoded_through_a_real_registry(rig: Rig) -> None:
+    page, markup = rig.browser, "<svg class=injected>"
+    rig.start()
+    rig.run("topic create t")
+    url, flags = rig.ends.enter_context(registry.running(rig.binary, rig.folder))
+    written = registry.serialized(url, markup)
+    unknown = b"\0\0\0\x7f\x7fraw"
+    send(rig, "t", [{"key": data, "value": data} for data, _ in written] + [{"value": unknown}])
+
+    def read(*more: str) -> list[str]:
+        return rig.run("consume t --from earliest --until-end -f %k\\n%s\\n", *more).splitlines()
+
+    rig.run(f"profile set team --controller {rig.cluster.environment['PLIMSOLL_CONTROLLER']}", *flags)
+    for lines in (read(*flags), read("--profile", "team")):
+        assert [json.loads(line) for line in lines[:-2]] == [it for _, it in written for _ in range(2)]
+        assert lines[-1] == unknown.decode()
+
+    console = rig.spawn("console --listen 127.0.0.1:0", *flags)
+    assert console.stdout
+    page.open(f"{console.stdout.readline().split()[-1]}/records?topic=t&from=earliest")
+    page.wait("#undecoded", "32639")
+    assert markup in page.text(".value") and not page.run("return document.querySelector('.injected')")
+    assert registry.PASSWORD not in page.call("GET", "/source") + (rig.folder / "commands.log").read_text()
+    page.click("#record-0-0 summary")
+    rig.shot("decoded")
+    page.fill("value", f"{2**63 - 1}{ENTER}")
+    page.wait("#count", "1 record found")
+
+
+@case
 def markup_and_control_characters_stay_text(rig: Rig) -> None:
     page, markup = rig.browser, "\"'><svg class=injected onload=window.ran=1><script>window.ran=1</script>"
     text, shown = f"{markup}\x1b[2J\u202e\n", markup + r"\u{1b}[2J\u{202e}"
@@ -173,7 +243,7 @@ def markup_and_control_characters_stay_text(rig: Rig) -> None:
     check(".value", words=shown)
     page.open(f"{rig.url}/record?topic=t&partition=0&offset=0")
     check("#key", "#value", "#headers", words=shown)
-    page.open(f"{rig.url}/cluster")
+    page.open(f"{rig.url}/transactions")
     check("#transactions")
     page.open(rig.volume_page(1))
     check("#lags")
@@ -184,6 +254,7 @@ def markup_and_control_characters_stay_text(rig: Rig) -> None:
     check("h1", "title", "#members")
     transactions.abort_transaction(60)
     member.close()
+    page.wait("main", "Reset offsets")
     page.follow("Reset offsets")
     page.fill("to", f"1{ENTER}")
     check("h1", "#dry-run")
@@ -258,9 +329,13 @@ def a_user_sees_only_what_the_servers_allow(rig: Rig) -> None:
     volume = rig.volume_page(1).removeprefix(rig.url)
     paths = ["/", volume, "/topics", "/groups", "/cluster", "/topic?name=shop-orders", "/topic?name=salaries"]
     paths += [f"/{name}?topic=shop-orders&partition=0&offset=0" for name in ("records", "record", "download")]
+    paths += ["/users", "/transactions"]
     # The answers that the console got for an administrator must not reach the next user.
     rig.log_in(f"{rig.url}/topics", "boss")
     page.wait("#topics", "salaries")
+    page.follow("Users")
+    page.wait("main", "shop-*")
+    rig.shot("users")
     page.click("header form button")
     page.wait("h1", "Log in")
     rig.log_in(f"{rig.url}/topics", "ann")
@@ -269,6 +344,7 @@ def a_user_sees_only_what_the_servers_allow(rig: Rig) -> None:
         page.open(rig.url + path)
         source = page.call("GET", "/source")
         assert "salaries" not in source and "first-content" not in source and "Log out ann" in source, path
+        assert "/change/" not in source and "boss" not in source, path
 
     rig.run("acl add --user ann --topic shop-* --allow consume")
 
@@ -420,7 +496,6 @@ def processor_s(pid: int) -> float:
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-@case
 def nine_thousand_topics_and_twenty_tabs(rig: Rig) -> None:
     page = rig.browser
     rig.start(limit_gib=64)
@@ -465,6 +540,9 @@ def nine_thousand_topics_and_twenty_tabs(rig: Rig) -> None:
     check_questions(80)
 
 
+# They run only by name. Each new topic costs the servers a walk through all others, so the set-up is long.
+LONG_CASES = [nine_thousand_topics_and_twenty_tabs]
+
 # Returns the texts whose contrast is below 4.5, the limit of WCAG 2 at level AA.
 WEAK_CONTRASTS = """
 const light = (colour) => colour.match(/[\\d.]+/g).slice(0, 3).map((part) => part / 255)
@@ -502,6 +580,9 @@ def pages_work_by_keyboard_without_script_and_on_a_phone(rig: Rig) -> None:
         "/groups",
         "/group?name=billing",
         "/cluster",
+        "/users",
+        "/transactions",
+        "/change/create?topic=new&segment_bytes=8MiB",
         "/send?topic=orders",
         "/change/limit?topic=orders&retention=1d",
     ]

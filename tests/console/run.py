@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Callable
 from pathlib import Path
 
-from cases import CASES
+from cases import CASES, LONG_CASES
 from rig import Rig
 from testbed.disks import MountError
 
@@ -38,10 +38,13 @@ def run(case: Callable[[Rig], None], binary: Path, shots: Path | None) -> str:
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("binary", type=Path)
-    parser.add_argument("cases", nargs="*", help="parts of the names of cases; default: all")
+    parser.add_argument(
+        "cases", nargs="*", help="parts of the names of cases; default: all but the long ones"
+    )
     parser.add_argument("--shots", type=Path, help="folder for screenshots")
     args = parser.parse_args()
-    chosen = [case for case in CASES if not args.cases or any(part in case.__name__ for part in args.cases)]
+    named = [case for case in (*CASES, *LONG_CASES) if any(part in case.__name__ for part in args.cases)]
+    chosen = named if args.cases else CASES
     results = [run(case, args.binary.resolve(), args.shots) for case in chosen]
     print("CONSOLE", *(f"{result}={results.count(result)}" for result in ("passed", "failed", "skipped")))
     return int("failed" in results or not results)

@@ -19,9 +19,12 @@ class Authority:
         """Makes the secret that the `spec` of a Certificate asks for."""
         name = spec["secretName"]
         cert, key = self.folder / f"{name}.crt", self.folder / f"{name}.key"
+        names = [f"DNS:{one}" for one in spec["dnsNames"]] + [
+            f"IP:{one}" for one in spec.get("ipAddresses", [])
+        ]
         extensions = (
             "basicConstraints=CA:FALSE",
-            "subjectAltName=" + ",".join(f"DNS:{one}" for one in spec["dnsNames"]),
+            "subjectAltName=" + ",".join(names),
             "extendedKeyUsage=" + ",".join(USAGES[one] for one in spec["usages"] if one in USAGES),
         )
         signed = ("-CA", self.certificate, "-CAkey", self.folder / "ca.key", "-subj", f"/CN={name}")
@@ -35,5 +38,6 @@ class Authority:
                 self.issue(release, one["spec"])
 
     def covers(self, secret: str, host: str) -> bool:
-        told = run("openssl", "x509", "-noout", "-in", self.folder / f"{secret}.crt", "-checkhost", host)
+        check = "-checkip" if host.replace(".", "").isdigit() else "-checkhost"
+        told = run("openssl", "x509", "-noout", "-in", self.folder / f"{secret}.crt", check, host)
         return "does match" in told

@@ -311,6 +311,23 @@ def uninstall_and_install(life: Life) -> None:
         pass
 
 
+def back_up_and_restore(life: Life) -> None:
+    old, new_id = life.servers(), "5e" * 16
+    life.upgrade({"stopped": True})
+    wait_for("all pods are gone", lambda: all(pod.is_gone for pod in old))
+    assert all(pod.stop and pod.stop.exit_code == 0 for pod in old)
+    # Copies of the files stand in for snapshots.
+    for server in (*CONTROLLERS, *NODES):
+        run("mv", life.volume(server) / "data", life.world.folder / f"back-up-{server}")
+        run("mv", life.world.folder / f"back-up-{server}", life.volume(server) / "data")
+    life.upgrade({"restoreAs": new_id})
+    life.upgrade({"stopped": False, "restoreAs": ""})
+    life.settle()
+    assert life.ask("cluster", "status")["cluster_id"] == new_id
+    with life.under_load():
+        pass
+
+
 def no_second_cluster(life: Life) -> None:
     life.lose_volumes(*CONTROLLERS)
     controllers = [life.pod(name) for name in CONTROLLERS]
@@ -332,5 +349,6 @@ CASES = (
     lose_a_volume_of_each_kind,
     scale,
     uninstall_and_install,
+    back_up_and_restore,
     no_second_cluster,
 )

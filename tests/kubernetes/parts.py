@@ -31,10 +31,25 @@ PARTS: dict[str, Json] = {
     "settings": {
         "oneServerPerHost": False,
         "controllers": {"count": 5, "replaced": {"2": 6, "6": 7}, "settings": {"election_tick": 14}},
-        "nodes": {"settings": {"byte_limit": "1GiB", "default_partitions": 3, "auto_create_topics": True}},
+        "nodes": {
+            "settings": {
+                "byte_limit": "1Gi",
+                "rack": "own",
+                "default_partitions": 3,
+                "auto_create_topics": True,
+            }
+        },
     },
     "node-port": {"external": {"type": "NodePort", "host": "kafka.outside.test", "nodePortBase": 32000}}
     | ISSUER,
+    "address": {"external": {"type": "NodePort", "host": "192.0.2.7", "nodePortBase": 32100}} | ISSUER,
+    "pods": {
+        "enabled": True,
+        "userId": 1_000_650_000,
+        "priorityClassName": "system-cluster-critical",
+        "podAnnotations": {"team": "data"},
+        "console": {"enabled": True, "schemaRegistry": "http://127.0.0.1:1"},
+    },
     "load-balancer": BALANCED | ISSUER,
     "tls-secret": {"tls": {"secret": "own", "plaintextInside": True}},
     "users": {"users": USERS} | ISSUER,
@@ -51,6 +66,8 @@ MISTAKES: list[tuple[Json, str]] = [
     ({"controllers": {"count": 2}}, "/controllers/count"),
     ({"controllers": {"replaced": {"1": 2}}}, "never used"),
     ({"controllers": {"replaced": {"7": 8}}}, "never used"),
+    ({"restoreAs": "a" * 32}, "needs stopped"),
+    ({"userId": 0}, "/userId"),
     ({"users": USERS}, "users need tls"),
     ({"users": USERS[:1]} | ISSUER, "admin: true"),
     ({"external": {"type": "LoadBalancer", "host": "one.test"}}, "needs {n}"),
@@ -66,6 +83,7 @@ def wrong_values_are_refused(_: World) -> None:
         ended = attempt("helm", "template", CHART, "-f", "-", given=json.dumps(values))
         assert ended.returncode != 0 and named in ended.stderr, f"{values}: {ended.stderr}"
     run("helm", "lint", "--strict", CHART)
+    assert "runAsUser" not in run("helm", "template", CHART, "--set", "userId=any")
 
 
 def check(world: World, part: str) -> None:
@@ -86,6 +104,8 @@ def check(world: World, part: str) -> None:
     try:
         run(*place.enter, "ip", "link", "set", "lo", "up")
         for one in objects:
+            if pod := one.get("spec", {}).get("template"):
+                _check_pod(pod, values)
             if one["kind"] == "StatefulSet":
                 _check_server(release, one, place, authority)
             elif one["kind"] == "Job":
@@ -99,6 +119,17 @@ def check(world: World, part: str) -> None:
     finally:
         place.remove()
         release.uninstall()
+
+
+def _check_pod(pod: Json, values: Json) -> None:
+    assert pod["spec"]["securityContext"]["runAsUser"] == values.get("userId", 65532)
+    assert pod["spec"].get("priorityClassName") == values.get("priorityClassName")
+    assert pod["metadata"].get("annotations", {}).items() >= values.get("podAnnotations", {}).items()
+    container = pod["spec"]["containers"][0]
+    if "lifecycle" in container:
+        assert container["livenessProbe"]["terminationGracePeriodSeconds"] <= 60, "a hung server must end"
+    if "rack" in values.get("nodes", {}).get("settings", {}):
+        assert "PLIMSOLL_RACK" not in [it["name"] for it in container["env"]], "it would override the setting"
 
 
 def _container(release: Release, pod: Json, spec: Json, place: Place) -> Container:

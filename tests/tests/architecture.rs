@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Crates of the workspace that each crate may use. `tests` may use all of them.
-const ARROWS: [(&str, &[&str]); 14] = [
+const ARROWS: [(&str, &[&str]); 15] = [
     ("proto", &[]),
     ("host", &["proto"]),
     ("storage", &["proto"]),
@@ -18,8 +18,9 @@ const ARROWS: [(&str, &[&str]); 14] = [
     ("controller", &["proto", "host", "storage"]),
     ("client", &["proto", "host"]),
     ("advice", &["proto", "host", "client"]),
-    ("console", &["proto", "host", "client", "advice"]),
-    ("cli", &["proto", "host", "spu", "kafka", "controller", "client", "advice", "console"]),
+    ("schema", &["host"]),
+    ("console", &["proto", "host", "client", "advice", "schema"]),
+    ("cli", &["proto", "host", "spu", "kafka", "controller", "client", "advice", "schema", "console"]),
     ("history", &["proto"]),
     ("chaos", &["proto", "host", "client", "history"]),
     ("bench", &["proto", "host", "storage", "tier", "client"]),
@@ -54,6 +55,7 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
         "spu/src/group",
         &["crate::transaction", "crate::session", "crate::peer", "crate::control", "crate::server"],
     ),
+    ("spu/src/forecast", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/room", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/assign", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/group", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),

@@ -205,6 +205,12 @@ async fn documents_keep_their_fields() {
     reader.close().await.expect("it leaves");
     // Only a group that is behind is listed with the disks.
     producer.send(Record::new("an unread record")).await.expect("taken").await.expect("acknowledged");
+    // Only a disk that fills has next steps.
+    let drill = cluster
+        .command(&["disk", "drill", "--spu", "1", "--level", "reclaim", "--ttl", "10min"])
+        .await
+        .expect("it runs");
+    assert_eq!(drill.code, Some(0), "{}", drill.stderr);
 
     // Some fields appear only after some seconds.
     let clock = Host::real().clock;

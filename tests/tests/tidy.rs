@@ -259,3 +259,17 @@ fn only_the_first_line_of_a_comment_is_its_beginning() {
     let expected = [(1, "Kept."), (4, "Whether."), (6, "How.")].map(|(at, words)| (at, words.to_owned()));
     assert_eq!(found, expected);
 }
+
+/// People copy the folder of the chart, so it can't have a link.
+#[test]
+fn the_chart_has_its_own_copy_of_the_alert_rules() {
+    let [source, copy] = ["deploy/prometheus/rules.yaml", "deploy/helm/plimsoll/files/rules.yaml"]
+        .map(|path| root().join(path));
+    let read = |path: &Path| std::fs::read(path).expect("the rules");
+    assert!(
+        !copy.is_symlink() && read(&source) == read(&copy),
+        "copy {} to {}",
+        source.display(),
+        copy.display()
+    );
+}

@@ -94,7 +94,7 @@ codes! {
         next "plimsoll cluster status";
     SpuOffline "SPU_OFFLINE" Critical
         cause "A storage node has sent no heartbeat for too long, or its port refuses connections."
-        effect "In-sync replicas on other nodes lead its partitions, which have one copy less."
+        effect "In-sync replicas on other nodes lead its partitions, which have one copy less. A partition without such a replica is down: see PARTITION_NO_LEADER."
         remedy "Start the node again. If it will not come back, move its replicas to other nodes (`plimsoll spu drain SPU`). When it has none left, remove it (`plimsoll spu remove SPU`)."
         next "plimsoll spu list";
     SpuOutOfService "SPU_OUT_OF_SERVICE" Note
@@ -171,6 +171,11 @@ codes! {
         cause "A volume has passed its mark for reclaim or throttle, or will be full soon at the present rate."
         effect "Reclaim runs. From the throttle mark on, producers are delayed and leaders move to other nodes."
         remedy "Make room before the volume reaches its read-only mark."
+        next "plimsoll disk plan --spu SPU";
+    DiskFillsSoon "DISK_FILLS_SOON" Note
+        cause "A volume still has room, but by its forecast it will be full within an hour."
+        effect "None yet."
+        remedy "Limit the topics that grow, or add room."
         next "plimsoll disk plan --spu SPU";
     ReclaimBlocked "RECLAIM_BLOCKED" Degraded
         cause "A volume is short of space, and retention and the topics do not allow enough records to be deleted."

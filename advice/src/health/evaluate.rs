@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use plimsoll_client::{ClusterEvent, ClusterStatusResponse, DiskCause, DiskLevel, TopicInfo, VolumeFacts};
 use plimsoll_host::config::ByteSize;
+use plimsoll_proto::forecast::full_in_ms;
 use plimsoll_proto::steady::CLOCKS_DIFFER;
 use plimsoll_proto::v1::{PartitionInfo, SpuDuty, SpuInfo, SpuState, SpuStatus, VolumeInfo, VolumeState};
 use serde::Serialize;
@@ -315,10 +316,8 @@ fn volume(
         add(Code::DiskUnknown, "free space was not measured recently".to_owned());
     }
     let room = format!("{} of {} free", ByteSize(facts.free_bytes), ByteSize(facts.capacity_bytes));
-    let rate = match facts.time_to_full_ms {
-        0 => String::new(),
-        ms => format!(", full in {}", words::span(ms)),
-    };
+    let full_in_ms = full_in_ms(facts);
+    let rate = full_in_ms.map_or_else(String::new, |ms| format!(", full in {}", words::span(ms)));
     if facts.drill_ms > 0 {
         let (level, left) = (words::level(facts.level()), words::span(facts.drill_ms));
         return add(Code::DiskDrill, format!("drill at {level} for {left} more"));
@@ -345,6 +344,9 @@ fn volume(
             add(Code::DiskNearFull, format!("{}, {room}{rate}", words::level(facts.level())));
         }
         (DiskLevel::Failed, _) => add(Code::VolumeFailed, facts.failure.clone()),
+        (DiskLevel::Normal, _) if full_in_ms.is_some_and(|ms| ms <= crate::forecast::SOON_MS) => {
+            add(Code::DiskFillsSoon, format!("{room}{rate}"));
+        }
         (DiskLevel::Normal | DiskLevel::Unspecified, _) => {}
     }
     let pressed = matches!(facts.level(), DiskLevel::Reclaim | DiskLevel::Throttle | DiskLevel::ReadOnly);
@@ -352,8 +354,7 @@ fn volume(
         let missing = ByteSize(facts.reclaim_missing_bytes);
         let why = super::obstacles(picture.topics, id, facts);
         add(Code::ReclaimBlocked, format!("reclaim needs {missing} more than it may delete{why}"));
-    } else if pressed && facts.level() != DiskLevel::ReadOnly && (1..SOON_MS).contains(&facts.time_to_full_ms)
-    {
+    } else if pressed && facts.level() != DiskLevel::ReadOnly && full_in_ms.is_some_and(|ms| ms < SOON_MS) {
         add(Code::ReclaimCannotKeepUp, format!("{room}{rate}"));
     }
 }
@@ -365,10 +366,15 @@ fn partitions(picture: &Picture<'_>, found: &mut Findings) {
         changes.filter(|event| ["in_sync_changed", "leader_changed"].contains(&event.kind.as_str()));
     let mut changed_ms = BTreeMap::new();
     changed_ms.extend(changes.map(|event| ((&event.topic_id, event.partition), event.time_ms)));
+    let nodes: BTreeMap<_, _> =
+        picture.status.spus.iter().flat_map(|spu| &spu.info).map(|it| (it.spu_id, it)).collect();
     for topic in picture.topics {
         let config = topic.config.unwrap_or_default();
         for partition in &topic.partitions {
-            let Some((code, detail)) = partition_fault(partition, config.min_in_sync) else { continue };
+            let is_down = partition.is_down(nodes.get(&partition.leader).copied());
+            let Some((code, detail)) = partition_fault(partition, is_down, config.min_in_sync) else {
+                continue;
+            };
             let since_ms = changed_ms.get(&(&topic.topic_id, partition.index)).copied();
             let name = format!("{}/{}", topic.name, partition.index);
             found.add(code, Member { name, detail, since_ms }, vec![("TOPIC", topic.name.clone())]);
@@ -377,7 +383,7 @@ fn partitions(picture: &Picture<'_>, found: &mut Findings) {
 }
 
 /// The worst fault of a partition. A partition has one finding at most.
-fn partition_fault(partition: &PartitionInfo, min_in_sync: u32) -> Option<(Code, String)> {
+fn partition_fault(partition: &PartitionInfo, is_down: bool, min_in_sync: u32) -> Option<(Code, String)> {
     let ids = |ids: &[u32]| ids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
     let (have, all) = (partition.in_sync.len(), partition.replicas.len());
     let detail = format!("{have} of {all} replicas in sync (spu {})", ids(&partition.in_sync));
@@ -389,6 +395,11 @@ fn partition_fault(partition: &PartitionInfo, min_in_sync: u32) -> Option<(Code,
         Some((
             Code::PartitionNoLeader,
             format!("no leader; in sync: spu {}{former}", ids(&partition.in_sync)),
+        ))
+    } else if is_down {
+        Some((
+            Code::PartitionNoLeader,
+            format!("its replica on spu {} is down, and no other can lead", partition.leader),
         ))
     } else if have < usize::try_from(min_in_sync).unwrap_or(usize::MAX) {
         Some((Code::PartitionBelowMinInSync, format!("{detail}, {min_in_sync} required")))

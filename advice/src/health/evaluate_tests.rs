@@ -29,6 +29,17 @@ fn runaway() -> RunawayTopic {
     RunawayTopic { topic_id: vec![9; 16].into(), bytes: GIB }
 }
 
+/// The controllers give the lead to the other node in the same entry.
+fn go_offline(world: &mut World) {
+    world.info().state = SpuState::Offline.into();
+    world.partition().leader = 2;
+}
+
+fn fail_volume(world: &mut World) {
+    world.info().volumes[0].state = VolumeState::Failed.into();
+    world.partition().leader = 2;
+}
+
 fn well() -> World {
     let controller = |id| ControllerStatus {
         controller_id: id,
@@ -178,7 +189,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         }),
         (Code::ControllerDisk, |w| w.status.controllers[1].disk_full = true),
         (Code::MetadataNearFull, |w| (w.status.metadata_bytes, w.status.metadata_bytes_max) = (9, 10)),
-        (Code::SpuOffline, |w| w.info().state = SpuState::Offline.into()),
+        (Code::SpuOffline, go_offline),
         (Code::SpuOutOfService, |w| w.info().duty = SpuDuty::Cordoned.into()),
         (Code::SpuSuspect, |w| w.info().state = SpuState::Suspect.into()),
         (Code::SpuStalled, |w| w.info().volumes[0].state = VolumeState::Stalled.into()),
@@ -186,9 +197,9 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::MemoryCritical, |w| w.status.spus[0].process = Some(memory(MemoryLevel::Critical))),
         (Code::OpenFiles, |w| w.status.spus[0].process = Some(files(1000))),
         (Code::OpenFiles, |w| w.status.controllers[1].process = Some(files(1000))),
-        (Code::VolumeFailed, |w| w.info().volumes[0].state = VolumeState::Failed.into()),
+        (Code::VolumeFailed, fail_volume),
         (Code::VolumeMissing, |w| {
-            w.info().volumes[0].state = VolumeState::Failed.into();
+            fail_volume(w);
             w.facts().missing = true;
         }),
         (Code::VolumeStalled, |w| {
@@ -202,6 +213,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::TopicFillsDisk, |w| w.facts().runaways.push(runaway())),
         (Code::DiskInodes, |w| level(w, DiskLevel::Reclaim, DiskCause::Inodes, 60 * GIB)),
         (Code::DiskNearFull, |w| level(w, DiskLevel::Reclaim, DiskCause::Bytes, 14 * GIB)),
+        (Code::DiskFillsSoon, |w| w.facts().forecast.get_or_insert_default().read_only_in_ms = Some(60_000)),
         (Code::ReclaimBlocked, |w| {
             level(w, DiskLevel::Throttle, DiskCause::Bytes, 9 * GIB);
             w.facts().reclaim_missing_bytes = GIB;
@@ -352,6 +364,7 @@ fn a_topic_that_fills_several_disks_is_one_member_with_its_hold() {
         facts.holds.push(HeldSpace {
             topic_id: runaway().topic_id,
             hold: SpaceHold::Group.into(),
+            trimmable_bytes: 0,
             bytes: GIB,
         });
     }
@@ -368,7 +381,12 @@ fn a_blocked_reclaim_names_other_files_and_the_holds() {
     level(&mut world, DiskLevel::Throttle, DiskCause::Bytes, 9 * GIB);
     let facts = world.facts();
     facts.reclaim_missing_bytes = GIB;
-    facts.holds.push(HeldSpace { topic_id: runaway().topic_id, hold: SpaceHold::Upload.into(), bytes: GIB });
+    facts.holds.push(HeldSpace {
+        topic_id: runaway().topic_id,
+        hold: SpaceHold::Upload.into(),
+        bytes: GIB,
+        trimmable_bytes: 0,
+    });
     let findings = world.findings();
     let summary =
         &findings.iter().find(|finding| finding.code == "RECLAIM_BLOCKED").expect("blocked").summary;
@@ -380,7 +398,7 @@ fn a_blocked_reclaim_names_other_files_and_the_holds() {
 fn a_node_that_waits_for_its_only_disk_is_told_by_that_disk() {
     let codes = |world: &World| world.findings().iter().map(|finding| finding.code).collect::<Vec<_>>();
     let mut world = well();
-    world.info().state = SpuState::Offline.into();
+    go_offline(&mut world);
     world.facts().missing = true;
     assert_eq!(codes(&world), ["VOLUME_MISSING"]);
     assert_eq!(world.findings()[0].next, "plimsoll disk replace --spu 1 --dry-run");
@@ -432,7 +450,7 @@ fn stopped_replicas_are_named_and_those_without_a_name_are_counted() {
     world.facts().drill_ms = 1;
     let told = |world: &World| world.findings().iter().any(|finding| finding.code == "REPLICA_STOPPED");
     assert!(told(&world));
-    world.info().state = SpuState::Offline.into();
+    go_offline(&mut world);
     assert!(!told(&world));
     world.info().state = SpuState::Online.into();
     stop_replicas(&mut world, 0, 0);
@@ -478,7 +496,7 @@ fn damage_is_told_with_what_stands_in_the_way_and_a_loss_once_for_all_replicas()
     }
     let summary = "orders/0: no replica has offsets 40 to 80".to_owned();
     assert_eq!(told(&world), [("RECORDS_LOST", summary, since)]);
-    world.info().state = SpuState::Offline.into();
+    go_offline(&mut world);
     assert_eq!(told(&world).len(), 2, "the other one still says so");
 }
 
@@ -523,7 +541,7 @@ fn an_emptied_node_may_stop_and_one_with_replicas_may_not() {
     for duty in [SpuDuty::Draining, SpuDuty::Cordoned] {
         let mut world = well();
         world.info().duty = duty.into();
-        world.info().state = SpuState::Offline.into();
+        go_offline(&mut world);
         world.info().volumes[0].state = VolumeState::Failed.into();
         assert_eq!(verdict(&world.findings()), Verdict::Critical, "it has a replica");
         world.partition().replicas.remove(0);
@@ -534,7 +552,7 @@ fn an_emptied_node_may_stop_and_one_with_replicas_may_not() {
     }
     // The node was not taken out of service.
     let mut world = well();
-    world.info().state = SpuState::Offline.into();
+    go_offline(&mut world);
     world.partition().replicas.remove(0);
     world.partition().in_sync = vec![2];
     assert_eq!(verdict(&world.findings()), Verdict::Critical);
@@ -545,7 +563,7 @@ fn a_dead_node_is_one_fault_and_not_also_a_full_one() {
     let mut world = well();
     world.status.spus[0].process = Some(memory(MemoryLevel::Critical));
     level(&mut world, DiskLevel::ReadOnly, DiskCause::Bytes, 0);
-    world.info().state = SpuState::Offline.into();
+    go_offline(&mut world);
     let codes: Vec<&str> = world.findings().iter().map(|finding| finding.code).collect();
     assert_eq!(codes, ["SPU_OFFLINE"]);
 }

@@ -66,6 +66,8 @@ pub struct Examined {
     /// Has all findings of `cluster health`, the worst first.
     pub looked: Looked,
     pub lags: Vec<Lag>,
+    /// Unread records that the nodes have deleted since they started, by group.
+    pub deleted_unread: std::collections::BTreeMap<String, u64>,
     /// Absent if no controller leads.
     pub alerts: Option<ListAlertsResponse>,
 }
@@ -73,12 +75,12 @@ pub struct Examined {
 /// Asks the controllers and the nodes. A server that does not answer has findings of its own.
 pub async fn examine(client: &Client, host: &Host) -> Result<Examined, AdminError> {
     let admin = client.admin().timeout_at_most(EVENTS_MAX);
-    let (looked, lags, alerts) =
-        tokio::join!(look(client, host), lags::ask(client, host), admin.list_alerts());
+    let (looked, (lags, deleted_unread), alerts) =
+        tokio::join!(look(client, host), lags::ask_with_losses(client, host), admin.list_alerts());
     let (mut looked, alerts) = (looked?, alerts.ok());
     looked.findings.extend(users::evaluate(&lags, alerts.as_ref().map_or(&[], |alerts| &alerts.receivers)));
     looked.findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
-    Ok(Examined { looked, lags, alerts })
+    Ok(Examined { looked, lags, deleted_unread, alerts })
 }
 
 /// The reasons for which reclaim can't free more on a volume, each after a semicolon.

@@ -30,7 +30,7 @@ pub(super) fn obstacle(topics: &[TopicInfo], spu: u32, volume_id: &[u8]) -> Stri
             more => format!(" and {more} more"),
         };
         return format!(
-            "; --on-pressure trim would let it delete the oldest records of {}{more}",
+            "; --on-pressure trim would let it delete the oldest records of {}{more} that active groups have read",
             names.join(", ")
         );
     }
@@ -71,7 +71,7 @@ mod tests {
         assert!(!advice(&topics).contains("--on-pressure"), "{}", advice(&topics));
         assert!(advice(&[]).contains("other files fill it"));
         topics.push(topic("orders", 1, OnPressure::Unspecified));
-        let wanted = "; --on-pressure trim would let it delete the oldest records of orders";
+        let wanted = "; --on-pressure trim would let it delete the oldest records of orders that active groups have read";
         assert_eq!(obstacle(&topics, 1, &[1; 16]), wanted);
     }
 }

@@ -12,6 +12,7 @@ use crate::given;
 use crate::identity;
 use crate::output::{ShowArgs, print, table};
 use crate::profiles::{self, Profile, Profiles};
+use crate::registry::RegistryArgs;
 use crate::typed::Typed;
 
 #[derive(Debug, Subcommand)]
@@ -19,7 +20,7 @@ pub(crate) enum ProfileCommand {
     /// Lists the profiles; the current one is marked
     List(ShowArgs),
     /// Creates or changes a profile
-    Set(SetArgs),
+    Set(Box<SetArgs>),
     /// Makes this profile the default
     Use(NameArgs),
     /// Deletes a profile
@@ -52,6 +53,8 @@ pub(crate) struct SetArgs {
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
     #[command(flatten)]
+    registry: RegistryArgs,
+    #[command(flatten)]
     change: ChangeArgs,
 }
 
@@ -63,9 +66,9 @@ pub(crate) struct NameArgs {
 }
 
 impl SetArgs {
-    fn profile(&self) -> Profile {
+    fn profile(&self) -> Result<Profile, Failure> {
         let absolute = |path: &Option<PathBuf>| path.as_deref().map(identity::absolute);
-        Profile {
+        Ok(Profile {
             controllers: self.controllers.clone(),
             timeout: self.timeout,
             ca: absolute(&self.ca),
@@ -73,7 +76,8 @@ impl SetArgs {
             key: absolute(&self.key),
             user: self.user.clone(),
             password_file: absolute(&self.password_file),
-        }
+            schema_registry: self.registry.to_save()?,
+        })
     }
 }
 
@@ -107,7 +111,7 @@ pub(crate) fn run(command: ProfileCommand) -> Outcome {
             check_name(&args.name)?;
             given::controllers(&args.controllers)
                 .map_err(|why| Failure::new(Code::Usage, format!("--controller: {why}")))?;
-            let before = profiles.profiles.insert(args.name.clone(), args.profile());
+            let before = profiles.profiles.insert(args.name.clone(), args.profile()?);
             // A single profile becomes the current one.
             if profiles.profiles.len() == 1 {
                 profiles.current = Some(args.name.clone());
@@ -161,12 +165,17 @@ fn set(name: &str, profile: &Profile) -> Typed {
     let set = Typed::new("profile set", &[name]).flag("--controller", profile.controllers.join(","));
     let set = profile.timeout.iter().fold(set, |set, timeout| set.flag("--timeout", timeout));
     let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
+    let registry = profile.schema_registry.clone().unwrap_or_default();
     [
         ("--ca", path(&profile.ca)),
         ("--cert", path(&profile.cert)),
         ("--key", path(&profile.key)),
         ("--user", profile.user.clone()),
         ("--password-file", path(&profile.password_file)),
+        ("--schema-registry", registry.url),
+        ("--schema-registry-user", registry.user),
+        ("--schema-registry-password-file", path(&registry.password_file)),
+        ("--schema-registry-ca", path(&registry.ca)),
     ]
     .into_iter()
     .filter_map(|(flag, value)| Some((flag, value?)))

@@ -155,7 +155,8 @@ pub(crate) async fn run(command: TransactionCommand, host: &Host) -> Outcome {
 }
 
 async fn list(client: &Client, all: bool, host: &Host) -> Result<Vec<Transaction>, Failure> {
-    let transactions = client.transactions();
+    crate::output::warn(Vec::from_iter(plimsoll_advice::groups::unserved(&client.metadata())));
+    let transactions = client.transactions().served();
     let found = if all { transactions.list().await? } else { transactions.list_open().await? };
     let now_ms = host.clock.wall_ms();
     let mut all: Vec<_> = found.into_iter().map(|info| Transaction::of(info, client, now_ms)).collect();

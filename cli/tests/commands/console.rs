@@ -32,7 +32,7 @@ fn with_orders(name: &str, console_listen: &str) -> (Cluster, Browser) {
     (cluster, browser)
 }
 
-fn console(folder: &Folder, arguments: &[&str]) -> (Server, Browser) {
+pub(crate) fn console(folder: &Folder, arguments: &[&str]) -> (Server, Browser) {
     let arguments = [&["console", "--listen", "127.0.0.1:0"], arguments].concat();
     let mut server = Server::new("console", Path::new(BINARY), arguments, folder.0.join("console.log"));
     server.start().unwrap();
@@ -65,14 +65,16 @@ fn every_page_shows_the_cluster_although_the_port_of_the_console_was_taken() {
     let policy = "content-security-policy: default-src 'none'";
     browser.until("/", "Healthy").has(200, &["Node 1", "256MiB", "topic created", policy]);
     let volume = format!("/volume?spu=1&id={}", volume_id(&cluster));
-    browser
-        .until(&volume, "id=\"size-orders\"")
-        .has(200, &["<polyline", "Reclaim can free nothing", "--on-pressure trim"]);
+    browser.until(&volume, "id=\"size-orders\"").has(200, &["<polyline", "No single change"]);
     assert!(!browser.get("/topics?search=ORD").has(200, &["1 topic<"]).body.contains("__offsets"));
     browser.get("/topic?name=orders").has(200, &["2 partitions", "node 1", "<dd>120</dd>", "min-in-sync"]);
     browser.until("/groups", "<td>120</td>").has(200, &["billing"]);
     browser.get("/group?name=billing").has(200, &["orders/1", "<dd>120</dd>"]);
-    browser.get("/cluster").has(200, &["leads", "online", "No transaction is open", "No replica is moving"]);
+    browser.get("/cluster").has(200, &["leads", "online", "No replica is moving"]);
+    browser.get("/transactions").has(200, &["No transaction is open"]);
+    browser.get("/users").has(200, &["Permissions are off"]);
+    browser.get("/topic?name=orders").has(200, &["consumer-billing"]);
+    assert_eq!(keys(&browser, "/records?topic=orders&from=-10").len(), 20);
     for missing in ["/topic?name=x", "/group?name=x", "/volume?spu=9", "/records?topic=x", "/x"] {
         browser.get(missing).has(404, &["Not found"]);
     }
@@ -121,6 +123,12 @@ fn each_change_has_a_dry_run_and_its_command_and_undo_work() {
             "/topic/retention_topic_bytes",
         ),
         ("reset?group=billing&to=latest", "group describe billing", "/lag"),
+        (
+            "reset?group=billing&topic=orders&partition=1&to=7",
+            "group describe billing",
+            "/offsets/1/committed",
+        ),
+        ("limit?topic=orders&on_pressure=trim", "topic describe orders", "/topic/on_pressure"),
         ("drain?spu=1", "spu describe 1", "/spu/duty"),
     ] {
         let path = format!("/change/{change}");
@@ -139,7 +147,15 @@ fn each_change_has_a_dry_run_and_its_command_and_undo_work() {
     }
     browser.get("/change/limit?topic=orders&retention=soon").has(400, &["not a length of time"]);
 
-    must(&cluster, "topic create clicks --on-pressure trim --segment-bytes 64KiB --batch-bytes-max 64KiB");
+    let make = |path: &str| browser.post(path, &browser.get(path).has(200, &[]).token());
+    make("/change/delete-group?group=billing").has(200, &["plimsoll group delete billing"]);
+    assert_eq!(cluster.ask(&["group", "describe", "billing"]).0, 4);
+
+    make("/change/create?topic=clicks&on_pressure=trim&segment_bytes=64KiB&batch_bytes_max=64KiB")
+        .has(200, &["plimsoll topic create clicks --"]);
+    for wrong in ["topic=clicks", "topic=a+b", "topic=new&replicas=2", "topic=new&partitions=0"] {
+        assert!(!browser.get(&format!("/change/create?{wrong}")).body.contains("id=\"confirm\""), "{wrong}");
+    }
     let lines = format!("{}\n", "x".repeat(999)).repeat(1000);
     assert_eq!(cluster.produce(&["clicks", "--batch-bytes", "16KiB"], lines.as_bytes()).0, 0);
     let start =
@@ -233,8 +249,19 @@ fn people_log_in_as_themselves_and_see_only_what_they_may() {
     assert!(!browser.until("/topics", "shop-orders").body.contains("salaries"));
     browser.get("/").has(403, &["describe"]);
     browser.get("/topic?name=salaries").has(404, &[]);
-    let delete = "/change/delete?topic=shop-orders";
-    browser.post(delete, &browser.get(delete).token()).has(403, &["PERMISSION_DENIED"]);
+    browser.get("/change/delete?topic=shop-orders").has(403, &["PERMISSION_DENIED"]);
+    for page in ["/topics", "/topic?name=shop-orders"].map(|path| browser.get(path)) {
+        assert!(!["/change/", "/send", "/records"].iter().any(|link| page.has(200, &[]).body.contains(link)));
+    }
+    browser.get("/users").has(200, &["shop-*"]);
+    // The servers decide, also about a form that was opened with the permission.
+    let (delete, rule) =
+        ("/change/delete?topic=shop-orders", ["--user", "ann", "--topic", "shop-*", "--allow", "delete"]);
+    as_admin(&[&["acl", "add"], &rule[..]].concat());
+    browser.until("/topic?name=shop-orders", "/change/delete");
+    let token = browser.get(delete).has(200, &[]).token();
+    as_admin(&[&["acl", "remove"], &rule[..]].concat());
+    browser.post(delete, &token).has(403, &["PERMISSION_DENIED"]);
     browser.post("/logout", &browser.get("/topics").token()).has(303, &["Max-Age=0"]);
     browser.get("/topics").has(303, &["location: /login"]);
 }

@@ -87,7 +87,8 @@ fn a_plan_names_the_groups_that_would_lose_records() {
     assert_eq!(log["groups"], serde_json::json!([behind]), "{planned:#}");
     let (code, out, err) = cluster.ask(&plan);
     assert_eq!(code, 0, "{err}");
-    let row: Vec<&str> = out.lines().last().expect("a table").split_whitespace().collect();
+    let row: Vec<&str> =
+        out.lines().find(|line| line.starts_with("behind")).expect("a table").split_whitespace().collect();
     assert_eq!(row, ["behind", "t/0", "1", &(after - 1).to_string()], "{out}");
     let reclaim = ["disk", "reclaim", "--spu", "1", "--target-free", "200MiB", "--dry-run"];
     assert!(cluster.json(&reclaim)["logs"].is_array());

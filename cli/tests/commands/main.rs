@@ -19,6 +19,7 @@ mod mistaken;
 mod open_files;
 mod operators;
 mod permissions;
+mod predictions;
 mod process;
 mod reading;
 mod records;

@@ -348,3 +348,21 @@ fn without_a_home_there_are_no_profiles_and_none_are_needed() {
     assert_eq!(run(&["topic", "list", "--profile", "a"]), Some(7));
     assert_eq!(run(&["profile", "list"]), Some(7));
 }
+
+#[test]
+fn config_check_reads_the_keys_of_the_object_store() {
+    let folder = Folder::new("check-keys");
+    let keys = "\u{feff}[default]\r\naws_access_key_id = \"id\" # ours\r\naws_secret_access_key = secret\r\n";
+    for (file, wanted) in
+        [(folder.path("missing"), 7), (folder.file("empty", ""), 7), (folder.file("keys", keys), 0)]
+    {
+        let store = [
+            "--object-store=s3://bucket",
+            "--object-store-endpoint=http://127.0.0.1:1",
+            "--object-store-credentials",
+            &file,
+        ];
+        let (code, _, err) = plimsoll(&[&["config", "check", "standalone"], &store[..]].concat());
+        assert!(code == wanted && (code == 0 || err.contains(&file)), "{file}: {code} {err}");
+    }
+}

@@ -84,9 +84,18 @@ where
 /// Makes the client of a service at an address.
 type Connect<S> = fn(&Connections, &str) -> Result<S, Invalid>;
 
+/// The coordinators that a list must cover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Coordinators {
+    All,
+    /// All but those that the metadata knows to be down.
+    Live,
+}
+
 /// Asks every coordinator for a list. `ask` also returns the partitions of the offsets topic that the answer covers.
 pub(crate) async fn call_all<S, T, A>(
     client: &Client,
+    wanted: Coordinators,
     connect: Connect<S>,
     ask: impl Fn(S) -> A,
 ) -> Result<Vec<T>, GroupError>
@@ -100,8 +109,10 @@ where
         let Some(topic) = image.topic_by_name(OFFSETS_TOPIC) else { return Ok(Vec::new()) };
         let mut all = Vec::new();
         let mut last = Some(LastCause::NoLeader);
-        let mut missing: Vec<u32> = topic.partitions.iter().map(|info| info.index).collect();
-        let mut leaders: Vec<u32> = topic.partitions.iter().map(|info| info.leader).collect();
+        let covered =
+            || topic.partitions.iter().filter(|info| wanted == Coordinators::All || !image.is_down(info));
+        let mut missing: Vec<u32> = covered().map(|info| info.index).collect();
+        let mut leaders: Vec<u32> = covered().map(|info| info.leader).collect();
         leaders.sort_unstable();
         leaders.dedup();
         for leader in leaders {

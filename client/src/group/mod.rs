@@ -122,7 +122,17 @@ impl Client {
     /// [`GroupError::TimedOut`] when a coordinator does not answer, because the list would be incomplete.
     /// [`GroupError::Refused`] when a coordinator refuses and a retry can't help.
     pub async fn list_groups(&self) -> Result<Vec<v1::GroupInfo>, GroupError> {
-        let found = calls::call_all(self, Connections::group, |mut groups| async move {
+        self.groups_of(calls::Coordinators::All).await
+    }
+
+    /// As [`Client::list_groups`], without the groups whose coordinators are down.
+    #[doc(hidden)]
+    pub async fn list_served_groups(&self) -> Result<Vec<v1::GroupInfo>, GroupError> {
+        self.groups_of(calls::Coordinators::Live).await
+    }
+
+    async fn groups_of(&self, wanted: calls::Coordinators) -> Result<Vec<v1::GroupInfo>, GroupError> {
+        let found = calls::call_all(self, wanted, Connections::group, |mut groups| async move {
             let answer = groups.list_groups(v1::ListGroupsRequest {}).await?.into_inner();
             Ok((answer.groups, answer.partitions))
         });

@@ -22,11 +22,18 @@ use crate::group::calls;
 #[derive(Clone, Debug)]
 pub struct Transactions {
     client: Client,
+    listed: calls::Coordinators,
 }
 
 impl Transactions {
     pub(super) fn new(client: Client) -> Self {
-        Self { client }
+        Self { client, listed: calls::Coordinators::All }
+    }
+
+    /// Makes the lists leave out the transactions whose coordinators are down.
+    #[doc(hidden)]
+    pub fn served(self) -> Self {
+        Self { listed: calls::Coordinators::Live, ..self }
     }
 
     /// Returns the latest transaction of each id that the caller may describe, sorted by id.
@@ -46,11 +53,12 @@ impl Transactions {
     }
 
     async fn ask_all(&self, only_open: bool) -> Result<Vec<v1::TransactionInfo>, TransactionError> {
-        let asked = calls::call_all(&self.client, Connections::transaction, |mut service| async move {
-            let answer =
-                service.list_transactions(v1::ListTransactionsRequest { only_open }).await?.into_inner();
-            Ok((answer.transactions, answer.partitions))
-        });
+        let asked =
+            calls::call_all(&self.client, self.listed, Connections::transaction, |mut service| async move {
+                let answer =
+                    service.list_transactions(v1::ListTransactionsRequest { only_open }).await?.into_inner();
+                Ok((answer.transactions, answer.partitions))
+            });
         let found = asked.await.map_err(TransactionError::of_call)?;
         let by_id: BTreeMap<_, _> =
             found.into_iter().map(|info| (info.transactional_id.clone(), info)).collect();

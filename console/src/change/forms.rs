@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 use plimsoll_advice::settings;
-use plimsoll_client::{MetadataImage, TopicConfig};
+use plimsoll_client::{MetadataImage, Operation, TopicConfig};
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::settings::{Choice, Kind as SettingKind, TopicSetting};
 use serde::Deserialize;
 
@@ -13,11 +14,15 @@ use crate::pages::volume::chosen;
 use crate::parts::{choice, field};
 use crate::problem::Problem;
 use crate::session::Answer;
-use crate::text::line;
+use crate::text::{line, prose};
+use crate::visit::Visit;
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 pub(crate) enum Kind {
+    Create,
+    DeleteGroup,
+    /// Any settings of a topic.
     Limit,
     Reclaim,
     Delete,
@@ -28,10 +33,28 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    /// Refuses the form to a user who could not make the change.
+    pub(super) fn check_permission(self, visit: &Visit, fields: &Fields) -> Answer<()> {
+        let (topic, group) = (Resource::Topic(&fields.topic), Resource::Group(&fields.group));
+        match self {
+            Self::Create if fields.topic.is_empty() && visit.may_create() => Ok(()),
+            Self::Create => visit.check_may(Operation::Create, topic),
+            Self::Limit => visit.check_may(Operation::Alter, topic),
+            Self::Delete => visit.check_may(Operation::Delete, topic),
+            Self::Reset => visit.check_may(Operation::Group, group),
+            Self::DeleteGroup => visit.check_may(Operation::Delete, group),
+            Self::Reclaim | Self::Drain | Self::Pause | Self::Resume => {
+                visit.check_may(Operation::Admin, Resource::Cluster)
+            }
+        }
+    }
+
     /// The words on the button that makes the change.
     pub(super) fn verb(self) -> &'static str {
         match self {
-            Self::Limit => "Change the limits",
+            Self::Create => "Create the topic",
+            Self::DeleteGroup => "Delete the group",
+            Self::Limit => "Change the settings",
             Self::Reclaim => "Delete these records",
             Self::Delete => "Delete the topic",
             Self::Reset => "Reset the group",
@@ -52,28 +75,29 @@ pub(crate) struct Fields {
     pub(super) target_free: String,
     pub(super) group: String,
     pub(super) to: String,
-    /// Settings of a topic, by the [names of their fields](LimitField).
+    pub(super) partition: String,
+    pub(super) partitions: String,
+    pub(super) replicas: String,
+    /// Settings of a topic, by the [names of their fields](SettingField).
     #[serde(flatten)]
     settings: BTreeMap<String, String>,
 }
 
-/// A field of the form for limits.
-pub(super) struct LimitField<'a> {
+/// The field of one setting.
+pub(super) struct SettingField<'a> {
     pub(super) setting: &'static TopicSetting,
     pub(super) flag: &'static str,
-    label: &'static str,
     name: String,
     /// The text that the user has typed or chosen.
     pub(super) text: &'a str,
 }
 
 impl Fields {
-    /// The fields of the settings that have a label.
-    pub(super) fn limits(&self) -> impl Iterator<Item = LimitField<'_>> {
-        settings::with_flags().filter_map(|(flag, setting)| {
+    pub(super) fn settings(&self) -> impl Iterator<Item = SettingField<'_>> {
+        settings::with_flags().map(|(flag, setting)| {
             let name = flag.replace('-', "_");
             let text = self.settings.get(&name).map_or("", String::as_str);
-            Some(LimitField { setting, flag, label: setting.label?, name, text })
+            SettingField { setting, flag, name, text }
         })
     }
 }
@@ -92,9 +116,21 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
         || image.topic_by_name(topic).map(|it| it.config.unwrap_or_default()).ok_or_else(Problem::no_topic);
     let hidden = |name: &str, value: &str| html! { input type="hidden" name=(name) value=(value); };
     let (title, inputs, back) = match kind {
+        Kind::Create => {
+            let inputs = html! {
+                (field("Name", "topic", topic, "such as orders"))
+                (field("Partitions", "partitions", &fields.partitions, "default: 1"))
+                (field("Replicas", "replicas", &fields.replicas, "default: one for each node, at most 3"))
+                (setting_inputs(fields, None))
+            };
+            ("Create a topic".to_owned(), Some(inputs), "/topics".to_owned())
+        }
+        Kind::DeleteGroup => {
+            (format!("Delete group {}", line(&fields.group)), None, links::group(&fields.group))
+        }
         Kind::Limit => {
-            let inputs = html! { (hidden("topic", topic)) (limits(fields, &config()?)) };
-            (format!("Change the limits of {topic}"), Some(inputs), links::topic(topic))
+            let inputs = html! { (hidden("topic", topic)) (setting_inputs(fields, Some(&config()?))) };
+            (format!("Change the settings of {topic}"), Some(inputs), links::topic(topic))
         }
         Kind::Delete => config().map(|_| (format!("Delete topic {topic}"), None, links::topic(topic)))?,
         Kind::Reclaim => {
@@ -113,6 +149,7 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
                 (hidden("group", &fields.group))
                 (field("Continue at", "to", &fields.to, "earliest, latest, an offset, or an age such as 1h"))
                 (field("Only in this topic", "topic", topic, "all that it has read"))
+                (field("Only in this partition", "partition", &fields.partition, "all"))
             };
             (format!("Reset group {}", line(&fields.group)), Some(inputs), links::group(&fields.group))
         }
@@ -125,21 +162,32 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
     Ok(ChangeForm { title, inputs, back })
 }
 
-fn limits(fields: &Fields, config: &TopicConfig) -> Markup {
+/// The limits, and folded away, all other settings. A new topic has no `config`.
+fn setting_inputs(fields: &Fields, config: Option<&TopicConfig>) -> Markup {
+    let (limits, others): (Vec<_>, Vec<_>) = fields.settings().partition(|it| it.setting.label.is_some());
     html! {
-        p.dim { "Fill in what should change: a size such as 10GiB, a time such as 7d, or forever." }
-        @for limit in fields.limits() { (input(&limit, config)) }
+        p.dim { "Fill in only what should differ: a size such as 10GiB, a time such as 7d, or forever." }
+        @for limit in &limits { (input(limit, config)) }
+        details id="others" open[others.iter().any(|it| !it.text.is_empty())] {
+            summary { "All other settings" }
+            div.stack { @for other in &others { div { (input(other, config)) small.dim { (prose(other.setting.about)) } } } }
+        }
     }
 }
 
-fn input(limit: &LimitField<'_>, config: &TopicConfig) -> Markup {
-    let now = settings::readable(limit.setting, settings::value(limit.setting, config));
-    let SettingKind::Choice(choices) = limit.setting.kind else {
-        return field(limit.label, &limit.name, limit.text, &format!("now {now}"));
+fn input(given: &SettingField<'_>, config: Option<&TopicConfig>) -> Markup {
+    let SettingField { setting, flag, name, text } = given;
+    let label = setting.label.unwrap_or(flag);
+    let unchanged = match config {
+        Some(config) => format!("now {}", settings::readable(setting, settings::value(setting, config))),
+        None => format!("default: {}", settings::default(setting)),
     };
     let option = |it: &Choice| (it.name, format!("{}: {}", it.name, it.about.to_lowercase()));
-    let options: Vec<_> =
-        [("", format!("as now: {now}"))].into_iter().chain(choices.iter().map(option)).collect();
-    let options: Vec<_> = options.iter().map(|(value, words)| (*value, words.as_str())).collect();
-    choice(limit.label, &limit.name, limit.text, &options)
+    let options = match setting.kind {
+        SettingKind::Choice(choices) => choices.iter().map(option).collect(),
+        SettingKind::Switch => vec![("true", "turn it on".to_owned())],
+        _ => return field(label, name, text, &unchanged),
+    };
+    let options = options.iter().map(|(value, words)| (*value, words.as_str()));
+    choice(label, name, text, &[("", unchanged.as_str())].into_iter().chain(options).collect::<Vec<_>>())
 }

@@ -37,7 +37,7 @@ pub(crate) async fn preview(
 }
 
 async fn preview_page(visit: &Visit, kind: Kind, fields: &Fields, query: &str) -> Answer<Page> {
-    visit.check_may_change()?;
+    kind.check_permission(visit, fields)?;
     let form = forms::form(kind, fields, &visit.session.client.metadata())?;
     let dry_run = dry_run(visit, kind, fields, query).await;
     let body = html! {
@@ -77,7 +77,7 @@ pub(crate) async fn make(
 }
 
 async fn made(visit: &Visit, kind: Kind, fields: &Fields, token: &str) -> Answer<Page> {
-    visit.check_may_change()?;
+    visit.check_writable()?;
     let session = &visit.session;
     let back = forms::form(kind, fields, &session.client.metadata())?.back;
     let order =
@@ -95,7 +95,8 @@ async fn made(visit: &Visit, kind: Kind, fields: &Fields, token: &str) -> Answer
         }
         p.row {
             a.button.primary href="/" { "Overview" }
-            @if kind != Kind::Delete { a.button href=(back) { "Go back" } }
+            @if kind == Kind::Create { a.button href=(crate::links::topic(&fields.topic)) { "Open the topic" } }
+            @if !matches!(kind, Kind::Delete | Kind::DeleteGroup) { a.button href=(back) { "Go back" } }
         }
     };
     Ok(Page::still(Section::None, "Done", body))

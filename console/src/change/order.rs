@@ -5,10 +5,11 @@ use plimsoll_advice::duty::{self, Left};
 use plimsoll_advice::reclaim::{Chosen, Plan, committed_for};
 use plimsoll_advice::reset::{Wanted, reset};
 use plimsoll_advice::typed::Typed;
-use plimsoll_advice::{ChangeSummary, given, limits, loss, moves, settings};
-use plimsoll_client::{AlterTopicRequest, Client, SpuDuty, SpuId, TopicId};
+use plimsoll_advice::{ChangeSummary, create, given, groups, limits, loss, moves, settings};
+use plimsoll_client::{AlterTopicRequest, Client, SpuDuty, SpuId, TopicConfig, TopicId};
 use plimsoll_host::config::ByteSize;
-use plimsoll_proto::topic::altered;
+use plimsoll_proto::settings::Kind as SettingKind;
+use plimsoll_proto::topic::{altered, with_defaults, with_request};
 
 use super::forms::{Fields, Kind};
 use crate::pages::volume::chosen;
@@ -20,6 +21,8 @@ use crate::text::counted;
 const NAMED_MAX: usize = 10;
 
 enum Action {
+    Create(String, Box<TopicConfig>),
+    DeleteGroup(String),
     Limit(Box<AlterTopicRequest>),
     Reclaim(Chosen, ByteSize),
     Delete(String),
@@ -58,20 +61,57 @@ fn with_flags(command: Typed, flags: &[(&str, &str)]) -> Typed {
     given.fold(command, |command, (flag, value)| command.flag(flag, value.trim()))
 }
 
+fn number(text: &str, least: u32) -> Answer<Option<u32>> {
+    given(text, |text| {
+        text.parse()
+            .ok()
+            .filter(|it| *it >= least)
+            .ok_or_else(|| format!("'{text}' is not a whole number from {least}"))
+    })
+}
+
+/// The settings that are filled in, as a request and as flags of `command`.
+fn with_settings(mut command: Typed, fields: &Fields) -> Answer<(AlterTopicRequest, Typed)> {
+    let mut request = AlterTopicRequest::default();
+    for field in fields.settings() {
+        let parse =
+            |text: &str| settings::parse(field.setting, text).map_err(|why| format!("{}: {why}", field.flag));
+        let is_switch = field.setting.kind == SettingKind::Switch;
+        let Some(value) = given(field.text, parse)?.filter(|value| !is_switch || *value > 0) else {
+            continue;
+        };
+        field.setting.request(&mut request, value);
+        let flag = format!("--{}", field.flag);
+        command = if is_switch {
+            command.flags(&format!(" {flag}"))
+        } else {
+            command.flag(&flag, field.text.trim())
+        };
+    }
+    Ok((request, command))
+}
+
 impl Order {
     /// `None` if a needed field is empty.
     pub(super) fn parse(kind: Kind, fields: &Fields, client: &Client) -> Answer<Option<Self>> {
         let Fields { topic, spu, .. } = fields;
         let (action, command) = match kind {
+            Kind::Create if topic.is_empty() => return Ok(None),
+            Kind::Create => {
+                let flags = [("--partitions", fields.partitions.as_str()), ("--replicas", &fields.replicas)];
+                let (request, command) =
+                    with_settings(with_flags(Typed::new("topic create", &[topic]), &flags), fields)?;
+                let (partitions, replicas) =
+                    (number(&fields.partitions, 1)?.unwrap_or(1), number(&fields.replicas, 1)?.unwrap_or(0));
+                let config =
+                    with_request(&TopicConfig { partitions, replicas, ..Default::default() }, &request);
+                (Action::Create(topic.clone(), Box::new(config)), command)
+            }
+            Kind::DeleteGroup => {
+                (Action::DeleteGroup(fields.group.clone()), Typed::new("group delete", &[&fields.group]))
+            }
             Kind::Limit => {
-                let (mut request, mut command) =
-                    (AlterTopicRequest::default(), Typed::new("topic alter", &[topic]));
-                for limit in fields.limits() {
-                    if let Some(value) = given(limit.text, |text| settings::parse(limit.setting, text))? {
-                        limit.setting.request(&mut request, value);
-                        command = command.flag(&format!("--{}", limit.flag), limit.text.trim());
-                    }
-                }
+                let (request, command) = with_settings(Typed::new("topic alter", &[topic]), fields)?;
                 if request == AlterTopicRequest::default() {
                     return Ok(None);
                 }
@@ -87,11 +127,17 @@ impl Order {
             Kind::Delete => (Action::Delete(topic.clone()), Typed::new("topic delete", &[topic])),
             Kind::Reset => {
                 let Some(to) = given(&fields.to, str::parse)? else { return Ok(None) };
-                let (group, flags) =
-                    (fields.group.clone(), [("--topic", topic.as_str()), ("--to", &fields.to)]);
+                let (group, flags) = (
+                    fields.group.clone(),
+                    [("--topic", topic.as_str()), ("--partition", &fields.partition), ("--to", &fields.to)],
+                );
                 let command = with_flags(Typed::new("group reset", &[&group]), &flags);
                 let topic = given(topic, |topic| Ok(topic.to_owned()))?;
-                (Action::Reset(Wanted { group, topic, partitions: Vec::new(), to }), command)
+                let partitions = Vec::from_iter(number(&fields.partition, 0)?);
+                if topic.is_none() && !partitions.is_empty() {
+                    return Err(Problem::wrong("A partition needs its topic."));
+                }
+                (Action::Reset(Wanted { group, topic, partitions, to }), command)
             }
             Kind::Drain => (Action::Drain(SpuId(*spu)), Typed::new("spu drain", &[&spu.to_string()])),
             Kind::Pause => (Action::Pause(true), Typed::new("partition pause-moves", &[])),
@@ -107,6 +153,11 @@ impl Order {
 
     pub(super) async fn run(&self, session: &Session, dry_run: bool) -> Answer<Outcome> {
         match &self.action {
+            Action::Create(name, config) => Box::pin(create(&session.client, name, **config, dry_run)).await,
+            Action::DeleteGroup(name) => Ok(Outcome {
+                told: Box::pin(groups::delete(&session.client, name, dry_run)).await?,
+                warnings: Vec::new(),
+            }),
             Action::Limit(request) => Box::pin(limit(session, request, dry_run)).await,
             Action::Reclaim(volume, target) => Box::pin(reclaim(session, volume, *target, dry_run)).await,
             Action::Delete(topic) => Box::pin(delete(session, topic, dry_run)).await,
@@ -123,12 +174,45 @@ impl Order {
     }
 }
 
+async fn create(client: &Client, name: &str, config: TopicConfig, dry_run: bool) -> Answer<Outcome> {
+    create::check_name(&client.metadata(), name)?;
+    let replicas = create::planned_replicas(&client.metadata(), config)?;
+    check_supported(client, &with_defaults(config, replicas).map_err(|why| Problem::wrong(why.to_string()))?)
+        .await?;
+    if !dry_run {
+        client.admin().create_topic(name, config).await?;
+    }
+    let what = format!(
+        "topic {name} with {} of {}",
+        counted(config.partitions, "partition"),
+        counted(replicas, "replica")
+    );
+    let undo = vec![Typed::new("topic delete", &[name])];
+    Ok(Outcome {
+        told: ChangeSummary {
+            would: format!("create {what}"),
+            done: format!("created {what}"),
+            deletes: None,
+            undo,
+        },
+        warnings: limits::warnings(client, &[(name.to_owned(), config)]).await,
+    })
+}
+
+/// Refuses settings that need a higher feature level, or an object store that the cluster lacks.
+async fn check_supported(client: &Client, config: &TopicConfig) -> Answer<()> {
+    client.admin().check_topic_config(config).await?;
+    plimsoll_proto::remote::allow(client.metadata().object_store.as_ref(), config)
+        .map_err(|refusal| Problem::wrong(refusal.message))
+}
+
 async fn limit(session: &Session, request: &AlterTopicRequest, dry_run: bool) -> Answer<Outcome> {
     let Session { client, host, .. } = session;
     // The controllers would refuse it only after the dry run.
     if let Some(config) = client.metadata().topic_by_name(&request.name).and_then(|topic| topic.config) {
         altered(&config, request).map_err(|why| Problem::wrong(why.to_string()))?;
     }
+    check_supported(client, &with_request(&TopicConfig::default(), request)).await?;
     let done = Alteration::plan(client, host, request.clone()).await?.run(client, dry_run).await?;
     let (said, losses) = (done.said(), done.losses());
     let told = ChangeSummary {
@@ -177,13 +261,18 @@ async fn reclaim(session: &Session, volume: &Chosen, target: ByteSize, dry_run: 
 }
 
 async fn delete(session: &Session, topic: &str, dry_run: bool) -> Answer<Outcome> {
-    let held = loss::held(&session.client, &session.host, topic).await;
+    let loss = loss::loss(&session.client, &session.host, topic, None).await;
     if !dry_run {
         session.client.admin().delete_topic(topic).await?;
     }
     let (would, done) = (format!("delete topic {topic}"), format!("deleted topic {topic}"));
     Ok(Outcome {
-        told: ChangeSummary { would, done, deletes: Some(held.to_string()), undo: Vec::new() },
+        told: ChangeSummary {
+            would,
+            done,
+            deletes: Some(format!("{}{}", loss.lost, loss.groups_in_words())),
+            undo: Vec::new(),
+        },
         warnings: Vec::new(),
     })
 }

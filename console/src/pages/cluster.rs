@@ -5,13 +5,13 @@ use maud::{Markup, html};
 use plimsoll_advice::health::Code;
 use plimsoll_advice::moves::MovePlan;
 use plimsoll_advice::words::{self, hex, span};
-use plimsoll_client::{AlertState, ControllerStatus, ListAlertsResponse, SpuDuty, SpuState, TransactionInfo};
+use plimsoll_client::{AlertState, ControllerStatus, ListAlertsResponse, SpuDuty, SpuState};
 use plimsoll_host::config::ByteSize;
 
 use crate::figures::Figures;
 use crate::layout::{Page, Section};
 use crate::links;
-use crate::parts::{ROWS_MAX, Tone, UNKNOWN, table, tag};
+use crate::parts::{Tone, UNKNOWN, first_rows, table, tag};
 use crate::session::Answer;
 use crate::text::{capital, last_word, line};
 use crate::visit::Visit;
@@ -22,7 +22,7 @@ pub(crate) async fn show(visit: Visit) -> Response {
 
 async fn page(visit: &Visit) -> Answer<Page> {
     let figures = visit.figures()?;
-    let (open, plan) = tokio::join!(visit.session.open_transactions(), visit.session.moves());
+    let plan = visit.session.moves().await;
     let body = html! {
         h1 { "Cluster" }
         p.dim.path { (hex(&figures.status.cluster_id)) " \u{b7} feature level " (figures.status.feature_level.max(1)) }
@@ -38,10 +38,6 @@ async fn page(visit: &Visit) -> Answer<Page> {
             @match &*plan { Ok(plan) => (moves(visit, plan)), Err(problem) => (problem.notice()), }
         }
         section {
-            h2 { "Open transactions" }
-            @match &*open { Ok(open) => (transactions(open, visit.now_ms())), Err(problem) => (problem.notice()), }
-        }
-        section {
             h2 { "Alerts" }
             @match &figures.alerts {
                 Some(listed) => (alerts(listed, visit.now_ms())),
@@ -50,15 +46,6 @@ async fn page(visit: &Visit) -> Answer<Page> {
         }
     };
     Ok(Page::live(Section::Cluster, "Cluster", body))
-}
-
-/// A table of the first rows, or a sentence if there are none.
-fn some(id: &str, columns: &[&str], mut rows: impl Iterator<Item = Markup>, none: &str) -> Markup {
-    let shown: Vec<Markup> = rows.by_ref().take(ROWS_MAX).collect();
-    html! {
-        @if shown.is_empty() { p.dim { (none) } } @else { (table(id, columns, html! { @for row in shown { (row) } })) }
-        @if rows.next().is_some() { p.dim { "Only the first " (ROWS_MAX) " are shown." } }
-    }
 }
 
 fn nodes(visit: &Visit, figures: &Figures) -> Markup {
@@ -82,7 +69,7 @@ fn nodes(visit: &Visit, figures: &Figures) -> Markup {
                 td { (volumes.iter().map(|it| it.leaders).sum::<u32>()) " of " (volumes.iter().map(|it| it.replicas).sum::<u32>()) }
                 td.path { @for volume in volumes { div { a href=(links::volume(volume)) { (line(&volume.path)) } } } }
                 td.end {
-                    @if visit.may_change() { a href=(links::drain(info.spu_id)) aria-label={ "Drain node " (info.spu_id) } { "Drain" } }
+                    @if visit.may_administer() { a href=(links::drain(info.spu_id)) aria-label={ "Drain node " (info.spu_id) } { "Drain" } }
                 }
             }
         }
@@ -125,33 +112,11 @@ fn moves(visit: &Visit, plan: &MovePlan) -> Markup {
     html! {
         p id="moves-summary" {
             (capital(&plan.headline())) ". "
-            @if visit.may_change() { a href=(link) { (verb) " automatic moves" } }
+            @if visit.may_administer() { a href=(link) { (verb) " automatic moves" } }
         }
         @for shortfall in &plan.shortfalls { p.notice.warn { (capital(shortfall)) "." } }
-        @if !plan.moves.is_empty() { (some("moves", &["Partition", "From", "To", "Size", "Progress", "Why"], rows, "")) }
+        @if !plan.moves.is_empty() { (first_rows("moves", &["Partition", "From", "To", "Size", "Progress", "Why"], rows, "")) }
     }
-}
-
-fn transactions(open: &[TransactionInfo], now_ms: u64) -> Markup {
-    let mut open: Vec<&TransactionInfo> = open.iter().collect();
-    open.sort_by_key(|it| it.began_ms);
-    let rows = open.into_iter().map(|it| {
-        html! {
-            tr id={ "transaction-" (links::encoded(&it.transactional_id)) } {
-                td.name { (line(&it.transactional_id)) }
-                td { (last_word(it.state().as_str_name())) }
-                td { (span(now_ms.saturating_sub(it.began_ms))) }
-                td { (span(it.timeout_ms.into())) }
-                td { (it.partitions.iter().map(|topic| topic.partitions.len()).sum::<usize>()) }
-            }
-        }
-    });
-    some(
-        "transactions",
-        &["Transactional id", "State", "Open for", "Time-out", "Partitions"],
-        rows,
-        "No transaction is open.",
-    )
 }
 
 fn alerts(listed: &ListAlertsResponse, now_ms: u64) -> Markup {
@@ -176,7 +141,7 @@ fn alerts(listed: &ListAlertsResponse, now_ms: u64) -> Markup {
         })
     });
     html! {
-        (some("alerts", &["State", "Code", "Subject", "Began", "Receivers notified"], rows, "There is no alert."))
+        (first_rows("alerts", &["State", "Code", "Subject", "Began", "Receivers notified"], rows, "There is no alert."))
         @if listed.receivers.is_empty() {
             p.dim id="nobody" { "Nobody is notified: the controllers have neither " code { "alertmanager" } " nor " code { "webhook" } " set." }
         }

@@ -1,6 +1,7 @@
 //! A volume as a bar, and its state in words.
 
 use maud::{Markup, html};
+use plimsoll_advice::forecast::SOON_MS;
 use plimsoll_advice::taken::Taken;
 use plimsoll_advice::volume::Volume;
 use plimsoll_advice::words::span;
@@ -9,8 +10,6 @@ use plimsoll_host::config::ByteSize;
 use crate::links;
 use crate::parts::{Tone, per_mille, percent, rate, size, tag};
 
-/// A volume that is full within this time gets attention, whatever its level.
-const SOON_MS: u64 = 3_600_000;
 /// The present rate says nothing about later times.
 const HORIZON_MS: u64 = 30 * 86_400_000;
 
@@ -62,8 +61,9 @@ pub(super) fn outlook(volume: &Volume, is_old: bool) -> (String, String) {
             return (format!("Full in {}", span(ms)), format!("will be full in {}", span(ms)));
         }
         (Some("normal"), Some(ms)) if ms <= HORIZON_MS => {
-            return (format!("Lasts {} at this rate", span(ms)), format!("lasts {}", span(ms)));
+            return (format!("Lasts about {}", span(ms)), format!("lasts {}", span(ms)));
         }
+        (Some("normal"), _) if !volume.forecast_known => ("Time left not known yet", "has no forecast yet"),
         (Some("normal"), _) => ("Not filling", "is not filling"),
         _ => ("Nearly full", "is nearly full"),
     };

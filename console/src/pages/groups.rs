@@ -6,18 +6,24 @@ use std::collections::BTreeMap;
 use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
-use plimsoll_advice::groups::{Described, Read};
+use plimsoll_advice::groups::{Described, Read, unserved};
 use plimsoll_advice::lags::Lag;
 use plimsoll_advice::words::span;
-use plimsoll_client::GroupInfo;
+use plimsoll_client::{GroupInfo, Operation};
+use plimsoll_proto::access::Resource;
 
 use super::Asked;
 use crate::layout::{Page, Section};
 use crate::links;
-use crate::parts::{LAG_COLUMNS, Tone, UNKNOWN, field, figure, lag_cells, paged, table, tag};
+use crate::parts::{
+    LAG_COLUMNS, Tone, UNKNOWN, field, figure, lag_cells, paged, table, tag, unread, warning,
+};
 use crate::session::Answer;
 use crate::text::{count, counted, line};
 use crate::visit::Visit;
+
+/// Number of groups that the list asks one by one.
+const ASKED_MAX: usize = 20;
 
 /// Empty for a user who may not describe the cluster.
 fn lags(visit: &Visit) -> &[Lag] {
@@ -39,10 +45,27 @@ fn summed(lags: &[Lag]) -> BTreeMap<&str, Lag> {
 
 pub(crate) async fn list(visit: Visit, Query(asked): Query<Asked>) -> Response {
     let groups = visit.session.groups().await;
-    visit.show(groups.as_deref().map(|groups| list_page(&visit, groups, &asked)).map_err(Clone::clone))
+    visit.show(match &*groups {
+        Ok(groups) => Ok(list_page(&visit, groups, &asked).await),
+        Err(problem) => Err(problem.clone()),
+    })
 }
 
-fn list_page(visit: &Visit, groups: &[GroupInfo], asked: &Asked) -> Page {
+/// The nodes count lags from committed offsets. This asks for the lags of the first groups that have none.
+async fn lags_without_commits(visit: &Visit, groups: &[&GroupInfo]) -> BTreeMap<String, String> {
+    let mut asked = Vec::new();
+    for group in groups.iter().filter(|group| group.offsets == 0).take(ASKED_MAX) {
+        asked.push(visit.session.group(&group.group));
+    }
+    let answers = futures::future::join_all(asked).await;
+    answers
+        .iter()
+        .flat_map(|answer| answer.iter())
+        .map(|group| (group.group.clone(), unread(group)))
+        .collect()
+}
+
+async fn list_page(visit: &Visit, groups: &[GroupInfo], asked: &Asked) -> Page {
     let (lags, search) = (summed(lags(visit)), asked.search.trim().to_lowercase());
     let mut groups: Vec<&GroupInfo> =
         groups.iter().filter(|it| it.group.to_lowercase().contains(&search)).collect();
@@ -50,18 +73,21 @@ fn list_page(visit: &Visit, groups: &[GroupInfo], asked: &Asked) -> Page {
     let (shown, pages) = paged(&groups, &asked.page, |page| {
         links::to("/groups", &[("search", &asked.search), ("page", page)])
     });
-    let no_lag = if visit.figures().is_ok() { "no lag reported" } else { "open the group for its lag" };
+    let uncommitted = lags_without_commits(visit, shown).await;
     let body = html! {
         h1 { (counted(groups.len(), "consumer group")) }
         form.row id="search" role="search" { (field("Name contains", "search", &asked.search, "")) button { "Search" } }
+        (warning("unserved", &unserved(&visit.session.client.metadata()).unwrap_or_default()))
         (table("groups", &[&["Group", "Members"][..], &LAG_COLUMNS, &["Last commit"]].concat(), html! {
             @for group in shown {
                 tr id={ "group-" (links::encoded(&group.group)) } {
                     td.name { a href=(links::group(&group.group)) { (line(&group.group)) } }
                     td { (group.members) }
-                    @match lags.get(group.group.as_str()) {
-                        Some(lag) => (lag_cells(lag)),
-                        None => td.dim colspan="3" { (no_lag) },
+                    @match (lags.get(group.group.as_str()), uncommitted.get(&group.group)) {
+                        (Some(lag), _) => (lag_cells(lag)),
+                        (None, Some(unread)) => { td { (unread) } td { (UNKNOWN) } td { (UNKNOWN) } },
+                        (None, None) if visit.figures().is_ok() && group.offsets > 0 => td.dim colspan="3" { "no lag reported" },
+                        (None, None) => td.dim colspan="3" { "open the group for its lag" },
                     }
                     td {
                         @if group.committed_ms == 0 { "never" } @else { (span(visit.now_ms().saturating_sub(group.committed_ms))) " ago" }
@@ -85,13 +111,25 @@ fn page(visit: &Visit, group: &Described, asked: &Asked) -> Page {
     let lags: Vec<&Lag> = lags(visit).iter().filter(|lag| lag.group == name).collect();
     let (shown, pages) =
         paged(&group.offsets, &asked.page, |page| links::to("/group", &[("name", name), ("page", page)]));
+    // The offsets no longer show a loss after the group has gone on, and the nodes forget it when they restart.
+    let counted_by_nodes = visit.figures().ok().and_then(|figures| figures.deleted_unread.get(name).copied());
+    let lost = group.deleted_unread.max(counted_by_nodes.unwrap_or(0));
+    let may_reset = group.members.is_empty() && visit.may(Operation::Group, Resource::Group(name));
     let body = html! {
         div.spread id="title" {
             h1 { span.dim { "Group " } (line(name)) }
-            @if visit.may_change() { a.button href=(links::reset(name)) { "Reset offsets\u{2026}" } }
+            p.row {
+                @if may_reset { a.button href=(links::reset(name)) { "Reset offsets\u{2026}" } }
+                @if !group.members.is_empty() {
+                    span.dim { "A reset or a deletion needs a group without members." }
+                } @else if visit.may(Operation::Delete, Resource::Group(name)) {
+                    a.button href=(links::to("/change/delete-group", &[("group", name)])) { "Delete\u{2026}" }
+                }
+            }
         }
+        @if lost > 0 { p.notice.bad id="deleted" { "The group has lost " (counted(lost, "record")) " to deletions before it could read them." } }
         dl.card.figures id="sizes" {
-            (figure("Unread records", count(group.lag)))
+            (figure("Unread records", unread(group)))
             (figure("Members", group.members.len()))
             (figure("Coordinator", format!("node {}", group.coordinator)))
         }
@@ -111,8 +149,8 @@ fn page(visit: &Visit, group: &Described, asked: &Asked) -> Page {
         @if !group.members.is_empty() { section id="active" { h2 { "Members" } (members(group)) } }
         section id="committed" {
             h2 { "Offsets" }
-            (table("offsets", &["Partition", "Committed", "End", "Unread records", "Member"], html! {
-                @for read in shown { (offset_row(read)) }
+            (table("offsets", &["Partition", "Committed", "End", "Unread records", "Deleted unread", "Member", ""], html! {
+                @for read in shown { (offset_row(visit, read, may_reset.then_some(name))) }
             }))
             (pages)
         }
@@ -135,16 +173,23 @@ fn members(group: &Described) -> Markup {
     table("members", &["Client", "Member", "Partitions", "State", "Heartbeat"], rows)
 }
 
-fn offset_row(read: &Read) -> Markup {
+/// `resettable` names the group, if the user may reset it.
+fn offset_row(visit: &Visit, read: &Read, resettable: Option<&str>) -> Markup {
     let (partition, from) = (read.partition.to_string(), read.committed.unwrap_or(0).to_string());
     let unread = links::to("/records", &[("topic", &read.topic), ("partition", &partition), ("from", &from)]);
     html! {
         tr id={ "offset-" (read.topic) ":" (partition) } {
-            td.name { a href=(unread) { (read.topic) "/" (partition) } }
+            td.name { @if visit.may_read(&read.topic) { a href=(unread) { (read.topic) "/" (partition) } } @else { (read.topic) "/" (partition) } }
             td { @match read.committed { Some(offset) => (offset), None => "nothing", } }
-            td { (read.end) }
-            td { (count(read.lag)) }
+            td { @match read.end { Some(end) => (end), None => (tag(Tone::Bad, "no answer")), } }
+            @for records in [read.lag, read.deleted_unread] { td { (records.map_or_else(|| UNKNOWN.to_owned(), count)) } }
             td.name { (line(read.member.as_deref().unwrap_or(UNKNOWN))) }
+            td.end {
+                @if let Some(group) = resettable.filter(|_| read.end.is_some() && visit.may_read(&read.topic)) {
+                    @let query = [("group", group), ("topic", &read.topic), ("partition", &partition)];
+                    a href=(links::to("/change/reset", &query)) aria-label={ "Reset " (read.topic) "/" (partition) } { "Reset" }
+                }
+            }
         }
     }
 }

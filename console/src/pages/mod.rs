@@ -8,6 +8,8 @@ pub(crate) mod groups;
 pub(crate) mod login;
 pub(crate) mod overview;
 pub(crate) mod topics;
+pub(crate) mod transactions;
+pub(crate) mod users;
 pub(crate) mod volume;
 
 /// The query of a page that shows a list, or one thing by its name.

@@ -38,6 +38,7 @@ async fn page(visit: &Visit) -> Answer<Page> {
     let stock = if worst.is_some() { Some(visit.session.stock().await) } else { None };
     let (tone, word) = match verdict(&figures.findings) {
         _ if matches!(visit.look.trouble, Some(Trouble::Silent(_))) => (Tone::Plain, "Unknown"),
+        Verdict::Ok if worst.is_some() => (Tone::Warn, "Filling"),
         Verdict::Ok => (Tone::Good, "Healthy"),
         Verdict::Degraded => (Tone::Warn, "Degraded"),
         Verdict::Critical => (Tone::Bad, "Critical"),
@@ -84,11 +85,12 @@ fn headline(figures: &Figures, tone: Tone, worst: Option<&Volume>) -> Markup {
         @match (tone, worst, figures.findings.first()) {
             (Tone::Plain, _, _) => "This is the last state that the console saw.",
             (_, Some(volume), _) => {
-                @if tone == Tone::Good { "But the " } @else { "The " }
+                "The "
                 a href=(links::volume(volume)) { "disk of node " (volume.spu) }
                 " " (disk::outlook(volume, false).1) "."
             },
             (Tone::Warn | Tone::Bad, None, Some(finding)) => (findings::short(&finding.summary, &figures.volumes)),
+            _ if figures.volumes.iter().any(|volume| !volume.forecast_known) => "Nothing is wrong. It is not known yet how long the disks last.",
             _ => "Nothing is wrong, and no disk is about to fill.",
         }
     }

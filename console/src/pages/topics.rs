@@ -6,23 +6,26 @@ use std::time::Duration;
 use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
+use plimsoll_advice::groups::{Described, unserved};
 use plimsoll_advice::settings;
 use plimsoll_advice::sizes::Size;
 use plimsoll_advice::words::span;
-use plimsoll_client::{PartitionId, PartitionInfo, SpuId, TopicId};
+use plimsoll_client::{Operation, PartitionId, PartitionInfo, SpuId, TopicId};
 use plimsoll_host::config::Span;
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::group::is_internal;
 
 use super::Asked;
 use crate::layout::{Page, Section};
 use crate::links;
 use crate::parts::{
-    Tone, UNKNOWN, choice, field, figure, listed, meter, paged, rate, size, table, tag, warning,
+    Tone, UNKNOWN, choice, field, figure, first_rows, listed, meter, paged, rate, size, table, tag, unread,
+    warning,
 };
 use crate::problem::Problem;
 use crate::session::Answer;
 use crate::stock::Stocked;
-use crate::text::{count, counted};
+use crate::text::{count, counted, line};
 use crate::visit::Visit;
 
 const ORDERS: [(&str, &str); 3] = [("", "name"), ("size", "size"), ("growth", "growth")];
@@ -43,7 +46,10 @@ pub(crate) async fn list(visit: Visit, Query(asked): Query<Asked>) -> Response {
     let (shown, pages) = paged(&topics, &asked.page, link);
     let columns = ["Topic", "Size and limit", "Readable back to", "On all disks", "Writes", "Partitions", ""];
     let body = html! {
-        h1 { (counted(topics.len(), "topic")) }
+        div.spread id="title" {
+            h1 { (counted(topics.len(), "topic")) }
+            @if visit.may_create() { a.button href="/change/create" { "Create a topic\u{2026}" } }
+        }
         form.row id="search" role="search" {
             (field("Name contains", "search", &asked.search, ""))
             (choice("Sort by", "sort", &asked.sort, &ORDERS))
@@ -51,26 +57,30 @@ pub(crate) async fn list(visit: Visit, Query(asked): Query<Asked>) -> Response {
         }
         (warning("missing", &stock.missing))
         @if stock.topics.is_empty() {
-            p.dim id="none" { "Create a topic with " code { "plimsoll topic create NAME" } "." }
+            p.dim id="none" { "There is no topic that you may see." }
         } @else {
-            (table("topics", &columns, html! { @for topic in shown { (row(topic, visit.now_ms())) } }))
+            (table("topics", &columns, html! { @for topic in shown { (row(&visit, topic)) } }))
         }
         (pages)
     };
     visit.show(Ok(Page::live(Section::Topics, "Topics", body)))
 }
 
-fn row(topic: &Stocked, now_ms: u64) -> Markup {
+fn row(visit: &Visit, topic: &Stocked) -> Markup {
     html! {
         tr id={ "topic-" (topic.name) } {
             td.name { a href=(links::topic(&topic.name)) { (topic.name) } }
             td { (against_limit(topic)) }
-            td { (reads_back(topic, now_ms)) }
+            td { (reads_back(topic, visit.now_ms())) }
             td { @if topic.is_known { (size(topic.disk_bytes)) } @else { (UNKNOWN) } }
             td { (rate(topic.fill_bytes_per_s)) }
-            td { (topic.partitions) @if topic.faulty > 0 { " " (tag(Tone::Warn, &format!("{} lack a copy", topic.faulty))) } }
+            td {
+                (topic.partitions)
+                @if topic.down > 0 { " " (tag(Tone::Bad, &format!("{} down", topic.down))) }
+                @if topic.faulty > 0 { " " (tag(Tone::Warn, &format!("{} lack a copy", topic.faulty))) }
+            }
             td.end {
-                @if !is_internal(&topic.name) {
+                @if !is_internal(&topic.name) && visit.may_read(&topic.name) {
                     a href=(links::records(&topic.name)) aria-label={ "Records of " (topic.name) } { "Records" }
                 }
             }
@@ -109,17 +119,16 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
     };
     let (shown, pages) =
         paged(&info.partitions, &asked.page, |page| links::to("/topic", &[("name", name), ("page", page)]));
+    let groups = visit.session.consumers(topic_id).await;
     let columns = ["Partition", "Leader", "Replicas", "In sync", "First offset", "Next offset", "Size"];
     let body = html! {
         div.spread id="title" {
             h1 { span.dim { "Topic " } (name) }
             @if !is_internal(name) {
                 p.row {
-                    a.button.primary href=(links::records(name)) { "Read records" }
-                    @if visit.may_change() {
-                        a.button href=(links::limit(name)) { "Change limits\u{2026}" }
-                        a.button href=(links::delete(name)) { "Delete\u{2026}" }
-                    }
+                    @if visit.may_read(name) { a.button.primary href=(links::records(name)) { "Read records" } }
+                    @if visit.may(Operation::Alter, Resource::Topic(name)) { a.button href=(links::limit(name)) { "Change settings\u{2026}" } }
+                    @if visit.may(Operation::Delete, Resource::Topic(name)) { a.button href=(links::delete(name)) { "Delete\u{2026}" } }
                 }
             }
         }
@@ -132,8 +141,13 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
             @if let Some(bytes) = topic.remote_bytes { (figure("In the object store", size(bytes))) }
             (figure("Writes", rate(topic.fill_bytes_per_s)))
         }
+        section id="readers" {
+            h2 { "Consumer groups" }
+            (warning("unserved", &unserved(&stock.image).unwrap_or_default()))
+            @match &*groups { Ok(groups) => (consumers(groups)), Err(problem) => (problem.notice()), }
+        }
         h2 { (counted(topic.partitions, "partition")) }
-        (table("partitions", &columns, html! { @for it in shown { (partition_row(name, it, size_of(it))) } }))
+        (table("partitions", &columns, html! { @for it in shown { (partition_row(visit, name, it, size_of(it))) } }))
         (pages)
         section id="settings" {
             h2 { "Settings" }
@@ -148,12 +162,30 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
     Ok(Page::live(Section::Topics, name, body))
 }
 
-fn partition_row(topic: &str, partition: &PartitionInfo, known: Option<Size>) -> Markup {
+fn consumers(groups: &[Described]) -> Markup {
+    let rows = groups.iter().map(|group| {
+        html! {
+            tr id={ "consumer-" (links::encoded(&group.group)) } {
+                td.name { a href=(links::group(&group.group)) { (line(&group.group)) } }
+                td { (group.members.len()) }
+                td { (unread(group)) }
+            }
+        }
+    });
+    first_rows(
+        "consumers",
+        &["Group", "Members", "Unread records"],
+        rows,
+        "No group that you may see reads this topic.",
+    )
+}
+
+fn partition_row(visit: &Visit, topic: &str, partition: &PartitionInfo, known: Option<Size>) -> Markup {
     let records = links::to("/records", &[("topic", topic), ("partition", &partition.index.to_string())]);
     html! {
         tr id={ "partition-" (partition.index) } {
-            td { a href=(records) { (partition.index) } }
-            td { @if partition.leader == 0 { (tag(Tone::Bad, "none")) } @else { "node " (partition.leader) } }
+            td { @if visit.may_read(topic) { a href=(records) { (partition.index) } } @else { (partition.index) } }
+            td { @if visit.session.client.metadata().is_down(partition) { (tag(Tone::Bad, "none: it is down")) } @else { "node " (partition.leader) } }
             td { (listed(partition.replicas.iter().map(|replica| replica.spu_id))) }
             td {
                 (listed(partition.in_sync.iter().copied()))

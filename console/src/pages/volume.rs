@@ -7,12 +7,14 @@ use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 use plimsoll_advice::health::obstacles;
-use plimsoll_advice::reclaim::{Chosen, Plan};
+use plimsoll_advice::reclaim::Chosen;
+use plimsoll_advice::remedies::{self, Measure, Remedy};
 use plimsoll_advice::taken::{Taken, taken};
 use plimsoll_advice::volume::{Volume, why};
 use plimsoll_advice::words::{hex, span};
-use plimsoll_client::{Client, FreeSpace, MetadataImage, SpuId, TopicInfo, VolumeFacts};
+use plimsoll_client::{Client, FreeSpace, MetadataImage, Operation, SpuId, TopicInfo, VolumeFacts};
 use plimsoll_host::Host;
+use plimsoll_proto::access::Resource;
 use plimsoll_proto::group::is_internal;
 use serde::Deserialize;
 
@@ -24,7 +26,7 @@ use crate::parts::{LAG_COLUMNS, UNKNOWN, figure, lag_cells, meter, rate, size, t
 use crate::problem::Problem;
 use crate::session::{Answer, in_time};
 use crate::stock::Stock;
-use crate::text::{capital, counted, line};
+use crate::text::{capital, line};
 use crate::visit::Visit;
 
 /// Rows of each table.
@@ -40,8 +42,7 @@ pub(crate) struct VolumeQuery {
 /// The answers of the node about one of its volumes.
 pub(crate) struct Detail {
     history: Answer<Vec<FreeSpace>>,
-    /// Everything that reclaim may delete.
-    plan: Answer<Plan>,
+    remedies: Answer<Vec<Remedy>>,
     obstacles: String,
 }
 
@@ -49,12 +50,14 @@ impl Detail {
     async fn ask(client: Client, host: Host, volume: Chosen, facts: VolumeFacts) -> Self {
         let (node, id) = (client.node(volume.spu), &volume.volume_id);
         let history = in_time(host.clone(), node.free_space(id.clone()));
-        let plan = in_time(host, node.plan_reclaim(id.clone(), facts.capacity_bytes));
-        let (history, plan) = tokio::join!(history, plan);
-        let image = client.metadata();
-        let topics: Vec<TopicInfo> = image.topics.values().cloned().collect();
-        let plan = plan.map(|plan| Plan::new(&volume, plan, &image, None));
-        Self { history, plan, obstacles: obstacles(&topics, volume.spu.0, &facts) }
+        let (history, remedies) = tokio::join!(history, in_time(host, remedies::find(&client, &volume)));
+        let topics: Vec<TopicInfo> = client.metadata().topics.values().cloned().collect();
+        let is_short = facts.level() > plimsoll_client::DiskLevel::Normal;
+        Self {
+            history,
+            remedies,
+            obstacles: if is_short { obstacles(&topics, volume.spu.0, &facts) } else { String::new() },
+        }
     }
 }
 
@@ -144,7 +147,7 @@ fn state(figures: &Figures, volume: &Volume, is_old: bool, topics: &[Taken]) -> 
             }
             @if !coming.is_empty() {
                 p id="coming" {
-                    "At this rate, the cluster "
+                    "If the load goes on like this, the cluster "
                     @for (at, step) in coming.iter().enumerate() {
                         @if at > 0 { ", " }
                         (step.verb) " "
@@ -153,30 +156,55 @@ fn state(figures: &Figures, volume: &Volume, is_old: bool, topics: &[Taken]) -> 
                     "."
                 }
             }
+            @if let Some(ms) = volume.forecast_observed_ms.filter(|ms| *ms > 0 && !is_old) {
+                p.dim id="observed" { "The forecast rests on the last " (span(ms)) "." }
+            }
             @if !why(volume).is_empty() { p.dim id="why" { (capital(&line(&why(volume)))) "." } }
         }
     }
 }
 
+/// The link to the dry run of a remedy, if the user may take it.
+fn remedy_link(visit: &Visit, volume: &Volume, measure: &Measure) -> Option<String> {
+    match measure {
+        Measure::Reclaim { target_free } => visit.may_administer().then(|| {
+            let spu = volume.spu.to_string();
+            links::to(
+                "/change/reclaim",
+                &[("spu", &spu), ("volume", &volume.volume_id), ("target_free", target_free)],
+            )
+        }),
+        Measure::Drain => visit.may_administer().then(|| links::drain(volume.spu)),
+        Measure::Alter { topic, flag, value } => visit
+            .may(Operation::Alter, Resource::Topic(topic))
+            .then(|| links::to("/change/limit", &[("topic", topic), (&flag.replace('-', "_"), value)])),
+        Measure::Delete { topic } => {
+            visit.may(Operation::Delete, Resource::Topic(topic)).then(|| links::delete(topic))
+        }
+    }
+}
+
 fn room(visit: &Visit, volume: &Volume, detail: &Detail) -> Markup {
-    // Twice the first mark is beyond the point at which the volume returns to the level normal.
-    let target = format!("{}MiB", volume.marks.reclaim_enter_bytes.saturating_mul(2).div_ceil(1 << 20));
-    let spu = volume.spu.to_string();
-    let reclaim = links::to(
-        "/change/reclaim",
-        &[("spu", &spu), ("volume", &volume.volume_id), ("target_free", &target)],
-    );
     html! {
         div.card {
-            @match &detail.plan {
-                Ok(plan) => {
-                    p id="frees" {
-                        @if plan.bytes == 0 { strong { "Reclaim can free nothing." } " No record has expired or may be trimmed." } @else {
-                            strong { "Reclaim can free up to " (size(plan.bytes)) } " in " (counted(plan.logs.len(), "partition")) "."
-                        }
-                        @if plan.cleanable_bytes > 0 { " Cleaning can free about " (size(plan.cleanable_bytes)) "." }
-                    }
+            @match &detail.remedies {
+                Ok(remedies) if remedies.is_empty() => p id="remedies" {
+                    strong { "No single change in Plimsoll frees much here." }
+                    " For more room, remove other files, grow the disk, or add a node."
                 },
+                Ok(remedies) => (table("remedies", &["Change", "Frees about"], html! {
+                    @for remedy in remedies {
+                        tr {
+                            td.name {
+                                @match remedy_link(visit, volume, &remedy.measure) {
+                                    Some(link) => a href=(link) { (capital(&remedy.what)) "\u{2026}" },
+                                    None => (capital(&remedy.what)),
+                                }
+                            }
+                            td { (size(remedy.frees_bytes)) }
+                        }
+                    }
+                })),
                 Err(problem) => (problem.notice()),
             }
             @if let Some(reasons) = detail.obstacles.strip_prefix("; ") {
@@ -188,13 +216,6 @@ fn room(visit: &Visit, volume: &Volume, detail: &Detail) -> Markup {
                     p { "A topic keeps its records until they pass its limits, unless it allows trimming." }
                     ul { @for reason in reasons.split("; ") { li { (line(reason)) } } }
                 }
-            }
-            @if visit.may_change() {
-                p.row id="actions" {
-                    a.button href=(reclaim) { "Reclaim\u{2026}" }
-                    a.button href=(links::drain(volume.spu)) { "Drain the node\u{2026}" }
-                }
-                p.dim { "Or limit or delete one of the topics below." }
             }
         }
     }
@@ -212,9 +233,9 @@ fn fillers(visit: &Visit, stock: &Stock, topics: &[Taken]) -> Markup {
                 td.name { (disk::link(taken)) }
                 td { (amount) }
                 td.end {
-                    @if visit.may_change() && !is_internal(topic) && stock.topic(topic).is_some() {
-                        a href=(links::limit(topic)) aria-label={ "Limit " (topic) } { "Limit" } " "
-                        a href=(links::delete(topic)) aria-label={ "Delete " (topic) } { "Delete" }
+                    @if !is_internal(topic) && stock.topic(topic).is_some() {
+                        @if visit.may(Operation::Alter, Resource::Topic(topic)) { a href=(links::limit(topic)) aria-label={ "Limit " (topic) } { "Limit" } " " }
+                        @if visit.may(Operation::Delete, Resource::Topic(topic)) { a href=(links::delete(topic)) aria-label={ "Delete " (topic) } { "Delete" } }
                     }
                 }
             }

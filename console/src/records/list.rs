@@ -4,6 +4,8 @@ use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 use plimsoll_advice::place::Place;
+use plimsoll_client::Operation;
+use plimsoll_proto::access::Resource;
 use serde::Deserialize;
 
 use super::filter::Filter;
@@ -61,6 +63,9 @@ impl Asked {
             _ if !self.before.is_empty() => Course::Before(cursor(&self.before)?),
             _ if !self.after.is_empty() => Course::After(cursor(&self.after)?),
             "" => Course::Newest,
+            from if from.starts_with('-') => Course::Last(
+                from[1..].parse().map_err(|_| Problem::wrong("From: write the last ten records as -10."))?,
+            ),
             from => match from.parse().map_err(|why| Problem::wrong(format!("From: {why}")))? {
                 Place::Latest => Course::Newest,
                 place => Course::From(place),
@@ -81,11 +86,11 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
     let body = html! {
         div.spread id="title" {
             h1 { span.dim { "Records of " } a href=(links::topic(topic)) { (topic) } }
-            @if visit.may_change() { a.button href=(links::to("/send", &[("topic", topic)])) { "Send a record\u{2026}" } }
+            @if visit.may(Operation::Produce, Resource::Topic(topic)) { a.button href=(links::to("/send", &[("topic", topic)])) { "Send a record\u{2026}" } }
         }
         form.row id="search" role="search" action="/records" {
             input type="hidden" name="topic" value=(topic);
-            (field("From", "from", &asked.from, "newest; earliest, 120, 1h"))
+            (field("From", "from", &asked.from, "newest; earliest, 120, -10, 1h"))
             (field("Partition", "partition", &asked.partition, "all"))
             (field("Key contains", "key", &asked.key, ""))
             (field("Value contains", "value", &asked.value, ""))
@@ -128,6 +133,7 @@ async fn found(visit: &Visit, asked: &Asked, count: u32) -> Answer<Markup> {
         partitions,
         course,
         filter: Filter::new(&asked.key, &asked.value, &asked.header),
+        decoder: visit.console.settings.decoder.clone(),
     };
     let (searches, is_backward, is_filtered) =
         (visit.console.searches.clone(), search.is_backward(), !search.filter.is_empty());
@@ -151,6 +157,7 @@ fn results(asked: &Asked, found: &Results, is_backward: bool, is_filtered: bool)
         @if !found.silent.is_empty() {
             (warning("silent", &format!("These partitions did not answer in time, and are left out: {}.", listed(found.silent.iter().copied()))))
         }
+        (super::undecoded(found.warnings.all()))
         p.dim id="count" {
             @if asked.is_live() { (tag(Tone::Good, "live")) " " }
             (counted(found.records.len(), "record"))

@@ -48,11 +48,16 @@ async fn read(visit: &Visit, asked: &Asked) -> Answer<ConsumedRecord> {
 }
 
 pub(crate) async fn show(visit: Visit, Query(asked): Query<Asked>) -> Response {
-    let page = read(&visit, &asked).await.map(|record| {
+    let (mut found, mut errors) = (read(&visit, &asked).await, Vec::new());
+    if let Ok(record) = &mut found {
+        errors = super::decode(visit.console.settings.decoder.as_ref(), record).await;
+    }
+    let page = found.map(|record| {
         let record = Excerpt::new(&record, EXCERPT_BYTES);
         let download = links::record("/download", &asked.topic, asked.partition, asked.offset);
         let body = html! {
             h1 { span.dim { "Record of " } a href=(links::records(&asked.topic)) { (asked.topic) } }
+            (super::undecoded(&errors))
             dl.card.figures {
                 (figure("Partition", record.partition))
                 (figure("Offset", record.offset))

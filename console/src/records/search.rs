@@ -15,6 +15,7 @@ use futures::{StreamExt as _, stream};
 use plimsoll_advice::place::Place;
 use plimsoll_client::{Client, Consumer, ListOffsetsResponse, Offset, PartitionId, StartAt, TopicId};
 use plimsoll_host::Host;
+use plimsoll_schema::{Decoder, Warnings};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::filter::Filter;
@@ -56,6 +57,8 @@ pub(super) enum Course {
     Newest,
     Before(Cursor),
     From(Place),
+    /// Forward from this many records before the end of each partition.
+    Last(u64),
     After(Cursor),
 }
 
@@ -67,6 +70,7 @@ pub(super) struct Search {
     pub(super) partitions: Vec<u32>,
     pub(super) course: Course,
     pub(super) filter: Filter,
+    pub(super) decoder: Option<Decoder>,
 }
 
 #[derive(Default)]
@@ -79,6 +83,7 @@ pub(crate) struct Results {
     pub(super) silent: Vec<u32>,
     /// True if a live view has left out records that it could not search in time.
     pub(super) has_skipped: bool,
+    pub(super) warnings: Warnings,
     /// Ends of the searched ranges. A live view goes on there.
     ends: Cursor,
 }
@@ -91,6 +96,7 @@ struct Part {
     range: Range<u64>,
     log: Range<u64>,
     searched: u64,
+    warnings: Warnings,
 }
 
 /// Logs the end of a search, also if the browser has left.
@@ -153,6 +159,9 @@ impl Search {
             results.has_skipped |= seen.is_some_and(|seen| seen < part.range.start);
             results.ends.insert(part.partition, part.range.end);
             results.searched += part.searched;
+            for error in part.warnings.all() {
+                results.warnings.add(error.clone());
+            }
         }
         (results.records, results.rest) = merged(parts, self.is_backward());
         results.records.extend(before.into_iter().flat_map(|before| before.records.clone()));
@@ -178,8 +187,14 @@ impl Search {
         let ends = in_time(self.host.clone(), self.client.partition_ends(id, time)).await?;
         let wanted = self.range(partition, &ends, floor);
         let log = ends.log_start..ends.high_watermark;
-        let mut part =
-            Part { partition, found: VecDeque::new(), range: wanted.start..wanted.start, log, searched: 0 };
+        let mut part = Part {
+            partition,
+            found: VecDeque::new(),
+            range: wanted.start..wanted.start,
+            log,
+            searched: 0,
+            warnings: Warnings::default(),
+        };
         match clock.timeout(until.saturating_sub(clock.now()), self.scan(&mut part, wanted.end)).await {
             Ok(scanned) => scanned.map(|()| part),
             // The newest records come last, so half of a backward search is of no use.
@@ -199,6 +214,7 @@ impl Search {
         let at = match &self.course {
             Course::Newest | Course::From(Place::Latest) => last,
             Course::Before(cursor) | Course::After(cursor) => cursor.get(&partition).copied().unwrap_or(last),
+            Course::Last(records) => last.saturating_sub(*records),
             Course::From(Place::Earliest) => first,
             Course::From(Place::Offset(offset)) => offset.get(),
             Course::From(Place::Ago(_) | Place::At(_)) => ends.offset_at_timestamp.unwrap_or(last),
@@ -222,11 +238,17 @@ impl Search {
             Box::pin(consumer(&self.client, &self.topic, part.partition, part.range.end)).await?;
         let mut bytes = 0;
         while part.range.end < end {
-            let Some(record) = consumer.next().await.transpose()?.filter(|record| record.offset.get() < end)
+            let Some(mut record) =
+                consumer.next().await.transpose()?.filter(|record| record.offset.get() < end)
             else {
                 part.range.end = end;
                 break;
             };
+            for error in super::decode(self.decoder.as_ref(), &mut record).await {
+                part.warnings.add(error);
+            }
+            // Decoding takes time. This lets the limit of time act, and other pages be served.
+            tokio::task::consume_budget().await;
             (part.range.end, part.searched) = (record.offset.get() + 1, part.searched + 1);
             let headers = record.headers.iter().flat_map(|(key, value)| [Some(key), value.as_ref()]);
             let all = headers.chain([record.key.as_ref(), record.value.as_ref()]).flatten();

@@ -6,7 +6,8 @@ use axum::Form;
 use axum::extract::Query;
 use axum::response::{IntoResponse as _, Redirect, Response};
 use maud::html;
-use plimsoll_client::{Delivered, OnFull, Record};
+use plimsoll_client::{Delivered, OnFull, Operation, Record};
+use plimsoll_proto::access::Resource;
 use serde::Deserialize;
 
 use crate::layout::{Page, Section};
@@ -37,7 +38,7 @@ pub(crate) async fn form(visit: Visit, Query(fields): Query<Fields>) -> Response
 }
 
 fn page(visit: &Visit, fields: &Fields, problem: Option<Problem>) -> Answer<Page> {
-    visit.check_may_change()?;
+    visit.check_may(Operation::Produce, Resource::Topic(&fields.topic))?;
     let topic = fields.topic.as_str();
     visit.session.client.topic_id(topic).ok_or_else(Problem::no_topic)?;
     let sent = fields.partition.parse::<u32>().ok().zip(fields.sent);
@@ -79,7 +80,7 @@ pub(crate) async fn send(visit: Visit, Form(fields): Form<Fields>) -> Response {
 }
 
 async fn deliver(visit: &Visit, fields: &Fields) -> Answer<Delivered> {
-    visit.check_may_change()?;
+    visit.check_writable()?;
     visit.session.signer.check("send", &fields.topic, &fields.token)?;
     let record = record(fields)?;
     let settings = visit.session.client.producer(&fields.topic).on_full(OnFull::Fail).deadline(DELIVERY_MAX);

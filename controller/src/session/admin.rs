@@ -283,6 +283,13 @@ impl Admin for AdminService {
         Ok(Response::new(Permit::of(&request)?.denials()))
     }
 
+    async fn own_permissions(
+        &self,
+        request: Request<v1::OwnPermissionsRequest>,
+    ) -> Result<Response<v1::OwnPermissionsResponse>, Status> {
+        Ok(Response::new(Permit::of(&request)?.scope().into()))
+    }
+
     async fn change_access(
         &self,
         request: Request<v1::ChangeAccessRequest>,

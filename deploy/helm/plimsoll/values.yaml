@@ -7,6 +7,15 @@ oneServerPerHost: true
 # Longest time that a pod waits for its turn to stop. Then it stops anyway.
 stopWaitSeconds: 86400
 serviceAccountAnnotations: {}
+# For all pods.
+podAnnotations: {}
+priorityClassName: ""
+# User and group of the processes and their files. With `any` the platform chooses, as OpenShift does.
+userId: 65532
+# Stops all servers and keeps their claims, for a back-up or a restore.
+stopped: false
+# While stopped: gives the data in the claims this new cluster id, of 32 hexadecimal digits.
+restoreAs: ""
 
 controllers:
   count: 3  # 1, 3 or 5; it can't be changed later
@@ -60,6 +69,7 @@ console:
   readOnly: true
   hosts: []  # further names under which browsers reach it
   tlsSecret: ""  # with tls.crt and tls.key; needed with tls.secret
+  schemaRegistry: ""  # URL; the console then shows Avro and Protobuf records as JSON
 
 # Give it `secret`, `role`, or the variables with the keys in nodes.env.
 objectStore:

@@ -47,13 +47,11 @@ impl<'de> Deserialize<'de> for Secret {
 /// [`ConfigError`] names the file and the line of the mistake.
 pub fn load_toml<T: DeserializeOwned>(path: &Path) -> Result<T, ConfigError> {
     let shown = path.display().to_string();
-    let file = std::fs::read(path)
-        .map_err(|error| ConfigError::Unreadable { path: shown.clone(), why: error.to_string() })?;
-    let malformed = |why: String| ConfigError::Malformed { path: shown, why };
-    let text = match crate::text::decode(&file) {
-        Ok(text) => text,
-        Err(wrong) => return Err(malformed(wrong.to_string())),
-    };
+    let malformed = |why: String| ConfigError::Malformed { path: shown.clone(), why };
+    let text = crate::text::read(path).map_err(|error| match error.kind() {
+        std::io::ErrorKind::InvalidData => malformed(error.to_string()),
+        _ => ConfigError::Unreadable { path: shown.clone(), why: error.to_string() },
+    })?;
     toml::from_str(&text).map_err(|error| malformed(mistake(&text, &error)))
 }
 

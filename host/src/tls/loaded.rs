@@ -36,7 +36,7 @@ pub(super) struct Loaded {
 
 /// Reads the files. Blocks.
 pub(super) fn read(files: &TlsFiles) -> Result<Contents, TlsError> {
-    let read = |path: &Path| std::fs::read(path).map_err(|error| TlsError::unreadable(path, &error));
+    let read = |path: &Path| crate::text::read_pem(path).map_err(|error| TlsError::unreadable(path, &error));
     files.paths().map(|path| read(path)).collect()
 }
 
@@ -44,7 +44,12 @@ pub(super) fn read(files: &TlsFiles) -> Result<Contents, TlsError> {
 pub(super) async fn read_again(files: &TlsFiles) -> Result<Contents, TlsError> {
     let mut contents = Contents::new();
     for path in files.paths() {
-        contents.push(tokio::fs::read(path).await.map_err(|error| TlsError::unreadable(path, &error))?);
+        contents.push(
+            tokio::fs::read(path)
+                .await
+                .map(crate::text::pem_of)
+                .map_err(|error| TlsError::unreadable(path, &error))?,
+        );
     }
     Ok(contents)
 }

@@ -46,7 +46,7 @@ impl WebAuthorities {
     /// [`TlsError`] names the file and the remedy.
     pub fn check(&self) -> Result<(), TlsError> {
         let path = self.path()?;
-        let pem = std::fs::read(path).map_err(|error| TlsError::unreadable(path, &error))?;
+        let pem = crate::text::read_pem(path).map_err(|error| TlsError::unreadable(path, &error))?;
         client(path, &pem).map(drop)
     }
 
@@ -81,7 +81,10 @@ impl WebAuthorities {
             return Ok(client);
         }
         let path = self.path()?;
-        let pem = tokio::fs::read(path).await.map_err(|error| TlsError::unreadable(path, &error))?;
+        let pem = tokio::fs::read(path)
+            .await
+            .map(crate::text::pem_of)
+            .map_err(|error| TlsError::unreadable(path, &error))?;
         let client = Arc::new(client(path, &pem)?);
         *self.known() = Some(client.clone());
         Ok(client)

@@ -56,8 +56,35 @@ impl Scope {
         self.allows(Operation::Describe, Resource::Topic(topic))
     }
 
+    /// True if the caller may create a topic of some name.
+    pub fn may_create_topics(&self) -> bool {
+        // A pattern matches its own text.
+        self.is_everything()
+            || self.rules.iter().any(|rule| grants(rule, Operation::Create, Resource::Topic(&rule.topic)))
+    }
+
+    /// The rules that concern the caller.
+    pub fn rules(&self) -> &[v1::AccessRule] {
+        &self.rules
+    }
+
     /// True if no rule limits the caller.
     pub fn is_everything(&self) -> bool {
         self.breadth == Breadth::Everything
+    }
+}
+
+impl From<Scope> for v1::OwnPermissionsResponse {
+    fn from(scope: Scope) -> Self {
+        Self { is_everything: scope.is_everything(), rules: scope.rules }
+    }
+}
+
+impl From<v1::OwnPermissionsResponse> for Scope {
+    fn from(own: v1::OwnPermissionsResponse) -> Self {
+        Self {
+            breadth: if own.is_everything { Breadth::Everything } else { Breadth::ByRules },
+            rules: own.rules,
+        }
     }
 }

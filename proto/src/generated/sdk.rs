@@ -178,6 +178,18 @@ pub struct UserMechanism {
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OwnPermissionsRequest {}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OwnPermissionsResponse {
+    /// True if no rule limits the caller.
+    #[prost(bool, tag = "1")]
+    pub is_everything: bool,
+    #[prost(message, repeated, tag = "2")]
+    pub rules: ::prost::alloc::vec::Vec<AccessRule>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListDenialsRequest {}
 /// Requests of one kind that no permission allows. The server has refused them, unless it was in the audit mode.
 #[allow(clippy::all)]
@@ -642,6 +654,9 @@ pub struct HeldSpace {
     pub hold: i32,
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
+    /// The part of these bytes that `on_pressure = trim` would release now.
+    #[prost(uint64, tag = "4")]
+    pub trimmable_bytes: u64,
 }
 /// The current leader of a partition, as far as the answering node knows.
 #[allow(clippy::all)]
@@ -2048,7 +2063,7 @@ pub struct VolumeFacts {
     pub pending_bytes: u64,
     #[prost(uint64, tag = "11")]
     pub preallocated_unused_bytes: u64,
-    /// 0 when the volume does not fill.
+    /// At the rate of the last seconds, which the disk levels use; 0 when the volume does not fill. Show people `forecast`.
     #[prost(uint64, tag = "12")]
     pub time_to_full_ms: u64,
     #[prost(int64, tag = "13")]
@@ -2174,6 +2189,27 @@ pub struct VolumeFacts {
     /// The part of `offsets_bytes` that transactional ids take.
     #[prost(uint64, tag = "192")]
     pub transactional_id_bytes: u64,
+    /// Absent from older nodes.
+    #[prost(message, optional, tag = "200")]
+    pub forecast: ::core::option::Option<VolumeForecast>,
+}
+/// The future of a volume, from the limits of its topics and the rhythm of their writes.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeForecast {
+    /// False while the node has seen too little to tell.
+    #[prost(bool, tag = "1")]
+    pub is_known: bool,
+    /// Length of the past that the node has seen.
+    #[prost(uint64, tag = "2")]
+    pub observed_ms: u64,
+    /// Time until the volume reaches each mark; absent if that is not within 30 days.
+    #[prost(uint64, optional, tag = "3")]
+    pub reclaim_in_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    pub throttle_in_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    pub read_only_in_ms: ::core::option::Option<u64>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4536,6 +4572,31 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "ListDenials"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns the permissions of the caller.
+        pub async fn own_permissions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::OwnPermissionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::OwnPermissionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Admin/OwnPermissions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Admin", "OwnPermissions"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Raises the feature level of the cluster to the highest one of the leading controller. Refused unless every server
         /// answers and supports that level. The level never falls again.
         pub async fn raise_feature_level(
@@ -6276,6 +6337,12 @@ pub struct ListGroupLagsResponse {
     /// is counted by one node, so add up the answers of all nodes.
     #[prost(message, repeated, tag = "1")]
     pub lags: ::prost::alloc::vec::Vec<GroupLag>,
+    /// Unread records that the whole node has deleted since its start, by group; at most 100 groups.
+    #[prost(btree_map = "string, uint64", tag = "2")]
+    pub deleted_unread: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6451,6 +6518,41 @@ pub struct PlanReclaimResponse {
     /// The largest amounts that no reclaim can free; at most 100.
     #[prost(message, repeated, tag = "190")]
     pub holds: ::prost::alloc::vec::Vec<HeldSpace>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PlanRetentionRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub volume_id: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub topic_id: ::prost::bytes::Bytes,
+    /// All settings after the change. The node does not know the sizes of other partitions, so the caller turns
+    /// `retention_topic_bytes` into `retention_bytes`.
+    #[prost(message, optional, tag = "3")]
+    pub config: ::core::option::Option<TopicConfig>,
+}
+/// The deletions in one log within a minute, if no more records come.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RetentionOfLog {
+    #[prost(uint32, tag = "1")]
+    pub partition: u32,
+    /// No record from this offset on is deleted, on the disk or in the object store.
+    #[prost(uint64, tag = "2")]
+    pub kept_from: u64,
+    /// Size of the deleted batches, at most.
+    #[prost(uint64, tag = "3")]
+    pub deleted_bytes: u64,
+    /// Estimate of the space that the volume gains.
+    #[prost(uint64, tag = "4")]
+    pub freed_bytes: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct PlanRetentionResponse {
+    /// A log is missing if the node can't tell its deletions now.
+    #[prost(message, repeated, tag = "1")]
+    pub logs: ::prost::alloc::vec::Vec<RetentionOfLog>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6808,6 +6910,31 @@ pub mod volumes_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("plimsoll.v1.Volumes", "Reclaim"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the records that a topic would lose on a volume with other settings. Changes nothing.
+        pub async fn plan_retention(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PlanRetentionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PlanRetentionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Volumes/PlanRetention",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Volumes", "PlanRetention"));
             self.inner.unary(req, path, codec).await
         }
         /// Lowers the free space below which a volume becomes read-only, for a limited time. The configured

@@ -44,7 +44,7 @@ pub struct TopicSetting {
     pub range: Option<(RangeInclusive<u64>, &'static str)>,
     /// The feature that a topic needs to give a value.
     pub feature: Option<Feature>,
-    /// Label in the console's form for limits.
+    /// Label in the console's forms, which show such settings first.
     pub label: Option<&'static str>,
     /// The page of the manual that tells more.
     pub page: Option<&'static str>,

@@ -107,11 +107,13 @@ settings! {
 
     SEGMENT_AGE = segment_ms, segment_age(Duration), Kind::Time(Zero::NodeChooses),
         "Age at which a segment is closed at the latest. Less than 1 minute counts as 1 minute. Retention does not depend on it",
+        .flag("segment-age")
         .kafka("segment.ms", "604800000", Values::Long(1))
         .default(7 * 24 * 3_600_000);
 
-    FAIL_WHEN_FULL = fail_when_full, fail_when_full(bool), Kind::Switch,
+    FAIL_WHEN_FULL = fail_when_full, fail_when_full(bool), Kind::Choice(FULL_POLICIES),
         "Kafka producers get a final error from a full disk (`fail`), and do not wait for room (`wait`)",
+        .flag("kafka-on-full")
         .kafka("plimsoll.disk.full.policy", "wait", Values::OneOf(&["wait", "fail"]));
 
     NEEDS_KEYS = needs_keys, needs_keys(bool), Kind::Switch,
@@ -203,6 +205,11 @@ const PRESSURE_POLICIES: &[Choice] = &[
     choice("refuse", OnPressure::Refuse as u64, "Keep all records, and refuse new ones"),
     choice("trim", OnPressure::Trim as u64, "Delete the oldest that active groups have read"),
     choice("trim-past-groups", OnPressure::TrimPastGroups as u64, "Delete the oldest, read or not"),
+];
+
+const FULL_POLICIES: &[Choice] = &[
+    choice("wait", 0, "Kafka producers retry until there is room"),
+    choice("fail", 1, "Kafka producers get a final error"),
 ];
 
 const TIMESTAMPS: &[Choice] = &[

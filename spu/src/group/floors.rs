@@ -15,7 +15,9 @@ use crate::runtime::{GroupFloors, NodeHandle};
 
 /// Floors only rise, except after a reset. So an old floor is too low, which is safe.
 const INTERVAL: Duration = Duration::from_secs(10);
-const FIRST: Duration = Duration::from_secs(1);
+/// A topic whose policy has just changed waits this long for its floors.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+const DRY_RUN_ASK_MAX: Duration = Duration::from_secs(1);
 const ASK_MAX: Duration = Duration::from_secs(3);
 /// A group without a commit and without members for this long holds nothing back.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
@@ -24,27 +26,35 @@ const ACTIVE_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
 pub(super) async fn keep(host: Host, node: NodeHandle) {
     let mut stopping = node.stopping();
     let mut channels: BTreeMap<String, GroupClient<Channel>> = BTreeMap::new();
-    let mut pause = FIRST;
+    let (mut answered, mut due) = (Vec::new(), host.clock.now());
     loop {
         tokio::select! {
-            () = host.clock.sleep(pause) => {}
+            () = host.clock.sleep(LOOK_EVERY) => {}
             _ = stopping.wait_for(|stopping| *stopping) => return,
         }
         let topics = node.offsets().trimmed_topics();
         let has_groups = node.metadata().topic_by_name(OFFSETS_TOPIC).is_some();
-        if topics.is_empty() || !has_groups {
-            pause = FIRST;
+        if topics.is_empty() || !has_groups || (topics == answered && host.clock.now() < due) {
             continue;
         }
         // Unless every coordinator answers, the floors stay as they were.
-        match ask_all(&host, &node, &topics, &mut channels).await {
-            Some(floors) => {
-                node.offsets().set_group_floors(GroupFloors { floors, unknown: false });
-                pause = INTERVAL;
-            }
-            None => pause = FIRST,
+        if let Some(floors) = ask_all(&host, &node, &topics, &mut channels).await {
+            node.offsets().set_group_floors(GroupFloors { floors, topics: topics.iter().copied().collect() });
+            (answered, due) = (topics, host.clock.now() + INTERVAL);
         }
     }
+}
+
+/// The present floors of a topic, for a dry run. `None` unless every coordinator answers soon.
+pub(crate) async fn floors_of(node: &NodeHandle, topic: TopicId) -> Option<BTreeMap<PartitionId, Offset>> {
+    if node.metadata().topic_by_name(OFFSETS_TOPIC).is_none() {
+        return Some(BTreeMap::new());
+    }
+    let host = node.host();
+    host.clock
+        .timeout(DRY_RUN_ASK_MAX, Box::pin(ask_all(host, node, &[topic], &mut BTreeMap::new())))
+        .await
+        .ok()?
 }
 
 async fn ask_all(

@@ -38,6 +38,7 @@ pub use assign::Assignor;
 pub use classic::{JoinRequest, Joined, Peer, Refusal, SyncRequest};
 pub use consumer::{ConsumerBeat, ConsumerTold};
 pub use description::{ClassicGroup, ClassicGroupMember, ConsumerGroup, ConsumerGroupMember, KafkaGroup};
+pub(crate) use floors::floors_of;
 pub use groups::{GroupError, Groups, KAFKA_EPOCH_ZERO};
 pub use kafka_groups::KafkaMember;
 pub use participant::Committer;

@@ -255,7 +255,10 @@ impl SpuSettings {
     }
 
     /// Reads the credentials of the object store, if the node has one. Sends no request.
-    pub(super) fn open_store(&self, host: &plimsoll_host::Host) -> Result<Option<Store>, StartError> {
+    ///
+    /// # Errors
+    /// A file or a variable that the settings need is missing or wrong.
+    pub fn open_store(&self, host: &plimsoll_host::Host) -> Result<Option<Store>, StartError> {
         let opened = self.store().map(|store| store.open(host, &|name| std::env::var(name).ok()));
         opened.transpose().map_err(StartError::Configuration)
     }

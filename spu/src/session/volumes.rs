@@ -74,6 +74,31 @@ impl v1::volumes_server::Volumes for VolumesService {
         Ok(Response::new(plan))
     }
 
+    async fn plan_retention(
+        &self,
+        request: Request<v1::PlanRetentionRequest>,
+    ) -> Result<Response<v1::PlanRetentionResponse>, Status> {
+        let (permit, request) = (Permit::of(&request)?, request.into_inner());
+        let topic = TopicId::from_slice(&request.topic_id).map_err(|error| invalid(error.to_string()))?;
+        self.node.check_topic(&permit, Operation::Describe, topic)?;
+        let config = request.config.ok_or_else(|| invalid("config is missing"))?;
+        let floors = match config.on_pressure() {
+            v1::OnPressure::Trim => crate::group::floors_of(&self.node, topic).await,
+            _ => Some(std::collections::BTreeMap::new()),
+        };
+        // Without floors, nothing is trimmed now. But they can come at any moment, and may spare nothing.
+        let is_sure = floors.is_some();
+        let mut plan = self
+            .node
+            .orders()
+            .plan_retention(&request.volume_id, topic, config, floors.unwrap_or_default())
+            .await?;
+        if !is_sure {
+            plan.logs.iter_mut().for_each(|log| log.freed_bytes = 0);
+        }
+        Ok(Response::new(plan))
+    }
+
     async fn borrow(
         &self,
         request: Request<v1::BorrowRequest>,
@@ -165,7 +190,9 @@ impl v1::volumes_server::Volumes for VolumesService {
             scope.allows(Operation::Describe, Resource::Group(&lag.group))
                 && self.node.is_seen(&scope, &lag.topic_id)
         };
-        Ok(Response::new(self.node.orders().group_lags(&request.into_inner().volume_id, is_seen)?))
+        let mut answer = self.node.orders().group_lags(&request.into_inner().volume_id, is_seen)?;
+        answer.deleted_unread.retain(|group, _| scope.allows(Operation::Describe, Resource::Group(group)));
+        Ok(Response::new(answer))
     }
 }
 

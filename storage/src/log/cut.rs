@@ -7,6 +7,7 @@ use super::head::Head;
 use super::removal::{Removal, What};
 use super::{Env, Fit, HeadSearch, Overrun, PartitionLog, TrimmedBy, replay};
 use crate::fs::{DiskError, unless_full};
+use crate::space::SegmentFacts;
 
 /// Whole segments, and whole logs.
 impl PartitionLog {
@@ -203,6 +204,11 @@ impl PartitionLog {
     /// Begins the search for a cut. Records at or above `replicated_to` or the high watermark stay.
     pub(crate) fn begin_search(&self, fit: Fit, replicated_to: Option<Offset>) -> Option<HeadSearch> {
         self.head.begin_search((self.overrun(), self.checkpoint.file()), fit, replicated_to)
+    }
+
+    /// For a dry run: the search for a cut of `bytes` in any segment.
+    pub(crate) fn suppose_search(&self, segment: &SegmentFacts, bytes: u64) -> HeadSearch {
+        HeadSearch::supposing(&self.segments, self.checkpoint.file(), segment, bytes)
     }
 
     /// Lets the next search begin, even if the log has not changed. The last one may have met an error.

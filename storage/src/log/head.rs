@@ -13,12 +13,12 @@ use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::limits::Overrun;
 use super::segments::read::walk_over;
-use super::{CheckpointFile, Fit, Holes};
+use super::{CheckpointFile, Fit, Holes, Segments};
 use crate::fs::{Disk, DiskError, OpenMode};
 use crate::segment::{
     Cut, Expect, FileKind, IndexKind, WalkEnd, WalkedBatch, if_readable, load_index, path_of,
 };
-use crate::space::reclaim::{Deletion, ReclaimReason};
+use crate::space::reclaim::{Deletion, ReclaimReason, SegmentFacts};
 
 /// The cut that the size limit asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +46,33 @@ pub(crate) struct HeadSearch {
 }
 
 impl HeadSearch {
+    /// The search that a size limit would begin if `bytes` of this segment lay beyond it, and room were short.
+    pub(super) fn supposing(
+        segments: &Segments,
+        checkpoint: &CheckpointFile,
+        segment: &SegmentFacts,
+        bytes: u64,
+    ) -> Self {
+        let (from, bound) = (segments.cut_of(segment.base_offset), segment.end_offset);
+        Self {
+            partition: segments.id(),
+            checkpoint: checkpoint.clone(),
+            cuts: segments.cuts().count(),
+            dir: segments.dir().to_owned(),
+            holes: segments.holes().clone(),
+            size: from.position + segment.record_bytes,
+            aim: Aim { from, position: from.position + bytes, fit: Fit::Within, high_watermark: bound },
+            bound,
+            found: from,
+        }
+    }
+
+    /// The first offset that stays, and the bytes before it. `None` if the search has ended before its aim.
+    pub(crate) fn reached(&self) -> Option<(Offset, u64)> {
+        let Cut { offset, position, .. } = self.found;
+        (position >= self.aim.position).then(|| (offset, position - self.aim.from.position))
+    }
+
     pub(crate) fn partition(&self) -> PartitionId {
         self.partition
     }

@@ -77,7 +77,7 @@ impl LogSettings {
     pub const SEGMENT_BYTES_MIN: u64 = 64 * 1024;
 
     /// Leaves out the settings that would delete the last value of a key against the cleaning policy.
-    pub(super) fn in_force(self) -> Self {
+    pub(crate) fn in_force(self) -> Self {
         let Some(CleaningPolicy { deletes, .. }) = self.cleaning else { return self };
         Self {
             retention_bytes_max: self.retention_bytes_max.filter(|_| deletes),

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use plimsoll_proto::disk::{DiskCause, DiskLevel};
 
+use super::Want;
 use super::changes::ChangeBudget;
 use super::due::{due, pressure_permille, shortage, wanted};
 use super::marks::Marks;
@@ -61,6 +62,18 @@ pub struct Facts {
     pub free_inodes: Option<u64>,
     /// Time until the volume is full at the current fill rate. `None` if the volume does not fill.
     pub time_to_full: Option<Duration>,
+}
+
+impl Facts {
+    /// The bytes and inodes that are missing to the exit mark of Reclaim.
+    pub(crate) fn lacking(&self, marks: &Marks) -> Want {
+        Want {
+            bytes: marks.bytes(DiskLevel::Reclaim).exit.saturating_sub(self.free_bytes),
+            inodes: self
+                .free_inodes
+                .map_or(0, |free| marks.inodes(DiskLevel::Reclaim).exit.saturating_sub(free)),
+        }
+    }
 }
 
 /// An event that can change the level.
@@ -409,10 +422,7 @@ impl LevelMachine {
             return;
         }
         self.reclaimed_at = Some(now);
-        let goal = marks.bytes(DiskLevel::Reclaim).exit;
-        let bytes = goal.saturating_sub(self.facts.free_bytes);
-        let goal = marks.inodes(DiskLevel::Reclaim).exit;
-        let inodes = self.facts.free_inodes.map_or(0, |free| goal.saturating_sub(free));
+        let Want { bytes, inodes } = self.facts.lacking(marks);
         commands.push(Command::Reclaim { bytes, inodes });
     }
 

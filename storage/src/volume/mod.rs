@@ -62,6 +62,8 @@ pub use registrations::RunNonce;
 pub use report::{
     DamagedRange, OpenError, OpenReport, ReplicaGuard, ReplicaGuards, TailCut, VolumeEvent, VolumeFacts,
 };
+pub use retention::preview::{LogLoss, RetentionPreview};
+pub use retention::view::RetentionView;
 pub use sampler::{Measured, SpaceSampler};
 pub use settings::VolumeSettings;
 pub use watchlist::{Watchlist, pause_between_walks};

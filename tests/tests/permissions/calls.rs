@@ -95,6 +95,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Admin/ChangeQuotas", ADMINS, nothing),
     call("plimsoll.v1.Admin/ChangeAccess", ADMINS, nothing),
     call("plimsoll.v1.Admin/ListDenials", ADMINS, nothing),
+    call("plimsoll.v1.Admin/OwnPermissions", USERS, nothing),
     call("plimsoll.v1.Metadata/Watch", USERS, nothing),
     call("plimsoll.v1.Control/Register", SERVERS, nothing),
     call("plimsoll.v1.Control/Heartbeat", SERVERS, nothing),
@@ -129,6 +130,9 @@ pub(crate) const CALLS: &[Call] = &[
         v1::ListOffsetsRequest { topic_id: topic_id.clone(), ..Default::default() }.encode_to_vec()
     }),
     call("plimsoll.v1.Volumes/PlanReclaim", WATCHERS, nothing),
+    call("plimsoll.v1.Volumes/PlanRetention", WITH_TOPIC, |topic_id| {
+        v1::PlanRetentionRequest { topic_id: topic_id.clone(), ..Default::default() }.encode_to_vec()
+    }),
     call("plimsoll.v1.Volumes/Reclaim", ADMINS, nothing),
     call("plimsoll.v1.Volumes/Borrow", ADMINS, nothing),
     call("plimsoll.v1.Volumes/Drill", ADMINS, nothing),

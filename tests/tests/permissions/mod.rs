@@ -75,7 +75,9 @@ impl Caller {
 fn is_denied(path: &str, reason: Option<Reason>) -> bool {
     match reason {
         Some(Reason::NotLoggedIn | Reason::PermissionDenied) => true,
-        Some(Reason::UnknownTopic) => path.starts_with("plimsoll.v1.Spu/"),
+        Some(Reason::UnknownTopic) => {
+            path.starts_with("plimsoll.v1.Spu/") || path.ends_with("/PlanRetention")
+        }
         _ => false,
     }
 }

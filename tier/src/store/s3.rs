@@ -73,7 +73,7 @@ fn with_credentials(
         return Ok(given.fold(builder, |builder, (key, value)| builder.with_config(key, value)));
     }
     if let Some(path) = &settings.credentials {
-        let file = KeyFile::open(path.clone(), host.clock.clone());
+        let file = KeyFile::open(path.clone(), variable("AWS_PROFILE"), host.clock.clone());
         let file = file.map_err(|why| format!("object_store_credentials: {why}"))?;
         return Ok(builder.with_credentials(Arc::new(file)));
     }

@@ -134,6 +134,13 @@ impl Uploader {
         }
     }
 
+    /// A dry run: the first offset that these limits keep of an uploaded log, and the bytes before it. `None` if the manifest
+    /// can't be read.
+    pub async fn expiry_under(&self, log: &RemoteLog, retention: Retention) -> Option<(u64, u64)> {
+        let edit = Edit::begin(&self.manifests, log, retention).await.ok()?;
+        Some((edit.start, log.bytes.saturating_sub(edit.manifest.sum().map_or(0, |kept| kept.bytes))))
+    }
+
     /// Works for one partition, and retries whatever fails. Never returns; drop it when the epoch ends. That is safe at
     /// any moment. A violated rule [stops](Store::stopped_job) all work for the partition.
     pub async fn run(&self, partition: PartitionId, epoch: LeaderEpoch, led: &impl Led) {

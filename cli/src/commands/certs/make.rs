@@ -226,7 +226,7 @@ fn issuer(authority: &Pair) -> Result<Issuer<'static, KeyPair>, Failure> {
         let why = format!("{}: {why}\nmake an authority first with `plimsoll certs init`", path.display());
         Failure::new(Code::Configuration, why)
     };
-    let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| unusable(path, &error));
+    let read = |path: &Path| plimsoll_host::text::read(path).map_err(|error| unusable(path, &error));
     let (cert, key) = (read(&authority.cert)?, read(&authority.key)?);
     let key = KeyPair::from_pem(&key).map_err(|error| unusable(&authority.key, &error))?;
     Issuer::from_ca_cert_pem(&cert, key).map_err(|error| unusable(&authority.cert, &error))

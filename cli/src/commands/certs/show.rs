@@ -36,7 +36,7 @@ pub(super) fn run(args: &ShowCertsArgs, host: &Host) -> Outcome {
     let files = if args.files.is_empty() { all_in(&args.dir)? } else { args.files.clone() };
     let mut certificates = Vec::new();
     for path in files {
-        let file = std::fs::read(&path).map_err(|error| unreadable(&path, &error))?;
+        let file = plimsoll_host::text::read_pem(&path).map_err(|error| unreadable(&path, &error))?;
         let found = CertificateFacts::of_pem(&file);
         if found.is_empty() && !args.files.is_empty() {
             return Err(Failure::new(Code::Failed, format!("{} has no certificate", path.display())));

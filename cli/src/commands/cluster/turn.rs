@@ -4,6 +4,7 @@
 //! maintenance window. The controllers number the windows, and the lowest number wins. When the window ends, the status of the cluster
 //! shows that this server is away.
 
+mod shutdown;
 mod standing;
 
 use std::time::Duration;
@@ -14,6 +15,7 @@ use plimsoll_host::Host;
 use plimsoll_host::config::{Address, Span};
 use plimsoll_proto::v1::{AddMaintenance, MaintenanceWindow};
 
+use self::shutdown::ShutdownWatch;
 use self::standing::Standing;
 use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
@@ -54,9 +56,13 @@ pub(crate) async fn run(args: TurnArgs, host: &Host) -> Outcome {
     let silence_max = args.connect.target()?.timeout.value.0;
     let until = clock.now().saturating_add(args.wait.map_or(Duration::ZERO, |wait| wait.0));
     let (mut answered_at, mut unsafe_at) = (clock.now(), clock.now());
+    let mut shutdown = ShutdownWatch::default();
     loop {
-        let is_polite = clock.now().saturating_sub(unsafe_at) < COURTESY_MAX;
-        let found = attempt(&args, is_polite, host).await;
+        if shutdown.is_shutdown(clock.now()) {
+            return granted(&args, "the whole cluster is being stopped");
+        }
+        let is_polite = clock.now().saturating_sub(unsafe_at) < COURTESY_MAX && !shutdown.all_wait();
+        let found = attempt(&args, is_polite, &mut shutdown, host).await;
         let now = clock.now();
         match found {
             Ok(Standing::Away) => return granted(&args, "it is not running in this cluster"),
@@ -92,9 +98,17 @@ fn granted(args: &TurnArgs, why: &str) -> Outcome {
 }
 
 /// Takes the turn if nothing speaks against it. Connects each time, so that it notices when the cluster is being removed.
-async fn attempt(args: &TurnArgs, is_polite: bool, host: &Host) -> Result<Standing, Failure> {
+async fn attempt(
+    args: &TurnArgs,
+    is_polite: bool,
+    shutdown: &mut ShutdownWatch,
+    host: &Host,
+) -> Result<Standing, Failure> {
     let client = args.connect.connect(host).await?;
     let admin = client.admin();
+    if args.wait.is_some() && !args.change.dry_run {
+        shutdown.look(&admin, &args.server, host.clock.now()).await?;
+    }
     let (spu_id, standing) = look(&client, &args.server, is_polite).await?;
     if !standing.is_clear() {
         return Ok(standing);

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::io::{self, BufWriter, StdoutLock, Write};
 
 use plimsoll_client::ConsumedRecord;
+use plimsoll_schema::{Decoder, Warnings};
 use serde::Serialize;
 
 use crate::exit::Outcome;
@@ -130,6 +131,9 @@ struct Line<'a> {
 pub(super) struct Printer {
     out: BufWriter<StdoutLock<'static>>,
     way: Way,
+    decoder: Option<Decoder>,
+    warnings: Warnings,
+    is_decoding: bool,
 }
 
 /// Turns records into bytes.
@@ -140,13 +144,30 @@ struct Way {
 }
 
 impl Printer {
-    pub(super) fn new(format: RecordFormat, separator: String) -> Self {
+    pub(super) fn new(format: RecordFormat, separator: String, decoder: Option<Decoder>) -> Self {
         let out = BufWriter::with_capacity(256 * 1024, io::stdout().lock());
-        Self { out, way: Way { format, separator, terminal: output::on_terminal() } }
+        let way = Way { format, separator, terminal: output::on_terminal() };
+        Self { out, way, decoder, warnings: Warnings::default(), is_decoding: false }
     }
 
-    pub(super) fn print(&mut self, topic: &str, record: &ConsumedRecord) -> Outcome {
-        quiet_pipe(self.way.write(&mut self.out, topic, record))
+    /// Not cancel safe: see [`Self::has_dropped_record`].
+    pub(super) async fn print(&mut self, topic: &str, record: &ConsumedRecord) -> Outcome {
+        let Some(decoder) = &self.decoder else {
+            return quiet_pipe(self.way.write(&mut self.out, topic, record));
+        };
+        let mut record = record.clone();
+        self.is_decoding = true;
+        let errors = decoder.decode(&mut record.key, &mut record.value, &record.headers).await;
+        self.is_decoding = false;
+        for error in errors.into_iter().filter(|error| self.warnings.add(error.clone())) {
+            output::say(format!("plimsoll: warning: {error}; such records are printed as they are"));
+        }
+        quiet_pipe(self.way.write(&mut self.out, topic, &record))
+    }
+
+    /// True if [`Self::print`] was cancelled while it waited for the schema registry.
+    pub(super) fn has_dropped_record(&self) -> bool {
+        self.is_decoding
     }
 
     pub(super) fn flush(&mut self) -> Outcome {

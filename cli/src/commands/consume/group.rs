@@ -171,7 +171,7 @@ pub(super) async fn run(args: GroupRun, mut printer: Printer, host: &Host) -> Ou
         undo.as_deref().unwrap_or("there is none")
     ));
     let printed = interrupts.unless(print(&mut member, &args, ends, &mut printer, host)).await;
-    let failed = matches!(printed, Some(Err(_)));
+    let failed = matches!(printed, Some(Err(_))) || printer.has_dropped_record();
     let leave = async {
         // After a failure it is not known which records were printed.
         let committed = if failed { Ok(()) } else { member.commit().await };
@@ -226,7 +226,7 @@ async fn print(
         };
         let Some(record) = next else { break };
         let record = record?;
-        printer.print(&record.topic, &record.record)?;
+        printer.print(&record.topic, &record.record).await?;
         uncommitted += 1;
         if uncommitted >= COMMIT_EVERY {
             printer.flush()?;

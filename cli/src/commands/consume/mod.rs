@@ -65,6 +65,8 @@ pub(crate) struct ConsumeArgs {
     #[arg(long, requires = "group")]
     dry_run: bool,
     #[command(flatten)]
+    registry: crate::registry::RegistryArgs,
+    #[command(flatten)]
     cluster: Cluster,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -103,7 +105,8 @@ pub(crate) async fn run(mut args: ConsumeArgs, host: &Host) -> Outcome {
 
 async fn read(args: ConsumeArgs, client: Client, host: &Host) -> Outcome {
     let format = args.format.clone().unwrap_or_else(|| args.output.output.into());
-    let printer = Printer::new(format, args.separator.clone());
+    let decoder = args.registry.or_of_profile(&args.connect)?.decoder(host)?;
+    let printer = Printer::new(format, args.separator.clone(), decoder);
     if let Some(group) = args.group.clone().filter(|_| !args.dry_run) {
         let (topics, start, on_trimmed) = (args.topics, args.from, args.on_trimmed.into());
         let (count, until_end, read_committed, cluster) =
@@ -174,7 +177,7 @@ async fn print(mut consumers: Consumers, mut printer: Printer, count: Option<u64
         };
         let Some((topic, record)) = next else { break };
         match record {
-            Ok(record) => printer.print(&topic, &record)?,
+            Ok(record) => printer.print(&topic, &record).await?,
             Err(error) => {
                 printer.flush()?;
                 return Err(error.into());

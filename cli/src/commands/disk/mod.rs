@@ -43,7 +43,7 @@ pub(crate) struct DiskArgs {
 
 #[derive(Debug, Subcommand)]
 enum DiskCommand {
-    /// Shows what reclaim would delete; deletes nothing
+    /// Shows what reclaim would delete, and the changes that would free room; deletes nothing
     Plan(reclaim::PlanArgs),
     /// Deletes records as far as retention and the topics allow, until enough is free; there is no undo
     Reclaim(reclaim::ReclaimArgs),
@@ -226,7 +226,7 @@ fn table_of(volumes: &[Row], wide: bool) -> String {
             let bytes = |bytes| known(ByteSize(bytes).to_string());
             let inodes =
                 if volume.capacity_inodes == 0 { "-".to_owned() } else { volume.free_inodes.to_string() };
-            let full = volume.time_to_full_ms.map_or_else(|| "-".to_owned(), words::span);
+            let full = crate::volume::full_in(volume);
             let mut cells = vec![
                 volume.spu.to_string(),
                 volume.path.clone(),
@@ -297,7 +297,7 @@ fn narrow_table(volumes: &[Row], columns: Option<usize>) -> String {
                 gauge_of(volume, NARROW_CELLS),
                 bytes(volume.free_bytes),
                 bytes(volume.capacity_bytes),
-                known(volume, volume.time_to_full_ms.map_or_else(|| "-".to_owned(), words::span)),
+                known(volume, crate::volume::full_in(volume)),
                 known(volume, format!("{}/{}", volume.leaders, volume.replicas)),
             ]
         })
@@ -333,7 +333,8 @@ mod tests {
             volume.time_to_full_ms = Some(3_599_000);
             Row { volume, replicas_behind: 3, next: Vec::new() }
         };
-        let rows = [row(1, "/var/lib/plimsoll/data"), row(12, "/srv/b")];
+        let mut rows = [row(1, "/var/lib/plimsoll/data"), row(12, "/srv/b")];
+        rows[1].volume.level = Some("throttle");
         assert!(!width::fits(&table_of(&rows, false), Some(80)), "else this would not be needed");
         let text = narrow_table(&rows, Some(80));
         assert!(width::fits(&text, Some(80)), "{text}");

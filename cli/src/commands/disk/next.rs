@@ -54,8 +54,8 @@ mod tests {
         assert_eq!(
             text,
             "at the current rate, the cluster\n\
-             spu 7 /data: deletes expired records now, delays producers in 1 min 40 s, refuses producers in \
-             2 min 30 s, moves replicas where there is room in 2 min 40 s\n\n"
+             spu 7 /data: deletes expired records now, moves replicas where there is room in 1 min 0 s, \
+             delays producers in 1 min 40 s, refuses producers in 2 min 30 s\n\n"
         );
         assert_eq!(lines([(&volume, &[][..])].into_iter(), None), "");
     }

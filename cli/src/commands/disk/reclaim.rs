@@ -2,6 +2,7 @@
 
 use clap::Args;
 use plimsoll_advice::reclaim::{Committed, Plan, committed_for};
+use plimsoll_advice::remedies::{self, Remedy};
 use plimsoll_client::{GroupError, NodeError};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
@@ -27,6 +28,8 @@ pub(super) struct PlanArgs {
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
+    cluster: crate::change::Cluster,
+    #[command(flatten)]
     show: ShowArgs,
 }
 
@@ -45,7 +48,29 @@ pub(super) struct ReclaimArgs {
 
 #[derive(Serialize)]
 struct Plans {
-    volumes: Vec<Plan>,
+    volumes: Vec<Advised>,
+}
+
+#[derive(Serialize)]
+struct Advised {
+    #[serde(flatten)]
+    plan: Plan,
+    /// Changes that would free room now.
+    remedies: Vec<Remedy>,
+}
+
+impl Advised {
+    fn text(&self) -> String {
+        let lines = self.remedies.iter().map(|it| {
+            format!("to free about {}, {}:\n  {}\n", ByteSize(it.frees_bytes), it.what, it.command)
+        });
+        let hint = if self.remedies.is_empty() {
+            ""
+        } else {
+            "add --dry-run to see the records that a command deletes\n"
+        };
+        text(&self.plan) + &lines.collect::<String>() + hint
+    }
 }
 
 /// If other files use more than this part of the capacity (one tenth), the plan mentions them.
@@ -153,9 +178,17 @@ pub(super) async fn plan(args: PlanArgs, host: &Host) -> Outcome {
         }
     }
     let committed = told(committed_for(&client, answers.iter().map(|(_, answer)| answer)).await);
-    let plan = |(volume, answer)| Plan::new(&volume, answer, &image, committed.as_ref());
-    let plans = Plans { volumes: answers.into_iter().map(plan).collect() };
-    print(args.show, &plans, |plans| plans.volumes.iter().map(text).collect::<Vec<_>>().join("\n"))?;
+    let mut plans = Plans { volumes: Vec::new() };
+    for (volume, answer) in answers {
+        let mut remedies = Box::pin(remedies::find(&client, &volume)).await?;
+        remedies
+            .iter_mut()
+            .for_each(|it| it.command = args.cluster.typed([it.command.clone()]).unwrap_or_default().into());
+        plans
+            .volumes
+            .push(Advised { plan: Plan::new(&volume, answer, &image, committed.as_ref()), remedies });
+    }
+    print(args.show, &plans, |plans| plans.volumes.iter().map(Advised::text).collect::<Vec<_>>().join("\n"))?;
     // Each error was reported above, and the other plans were printed.
     last.map_or(Ok(()), |error| Err(Failure { message: String::new(), ..Failure::from(error) }))
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use futures::future::join_all;
-use plimsoll_advice::groups::{Described, describe};
+use plimsoll_advice::groups::{self, Described, describe};
 use plimsoll_advice::reset::{self, ResetTo, Wanted};
 use plimsoll_client::{Client, GroupError, GroupInfo};
 use plimsoll_host::Host;
@@ -80,6 +80,8 @@ struct Reset {
 #[derive(Serialize)]
 struct Groups {
     groups: Vec<Listed>,
+    /// The reason why groups may be missing.
+    missing: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -96,7 +98,8 @@ pub(crate) async fn run(command: GroupCommand, host: &Host) -> Outcome {
     match command {
         GroupCommand::List(args) => {
             let client = args.connect.connect(host).await?;
-            let found = client.list_groups().await?;
+            let found = client.list_served_groups().await?;
+            let missing = groups::unserved(&client.metadata());
             let mut groups = Vec::with_capacity(found.len());
             let ends = host.clock.now() + LAGS_WAIT_MAX;
             for part in found.chunks(AT_ONCE) {
@@ -104,11 +107,11 @@ pub(crate) async fn run(command: GroupCommand, host: &Host) -> Outcome {
                 groups.extend(join_all(part.iter().map(|info| listed(&client, host, info, wait_max))).await);
             }
             let now = host.clock.wall_ms();
-            print(args.show, &Groups { groups }, |groups| list_table(groups, now))
+            print(args.show, &Groups { groups, missing }, |groups| list_table(groups, now))
         }
         GroupCommand::Describe(args) => {
             let client = args.connect.connect(host).await?;
-            print(args.show, &describe(&client, &args.group).await?, describe_table)
+            print(args.show, &describe(&client, host, &args.group).await?, describe_table)
         }
         GroupCommand::Reset(args) => reset(args, host).await,
         GroupCommand::Delete(args) => delete(args, host).await,
@@ -116,13 +119,17 @@ pub(crate) async fn run(command: GroupCommand, host: &Host) -> Outcome {
 }
 
 async fn listed(client: &Client, host: &Host, info: &GroupInfo, wait_max: Duration) -> Listed {
-    let described = host.clock.timeout(wait_max, describe(client, &info.group)).await;
+    let described = host.clock.timeout(wait_max, describe(client, host, &info.group)).await;
     Listed {
         group: info.group.clone(),
         members: info.members,
         partitions: info.offsets,
         committed_ms: (info.committed_ms > 0).then_some(info.committed_ms),
-        lag: described.ok().and_then(Result::ok).map(|described| described.lag),
+        lag: described
+            .ok()
+            .and_then(Result::ok)
+            .filter(|it| it.partitions_unknown == 0)
+            .map(|described| described.lag),
     }
 }
 
@@ -136,16 +143,8 @@ async fn reset(args: ResetArgs, host: &Host) -> Outcome {
 
 async fn delete(args: DeleteArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
-    let group = client.group(args.group.clone());
-    let described = group.describe().await?;
-    if !args.change.dry_run {
-        group.delete().await?;
-    } else if !described.members.is_empty() {
-        let why = format!("group {} has {} members; stop them first", args.group, described.members.len());
-        return Err(Failure::new(Code::Failed, why));
-    }
-    let what = format!("group {} with offsets of {} partitions", args.group, described.offsets.len());
-    Change::new(args.change, format!("delete {what}"), format!("deleted {what}")).print(args.change)
+    let told = groups::delete(&client, &args.group, args.change.dry_run).await?;
+    Change::new(args.change, told.would, told.done).print(args.change)
 }
 
 fn list_table(groups: &Groups, now_ms: u64) -> String {
@@ -167,10 +166,22 @@ fn list_table(groups: &Groups, now_ms: u64) -> String {
         })
         .collect();
     table(&["group", "members", "partitions", "committed", "lag"], &rows)
+        + &groups.missing.as_ref().map_or_else(String::new, |why| format!("{why}\n"))
 }
 
 fn describe_table(group: &Described) -> String {
     let short = |id: &str| id.chars().take(8).collect::<String>();
+    let known =
+        |number: Option<u64>| number.map_or_else(|| "unknown".to_owned(), |number| number.to_string());
+    let notes = [
+        (group.deleted_unread, "records were deleted before the group read them"),
+        (group.partitions_unknown as u64, "partitions do not answer: the lag leaves them out"),
+    ];
+    let notes: String = notes
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, what)| format!("{count} {what}\n"))
+        .collect();
     let members: Vec<Vec<String>> = group
         .members
         .iter()
@@ -193,13 +204,13 @@ fn describe_table(group: &Described) -> String {
                 read.partition.to_string(),
                 read.member.as_deref().map_or_else(|| "none".to_owned(), short),
                 read.committed.map_or_else(|| "nothing".to_owned(), |offset| offset.to_string()),
-                read.end.to_string(),
-                read.lag.to_string(),
+                known(read.end),
+                known(read.lag),
             ]
         })
         .collect();
     format!(
-        "group {}: {} members, lag {} records; coordinated by spu {}\n\n{}\n{}",
+        "group {}: {} members, lag {} records; coordinated by spu {}\n{notes}\n{}\n{}",
         group.group,
         group.members.len(),
         group.lag,

@@ -39,7 +39,7 @@ impl Mutes {
             let why = format!("{}: {why}\ncorrect it or delete it", path.display());
             Failure::new(exit::Code::Configuration, why)
         };
-        match std::fs::read_to_string(path) {
+        match plimsoll_host::text::read(path) {
             Ok(text) => toml::from_str(&text).map_err(|error| wrong(error.to_string())),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
             Err(error) => Err(wrong(error.to_string())),

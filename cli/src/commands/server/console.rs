@@ -14,6 +14,7 @@ use super::signals::Signals;
 use crate::connect::{CONTROLLERS_DEFAULT, ConnectArgs};
 use crate::exit::{Code, Failure, Outcome};
 use crate::output::write_document;
+use crate::registry::RegistryArgs;
 use crate::typed::quoted;
 
 /// Address of the console if nobody chooses one.
@@ -43,6 +44,8 @@ pub(crate) struct ConsoleArgs {
     /// Needs neither TLS nor a login, also beyond this machine; every visitor may do all that this command may
     #[arg(long)]
     insecure: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -108,6 +111,7 @@ fn settings(args: &ConsoleArgs, host: &Host) -> Result<Settings, Failure> {
     if let Some(profile) = args.connect.profile.as_ref().filter(|_| args.connect.controllers.is_empty()) {
         settings.cluster_flags = format!(" --profile {}", quoted(profile));
     }
+    settings.decoder = args.registry.or_of_profile(&args.connect)?.decoder(host)?;
     settings.hosts.extend(args.allow_host.iter().cloned());
     Ok(Settings { read_only: args.read_only, is_encrypted: args.tls_cert.is_some(), ..settings })
 }
@@ -135,6 +139,7 @@ fn plain_settings(
         read_only: false,
         hosts: listen.rsplit_once(':').map(|(name, _)| name.to_owned()).into_iter().collect(),
         is_encrypted: false,
+        decoder: None,
     })
 }
 

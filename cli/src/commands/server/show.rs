@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use plimsoll_host::TlsFiles;
+use plimsoll_host::{Host, TlsFiles};
 use plimsoll_spu::SpuSettings;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -81,6 +81,7 @@ pub(crate) fn run(command: ConfigCommand) -> Outcome {
         }),
         Subject::Spu(args) => server(check, "spu", args, |settings: &SpuSettings| {
             settings.validate()?;
+            settings.open_store(&Host::real())?;
             secured::check(settings.tls(), secured::named(&settings.tls_server_names)?)
         }),
         Subject::Standalone(args) => server(check, "standalone", args, StandaloneFile::check),
@@ -91,6 +92,10 @@ pub(crate) fn run(command: ConfigCommand) -> Outcome {
                     let origin = &target.controllers.origin;
                     Failure::new(Code::Configuration, format!("controllers, from {origin}: {why}"))
                 })?;
+                args.connect.builder(&Host::real()).map(drop)?;
+                crate::registry::RegistryArgs::default()
+                    .or_of_profile(&args.connect)?
+                    .decoder(&Host::real())?;
             }
             let row = |key: &str, value: Value, origin: String| Row { key: key.to_owned(), value, origin };
             let controllers = target.controllers.value.into_iter().map(Value::String).collect();

@@ -131,7 +131,7 @@ type Ends = BTreeMap<PartitionId, u64>;
 
 /// Lists groups, those with most members first. `None` if a coordinator does not answer in time.
 async fn groups(client: &Client, host: &Host, ends: &Ends) -> Option<Vec<Group>> {
-    let listed = host.clock.timeout(GROUPS_MAX_WAIT, client.list_groups()).await.ok()?.ok()?;
+    let listed = host.clock.timeout(GROUPS_MAX_WAIT, client.list_served_groups()).await.ok()?.ok()?;
     let mut listed: Vec<_> = listed.into_iter().collect();
     listed.sort_by(|a, b| (b.members, &a.group).cmp(&(a.members, &b.group)));
     let lag = |info: plimsoll_client::GroupInfo, asked: bool| async move {

@@ -117,7 +117,7 @@ fn volume_table(model: &Model, area: Rect, paint: Paint) -> Table<'static> {
     let wide = area.width >= WIDE;
     let cells = if wide { 40 } else { 16 };
     let rows = model.look.volumes.iter().map(|volume| {
-        let full = volume.time_to_full_ms.map_or_else(|| "-".to_owned(), words::span);
+        let full = crate::volume::full_in(volume);
         let level = Cell::from(volume.level.unwrap_or("unknown")).style(paint.style(level_colour(volume)));
         let mut row = vec![
             Cell::from(volume.spu.to_string()),

@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use plimsoll_client::{SpuInfo, SpuState, TopicConfig, TopicInfo, VolumeState};
+use plimsoll_client::{TopicConfig, TopicInfo};
 use plimsoll_host::Host;
 use plimsoll_proto::copies::{default_replicas, fewest, members};
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::is_internal;
 use plimsoll_proto::image::MetadataImage;
 use serde::Serialize;
@@ -14,7 +13,7 @@ use serde::Serialize;
 use super::after;
 use crate::change::{Change, ChangeArgs};
 use crate::connect::ConnectArgs;
-use crate::exit::{Code, Failure, Outcome};
+use crate::exit::Outcome;
 use crate::known;
 use crate::output::say;
 use crate::typed::Typed;
@@ -114,30 +113,6 @@ fn low_minimum(raised: &Raised, config: TopicConfig, change: ChangeArgs) -> Opti
             config.min_in_sync
         )
     })
-}
-
-/// Returns the number of replicas that a new topic would get.
-///
-/// # Errors
-/// The controllers would refuse the topic, as far as the metadata shows.
-pub(super) fn planned(image: &MetadataImage, config: TopicConfig) -> Result<u32, Failure> {
-    let takes_part = |spu: &&SpuInfo| {
-        spu.state() == SpuState::Online
-            && spu.volumes.iter().any(|volume| volume.state() == VolumeState::Writable)
-    };
-    let (all, with_room) = (members(image.spus.values()), members(image.spus.values().filter(takes_part)));
-    let replicas = if config.replicas == 0 { default_replicas(all) } else { config.replicas };
-    let may_wait = with_room > 0 && image.feature_level.has(Feature::WaitingReplicas);
-    let why = if config.min_in_sync > replicas {
-        format!("INVALID_ARGUMENT: --min-in-sync {} is more than the {replicas} replicas", config.min_in_sync)
-    } else if replicas > all {
-        format!("NO_PLACEMENT: {replicas} replicas need as many nodes; there are {all}")
-    } else if replicas > with_room && !may_wait {
-        format!("NO_PLACEMENT: {replicas} replicas need as many nodes with room; there are {with_room}")
-    } else {
-        return Ok(replicas);
-    };
-    Err(Failure::new(Code::Failed, why))
 }
 
 /// Says which replicas of new partitions wait, and what clients get meanwhile. The first `old` partitions are not new.

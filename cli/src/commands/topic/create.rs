@@ -1,14 +1,13 @@
 //! `plimsoll topic create`.
 
 use clap::Args;
+use plimsoll_advice::create::{check_name, planned_replicas};
 use plimsoll_advice::settings;
 use plimsoll_client::{Client, FlushPolicy, OnPressure, TopicConfig};
 use plimsoll_controller::cluster::{ConfigError, with_defaults};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::copies::DEFAULT_MAX;
-use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
-use plimsoll_proto::ids::TopicName;
 use plimsoll_proto::topic::{BATCH_BYTES_DEFAULT, with_request};
 
 use super::settings::SettingArgs;
@@ -47,7 +46,8 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
     client.admin().check_topic_config(&config).await?;
     let configs: Vec<_> = args.names.iter().map(|name| (name.clone(), config)).collect();
     let image = client.metadata();
-    let full = copies::planned(&image, config).ok().and_then(|replicas| with_defaults(config, replicas).ok());
+    let full =
+        planned_replicas(&image, config).ok().and_then(|replicas| with_defaults(config, replicas).ok());
     if let Some(warning) = full.and_then(|full| super::power_loss::warning(&full, image.feature_level)) {
         say(&warning);
     }
@@ -60,7 +60,7 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
         if let Err(refusal) = plimsoll_proto::remote::allow(image.object_store.as_ref(), &config) {
             return Err(Failure::new(Code::Failed, format!("INVALID_ARGUMENT: {}", refusal.message)));
         }
-        let replicas = copies::planned(&client.metadata(), config)?;
+        let replicas = planned_replicas(&client.metadata(), config)?;
         warn(limits::warnings(&client, &configs).await);
         let partitions = usize::try_from(args.partitions).unwrap_or(usize::MAX);
         let would = format!("create {}", what(partitions, replicas));
@@ -173,26 +173,9 @@ fn contradiction(error: ConfigError, config: &TopicConfig) -> String {
 fn check_names(client: &Client, names: &[String]) -> Outcome {
     let image = client.metadata();
     for (at, name) in names.iter().enumerate() {
-        if let Err(invalid) = TopicName::new(name.clone()) {
-            return Err(Failure::new(Code::Failed, format!("INVALID_TOPIC: {invalid}")));
-        }
-        if is_internal(name) && name != OFFSETS_TOPIC {
-            let why = format!("INVALID_TOPIC: the name {name} is reserved for an internal topic");
-            return Err(Failure::new(Code::Failed, why));
-        }
-        if let Err(refusal) = image.feature_level.allow_topic_name(name)
-            && name != OFFSETS_TOPIC
-        {
-            return Err(Failure::new(Code::Failed, format!("FEATURE_DISABLED: {}", refusal.message)));
-        }
+        check_name(&image, name)?;
         if names[..at].contains(name) {
             return Err(Failure::new(Code::Usage, format!("{name} is given twice")));
-        }
-        if image.topic_by_name(name).is_some() {
-            let why = format!(
-                "TOPIC_EXISTS: topic {name} already exists\nchoose another name, or delete the topic with `plimsoll topic delete`"
-            );
-            return Err(Failure::new(Code::Failed, why));
         }
     }
     Ok(())

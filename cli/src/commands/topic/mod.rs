@@ -191,10 +191,12 @@ async fn delete(args: DeleteArgs, host: &Host) -> Outcome {
     let admin = client.admin();
     let names = args.names;
     // If one of several topics does not exist, delete none.
-    let (mut partitions, mut held) = (0, loss::Held::default());
+    let (mut partitions, mut held, mut groups) = (0, loss::Held::default(), String::new());
     for name in &names {
         partitions += known::one(&client, name).await?.partitions.len();
-        held = held.and(loss::held(&client, host, name).await);
+        let loss = loss::loss(&client, host, name, None).await;
+        held = held.and(loss.lost);
+        groups += &loss.groups_in_words();
     }
     let what = if names.len() == 1 { "topic" } else { "topics" };
     let all = names.join(" ");
@@ -202,7 +204,7 @@ async fn delete(args: DeleteArgs, host: &Host) -> Outcome {
         [one] => one.as_str().into(),
         many => many.into(),
     };
-    let would = format!("delete {what} {all} with {partitions} partitions and all records: {held}");
+    let would = format!("delete {what} {all} with {partitions} partitions and all records: {held}{groups}");
     if !args.change.dry_run {
         if args.change.output.for_people() {
             say(format!("deleting {what} {all} with {held}"));

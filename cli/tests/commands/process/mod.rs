@@ -125,5 +125,5 @@ pub(crate) fn terminate(server: &mut Server) {
 
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(future)
+    tokio::task::block_in_place(|| runtime.expect("a runtime").block_on(future))
 }

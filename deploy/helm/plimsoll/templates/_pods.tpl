@@ -5,11 +5,17 @@ enableServiceLinks: false
 {{- with .Values.imagePullSecrets }}
 imagePullSecrets: {{ toJson . }}
 {{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 securityContext:
   runAsNonRoot: true
-  runAsUser: 65532
-  runAsGroup: 65532
-  fsGroup: 65532
+  {{- /* `any` becomes 0. With --reuse-values, an older release lacks the value. */}}
+  {{- with .Values.userId | default 65532 | int64 }}
+  runAsUser: {{ . }}
+  runAsGroup: {{ . }}
+  fsGroup: {{ . }}
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 {{- end }}
@@ -54,7 +60,8 @@ timeoutSeconds: 5
 {{- end }}
 
 {{/*
-The pod of a Job. Takes (list $ STEPS). Each step has `args` for the program, and perhaps the secret of a `password`.
+The pod of a Job. Takes (list $ STEPS). Each step has `args` for the program, and perhaps the secret of a `password`,
+or a `claim` with data.
 The steps run one after the other, and each can be repeated.
 */}}
 {{- define "plimsoll.jobPod" -}}
@@ -64,11 +71,16 @@ The steps run one after the other, and each can be repeated.
 metadata:
   labels:
     {{- include "plimsoll.labels" (list $ "job") | nindent 4 }}
+  {{- with $.Values.podAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   {{- include "plimsoll.pod" $ | nindent 2 }}
   restartPolicy: Never
-  nodeSelector: {{ toJson $.Values.controllers.nodeSelector }}
-  tolerations: {{ toJson $.Values.controllers.tolerations }}
+  {{- $claim := (first $steps).claim | default "" }}
+  {{- $beside := ternary $.Values.nodes $.Values.controllers (regexMatch "-spu-[0-9]+$" $claim) }}
+  nodeSelector: {{ toJson $beside.nodeSelector }}
+  tolerations: {{ toJson $beside.tolerations }}
   {{- range $at, $step := $steps }}
   {{- if eq (add1 $at) (len $steps) }}
   containers:
@@ -82,7 +94,9 @@ spec:
       resources: {requests: {cpu: 10m, memory: 64Mi}, limits: {memory: 256Mi}}
       env:
         {{- include "plimsoll.controllerEnv" $ | nindent 8 }}
-      {{- if $tls }}
+      {{- if $claim }}
+      volumeMounts: [{name: data, mountPath: /var/lib/plimsoll}]
+      {{- else if $tls }}
         {{- include "plimsoll.loginEnv" $ | nindent 8 }}
       volumeMounts:
         - {name: tls, mountPath: /etc/plimsoll/tls, readOnly: true}
@@ -91,7 +105,9 @@ spec:
         {{- end }}
       {{- end }}
   {{- end }}
-  {{- if $tls }}
+  {{- if $claim }}
+  volumes: [{name: data, persistentVolumeClaim: {claimName: {{ $claim }}}}]
+  {{- else if $tls }}
   volumes:
     - {name: tls, secret: {secretName: {{ quote $tls }}, defaultMode: 288}}
     {{- range $at, $step := $steps }}

@@ -53,7 +53,7 @@ metadata:
     plimsoll/claim-size: {{ .values.storage.size | quote }}
 spec:
   serviceName: {{ $name }}
-  replicas: {{ .values.count }}
+  replicas: {{ if $.Values.stopped }}0{{ else }}{{ .values.count }}{{ end }}
   ordinals: {start: 1}
   # A pod that can't start must not keep the others from starting.
   podManagementPolicy: Parallel
@@ -77,6 +77,9 @@ spec:
         {{- include "plimsoll.labels" $it | nindent 8 }}
       annotations:
         plimsoll/settings: {{ sha256sum $settings | quote }}
+        {{- with $.Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
     spec:
       {{- include "plimsoll.pod" $ | nindent 6 }}
       serviceAccountName: {{ include "plimsoll.name" $ }}-server
@@ -136,6 +139,8 @@ spec:
             {{- include "plimsoll.probe" (list $ "/livez") | nindent 12 }}
             periodSeconds: 5
             failureThreshold: 12
+            # A server that hangs serves nobody, so it does not wait for its turn.
+            terminationGracePeriodSeconds: 30
           readinessProbe:
             {{- include "plimsoll.probe" (list $ "/readyz") | nindent 12 }}
             periodSeconds: 2

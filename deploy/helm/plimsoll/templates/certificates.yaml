@@ -1,3 +1,16 @@
+{{/* Takes a list of hosts. Clients do not accept an IP address among the DNS names. */}}
+{{- define "plimsoll.hostNames" }}
+{{- $addresses := list }}
+{{- $names := list }}
+{{- range uniq . }}
+{{- if regexMatch "^[0-9]+([.][0-9]+){3}$" . }}{{ $addresses = append $addresses . }}{{ else }}{{ $names = append $names . }}{{ end }}
+{{- end }}
+  dnsNames: {{ toJson $names }}
+  {{- with $addresses }}
+  ipAddresses: {{ toJson . }}
+  {{- end }}
+{{- end }}
+
 {{- with .Values.tls.issuer }}
 {{- $name := include "plimsoll.name" $ }}
 {{- $names := list (printf "*.%s" (include "plimsoll.domain" (list $ "controller"))) (printf "*.%s" (include "plimsoll.domain" (list $ "spu"))) }}
@@ -17,7 +30,7 @@ spec:
   issuerRef: {{ toJson . }}
   commonName: {{ $name }}
   usages: [digital signature, key encipherment, server auth, client auth]
-  dnsNames: {{ uniq $names | toJson }}
+  {{- include "plimsoll.hostNames" $names }}
 {{- if and $.Values.console.enabled (not $.Values.console.tlsSecret) }}
 ---
 # The key of the servers allows everything, so the console gets its own.
@@ -30,6 +43,6 @@ spec:
   issuerRef: {{ toJson . }}
   commonName: {{ $name }}-console
   usages: [digital signature, key encipherment, server auth]
-  dnsNames: {{ prepend $.Values.console.hosts (include "plimsoll.domain" (list $ "console")) | toJson }}
+  {{- include "plimsoll.hostNames" (prepend $.Values.console.hosts (include "plimsoll.domain" (list $ "console"))) }}
 {{- end }}
 {{- end }}

@@ -3,6 +3,9 @@
 {{- $tls := include "plimsoll.tlsSecret" . }}
 {{- $v := .Values }}
 
+{{- if and $v.restoreAs (not $v.stopped) }}
+{{- fail "restoreAs needs stopped: true; to start the restored cluster, empty restoreAs" }}
+{{- end }}
 {{- if and $v.tls.secret $v.tls.issuer }}
 {{- fail "set only one of tls.secret and tls.issuer" }}
 {{- end }}

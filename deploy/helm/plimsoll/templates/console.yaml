@@ -25,6 +25,9 @@ spec:
     metadata:
       labels:
         {{- include "plimsoll.labels" $it | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       {{- include "plimsoll.pod" . | nindent 6 }}
       nodeSelector: {{ toJson .Values.controllers.nodeSelector }}
@@ -37,6 +40,9 @@ spec:
             - --listen=0.0.0.0:7480
             {{- if .Values.console.readOnly }}
             - --read-only
+            {{- end }}
+            {{- with .Values.console.schemaRegistry }}
+            - {{ printf "--schema-registry=%s" . | quote }}
             {{- end }}
             {{- range concat (list $name (include "plimsoll.domain" $it)) .Values.console.hosts }}
             - --allow-host={{ . }}

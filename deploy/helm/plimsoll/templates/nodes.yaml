@@ -13,7 +13,9 @@
 {{- end }}
 {{ include "plimsoll.controllerEnv" . }}
 - {name: PLIMSOLL_ID, valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}}
+{{- if not .Values.nodes.settings.rack }}
 - {name: PLIMSOLL_RACK, valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}}
+{{- end }}
 - {name: PLIMSOLL_KAFKA_LISTEN, value: "0.0.0.0:9092"}
 - {name: PLIMSOLL_KAFKA_ADVERTISE, value: "{{ $host }}:9092"}
 {{- with $listeners }}

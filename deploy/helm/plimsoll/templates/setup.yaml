@@ -1,3 +1,4 @@
+{{- if not .Values.stopped }}
 {{- $name := include "plimsoll.name" . }}
 {{- $formed := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-formed" $name) }}
 {{- $steps := list }}
@@ -48,4 +49,5 @@ metadata:
 data:
   PLIMSOLL_BOOTSTRAP: "false"
   PLIMSOLL_JOIN: "true"
+{{- end }}
 {{- end }}

@@ -1,23 +1,28 @@
 //! Orders and questions of an operator for one volume.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures::future::join_all;
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::ids::{PartitionId, TopicId, VolumeId};
+use plimsoll_proto::ids::{Offset, PartitionId, TopicId, VolumeId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
-use plimsoll_storage::volume::{OpenError, VolumeIdentity, replace_volume};
+use plimsoll_storage::volume::{LogLoss, OpenError, VolumeIdentity, replace_volume};
+use plimsoll_tier::Local;
 use tokio::sync::oneshot;
 
 use super::NodeHandle;
 use crate::runtime::messages::WorkerHandle;
-use crate::runtime::messages::work::{Order, Reply, Work};
+use crate::runtime::messages::work::{BegunDryRun, Order, Reply, Work};
 use crate::runtime::meter::survey::GroupLag;
 use crate::runtime::refusal;
 use crate::runtime::shared::missing::MissingVolume;
 
 /// Longest wait for the creation of a volume, which syncs a few small files.
 const REPLACE_MAX: Duration = Duration::from_secs(10);
+/// Clients wait 5 s for an answer.
+const DRY_RUN_MAX: Duration = Duration::from_secs(4);
 /// Most lags in one answer.
 const LAGS_MAX: usize = 1000;
 
@@ -40,6 +45,55 @@ impl<'a> OrdersHandle<'a> {
         execute: bool,
     ) -> Result<v1::PlanReclaimResponse, ErrorDetail> {
         self.order(volume_id, |reply| Order::Reclaim { target_free_bytes, execute, reply }).await
+    }
+
+    /// Returns the records that a topic would lose on a volume with the settings `config`. Cancel safe.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if this node has no such volume; `TIMED_OUT` if the disk or the object store is too slow.
+    pub async fn plan_retention(
+        self,
+        volume_id: &[u8],
+        topic: TopicId,
+        config: v1::TopicConfig,
+        floors: BTreeMap<PartitionId, Offset>,
+    ) -> Result<v1::PlanRetentionResponse, ErrorDetail> {
+        let late = || ErrorDetail::not_written(Reason::TimedOut, "the dry run takes too long; try again");
+        let planned = async {
+            let turn = self.node.shared().dry_run.clone().lock_owned().await;
+            let config = Box::new(config);
+            let BegunDryRun { local, uploaded } =
+                self.order(volume_id, |reply| Order::Retention { topic, config, floors, reply }).await?;
+            let (tell, told) = oneshot::channel();
+            self.node.host().tasks.spawn_thread("dry run", move || {
+                Box::pin(async move {
+                    // Sending fails if the caller no longer waits.
+                    drop(tell.send(local.finish()));
+                    drop(turn);
+                })
+            });
+            let losses = told.await.map_err(|_| late())?;
+            let logs =
+                losses.into_iter().map(|loss| self.with_uploaded(loss, uploaded.get(&loss.partition.index)));
+            Ok(v1::PlanRetentionResponse { logs: join_all(logs).await.into_iter().flatten().collect() })
+        };
+        self.node.clock().timeout(DRY_RUN_MAX, Box::pin(planned)).await.map_err(|_| late())?
+    }
+
+    /// Adds the loss in the object store to that on the disk. `None` if the store can't be read.
+    async fn with_uploaded(self, loss: LogLoss, uploaded: Option<&Local>) -> Option<v1::RetentionOfLog> {
+        let (kept_from, expired_bytes) = match uploaded.filter(|log| !log.remote.is_empty()) {
+            None => (0, 0),
+            // All uploaded records are older than the deleted ones.
+            Some(log) if loss.deleted_bytes > 0 => (0, log.remote.bytes),
+            Some(log) => self.node.remote().tier()?.uploader.expiry_under(&log.remote, log.retention).await?,
+        };
+        Some(v1::RetentionOfLog {
+            partition: loss.partition.index,
+            kept_from: loss.kept_from.get().max(kept_from),
+            deleted_bytes: loss.deleted_bytes + expired_bytes,
+            freed_bytes: loss.freed_bytes,
+        })
     }
 
     /// Returns the sizes of all logs of a volume, or of one topic on it. Begins with the log after `after`,
@@ -117,7 +171,9 @@ impl<'a> OrdersHandle<'a> {
         let mut lags: Vec<v1::GroupLag> = behind.map(lag).filter(is_seen).collect();
         lags.sort_by_key(|lag| Reverse((lag.lag_ms, lag.unread_records)));
         lags.truncate(LAGS_MAX);
-        Ok(v1::ListGroupLagsResponse { lags })
+        let deleted = self.node.shared().meter.commits.unread().into_iter();
+        let deleted_unread = deleted.map(|(group, records)| (group.to_string(), records)).collect();
+        Ok(v1::ListGroupLagsResponse { lags, deleted_unread })
     }
 
     /// Returns the free space of a volume during the last hour.

@@ -248,6 +248,13 @@ pub(crate) struct Announced {
 pub(crate) enum Order {
     /// Plans a reclaim. With `execute`, also carries it out.
     Reclaim { target_free_bytes: u64, execute: bool, reply: Reply<v1::PlanReclaimResponse> },
+    /// Begins the dry run of other settings for a topic.
+    Retention {
+        topic: TopicId,
+        config: Box<v1::TopicConfig>,
+        floors: BTreeMap<PartitionId, Offset>,
+        reply: Reply<BegunDryRun>,
+    },
     /// Returns the sizes of logs.
     Logs { topic: Option<TopicId>, after: Option<PartitionId>, reply: Reply<v1::ListLogsResponse> },
     /// Lowers the mark of ReadOnly. With 0 bytes, restores it.
@@ -256,6 +263,14 @@ pub(crate) enum Order {
     Scrub { only_tell: bool, reply: Reply<v1::ScrubResponse> },
     /// Begins a drill. Without a level, ends it.
     Drill { level: Option<DiskLevel>, ttl: Duration, dry_run: bool, reply: Reply<v1::DrillResponse> },
+}
+
+/// The parts of a dry run that read, and that the worker therefore leaves to its caller.
+#[derive(Debug)]
+pub(crate) struct BegunDryRun {
+    pub(crate) local: plimsoll_storage::volume::RetentionPreview,
+    /// The uploaded logs that are led here, by their index, with the supposed limits.
+    pub(crate) uploaded: std::collections::BTreeMap<u32, plimsoll_tier::Local>,
 }
 
 /// Questions and findings of the scrub thread, for the worker.

@@ -42,6 +42,11 @@ impl History {
         }
     }
 
+    /// True if the record at `offset` is older than this history.
+    pub(crate) fn is_before(&self, offset: Offset) -> bool {
+        self.points.first().is_some_and(|(_, end)| offset < *end)
+    }
+
     /// Time since the record at `offset` was committed: zero if there is none yet, and at least so long if it
     /// is older than this history.
     pub(crate) fn age(&self, now: Duration, offset: Offset) -> Duration {

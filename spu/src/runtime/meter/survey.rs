@@ -44,6 +44,11 @@ impl Tracked {
         self.history.age(now, offset)
     }
 
+    /// True if the record at `offset` came before the first survey, so that [`Self::age`] is too low.
+    pub(crate) fn is_before_surveys(&self, offset: Offset) -> bool {
+        self.history.is_before(offset)
+    }
+
     /// True if the time of the record at `log_start` was looked up.
     pub(crate) fn knows_oldest(&self, log_start: Offset) -> bool {
         self.oldest.is_some_and(|(start, _)| start == log_start)
@@ -100,6 +105,7 @@ pub(crate) struct Survey {
     /// Replicas outside the in-sync set, of partitions led here.
     pub(crate) replicas_behind: u32,
     pub(crate) open_transactions: Vec<plimsoll_proto::v1::OpenTransaction>,
+    pub(crate) forecast: plimsoll_proto::v1::VolumeForecast,
 }
 
 /// Moves `rate` towards `bytes / elapsed`, with the weight `elapsed / (elapsed + MEMORY)`.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use plimsoll_host::metrics::{Family, Kind, Sheet, Source, Value, counter, gauge};
-use plimsoll_proto::forecast::upcoming;
+use plimsoll_proto::forecast::{full_in_ms, upcoming};
 use plimsoll_proto::v1::{DiskLevel, VolumeFacts};
 
 const OF: &[&str] = &["spu", "volume"];
@@ -38,8 +38,8 @@ fn damaged(volume: &VolumeFacts) -> u32 {
 const ROWS: &[Row] = &[
     of(
         "plimsoll_volume_full_in_seconds",
-        "Time until the volume is full at the current rate; absent while it does not fill.",
-        |volume| (volume.time_to_full_ms > 0).then(|| Duration::from_millis(volume.time_to_full_ms).into()),
+        "Forecast of the time until the volume refuses records; absent while it does not fill, or that is not known.",
+        |volume| full_in_ms(volume).map(|ms| Duration::from_millis(ms).into()),
     ),
     of("plimsoll_volume_free_bytes", "Bytes that are free for records.", |volume| {
         known(volume, volume.free_bytes)

@@ -1,24 +1,18 @@
 //! The records that disk pressure must leave to consumer groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use plimsoll_proto::ids::{Offset, PartitionId};
+use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_storage::log::LogView;
 
 /// For each partition, the lowest offset that an active group still has to read.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupFloors {
     /// Has an entry for each partition in which an active group has committed an offset.
     pub floors: BTreeMap<PartitionId, Offset>,
-    /// True if there may be groups that this node does not know. In topics with the policy `Trim`, disk
-    /// pressure then trims no records that retention keeps.
-    pub unknown: bool,
-}
-
-impl Default for GroupFloors {
-    fn default() -> Self {
-        Self { floors: BTreeMap::new(), unknown: true }
-    }
+    /// The topics for which all coordinators have answered. In any other topic with the policy `Trim`, disk
+    /// pressure trims no records that retention keeps.
+    pub topics: BTreeSet<TopicId>,
 }
 
 impl GroupFloors {
@@ -32,7 +26,7 @@ impl GroupFloors {
         if !groups {
             return None;
         }
-        if self.unknown {
+        if !self.topics.contains(&partition.topic_id) {
             return log.map(|log| log.log_start);
         }
         self.floors.get(partition).copied()
@@ -41,8 +35,6 @@ impl GroupFloors {
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_proto::ids::TopicId;
-
     use super::*;
 
     #[test]
@@ -64,7 +56,13 @@ mod tests {
         let mut floors = GroupFloors::default();
         assert_eq!(floors.floor(&partition, true, Some(log)), Some(at(5)));
         assert_eq!(floors.floor(&partition, false, Some(log)), None, "no group was ever used");
-        floors.unknown = false;
+        floors.topics.insert(TopicId([2; 16]));
+        assert_eq!(
+            floors.floor(&partition, true, Some(log)),
+            Some(at(5)),
+            "the answer was about another topic"
+        );
+        floors.topics.insert(partition.topic_id);
         assert_eq!(floors.floor(&partition, true, Some(log)), None, "nobody reads it");
         floors.floors.insert(partition, at(7));
         assert_eq!(floors.floor(&partition, true, Some(log)), Some(at(7)));

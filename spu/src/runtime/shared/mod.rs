@@ -76,6 +76,8 @@ pub(crate) struct Shared {
     pub(crate) remote: remote::Remote,
     pub(crate) unreached: unreached::Unreached,
     pub(crate) waiting_room: waiting_room::WaitingRoom,
+    /// Held by the one thread that reads for a dry run.
+    pub(crate) dry_run: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Shared {
@@ -103,6 +105,7 @@ impl Shared {
             remote: remote::Remote::default(),
             unreached: unreached::Unreached::default(),
             waiting_room: waiting_room::WaitingRoom::default(),
+            dry_run: Arc::default(),
         }
     }
 

@@ -150,7 +150,8 @@ async fn ask(cluster: &TestCluster, trim_to: u64, trim_age_ms: u64) -> u64 {
 
 fn set_floor(cluster: &TestCluster, id: usize, floor: u64) {
     let floors = BTreeMap::from([(PARTITION, Offset::new(floor).unwrap())]);
-    cluster.node(id).handle.offsets().set_group_floors(GroupFloors { floors, unknown: false });
+    let offsets = cluster.node(id).handle.offsets();
+    offsets.set_group_floors(GroupFloors { floors, topics: offsets.trimmed_topics().into_iter().collect() });
 }
 
 fn add_groups(cluster: &mut TestCluster) {

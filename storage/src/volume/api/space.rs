@@ -5,11 +5,12 @@ use std::time::Duration;
 use plimsoll_proto::disk::WriteClass;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
-use crate::space::{Account, Borrowed, Drill, LevelView, Marks, Observation, ReclaimPlan, Verdict, Want};
+use crate::space::{Borrowed, Drill, LevelView, Marks, Observation, ReclaimPlan, Verdict, Want};
 use crate::volume::cleaner::schedule;
-use crate::volume::retention::{self, account, followers};
+use crate::volume::retention::{self, followers};
 use crate::volume::{
-    Backlog, Measured, ReplicaGuard, ReplicaGuards, SpaceSampler, Volume, VolumeEvent, VolumeFacts,
+    Backlog, Measured, ReplicaGuard, ReplicaGuards, RetentionView, SpaceSampler, Volume, VolumeEvent,
+    VolumeFacts,
 };
 
 /// The disk level.
@@ -94,9 +95,9 @@ impl Volume {
         self.retention.is_due(now)
     }
 
-    /// For each log: the bytes that could go, and what holds the others. Looks at every segment.
-    pub fn accounts(&self, guards: &ReplicaGuards) -> Vec<(PartitionId, Account)> {
-        account::of_all(&self.partitions.logs, guards, &self.cx)
+    /// Questions about the records that retention keeps, or would delete.
+    pub fn retention(&self) -> RetentionView<'_> {
+        RetentionView::new(&self.partitions.logs, &self.cx)
     }
 
     /// Returns the plan of a reclaim for `want` without carrying it out.

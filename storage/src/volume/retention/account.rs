@@ -12,7 +12,7 @@ use crate::volume::cleaner::schedule;
 use crate::volume::context::Context;
 use crate::volume::logs::{Entry, Logs};
 
-pub(crate) fn of_all(logs: &Logs, guards: &ReplicaGuards, cx: &Context) -> Vec<(PartitionId, Account)> {
+pub(super) fn of_all(logs: &Logs, guards: &ReplicaGuards, cx: &Context) -> Vec<(PartitionId, Account)> {
     let of_log = |(partition, entry): (&PartitionId, &Entry)| {
         let facts =
             ReplicaFacts { shrinking: shrinking(entry, cx), ..facts_of(*partition, entry, guards, cx) };
@@ -21,7 +21,7 @@ pub(crate) fn of_all(logs: &Logs, guards: &ReplicaGuards, cx: &Context) -> Vec<(
     logs.iter().filter(|(_, entry)| entry.is_configured()).map(of_log).collect()
 }
 
-fn shrinking(entry: &Entry, cx: &Context) -> Shrinking {
+pub(super) fn shrinking(entry: &Entry, cx: &Context) -> Shrinking {
     if let Some(tiering) = entry.log().settings().tiering {
         let settled_end = entry.log().transactions().settled_end();
         return Shrinking::Eviction { uploaded_to: tiering.uploaded_to, settled_end };

@@ -78,7 +78,7 @@ pub(super) fn leave_to_leaders(
 
 /// A trim deletes records on all replicas. So a follower asks for none that would leave its volume read-only. It also
 /// waits for a job that empties a log, because no plan counts these bytes.
-fn is_worth_asking(planned_bytes: u64, logs: &Logs, cx: &Context) -> bool {
+pub(super) fn is_worth_asking(planned_bytes: u64, logs: &Logs, cx: &Context) -> bool {
     let view = cx.space.view();
     let free = view.facts.free_bytes.saturating_add(cx.space.pending_bytes()).saturating_add(planned_bytes);
     let stays_full =

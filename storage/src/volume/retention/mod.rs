@@ -3,10 +3,12 @@
 //! A log that passes a limit makes retention due at the next tick. If appends outrun the deletions on a volume that is
 //! short of room, they wait.
 
-pub(crate) mod account;
+mod account;
 pub(crate) mod evictions;
 pub(crate) mod followers;
 mod limits;
+pub(crate) mod preview;
+pub(crate) mod view;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -15,13 +17,13 @@ use std::time::Duration;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::PartitionId;
 
-use super::ReplicaGuards;
 use super::cleaner::schedule;
 use super::context::Context;
 use super::logs::exclusive::has_room_to_lend;
 use super::logs::trim::delete_segments;
 use super::logs::{Entry, Logs};
-use crate::log::{AppendError, OnPressure, TrimmedBy};
+use super::{ReplicaGuard, ReplicaGuards};
+use crate::log::{AppendError, LogSettings, OnPressure, TrimmedBy};
 use crate::space::admission::RECLAIM_WAIT_MAX;
 use crate::space::holds::Shrinking;
 use crate::space::reclaim::{Deletion, Pressure, ReclaimReason};
@@ -275,8 +277,24 @@ fn replica_facts(
 }
 
 fn facts_of(partition: PartitionId, entry: &Entry, guards: &ReplicaGuards, cx: &Context) -> ReplicaFacts {
-    let guard = guards.get(&partition).copied().unwrap_or_default();
-    let (offsets, settings) = (entry.log().offsets(), entry.log().settings());
+    facts_under(
+        entry.log().settings(),
+        partition,
+        entry,
+        guards.get(&partition).copied().unwrap_or_default(),
+        cx,
+    )
+}
+
+/// The facts of a log if it had these settings.
+fn facts_under(
+    settings: &LogSettings,
+    partition: PartitionId,
+    entry: &Entry,
+    guard: ReplicaGuard,
+    cx: &Context,
+) -> ReplicaFacts {
+    let offsets = entry.log().offsets();
     let trim =
         |past_active_groups| Pressure::Trim { min_retention: settings.min_retention, past_active_groups };
     ReplicaFacts {

@@ -133,6 +133,7 @@ impl StandaloneFile {
     pub(crate) fn check(&self) -> Outcome {
         let (_, settings) = self.parts()?;
         self.console()?;
+        settings.open_store(&plimsoll_host::Host::real())?;
         secured::check(settings.tls(), Servers::Own)
     }
 

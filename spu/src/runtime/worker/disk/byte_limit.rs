@@ -46,7 +46,7 @@ impl ByteLimit {
 
 fn parse(bytes: &[u8]) -> Option<u64> {
     // If the text fills the buffer, the file may be longer.
-    let text = std::str::from_utf8(bytes).ok().filter(|text| text.len() < LENGTH_MAX)?;
+    let text = plimsoll_host::text::of_file(bytes).ok().filter(|_| bytes.len() < LENGTH_MAX)?;
     let limit: ByteSize = text.strip_suffix('\n')?.trim().parse().ok()?;
     (limit.0 >= LIMIT_MIN).then_some(limit.0)
 }
@@ -70,6 +70,7 @@ mod tests {
             ("much\n", 20 << 20),
             ("1MiB\n", 20 << 20),
             ("48000000\n", 48_000_000),
+            ("\u{feff}1.5Gi\r\n", 3 << 29),
         ] {
             // Each text gets a new file, as if the operator had renamed it over the old one.
             if disk.open(FILE, OpenMode::Read).is_ok() {

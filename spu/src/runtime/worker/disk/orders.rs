@@ -4,20 +4,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_proto::v1::{self, ErrorDetail};
 use plimsoll_storage::space::operator::{borrowable, drill_bytes};
 use plimsoll_storage::space::reclaim::Deletion;
 use plimsoll_storage::space::{Borrowed, Drill, ReclaimPlan, ReclaimReason, Want};
-use plimsoll_storage::volume::ReplicaGuards;
+use plimsoll_storage::volume::{ReplicaGuards, RetentionPreview};
 
 use crate::runtime::convert::millis;
-use crate::runtime::messages::work::Order;
+use crate::runtime::messages::work::{BegunDryRun, Order};
 use crate::runtime::meter::survey::Tracked;
 use crate::runtime::refusal;
+use crate::runtime::worker::records::uploads;
 use crate::runtime::worker::repair::scrub::Scrubbing;
 use crate::runtime::worker::state::guards::guards;
 use crate::runtime::worker::state::remote;
+use crate::runtime::worker::state::replica::log_settings;
 use crate::runtime::worker::state::{State, cleaning, holds};
 
 /// Largest number of logs in one answer. They take half a megabyte.
@@ -33,6 +35,9 @@ pub(crate) fn on_order(state: &mut State, scrubbing: &mut Scrubbing, order: Orde
         Order::Scrub { only_tell, reply } => drop(reply.send(scrubbing.order(state, only_tell))),
         Order::Reclaim { target_free_bytes, execute, reply } => {
             drop(reply.send(Ok(reclaim_to(state, target_free_bytes, execute))));
+        }
+        Order::Retention { topic, config, floors, reply } => {
+            drop(reply.send(Ok(begin_dry_run(state, topic, &config, &floors))));
         }
         Order::Logs { topic, after, reply } => {
             let logs = sizes(state, topic, after, LOGS_MAX);
@@ -72,6 +77,30 @@ fn reclaim_to(state: &mut State, target_free_bytes: u64, execute: bool) -> v1::P
             Some(_) => 0,
         },
         ..planned(&plan, &guards, starts)
+    }
+}
+
+fn begin_dry_run(
+    state: &State,
+    topic: TopicId,
+    config: &v1::TopicConfig,
+    floors: &BTreeMap<PartitionId, Offset>,
+) -> BegunDryRun {
+    let (settings, mut guards) = (log_settings(config), guards(state));
+    for (partition, guard) in guards.iter_mut().filter(|(it, _)| it.topic_id == topic) {
+        guard.group_floor = floors.get(partition).copied();
+    }
+    let uploaded = state.tiered.logs.keys().filter(|it| it.topic_id == topic).filter_map(|partition| {
+        let mut log = uploads::state_of(state, partition)?;
+        log.retention.age_ms_max = settings.retention_age_max.map(millis);
+        log.retention.bytes_max = settings.retention_bytes_max;
+        log.retention.now_ms =
+            log.retention.now_ms.map(|ms| ms.saturating_add(millis(RetentionPreview::AHEAD)));
+        Some((partition.index, log))
+    });
+    BegunDryRun {
+        uploaded: uploaded.collect(),
+        local: state.volume.retention().preview(topic, settings, &guards),
     }
 }
 

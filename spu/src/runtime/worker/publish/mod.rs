@@ -1,5 +1,7 @@
 //! The published state of a volume: the gate for producers, and the facts for heartbeats and metrics.
 
+mod ages;
+mod forecast;
 pub(crate) mod survey;
 
 use std::sync::Arc;
@@ -105,6 +107,7 @@ impl Publisher {
         let replicas = self.walk_replicas(state, &mut shown, now);
         let survey = self.surveyor.survey(state, now);
         shown.open_transactions.clone_from(&survey.open_transactions);
+        shown.forecast = Some(survey.forecast);
         let view = VolumeView {
             facts: shown,
             level: facts.level,

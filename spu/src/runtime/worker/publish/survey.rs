@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_proto::batch::BatchHeader;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1;
 use plimsoll_storage::log::LogView;
 
+use super::ages::{OldRecords, timestamp_at};
+use super::forecast::Forecasting;
 use crate::runtime::meter::survey::{GroupLag, Survey};
 use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::remote::start_of;
@@ -29,6 +30,8 @@ pub(crate) struct Surveyor {
     last: Arc<Survey>,
     /// Partitions of the offsets topic that this volume led at the last survey.
     offsets_led: BTreeSet<PartitionId>,
+    forecasting: Forecasting,
+    old_records: OldRecords,
 }
 
 impl Surveyor {
@@ -39,8 +42,11 @@ impl Surveyor {
             self.at = Some(now);
             self.learn_commits(state);
             find_oldest(state);
+            let forecast = self.forecasting.look(state, since.unwrap_or_default());
             let survey = look(state, now, since.unwrap_or_default());
-            self.last = Arc::new(survey);
+            let groups = lags(state, &mut self.old_records, now);
+            self.old_records.read(state, state.now() + READING_MAX);
+            self.last = Arc::new(Survey { forecast, groups, ..survey });
         }
         self.last.clone()
     }
@@ -81,7 +87,6 @@ fn look(state: &mut State, now: Duration, since: Duration) -> Survey {
             survey.uncommitted += log.log_end.get().saturating_sub(high_watermark.get());
         }
     }
-    survey.groups = lags(state, now);
     survey.open_transactions = open_transactions(state);
     survey
 }
@@ -109,21 +114,29 @@ fn open_transactions(state: &State) -> Vec<v1::OpenTransaction> {
 }
 
 /// Lag of groups in the partitions of this volume that this node counts.
-fn lags(state: &State, now: Duration) -> BTreeMap<(Arc<str>, TopicId), GroupLag> {
+fn lags(
+    state: &State,
+    old_records: &mut OldRecords,
+    now: Duration,
+) -> BTreeMap<(Arc<str>, TopicId), GroupLag> {
     let mut groups: BTreeMap<(Arc<str>, TopicId), GroupLag> = BTreeMap::new();
     state.context.shared.meter.commits.each(&state.context.image(), state.context.spu(), |commit| {
         let Some(replica) = state.replicas.get(&commit.partition) else { return };
         let Some(log) = state.volume.log(&commit.partition) else { return };
         let lag = groups.entry((commit.group.clone(), commit.partition.topic_id)).or_default();
-        let unread = state
-            .records_end(&commit.partition, log.high_watermark)
-            .get()
-            .saturating_sub(commit.offset.get());
-        if unread > 0 {
-            lag.time = lag.time.max(replica.tracked.age(now, commit.offset));
+        let start = start_of(state, &commit.partition, &log);
+        let next = commit.offset.max(start);
+        let unread =
+            state.records_end(&commit.partition, log.high_watermark).get().saturating_sub(next.get());
+        if unread == 0 {
+            return;
+        }
+        lag.time = lag.time.max(replica.tracked.age(now, next));
+        if replica.tracked.is_before_surveys(next) {
+            lag.time = lag.time.max(old_records.age(state, commit.partition, next).unwrap_or_default());
         }
         lag.records += unread;
-        lag.next_to_go |= unread > 0 && commit.offset <= start_of(state, &commit.partition, &log);
+        lag.next_to_go |= next == start;
     });
     groups
 }
@@ -154,11 +167,7 @@ pub(crate) fn find_oldest_of(state: &mut State, partition: PartitionId) {
     if state.volume.read_soon(&partition, log.log_start, 1) {
         return;
     }
-    // A log that can't be read has no time. Consumers and the scrub report the damage.
-    let batch = state.volume.read(&partition, log.log_start, log.high_watermark, 1).ok();
-    let header = batch.and_then(|batch| BatchHeader::parse(&batch).ok());
-    let ms = header.map(|header| header.append_time_ms().unwrap_or(header.base_timestamp_ms));
-    let ms = ms.and_then(|ms| u64::try_from(ms).ok());
+    let ms = timestamp_at(state, &partition, log.log_start);
     if let Some(replica) = state.replicas.get_mut(&partition) {
         replica.tracked.found_oldest(log.log_start, ms);
     }

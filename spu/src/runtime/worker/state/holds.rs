@@ -50,23 +50,29 @@ pub(crate) fn tick(state: &mut State, now: Duration) {
 
 /// The largest amounts that no reclaim can free now.
 pub(crate) fn largest(state: &State, most: usize) -> Vec<v1::HeldSpace> {
-    let mut sums = BTreeMap::new();
-    for (partition, account) in state.volume.accounts(&guards(state)) {
+    let (mut sums, guards, retention) = (BTreeMap::new(), guards(state), state.volume.retention());
+    for (partition, account) in retention.accounts(&guards) {
         for (hold, bytes) in account.held_bytes {
-            *sums.entry((partition.topic_id, hold)).or_insert(0) += bytes;
+            let empty = || v1::HeldSpace {
+                topic_id: partition.topic_id.to_bytes(),
+                hold: hold.into(),
+                ..Default::default()
+            };
+            let sum = sums.entry((partition.topic_id, hold)).or_insert_with(empty);
+            sum.bytes += bytes;
+            if let Some(guard) = guards.get(&partition).filter(|_| hold == v1::SpaceHold::Retention) {
+                sum.trimmable_bytes +=
+                    retention.freeable_with_trim(partition, *guard).saturating_sub(account.freeable_bytes);
+            }
         }
     }
-    let mut sums: Vec<_> = sums.into_iter().collect();
-    sums.sort_by_key(|(_, bytes)| Reverse(*bytes));
-    let wire = sums.into_iter().take(most).map(|((topic_id, hold), bytes)| v1::HeldSpace {
-        topic_id: topic_id.to_bytes(),
-        hold: hold.into(),
-        bytes,
-    });
-    wire.collect()
+    let mut sums: Vec<_> = sums.into_values().collect();
+    sums.sort_by_key(|held| Reverse(held.bytes));
+    sums.truncate(most);
+    sums
 }
 
 /// Bytes that a reclaim can free now.
 pub(super) fn freeable_bytes(state: &State) -> u64 {
-    state.volume.accounts(&guards(state)).iter().map(|(_, account)| account.freeable_bytes).sum()
+    state.volume.retention().accounts(&guards(state)).iter().map(|(_, account)| account.freeable_bytes).sum()
 }

@@ -1,0 +1,58 @@
+//! Remembers schemas and failures, so that many records cost few calls. Pure.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::frame::Part;
+use crate::{DecodeError, SchemaId};
+
+/// Schemas with more text than this together are forgotten. Each counts as 4 KiB at least.
+const BYTES_MAX: usize = 16 << 20;
+const ENTRY_BYTES_MIN: usize = 4 << 10;
+/// Failures are forgotten after this time.
+const PAUSE: Duration = Duration::from_secs(30);
+/// Plain data such as integer keys names ever new ids. Keys and values each cost this many failed calls in one pause.
+const FAILURES_MAX: usize = 16;
+
+pub(crate) struct Cache<T> {
+    schemas: BTreeMap<SchemaId, T>,
+    bytes: usize,
+    failures: Vec<Failure>,
+}
+
+struct Failure {
+    at: Duration,
+    id: SchemaId,
+    part: Part,
+    error: DecodeError,
+}
+
+impl<T: Clone> Cache<T> {
+    pub(crate) fn new() -> Self {
+        Self { schemas: BTreeMap::new(), bytes: 0, failures: Vec::new() }
+    }
+
+    /// `None` if the registry should be asked.
+    pub(crate) fn get(&mut self, id: SchemaId, part: Part, now: Duration) -> Option<Result<T, DecodeError>> {
+        if let Some(schema) = self.schemas.get(&id) {
+            return Some(Ok(schema.clone()));
+        }
+        self.failures.retain(|failure| now < failure.at + PAUSE);
+        let known =
+            self.failures.iter().find(|it| it.id == id || matches!(it.error, DecodeError::Registry(_)));
+        let last_allowed = || self.failures.iter().filter(|it| it.part == part).nth(FAILURES_MAX - 1);
+        known.or_else(last_allowed).map(|failure| Err(failure.error.clone()))
+    }
+
+    pub(crate) fn keep(&mut self, id: SchemaId, schema: T, bytes: usize) {
+        if self.bytes > BYTES_MAX {
+            (self.schemas, self.bytes) = (BTreeMap::new(), 0);
+        }
+        self.bytes += bytes.max(ENTRY_BYTES_MIN);
+        self.schemas.insert(id, schema);
+    }
+
+    pub(crate) fn failed(&mut self, id: SchemaId, part: Part, error: DecodeError, at: Duration) {
+        self.failures.push(Failure { at, id, part, error });
+    }
+}
