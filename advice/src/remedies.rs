@@ -130,8 +130,11 @@ async fn for_topic(
     let sizes: Vec<u64> = logs.iter().flat_map(|topic| &topic.logs).map(|log| log.bytes).collect();
     let mut remedies = Vec::new();
     if hold != SpaceHold::Uncommitted {
-        for (policy, which) in [(OnPressure::Trim, "read"), (OnPressure::TrimPastGroups, "read and unread")] {
-            let what = format!("let the disk trim {which} records of {name}");
+        for (policy, which) in [
+            (OnPressure::Trim, " that no group waits for"),
+            (OnPressure::TrimPastGroups, ", even unread ones"),
+        ] {
+            let what = format!("let the disk trim old records of {name}{which}");
             if remedies.is_empty() && policy > topic.config.unwrap_or_default().on_pressure() {
                 let remedy = alteration(client, volume, topic, what, ON_PRESSURE, policy as u64).await;
                 remedies.extend(remedy.filter(|it| it.frees_bytes >= worth));
