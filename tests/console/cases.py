@@ -167,7 +167,7 @@ def daily_work_needs_no_terminal(rig: Rig) -> None:
     confirm("group billing has not read")
 
     page.open(f"{rig.url}/group?name=billing")
-    page.wait("#deleted", "deleted")
+    page.wait("#deleted", "The group has lost 6,")
     rig.shot("group")
     page.click("a[href*='change/reset'][href*='partition=1']")
     page.fill("to", f"8999{ENTER}")

@@ -31,6 +31,7 @@ spec:
                 issuerRef: {type: object, x-kubernetes-preserve-unknown-fields: true}
                 usages: {type: array, items: {type: string}}
                 dnsNames: {type: array, items: {type: string}}
+                ipAddresses: {type: array, items: {type: string}}
 ---
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
