@@ -203,6 +203,11 @@ def fill_and_grow(life: Life) -> None:
         for controller in CONTROLLERS:
             life.fill(controller)
         with large.running():
+            health = ("controller-1", "cluster", "health")
+            wait_for("the topic is named", lambda: "TOPIC_FILLS_DISK" in life.try_in(*health).stdout)
+            # The nodes stop that topic in time, so another program takes the rest.
+            for node in NODES:
+                life.fill(node)
             wait_for("two volumes are full", lambda: life.levels().count("read-only") >= 2)
             probes = [(life.pod(node).live, life.pod(node).live.passes) for node in NODES]
             wait_for("each node is probed twice", lambda: all(one.passes > n + 1 for one, n in probes))
