@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from confluent_kafka import Consumer, Producer
+from confluent_kafka.admin import AdminClient, NewTopic
 
 import registry
 from browser import ENTER, OTHER_NAME, TAB, until
@@ -499,7 +500,12 @@ def processor_s(pid: int) -> float:
 def nine_thousand_topics_and_twenty_tabs(rig: Rig) -> None:
     page = rig.browser
     rig.start(limit_gib=64)
-    rig.run("topic create", *(f"t{number:04}" for number in range(TOPICS)), limit_s=1200)
+    # The node applies the topics of one request together.
+    admin = AdminClient(rig.kafka)
+    for first in range(0, TOPICS, 30):
+        new = [NewTopic(f"t{number:04}", 1, 1) for number in range(first, first + 30)]
+        for created in admin.create_topics(new).values():
+            created.result()
     console = rig.console.pid
     for path in (
         "/topics",

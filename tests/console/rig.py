@@ -65,8 +65,8 @@ class Rig:
     def console_log(self) -> str:
         return (self.folder / "console.log").read_text()
 
-    def run(self, line: str, *more: str, stdin: str = "", limit_s: int = WAIT_MAX_S) -> str:
-        return self.cluster.plimsoll(*line.split(), *more, stdin=stdin, limit_s=limit_s)
+    def run(self, line: str, *more: str, stdin: str = "") -> str:
+        return self.cluster.plimsoll(*line.split(), *more, stdin=stdin, limit_s=WAIT_MAX_S)
 
     def json(self, line: str, *more: str) -> Any:  # noqa: ANN401
         return json.loads(self.run(line, *more, "-o", "json"))
