@@ -357,7 +357,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 44] = [
+    const FREE_TEXT: [&str; 48] = [
         "advertise",
         "allow-host",
         "bundle",
@@ -391,6 +391,10 @@ mod tests {
         "profile",
         "rack",
         "reason",
+        "schema-registry",
+        "schema-registry-ca",
+        "schema-registry-password-file",
+        "schema-registry-user",
         "separator",
         "spu-advertise",
         "spu-listen",
@@ -405,11 +409,17 @@ mod tests {
     ];
 
     fn parsed(words: &str, leave_out: &str, more: &str) -> Result<(), clap::error::ErrorKind> {
+        thread_local! {
+            /// Building all commands takes far longer than parsing a line.
+            static ROOT: std::cell::RefCell<clap::Command> = Arguments::command().into();
+        }
         let needed =
             NEEDED.iter().find(|(command, _)| *command == words).map_or(&[][..], |(_, needed)| needed);
         let needed = needed.iter().copied().filter(|given| given.split('=').next() != Some(leave_out));
         let more = Some(more).filter(|more| !more.is_empty());
-        let matches = Arguments::command().try_get_matches_from(words.split(' ').chain(needed).chain(more));
+        let matches = ROOT.with_borrow_mut(|root| {
+            root.try_get_matches_from_mut(words.split(' ').chain(needed).chain(more))
+        });
         let parsed = matches.and_then(|matches| Arguments::from_arg_matches(&matches));
         parsed.map(drop).map_err(|error| error.kind())
     }

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::console::console;
 use crate::process::browser::eventually;
-use crate::process::{Folder, plimsoll};
+use crate::process::{Folder, block_on, plimsoll};
 
 const MIB: u64 = 1 << 20;
 
@@ -95,6 +95,7 @@ impl World {
         let clock = Host::real().clock;
         let (mut last, mut changed_at) = (sizes(&topic), clock.now());
         while clock.now() < changed_at + Duration::from_secs(2) {
+            block_on(async { clock.sleep(Duration::from_millis(500)).await });
             let now = sizes(&self.json("topic describe t"));
             (changed_at, last) = (if now == last { changed_at } else { clock.now() }, now);
         }
@@ -171,7 +172,14 @@ async fn dry_runs_and_advice_come_true() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dry_runs_and_advice_hold_on_many_clusters() {
-    for seed in 3..13 {
+    for seed in 3..8 {
+        run(seed).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dry_runs_and_advice_hold_on_many_clusters_second_half() {
+    for seed in 8..13 {
         run(seed).await;
     }
 }
