@@ -34,6 +34,11 @@
 {{- fail "set only one of objectStore.secret and objectStore.role" }}
 {{- end }}
 
+{{- with lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-members" $name) }}
+{{- if ne (len (splitList "," .data.PLIMSOLL_CONTROLLER)) (int $v.controllers.count) }}
+{{- fail "controllers.count can't be changed after the installation" }}
+{{- end }}
+{{- end }}
 {{- $ids := list }}
 {{- range untilStep 1 (int (add1 $v.controllers.count)) 1 }}
 {{- $ids = concat $ids (include "plimsoll.controllerIds" (list $ .) | splitList " ") }}
@@ -48,11 +53,6 @@
 {{- if ne (dig "annotations" "plimsoll/claim-size" "" .metadata) $values.storage.size }}
 {{- fail (printf "Kubernetes can't change the claims of a StatefulSet; enlarge each claim, run `kubectl delete statefulset %s --cascade=orphan`, and upgrade again" .metadata.name) }}
 {{- end }}
-{{- end }}
-{{- end }}
-{{- with lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-members" $name) }}
-{{- if ne (len (splitList "," .data.PLIMSOLL_CONTROLLER)) (int $v.controllers.count) }}
-{{- fail "controllers.count can't be changed after the installation" }}
 {{- end }}
 {{- end }}
 {{- if and .Release.IsInstall (lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-formed" $name)) }}
