@@ -157,7 +157,7 @@ pub(super) fn place(
 
 /// True if more volumes may become available soon. That is so if nodes are joining, if fewer nodes than
 /// wanted are online and some came or went lately, if this leader has not heard all online nodes yet, or if a
-/// volume has a raised level that may fall again.
+/// volume has a raised level that may fall again, or a late sample of its free space.
 fn may_grow(shared: &Shared, view: &View, wanted: u32) -> bool {
     let online: Vec<SpuId> = view
         .state
@@ -169,7 +169,7 @@ fn may_grow(shared: &Shared, view: &View, wanted: u32) -> bool {
     let few = u32::try_from(online.len()).unwrap_or(u32::MAX) < wanted;
     is_joining(&view.state)
         || few && is_starting(&view.state, shared.host.clock.wall_ms(), shared.settings.placement_wait)
-        || online.iter().any(|id| shared.facts.get(*id).is_none_or(|heard| is_filling(&heard.volumes)))
+        || online.iter().any(|id| shared.facts.get(*id).is_none_or(|heard| may_recover(&heard.volumes)))
 }
 
 /// True if a node has come or gone within `wait`, or none has registered yet. Otherwise no further nodes are
@@ -179,11 +179,11 @@ fn is_starting(state: &ClusterState, now_ms: u64, wait: Duration) -> bool {
     state.spus().is_empty() || state.spus().values().any(|spu| lately(spu.since_ms))
 }
 
-fn is_filling(volumes: &[v1::VolumeFacts]) -> bool {
-    let filling = |facts: &v1::VolumeFacts| {
-        matches!(facts.level().known(), Some(DiskLevel::Reclaim | DiskLevel::Throttle))
+fn may_recover(volumes: &[v1::VolumeFacts]) -> bool {
+    let is_passing = |facts: &v1::VolumeFacts| {
+        facts.unknown || matches!(facts.level().known(), Some(DiskLevel::Reclaim | DiskLevel::Throttle))
     };
-    volumes.iter().any(filling)
+    volumes.iter().any(is_passing)
 }
 
 fn is_joining(state: &ClusterState) -> bool {
@@ -305,5 +305,14 @@ mod tests {
         let last = cluster.state.spus().values().map(|spu| spu.since_ms).max().expect("three nodes");
         assert!(is_starting(&cluster.state, last + 7_999, wait));
         assert!(!is_starting(&cluster.state, last + 8_000, wait));
+    }
+
+    #[test]
+    fn a_new_topic_waits_for_a_late_sample_but_not_for_a_full_volume() {
+        let volume = |level: v1::DiskLevel, unknown| {
+            [v1::VolumeFacts { level: level.into(), unknown, ..Default::default() }]
+        };
+        assert!(may_recover(&volume(v1::DiskLevel::Normal, true)));
+        assert!(!may_recover(&volume(v1::DiskLevel::ReadOnly, false)));
     }
 }
