@@ -506,6 +506,8 @@ def nine_thousand_topics_and_twenty_tabs(rig: Rig) -> None:
         new = [NewTopic(f"t{number:04}", 1, 1) for number in range(first, first + 30)]
         for created in admin.create_topics(new).values():
             created.result()
+    # The first Kafka client brings the topic for offsets.
+    title = f"{TOPICS + 1:,} topics"
     console = rig.console.pid
     for path in (
         "/topics",
@@ -522,7 +524,7 @@ def nine_thousand_topics_and_twenty_tabs(rig: Rig) -> None:
         print(f"  {path[:22]}: {took:.2f} s, with {used:.2f} s of the console's processor time")
         assert page.text("h1") and len(page.call("GET", "/source")) < 100_000
     page.open(f"{rig.url}/topics")
-    page.wait("h1", f"{TOPICS:,} topics")
+    page.wait("h1", title)
 
     def check_questions(refreshes: int) -> None:
         def counts() -> tuple[int, int]:
@@ -542,7 +544,7 @@ def nine_thousand_topics_and_twenty_tabs(rig: Rig) -> None:
     until("twenty tabs", lambda: len(page.call("GET", "/window/handles")) == 20)
     for tab in page.call("GET", "/window/handles"):
         page.switch(tab)
-        page.wait("h1", f"{TOPICS:,} topics")
+        page.wait("h1", title)
     check_questions(80)
 
 
