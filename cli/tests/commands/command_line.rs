@@ -174,6 +174,10 @@ fn standalone_serves_what_the_commands_ask() {
         plimsoll(&arguments)
     };
 
+    crate::process::browser::eventually(|| match ask(&["topic", "list"]) {
+        (0, ..) => Ok(()),
+        (_, _, err) => Err(err),
+    });
     let (code, _, err) = ask(&["topic", "create", "t", "--partitions", "2"]);
     assert_eq!(code, 0, "{err}");
     let (code, _, err) = ask(&["topic", "create", "t"]);
