@@ -5,9 +5,11 @@ use std::time::Duration;
 use plimsoll_host::Host;
 use plimsoll_proto::v1::{self, Acks, Outcome, Reason, VolumeState};
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
+use plimsoll_storage::space::sensor::ANSWER_DEADLINE;
 
 use crate::runtime::testing::{
-    LIMIT, PARTITION, TestCluster, TwoVolumes, batch, config, job, open_on, read, start, values,
+    LIMIT, PARTITION, TestCluster, TwoVolumes, batch, config, job, open_on, produce_when_led, read, start,
+    values,
 };
 use crate::runtime::{ControlRequest, FetchFrom, FetchJob, NodeError, ProduceResult};
 
@@ -206,4 +208,21 @@ async fn a_failed_volume_comes_back_in_the_same_process_when_the_cluster_has_let
     let wish = cluster.host.clock.timeout(LIMIT, cluster.nodes[1].requests.recv()).await;
     let Ok(Some(ControlRequest::ChangeVolume(wish))) = wish else { panic!("{wish:?}") };
     assert_eq!((wish.expected, wish.wanted), (VolumeState::Failed, VolumeState::Writable));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_turn_of_the_worker_does_not_make_the_free_space_unknown() {
+    let cluster = TestCluster::new(1, 256 << 20, config(1, 1)).await;
+    let node = cluster.node(1);
+    produce_when_led(node, job(1, Acks::Leader, batch(b"a"))).await;
+    let held = node.disk.hold_writes();
+    let slow = node.handle.produce(job(1, Acks::Leader, batch(b"b"))).await;
+    cluster.host.clock.sleep(ANSWER_DEADLINE + Duration::from_millis(200)).await;
+    let mut views = node.handle.workers().values().next().expect("one volume").view.clone();
+    views.mark_unchanged();
+    held.set(()).expect("set once");
+    views.changed().await.expect("the worker runs");
+    let facts = views.borrow().facts.clone();
+    assert_eq!((facts.unknown, facts.level()), (false, v1::DiskLevel::Normal));
+    slow.await.expect("an answer");
 }

@@ -169,15 +169,19 @@ impl Worker {
             Wake::Produce(queued) => self.appends.on_produce(&mut self.state, &mut self.acks, queued),
             Wake::Work(work) => return self.take_work(work),
             Wake::Routes => self.reconcile(),
-            Wake::Sample => {
-                let seen = self.inbox.samples.borrow_and_update().clone()?;
-                self.disk.on_sample(&mut self.state, &mut self.repairs, seen);
-            }
+            Wake::Sample => self.take_sample(),
             Wake::Proposal(answer) => on_proposal(&mut self.state, answer),
             Wake::Verified(answer) => self.appends.on_verified(&self.state, *answer),
             Wake::Time | Wake::Abandoned => {}
         }
         None
+    }
+
+    fn take_sample(&mut self) {
+        let seen = self.inbox.samples.borrow_and_update().clone();
+        if let Some(seen) = seen {
+            self.disk.on_sample(&mut self.state, &mut self.repairs, seen);
+        }
     }
 
     /// Does the work, now or when its job has ended. Returns the reply of an order to stop.
@@ -259,6 +263,10 @@ impl Worker {
 
     /// Ends a turn: syncs, answers, does the upkeep that is due, and publishes the state.
     fn end_turn(&mut self) {
+        // After a long turn, the answer of the disk waits in the inbox. The upkeep must not take it for missing.
+        if self.disk.misses_sample(self.state.now()) && self.inbox.samples.has_changed().unwrap_or(false) {
+            self.take_sample();
+        }
         let now = self.state.now();
         self.finish_jobs();
         for work in self.postponed.take_all() {

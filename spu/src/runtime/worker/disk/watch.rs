@@ -56,6 +56,11 @@ impl DiskWatch {
         self.answered_at
     }
 
+    /// True if the next sample is overdue.
+    pub(crate) fn misses_sample(&self, now: Duration) -> bool {
+        now.saturating_sub(self.sampled_at) > ANSWER_DEADLINE
+    }
+
     pub(crate) fn on_sample(&mut self, state: &mut State, repairs: &mut Repairs, seen: SampleSeen) {
         let now = state.now();
         (self.sampled_at, self.answered_at) = (now, now);
@@ -66,7 +71,7 @@ impl DiskWatch {
 
     /// Does the upkeep of the volume: retention, reclaim, checkpoints, trial writes.
     pub(crate) fn tick(&mut self, state: &mut State, repairs: &mut Repairs, now: Duration) {
-        if now.saturating_sub(self.sampled_at) > ANSWER_DEADLINE {
+        if self.misses_sample(now) {
             self.sampled_at = now;
             let events = state.volume.observe(Observation::NoAnswer, now);
             self.observed(state, repairs, events);
