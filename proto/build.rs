@@ -26,6 +26,7 @@ mod generate {
         "metadata",
         "moves",
         "quota",
+        "settings",
         "spu",
         "transaction",
         "volume",

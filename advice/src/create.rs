@@ -1,12 +1,42 @@
 //! Checks a new topic as far as that is possible without the controllers.
 
-use plimsoll_client::{MetadataImage, SpuInfo, SpuState, TopicConfig, VolumeState};
+use plimsoll_client::{AdminError, Client, MetadataImage, SpuInfo, SpuState, TopicConfig, VolumeState};
 use plimsoll_proto::copies::{default_replicas, members};
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::TopicName;
+use plimsoll_proto::settings::minimum;
+use plimsoll_proto::topic::KafkaSettings;
+use plimsoll_proto::v1::TopicDefaults;
 
-use crate::PlanError;
+use crate::{PlanError, settings};
+
+/// A new topic with the defaults of the cluster.
+pub struct Inherited {
+    /// The settings that were given, and the defaults.
+    pub config: TopicConfig,
+    /// Names the defaults that act, if any does.
+    pub note: Option<String>,
+}
+
+impl Inherited {
+    /// Asks the controllers for the defaults.
+    pub async fn of(client: &Client, given: TopicConfig) -> Result<Self, AdminError> {
+        let mut config = given;
+        let inherited = TopicDefaults { values: client.admin().topic_defaults().await? }.fill(&mut config);
+        let chosen = minimum::chosen(&KafkaSettings::new(), &inherited).filter(|_| given.min_in_sync == 0);
+        if let (Some(_), Ok(replicas)) = (chosen, planned_replicas(&client.metadata(), given)) {
+            config.min_in_sync = minimum::acting(chosen, replicas);
+        }
+        let taken =
+            settings::with_flags().filter(|(_, setting)| setting.value(&config) != setting.value(&given));
+        let taken: Vec<_> =
+            taken.map(|(flag, it)| format!("{flag} {}", settings::readable(it, it.value(&config)))).collect();
+        let note =
+            (!taken.is_empty()).then(|| format!("the defaults of the cluster add: {}", taken.join(", ")));
+        Ok(Self { config, note })
+    }
+}
 
 /// Refuses a name that is invalid, reserved or taken.
 pub fn check_name(image: &MetadataImage, name: &str) -> Result<(), PlanError> {

@@ -293,7 +293,7 @@ mod tests {
     }
 
     /// Required arguments of each command, so that a test can add a single wrong value.
-    const NEEDED: [(&str, &[&str]); 60] = [
+    const NEEDED: [(&str, &[&str]); 62] = [
         ("plimsoll topic create", &["t"]),
         ("plimsoll topic describe", &["t"]),
         ("plimsoll topic delete", &["t"]),
@@ -342,6 +342,8 @@ mod tests {
         ("plimsoll user delete", &["u"]),
         ("plimsoll acl add", &["--user=u", "--topic=t", "--allow=produce"]),
         ("plimsoll acl remove", &["--user=u", "--topic=t", "--allow=produce"]),
+        ("plimsoll topic defaults set", &["--retention=7d"]),
+        ("plimsoll topic defaults unset", &["retention"]),
         ("plimsoll quota set", &["--user=u", "--produce=1MiB"]),
         ("plimsoll quota delete", &["--user=u"]),
         ("plimsoll health mute", &["DISK_FULL"]),

@@ -45,6 +45,7 @@ mod alerts;
 mod client;
 mod connections;
 mod consumer;
+mod defaults;
 mod elections;
 mod error;
 mod feature_level;

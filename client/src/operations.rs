@@ -48,7 +48,7 @@ impl Admin {
     }
 
     /// Raises the number of replicas of a topic to `total`, or to the cluster's default for `None`. Returns at once; the
-    /// new replicas catch up by themselves, also on nodes that are full or down now. `min_in_sync` stays. With `dry_run`
+    /// new replicas catch up by themselves, also on nodes that are full or down now. A `min_in_sync` that a user gave stays. With `dry_run`
     /// nothing is changed. A repeated call changes nothing.
     ///
     /// # Errors

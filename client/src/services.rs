@@ -54,6 +54,8 @@ service!(AdminService(v1::admin_client::AdminClient<Channel>) {
     change_maintenance(ChangeMaintenanceRequest) -> ChangeMaintenanceResponse;
     list_quotas(ListQuotasRequest) -> ListQuotasResponse;
     change_quotas(ChangeQuotasRequest) -> ChangeQuotasResponse;
+    describe_topic_defaults(DescribeTopicDefaultsRequest) -> TopicDefaults;
+    change_settings(ChangeSettingsRequest) -> ChangeSettingsResponse;
     change_access(ChangeAccessRequest) -> ChangeAccessResponse;
     own_permissions(OwnPermissionsRequest) -> OwnPermissionsResponse;
     list_denials(ListDenialsRequest) -> ListDenialsResponse;

@@ -12,7 +12,7 @@ use plimsoll_proto::quota::Direction;
 use plimsoll_spu::runtime::Allowance;
 
 use crate::access::{acls, credentials};
-use crate::admin::{cluster, configs, disks, moves, partitions, producers, quotas, topics};
+use crate::admin::{cluster, configs, disks, moves, partitions, producers, quotas, topic_pages, topics};
 use crate::broker::Broker;
 use crate::client::Client;
 use crate::groups::{consumers, coordinator, listing, members, offsets};
@@ -21,6 +21,7 @@ use crate::limits::Share;
 use crate::metadata;
 use crate::records;
 use crate::throttle;
+use crate::topic_ids::add_names;
 use crate::transactions;
 use crate::wire::{self, Broken, Call, read};
 
@@ -91,8 +92,14 @@ pub(crate) async fn begin(
     let (version, body, broker) = (call.version, &mut body, broker.clone());
     /// Reads the request now, and answers it when its turn comes.
     macro_rules! later {
-        (|$broker:ident, $request:ident| $answer:expr) => {{
-            let mut $request = read(body, version)?;
+        (|$broker:ident, $request:ident| $answer:expr) => {
+            later!(@ read(body, version)?, |$broker, $request| $answer)
+        };
+        (with ids |$broker:ident, $request:ident| $answer:expr) => {
+            later!(@ add_names(&broker.image(), read(body, version)?), |$broker, $request| $answer)
+        };
+        (@ $read:expr, |$broker:ident, $request:ident| $answer:expr) => {{
+            let mut $request = $read;
             match guard::screen(client, needs, version, || View::of(&broker), &mut $request) {
                 Err(refused) => Due::ready(refused),
                 Ok(change) => Due::later(async move {
@@ -106,7 +113,7 @@ pub(crate) async fn begin(
     Ok(match call.api {
         ApiKey::Produce => {
             let bytes = body.len();
-            let mut request = wire::produce(body, version)?;
+            let mut request = add_names(&broker.image(), wire::produce(body, version)?);
             match guard::screen(client, needs, version, || View::of(&broker), &mut request) {
                 Err(refused) => Due::ready(refused),
                 Ok(change) => {
@@ -120,7 +127,7 @@ pub(crate) async fn begin(
         ApiKey::Fetch => {
             let allowance = Allowance::of(&broker.node, Direction::Fetch, &client.caller, &call.client);
             let (session, allowed) = client.fetch_session();
-            later!(|broker, request| throttle::fetch(broker, allowance, request, |request| {
+            later!(with ids |broker, request| throttle::fetch(broker, allowance, request, |request| {
                 session.answer(broker, allowed, request, version)
             }))
         }
@@ -132,9 +139,15 @@ pub(crate) async fn begin(
             let sight = client.sight();
             later!(|broker, request| metadata::answer(broker, request, version, sight))
         }
-        ApiKey::ApiVersions => {
-            Due::ready(cluster::with_features(wire::versions(), broker.image().feature_level, version))
+        ApiKey::DescribeTopicPartitions => {
+            let sight = client.sight();
+            later!(|broker, request| ready(topic_pages::describe(broker, &sight, request)))
         }
+        ApiKey::ListConfigResources => {
+            let sight = client.sight();
+            later!(|broker, request| ready(configs::list(&broker.image(), &sight, &request, version)))
+        }
+        ApiKey::ApiVersions => Due::ready(cluster::versions(&broker, body, version)?),
         ApiKey::SaslHandshake => {
             let request = read(body, version)?;
             Due::ready(client.handshake(&broker, &request, version)?)
@@ -179,8 +192,8 @@ pub(crate) async fn begin(
         ApiKey::SyncGroup => later!(|broker, request| members::sync(broker, request, version)),
         ApiKey::Heartbeat => later!(|broker, request| members::heartbeat(broker, request)),
         ApiKey::LeaveGroup => later!(|broker, request| members::leave(broker, request, version)),
-        ApiKey::OffsetCommit => later!(|broker, request| offsets::commit(broker, request)),
-        ApiKey::OffsetFetch => later!(|broker, request| offsets::fetch(broker, request, version)),
+        ApiKey::OffsetCommit => later!(with ids |broker, request| offsets::commit(broker, request, version)),
+        ApiKey::OffsetFetch => later!(with ids |broker, request| offsets::fetch(broker, request, version)),
         ApiKey::OffsetDelete => later!(|broker, request| offsets::delete(broker, request)),
         ApiKey::ListGroups => later!(|broker, request| listing::list(broker, request, version)),
         ApiKey::DescribeGroups => {
@@ -222,7 +235,7 @@ pub(crate) async fn begin(
             later!(|broker, request| transactions::producer::end(broker, request, version, connection))
         }
         ApiKey::TxnOffsetCommit => {
-            later!(|broker, request| transactions::offsets::commit(broker, request, version))
+            later!(with ids |broker, request| transactions::offsets::commit(broker, request, version))
         }
         ApiKey::DescribeTransactions => {
             later!(|broker, request| transactions::listing::describe(broker, request))

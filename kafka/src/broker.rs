@@ -16,6 +16,7 @@ use crate::advertised::Advertised;
 use crate::controllers::Controllers;
 use crate::limits::{Budget, Intake};
 use crate::missing_topics::MissingTopics;
+use crate::offsets_view::OffsetsView;
 use crate::wire;
 
 /// Buffers for the large requests of all connections.
@@ -39,6 +40,7 @@ pub(crate) struct Broker {
     /// Creates topics that clients ask for.
     pub(crate) auto_create_topics: bool,
     pub(crate) missing_topics: MissingTopics,
+    pub(crate) offsets_view: OffsetsView,
     /// Partitions of a new topic if the client gives no number.
     pub(crate) default_partitions: u32,
     pub(crate) requests: Intake,
@@ -61,6 +63,7 @@ impl Broker {
             advertised: Advertised::default(),
             auto_create_topics: false,
             missing_topics: MissingTopics::default(),
+            offsets_view: OffsetsView::default(),
             default_partitions: 1,
             requests: Intake::new(REQUEST_BYTES_MAX, wire::BYTES_MAX),
             buffers: BufferPool::lasting(REQUEST_BUFFERS),
@@ -81,6 +84,7 @@ impl Broker {
             buffers: self.buffers.clone(),
             answers: self.answers.clone(),
             sessions: self.sessions.clone(),
+            offsets_view: self.offsets_view.clone(),
             connections: self.connections.clone(),
             ..Self::new(self.host.clone(), self.node.clone(), self.groups.clone(), self.transactions.clone())
         }

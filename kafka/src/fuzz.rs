@@ -129,6 +129,8 @@ fn is_request(input: &[u8]) -> bool {
         AlterClientQuotas => AlterClientQuotasRequest,
         ConsumerGroupHeartbeat => ConsumerGroupHeartbeatRequest,
         ConsumerGroupDescribe => ConsumerGroupDescribeRequest,
+        ListConfigResources => ListConfigResourcesRequest,
+        DescribeTopicPartitions => DescribeTopicPartitionsRequest,
     }
 }
 

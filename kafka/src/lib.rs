@@ -21,6 +21,7 @@ mod limits;
 mod listener;
 mod metadata;
 mod missing_topics;
+mod offsets_view;
 mod operations;
 mod oversized;
 mod records;
@@ -30,7 +31,9 @@ mod testing;
 #[cfg(test)]
 mod tests;
 mod throttle;
+mod topic_ids;
 mod transactions;
+mod visible;
 mod wire;
 
 pub use listener::{KAFKA_LISTEN, KafkaListeners, ListenerError, Serving};

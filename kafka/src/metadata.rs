@@ -11,7 +11,7 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_proto::group::is_internal;
+use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 use plimsoll_proto::ids::{SpuId, TopicId, TopicName};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, SpuState, TopicConfig};
@@ -20,6 +20,7 @@ use crate::advertised::Advertised;
 use crate::broker::Broker;
 use crate::client::Sight;
 use crate::operations;
+use crate::visible::{self, CONSUMER_OFFSETS};
 use crate::wire::text::{broker as id_of, signed, text, topic as name_of};
 
 /// First version that can ask for no topic at all. Before, an empty list stands for all topics.
@@ -65,6 +66,11 @@ pub(crate) async fn answer(
 async fn create_missing(broker: &Broker, wanted: &[MetadataRequestTopic]) {
     let image = broker.image();
     let names = wanted.iter().filter_map(asked_name);
+    // A lag monitor may start before the first group.
+    if names.clone().any(|name| name == CONSUMER_OFFSETS) && image.topic_by_name(OFFSETS_TOPIC).is_none() {
+        let created = broker.controllers.create_topic(OFFSETS_TOPIC, TopicConfig::default());
+        drop(broker.host.clock.timeout(CREATED_WAIT_MAX, created).await);
+    }
     let missing = names.filter(|name| is_valid(&image, name) && image.topic_by_name(name).is_none());
     if !broker.auto_create_topics {
         // A node that has just started knows no topic yet.
@@ -92,8 +98,7 @@ pub(crate) fn response(
     let topics = match wanted {
         Some(wanted) => wanted.iter().map(|wanted| one_topic(image, advertised, wanted, version)).collect(),
         None => {
-            let visible = image.topics.values().filter(|topic| !is_internal(&topic.name));
-            visible.map(|topic| known_topic(image, advertised, topic, version)).collect()
+            image.topics.values().filter_map(|topic| known_topic(image, advertised, topic, version)).collect()
         }
     };
     MetadataResponse::default()
@@ -127,22 +132,27 @@ fn one_topic(
     version: i16,
 ) -> MetadataResponseTopic {
     let found = match asked_name(wanted) {
-        Some(name) => image.topic_by_name(name),
+        Some(name) => visible::by_name(image, name),
         None => image.topics.get(&TopicId(*wanted.topic_id.as_bytes())),
     };
-    if let Some(topic) = found.filter(|topic| !is_internal(&topic.name)) {
-        return known_topic(image, advertised, topic, version);
+    if let Some(known) = found.and_then(|topic| known_topic(image, advertised, topic, version)) {
+        return known;
     }
-    let code = match asked_name(wanted) {
-        // Clients give up at once then, instead of waiting for the topic.
-        Some(name) if !is_valid(image, name) => Code::InvalidTopicException,
-        Some(_) => Code::UnknownTopicOrPartition,
-        None => Code::UnknownTopicId,
-    };
+    let code = asked_name(wanted).map_or(Code::UnknownTopicId, |name| code_of_missing(image, name));
     let missing = MetadataResponseTopic::default()
         .with_error_code(code.code())
+        .with_is_internal(asked_name(wanted) == Some(CONSUMER_OFFSETS))
         .with_name(answered_name(wanted, version));
     if version >= TOPIC_IDS { missing.with_topic_id(wanted.topic_id) } else { missing }
+}
+
+/// If no topic can have the name, clients give up at once instead of waiting for it.
+pub(crate) fn code_of_missing(image: &MetadataImage, name: &str) -> Code {
+    if name == CONSUMER_OFFSETS || is_valid(image, name) {
+        Code::UnknownTopicOrPartition
+    } else {
+        Code::InvalidTopicException
+    }
 }
 
 /// The name in the answer for a topic that was not found.
@@ -158,19 +168,18 @@ fn known_topic(
     advertised: &Advertised,
     topic: &v1::TopicInfo,
     version: i16,
-) -> MetadataResponseTopic {
+) -> Option<MetadataResponseTopic> {
+    let name = visible::name_of(topic)?;
     let partitions =
         topic.partitions.iter().map(|partition| one_partition(image, advertised, partition, version));
     let known = MetadataResponseTopic::default()
-        .with_name(Some(name_of(topic.name.clone())))
+        .with_name(Some(name_of(name)))
+        .with_is_internal(name == CONSUMER_OFFSETS)
         .with_partitions(partitions.collect());
-    match TopicId::from_slice(&topic.topic_id) {
-        Ok(id) if version >= TOPIC_IDS => known.with_topic_id(uuid::Uuid::from_bytes(id.0)),
-        Ok(_) | Err(_) => known,
-    }
+    Some(if version >= TOPIC_IDS { known.with_topic_id(visible::id_of(topic)) } else { known })
 }
 
-fn one_partition(
+pub(crate) fn one_partition(
     image: &MetadataImage,
     advertised: &Advertised,
     partition: &v1::PartitionInfo,

@@ -34,7 +34,7 @@ pub(crate) fn on_cluster(sight: &Sight) -> i32 {
     allowed(sight, Resource::Cluster, &table) | IDEMPOTENT_WRITE
 }
 
-fn on_topic(sight: &Sight, name: &str) -> i32 {
+pub(crate) fn on_topic(sight: &Sight, name: &str) -> i32 {
     let table = [
         (Operation::Consume, READ),
         (Operation::Produce, WRITE),

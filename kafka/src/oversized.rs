@@ -72,7 +72,11 @@ impl<R: AsyncRead + Unpin> Shrinker<'_, R> {
         self.text().await?;
         self.keep(6).await?;
         for _ in 0..self.length(4).await? {
-            self.text().await?;
+            if version >= wire::PRODUCE_IDS.into() {
+                self.keep(size_of::<uuid::Uuid>()).await?
+            } else {
+                self.text().await?
+            }
             for _ in 0..self.length(4).await? {
                 self.keep(4).await?;
                 self.batch().await?;

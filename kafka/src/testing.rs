@@ -26,6 +26,7 @@ use crate::connection;
 pub(crate) const CLUSTER: ClusterId = ClusterId([7; 16]);
 pub(crate) const TOPIC: &str = "t";
 pub(crate) const TOPIC_ID: TopicId = TopicId([9; 16]);
+pub(crate) const TOPIC_UUID: uuid::Uuid = uuid::Uuid::from_bytes(TOPIC_ID.0);
 /// Partitions of a topic for which a client gives no number.
 pub(crate) const DEFAULT_PARTITIONS: u32 = 3;
 const OFFSETS_ID: TopicId = TopicId([8; 16]);

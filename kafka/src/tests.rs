@@ -5,9 +5,11 @@ mod groups;
 mod listeners;
 mod markers;
 mod new_leader;
+pub(crate) mod offsets_view;
 pub(crate) mod producing;
 mod sessions;
 mod tools;
+mod topic_ids;
 pub(crate) mod transactions;
 
 use bytes::Bytes;
@@ -48,7 +50,7 @@ use plimsoll_proto::v1::{ClusterStatusResponse, ControllerStatus, InitProducerRe
 
 use crate::admin::{Refused, cluster, producers, topics};
 use crate::client::Client;
-use crate::testing::{TOPIC, TestBroker, frame};
+use crate::testing::{TOPIC, TOPIC_UUID, TestBroker, frame};
 use crate::wire::text::{text, topic};
 use crate::wire::{APIS, Call, encode};
 
@@ -69,7 +71,10 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
     Some(match api {
         ApiKey::Produce => {
             let data = PartitionProduceData::default().with_records(Some(batch()));
-            let topic = TopicProduceData::default().with_name(topic(TOPIC)).with_partition_data(vec![data]);
+            let topic = TopicProduceData::default()
+                .with_topic_id(TOPIC_UUID)
+                .with_name(topic(TOPIC))
+                .with_partition_data(vec![data]);
             m::ProduceRequest::default()
                 .with_acks(-1)
                 .with_timeout_ms(1000)
@@ -78,7 +83,10 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
         }
         ApiKey::Fetch => {
             let partition = FetchPartition::default().with_partition_max_bytes(1 << 20);
-            let topic = FetchTopic::default().with_topic(topic(TOPIC)).with_partitions(vec![partition]);
+            let topic = FetchTopic::default()
+                .with_topic_id(TOPIC_UUID)
+                .with_topic(topic(TOPIC))
+                .with_partitions(vec![partition]);
             m::FetchRequest::default().with_max_wait_ms(10).with_min_bytes(1).with_topics(vec![topic]).into()
         }
         ApiKey::ListOffsets => {
@@ -102,12 +110,13 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
         }
         ApiKey::OffsetCommit => {
             let partition = OffsetCommitRequestPartition::default().with_committed_offset(1);
-            let topic = OffsetCommitRequestTopic::default().with_name(topic(TOPIC));
+            let topic = OffsetCommitRequestTopic::default().with_topic_id(TOPIC_UUID).with_name(topic(TOPIC));
             let topics = vec![topic.with_partitions(vec![partition])];
             m::OffsetCommitRequest::default().with_group_id(group()).with_topics(topics).into()
         }
         ApiKey::OffsetFetch if version >= 8 => {
             let topic = OffsetFetchRequestTopics::default()
+                .with_topic_id(TOPIC_UUID)
                 .with_name(topic(TOPIC))
                 .with_partition_indexes(vec![0, 1]);
             let asked =
@@ -245,6 +254,12 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
             m::DescribeTransactionsRequest::default().with_transactional_ids(vec![transactions::id()]).into()
         }
         ApiKey::ListTransactions => m::ListTransactionsRequest::default().into(),
+        ApiKey::ListConfigResources => m::ListConfigResourcesRequest::default().into(),
+        ApiKey::DescribeTopicPartitions => {
+            let topics =
+                vec![m::describe_topic_partitions_request::TopicRequest::default().with_name(topic(TOPIC))];
+            m::DescribeTopicPartitionsRequest::default().with_topics(topics).into()
+        }
         _ => return crate::access::tests::sample(api),
     })
 }

@@ -18,7 +18,7 @@ impl FeatureLevel {
     /// The level of clusters whose servers know no levels.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports. It supports all lower ones, too.
-    pub const NEWEST: Self = Self(9);
+    pub const NEWEST: Self = Self(10);
 
     /// Reads a level from a message or a file. Servers that know no levels leave the field at 0.
     pub const fn from_wire(level: u32) -> Self {
@@ -156,6 +156,8 @@ features! {
     StoreClaims = 7, "keeping a copy of the cluster out of its object store";
     RunawayTopics = 8, "stopping only the topics that fill a disk";
     SelfHealing = 9, "a cluster that moves replicas to wherever there is room";
+    ClusterSettings = 10, "a default for new topics, or a setting of a group";
+    FollowingMinimum = 10, "a minimum of in-sync replicas that follows the number of replicas";
 }
 
 #[cfg(test)]

@@ -4,11 +4,13 @@ use crate::invalid::Invalid;
 
 /// The internal topic for committed offsets. The leaders of its partitions coordinate the groups.
 pub const OFFSETS_TOPIC: &str = "__offsets";
+/// The name under which Kafka clients read that topic, in Kafka's format.
+pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// Names that start with this prefix are reserved for further internal topics.
 const RESERVED_PREFIX: &str = "__plimsoll";
 /// The internal topics of Apache Kafka. Its tools would misread a user's topic with such a name.
 const INTERNAL_IN_KAFKA: [&str; 4] =
-    ["__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"];
+    [CONSUMER_OFFSETS, "__transaction_state", "__share_group_state", "__cluster_metadata"];
 /// Longest name of a group in bytes, as in Kafka's protocol.
 pub const GROUP_BYTES_MAX: usize = 32_767;
 /// Longest text that a consumer can keep with an offset, in bytes.
@@ -17,6 +19,16 @@ pub const METADATA_BYTES_MAX: usize = 4096;
 /// True if the name of a topic is reserved for the system.
 pub fn is_internal(topic: &str) -> bool {
     topic == OFFSETS_TOPIC || topic.starts_with(RESERVED_PREFIX) || INTERNAL_IN_KAFKA.contains(&topic)
+}
+
+/// The name under which Kafka clients see a topic, if they do.
+pub fn kafka_name(topic: &str) -> Option<&str> {
+    if topic == OFFSETS_TOPIC { Some(CONSUMER_OFFSETS) } else { (!is_internal(topic)).then_some(topic) }
+}
+
+/// The reverse of [`kafka_name`].
+pub fn stored_name(topic: &str) -> &str {
+    if topic == CONSUMER_OFFSETS { OFFSETS_TOPIC } else { topic }
 }
 
 /// Returns the partition of [`OFFSETS_TOPIC`] that is responsible for a group. `partitions` is the number of

@@ -45,6 +45,8 @@ pub struct MetadataImage {
     pub feature_level: FeatureLevel,
     /// Limits for the traffic of clients. Only servers get them. Not part of the digest.
     pub quotas: Arc<Quotas>,
+    /// Defaults for new topics, and settings of groups. Only servers get them. Not part of the digest.
+    pub settings: Arc<v1::ClusterSettings>,
     /// The object store of the cluster, if it has one. Not part of the digest.
     pub object_store: Option<v1::ObjectStoreInfo>,
 }
@@ -114,6 +116,7 @@ impl MetadataImage {
             access: Arc::new(Access::pending()),
             feature_level: FeatureLevel::FIRST,
             quotas: Arc::default(),
+            settings: Arc::default(),
             object_store: None,
         }
     }
@@ -165,7 +168,11 @@ impl MetadataImage {
         let mut controllers_changed = leader != self.controller_leader;
         self.controller_leader = leader;
         let quotas = quotas.filter(|quotas| *quotas != *self.quotas);
-        let nothing = nothing && quotas.is_none();
+        let settings = update.settings.filter(|settings| *settings != *self.settings);
+        let nothing = nothing && quotas.is_none() && settings.is_none();
+        if let Some(settings) = settings {
+            self.settings = Arc::new(settings);
+        }
         if let Some(quotas) = quotas {
             self.quotas = Arc::new(quotas);
         }
@@ -273,10 +280,11 @@ fn topic_in_0_1(topic: &v1::TopicInfo) -> Cow<'_, v1::TopicInfo> {
         ..v1::TopicConfig::default()
     });
     let are_known = topic.partitions.iter().all(|it| it.former.is_empty() && it.remote.is_none());
-    if config == topic.config && topic.kafka_settings.is_empty() && are_known {
+    if config == topic.config && topic.kafka_settings.is_empty() && topic.inherited.is_none() && are_known {
         return Cow::Borrowed(topic);
     }
-    let mut known = v1::TopicInfo { config, kafka_settings: BTreeMap::new(), ..topic.clone() };
+    let mut known =
+        v1::TopicInfo { config, kafka_settings: BTreeMap::new(), inherited: None, ..topic.clone() };
     known.partitions.iter_mut().for_each(|it| (it.former, it.remote) = (Vec::new(), None));
     Cow::Owned(known)
 }

@@ -27,12 +27,13 @@ pub fn cut_update(mut update: v1::MetadataUpdate) -> Vec<v1::MetadataUpdate> {
     let topics = std::mem::take(&mut update.topics);
     let removed = std::mem::take(&mut update.removed_topic_ids);
     let deleted = std::mem::take(&mut update.deleted_topic_ids);
-    // Only the first part has quotas, users and permissions.
-    let quotas = update.quotas.take();
+    // Only the first part has quotas, settings, users and permissions.
+    let (quotas, settings) = (update.quotas.take(), update.settings.take());
     let access = std::mem::take(&mut update.access);
     let bytes = access.as_ref().map_or(0, |access| access.encoded_len());
     let bytes = bytes + quotas.as_ref().map_or(0, |quotas| quotas.encoded_len());
-    let part = v1::MetadataUpdate { access, quotas, ..update.clone() };
+    let bytes = bytes + settings.as_ref().map_or(0, |settings| settings.encoded_len());
+    let part = v1::MetadataUpdate { access, quotas, settings, ..update.clone() };
     let mut parts = UpdateCutter { done: Vec::new(), bytes, part, head: update };
     for spu in spus {
         parts.with(spu.encoded_len()).spus.push(spu);

@@ -90,7 +90,7 @@ pub fn default_min_in_sync(replicas: u32) -> u32 {
 pub fn with_defaults(config: v1::TopicConfig, spus: u32) -> Result<v1::TopicConfig, ConfigError> {
     FlushPolicy::try_from(config.flush).map_err(|_| ConfigError::UnknownPolicy)?;
     OnPressure::try_from(config.on_pressure).map_err(|_| ConfigError::UnknownPolicy)?;
-    let mut full = config;
+    let mut full = v1::TopicConfig { kept_empty: 0, ..config };
     let or = |value: u32, default: u32| if value == 0 { default } else { value };
     full.partitions = or(config.partitions, 1);
     full.replicas = or(config.replicas, copies::default_replicas(spus));

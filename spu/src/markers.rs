@@ -49,7 +49,7 @@ pub async fn abort(
     first_offset: Offset,
 ) -> Result<ProducerId, ErrorDetail> {
     let leader_epoch = LeaderEpoch(node.metadata().partition(&partition).map_or(0, |info| info.leader_epoch));
-    let producers = node.transactions().producers(partition).await?;
+    let producers = node.transactions().producers(partition, false).await?;
     let open = producers.iter().filter_map(|known| known.open).find(|open| open.first_offset == first_offset);
     let open = open.ok_or_else(|| Ending::not_open(first_offset))?;
     node.transactions().end((partition, leader_epoch), Ending::Forced { first_offset }, WAIT_MAX).await?;

@@ -20,6 +20,7 @@ from client import Missing, Unsupported
 from libraries import connect
 from oracle.comparison import run_apache_kafka, run_oracle
 from secured import run_secured
+from shapes.readers import run_shapes
 from suites import SUITES, run_suite
 from testbed.cluster import Cluster
 from tools import run_tools
@@ -30,11 +31,11 @@ QUICK_CLIENTS = CLIENTS[:3]
 
 # The comparison with the recorded answers of Apache Kafka, and the check of these answers, which needs Java.
 ORACLE, APACHE_KAFKA = "oracle", "apache-kafka"
-KAFKA_TOOLS = "kafka-tools"
+KAFKA_TOOLS, SHAPES = "kafka-tools", "shapes"
 
 # Each is a part of the full suite.
 PARTS = {
-    "clients": [*CLIENTS, APACHE_KAFKA, ORACLE, KAFKA_TOOLS],
+    "clients": [*CLIENTS, APACHE_KAFKA, ORACLE, KAFKA_TOOLS, SHAPES],
     "at-least-once": [*AT_LEAST_ONCE],
     "exactly-once": [*EXACTLY_ONCE],
     "suites": [*SUITES],
@@ -113,6 +114,8 @@ def run_suites(binary: Path, builds: Path, folder: Path, names: list[str], only:
                 outcomes += run_oracle(binary, folder / name)
             elif name == APACHE_KAFKA:
                 outcomes += run_apache_kafka(binary, builds, folder / name)
+            elif name == SHAPES:
+                outcomes += run_shapes(binary, builds, folder / name, only)
             elif name == KAFKA_TOOLS:
                 outcomes += run_tools(binary, builds, folder / name, only)
             else:

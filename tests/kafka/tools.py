@@ -8,9 +8,11 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
-from confluent_kafka import Producer
+from confluent_kafka import Consumer, Producer
 
+from applications.program import running
 from oracle.apache import JAVA, class_path
 from oracle.session import until
 from testbed.cluster import Cluster
@@ -19,6 +21,7 @@ TOOL_MAX_S = 180
 CLASSES = {
     "cluster": "org.apache.kafka.tools.ClusterTool",
     "configs": "org.apache.kafka.tools.ConfigCommand",
+    "console-consumer": "org.apache.kafka.tools.consumer.ConsoleConsumer",
     "features": "org.apache.kafka.tools.FeatureCommand",
     "get-offsets": "org.apache.kafka.tools.GetOffsetShell",
     "leader-election": "org.apache.kafka.tools.LeaderElectionCommand",
@@ -56,9 +59,11 @@ class Tools:
             assert re.search(pattern, said, re.MULTILINE), f"kafka-{line} does not say {pattern}: {said}"
         return said
 
+    def described(self, topic: str) -> dict[str, Any]:
+        return dict(json.loads(self.cluster.plimsoll("topic", "describe", topic, "-o", "json"))["topic"])
+
     def replicas(self, topic: str) -> list[list[int]]:
-        described = json.loads(self.cluster.plimsoll("topic", "describe", topic, "-o", "json"))
-        return [partition["replicas"] for partition in described["topic"]["partitions"]]
+        return [partition["replicas"] for partition in self.described(topic)["partitions"]]
 
 
 def topics(tools: Tools) -> None:
@@ -71,8 +76,9 @@ def topics(tools: Tools) -> None:
         f"topics --describe --topic-id={topic_id}", r"Topic: __placed\tPartition: 2\tLeader: 1\tReplicas: 1,2"
     )
     tools.run("topics --create --topic wrong --replica-assignment 1:9", "there is no node 9", fails=True)
+    tools.run("topics --create --topic __placed", "Topic '__placed' already exists", fails=True)
     tools.run("topics --delete --topic __placed")
-    assert "__" not in tools.run("topics --list")
+    assert "__placed" not in tools.run("topics --list")
 
 
 def topic_settings(tools: Tools) -> None:
@@ -97,10 +103,97 @@ def node_settings(tools: Tools) -> None:
     tools.run(f"{nodes} --describe", r"broker 3 are:\n  leader.replication.throttled.rate=9 ")
     tools.run(f"{nodes} --alter --entity-name 3 --delete-config leader.replication.throttled.rate")
     tools.run(
-        f"{nodes} --alter --entity-default --add-config log.retention.ms=9",
-        "give settings to each topic",
+        f"{nodes} --alter --entity-default --add-config num.io.threads=9",
+        "these can be set: .*log.retention.ms",
         fails=True,
     )
+
+
+def defaults(tools: Tools) -> None:
+    """Kafka's tool and our own command change the same defaults."""
+    plimsoll, nodes = tools.cluster.plimsoll, "configs --entity-type brokers --entity-default"
+    plimsoll("topic", "create", "older")
+    tools.run(f"{nodes} --alter --add-config log.retention.ms=3600000")
+    plimsoll("topic", "defaults", "set", "--retention-bytes", "1GiB", "--on-pressure", "trim")
+    tools.run(f"{nodes} --describe", " log.retention.bytes=1073741824 ")
+    tools.run("topics --create --topic inherits")
+    tools.run("topics --create --topic for-ever --config retention.ms=-1")
+    tools.run("topics --create --topic keys --config cleanup.policy=compact")
+    plimsoll("topic", "create", "own", "--retention", "forever")
+    plimsoll("topic", "defaults", "unset", "retention", "retention-bytes", "on-pressure")
+    tools.run("configs --topic inherits --alter --add-config segment.ms=100000")
+    for topic, expected in {
+        "older": [None, None, "refuse"],
+        "inherits": [3_600_000, 1 << 30, "trim"],
+        "for-ever": [None, 1 << 30, "trim"],
+        "keys": [None, None, "refuse"],
+        "own": [None, 1 << 30, "trim"],
+    }.items():
+        found = tools.described(topic)
+        assert [found[name] for name in ("retention_ms", "retention_bytes", "on_pressure")] == expected, found
+    assert "retention" not in tools.run("configs --topic inherits --describe")
+    tools.run("configs --group slow --alter --add-config consumer.session.timeout.ms=90000")
+    tools.run("configs --entity-type groups --describe", r"slow are:\n  consumer.session.timeout.ms=90000 ")
+
+
+def replication_factor(tools: Tools) -> None:
+    """The steps of Terraform's provider, which sets a minimum before it adds the replicas for it."""
+    plan = tools.cluster.folder / "factor.json"
+
+    def change(replicas: list[int], **minimums: int) -> None:
+        moves = [{"topic": topic, "partition": 0, "replicas": replicas} for topic in minimums]
+        plan.write_text(json.dumps({"version": 1, "partitions": moves}))
+        tools.run(f"reassign-partitions --reassignment-json-file {plan} --execute", "Successfully started")
+        until("the moves", lambda: all(tools.replicas(topic) == [replicas] for topic in minimums))
+        until(f"{minimums}", lambda: {it: tools.described(it)["min_in_sync"] for it in minimums} == minimums)
+
+    tools.cluster.plimsoll("topic", "create", "usual", "chosen", "--replicas", "1")
+    tools.cluster.plimsoll("topic", "create", "flag", "--replicas", "3", "--min-in-sync", "2")
+    tools.run("configs --topic chosen --alter --add-config min.insync.replicas=2")
+    tools.cluster.plimsoll("produce", "chosen", stdin="one copy is enough so far\n")
+    change([1, 2, 3], usual=2, chosen=2)
+    change([1, 2], usual=1, chosen=2, flag=2)
+    change([1, 2, 3], usual=2)
+    change([1], usual=1)
+    assert "min.insync" not in tools.run("configs --topic usual --describe")
+
+
+def offsets_as_a_topic(tools: Tools) -> None:
+    """Kafka's own code reads the keys and values."""
+    tools.cluster.plimsoll("topic", "create", "watched")
+    tools.cluster.plimsoll("produce", "watched", stdin="a\n")
+    names = {"group.id": "watched", "client.id": "the-owner"}
+    member = Consumer({"bootstrap.servers": tools.cluster.servers, "auto.offset.reset": "earliest", **names})
+    member.subscribe(["watched"])
+    assert member.poll(TOOL_MAX_S) is not None
+    member.commit(asynchronous=False)
+    read = "console-consumer --topic __consumer_offsets --from-beginning --timeout-ms 10000"
+    read += " --command-property enable.auto.commit=false --formatter org.apache.kafka.tools.consumer"
+    tools.run(
+        f"{read}.OffsetsMessageFormatter", '"group":"watched","topic":"watched","partition":0.*"offset":1,'
+    )
+    tools.run(
+        f"{read}.GroupMetadataMessageFormatter --command-property group.protocol=consumer",
+        '"group":"watched".*"clientId":"the-owner"',
+    )
+    member.close()
+    tools.run("topics --describe", "Topic: __consumer_offsets.*cleanup.policy=compact")
+    tools.run("transactions find-hanging --broker-id 1")
+    tools.run("topics --delete --topic __consumer_offsets", "can only be read", fails=True)
+
+
+def replica_verification(tools: Tools) -> None:
+    tools.cluster.plimsoll("topic", "create", "verified")
+    tools.cluster.plimsoll("produce", "verified", stdin="a\nb\n")
+    command = [*JAVA, "-cp", tools.jars, "org.apache.kafka.tools.ReplicaVerificationTool", "--time=-2"]
+    command += [
+        "--broker-list",
+        tools.cluster.servers,
+        "--topics-include=verified",
+        "--report-interval-ms=500",
+    ]
+    with running(command, tools.cluster.folder / "verification") as tool:
+        until("a lag of 0", lambda: any("max lag is 0 " in line for line in tool.lines()))
 
 
 def reassignment(tools: Tools) -> None:
@@ -190,6 +283,10 @@ CASES: tuple[Callable[[Tools], None], ...] = (
     topics,
     topic_settings,
     node_settings,
+    defaults,
+    replication_factor,
+    offsets_as_a_topic,
+    replica_verification,
     reassignment,
     log_directories,
     offsets_and_logs,

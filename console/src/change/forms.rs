@@ -180,7 +180,7 @@ fn input(given: &SettingField<'_>, config: Option<&TopicConfig>) -> Markup {
     let label = setting.label.unwrap_or(flag);
     let unchanged = match config {
         Some(config) => format!("now {}", settings::readable(setting, settings::value(setting, config))),
-        None => format!("default: {}", settings::default(setting)),
+        None => format!("default: the cluster's, or {}", settings::default(setting)),
     };
     let option = |it: &Choice| (it.name, format!("{}: {}", it.name, it.about.to_lowercase()));
     let options = match setting.kind {

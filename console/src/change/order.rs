@@ -8,7 +8,7 @@ use plimsoll_advice::typed::Typed;
 use plimsoll_advice::{ChangeSummary, create, given, groups, limits, loss, moves, settings};
 use plimsoll_client::{AlterTopicRequest, Client, SpuDuty, SpuId, TopicConfig, TopicId};
 use plimsoll_host::config::ByteSize;
-use plimsoll_proto::settings::Kind as SettingKind;
+use plimsoll_proto::settings::{Kind as SettingKind, new_config};
 use plimsoll_proto::topic::{altered, with_defaults, with_request};
 
 use super::forms::{Fields, Kind};
@@ -103,8 +103,7 @@ impl Order {
                     with_settings(with_flags(Typed::new("topic create", &[topic]), &flags), fields)?;
                 let (partitions, replicas) =
                     (number(&fields.partitions, 1)?.unwrap_or(1), number(&fields.replicas, 1)?.unwrap_or(0));
-                let config =
-                    with_request(&TopicConfig { partitions, replicas, ..Default::default() }, &request);
+                let config = new_config(partitions, replicas, &request);
                 (Action::Create(topic.clone(), Box::new(config)), command)
             }
             Kind::DeleteGroup => {
@@ -179,6 +178,7 @@ async fn create(client: &Client, name: &str, config: TopicConfig, dry_run: bool)
     let replicas = create::planned_replicas(&client.metadata(), config)?;
     check_supported(client, &with_defaults(config, replicas).map_err(|why| Problem::wrong(why.to_string()))?)
         .await?;
+    let inherited = create::Inherited::of(client, config).await?;
     if !dry_run {
         client.admin().create_topic(name, config).await?;
     }
@@ -195,7 +195,11 @@ async fn create(client: &Client, name: &str, config: TopicConfig, dry_run: bool)
             deletes: None,
             undo,
         },
-        warnings: limits::warnings(client, &[(name.to_owned(), config)]).await,
+        warnings: [
+            Vec::from_iter(inherited.note),
+            limits::warnings(client, &[(name.to_owned(), inherited.config)]).await,
+        ]
+        .concat(),
     })
 }
 

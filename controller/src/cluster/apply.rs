@@ -76,6 +76,8 @@ pub struct Touched {
     pub topics: BTreeSet<TopicId>,
     /// True if quotas changed.
     pub quotas: bool,
+    /// True if defaults for topics or settings of groups changed.
+    pub settings: bool,
     /// Events added, as (index, ordinal).
     pub events_added: BTreeSet<(u64, u32)>,
     /// Old events that were dropped to make room.
@@ -93,6 +95,7 @@ impl Touched {
         self.spus.extend(later.spus);
         self.topics.extend(later.topics);
         self.quotas |= later.quotas;
+        self.settings |= later.settings;
         self.events_added.extend(later.events_added);
         self.events_dropped.extend(later.events_dropped);
         self.deletions.extend(later.deletions);
@@ -188,6 +191,7 @@ impl Applying<'_> {
             Change::RemoveSpu(change) => self.remove_spu(change),
             Change::SetMaintenance(change) => self.set_maintenance(change),
             Change::ChangeQuotas(change) => self.change_quotas(change),
+            Change::ChangeSettings(change) => self.change_settings(change),
             Change::NoteNotified(change) => self.note_notified(change),
             Change::SetAccess(change) => self.set_access(change),
             Change::RaiseFeatureLevel(change) => self.raise_feature_level(change),

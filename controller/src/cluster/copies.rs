@@ -94,6 +94,7 @@ impl Applying<'_> {
         for (id, after) in grown {
             self.store_partition(id, after, "replicas added");
         }
+        self.prepare_minimum(topic_id, change.total);
         self.store_replicas(topic_id, change.total);
         Ok(Effect::Done)
     }

@@ -23,6 +23,8 @@ const NODE: usize = 160;
 const VOLUME: usize = 128 + 1024;
 /// The key and the id of a topic.
 const TOPIC: usize = 64;
+/// Tag and length of the defaults that a topic has inherited.
+const FIELD_OF_DEFAULTS: usize = 4;
 /// The leader, the epochs, the heads of the sets, and the note of a placement by hand.
 const PARTITION: usize = 57;
 /// A volume, without the id of its node.
@@ -58,6 +60,7 @@ impl Growth {
             | Change::StartReassignment(_)
             | Change::SetAccess(_)
             | Change::ChangeQuotas(_)
+            | Change::ChangeSettings(_)
             | Change::NoteNotified(_) => Self::Upkeep,
             Change::Bootstrap(_)
             | Change::Restore(_)
@@ -92,6 +95,7 @@ pub fn footprint(state: &ClusterState) -> u64 {
         topics,
         deleted,
         quotas,
+        settings,
         access,
         // A snapshot has no names, and only the events that fit.
         names: _,
@@ -113,6 +117,7 @@ pub fn footprint(state: &ClusterState) -> u64 {
         + topics.values().map(|topic| of_topic(topic)).sum::<usize>()
         + deleted.len() * DELETED_TOPIC
         + quotas.to_wire().encoded_len()
+        + settings.encoded_len()
         + access.to_wire().encoded_len();
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
@@ -148,10 +153,11 @@ fn of_node(spu: &Spu) -> usize {
 }
 
 fn of_topic(topic: &Topic) -> usize {
-    let Topic { name, config, kafka_settings, partitions, was_not_synced: _ } = topic;
+    let Topic { name, config, kafka_settings, inherited, partitions, was_not_synced: _ } = topic;
+    let inherited = inherited.as_ref().map_or(0, |inherited| inherited.encoded_len() + FIELD_OF_DEFAULTS);
     let remote = if config.remote_storage { REMOTE_LOG } else { 0 };
     let of_partitions: usize = partitions.iter().map(|partition| of_partition(partition) + remote).sum();
-    TOPIC + name.len() + config.encoded_len() + of_texts(kafka_settings) + of_partitions
+    TOPIC + name.len() + config.encoded_len() + of_texts(kafka_settings) + inherited + of_partitions
 }
 
 fn of_partition(partition: &Partition) -> usize {

@@ -22,6 +22,7 @@ mod forced;
 mod holdings;
 mod in_sync;
 mod maintenance;
+mod minimum;
 mod node;
 mod notified;
 mod partition;
@@ -34,6 +35,7 @@ mod remote;
 mod removal;
 mod restore;
 mod runaways;
+mod settings;
 mod state;
 mod steering;
 #[cfg(test)]

@@ -222,6 +222,9 @@ pub struct Topic {
     pub config: v1::TopicConfig,
     /// Settings as Kafka clients gave them. `config` has their effect.
     pub kafka_settings: KafkaSettings,
+    /// The defaults of the cluster when the topic was created. `None` for a topic from below feature level 10, until its
+    /// replicas change.
+    pub inherited: Option<v1::TopicDefaults>,
     /// Partitions by index.
     pub partitions: Vec<Partition>,
     /// True if the topic ever had another setting than `flush = ack`. A lost page cache may then have cost
@@ -244,6 +247,7 @@ impl Topic {
             partitions: (0u32..).zip(&self.partitions).map(|(index, p)| p.to_info(index)).collect(),
             was_not_synced: self.was_not_synced,
             kafka_settings: self.kafka_settings.clone(),
+            inherited: self.inherited.clone(),
         }
     }
 }

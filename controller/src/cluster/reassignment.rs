@@ -175,6 +175,7 @@ impl Applying<'_> {
             next.leader_epoch = LeaderEpoch(partition.leader_epoch.0.saturating_add(1));
         }
         self.store_move(id, next, "reassignment_started", cause.name());
+        self.prepare_minimum(id.topic_id, u32::try_from(change.to.len()).unwrap_or(u32::MAX));
         Ok(Effect::Done)
     }
 
@@ -226,7 +227,7 @@ impl Applying<'_> {
         partition: &Partition,
         to: &[v1::ReplicaAssignment],
     ) -> Result<Vec<(SpuId, VolumeId)>, Mismatch> {
-        let minimum = self.state.topic(id.topic_id).map_or(1, |topic| topic.config.min_in_sync).max(1);
+        let minimum = self.state.topic(id.topic_id).map_or(1, |topic| self.state.fewest_replicas(topic));
         let count = u32::try_from(to.len()).unwrap_or(u32::MAX);
         expect((minimum..=REPLICAS_MAX).contains(&count), Mismatch::Malformed)?;
         let mut seen = BTreeSet::new();

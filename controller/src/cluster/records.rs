@@ -6,6 +6,7 @@
 //! 'a'                                    users and permissions
 //! 'c'                                    counters
 //! 'd' index:u64be                        topic that the entry at `index` deleted: its id
+//! 'o'                                    defaults for topics and settings of groups, if there are any
 //! 'q'                                    quotas, if there are any
 //! 's' spu_id:u32be                       node
 //! 't' topic_id:[u8;16]                   topic with its partitions
@@ -144,6 +145,7 @@ impl ClusterState {
         records.push((counters_key(), self.counters_value()));
         records.extend(self.deleted.iter().map(|(index, id)| (deletion_key(*index), deletion_value(*id))));
         records.extend(self.events.iter().map(|e| (event_key(e.index, e.ordinal), value(e.as_ref()))));
+        records.extend(self.settings_value().map(|value| (settings_key(), value)));
         records.extend(self.quotas_value().map(|value| (quotas_key(), value)));
         records.extend(self.spus.iter().map(|(id, spu)| (spu_key(*id), spu_value(*id, spu))));
         records.extend(self.topics.iter().map(|(id, topic)| (topic_key(*id), topic_value(*id, topic))));
@@ -160,6 +162,9 @@ impl ClusterState {
         }
         for id in &touched.spus {
             records.push((spu_key(*id), self.spu(*id).map(|spu| spu_value(*id, spu))));
+        }
+        if touched.settings {
+            records.push((settings_key(), self.settings_value()));
         }
         if touched.quotas {
             records.push((quotas_key(), self.quotas_value()));
@@ -203,6 +208,7 @@ impl ClusterState {
             match kind {
                 b'a' => state.take_access(decode(value.as_ref())?)?,
                 b'c' => state.take_counters(decode(value.as_ref())?)?,
+                b'o' => state.settings = Arc::new(decode(value.as_ref())?),
                 b'q' => state.take_quotas(&decode(value.as_ref())?)?,
                 b's' => state.take_spu(decode(value.as_ref())?)?,
                 b't' => state.take_topic(decode(value.as_ref())?)?,
@@ -320,6 +326,10 @@ impl ClusterState {
         Ok(())
     }
 
+    fn settings_value(&self) -> Option<Vec<u8>> {
+        (*self.settings != v1::ClusterSettings::default()).then(|| value(self.settings.as_ref()))
+    }
+
     fn quotas_value(&self) -> Option<Vec<u8>> {
         (!self.quotas.all().is_empty()).then(|| value(&self.quotas.to_wire()))
     }
@@ -382,8 +392,11 @@ impl ClusterState {
         }
         let config = info.config.ok_or(corrupt("a topic without configuration"))?;
         self.names.insert(info.name.clone(), id);
-        let v1::TopicInfo { name, kafka_settings, was_not_synced, .. } = info;
-        self.topics.insert(id, Arc::new(Topic { name, config, kafka_settings, partitions, was_not_synced }));
+        let v1::TopicInfo { name, kafka_settings, inherited, was_not_synced, .. } = info;
+        self.topics.insert(
+            id,
+            Arc::new(Topic { name, config, kafka_settings, inherited, partitions, was_not_synced }),
+        );
         Ok(())
     }
 }
@@ -459,6 +472,10 @@ fn access_key() -> Vec<u8> {
 
 fn counters_key() -> Vec<u8> {
     b"c".to_vec()
+}
+
+fn settings_key() -> Vec<u8> {
+    vec![b'o']
 }
 
 fn quotas_key() -> Vec<u8> {

@@ -43,6 +43,7 @@ pub struct ClusterState {
     pub(super) maintenance: Maintenance,
     pub(super) moves_paused: bool,
     pub(super) quotas: Arc<Quotas>,
+    pub(super) settings: Arc<v1::ClusterSettings>,
     pub(super) access: Arc<Access>,
     pub(super) object_store: Option<v1::ObjectStoreInfo>,
 }

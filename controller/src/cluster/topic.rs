@@ -34,7 +34,8 @@ impl Applying<'_> {
         });
         let was_not_synced = config.flush() != FlushPolicy::Ack;
         let (name, kafka_settings) = (name.as_str().to_owned(), change.kafka_settings.clone());
-        self.store_topic(id, Topic { name, config, kafka_settings, partitions, was_not_synced });
+        let inherited = change.inherited.clone();
+        self.store_topic(id, Topic { name, config, kafka_settings, inherited, partitions, was_not_synced });
         Ok(Effect::Done)
     }
 

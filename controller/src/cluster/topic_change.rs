@@ -22,30 +22,27 @@ impl Applying<'_> {
         expect(config != expected || kafka.is_some(), Mismatch::Unchanged)?;
         let same = config.partitions == expected.partitions && config.replicas == expected.replicas;
         expect(same && topic::check(&config).is_ok(), Mismatch::Malformed)?;
-        let name = topic.name.clone();
-        if let Some(topic) = self.state.topics.get_mut(&id) {
-            let topic = Arc::make_mut(topic);
-            topic.config = config;
-            if let Some(kafka) = kafka {
-                topic.kafka_settings.clone_from(&kafka.wanted);
-            }
-            topic.was_not_synced |= config.flush() != FlushPolicy::Ack;
+        if let Some((kafka, topic)) = kafka.zip(self.state.topics.get_mut(&id)) {
+            Arc::make_mut(topic).kafka_settings.clone_from(&kafka.wanted);
         }
+        self.store_config(id, config);
+        Ok(Effect::Done)
+    }
+
+    pub(super) fn store_config(&mut self, id: TopicId, config: v1::TopicConfig) {
+        let Some(topic) = self.state.topics.get_mut(&id).map(Arc::make_mut) else { return };
+        let (name, before) = (topic.name.clone(), std::mem::replace(&mut topic.config, config));
+        topic.was_not_synced |= config.flush() != FlushPolicy::Ack;
         self.touched.topics.insert(id);
         self.event(v1::ClusterEvent {
             kind: "topic_altered".to_owned(),
             topic_id: id.to_bytes(),
             from: name,
-            to: if config == expected {
-                "Kafka settings".to_owned()
-            } else {
-                differences(&expected, &config)
-            },
+            to: if config == before { "Kafka settings".to_owned() } else { differences(&before, &config) },
             ..Default::default()
         });
         // The in-sync sets depend on `min_in_sync`, which may have changed.
         self.settle_topic(id, "topic altered");
-        Ok(Effect::Done)
     }
 
     pub(super) fn add_partitions(&mut self, change: &v1::AddPartitionsEntry) -> Result<Effect, Mismatch> {

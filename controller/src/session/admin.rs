@@ -255,6 +255,20 @@ impl Admin for AdminService {
         Ok(Response::new(notify::test(&self.shared).await?))
     }
 
+    async fn describe_topic_defaults(
+        &self,
+        _request: Request<v1::DescribeTopicDefaultsRequest>,
+    ) -> Result<Response<v1::TopicDefaults>, Status> {
+        Ok(Response::new(self.shared.read().await?.state.settings().defaults()))
+    }
+
+    async fn change_settings(
+        &self,
+        request: Request<v1::ChangeSettingsRequest>,
+    ) -> Result<Response<v1::ChangeSettingsResponse>, Status> {
+        Ok(Response::new(super::settings::change(&self.shared, request.into_inner()).await?))
+    }
+
     async fn list_quotas(
         &self,
         _request: Request<v1::ListQuotasRequest>,

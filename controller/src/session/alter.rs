@@ -1,6 +1,7 @@
 //! Changes of topics that are in use.
 
 use plimsoll_proto::feature::Feature;
+use plimsoll_proto::settings::minimum;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 
 use super::shared::Shared;
@@ -26,7 +27,10 @@ pub(super) async fn alter(
             .map_err(|error| answer::invalid(error.to_string()))?;
         view.state.feature_level().allow_config(&config).map_err(|detail| *detail)?;
         super::remote::allow(shared, &config).await?;
-        let wanted = kafka_settings::after(topic, &request, &config);
+        let mut wanted = kafka_settings::after(topic, &request, &config);
+        if request.kafka_settings.is_none() && view.state.feature_level().has(Feature::FollowingMinimum) {
+            minimum::note(&mut wanted, request.min_in_sync());
+        }
         kafka_settings::check(&view.state, &wanted)?;
         if config == topic.config && wanted == topic.kafka_settings {
             let version = view.state.version().0;

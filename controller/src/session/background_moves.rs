@@ -50,7 +50,7 @@ async fn lead(shared: &Shared, term: u64) {
         let (state, facts) =
             (&view.state, shared.facts.volumes(now.saturating_sub(shared.settings.facts_fresh)));
         let mut changes = finished(shared, state);
-        changes.extend(copies::offsets_minimum(state).filter(|_| shared.room_to_grow().is_ok()));
+        changes.extend(copies::due_minimums(state).filter(|_| shared.room_to_grow().is_ok()));
         if now >= calm_until || is_troubled(state, &facts) {
             let (sizes, date_ms) = (shared.facts.sizes(), cluster_time::date_ms(shared));
             let decisions = planner.review(&Sight {

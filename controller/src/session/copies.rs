@@ -1,9 +1,11 @@
 //! The number of replicas of topics: the cluster's default, and requests that raise the number.
 
+use std::sync::Arc;
+
 use plimsoll_proto::copies::default_replicas;
 use plimsoll_proto::feature::{Feature, RAISE_COMMAND};
 use plimsoll_proto::group::OFFSETS_TOPIC;
-use plimsoll_proto::ids::SpuId;
+use plimsoll_proto::ids::{SpuId, TopicId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 
 use super::shared::Shared;
@@ -103,18 +105,33 @@ fn none_moves(topic: &Topic, total: u32) -> Result<(), ErrorDetail> {
 
 /// Returns the entry that raises `min_in_sync` of the internal topic after it got more replicas. Users can't alter that
 /// topic. The entry waits until all replicas are in sync, so that it stops no commits.
-pub(super) fn offsets_minimum(state: &ClusterState) -> Option<Change> {
+fn offsets_minimum(state: &ClusterState) -> Option<Change> {
     let (id, topic) = state.topic_by_name(OFFSETS_TOPIC)?;
     let min_in_sync = default_replicas(topic.config.replicas) - 1;
     let replicas = usize::try_from(topic.config.replicas).ok()?;
     let caught_up = || topic.partitions.iter().all(|partition| partition.in_sync.len() >= replicas);
-    (min_in_sync > topic.config.min_in_sync && caught_up()).then(|| {
-        Change::AlterTopic(v1::AlterTopicEntry {
-            topic_id: id.to_bytes(),
-            expected: Some(topic.config),
-            config: Some(v1::TopicConfig { min_in_sync, ..topic.config }),
-            kafka_settings: None,
-        })
+    (min_in_sync > topic.config.min_in_sync && caught_up())
+        .then(|| new_minimum(state, id, topic, min_in_sync))
+}
+
+/// Returns the entries that let minimums follow the numbers of replicas.
+pub(super) fn due_minimums(state: &ClusterState) -> impl Iterator<Item = Change> {
+    let due =
+        |(id, topic): (&TopicId, &Arc<Topic>)| Some(new_minimum(state, *id, topic, topic.due_minimum()?));
+    offsets_minimum(state).into_iter().chain(state.topics().iter().filter_map(due))
+}
+
+fn new_minimum(state: &ClusterState, id: TopicId, topic: &Topic, min_in_sync: u32) -> Change {
+    // A user may choose the present minimum meanwhile, which changes only these settings.
+    let same = || v1::KafkaSettingsChange {
+        expected: topic.kafka_settings.clone(),
+        wanted: topic.kafka_settings.clone(),
+    };
+    Change::AlterTopic(v1::AlterTopicEntry {
+        topic_id: id.to_bytes(),
+        expected: Some(topic.config),
+        config: Some(v1::TopicConfig { min_in_sync, ..topic.config }),
+        kafka_settings: state.feature_level().has(Feature::FollowingMinimum).then(same),
     })
 }
 

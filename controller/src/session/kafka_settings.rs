@@ -112,6 +112,7 @@ mod tests {
             config: with_defaults(config, 3).unwrap(),
             kafka_settings: NAMES.map(|name| (name.to_owned(), "1".to_owned())).into(),
             partitions: Vec::new(),
+            inherited: None,
             was_not_synced: true,
         }
     }

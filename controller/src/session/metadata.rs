@@ -175,6 +175,9 @@ impl Watcher {
         };
         let quotas = view.state.quotas();
         let same_quotas = self.sent.as_ref().is_some_and(|sent| Arc::ptr_eq(sent.state.quotas(), quotas));
+        let settings = view.state.settings();
+        let same_settings =
+            self.sent.as_ref().is_some_and(|sent| Arc::ptr_eq(sent.state.settings(), settings));
         let mut update = match &self.sent {
             None => full(&view.state, &scope),
             Some(sent) if sent.is_no_base_for(&view.state, &scope) => full(&view.state, &scope),
@@ -185,7 +188,7 @@ impl Watcher {
                 let same_level = sent.state.feature_level() == view.state.feature_level();
                 let same = nothing && same_level && sent.controllers == controllers && !new_access;
                 let same_store = object_store(&sent.state) == object_store(&view.state);
-                if same && same_quotas && same_store && now < self.bookmark_at {
+                if same && same_quotas && same_settings && same_store && now < self.bookmark_at {
                     return None;
                 }
                 delta
@@ -200,6 +203,9 @@ impl Watcher {
         }
         if is_server && (update.full || !same_quotas) {
             update.quotas = Some(quotas.to_wire());
+        }
+        if is_server && (update.full || !same_settings) {
+            update.settings = Some(v1::ClusterSettings::clone(settings));
         }
         if update.full || now >= self.digest_at {
             update.digest = digest(&view.state, &scope);

@@ -50,6 +50,7 @@ mod request;
 mod requested_moves;
 mod returning;
 mod runaways;
+mod settings;
 mod shared;
 mod status;
 #[cfg(test)]

@@ -38,9 +38,11 @@ async fn attempt(shared: &Shared, request: &v1::ReassignRequest) -> Result<v1::R
         });
     }
     let (state, layout) = (&view.state, shared.layout(&view.state));
+    let fewest =
+        if request.may_lower_minimum { state.fewest_replicas(topic) } else { topic.config.min_in_sync };
     let planned = match &request.volume {
         Some(volume) => placement::relocate(state, layout, id, other_volume(state, id, volume, &request.to)?),
-        None => placement::reassign(state, layout, id, &wanted(&request.to, topic.config.min_in_sync)?),
+        None => placement::reassign(state, layout, id, &wanted(&request.to, fewest)?),
     };
     let planned = planned.map_err(|error| {
         ErrorDetail::not_written(Reason::NoPlacement, error.to_string())

@@ -14,6 +14,7 @@ use plimsoll_proto::parts;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 use prost::Message as _;
 
+use super::settings::NewSettings;
 use super::shared::Shared;
 use super::{answer, cluster_time, copies, first_nodes, kafka_settings, request};
 use crate::cluster::{ClusterState, SpuState, with_defaults};
@@ -44,15 +45,17 @@ pub(super) async fn create(
     let deadline = shared.host.clock.now().saturating_add(shared.settings.placement_wait);
     loop {
         let view = shared.current().await?;
+        let mut new = NewSettings { config: wanted, kafka: request.kafka_settings.clone(), inherited: None };
         if !internal {
             check_level(&view.state, &request)?;
-            super::remote::allow(shared, &wanted).await?;
+            new.inherit(&view.state);
+            super::remote::allow(shared, &new.config).await?;
         }
         if view.state.topic_by_name(name.as_str()).is_some() {
             return Err(exists(&name));
         }
         let late = shared.host.clock.now() >= deadline;
-        match plan(shared, &view, wanted, &request.nodes, internal, late) {
+        match plan(shared, &view, new.config, &request.nodes, internal, late) {
             Ok(Some((mut config, partitions))) => {
                 if internal {
                     config = offsets_config_for(shared, config, &partitions);
@@ -62,7 +65,8 @@ pub(super) async fn create(
                     name: name.as_str().to_owned(),
                     config: Some(config),
                     partitions,
-                    kafka_settings: request.kafka_settings.clone(),
+                    kafka_settings: new.kafka,
+                    inherited: new.inherited,
                 };
                 match shared.change(Change::CreateTopic(entry)).await {
                     Ok((version, _)) => {

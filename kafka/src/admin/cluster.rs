@@ -1,5 +1,6 @@
 //! DescribeCluster and DescribeQuorum: the nodes and the controllers. Also the feature level, which ApiVersions reports.
 
+use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::api_versions_response::{FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -7,8 +8,8 @@ use kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use kafka_protocol::messages::{
-    ApiVersionsResponse, BrokerId, DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest,
-    DescribeQuorumResponse,
+    ApiVersionsRequest, ApiVersionsResponse, BrokerId, DescribeClusterRequest, DescribeClusterResponse,
+    DescribeQuorumRequest, DescribeQuorumResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::feature::{Feature, FeatureLevel};
@@ -21,6 +22,7 @@ use crate::client::Sight;
 use crate::metadata::{host_and_port, is_up};
 use crate::operations;
 use crate::wire::text::{broker as id_of, signed_long, text, topic};
+use crate::wire::{self, Broken};
 
 /// Kinds of endpoints.
 const NODES: i8 = 1;
@@ -31,6 +33,8 @@ const RAFT_LOG: &str = "__cluster_metadata";
 const ADDRESSES: i16 = 2;
 /// First version of ApiVersions with features.
 const FEATURES: i16 = 3;
+/// First version in which a client names the node that it expects.
+const EXPECTED_NODE: i16 = 5;
 /// Name of the feature level for Kafka clients.
 const FEATURE_LEVEL: &str = "plimsoll.version";
 /// Kafka's feature and level with which producers raise their epoch with each transaction (KIP-890).
@@ -63,6 +67,25 @@ pub(crate) fn describe(
         true => answer.with_cluster_authorized_operations(operations::on_cluster(sight)),
         false => answer,
     }
+}
+
+/// Answers ApiVersions. A client may name the node that it expects at this address (KIP-1242).
+pub(crate) fn versions(
+    broker: &Broker,
+    body: &mut Bytes,
+    version: i16,
+) -> Result<ApiVersionsResponse, Broken> {
+    let request =
+        if version >= EXPECTED_NODE { wire::read(body, version)? } else { ApiVersionsRequest::default() };
+    let (image, refused) =
+        (broker.image(), |code: Code| ApiVersionsResponse::default().with_error_code(code.code()));
+    Ok(match (request.cluster_id, request.node_id) {
+        (Some(_), -1) | (None, 0..) => refused(Code::InvalidRequest),
+        (Some(cluster), node) if *cluster != image.cluster_id.to_string() || node != id_of(broker.me()).0 => {
+            refused(Code::RebootstrapRequired)
+        }
+        _ => with_features(wire::versions(), image.feature_level, version),
+    })
 }
 
 /// Adds the feature level of the cluster to the table of versions.

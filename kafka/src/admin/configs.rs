@@ -1,4 +1,4 @@
-//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs: settings of topics and nodes.
+//! DescribeConfigs, AlterConfigs, IncrementalAlterConfigs and ListConfigResources: settings of topics, nodes and groups.
 
 use futures::future::join_all;
 use kafka_protocol::ResponseError as Code;
@@ -6,27 +6,34 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
+use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, DescribeConfigsRequest, DescribeConfigsResponse,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
-    incremental_alter_configs_response,
+    IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, ListConfigResourcesRequest,
+    ListConfigResourcesResponse, alter_configs_response, incremental_alter_configs_response,
 };
 use kafka_protocol::protocol::StrBytes;
+use plimsoll_proto::access::Resource;
+use plimsoll_proto::image::MetadataImage;
+use plimsoll_proto::settings::kafka::named;
 use plimsoll_proto::v1::Reason;
 use plimsoll_proto::{remote, topic};
 
 use super::settings::catalog::shown;
 use super::settings::{self, Setting, Settings, Source};
-use super::{Refused, code_and_message, each_once, node_settings, topics};
+use super::{Refused, cluster_settings, code_and_message, each_once, node_settings, topics};
 use crate::broker::Broker;
+use crate::client::Sight;
+use crate::metadata::is_up;
+use crate::visible;
 use crate::wire::text::text;
 
 /// Kinds of resources.
-const TOPIC: i8 = 2;
+pub(crate) const TOPIC: i8 = 2;
 const NODE: i8 = 4;
 const LOGGERS: i8 = 8;
 const CLIENT_METRICS: i8 = 16;
-const GROUP: i8 = 32;
+pub(crate) const GROUP: i8 = 32;
 /// Changes of a value.
 const SET: i8 = 0;
 const RESET: i8 = 1;
@@ -61,14 +68,18 @@ fn settings_of(broker: &Broker, kind: i8, name: &str) -> Result<Vec<Setting>, Re
             topics::check_name(name)?;
             Ok(settings::describe(topics::find(&broker.image(), name)?))
         }
+        NODE if name.is_empty() => Ok(cluster_settings::defaults(&broker.image())
+            .filter(|it| it.source != Source::Default)
+            .collect()),
         NODE => node_settings::describe(broker, name),
-        LOGGERS | CLIENT_METRICS | GROUP => Ok(Vec::new()),
+        GROUP => cluster_settings::of_group(&broker.image(), name),
+        LOGGERS | CLIENT_METRICS => Ok(Vec::new()),
         _ => Err(no_settings()),
     }
 }
 
 fn no_settings() -> Refused {
-    Refused::new(Code::InvalidRequest, "only topics and nodes have settings")
+    Refused::new(Code::InvalidRequest, "only topics, nodes and groups have settings")
 }
 
 /// The answer for one resource.
@@ -80,13 +91,16 @@ pub(crate) fn described_response(
 ) -> DescribeConfigsResult {
     let one = |setting: Setting| {
         let (name, value) = (StrBytes::from_static_str(setting.name), Some(text(setting.value)));
+        let origin =
+            named(setting.name).filter(|_| setting.source == Source::Cluster).and_then(|it| it.kafka_default);
         let same = DescribeConfigsSynonym::default()
-            .with_name(name.clone())
+            .with_name(StrBytes::from_static_str(origin.unwrap_or(setting.name)))
             .with_value(value.clone())
             .with_source(setting.source as i8);
         let answer = DescribeConfigsResourceResult::default()
             .with_name(name)
             .with_value(value)
+            .with_documentation(None)
             .with_read_only(setting.source == Source::StartOfNode)
             .with_config_source(setting.source as i8)
             .with_synonyms(if synonyms { vec![same] } else { Vec::new() });
@@ -99,6 +113,32 @@ pub(crate) fn described_response(
         Ok(all) => answer.with_error_message(None).with_configs(all.into_iter().map(one).collect()),
         Err(refused) => answer.with_error_code(refused.code).with_error_message(refused.text()),
     }
+}
+
+/// Names all that has settings. Version 0 asks only for subscriptions to the metrics of clients, which do not exist here.
+pub(crate) fn list(
+    image: &MetadataImage,
+    sight: &Sight,
+    request: &ListConfigResourcesRequest,
+    version: i16,
+) -> ListConfigResourcesResponse {
+    let kinds = &request.resource_types;
+    if kinds.iter().any(|kind| ![TOPIC, NODE, LOGGERS, CLIENT_METRICS, GROUP].contains(kind)) {
+        return ListConfigResourcesResponse::default().with_error_code(Code::UnsupportedVersion.code());
+    }
+    let groups = image.settings.groups.keys().filter(|name| sight.has(Resource::Group(name)));
+    let nodes = image.spus.values().filter(|spu| is_up(spu));
+    let topics =
+        image.topics.values().filter_map(visible::name_of).filter(|name| sight.has(Resource::Topic(name)));
+    let all = (groups.map(|name| (GROUP, name.clone())))
+        .chain(nodes.flat_map(|spu| [LOGGERS, NODE].map(|kind| (kind, spu.spu_id.to_string()))))
+        .chain(topics.map(|name| (TOPIC, name.to_owned())));
+    let wanted = [TOPIC, NODE, LOGGERS, GROUP]
+        .map(|kind| (version > 0 && (kinds.is_empty() || kinds.contains(&kind))).then_some(kind));
+    let one =
+        |(kind, name)| ConfigResource::default().with_resource_type(kind).with_resource_name(text(name));
+    let found = all.filter(|(kind, _)| wanted.contains(&Some(*kind))).map(one);
+    ListConfigResourcesResponse::default().with_config_resources(found.collect())
 }
 
 /// A change of one setting.
@@ -182,6 +222,8 @@ async fn apply(
     let change = change?;
     match kind {
         TOPIC => alter_topic(broker, &change, only_check).await,
+        NODE if change.name.is_empty() => cluster_settings::alter_defaults(broker, &change, only_check).await,
+        GROUP => cluster_settings::alter_group(broker, &change, only_check).await,
         NODE => node_settings::alter(broker, &change, only_check),
         _ => Err(no_settings()),
     }
@@ -191,7 +233,8 @@ async fn apply(
 async fn alter_topic(broker: &Broker, change: &Change, only_check: bool) -> Result<(), Refused> {
     for _ in 0..ATTEMPTS {
         let topic = topics::current(broker, &change.name, only_check).await?;
-        let mut settings = if change.replaces_all { Settings::default() } else { Settings::of(&topic) };
+        let mut settings =
+            if change.replaces_all { Settings::of(&topic).without_own() } else { Settings::of(&topic) };
         for (name, edit) in &change.edits {
             match edit {
                 Edit::Set(value) => settings.set(name, value)?,

@@ -2,6 +2,7 @@
 
 mod assignment;
 pub(crate) mod cluster;
+mod cluster_settings;
 pub(crate) mod configs;
 pub(crate) mod disks;
 pub(crate) mod moves;
@@ -10,6 +11,7 @@ pub(crate) mod partitions;
 pub(crate) mod producers;
 pub(crate) mod quotas;
 pub(crate) mod settings;
+pub(crate) mod topic_pages;
 pub(crate) mod topics;
 
 use std::collections::BTreeMap;

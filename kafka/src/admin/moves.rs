@@ -83,6 +83,8 @@ async fn move_one(
         partition: partition.index,
         cancel: to.is_none(),
         to: to.unwrap_or_default(),
+        // Kafka's tools have no other way to lower the replication factor.
+        may_lower_minimum: true,
         ..Default::default()
     };
     reassign(broker, request).await.map_err(assignment::refusal)

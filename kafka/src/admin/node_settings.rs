@@ -4,7 +4,6 @@ use kafka_protocol::ResponseError as Code;
 use plimsoll_proto::copies::{default_replicas, members};
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::settings::kafka::Values;
-use plimsoll_proto::topic::{BATCH_BYTES_DEFAULT, default_min_in_sync};
 use plimsoll_spu::runtime::Side;
 
 use super::Refused;
@@ -19,19 +18,19 @@ const THROTTLES: [(&str, Side); 2] = [
     ("leader.replication.throttled.rate", Side::Leader),
 ];
 
-/// True for the name of this node, false for the empty name, which stands for the defaults of all nodes.
-fn is_me(broker: &Broker, name: &str) -> Result<bool, Refused> {
-    if name.is_empty() || name == broker.me().to_string() {
-        return Ok(!name.is_empty());
+/// The version of Apache Kafka whose requests the listener answers. Tools choose their features by it.
+const KAFKA_VERSION: &str = "4.4";
+
+fn check_me(broker: &Broker, name: &str) -> Result<(), Refused> {
+    if name == broker.me().to_string() {
+        return Ok(());
     }
     Err(Refused::new(Code::InvalidRequest, format!("this is node {}, not {}", broker.me(), shown(name))))
 }
 
-/// The settings that Kafka's tools look at. Nodes have no defaults in common.
+/// The settings that Kafka's tools look at.
 pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Setting>, Refused> {
-    if !is_me(broker, name)? {
-        return Ok(Vec::new());
-    }
+    check_me(broker, name)?;
     let image = broker.image();
     let me = image.spus.get(&broker.me()).cloned().unwrap_or_default();
     let protocol = if broker.host.network.tls().is_some() { "SSL" } else { "PLAINTEXT" };
@@ -45,13 +44,9 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Setting>, Refu
         ("compression.type", "producer".to_owned(), Kind::Text),
         ("default.replication.factor", replicas.to_string(), Kind::Int),
         ("delete.topic.enable", "true".to_owned(), Kind::Boolean),
+        ("inter.broker.protocol.version", KAFKA_VERSION.to_owned(), Kind::Text),
         ("log.cleanup.policy", "delete".to_owned(), Kind::List),
         ("log.dirs", directories.join(","), Kind::List),
-        ("log.message.timestamp.type", "CreateTime".to_owned(), Kind::Text),
-        ("log.retention.bytes", "-1".to_owned(), Kind::Long),
-        ("log.retention.ms", "-1".to_owned(), Kind::Long),
-        ("message.max.bytes", BATCH_BYTES_DEFAULT.to_string(), Kind::Int),
-        ("min.insync.replicas", default_min_in_sync(replicas).to_string(), Kind::Int),
         ("node.id", broker.me().to_string(), Kind::Int),
         ("num.partitions", broker.default_partitions.to_string(), Kind::Int),
         ("unclean.leader.election.enable", "false".to_owned(), Kind::Boolean),
@@ -61,19 +56,18 @@ pub(super) fn describe(broker: &Broker, name: &str) -> Result<Vec<Setting>, Refu
         let value = broker.node.replication_throttle(side).rate()?.to_string();
         Some(Setting { name, value, source: Source::RunningNode, kind: Kind::Long })
     });
-    Ok(fixed.into_iter().chain(throttles).collect())
+    Ok(fixed.into_iter().chain(super::cluster_settings::defaults(&image)).chain(throttles).collect())
 }
 
 /// Sets or removes throttles. Removing another setting succeeds, because no client can have set it.
 pub(super) fn alter(broker: &Broker, change: &Change, only_check: bool) -> Result<(), Refused> {
-    let is_me = is_me(broker, &change.name)?;
+    check_me(broker, &change.name)?;
     let mut rates = Vec::new();
-    if is_me && change.replaces_all {
+    if change.replaces_all {
         rates.extend(THROTTLES.map(|(_, side)| (side, None)));
     }
     for (name, edit) in &change.edits {
-        let side =
-            THROTTLES.iter().find(|(known, _)| is_me && *known == name.as_str()).map(|(_, side)| *side);
+        let side = THROTTLES.iter().find(|(known, _)| *known == name.as_str()).map(|(_, side)| *side);
         match (side, edit) {
             (None, Edit::Remove) => {}
             (Some(side), Edit::Remove) => rates.push((side, None)),
@@ -82,7 +76,7 @@ pub(super) fn alter(broker: &Broker, change: &Change, only_check: bool) -> Resul
             }
             (_, Edit::Set(_) | Edit::List { .. }) => {
                 let why = format!(
-                    "{} can't be changed: a running node takes only its own replication throttles; give settings to each topic, \
+                    "{} can't be changed: a running node takes only its own replication throttles; set defaults for all nodes, \
                      or change the node's configuration and restart it",
                     shown(name)
                 );

@@ -24,6 +24,7 @@ use super::settings::{self, Settings};
 use super::{Refused, assignment, each_once};
 use crate::broker::Broker;
 use crate::metadata::is_up;
+use crate::visible::{self, CONSUMER_OFFSETS};
 use crate::wire::text::{signed, text};
 
 /// First version that tells the settings of the new topic.
@@ -42,13 +43,21 @@ pub(super) fn check_name(name: &str) -> Result<(), Refused> {
         .map_err(|error| Refused::new(Code::InvalidTopicException, error.to_string()))
 }
 
+/// Refuses the change of a topic that no user has made.
 fn missing(name: &str) -> Refused {
+    if name == CONSUMER_OFFSETS {
+        return Refused::new(Code::InvalidRequest, format!("{name} can only be read"));
+    }
+    unknown(name)
+}
+
+fn unknown(name: &str) -> Refused {
     Refused::new(Code::UnknownTopicOrPartition, format!("there is no topic {}", shown(name)))
 }
 
-/// Finds a topic in the metadata of this node. Kafka clients do not see internal topics.
+/// Finds a topic in the metadata of this node.
 pub(super) fn find<'a>(image: &'a MetadataImage, name: &str) -> Result<&'a TopicInfo, Refused> {
-    image.topic_by_name(name).filter(|topic| !is_internal(&topic.name)).ok_or_else(|| missing(name))
+    visible::by_name(image, name).ok_or_else(|| unknown(name))
 }
 
 /// A topic as the controllers have it, because the client may just have changed it through another node. With `may_lag`, the
@@ -103,7 +112,7 @@ async fn create_one(broker: &Broker, topic: &CreatableTopic, only_check: bool) -
         let empty = || Refused::new(Code::InvalidConfig, format!("{} has no value", shown(&config.name)));
         settings.set(&config.name, config.value.as_deref().ok_or_else(empty)?)?;
     }
-    let asked = settings.checked_effect(image.feature_level)?;
+    let asked = settings.for_creation(&image.settings.defaults(), image.feature_level)?;
     let likely = replicas.unwrap_or_else(|| copies::default_replicas(copies::members(image.spus.values())));
     let planned = settings.new_topic(partitions, likely, image.feature_level)?;
     if only_check {
@@ -129,7 +138,7 @@ fn check_new_name(image: &MetadataImage, name: &str) -> Result<(), Refused> {
     let allowed = image.feature_level.allow_topic_name(name);
     allowed.map_err(|detail| Refused::new(Code::InvalidTopicException, detail.message))?;
     match image.topic_by_name(name) {
-        Some(_) => Err(Refused::new(Code::TopicAlreadyExists, format!("topic {name} exists"))),
+        Some(_) => Err(Refused::new(Code::TopicAlreadyExists, format!("Topic '{name}' already exists."))),
         None => Ok(()),
     }
 }

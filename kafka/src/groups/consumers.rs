@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::access::Scope;
 use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::settings::group::{HEARTBEAT_INTERVAL, SESSION_TIMEOUT};
 use plimsoll_spu::group::{Assignor, ConsumerBeat, ConsumerTold, GroupError, Refusal};
 use uuid::Uuid;
 
@@ -20,8 +21,6 @@ use crate::broker::Broker;
 use crate::wire::codes;
 use crate::wire::text::{signed, text};
 
-/// Pause between two heartbeats. A member learns of changes with them.
-const INTERVAL_MS: i32 = 1000;
 /// First version in which a new member chooses its id itself.
 const OWN_ID: i16 = 1;
 
@@ -46,11 +45,14 @@ pub(crate) async fn heartbeat(
         request.member_id
     };
     let topics = request.subscribed_topic_names;
+    let [session_ms, interval_ms] = [SESSION_TIMEOUT, HEARTBEAT_INTERVAL]
+        .map(|setting| broker.image().settings.number_of_group(&request.group_id, setting));
     let beat = ConsumerBeat {
         member_id: given.to_string(),
         epoch: request.member_epoch,
         instance_id: request.instance_id.map(|id| id.to_string()),
         rack: request.rack_id.map(|rack| rack.to_string()),
+        session: Duration::from_millis(session_ms.into()),
         rebalance: u64::try_from(request.rebalance_timeout_ms).ok().map(Duration::from_millis),
         topics: topics.map(|topics| topics.iter().map(|topic| topic.to_string()).collect()),
         pattern: request.subscribed_topic_regex.map(|pattern| pattern.to_string()),
@@ -61,7 +63,7 @@ pub(crate) async fn heartbeat(
         scope,
     };
     match broker.groups.consumer_beat(&request.group_id, beat).await {
-        Ok(told) => response(given, told),
+        Ok(told) => response(given, told, interval_ms),
         Err(error) => refusal(codes::group_error(&error), explain(error)),
     }
 }
@@ -117,7 +119,7 @@ fn refusal(code: i16, message: Option<String>) -> ConsumerGroupHeartbeatResponse
 }
 
 /// Each answer to a member has its whole assignment, so a lost answer does no harm.
-fn response(member_id: StrBytes, told: ConsumerTold) -> ConsumerGroupHeartbeatResponse {
+fn response(member_id: StrBytes, told: ConsumerTold, interval_ms: u32) -> ConsumerGroupHeartbeatResponse {
     let answer = ConsumerGroupHeartbeatResponse::default()
         .with_member_id(Some(member_id))
         .with_member_epoch(told.epoch);
@@ -132,5 +134,5 @@ fn response(member_id: StrBytes, told: ConsumerTold) -> ConsumerGroupHeartbeatRe
         TopicPartitions::default().with_topic_id(Uuid::from_bytes(id.0)).with_partitions(partitions)
     };
     let assignment = Assignment::default().with_topic_partitions(topics.into_iter().map(topic).collect());
-    answer.with_heartbeat_interval_ms(INTERVAL_MS).with_assignment(Some(assignment))
+    answer.with_heartbeat_interval_ms(signed(interval_ms)).with_assignment(Some(assignment))
 }

@@ -1,7 +1,5 @@
 //! FindCoordinator: the node that a group or a transactional id belongs to.
 
-use std::time::Duration;
-
 use futures::future::join_all;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
@@ -11,19 +9,15 @@ use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::v1::{self, Reason, TopicConfig};
-use plimsoll_spu::group::GroupError;
+use plimsoll_proto::v1::TopicConfig;
 
-use super::with;
+use super::when_loaded;
 use crate::advertised::Advertised;
 use crate::broker::Broker;
 use crate::wire::text::{broker as id_of, text};
 
 /// First version that can ask for several groups.
 const SEVERAL: i16 = 4;
-/// Longest wait for the coordinator of the first group.
-const READY_MAX: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
 /// Kinds of keys.
 const GROUP: i8 = 0;
 pub(crate) const TRANSACTIONAL_ID: i8 = 1;
@@ -88,21 +82,9 @@ async fn find(broker: &Broker, key: &str, key_type: i8) -> Found {
         // The first group of the cluster. Another node may create the topic at the same time.
         let _ = broker.controllers.create_topic(OFFSETS_TOPIC, TopicConfig::default()).await;
         // Clients take it for an error if the coordinator is not ready yet.
-        let _ = broker.host.clock.timeout(READY_MAX, ready(broker, key)).await;
+        drop(when_loaded(broker, || broker.groups.describe_kafka(key)).await);
     }
     leader(&broker.image(), &broker.advertised, key).ok_or(none)
-}
-
-/// Waits until this node coordinates the group, or knows that another one does.
-async fn ready(broker: &Broker, group: &str) {
-    loop {
-        let request = v1::FetchOffsetsRequest { group: group.to_owned(), partitions: Vec::new() };
-        match with(broker, |groups| async move { groups.fetch(request).await }).await {
-            Err(GroupError::Node(detail)) if detail.reason() == Reason::NoLeader => {}
-            Ok(_) | Err(_) => return,
-        }
-        broker.host.clock.sleep(LOOK_AGAIN).await;
-    }
 }
 
 fn leader(image: &MetadataImage, advertised: &Advertised, group: &str) -> Option<(SpuId, StrBytes, i32)> {

@@ -31,7 +31,7 @@ const OPERATIONS: [(u8, Operation); 5] = [
     (6, Operation::Delete),
     (8, Operation::Describe),
     (10, Operation::Describe),
-    (11, Operation::Admin),
+    (11, Operation::AlterConfigs),
 ];
 /// The authorized operations for a client that did not ask for them.
 const NOT_ASKED: i32 = i32::MIN;

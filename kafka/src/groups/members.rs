@@ -25,6 +25,8 @@ const SESSION_MS: std::ops::RangeInclusive<u64> = 1000..=1_800_000;
 const ID_FIRST: i16 = 4;
 /// First version of a JoinGroup that may leave out the name of the protocol.
 const NO_PROTOCOL: i16 = 7;
+/// First version that can tell a leader to make no new assignment (KIP-814).
+const SKIP_ASSIGNMENT: i16 = 9;
 
 /// Errors that concern no single member.
 const OF_THE_COORDINATOR: [Code; 3] =
@@ -61,6 +63,7 @@ pub(crate) async fn join(
         member_id: request.member_id.to_string(),
         new_id: member_id(broker, &caller.client),
         needs_id: version >= ID_FIRST,
+        can_keep_assignment: version >= SKIP_ASSIGNMENT,
         instance_id: some(&request.group_instance_id),
         protocol_type: request.protocol_type.to_string(),
         protocols: protocols.collect(),
@@ -95,6 +98,7 @@ pub(crate) fn joined_response(joined: Joined, version: i16) -> JoinGroupResponse
         .with_generation_id(joined.generation)
         .with_protocol_name(Some(text(joined.protocol)))
         .with_leader(text(joined.leader))
+        .with_skip_assignment(joined.keeps_assignment)
         .with_member_id(text(joined.member_id))
         .with_members(joined.members.into_iter().map(member).collect());
     if version >= 7 { answer.with_protocol_type(Some(text(joined.protocol_type))) } else { answer }

@@ -16,7 +16,7 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{
-    GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
+    ApiKey, GroupId, OffsetCommitRequest, OffsetCommitResponse, OffsetDeleteRequest, OffsetDeleteResponse,
     OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
@@ -27,11 +27,12 @@ use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_spu::group::{GroupError, KAFKA_EPOCH_ZERO, KafkaMember};
 
-use super::with;
+use super::{when_loaded, with};
 use crate::broker::Broker;
-use crate::records::find;
-use crate::wire::codes;
+use crate::records::find_readable;
 use crate::wire::text::{signed, signed_long, text, topic as name_of};
+use crate::wire::{TopicRef, codes};
+use crate::{topic_ids, visible};
 
 /// First version that can ask for several groups.
 const SEVERAL: i16 = 8;
@@ -41,14 +42,21 @@ const ERROR_OF_THE_GROUP: i16 = 2;
 /// Commits all offsets of partitions that exist, or none.
 ///
 /// A negative offset deletes the stored one. kafkajs commits -1 or -2 to make its group start anew.
-pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> OffsetCommitResponse {
+pub(crate) async fn commit(
+    broker: &Broker,
+    request: OffsetCommitRequest,
+    version: i16,
+) -> OffsetCommitResponse {
     let image = broker.image();
     let (mut offsets, mut cleared) = (Vec::new(), Vec::new());
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
-            let found = find(&image, &topic.name, partition.partition_index);
+            let found = topic_ids::check(&image, &topic.name, topic.topic_id).and_then(|()| {
+                find_readable(&image, &topic.name, partition.partition_index)
+                    .map_err(|_| Code::UnknownTopicOrPartition)
+            });
             let offset = u64::try_from(partition.committed_offset);
             let metadata = partition.committed_metadata.unwrap_or_default();
             let code = match (found, offset) {
@@ -64,7 +72,7 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> Off
                     });
                     0
                 }
-                (Err(detail), _) => codes::data(&detail, broker.me()),
+                (Err(code), _) => code.code(),
                 (Ok((id, ..)), Err(_)) => {
                     cleared.push(id);
                     0
@@ -72,7 +80,7 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> Off
             };
             partitions.push((partition.partition_index, code));
         }
-        topics.push((topic.name, partitions));
+        topics.push((TopicRef::new(&topic.name, topic.topic_id), partitions));
     }
     let member = KafkaMember {
         id: request.member_id.to_string(),
@@ -82,11 +90,15 @@ pub(crate) async fn commit(broker: &Broker, request: OffsetCommitRequest) -> Off
     let committed = if offsets.is_empty() && cleared.is_empty() {
         Ok(())
     } else {
-        let group = request.group_id;
-        with(broker, |groups| async move { groups.commit_kafka(&group, member, &offsets, &cleared).await })
-            .await
+        when_loaded(broker, || {
+            broker.groups.commit_kafka(&request.group_id, member.clone(), &offsets, &cleared)
+        })
+        .await
     };
-    committed_response(topics, codes::group_result(&committed))
+    committed_response(
+        topics,
+        codes::for_version(ApiKey::OffsetCommit, version, codes::group_result(&committed)),
+    )
 }
 
 /// The leader epoch of a commit, for the store.
@@ -97,18 +109,30 @@ pub(crate) fn stored_epoch(image: &MetadataImage, epoch: i32) -> u32 {
     }
 }
 
+/// The reverse of [`stored_epoch`].
+pub(crate) fn kafka_epoch(stored: u32) -> i32 {
+    match stored {
+        0 => -1,
+        KAFKA_EPOCH_ZERO => 0,
+        epoch => signed(epoch),
+    }
+}
+
 /// The answer to a commit. `code` is the result of the partitions that exist.
 pub(crate) fn committed_response(
-    topics: Vec<(TopicName, Vec<(i32, i16)>)>,
+    topics: Vec<(TopicRef, Vec<(i32, i16)>)>,
     code: i16,
 ) -> OffsetCommitResponse {
     let partition = |(index, own): (i32, i16)| {
         let code = if own == 0 { code } else { own };
         OffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(code)
     };
-    let topic = |(name, partitions): (TopicName, Vec<(i32, i16)>)| {
+    let topic = |(topic, partitions): (TopicRef, Vec<(i32, i16)>)| {
         let partitions = partitions.into_iter().map(partition).collect();
-        OffsetCommitResponseTopic::default().with_name(name).with_partitions(partitions)
+        OffsetCommitResponseTopic::default()
+            .with_name(topic.name)
+            .with_topic_id(topic.id)
+            .with_partitions(partitions)
     };
     OffsetCommitResponse::default().with_topics(topics.into_iter().map(topic).collect())
 }
@@ -132,9 +156,9 @@ impl Committed {
 
 /// Partitions with their offsets.
 type Offsets = Vec<(i32, Committed)>;
-type Topics = Vec<(TopicName, Offsets)>;
+type Topics = Vec<(TopicRef, Offsets)>;
 /// Topics with the partitions that a client asks for; `None` for all.
-type Asked = Option<Vec<(TopicName, Vec<i32>)>>;
+type Asked = Option<Vec<(TopicRef, Vec<i32>)>>;
 
 pub(crate) async fn fetch(broker: &Broker, request: OffsetFetchRequest, version: i16) -> OffsetFetchResponse {
     let groups: Vec<(GroupId, KafkaMember, Asked)> = if version >= SEVERAL {
@@ -155,7 +179,8 @@ pub(crate) async fn fetch(broker: &Broker, request: OffsetFetchRequest, version:
     };
     let is_stable = request.require_stable;
     let found = groups.into_iter().map(|(group, member, asked)| async move {
-        let found = of_group(broker, &group, member, asked.clone(), is_stable).await;
+        let found =
+            when_loaded(broker, || of_group(broker, &group, member.clone(), asked.clone(), is_stable)).await;
         match found.map_err(|error| codes::group_error(&error)) {
             // An answer without partitions would tell the client that its group has committed nothing.
             Err(code) if version < ERROR_OF_THE_GROUP => (group, Ok(refused_each(asked, code))),
@@ -177,14 +202,14 @@ fn refused_each(asked: Asked, code: i16) -> Topics {
 
 fn only_topic(
     topic: kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic,
-) -> (TopicName, Vec<i32>) {
-    (topic.name, topic.partition_indexes)
+) -> (TopicRef, Vec<i32>) {
+    (TopicRef::named(topic.name.0), topic.partition_indexes)
 }
 
 fn several_topic(
     topic: kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopics,
-) -> (TopicName, Vec<i32>) {
-    (topic.name, topic.partition_indexes)
+) -> (TopicRef, Vec<i32>) {
+    (TopicRef::new(&topic.name, topic.topic_id), topic.partition_indexes)
 }
 
 /// With `is_stable`, a partition whose offset a transaction may still change gets an error. Clients then ask again.
@@ -201,47 +226,50 @@ async fn of_group(
     let request = v1::FetchOffsetsRequest { group: group.to_string(), partitions: Vec::new() };
     let (fetched, pending) = broker.groups.fetch_with_pending(request).await?;
     let image = broker.image();
-    let mut known = by_name(&image, &fetched.offsets);
+    let mut known = by_topic(&fetched.offsets);
     for partition in pending.iter().filter(|_| is_stable) {
-        let Some(topic) = image.topics.get(&partition.topic_id) else { continue };
         let unstable = Committed { code: Code::UnstableOffsetCommit.code(), ..Committed::NONE };
-        known.entry(topic.name.clone()).or_default().insert(signed(partition.index), unstable);
+        known.entry(partition.topic_id).or_default().insert(signed(partition.index), unstable);
     }
+    // The offsets of deleted topics are left out.
+    let named = known.into_iter().filter_map(|(id, offsets)| {
+        let topic = image.topics.get(&id)?;
+        Some((visible::name_of(topic)?, (visible::id_of(topic), offsets)))
+    });
+    let known: BTreeMap<_, _> = named.collect();
     let Some(asked) = asked else {
-        let all = known.into_iter().map(|(name, offsets)| (name_of(name), offsets.into_iter().collect()));
+        let all = known
+            .into_iter()
+            .map(|(name, (id, offsets))| (TopicRef { name: name_of(name), id }, Vec::from_iter(offsets)));
         return Ok(all.collect());
     };
-    let topic = |(name, indexes): (TopicName, Vec<i32>)| {
-        let of_topic = known.get(&*name.0);
-        let one = |index: i32| {
-            (index, of_topic.and_then(|known| known.get(&index)).cloned().unwrap_or(Committed::NONE))
+    let topic = |(topic, indexes): (TopicRef, Vec<i32>)| {
+        let found = topic_ids::check(&image, &topic.name, topic.id).map(|()| known.get(topic.name.as_str()));
+        let one = |index: i32| match found {
+            Ok(known) => (
+                index,
+                known.and_then(|(_, offsets)| offsets.get(&index)).cloned().unwrap_or(Committed::NONE),
+            ),
+            Err(code) => (index, Committed { code: code.code(), ..Committed::NONE }),
         };
         let offsets = indexes.into_iter().map(one).collect();
-        (name, offsets)
+        (topic, offsets)
     };
     Ok(asked.into_iter().map(topic).collect())
 }
 
-/// Offsets by topic and partition. Those of deleted topics are left out.
-fn by_name(
-    image: &MetadataImage,
-    offsets: &[v1::CommittedOffset],
-) -> BTreeMap<String, BTreeMap<i32, Committed>> {
-    let mut known: BTreeMap<String, BTreeMap<i32, Committed>> = BTreeMap::new();
+/// Offsets by topic and partition.
+fn by_topic(offsets: &[v1::CommittedOffset]) -> BTreeMap<TopicId, BTreeMap<i32, Committed>> {
+    let mut known: BTreeMap<TopicId, BTreeMap<i32, Committed>> = BTreeMap::new();
     for committed in offsets {
-        let topic = TopicId::from_slice(&committed.topic_id).ok().and_then(|id| image.topics.get(&id));
-        let Some(topic) = topic else { continue };
+        let Ok(topic) = TopicId::from_slice(&committed.topic_id) else { continue };
         let one = Committed {
             offset: signed_long(committed.offset),
-            leader_epoch: match committed.leader_epoch {
-                0 => -1,
-                KAFKA_EPOCH_ZERO => 0,
-                epoch => signed(epoch),
-            },
+            leader_epoch: kafka_epoch(committed.leader_epoch),
             metadata: text(committed.metadata.clone()),
             code: 0,
         };
-        known.entry(topic.name.clone()).or_default().insert(signed(committed.partition), one);
+        known.entry(topic).or_default().insert(signed(committed.partition), one);
     }
     known
 }
@@ -267,9 +295,9 @@ pub(crate) fn fetched_response(
         let answer = answer.with_committed_offset(committed.offset).with_metadata(Some(committed.metadata));
         if version >= 5 { answer.with_committed_leader_epoch(committed.leader_epoch) } else { answer }
     };
-    let topic = |(name, partitions): (TopicName, Offsets)| {
+    let topic = |(topic, partitions): (TopicRef, Offsets)| {
         let partitions = partitions.into_iter().map(partition).collect();
-        OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions)
+        OffsetFetchResponseTopic::default().with_name(topic.name).with_partitions(partitions)
     };
     let answer = OffsetFetchResponse::default().with_topics(topics.into_iter().map(topic).collect());
     if version >= ERROR_OF_THE_GROUP { answer.with_error_code(code) } else { answer }
@@ -284,9 +312,12 @@ fn several_response((group, found): (GroupId, Result<Topics, i16>)) -> OffsetFet
             .with_committed_leader_epoch(committed.leader_epoch)
             .with_metadata(Some(committed.metadata))
     };
-    let topic = |(name, partitions): (TopicName, Offsets)| {
+    let topic = |(topic, partitions): (TopicRef, Offsets)| {
         let partitions = partitions.into_iter().map(partition).collect();
-        OffsetFetchResponseTopics::default().with_name(name).with_partitions(partitions)
+        OffsetFetchResponseTopics::default()
+            .with_name(topic.name)
+            .with_topic_id(topic.id)
+            .with_partitions(partitions)
     };
     let answer = OffsetFetchResponseGroup::default().with_group_id(group);
     match found {
@@ -298,7 +329,7 @@ fn several_response((group, found): (GroupId, Result<Topics, i16>)) -> OffsetFet
 /// Deletes offsets in topics to which no member of the group subscribes.
 pub(crate) async fn delete(broker: &Broker, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let image = broker.image();
-    let id_of = |topic: &TopicName, index: i32| find(&image, topic, index).map(|(id, ..)| id);
+    let id_of = |topic: &TopicName, index: i32| find_readable(&image, topic, index).map(|(id, ..)| id);
     let mut ids = Vec::new();
     for topic in &request.topics {
         ids.extend(topic.partitions.iter().filter_map(|one| id_of(&topic.name, one.partition_index).ok()));
@@ -326,10 +357,10 @@ pub(crate) async fn delete(broker: &Broker, request: OffsetDeleteRequest) -> Off
 
 #[cfg(test)]
 mod tests {
+    use kafka_protocol::messages::ResponseKind;
     use kafka_protocol::messages::offset_commit_request::{
         OffsetCommitRequestPartition, OffsetCommitRequestTopic,
     };
-    use kafka_protocol::messages::{ApiKey, ResponseKind};
 
     use super::*;
     use crate::testing::{TOPIC, TestBroker, Wire};
@@ -385,6 +416,36 @@ mod tests {
         assert_eq!(committed(&mut wire, 9).await, (20, longest));
         assert_eq!(commit(&mut wire, 9, 22, "").await, 0);
         assert_eq!(committed(&mut wire, 9).await, (22, String::new()));
+    }
+
+    #[tokio::test]
+    async fn a_commit_waits_for_a_coordinator_that_is_not_ready_yet() {
+        let broker = TestBroker::start().await;
+        let lead = |leader, epoch| {
+            broker.change(|image| {
+                let mut topic =
+                    visible::by_name(image, visible::CONSUMER_OFFSETS).expect("it exists").clone();
+                let partition = &mut topic.partitions[0];
+                (partition.leader, partition.leader_epoch, partition.partition_epoch) =
+                    (leader, epoch, epoch);
+                image.topics.insert(TopicId::from_slice(&topic.topic_id).expect("an id"), topic);
+            });
+        };
+        let pause = || broker.broker.host.clock.sleep(std::time::Duration::from_millis(100));
+        lead(0, 2);
+        let is_loading = async || {
+            let asked = broker.broker.groups.may_fetch("g", KafkaMember::default()).await;
+            codes::group_result(&asked) == Code::CoordinatorLoadInProgress.code()
+        };
+        while !is_loading().await {
+            pause().await;
+        }
+        let mut wire = broker.connect();
+        let (code, ()) = tokio::join!(commit(&mut wire, 9, 5, ""), async {
+            pause().await;
+            lead(1, 3);
+        });
+        assert_eq!(code, 0);
     }
 
     #[tokio::test]

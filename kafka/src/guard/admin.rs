@@ -17,7 +17,8 @@ use kafka_protocol::messages::{
     AlterConfigsRequest, AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse,
     AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteTopicsRequest, DescribeConfigsRequest, DescribeLogDirsRequest, DescribeLogDirsResponse,
-    DescribeQuorumRequest, ElectLeadersRequest, ElectLeadersResponse, IncrementalAlterConfigsRequest,
+    DescribeQuorumRequest, DescribeTopicPartitionsRequest, ElectLeadersRequest, ElectLeadersResponse,
+    IncrementalAlterConfigsRequest, ListConfigResourcesRequest, ListConfigResourcesResponse,
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, ResponseKind,
     alter_configs_response, incremental_alter_configs_request, incremental_alter_configs_response,
 };
@@ -25,11 +26,9 @@ use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::access::Resource;
 use plimsoll_proto::ids::TopicId;
 
-use super::{CLUSTER, Check, Guarded, TOPIC, Verdict, add, change, take};
+use super::{CLUSTER, Check, GROUP, Guarded, TOPIC, Verdict, add, change, take};
 use crate::admin::{Refused, cluster, configs, topics};
 
-/// The kind of resource that is a topic. All others belong to the cluster.
-const OF_TOPIC: i8 = 2;
 const WHY: &str = "the user may not do this; an admin can allow it with `plimsoll acl add`";
 
 pub(super) fn refusal(code: i16) -> Refused {
@@ -87,13 +86,43 @@ impl Guarded for CreatePartitionsRequest {
     }
 }
 
-/// True if the client may do this with the settings of a topic, or of the cluster.
+/// True if the client may do this with the settings of a topic, a group or the cluster. Those of the cluster include all groups.
 fn settings(check: &mut Check<'_>, kind: i8, name: &str) -> bool {
-    if kind == OF_TOPIC { check.topic(name) } else { check.cluster() }
+    match kind {
+        configs::TOPIC => check.topic(name),
+        configs::GROUP => {
+            check.client.sight().allows(check.operation, Resource::Cluster) || check.group(name)
+        }
+        _ => check.cluster(),
+    }
 }
 
 fn code_of(kind: i8) -> i16 {
-    if kind == OF_TOPIC { TOPIC } else { CLUSTER }
+    match kind {
+        configs::TOPIC => TOPIC,
+        configs::GROUP => GROUP,
+        _ => CLUSTER,
+    }
+}
+
+/// The answer itself refuses the topics that the client may not see, each on its page.
+impl Guarded for DescribeTopicPartitionsRequest {
+    fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
+        // The check counts and logs each refusal.
+        for topic in &self.topics {
+            check.topic(&topic.name);
+        }
+        Ok(None)
+    }
+}
+
+impl Guarded for ListConfigResourcesRequest {
+    fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
+        if check.cluster() {
+            return Ok(None);
+        }
+        Err(ListConfigResourcesResponse::default().with_error_code(CLUSTER).into())
+    }
 }
 
 impl Guarded for DescribeConfigsRequest {

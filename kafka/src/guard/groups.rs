@@ -157,7 +157,10 @@ impl Guarded for OffsetCommitRequest {
             let indexes = topic.partitions.iter().map(|partition| partition.partition_index);
             let answer = OffsetCommitResponsePartition::default().with_error_code(code);
             let partitions = indexes.map(|index| answer.clone().with_partition_index(index)).collect();
-            OffsetCommitResponseTopic::default().with_name(topic.name.clone()).with_partitions(partitions)
+            OffsetCommitResponseTopic::default()
+                .with_name(topic.name.clone())
+                .with_topic_id(topic.topic_id)
+                .with_partitions(partitions)
         };
         if !check.group(&self.group_id) {
             let topics = self.topics.iter().map(|topic| refused(topic, GROUP)).collect();
@@ -227,7 +230,10 @@ fn of_groups(request: &mut OffsetFetchRequest, check: &mut Check<'_>) -> Verdict
             OffsetFetchResponsePartitions::default().with_error_code(TOPIC).with_committed_offset(-1);
         let indexes = topic.partition_indexes.iter();
         let partitions = indexes.map(|index| answer.clone().with_partition_index(*index)).collect();
-        OffsetFetchResponseTopics::default().with_name(topic.name.clone()).with_partitions(partitions)
+        OffsetFetchResponseTopics::default()
+            .with_name(topic.name.clone())
+            .with_topic_id(topic.topic_id)
+            .with_partitions(partitions)
     };
     // For each group that is left, in the order of the answer.
     let mut unseen_of: Vec<Vec<_>> = Vec::with_capacity(request.groups.len());
@@ -239,7 +245,7 @@ fn of_groups(request: &mut OffsetFetchRequest, check: &mut Check<'_>) -> Verdict
     change(move |answer| {
         if let ResponseKind::OffsetFetch(answer) = answer {
             for (group, unseen) in answer.groups.iter_mut().zip(unseen_of) {
-                group.topics.retain(|topic| sight.has(Resource::Topic(&topic.name)));
+                group.topics.retain(|topic| topic.name.is_empty() || sight.has(Resource::Topic(&topic.name)));
                 group.topics.extend(unseen);
             }
             answer.groups.extend(refused);

@@ -79,7 +79,12 @@ pub(crate) struct Check<'a> {
 
 impl Check<'_> {
     fn topic(&mut self, name: &str) -> bool {
-        self.client.may(self.operation, Resource::Topic(name))
+        self.may_on_topic(self.operation, name)
+    }
+
+    /// An unknown id has the empty name. The client must learn that its topic is gone, and no search finds one with that name.
+    fn may_on_topic(&mut self, operation: Operation, name: &str) -> bool {
+        name.is_empty() || self.client.may(operation, Resource::Topic(name))
     }
 
     fn group(&mut self, name: &str) -> bool {
@@ -96,12 +101,12 @@ impl Check<'_> {
 
     /// True if the client may read the topic.
     fn reads(&mut self, name: &str) -> bool {
-        self.client.may(Operation::Consume, Resource::Topic(name))
+        self.may_on_topic(Operation::Consume, name)
     }
 
     /// True if the client may see the topic.
     fn sees(&mut self, name: &str) -> bool {
-        self.client.may(Operation::Describe, Resource::Topic(name))
+        self.may_on_topic(Operation::Describe, name)
     }
 }
 

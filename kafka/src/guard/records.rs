@@ -24,21 +24,24 @@ use plimsoll_proto::access::Resource;
 use super::{CLUSTER, Check, Guarded, TOPIC, Verdict, add, take};
 use crate::records::session::{NEW_SESSION, WITHOUT_SESSION};
 use crate::records::{READ_COMMITTED, ends, fetch, open};
-use crate::wire::{Produce, Records};
+use crate::wire::{Produce, Records, TopicRef};
 
 impl Guarded for Produce {
     fn guard(&mut self, check: &mut Check<'_>) -> Verdict {
         let may_use = |id: &StrBytes| check.client.may(check.operation, Resource::TransactionalId(id));
         let is_allowed = self.transactional_id.as_ref().is_none_or(may_use);
         let code = if is_allowed { TOPIC } else { Code::TransactionalIdAuthorizationFailed.code() };
-        let refused = take(&mut self.topics, |(name, _)| is_allowed && check.topic(name));
+        let refused = take(&mut self.topics, |(topic, _)| is_allowed && check.topic(&topic.name));
         let partition = |records: &Records| {
             let answer = PartitionProduceResponse::default().with_index(records.partition);
             answer.with_error_code(code).with_base_offset(-1)
         };
-        let topic = |(name, all): (StrBytes, Vec<Records>)| {
+        let topic = |(topic, all): (TopicRef, Vec<Records>)| {
             let partitions = all.iter().map(partition).collect();
-            TopicProduceResponse::default().with_name(name.into()).with_partition_responses(partitions)
+            TopicProduceResponse::default()
+                .with_name(topic.name)
+                .with_topic_id(topic.id)
+                .with_partition_responses(partitions)
         };
         add!(Produce.responses, refused.into_iter().map(topic).collect())
     }
@@ -60,7 +63,7 @@ impl Guarded for FetchRequest {
         let topics = refused.into_iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|asked| (asked.partition, Err(TOPIC)));
             let partitions = partitions.collect();
-            (topic.topic, partitions)
+            (TopicRef::new(&topic.topic, topic.topic_id), partitions)
         });
         let committed_only = self.isolation_level == READ_COMMITTED;
         let refused = fetch::response(topics.collect(), committed_only, check.version);

@@ -105,6 +105,8 @@ const EXPECTED: &[(ApiKey, &str)] = &[
     (ApiKey::DescribeCluster,          "x  -  -  -  -  -  -  -  -  -  -  -  -  -"),
     (ApiKey::ConsumerGroupHeartbeat,   "x  G  G  G  G  G  G  G  T  G  G  G  -  -"),
     (ApiKey::ConsumerGroupDescribe,    "x  G  G  G  G  G  G  G  -  -  -  G  -  -"),
+    (ApiKey::ListConfigResources,      "x  C  C  C  C  C  C  C  C  C  C  -  C  -"),
+    (ApiKey::DescribeTopicPartitions,  "x  T  -  -  -  -  -  -  T  T  T  T  -  -"),
 ];
 
 fn rule(topic: &str, group: &str, allow: &[Operation]) -> AccessRule {
@@ -555,4 +557,33 @@ async fn without_acks_a_refusal_ends_the_connection() {
     assert!(refused.is_err());
     let mut writer = app(vec![rule(OWN, "", &[Operation::Produce])]);
     assert_eq!(ask(&broker, &mut writer, 9, &request, ApiKey::Produce).await, Ok(None));
+}
+
+#[tokio::test]
+async fn the_offsets_of_all_groups_need_a_rule_of_their_own() {
+    let broker = TestBroker::start().await;
+    let request = crate::tests::offsets_view::request(&broker, 0).into();
+    for (pattern, expected) in [("*", "T"), ("__consumer_offsets", "-")] {
+        for version in [12, 13] {
+            let mut client = app(vec![rule(pattern, "", &[Operation::Consume])]);
+            assert_eq!(
+                refusals(&ask(&broker, &mut client, version, &request, ApiKey::Fetch).await),
+                expected
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_user_learns_that_an_id_is_gone_and_gets_no_session_for_it() {
+    let broker = TestBroker::start().await;
+    broker.change(|image| drop(image.topics.remove(&TOPIC_ID)));
+    let RequestKind::Fetch(request) = request_for(ApiKey::Fetch, 13) else { panic!("another request") };
+    let answer =
+        ask(&broker, &mut app(Vec::new()), 13, &request.with_session_epoch(0).into(), ApiKey::Fetch).await;
+    let Ok(Some(ResponseKind::Fetch(answer))) = answer else { panic!("another answer") };
+    assert_eq!(
+        (answer.responses[0].partitions[0].error_code, answer.session_id),
+        (Code::UnknownTopicId.code(), 0)
+    );
 }

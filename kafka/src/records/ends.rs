@@ -6,13 +6,14 @@ use kafka_protocol::messages::list_offsets_request::ListOffsetsPartition;
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
-use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use kafka_protocol::messages::{ApiKey, ListOffsetsRequest, ListOffsetsResponse};
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::ErrorDetail;
 use plimsoll_spu::runtime::ListOffsetsJob;
 
 use super::{READ_COMMITTED, epochs, times};
 use crate::broker::Broker;
+use crate::offsets_view::{self, Feed};
 use crate::wire::codes;
 use crate::wire::text::{signed, signed_long};
 
@@ -23,6 +24,8 @@ const LARGEST_TIME: i64 = -3;
 /// The first offset on the disk of the leader, and the last one in the object store.
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
+/// The first offset that waits for its upload.
+const EARLIEST_PENDING: i64 = -6;
 
 /// True if this version of the request knows the time.
 fn is_known(timestamp: i64, version: i16) -> bool {
@@ -31,6 +34,7 @@ fn is_known(timestamp: i64, version: i16) -> bool {
         LARGEST_TIME => version >= 7,
         EARLIEST_LOCAL => version >= 8,
         LATEST_TIERED => version >= 9,
+        EARLIEST_PENDING => version >= 11,
         _ => false,
     }
 }
@@ -42,6 +46,8 @@ pub(crate) struct Found {
     pub(crate) timestamp: i64,
     pub(crate) leader_epoch: i32,
 }
+
+const NOTHING: Found = Found { offset: -1, timestamp: -1, leader_epoch: -1 };
 
 pub(crate) async fn answer(
     broker: &Broker,
@@ -85,7 +91,10 @@ pub(crate) fn response(index: i32, found: Result<Found, i16>, version: i16) -> L
             let answer = answer.with_offset(found.offset).with_timestamp(found.timestamp);
             if version >= 4 { answer.with_leader_epoch(found.leader_epoch) } else { answer }
         }
-        Err(code) => answer.with_error_code(code).with_offset(-1).with_timestamp(-1),
+        Err(code) => answer
+            .with_error_code(codes::for_version(ApiKey::ListOffsets, version, code))
+            .with_offset(-1)
+            .with_timestamp(-1),
     }
 }
 
@@ -95,6 +104,9 @@ async fn find(
     timestamp: i64,
     read_committed: bool,
 ) -> Result<Found, ErrorDetail> {
+    if offsets_view::has(broker, partition) {
+        return broker.offsets_view.look(broker, partition, |feed| find_in_view(feed, timestamp)).await;
+    }
     let time = (timestamp >= 0).then_some(timestamp);
     let job = ListOffsetsJob { partition, any_replica: false, timestamp_ms: time };
     let (ends, latest) = match read_committed {
@@ -108,6 +120,7 @@ async fn find(
         LATEST_TIERED => {
             ends.remote.filter(|remote| remote.end > ends.log_start).map(|remote| (remote.end - 1, -1))
         }
+        EARLIEST_PENDING => ends.remote.map(|remote| (remote.end.max(ends.log_start), -1)),
         LARGEST_TIME => {
             times::newest(broker, partition).await?.filter(|(offset, _)| !read_committed || *offset < latest)
         }
@@ -117,7 +130,7 @@ async fn find(
         },
     };
     let Some((offset, timestamp)) = found else {
-        return Ok(Found { offset: -1, timestamp: -1, leader_epoch: -1 });
+        return Ok(NOTHING);
     };
     // The offset is the answer, even if its batch can't be read now.
     let of_record = match offset < ends.high_watermark {
@@ -126,4 +139,20 @@ async fn find(
     };
     let leader_epoch = signed(of_record.map_or(ends.leader_epoch, |(epoch, ..)| epoch));
     Ok(Found { offset: signed_long(offset), timestamp, leader_epoch })
+}
+
+fn find_in_view(feed: &Feed, timestamp: i64) -> Found {
+    let found = match timestamp {
+        LATEST => Some((feed.offsets().end, -1)),
+        EARLIEST | EARLIEST_LOCAL => Some((feed.offsets().start, -1)),
+        LARGEST_TIME => feed.times().max_by_key(|(_, time)| *time),
+        0.. => feed.times().find(|(_, time)| *time >= timestamp),
+        _ => None,
+    };
+    let leader_epoch = signed(feed.epoch().0);
+    found.map_or(NOTHING, |(offset, timestamp)| Found {
+        offset: signed_long(offset),
+        timestamp,
+        leader_epoch,
+    })
 }

@@ -13,6 +13,7 @@ use plimsoll_proto::v1::ErrorDetail;
 use plimsoll_spu::runtime::ListOffsetsJob;
 
 use crate::broker::Broker;
+use crate::offsets_view;
 use crate::wire::codes;
 use crate::wire::text::{signed, signed_long};
 
@@ -50,6 +51,12 @@ async fn find(
     epoch: i32,
 ) -> Result<Option<(u32, u64)>, ErrorDetail> {
     let Ok(wanted) = u32::try_from(epoch) else { return Ok(None) };
+    if offsets_view::has(broker, partition) {
+        return broker
+            .offsets_view
+            .look(broker, partition, |feed| Some((wanted, feed.end_of(LeaderEpoch(wanted))?)))
+            .await;
+    }
     let job = ListOffsetsJob { partition, any_replica: false, timestamp_ms: None };
     let ends = broker.node.list_offsets(job).await?;
     if wanted > ends.leader_epoch {

@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
-use kafka_protocol::messages::fetch_request::FetchPartition;
-use kafka_protocol::messages::fetch_response::{AbortedTransaction, FetchableTopicResponse, PartitionData};
-use kafka_protocol::messages::{FetchRequest, FetchResponse, TopicName};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::{
+    AbortedTransaction, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
+};
+use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
 use plimsoll_proto::ids::{LeaderEpoch, Offset, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{ErrorDetail, PartitionInfo, Reason};
@@ -18,13 +20,20 @@ use crate::advertised::is_reached_like;
 use crate::answer::Answer;
 use crate::broker::Broker;
 use crate::metadata::is_up;
-use crate::wire::codes;
-use crate::wire::text::{broker as id_of, signed_long};
+use crate::topic_ids;
+use crate::visible::CONSUMER_OFFSETS;
+use crate::wire::text::{broker as id_of, signed, signed_long};
+use crate::wire::{TopicRef, codes};
 
 /// Largest size of the batches in one answer. A single larger batch comes whole.
 const BYTES_MAX: usize = 8 << 20;
 /// Longest wait that a client may ask for.
 pub(super) const WAIT_MAX: Duration = Duration::from_secs(60);
+/// First version that names the new leader (KIP-951).
+const LEADERS: i16 = 16;
+/// The replica id of tools that compare replicas. They may read from each, from this version on.
+const ANY_REPLICA: i32 = -2;
+const FOLLOWERS: i16 = 11;
 
 /// One partition of the request.
 struct Wanted {
@@ -40,7 +49,7 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
     let asked =
         request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |asked| (topic, asked)));
     let wanted: Vec<Wanted> =
-        asked.map(|(topic, asked)| wanted(&image, me, &topic.topic, asked, &request)).collect();
+        asked.map(|(topic, asked)| wanted(&image, me, topic, asked, &request, version)).collect();
     let is_due = wanted.iter().any(|one| one.job.is_err() || one.nearer.is_some());
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0)).min(WAIT_MAX);
     let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).clamp(1, BYTES_MAX);
@@ -48,6 +57,7 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
         bytes_max,
         bytes_min: if is_due { 0 } else { usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max) },
         deadline: broker.host.clock.now() + wait,
+        takes_empty_batch: version >= super::cleaned::EMPTY_BATCH,
     };
     let (read, share) = reading::read(broker, wanted.iter().filter_map(|one| one.job.ok()), bounds).await;
     let mut read = read.into_iter().map(|result| result.map_err(|detail| code(&detail, me)));
@@ -57,11 +67,38 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
     });
     let topics = request.topics.into_iter().map(|topic| {
         let indexes = topic.partitions.iter().map(|partition| partition.partition);
-        (topic.topic, indexes.zip(results.by_ref()).collect())
+        (TopicRef::new(&topic.topic, topic.topic_id), indexes.zip(results.by_ref()).collect())
     });
     let mut response = response(topics.collect(), request.isolation_level == READ_COMMITTED, version);
     send_elsewhere(&mut response, wanted.iter().map(|one| one.nearer).collect());
+    if version >= LEADERS {
+        name_leaders(broker, &mut response);
+    }
     Answer { response: Some(response.into()), share }
+}
+
+/// Names the leaders of the partitions that have moved, so that the client need not ask for them.
+fn name_leaders(broker: &Broker, response: &mut FetchResponse) {
+    let moved = [Code::NotLeaderOrFollower.code(), Code::FencedLeaderEpoch.code()];
+    let (image, mut leaders) = (broker.image(), Vec::new());
+    for topic in &mut response.responses {
+        for data in topic.partitions.iter_mut().filter(|data| moved.contains(&data.error_code)) {
+            let found = super::find_readable(&image, &topic.topic, data.partition_index).ok();
+            let is_same = topic_ids::check(&image, &topic.topic, topic.topic_id).is_ok();
+            let Some((.., known)) = found.filter(|(.., known)| is_same && known.leader != 0) else {
+                continue;
+            };
+            let leader = LeaderIdAndEpoch::default().with_leader_id(id_of(SpuId(known.leader)));
+            data.current_leader = leader.with_leader_epoch(signed(known.leader_epoch));
+            leaders.push(SpuId(known.leader));
+        }
+    }
+    leaders.sort_unstable();
+    leaders.dedup();
+    for node in super::produce::endpoints(&image, &broker.advertised, &leaders) {
+        let endpoint = NodeEndpoint::default().with_node_id(node.node_id).with_host(node.host);
+        response.node_endpoints.push(endpoint.with_port(node.port).with_rack(node.rack));
+    }
 }
 
 /// Names the node from which the client should read a partition. `nearer` has the partitions in the same order.
@@ -93,12 +130,19 @@ fn nearer(image: &MetadataImage, me: SpuId, partition: &PartitionInfo, rack: &st
 fn wanted(
     image: &MetadataImage,
     me: SpuId,
-    topic: &str,
+    topic: &FetchTopic,
     asked: &FetchPartition,
     request: &FetchRequest,
+    version: i16,
 ) -> Wanted {
-    let rack = &*request.rack_id;
-    let found = super::find_in_epoch(image, me, topic, asked.partition, asked.current_leader_epoch);
+    // Only the leader has the view of offsets.
+    let rack = if **topic.topic == *CONSUMER_OFFSETS { "" } else { &*request.rack_id };
+    let compares = version >= FOLLOWERS
+        && [request.replica_id.0, request.replica_state.replica_id.0].contains(&ANY_REPLICA);
+    let found =
+        topic_ids::check(image, &topic.topic, topic.topic_id).map_err(|code| code.code()).and_then(|()| {
+            super::find_in_epoch(image, me, &topic.topic, asked.partition, asked.current_leader_epoch)
+        });
     let nearer = found.ok().and_then(|(_, known)| nearer(image, me, known, rack));
     let job = found.and_then(|(partition, known)| {
         let offset = u64::try_from(asked.fetch_offset).ok().and_then(|offset| Offset::new(offset).ok());
@@ -107,7 +151,8 @@ fn wanted(
             from: FetchFrom::Offset(offset.ok_or(Code::OffsetOutOfRange.code())?),
             bytes_max: usize::try_from(asked.partition_max_bytes).unwrap_or(0).max(1),
             // A replica that is not in sync may never get the next records. The client then asks the leader.
-            any_replica: !rack.is_empty() && known.leader != me.0 && known.in_sync.contains(&me.0),
+            any_replica: known.leader != me.0
+                && (compares || (!rack.is_empty() && known.in_sync.contains(&me.0))),
             leader_epoch: u32::try_from(asked.current_leader_epoch).ok().map(LeaderEpoch),
             read_committed: request.isolation_level == READ_COMMITTED,
             wait_max: Duration::ZERO,
@@ -135,7 +180,7 @@ type Results = Vec<(i32, Result<Fetched, i16>)>;
 
 /// The answer for the results of all partitions.
 pub(crate) fn response(
-    topics: Vec<(TopicName, Results)>,
+    topics: Vec<(TopicRef, Results)>,
     committed_only: bool,
     version: i16,
 ) -> FetchResponse {
@@ -145,8 +190,10 @@ pub(crate) fn response(
             let named = AbortedTransaction::default().with_producer_id(aborted.producer.0.into());
             named.with_first_offset(signed_long(aborted.first_offset.get()))
         });
-        // Only clients that ask get a list.
-        let data = data.with_aborted_transactions(committed_only.then(|| aborted.collect()));
+        // As in Apache Kafka: a list for clients that ask, and an empty one for a partition that does not exist.
+        let unknown = [Code::UnknownTopicOrPartition.code(), Code::UnknownTopicId.code()];
+        let has_list = committed_only || result.as_ref().is_err_and(|code| unknown.contains(code));
+        let data = data.with_aborted_transactions(has_list.then(|| aborted.collect()));
         match result {
             Ok(fetched) => {
                 let data = data
@@ -157,15 +204,16 @@ pub(crate) fn response(
                 if version >= 5 { data.with_log_start_offset(log_start) } else { data }
             }
             Err(code) => data
-                .with_error_code(code)
+                .with_error_code(codes::for_version(ApiKey::Fetch, version, code))
                 .with_high_watermark(-1)
                 .with_last_stable_offset(-1)
                 .with_records(Some(Bytes::new())),
         }
     };
-    let topic = |(name, results): (TopicName, Results)| {
+    let topic = |(topic, results): (TopicRef, Results)| {
         FetchableTopicResponse::default()
-            .with_topic(name)
+            .with_topic(topic.name)
+            .with_topic_id(topic.id)
             .with_partitions(results.into_iter().map(one).collect())
     };
     FetchResponse::default().with_responses(topics.into_iter().map(topic).collect())
@@ -177,7 +225,6 @@ mod tests {
 
     use super::*;
     use crate::records::reading::nothing;
-    use crate::wire::text::topic as name_of;
 
     #[test]
     fn a_client_reads_in_its_rack_if_a_copy_there_is_in_sync() {
@@ -202,7 +249,7 @@ mod tests {
 
     #[test]
     fn the_nearer_node_comes_without_records() {
-        let topics = vec![(name_of("t"), vec![(0, Ok(nothing())), (1, Ok(nothing()))])];
+        let topics = vec![(TopicRef::default(), vec![(0, Ok(nothing())), (1, Ok(nothing()))])];
         let mut answer = response(topics, false, 11);
         send_elsewhere(&mut answer, vec![None, Some(SpuId(2))]);
         let named: Vec<i32> =

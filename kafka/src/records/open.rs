@@ -19,6 +19,7 @@ use plimsoll_spu::markers;
 use plimsoll_spu::runtime::KnownProducer;
 
 use crate::broker::Broker;
+use crate::visible::CONSUMER_OFFSETS;
 use crate::wire::codes;
 use crate::wire::text::{signed, signed_long};
 
@@ -36,7 +37,7 @@ pub(crate) async fn describe(
             let answer = PartitionResponse::default().with_partition_index(index);
             let found = match left {
                 0 => Err(Code::InvalidRequest.code()),
-                _ => producers(broker, &topic.name, index)
+                _ => producers(broker, &topic.name, index, true)
                     .await
                     .map_err(|detail| codes::data(&detail, broker.me())),
             };
@@ -57,9 +58,13 @@ async fn producers(
     broker: &Broker,
     topic: &str,
     index: i32,
+    any_replica: bool,
 ) -> Result<(PartitionId, Vec<KnownProducer>), ErrorDetail> {
-    let (partition, ..) = super::find(&broker.image(), topic, index)?;
-    Ok((partition, broker.node.transactions().producers(partition).await?))
+    let (partition, ..) = super::find_readable(&broker.image(), topic, index)?;
+    if topic == CONSUMER_OFFSETS {
+        return Ok((partition, Vec::new()));
+    }
+    Ok((partition, broker.node.transactions().producers(partition, any_replica).await?))
 }
 
 /// A log stores no time for a producer. Kafka's tool needs one only to tell the age of an open transaction.
@@ -94,7 +99,7 @@ async fn abort_in(broker: &Broker, marker: &WritableTxnMarker, topic: &str, inde
         return Err(Code::InvalidRequest.code());
     }
     let code = |detail| codes::data(&detail, broker.me());
-    let (partition, known) = producers(broker, topic, index).await.map_err(code)?;
+    let (partition, known) = producers(broker, topic, index, false).await.map_err(code)?;
     let known = known.into_iter().find(|known| known.id.0 == marker.producer_id.0);
     match known.and_then(|known| known.open) {
         Some(open) if marker.producer_epoch < open.epoch.0 => Err(Code::InvalidProducerEpoch.code()),

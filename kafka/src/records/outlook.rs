@@ -94,7 +94,7 @@ pub(super) async fn await_leaders(broker: &Broker, outcomes: &Outcomes, timeout:
         outcomes.iter().any(|(topic, all)| {
             all.iter().any(|(index, outcome)| {
                 let Err(Refused::ByNode(detail)) = outcome else { return false };
-                Outlook::of(&broker.image(), broker.me(), topic, *index)
+                Outlook::of(&broker.image(), broker.me(), &topic.name, *index)
                     .is_some_and(|outlook| outlook.awaits_leader(detail))
             })
         })
@@ -117,6 +117,7 @@ mod tests {
     use super::*;
     use crate::records::produce::response;
     use crate::testing::{TOPIC, TOPIC_ID, TestBroker};
+    use crate::wire::TopicRef;
     use crate::wire::text::text;
 
     const ME: SpuId = SpuId(1);
@@ -172,7 +173,10 @@ mod tests {
     fn the_refusal_of_one_topic_does_not_pause_the_client_for_others() {
         let disk = v1::DiskDetail { topic: TOPIC.to_owned(), ..Default::default() };
         let detail = ErrorDetail::not_written(Reason::DiskFull, "").retry_after(Duration::from_secs(1));
-        let outcomes = vec![(text(TOPIC), vec![(0, Err(Refused::ByNode(Box::new(detail.on_disk(disk)))))])];
+        let outcomes = vec![(
+            TopicRef::named(text(TOPIC)),
+            vec![(0, Err(Refused::ByNode(Box::new(detail.on_disk(disk)))))],
+        )];
         let answer = response(&image(), ME, &Default::default(), outcomes, 7);
         assert_eq!((answer.responses[0].partition_responses[0].error_code, answer.throttle_time_ms), (56, 0));
     }
@@ -202,7 +206,8 @@ mod tests {
             }
             let detail = ErrorDetail::not_written(reason, "").retry_after(Duration::from_secs(1));
             let waits = Outlook::of(&image, ME, TOPIC, 0).expect("it exists").awaits_leader(&detail);
-            let outcomes = vec![(text(TOPIC), vec![(0, Err(Refused::ByNode(Box::new(detail))))])];
+            let outcomes =
+                vec![(TopicRef::named(text(TOPIC)), vec![(0, Err(Refused::ByNode(Box::new(detail))))])];
             let answer = response(&image, ME, &Default::default(), outcomes, 7);
             let code = answer.responses[0].partition_responses[0].error_code;
             assert_eq!((code, answer.throttle_time_ms, waits), expected, "case {case}");
@@ -221,7 +226,7 @@ mod tests {
             .push(other.topics[&TOPIC_ID].partitions[0].replicas[1].clone());
         broker.node.control().apply_metadata(Arc::new(now.clone()));
         let full = Refused::ByNode(Box::new(ErrorDetail::not_written(Reason::DiskFull, "")));
-        let outcomes = vec![(text(TOPIC), vec![(0, Err(full))])];
+        let outcomes = vec![(TopicRef::named(text(TOPIC)), vec![(0, Err(full))])];
 
         let began = broker.host.clock.now();
         let mut waiting = pin!(await_leaders(broker, &outcomes, Duration::from_secs(30)));

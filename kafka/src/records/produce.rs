@@ -6,10 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use kafka_protocol::ResponseError as Code;
-use kafka_protocol::messages::ProduceResponse;
 use kafka_protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, TopicProduceResponse,
 };
+use kafka_protocol::messages::{ApiKey, ProduceResponse};
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::batch::{self, BatchError, CheckedBatch, IfUnknown, TopicRules};
 use plimsoll_proto::ids::{LeaderEpoch, SpuId};
@@ -20,11 +20,13 @@ use tokio::sync::oneshot;
 
 use super::outlook::{self, Outlook};
 use super::sequences::{Place, Sequences};
+use crate::admin::topics::UNKNOWN_ID;
 use crate::advertised::Advertised;
 use crate::answer::{Answer, Due};
 use crate::broker::Broker;
+use crate::topic_ids;
 use crate::wire::text::{broker as id_of, signed, signed_long, text};
-use crate::wire::{Broken, Produce, Records, codes};
+use crate::wire::{Broken, Produce, Records, TopicRef, codes};
 
 /// Longest time that a client may give the in-sync set.
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);
@@ -38,8 +40,6 @@ const MESSAGES: i16 = 8;
 const RECORDS_NAMED_MAX: usize = 1000;
 /// First version that names the new leader.
 const LEADERS: i16 = 10;
-/// First version whose clients know TRANSACTION_ABORTABLE. They can go on after it, but not after INVALID_TXN_STATE.
-const ABORTABLE: i16 = 11;
 /// First version whose batches add their partitions to their transaction (KIP-890).
 const ADDS_PARTITIONS: i16 = 12;
 
@@ -47,7 +47,7 @@ const ADDS_PARTITIONS: i16 = 12;
 pub(crate) type Outcome = Result<ProduceAck, Refused>;
 
 /// Topics with the results for their partitions.
-pub(crate) type Outcomes = Vec<(StrBytes, Vec<(i32, Outcome)>)>;
+pub(crate) type Outcomes = Vec<(TopicRef, Vec<(i32, Outcome)>)>;
 
 /// A batch that was not acknowledged.
 #[derive(Clone, Debug)]
@@ -86,13 +86,13 @@ pub(crate) async fn begin(broker: Arc<Broker>, sequences: Sequences, request: Pr
     let transaction = transactional_id.map(|id| TransactionName { id: id.as_str().into(), adds_partition });
     let mut yield_at = broker.host.clock.now() + CHECKS_MAX;
     let mut begun = Vec::with_capacity(topics.len());
-    for (name, partitions) in topics {
+    for (topic, partitions) in topics {
         let mut all = Vec::with_capacity(partitions.len());
         for records in partitions {
             let index = records.partition;
             let one = match &asked {
                 Ok(acks) => {
-                    queue(&broker, &sequences, &name, records, (*acks, timeout), transaction.as_ref()).await
+                    queue(&broker, &sequences, &topic, records, (*acks, timeout), transaction.as_ref()).await
                 }
                 Err(refused) => Begun::Refused(refused.clone()),
             };
@@ -102,14 +102,14 @@ pub(crate) async fn begin(broker: Arc<Broker>, sequences: Sequences, request: Pr
                 yield_at = broker.host.clock.now() + CHECKS_MAX;
             }
         }
-        begun.push((name, all));
+        begun.push((topic, all));
     }
     Due::perhaps(async move {
         let (mut outcomes, sequences) = (Vec::with_capacity(begun.len()), &sequences);
-        for (name, all) in begun {
+        for (topic, all) in begun {
             let all =
                 all.into_iter().map(|(index, begun)| async move { (index, outcome(begun, sequences).await) });
-            outcomes.push((name, join_all(all).await));
+            outcomes.push((topic, join_all(all).await));
         }
         if acks == 0 {
             return unanswered(&outcomes);
@@ -133,13 +133,16 @@ fn unanswered(outcomes: &Outcomes) -> Result<Answer, Broken> {
 async fn queue(
     broker: &Broker,
     sequences: &Sequences,
-    topic: &str,
+    topic: &TopicRef,
     records: Records,
     (acks, timeout): (Acks, Duration),
     transaction: Option<&TransactionName>,
 ) -> Begun {
-    let place = sequences.begin(topic, records.partition, &records.batch);
-    match job(&broker.image(), topic, records, acks, timeout, broker.host.clock.wall_ms()) {
+    let (image, place) = (broker.image(), sequences.begin(topic, records.partition, &records.batch));
+    if let Err(code) = topic_ids::check(&image, &topic.name, topic.id) {
+        return Begun::Refused(Refused::ByDoor(code, UNKNOWN_ID));
+    }
+    match job(&image, &topic.name, records, acks, timeout, broker.host.clock.wall_ms()) {
         Ok(job) if job.batch.header().transactional && transaction.is_none() => {
             let why = "a batch of a transaction needs a transactional id";
             Begun::Refused(Refused::ByDoor(Code::TransactionalIdAuthorizationFailed, why))
@@ -251,10 +254,10 @@ pub(crate) fn response(
     mut outcomes: Outcomes,
     version: i16,
 ) -> ProduceResponse {
-    for (name, all) in &mut outcomes {
+    for (topic, all) in &mut outcomes {
         for (index, outcome) in all {
             if let Err(Refused::ByNode(detail)) = outcome
-                && let Some(outlook) = Outlook::of(image, me, name, *index)
+                && let Some(outlook) = Outlook::of(image, me, &topic.name, *index)
             {
                 outlook.adapt(detail);
             }
@@ -262,14 +265,14 @@ pub(crate) fn response(
     }
     let config = |topic: &str| image.topic_by_name(topic).and_then(|topic| topic.config).unwrap_or_default();
     // A client that gets a final error has nothing to wait for.
-    let waits = outcomes.iter().filter(|(name, _)| !config(name).fail_when_full);
+    let waits = outcomes.iter().filter(|(topic, _)| !config(&topic.name).fail_when_full);
     let refused = waits.flat_map(|(_, all)| all).filter_map(|(_, outcome)| match outcome {
         Err(Refused::ByNode(detail)) => Some(&**detail),
         Err(Refused::ByDoor(..) | Refused::WithoutKeys(_)) | Ok(_) => None,
     });
     let throttle_ms = codes::throttle_ms(refused, me);
     let mut leaders = Vec::new();
-    let topics = outcomes.into_iter().map(|(name, all)| {
+    let topics = outcomes.into_iter().map(|(TopicRef { name, id }, all)| {
         let config = config(&name);
         let partitions = all.into_iter().map(|(index, outcome)| {
             let answer = PartitionProduceResponse::default().with_index(index);
@@ -285,7 +288,7 @@ pub(crate) fn response(
             }
         });
         let partitions = partitions.collect();
-        TopicProduceResponse::default().with_name(name.into()).with_partition_responses(partitions)
+        TopicProduceResponse::default().with_name(name).with_topic_id(id).with_partition_responses(partitions)
     });
     let answer =
         ProduceResponse::default().with_responses(topics.collect()).with_throttle_time_ms(throttle_ms);
@@ -312,9 +315,8 @@ fn with_refusal(
         Refused::ByNode(_) | Refused::ByDoor(..) | Refused::WithoutKeys(_) => answer,
     };
     let (code, message, records) = match refused {
-        Refused::ByNode(detail)
-            if detail.reason() == Reason::InvalidTransactionState && version >= ABORTABLE =>
-        {
+        // Clients can go on after this code, but not after INVALID_TXN_STATE.
+        Refused::ByNode(detail) if detail.reason() == Reason::InvalidTransactionState => {
             (Code::TransactionAbortable.code(), text(detail.message), Vec::new())
         }
         Refused::ByNode(detail) => {
@@ -325,7 +327,8 @@ fn with_refusal(
             (Code::InvalidRecord.code(), StrBytes::from_static_str(KEYS_NEEDED), records)
         }
     };
-    let answer = answer.with_error_code(code).with_base_offset(-1);
+    let answer =
+        answer.with_error_code(codes::for_version(ApiKey::Produce, version, code)).with_base_offset(-1);
     if version < MESSAGES {
         return answer;
     }
@@ -363,7 +366,11 @@ fn with_leader(
     }
 }
 
-fn endpoints(image: &MetadataImage, advertised: &Advertised, leaders: &[SpuId]) -> Vec<NodeEndpoint> {
+pub(super) fn endpoints(
+    image: &MetadataImage,
+    advertised: &Advertised,
+    leaders: &[SpuId],
+) -> Vec<NodeEndpoint> {
     let endpoint = |leader: &SpuId| {
         let spu = image.spus.get(leader)?;
         let (host, port) = advertised.endpoint(spu)?;
@@ -376,7 +383,6 @@ fn endpoints(image: &MetadataImage, advertised: &Advertised, leaders: &[SpuId]) 
 
 #[cfg(test)]
 mod tests {
-    use kafka_protocol::messages::ApiKey;
     use plimsoll_proto::batch::{BatchBuilder, Compression, NewRecord};
     use plimsoll_proto::v1::{LeaderHint, TopicInfo};
 
@@ -403,7 +409,7 @@ mod tests {
 
     /// The answer to one refused batch, which can be written in this version.
     fn answer(image: &MetadataImage, refused: Refused, version: i16) -> (PartitionProduceResponse, i32) {
-        let outcomes = vec![(text(TOPIC), vec![(0, Err(refused))])];
+        let outcomes = vec![(TopicRef::named(text(TOPIC)), vec![(0, Err(refused))])];
         let answer = response(image, ME, &Advertised::default(), outcomes, version);
         let call = Call { api: ApiKey::Produce, version, correlation: 1, client: StrBytes::new() };
         encode(&call, &answer.clone().into()).expect("it can be written");
@@ -414,9 +420,10 @@ mod tests {
     fn a_full_disk_makes_producers_wait_or_fail_as_the_topic_says() {
         let full =
             ErrorDetail::not_written(Reason::DiskFull, "make room").retry_after(Duration::from_secs(1));
-        for version in 3..=11 {
+        for version in 3..=13 {
             let message = (version >= MESSAGES).then(|| text("make room"));
-            for (policy, expected) in [("wait", (56, 1000)), ("fail", (44, 0))] {
+            for (policy, expected) in [("wait", (if version < 4 { 6 } else { 56 }, 1000)), ("fail", (44, 0))]
+            {
                 let image = image("plimsoll.disk.full.policy", policy);
                 let (answer, throttle_ms) = answer(&image, Refused::ByNode(Box::new(full.clone())), version);
                 assert_eq!((answer.error_code, throttle_ms), expected, "{policy} {version}");
@@ -446,7 +453,7 @@ mod tests {
         job("compact,delete").expect_err("two lack a key");
         let refused = job("compact").expect_err("two lack a key");
         let image = image("cleanup.policy", "compact");
-        for version in 3..=11 {
+        for version in 3..=13 {
             let (answer, _) = answer(&image, refused.clone(), version);
             let named: Vec<i32> = answer.record_errors.iter().map(|record| record.batch_index).collect();
             assert_eq!(answer.error_code, Code::InvalidRecord.code());

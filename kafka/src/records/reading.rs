@@ -6,14 +6,15 @@ use bytes::Bytes;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::ids::Offset;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
 use plimsoll_spu::runtime::{FetchFrom, FetchJob, Fetched};
 
+use super::cleaned;
 use crate::broker::Broker;
 use crate::limits::{Share, shrink};
+use crate::offsets_view;
 
 /// Partitions that are read at the same time.
 const AT_ONCE: usize = 16;
@@ -34,6 +35,8 @@ pub(super) struct Bounds {
     /// The answer waits for this many bytes, but not beyond the deadline.
     pub(super) bytes_min: usize,
     pub(super) deadline: Duration,
+    /// True if the client can take a batch without records.
+    pub(super) takes_empty_batch: bool,
 }
 
 /// One partition of the request.
@@ -43,6 +46,7 @@ struct Part {
     result: Result<Fetched, ErrorDetail>,
     /// False if `result` has all that the partition had when it was last asked.
     needs_read: bool,
+    takes_empty_batch: bool,
 }
 
 impl Part {
@@ -82,8 +86,14 @@ pub(super) async fn read(
     jobs: impl Iterator<Item = FetchJob>,
     bounds: Bounds,
 ) -> (Vec<Result<Fetched, ErrorDetail>>, Option<Share>) {
-    let mut parts: Vec<Part> =
-        jobs.map(|job| Part { job, result: Ok(nothing()), needs_read: true }).collect();
+    let mut parts: Vec<Part> = jobs
+        .map(|job| Part {
+            job,
+            result: Ok(nothing()),
+            needs_read: true,
+            takes_empty_batch: bounds.takes_empty_batch,
+        })
+        .collect();
     let mut share = read_within(broker, &mut parts, bounds.bytes_max).await;
     let available = parts.iter().map(Part::available).fold(0, usize::saturating_add);
     let is_due = parts.iter().any(|part| part.result.is_err() || part.needs_read);
@@ -149,30 +159,13 @@ async fn read_within(broker: &Broker, parts: &mut [Part], limit: usize) -> Optio
 
 async fn read_one(broker: &Broker, part: &mut Part, bytes_max: usize) {
     let job = FetchJob { bytes_max: part.job.bytes_max.min(bytes_max), ..part.job };
-    (part.result, part.needs_read) = (fetch_records(broker, job).await, false);
-}
-
-/// As [`fetch`], but goes on behind batches that cleaning has emptied. Some clients do not advance after an answer without
-/// a record, and Apache Kafka gives one only at the end of a log.
-async fn fetch_records(broker: &Broker, job: FetchJob) -> Result<Fetched, ErrorDetail> {
-    let mut fetched = fetch(broker, job).await?;
-    let is_emptied = |batches: &Bytes| {
-        !batches.is_empty()
-            && iter_batches(batches).all(|batch| batch.is_ok_and(|(it, _)| it.record_count == 0))
-    };
-    while fetched.next_offset < fetched.high_watermark && is_emptied(&fetched.batches) {
-        let from = FetchFrom::Offset(fetched.next_offset);
-        match fetch(broker, FetchJob { from, wait_max: Duration::ZERO, ..job }).await {
-            Ok(behind) if !behind.batches.is_empty() => fetched = behind,
-            Ok(_) | Err(_) => break,
-        }
-    }
-    Ok(fetched)
+    (part.result, part.needs_read) =
+        (cleaned::fetch_records(broker, job, part.takes_empty_batch).await, false);
 }
 
 /// Asks only for the ends of a partition whose records find no room in the answer.
 async fn ends_only(broker: &Broker, part: &mut Part) {
-    part.result = broker.node.fetch(FetchJob { from: FetchFrom::Latest, ..part.job }).await;
+    part.result = fetch(broker, FetchJob { from: FetchFrom::Latest, ..part.job }).await;
 }
 
 /// The job that waits for new records of a partition. `None` if the client's limit lets no more into this answer.
@@ -234,6 +227,9 @@ async fn wait(
 /// Consumers take the gap for one that compaction left. "Out of range" would send them to the start or to the end of the
 /// log, so that they repeat or skip records that are whole.
 pub(super) async fn fetch(broker: &Broker, mut job: FetchJob) -> Result<Fetched, ErrorDetail> {
+    if offsets_view::has(broker, job.partition) {
+        return Box::pin(broker.offsets_view.fetch(broker, job)).await;
+    }
     loop {
         let result = broker.node.fetch(job).await;
         let Some(behind) = result.as_ref().err().and_then(|detail| behind_loss(job.from, detail)) else {

@@ -14,6 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use plimsoll_proto::batch::{BatchHeader, IfUnknown, Sequence};
 
+use crate::wire::TopicRef;
+
 /// A connection remembers at least this many partitions with an unacknowledged batch, and at most twice as many.
 const GENERATION: usize = 16_384;
 
@@ -47,11 +49,19 @@ impl Sequences {
     }
 
     /// Notes a batch, in the order of the connection. `None` if it has no sequence.
-    pub(super) fn begin(&self, topic: &str, partition: i32, batch: &[u8]) -> Option<Place> {
+    pub(super) fn begin(&self, topic: &TopicRef, partition: i32, batch: &[u8]) -> Option<Place> {
         let header = BatchHeader::parse(batch).ok()?;
         let producer = header.producer?;
         let key = |sequence: Sequence| {
-            let named = (topic, partition, producer.id.0, producer.epoch.0, sequence.to_i32());
+            // The node may learn the name of an id between two batches.
+            let named = (
+                topic.id,
+                topic.id.is_nil().then_some(&topic.name),
+                partition,
+                producer.id.0,
+                producer.epoch.0,
+                sequence.to_i32(),
+            );
             BuildHasherDefault::<DefaultHasher>::default().hash_one(named)
         };
         let successor = key(producer.base.advance(header.record_count));
@@ -82,8 +92,11 @@ mod tests {
     #[test]
     fn only_a_batch_behind_an_unacknowledged_one_needs_a_known_producer() {
         let sequences = Sequences::default();
-        let begin =
-            |partition, base| sequences.begin("t", partition, &sequenced(7, base, 1)).expect("a sequence");
+        let begin = |partition, base| {
+            sequences
+                .begin(&TopicRef::named("t".into()), partition, &sequenced(7, base, 1))
+                .expect("a sequence")
+        };
         let is_free = |place: Place| place.if_unknown == IfUnknown::AcceptAny;
         assert_eq!([5, 6, 7].map(|base| is_free(begin(0, base))), [true, false, false]);
         assert!(is_free(begin(1, 8)), "another partition");
@@ -98,9 +111,11 @@ mod tests {
         let (sequences, batch) = (Sequences::default(), sequenced(7, 5, 1));
         let count = i32::try_from(3 * GENERATION).expect("small");
         for partition in 0..=count {
-            sequences.begin("t", partition, &batch);
+            sequences.begin(&TopicRef::named("t".into()), partition, &batch);
         }
-        let behind = sequences.begin("t", count - 1000, &sequenced(7, 6, 1)).expect("a sequence");
+        let behind = sequences
+            .begin(&TopicRef::named("t".into()), count - 1000, &sequenced(7, 6, 1))
+            .expect("a sequence");
         assert_eq!(behind.if_unknown, IfUnknown::AcceptFirst);
         let kept = sequences.lock();
         assert!(kept.newer.len() + kept.older.len() <= 2 * GENERATION);

@@ -25,6 +25,8 @@ pub(crate) const WITHOUT_SESSION: i32 = -1;
 pub(crate) const NEW_SESSION: i32 = 0;
 /// Pause between two reads while there are records, but fewer than the client waits for.
 const READ_AGAIN: Duration = Duration::from_millis(10);
+/// First version with the ids of topics. A session has either ids or names.
+const IDS: i16 = 13;
 
 /// The place for the session of one connection. Clones share it.
 #[derive(Clone, Default)]
@@ -43,6 +45,7 @@ struct Session {
     /// Later requests do not name the topics, so a session ends when permissions change.
     allowed: Allowed,
     partitions: Partitions,
+    has_ids: bool,
     /// The metadata, isolation level and rack of the last request. If one changes, all answers may change.
     basis: Option<(Arc<MetadataImage>, i8, StrBytes)>,
 }
@@ -64,10 +67,13 @@ impl FetchSession {
                 _ if request.session_epoch == WITHOUT_SESSION => {
                     return fetch::answer(broker, request, version).await;
                 }
-                _ if is_full => Session::new(broker, allowed),
+                _ if is_full => Session::new(broker, allowed, version >= IDS),
                 Some(session) if session.epoch != request.session_epoch => {
                     *place = Some(session);
                     return refused(Code::InvalidFetchSessionEpoch);
+                }
+                Some(session) if session.has_ids != (version >= IDS) => {
+                    return refused(Code::FetchSessionTopicIdError);
                 }
                 Some(session) if session.is_for(&allowed) => session,
                 Some(_) | None => return refused(Code::FetchSessionIdNotFound),
@@ -98,17 +104,22 @@ fn refused(code: Code) -> Answer {
 }
 
 impl Session {
-    fn new(broker: &Broker, allowed: Allowed) -> Self {
+    fn new(broker: &Broker, allowed: Allowed, has_ids: bool) -> Self {
         let id = i32::try_from(broker.host.random.below(1 << 30) + 1).expect("below the limit");
-        Self { id, epoch: NEW_SESSION, allowed, partitions: Partitions::default(), basis: None }
+        Self { id, epoch: NEW_SESSION, allowed, has_ids, partitions: Partitions::default(), basis: None }
     }
 
     fn is_for(&self, allowed: &Allowed) -> bool {
         self.allowed.caller == allowed.caller && Arc::ptr_eq(&self.allowed.access, &allowed.access)
     }
 
-    /// Returns false if the node has no room for the session.
+    /// Returns false if the node has no room for the session, or does not know an id. Only a request that names that id again can be
+    /// checked against the permissions.
     fn take_request(&mut self, broker: &Broker, request: &FetchRequest) -> bool {
+        let forgotten = request.forgotten_topics_data.iter().map(|it| &it.topic);
+        if request.topics.iter().map(|it| &it.topic).chain(forgotten).any(|name| name.is_empty()) {
+            return false;
+        }
         let image = broker.image();
         let is_same = self.basis.as_ref().is_some_and(|(known, isolation_level, rack)| {
             Arc::ptr_eq(known, &image)

@@ -53,8 +53,12 @@ pub(crate) fn add_offsets((producer, epoch): Producer) -> m::AddOffsetsToTxnRequ
 
 pub(crate) fn offset_commit((producer, epoch): Producer, offset: i64) -> m::TxnOffsetCommitRequest {
     let partitions = vec![TxnOffsetCommitRequestPartition::default().with_committed_offset(offset)];
-    let topics =
-        vec![TxnOffsetCommitRequestTopic::default().with_name(topic(TOPIC)).with_partitions(partitions)];
+    let topics = vec![
+        TxnOffsetCommitRequestTopic::default()
+            .with_topic_id(crate::testing::TOPIC_UUID)
+            .with_name(topic(TOPIC))
+            .with_partitions(partitions),
+    ];
     let request = m::TxnOffsetCommitRequest::default().with_transactional_id(id()).with_group_id(group());
     request.with_producer_id(producer.into()).with_producer_epoch(epoch).with_topics(topics)
 }
@@ -304,7 +308,7 @@ async fn a_member_that_was_paused_past_a_rebalance_commits_nothing() {
     let mut wire = broker.connect();
     let producer = wire.producer(HOUR_MS).await;
     let commit = |id: &str, generation| {
-        offset_commit(producer, 5).with_member_id(text(id)).with_generation_id(generation)
+        offset_commit(producer, 5).with_member_id(text(id)).with_generation_id_or_member_epoch(generation)
     };
     let paused = join("paused").await;
     assert_eq!(wire.code(12, produce(producer, 0)).await, 0);

@@ -13,6 +13,7 @@ use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, Reason, TransactionState};
+use plimsoll_spu::group::compile_pattern;
 
 use crate::broker::Broker;
 use crate::wire::codes;
@@ -75,6 +76,10 @@ fn described(image: &MetadataImage, info: &v1::TransactionInfo) -> Described {
 }
 
 pub(crate) async fn list(broker: &Broker, request: ListTransactionsRequest) -> ListTransactionsResponse {
+    let pattern = request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
+    let Ok(pattern) = pattern.map(compile_pattern).transpose() else {
+        return ListTransactionsResponse::default().with_error_code(Code::InvalidRegularExpression.code());
+    };
     let Ok(all) = broker.transactions.list(false).await else {
         return ListTransactionsResponse::default().with_error_code(Code::CoordinatorLoadInProgress.code());
     };
@@ -84,6 +89,7 @@ pub(crate) async fn list(broker: &Broker, request: ListTransactionsRequest) -> L
     let listed = |info: v1::TransactionInfo| {
         let (state, producer) = (info.state(), info.producer?.id);
         let is_wanted = (states.is_empty() || states.contains(&Some(state)))
+            && pattern.as_ref().is_none_or(|pattern| pattern.is_match(&info.transactional_id))
             && (producers.is_empty() || producers.contains(&producer))
             && signed_long(now_ms.saturating_sub(info.began_ms)) > request.duration_filter;
         let listed = Listed::default().with_transactional_id(TransactionalId(text(info.transactional_id)));

@@ -7,7 +7,7 @@ use kafka_protocol::messages::txn_offset_commit_request::{
 use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use kafka_protocol::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+use kafka_protocol::messages::{ApiKey, TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use plimsoll_proto::group::METADATA_BYTES_MAX;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, Reason};
@@ -18,10 +18,9 @@ use super::producer_of;
 use crate::broker::Broker;
 use crate::groups::offsets::stored_epoch;
 use crate::records::find;
+use crate::topic_ids;
 use crate::wire::codes;
 
-/// First version whose clients know the code TRANSACTION_ABORTABLE.
-const KNOWS_ABORTABLE: i16 = 4;
 /// First version that adds its group to the transaction.
 const ADDS_GROUP: i16 = 5;
 
@@ -34,14 +33,13 @@ pub(crate) async fn commit(
     let image = broker.image();
     let mut offsets = Vec::new();
     for topic in &request.topics {
-        offsets.extend(
-            topic.partitions.iter().filter_map(|partition| offset_of(&image, &topic.name, partition).ok()),
-        );
+        offsets
+            .extend(topic.partitions.iter().filter_map(|partition| offset_of(&image, topic, partition).ok()));
     }
     let member = KafkaMember {
         id: request.member_id.to_string(),
         instance_id: request.group_instance_id.map(|instance| instance.to_string()),
-        generation: request.generation_id,
+        generation: request.generation_id_or_member_epoch,
     };
     let commit = OffsetCommit {
         producer: producer_of(request.producer_id, request.producer_epoch),
@@ -54,7 +52,9 @@ pub(crate) async fn commit(
         true => Ok(()),
         false => broker.transactions.commit_offsets(&request.transactional_id, commit).await,
     };
-    let code = committed.err().map_or(0, |error| code_of(&error, version));
+    let code = committed
+        .err()
+        .map_or(0, |error| codes::for_version(ApiKey::TxnOffsetCommit, version, code_of(&error)));
     response(&request.topics, |topic, partition| {
         offset_of(&image, topic, partition).err().map_or(code, |own| own.code())
     })
@@ -62,10 +62,12 @@ pub(crate) async fn commit(
 
 fn offset_of(
     image: &MetadataImage,
-    topic: &str,
+    topic: &TxnOffsetCommitRequestTopic,
     asked: &TxnOffsetCommitRequestPartition,
 ) -> Result<v1::CommittedOffset, Code> {
-    let (id, ..) = find(image, topic, asked.partition_index).map_err(|_| Code::UnknownTopicOrPartition)?;
+    topic_ids::check(image, &topic.name, topic.topic_id)?;
+    let (id, ..) =
+        find(image, &topic.name, asked.partition_index).map_err(|_| Code::UnknownTopicOrPartition)?;
     let metadata = asked.committed_metadata.as_deref().unwrap_or_default();
     if metadata.len() > METADATA_BYTES_MAX {
         return Err(Code::OffsetMetadataTooLarge);
@@ -80,10 +82,10 @@ fn offset_of(
     })
 }
 
-fn code_of(error: &GroupError, version: i16) -> i16 {
+fn code_of(error: &GroupError) -> i16 {
     let GroupError::Node(detail) = error else { return codes::group_error(error) };
     match detail.reason() {
-        Reason::InvalidTransactionState if version >= KNOWS_ABORTABLE => Code::TransactionAbortable.code(),
+        Reason::InvalidTransactionState => Code::TransactionAbortable.code(),
         // Producers retry after these, and take the usual codes for fatal.
         Reason::CoordinatorBusy | Reason::OffsetsFull => Code::CoordinatorLoadInProgress.code(),
         Reason::FeatureDisabled => codes::transaction(detail, false),
@@ -94,16 +96,19 @@ fn code_of(error: &GroupError, version: i16) -> i16 {
 /// The answer with a code for each partition.
 pub(crate) fn response(
     topics: &[TxnOffsetCommitRequestTopic],
-    code: impl Fn(&str, &TxnOffsetCommitRequestPartition) -> i16,
+    code: impl Fn(&TxnOffsetCommitRequestTopic, &TxnOffsetCommitRequestPartition) -> i16,
 ) -> TxnOffsetCommitResponse {
     let topic = |topic: &TxnOffsetCommitRequestTopic| {
         let partition = |asked: &TxnOffsetCommitRequestPartition| {
             let answer =
                 TxnOffsetCommitResponsePartition::default().with_partition_index(asked.partition_index);
-            answer.with_error_code(code(&topic.name, asked))
+            answer.with_error_code(code(topic, asked))
         };
         let partitions = topic.partitions.iter().map(partition).collect();
-        TxnOffsetCommitResponseTopic::default().with_name(topic.name.clone()).with_partitions(partitions)
+        TxnOffsetCommitResponseTopic::default()
+            .with_name(topic.name.clone())
+            .with_topic_id(topic.topic_id)
+            .with_partitions(partitions)
     };
     TxnOffsetCommitResponse::default().with_topics(topics.iter().map(topic).collect())
 }

@@ -5,6 +5,7 @@
 
 use kafka_protocol::ResponseError;
 use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::ApiKey;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1::{ErrorDetail, Outcome, Reason};
 use plimsoll_spu::group::{GroupError, Refusal};
@@ -97,6 +98,26 @@ pub(crate) fn data(detail: &ErrorDetail, me: SpuId) -> i16 {
         _ => Code::NotEnoughReplicasAfterAppend,
     };
     code.code()
+}
+
+/// Codes that a request has only from a version on, each with the code that older clients get. They give up after a code that
+/// they do not know.
+const LATER_CODES: [(ApiKey, i16, Code, Code); 8] = [
+    (ApiKey::Produce, 4, Code::KafkaStorageError, Code::NotLeaderOrFollower),
+    (ApiKey::Produce, 5, Code::UnknownProducerId, Code::OutOfOrderSequenceNumber),
+    (ApiKey::Produce, 11, Code::TransactionAbortable, Code::InvalidTxnState),
+    (ApiKey::Fetch, 6, Code::KafkaStorageError, Code::NotLeaderOrFollower),
+    (ApiKey::ListOffsets, 3, Code::KafkaStorageError, Code::NotLeaderOrFollower),
+    (ApiKey::OffsetCommit, 9, Code::StaleMemberEpoch, Code::IllegalGeneration),
+    (ApiKey::TxnOffsetCommit, 4, Code::TransactionAbortable, Code::InvalidTxnState),
+    (ApiKey::TxnOffsetCommit, 6, Code::StaleMemberEpoch, Code::IllegalGeneration),
+];
+
+/// The code as a client with this version of the request understands it.
+pub(crate) fn for_version(api: ApiKey, version: i16, code: i16) -> i16 {
+    let later =
+        LATER_CODES.iter().find(|(of, since, new, _)| *of == api && version < *since && new.code() == code);
+    later.map_or(code, |(.., old)| old.code())
 }
 
 fn has_moved(detail: &ErrorDetail, me: SpuId) -> bool {

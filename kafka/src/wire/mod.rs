@@ -5,19 +5,21 @@
 mod apis;
 pub(crate) mod bare;
 pub(crate) mod codes;
+mod decode;
 mod frame;
-mod lengths;
 mod pieces;
 mod produce_request;
 pub(crate) mod text;
+mod topic_ref;
 
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) use apis::APIS;
 #[cfg(test)]
 pub(crate) use apis::Api;
+pub(crate) use decode::read;
 pub(crate) use frame::{BYTES_MAX, Call, encode, parse, refuse_version, versions};
-pub(crate) use lengths::read;
-pub(crate) use produce_request::{Produce, Records, produce};
+pub(crate) use produce_request::{PRODUCE_IDS, Produce, Records, produce};
+pub(crate) use topic_ref::TopicRef;
 
 /// Reason for which a request can't be answered. The listener then closes the connection, as Apache Kafka does.
 #[derive(Debug, thiserror::Error)]

@@ -2,11 +2,14 @@
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
 
-use super::Broken;
+use super::{Broken, TopicRef};
 
 /// First version with compact lengths and tagged fields.
 const COMPACT: i16 = 9;
+/// First version with the ids of topics in the place of their names.
+pub(crate) const PRODUCE_IDS: i16 = 13;
 
 /// A Produce request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,7 +18,7 @@ pub(crate) struct Produce {
     pub(crate) acks: i16,
     pub(crate) timeout_ms: i32,
     /// Topics with their partitions, in the order of the request.
-    pub(crate) topics: Vec<(StrBytes, Vec<Records>)>,
+    pub(crate) topics: Vec<(TopicRef, Vec<Records>)>,
 }
 
 /// The batch for one partition.
@@ -25,9 +28,9 @@ pub(crate) struct Records {
     pub(crate) batch: Bytes,
 }
 
-/// Reads versions 3 to 12.
+/// Reads versions 3 to 13.
 pub(crate) fn produce(body: &mut Bytes, version: i16) -> Result<Produce, Broken> {
-    let mut reader = Reader { rest: body, compact: version >= COMPACT };
+    let mut reader = Reader { rest: body, compact: version >= COMPACT, has_ids: version >= PRODUCE_IDS };
     reader.produce().ok_or_else(|| Broken::Malformed("a produce request ends too early".to_owned()))
 }
 
@@ -35,6 +38,7 @@ pub(crate) fn produce(body: &mut Bytes, version: i16) -> Result<Produce, Broken>
 struct Reader<'a> {
     rest: &'a mut Bytes,
     compact: bool,
+    has_ids: bool,
 }
 
 impl Reader<'_> {
@@ -43,11 +47,20 @@ impl Reader<'_> {
         let acks = self.rest.try_get_i16().ok()?;
         let timeout_ms = self.rest.try_get_i32().ok()?;
         let topics = self.list(|this| {
-            let name = this.text()??;
+            let topic = this.topic()?;
             let partitions = this.list(Self::records)?;
-            Some((name, partitions))
+            Some((topic, partitions))
         })?;
         Some(Produce { transactional_id, acks, timeout_ms, topics })
+    }
+
+    fn topic(&mut self) -> Option<TopicRef> {
+        match self.has_ids {
+            true => {
+                Some(TopicRef { id: Uuid::from_u128(self.rest.try_get_u128().ok()?), ..TopicRef::default() })
+            }
+            false => self.text()?.map(TopicRef::named),
+        }
     }
 
     fn records(&mut self) -> Option<Records> {
@@ -147,7 +160,9 @@ mod tests {
             let batches: Vec<_> = read
                 .topics
                 .iter()
-                .flat_map(|(name, all)| all.iter().map(move |one| (&**name, one.partition, &one.batch[..])))
+                .flat_map(|(topic, all)| {
+                    all.iter().map(move |one| (topic.name.as_str(), one.partition, &one.batch[..]))
+                })
                 .collect();
             assert_eq!(batches, [("a", 0, &b"first"[..]), ("a", 7, b"second"), ("b", 1, b"")]);
         }

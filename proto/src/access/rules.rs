@@ -1,7 +1,7 @@
 //! The meaning of one rule.
 
 use super::{Resource, check_name};
-use crate::group::is_internal;
+use crate::group::{CONSUMER_OFFSETS, is_internal};
 use crate::invalid::Invalid;
 use crate::v1::AccessRule;
 use crate::v1::Operation::{
@@ -49,10 +49,11 @@ pub(super) fn concerns(rule: &AccessRule, user: &str) -> bool {
     rule.user == "*" || rule.user == user
 }
 
-/// Every user may see the system's own topics: their leaders coordinate the consumer groups.
+/// Every user may see the system's own topics: their leaders coordinate the consumer groups. Kafka clients do not need that,
+/// and a pattern must not match a topic that they may not read.
 pub(super) fn is_public(operation: Operation, resource: Resource<'_>) -> bool {
     matches!(operation, Describe | DescribeConfigs)
-        && matches!(resource, Resource::Topic(name) if is_internal(name))
+        && matches!(resource, Resource::Topic(name) if is_internal(name) && name != CONSUMER_OFFSETS)
 }
 
 pub(super) fn grants(rule: &AccessRule, wanted: Operation, resource: Resource<'_>) -> bool {

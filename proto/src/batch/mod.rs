@@ -42,6 +42,6 @@ pub use header::{BatchHeader, HEADER_BYTES, ProducerSequence, Sequence};
 pub use marker::{Decision, Marker};
 pub use record::{Record, RecordHeader, Records, records};
 pub use split::{Batches, first_batch, iter_batches};
-pub use thin::{KeyedRecord, Thinning, emptied, gap};
+pub use thin::{KeyedRecord, Thinning, emptied, gap, last_record_up_to};
 pub use timestamps::Timestamps;
 pub use verify::{CheckedBatch, IfUnknown, Limits, TopicRules, stamp, verify};

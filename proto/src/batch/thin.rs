@@ -69,6 +69,25 @@ pub fn emptied(header: &BatchHeader) -> Result<[u8; HEADER_BYTES], BatchError> {
     Ok(batch)
 }
 
+/// Returns only the last record of a batch, in a batch that reaches to the end of a later one and has its leader epoch. That is
+/// the shape of a batch whose last records were cleaned.
+///
+/// # Errors
+/// As [`Thinning::write`]; [`BatchError::Encode`] if that is more than 2^31 offsets.
+pub fn last_record_up_to(batch: &[u8], later: &BatchHeader) -> Result<Vec<u8>, BatchError> {
+    let (thinning, mut last, mut out) = (Thinning::open(batch)?, None, Vec::new());
+    thinning.for_each(|record| last = Some(record.offset))?;
+    thinning.write(|record| Some(record.offset) == last, None, &mut out)?;
+    let header = first_batch(&out)?;
+    let delta = later.last_offset().get().checked_sub(header.base_offset.get());
+    let last_offset_delta = delta
+        .and_then(|delta| i32::try_from(delta).ok())
+        .ok_or(BatchError::Encode { why: "a batch has 1 to 2^31 offsets" })?
+        .unsigned_abs();
+    finish(&BatchHeader { last_offset_delta, leader_epoch: later.leader_epoch, ..header }, &mut out)?;
+    Ok(out)
+}
+
 /// Writes the header and the CRC into a batch that has its records.
 fn finish(header: &BatchHeader, batch: &mut [u8]) -> Result<(), BatchError> {
     header.write_without_crc(batch.first_chunk_mut().expect("the batch has room for its header"))?;

@@ -810,6 +810,11 @@ pub struct TopicConfig {
     /// Uploaded records leave the disks when a partition is larger than this; 0 keeps them while there is room.
     #[prost(uint64, tag = "177")]
     pub local_retention_bytes: u64,
+    /// Only for CreateTopic: the settings that stay empty even if the cluster has a default for them, such as a retention of
+    /// "for ever". Each has one bit: 2 for `retention_ms`, 4 for `retention_bytes`, 8 for `retention_topic_bytes`. The SDK
+    /// knows the others. Set all bits to take no default of the cluster.
+    #[prost(uint64, tag = "178")]
+    pub kept_empty: u64,
 }
 /// The state of cleaning in one replica of a compacted topic.
 #[allow(clippy::all)]
@@ -1455,6 +1460,89 @@ pub struct ChangeQuotasResponse {
     #[prost(uint64, tag = "1")]
     pub version: u64,
 }
+/// Values for the settings that a new topic leaves out.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TopicDefaults {
+    /// By the name of the field in `TopicConfig`. True is 1, and an enum has the number of its value.
+    #[prost(btree_map = "string, uint64", tag = "1")]
+    pub values: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
+}
+/// The settings that a group has of its own.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GroupSettings {
+    /// By their Kafka names.
+    #[prost(btree_map = "string, string", tag = "1")]
+    pub values: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// Settings that belong to no single topic or server. From feature level 10 on.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ClusterSettings {
+    #[prost(message, optional, tag = "1")]
+    pub topic_defaults: ::core::option::Option<TopicDefaults>,
+    #[prost(btree_map = "string, message", tag = "2")]
+    pub groups: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        GroupSettings,
+    >,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopicDefaultChange {
+    /// Name of the field in `TopicConfig`.
+    #[prost(string, tag = "1")]
+    pub field: ::prost::alloc::string::String,
+    /// Absent to remove the default.
+    #[prost(uint64, optional, tag = "2")]
+    pub value: ::core::option::Option<u64>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupSettingChange {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    /// Absent to remove the setting.
+    #[prost(string, optional, tag = "3")]
+    pub value: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// Changes that are applied in order, all or none.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SettingChanges {
+    #[prost(message, repeated, tag = "1")]
+    pub topic_defaults: ::prost::alloc::vec::Vec<TopicDefaultChange>,
+    #[prost(message, repeated, tag = "2")]
+    pub groups: ::prost::alloc::vec::Vec<GroupSettingChange>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeSettingsRequest {
+    #[prost(message, optional, tag = "1")]
+    pub changes: ::core::option::Option<SettingChanges>,
+    /// Only checks the changes.
+    #[prost(bool, tag = "2")]
+    pub dry_run: bool,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeSettingsResponse {
+    /// Version of the metadata that has the changes.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeTopicDefaultsRequest {}
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
@@ -1614,6 +1702,10 @@ pub struct TopicInfo {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// The defaults of the cluster when the topic was created. `config` has their effect. If this field is present,
+    /// `kafka_settings` has `min.insync.replicas` whenever any client gave that number. From feature level 10 on.
+    #[prost(message, optional, tag = "141")]
+    pub inherited: ::core::option::Option<TopicDefaults>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1660,6 +1752,9 @@ pub struct MetadataUpdate {
     /// All quotas, whenever they changed and in each full update. Only servers of the cluster get them.
     #[prost(message, optional, tag = "150")]
     pub quotas: ::core::option::Option<QuotaList>,
+    /// The same for the settings of the cluster.
+    #[prost(message, optional, tag = "151")]
+    pub settings: ::core::option::Option<ClusterSettings>,
     /// All users and permissions, whenever they changed and in each full update. Only servers of the cluster get them.
     #[prost(message, optional, tag = "14")]
     pub access: ::core::option::Option<Access>,
@@ -3438,6 +3533,10 @@ pub struct ReassignRequest {
     /// Move nothing, but let the controllers move this partition again although it was placed by hand.
     #[prost(bool, tag = "7")]
     pub release: bool,
+    /// Allows fewer replicas than the topic's `min_in_sync`, unless a user gave that number. It then falls for the whole topic.
+    /// From feature level 10 on.
+    #[prost(bool, tag = "140")]
+    pub may_lower_minimum: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4520,6 +4619,53 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "ChangeQuotas"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the settings that new topics get unless they give their own.
+        pub async fn describe_topic_defaults(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeTopicDefaultsRequest>,
+        ) -> std::result::Result<tonic::Response<super::TopicDefaults>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Admin/DescribeTopicDefaults",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Admin", "DescribeTopicDefaults"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Changes defaults for new topics, and settings of groups. Needs feature level 10.
+        pub async fn change_settings(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeSettingsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeSettingsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Admin/ChangeSettings",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Admin", "ChangeSettings"));
             self.inner.unary(req, path, codec).await
         }
         /// Changes users or permissions. Without a change it only lists them.

@@ -1,7 +1,6 @@
 //! The builder with which programs give the settings of a topic. The table adds a method for each setting.
 
-use super::TopicSetting;
-use crate::topic::with_request;
+use super::{TopicSetting, new_config};
 use crate::v1::{AlterTopicRequest, TopicConfig};
 
 /// Settings of a topic, with types instead of numbers. A setting that is left out keeps its value, or its default in a new topic.
@@ -32,8 +31,7 @@ impl TopicSettings {
 
     /// The configuration of a new topic, for `create_topic`.
     pub fn build(self) -> TopicConfig {
-        let Self { partitions, replicas, request } = self;
-        with_request(&TopicConfig { partitions, replicas, ..TopicConfig::default() }, &request)
+        new_config(self.partitions, self.replicas, &self.request)
     }
 
     /// The change of an existing topic, for `alter_topic`. It leaves the numbers of partitions and replicas alone:
@@ -67,6 +65,7 @@ mod tests {
         let config = TopicConfig {
             partitions: 3,
             retention_ms: 60_000,
+            kept_empty: 4,
             flush: FlushPolicy::Ack.into(),
             delete_retention_ms: Some(0),
             min_cleanable_dirty_ppm: Some(250_000),

@@ -66,7 +66,8 @@ impl TopicSetting {
         self.parse_kafka(settings.get(self.kafka?.name)?)
     }
 
-    pub(super) fn parse_kafka(&self, text: &str) -> Option<u64> {
+    /// Reads a valid value as Kafka clients write it.
+    pub fn parse_kafka(&self, text: &str) -> Option<u64> {
         match (self.kafka?.values, self.kind) {
             (Values::Boolean, _) => Some((text == "true").into()),
             (Values::OneOf(words), _) => {

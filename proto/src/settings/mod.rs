@@ -3,20 +3,26 @@
 //!
 //! To add a setting:
 //! 1. Add its field to `TopicConfig` in `common.proto`, and to `AlterTopicRequest` in `admin.proto`.
-//! 2. Add its row to `table.rs`.
+//! 2. Add its row at the end of `table.rs`.
 //! 3. Use the field where it acts.
 //! 4. Run the tests with `PLIMSOLL_WRITE_DOCS=1`, which writes the generated files.
 //!
 //! Rules that tie several settings together are in [`crate::topic`].
 
 mod builder;
+mod cluster;
+mod defaults;
 mod field;
+pub mod group;
 pub mod kafka;
+pub mod minimum;
 pub mod table;
 
 use std::ops::RangeInclusive;
 
 pub use builder::TopicSettings;
+pub use cluster::SettingsError;
+pub use defaults::new_config;
 pub use table::ALL;
 
 use self::kafka::{KafkaSetting, Values};
@@ -36,6 +42,8 @@ pub struct TopicSetting {
     pub flag: Option<&'static str>,
     /// The setting of Apache Kafka that stands for it.
     pub kafka: Option<KafkaSetting>,
+    /// Kafka's name for the default of the cluster.
+    pub kafka_default: Option<&'static str>,
     /// The value that acts if a topic gives none.
     pub default: u64,
     /// Describes the default, if it depends on something else.
@@ -171,6 +179,7 @@ impl TopicSetting {
             kind,
             flag: None,
             kafka: None,
+            kafka_default: None,
             default: 0,
             default_in_words: None,
             range: None,
@@ -187,6 +196,10 @@ impl TopicSetting {
 
     const fn kafka(self, name: &'static str, default: &'static str, values: Values) -> Self {
         Self { kafka: Some(KafkaSetting { name, default: Some(default), values }), ..self }
+    }
+
+    const fn kafka_default(self, name: &'static str) -> Self {
+        Self { kafka_default: Some(name), ..self }
     }
 
     const fn default(self, default: u64) -> Self {
@@ -243,8 +256,8 @@ mod tests {
     #[test]
     fn every_field_that_a_user_can_change_has_a_row() {
         for (message, others) in [
-            ("TopicConfig", ["partitions", "replicas", "offsets_area_bytes"]),
-            ("AlterTopicRequest", ["name", "expected", "kafka_settings"]),
+            ("TopicConfig", &["partitions", "replicas", "offsets_area_bytes", "kept_empty"][..]),
+            ("AlterTopicRequest", &["name", "expected", "kafka_settings"]),
         ] {
             let mut fields = fields_of(message);
             fields.retain(|field| ALL.iter().all(|setting| setting.field != field));

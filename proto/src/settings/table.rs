@@ -1,4 +1,4 @@
-//! All settings of a topic. Events list changes in this order.
+//! All settings of a topic. Events list changes in this order, and the place of a row is its bit in `kept_empty`.
 
 use std::time::Duration;
 
@@ -46,12 +46,14 @@ settings! {
         "Copies that must be in sync. With fewer, nothing commits and `acks=all` is refused",
         .flag("min-in-sync")
         .kafka("min.insync.replicas", "1", Values::Int(1, INT_MAX))
+        .kafka_default("min.insync.replicas")
         .default_in_words("one less than the replicas, at least 1");
 
     RETENTION = retention_ms, retention(Option<Duration>), Kind::Time(Zero::NoLimit),
         "Time for which records are kept",
         .flag("retention")
         .kafka("retention.ms", "-1", Values::Long(-1))
+        .kafka_default("log.retention.ms")
         .label("Age of records")
         .page("disk-full.md#limits-of-size-and-age");
 
@@ -59,12 +61,14 @@ settings! {
         "Size that each partition keeps",
         .flag("retention-bytes")
         .kafka("retention.bytes", "-1", Values::Long(i64::MIN))
+        .kafka_default("log.retention.bytes")
         .label("Size of each partition");
 
     RETENTION_TOPIC_BYTES = retention_topic_bytes, retention_topic_bytes(Option<u64>), Kind::Size(Zero::NoLimit),
         "Size that all partitions together keep, counting one copy",
         .flag("retention-topic-bytes")
         .kafka("plimsoll.retention.topic.bytes", "-1", Values::Long(i64::MIN))
+        .kafka_default("plimsoll.retention.topic.bytes")
         .feature(Feature::TopicSizeLimit)
         .label("Size of the whole topic")
         .page("disk-full.md#one-limit-for-a-whole-topic");
@@ -73,6 +77,7 @@ settings! {
         "Size of a segment, from the next one on. A segment also takes at most 1/32 of its volume, and less under a size limit",
         .flag("segment-bytes")
         .kafka("segment.bytes", "134217728", Values::Int(64 << 10, INT_MAX))
+        .kafka_default("log.segment.bytes")
         .default(SEGMENT_BYTES_DEFAULT)
         .range(topic::SEGMENT_BYTES, "64KiB to 2GiB");
 
@@ -102,6 +107,7 @@ settings! {
         "Largest batch. It must fit into a segment",
         .flag("batch-bytes-max")
         .kafka("max.message.bytes", "1048576", Values::Int(0, INT_MAX))
+        .kafka_default("message.max.bytes")
         .default(BATCH_BYTES_DEFAULT as u64)
         .range(*topic::BATCH_BYTES.start() as u64..=*topic::BATCH_BYTES.end() as u64, "1KiB to 16MiB");
 
@@ -109,12 +115,14 @@ settings! {
         "Age at which a segment is closed at the latest. Less than 1 minute counts as 1 minute. Retention does not depend on it",
         .flag("segment-age")
         .kafka("segment.ms", "604800000", Values::Long(1))
+        .kafka_default("log.roll.ms")
         .default(7 * 24 * 3_600_000);
 
     FAIL_WHEN_FULL = fail_when_full, fail_when_full(bool), Kind::Choice(FULL_POLICIES),
         "Kafka producers get a final error from a full disk (`fail`), and do not wait for room (`wait`)",
         .flag("kafka-on-full")
-        .kafka("plimsoll.disk.full.policy", "wait", Values::OneOf(&["wait", "fail"]));
+        .kafka("plimsoll.disk.full.policy", "wait", Values::OneOf(&["wait", "fail"]))
+        .kafka_default("plimsoll.disk.full.policy");
 
     NEEDS_KEYS = needs_keys, needs_keys(bool), Kind::Switch,
         "Every record must have a key. A cleanup policy that compacts sets it",;
@@ -123,18 +131,21 @@ settings! {
         "Whether records keep the time of their producer, or get the time of their append. Consumers see this time",
         .flag("timestamps")
         .kafka("message.timestamp.type", "CreateTime", Values::OneOf(&["CreateTime", "LogAppendTime"]))
+        .kafka_default("log.message.timestamp.type")
         .feature(Feature::TimestampRules);
 
     TIMESTAMP_BEFORE_MAX = timestamp_before_ms_max, timestamp_before_max(Option<Duration>), Kind::Time(Zero::NoLimit),
         "Refuses records whose time is more than this before the leader's clock",
         .flag("timestamp-before-max")
         .kafka("message.timestamp.before.max.ms", NEVER, Values::Long(0))
+        .kafka_default("log.message.timestamp.before.max.ms")
         .feature(Feature::TimestampRules);
 
     TIMESTAMP_AFTER_MAX = timestamp_after_ms_max, timestamp_after_max(Option<Duration>), Kind::Time(Zero::NoLimit),
         "Refuses records whose time is more than this after the leader's clock",
         .flag("timestamp-after-max")
         .kafka("message.timestamp.after.max.ms", NEVER, Values::Long(0))
+        .kafka_default("log.message.timestamp.after.max.ms")
         .feature(Feature::TimestampRules);
 
     CLEANUP_POLICY = cleanup_policy, cleanup_policy(CleanupPolicy), Kind::Choice(CLEANUP_POLICIES),
@@ -148,6 +159,7 @@ settings! {
         "Time for which a tombstone stays after it was first cleaned. A reader that lags by more may miss a deletion",
         .flag("delete-retention")
         .kafka("delete.retention.ms", "86400000", Values::Long(0))
+        .kafka_default("log.cleaner.delete.retention.ms")
         .default(DELETE_RETENTION_MS_DEFAULT)
         .feature(Feature::Compaction);
 
@@ -155,18 +167,21 @@ settings! {
         "Age below which records are not cleaned. It counts from their append",
         .flag("min-compaction-lag")
         .kafka("min.compaction.lag.ms", "0", Values::Long(0))
+        .kafka_default("log.cleaner.min.compaction.lag.ms")
         .feature(Feature::Compaction);
 
     MAX_COMPACTION_LAG = max_compaction_lag_ms, max_compaction_lag(Option<Duration>), Kind::Time(Zero::NoLimit),
         "Age at which records are cleaned at the latest",
         .flag("max-compaction-lag")
         .kafka("max.compaction.lag.ms", NEVER, Values::Long(1))
+        .kafka_default("log.cleaner.max.compaction.lag.ms")
         .feature(Feature::Compaction);
 
     MIN_CLEANABLE_DIRTY_RATIO = min_cleanable_dirty_ppm, min_cleanable_dirty_ratio(f64), Kind::Ratio,
         "Share of a log that must be new before it is cleaned again",
         .flag("min-cleanable-dirty-ratio")
         .kafka("min.cleanable.dirty.ratio", "0.5", Values::Ratio)
+        .kafka_default("log.cleaner.min.cleanable.ratio")
         .default(DIRTY_PPM_DEFAULT as u64)
         .range(0..=MILLION as u64, "0 to 1")
         .feature(Feature::Compaction);
@@ -175,6 +190,7 @@ settings! {
         "Moves old records to the object store of the cluster. This can't be turned off",
         .flag("remote-storage")
         .kafka("remote.storage.enable", "false", Values::Boolean)
+        .kafka_default("plimsoll.remote.storage.enable")
         .feature(Feature::ObjectStore)
         .page("object-store.md");
 
@@ -182,12 +198,14 @@ settings! {
         "Age at which uploaded records leave the disks. Without a limit they stay while there is room",
         .flag("local-retention")
         .kafka("local.retention.ms", "-2", Values::Long(-2))
+        .kafka_default("log.local.retention.ms")
         .feature(Feature::ObjectStore);
 
     LOCAL_RETENTION_BYTES = local_retention_bytes, local_retention_bytes(Option<u64>), Kind::Size(Zero::NoLimit),
         "Size of a partition beyond which uploaded records leave the disks",
         .flag("local-retention-bytes")
         .kafka("local.retention.bytes", "-2", Values::Long(-2))
+        .kafka_default("log.local.retention.bytes")
         .feature(Feature::ObjectStore);
 }
 

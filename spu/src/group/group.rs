@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
+use plimsoll_proto::group::stored_name;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 
@@ -325,7 +326,7 @@ impl Group {
                 let unknown_topics = member
                     .topics
                     .iter()
-                    .filter(|name| image.topic_by_name(name).is_none())
+                    .filter(|name| image.topic_by_name(stored_name(name)).is_none())
                     .cloned()
                     .collect();
                 answers
@@ -344,7 +345,7 @@ impl Group {
     fn retarget(&mut self, image: &MetadataImage) {
         // This runs with every request, so it does not look at single partitions unless something has changed.
         let sizes = |member: &Member| -> Vec<(Bytes, usize)> {
-            let topics = member.topics.iter().filter_map(|name| image.topic_by_name(name));
+            let topics = member.topics.iter().filter_map(|name| image.topic_by_name(stored_name(name)));
             topics.map(|topic| (topic.topic_id.clone(), topic.partitions.len())).collect()
         };
         let wanted: BTreeMap<_, _> =
@@ -442,7 +443,7 @@ impl Group {
 
 fn partitions_of(topics: &BTreeSet<String>, image: &MetadataImage) -> BTreeSet<PartitionId> {
     let mut partitions = BTreeSet::new();
-    for topic in topics.iter().filter_map(|name| image.topic_by_name(name)) {
+    for topic in topics.iter().filter_map(|name| image.topic_by_name(stored_name(name))) {
         let Ok(topic_id) = TopicId::from_slice(&topic.topic_id) else { continue };
         partitions.extend(topic.partitions.iter().map(|info| PartitionId { topic_id, index: info.index }));
     }

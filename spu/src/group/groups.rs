@@ -71,9 +71,11 @@ impl Groups {
         group: &str,
         job: impl FnOnce(oneshot::Sender<Result<T, GroupError>>) -> KafkaJob,
     ) -> Result<T, GroupError> {
-        request::name(group).map_err(|_| Refusal::InvalidName)?;
         let (reply, answer) = oneshot::channel();
-        self.ask(Job::Kafka { group: group.to_owned(), job: job(reply) }, answer).await?
+        let job = job(reply);
+        let check = if job.needs_members() { request::name } else { request::name_with_offsets };
+        check(group).map_err(|_| Refusal::InvalidName)?;
+        self.ask(Job::Kafka { group: group.to_owned(), job }, answer).await?
     }
 
     /// A Kafka client joins a group. Returns when all members have joined. A cancelled call may still take
@@ -251,7 +253,7 @@ impl Groups {
 
     /// The partition here that coordinates a group.
     pub(super) async fn led(&self, group: &str) -> Result<LedOffsets, ErrorDetail> {
-        request::name(group)?;
+        request::name_with_offsets(group)?;
         let (reply, answer) = oneshot::channel();
         self.ask(Job::Led { group: group.to_owned(), reply }, answer).await?
     }

@@ -32,6 +32,12 @@ pub(super) enum KafkaJob {
     Describe(Reply<Option<KafkaGroup>>),
 }
 
+impl KafkaJob {
+    pub(super) fn needs_members(&self) -> bool {
+        !matches!(self, Self::MayCommit(..) | Self::MayFetch(..) | Self::Describe(_))
+    }
+}
+
 /// Held requests.
 #[derive(Default)]
 pub(super) struct Waiting {

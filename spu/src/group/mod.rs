@@ -36,13 +36,14 @@ mod thread;
 
 pub use assign::Assignor;
 pub use classic::{JoinRequest, Joined, Peer, Refusal, SyncRequest};
-pub use consumer::{ConsumerBeat, ConsumerTold};
+pub use consumer::{ConsumerBeat, ConsumerTold, compile as compile_pattern};
 pub use description::{ClassicGroup, ClassicGroupMember, ConsumerGroup, ConsumerGroupMember, KafkaGroup};
 pub(crate) use floors::floors_of;
 pub use groups::{GroupError, Groups, KAFKA_EPOCH_ZERO};
 pub use kafka_groups::KafkaMember;
 pub use participant::Committer;
 pub(crate) use participant::GroupParticipant;
+pub use plimsoll_storage::offsets::{GroupOffsets, OffsetValue};
 pub(crate) use request::{by_topic, partitions};
 pub use service::GroupService;
 pub(crate) use service::{may_commit, named, show};

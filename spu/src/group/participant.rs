@@ -127,7 +127,7 @@ impl GroupParticipant {
                 let job = Job::MayCommit { group: group.to_owned(), member_id, order, partitions, reply };
                 Ok(self.groups.ask(job, answer).await??)
             }
-            // Kafka's producers take the two replaced refusals for fatal.
+            // Kafka's producers take the replaced refusal for fatal.
             Committer::Kafka(member) => {
                 match self
                     .groups
@@ -137,7 +137,6 @@ impl GroupParticipant {
                     Err(GroupError::Refused(Refusal::RebalanceInProgress)) => {
                         Err(Refusal::NotHeardYet.into())
                     }
-                    Err(GroupError::Refused(Refusal::StaleEpoch)) => Err(Refusal::IllegalGeneration.into()),
                     checked => checked,
                 }
             }

@@ -43,6 +43,11 @@ pub(super) fn name(name: &str) -> Result<(), ErrorDetail> {
     group::check_name(name).map_err(|error| invalid(error.to_string()))
 }
 
+/// As [`name`], for stored offsets. Old Kafka consumers without a group keep theirs under the empty name.
+pub(super) fn name_with_offsets(group: &str) -> Result<(), ErrorDetail> {
+    if group.is_empty() { Ok(()) } else { name(group) }
+}
+
 fn text(what: &str, text: &str) -> Result<(), ErrorDetail> {
     if text.len() <= TEXT_BYTES_MAX && !text.chars().any(char::is_control) {
         return Ok(());

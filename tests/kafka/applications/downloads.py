@@ -9,7 +9,9 @@ from builds import jars, need, run
 from oracle.apache import JAVA, VERSION
 
 HERE = Path(__file__).parent
-KAFKAJS = "2.2.4"
+KAFKAJS = "kafkajs@2.2.4"
+# The last one for Node.js 20.
+PLATFORMATIC = "@platformatic/kafka@1.35.0"
 # Jars of Apache Kafka with their versions. The connectors of 4.3 do not run in Connect 4.4.
 LIBRARIES = {"kafka-streams": VERSION}
 CONNECT = {"connect-runtime": "4.3.2", "connect-mirror": "4.3.2", "connect-file": "4.3.1"}
@@ -51,13 +53,13 @@ def connect_class(builds: Path, name: str) -> list[str]:
     return [*SMALL_JAVA, "-cp", jars(builds, CONNECT), f"org.apache.kafka.connect.{name}"]
 
 
-def node_modules(builds: Path) -> Path:
+def node_modules(builds: Path, package: str = KAFKAJS) -> Path:
     need(node="nodejs")
-    folder = builds.absolute() / f"kafkajs-{KAFKAJS}"
+    folder = builds.absolute() / package.strip("@").replace("@", "-").replace("/", "-")
     if not (folder / "ready").exists():
         need(npm="npm")
         folder.mkdir(parents=True, exist_ok=True)
         install = ["npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--no-fund"]
-        run([*install, f"kafkajs@{KAFKAJS}"], folder, "kafkajs")
+        run([*install, package], folder, package)
         (folder / "ready").touch()
     return folder / "node_modules"

@@ -24,9 +24,12 @@ class Program:
         with contextlib.suppress(BrokenPipeError):
             self.process.stdin.write(f"{line}\n".encode())
 
+    def lines(self) -> list[str]:
+        return whole_lines(self.output)
+
     def events(self, *kinds: str) -> list[list[str]]:
         """Returns the words of the lines that begin with one of these words."""
-        return [words for words in map(str.split, whole_lines(self.output)) if words and words[0] in kinds]
+        return [words for words in map(str.split, self.lines()) if words and words[0] in kinds]
 
     def until(self, what: str, holds: Callable[[], bool], seconds: float = WAIT_S) -> None:
         """Waits for a condition, during which the program must keep running."""
@@ -45,6 +48,7 @@ class Program:
 @contextlib.contextmanager
 def running(command: Sequence[str], folder: Path, **variables: str) -> Iterator[Program]:
     """Runs a program, with `program.out` and `program.log` in this folder."""
+    folder.mkdir(exist_ok=True)
     output = folder / "program.out"
     kept = {name: os.environ[name] for name in ("PATH", "HOME", "LANG") if name in os.environ}
     with (
@@ -62,7 +66,7 @@ def running(command: Sequence[str], folder: Path, **variables: str) -> Iterator[
 
 def whole_lines(path: Path) -> list[str]:
     """Reads a file that a program still writes, or has not yet made."""
-    return path.read_text().split("\n")[:-1] if path.exists() else []
+    return path.read_text(errors="replace").split("\n")[:-1] if path.exists() else []
 
 
 def write_properties(path: Path, settings: Mapping[str, object]) -> str:

@@ -22,7 +22,7 @@ from testbed.cluster import ADMIN, free_ports
 
 from . import apache
 from .answers import Answers
-from .session import Session, Versions, produce, until
+from .session import WITH_IDS, Session, Versions, produce, until
 from .wire import Connection, Fields, batch, plain
 
 RECORDED = Path(__file__).with_name("access.txt")
@@ -351,7 +351,9 @@ def effects(session: Session, server: Server) -> None:
             assert log_in(connection, user) == 0, user
             # Later versions name topics by their ids.
             answers = {
-                name: connection.ask(api, min(session.versions(api)[-1], 11), fields)
+                name: connection.ask(
+                    api, min(session.versions(api)[-1], 11, WITH_IDS.get(api, 12) - 1), fields
+                )
                 for name, api, fields in requests()
             }
         session.note(

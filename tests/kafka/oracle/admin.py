@@ -186,7 +186,9 @@ def describing(session: Session) -> None:
         ("offsets of groups", 12, [{"name": "__consumer_offsets"}]),
     ]:
         for version in session.versions("Metadata", first):
-            found = session.ask("Metadata", {"topics": topics}, version=version)["topics"]
+            found = session.ask(
+                "Metadata", {"topics": topics, "allow_auto_topic_creation": False}, version=version
+            )["topics"]
             session.note(
                 f"Metadata: {name}",
                 version,
@@ -267,7 +269,7 @@ def times(session: Session) -> None:
         note(session, "Produce", f"{name}, {minutes} minutes from now", {"error_code": code})
     made("special")
     write("special", TIME_MS)
-    for timestamp in (-3, -4, -5):
+    for timestamp in (-3, -4, -5, -6):
         session.probe(f"special time {timestamp}", "ListOffsets", asking("special", timestamp))
     session.probe_once("partition twice", "ListOffsets", asking("special", -1, -2))
 

@@ -50,6 +50,9 @@ def flatten(value: Any, path: str = "") -> Iterator[tuple[str, str]]:  # noqa: A
     elif name == "records":
         yield path, json.dumps(offsets_in(value))
     elif isinstance(value, dict):
+        # Some clients take an empty message for an error.
+        if value.get("error_code") == 0 and "error_message" in value:
+            yield f"{path}.message".lstrip("."), "null" if value["error_message"] is None else "text"
         for key, inner in value.items():
             yield from flatten(inner, f"{path}.{key}".lstrip("."))
     elif isinstance(value, list) and value and isinstance(value[0], dict):

@@ -12,8 +12,11 @@ from . import (
     answers,
     consumers,
     coordinators,
+    defaults,
     differences,
+    discovery,
     groups,
+    offsets_topic,
     producers,
     records,
     topics,
@@ -34,7 +37,13 @@ def probe(addresses: list[str], versions: Versions, cluster: Cluster | None = No
         until("both nodes", lambda: len(session.ask("Metadata", {"topics": []})["brokers"]) == len(addresses))
         for run in (*topics.PROBES, *admin.PROBES, *records.PROBES, *producers.PROBES, *groups.PROBES):
             run(session)
-        for run in (*consumers.PROBES, *transactions.PROBES):
+        for run in (
+            *consumers.PROBES,
+            *transactions.PROBES,
+            *discovery.PROBES,
+            *offsets_topic.PROBES,
+            *defaults.PROBES,
+        ):
             run(session)
         # These come last, because they leave all groups on one node.
         coordinators.probe_moves(session, cluster)

@@ -45,7 +45,8 @@ def compare(kafka: Answers, plimsoll: Answers) -> dict[Difference, list[int]]:
         theirs, ours = kafka.get((probe, version), {}), plimsoll.get((probe, version), {})
         for field in theirs | ours:
             values = theirs.get(field, ABSENT), ours.get(field, ABSENT)
-            if values[0] != values[1]:
+            # Only an answer without an error has this field, and the codes are compared anyway.
+            if values[0] != values[1] and not (field.split(".")[-1] == "message" and ABSENT in values):
                 found[Difference(probe, field, *values)].append(version)
     return found
 

@@ -1,12 +1,17 @@
 """One server under test: its connections, and the answers that the probes have got."""
 
 import time
+import uuid
 from collections.abc import Callable, Iterable
+from typing import Any
 
 from .answers import Answers, comparable
 from .wire import Connection, Fields, batch, message_class
 
 WAIT_MAX_S = 60
+# The first versions that have the ids of topics in the place of their names.
+WITH_IDS = {"Produce": 13, "Fetch": 13, "OffsetCommit": 10, "OffsetFetch": 10, "TxnOffsetCommit": 6}
+UNKNOWN_ID = uuid.UUID(int=7)
 
 Versions = dict[int, range]
 
@@ -46,13 +51,32 @@ class Session:
             connection.close()
 
     def versions(self, api: str, first: int = 0) -> list[int]:
-        """The versions from `first` on that Plimsoll offers and that the codec knows."""
+        """The versions from `first` on that Plimsoll offers."""
         kind = message_class(f"{api}Request")
         lowest, highest = kind.valid_versions
-        return [version for version in self.known[kind.API_KEY] if max(first, lowest) <= version <= highest]
+        assert self.known[kind.API_KEY][-1] <= highest, f"the folder schemas needs the newest {api}"
+        return [version for version in self.known[kind.API_KEY] if max(first, lowest) <= version]
 
     def ask(self, api: str, fields: Fields, node: int = 1, version: int | None = None) -> Fields:
-        return self.connections[node].ask(api, self.versions(api)[-1] if version is None else version, fields)
+        version = self.versions(api)[-1] if version is None else version
+        if api in WITH_IDS and version >= WITH_IDS[api]:
+            # Probes of OffsetFetch have the fields of its old versions, too.
+            fields = self.with_ids(fields | {"topics": None} if api == "OffsetFetch" else fields)
+        return self.connections[node].ask(api, version, fields)
+
+    def id_of(self, topic: str) -> uuid.UUID:
+        found = self.ask("Metadata", {"topics": [{"name": topic}], "allow_auto_topic_creation": False})
+        return found["topics"][0]["topic_id"] or UNKNOWN_ID
+
+    def with_ids(self, value: Any) -> Any:  # noqa: ANN401
+        """Gives each topic of a request its present id, unless it has one."""
+        if isinstance(value, list):
+            return [self.with_ids(one) for one in value]
+        if not isinstance(value, dict):
+            return value
+        if name := value.get("name", value.get("topic")):
+            return {"topic_id": self.id_of(name)} | value
+        return {key: self.with_ids(inner) for key, inner in value.items()}
 
     def note(self, name: str, version: int, fields: Fields) -> None:
         assert (name, version) not in self.answers, f"two probes are called {name}"

@@ -73,7 +73,7 @@ def settings(session: Session) -> None:
     def read(name: str) -> Fields:
         answer = session.ask("DescribeConfigs", {"resources": [resource | {"configuration_keys": [name]}]})
         found = answer["results"][0]["configs"][0]
-        return {field: found[field] for field in ("value", "config_source", "config_type")}
+        return {field: found[field] for field in ("value", "config_source", "config_type", "documentation")}
 
     def alter(*configs: tuple[str, str]) -> Fields:
         changes = [{"name": name, "config_operation": 0, "value": value} for name, value in configs]

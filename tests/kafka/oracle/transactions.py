@@ -171,7 +171,7 @@ def pending_offsets(session: Session) -> None:
         session.probe(f"stable after {name}", "OffsetFetch", asked | {"require_stable": True}, node, stable)
     session.probe_once("adds its group", "TxnOffsetCommit", producer.offsets(7), node)
     session.probe("unknown topic", "TxnOffsetCommit", producer.offsets(7, "missing"), node)
-    unknown = producer.offsets(7, generation_id=3, member_id="nobody")
+    unknown = producer.offsets(7, generation_id_or_member_epoch=3, member_id="nobody")
     session.probe("unknown member", "TxnOffsetCommit", unknown, node, session.versions("TxnOffsetCommit", 3))
     producer.end(commit=False)
 
@@ -186,6 +186,10 @@ def listing(session: Session) -> None:
     producer.probe("by state", "ListTransactions", own | {"state_filters": ["Ongoing", "Dead"]})
     producer.probe("other states", "ListTransactions", own | {"state_filters": ["Empty", "Unheard"]})
     producer.probe("only long ones", "ListTransactions", own | {"duration_filter": TIMEOUT_MS}, 1)
+    for pattern in ("li.*", "li", "", "(li"):
+        producer.probe(
+            f"pattern '{pattern}'", "ListTransactions", own | {"transactional_id_pattern": pattern}, 2
+        )
     producer.end(commit=False)
 
 

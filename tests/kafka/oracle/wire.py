@@ -20,7 +20,7 @@ TIME_MS = 1_700_000_000_000
 def message_class(name: str) -> Any:  # noqa: ANN401
     return next(
         getattr(module, name)
-        for module in (admin, consumer, metadata, producer, schemas)
+        for module in (schemas, admin, consumer, metadata, producer)
         if hasattr(module, name)
     )
 
@@ -31,6 +31,9 @@ def build(kind: Any, fields: Fields) -> Any:  # noqa: ANN401
     for name, value in fields.items():
         field = kind._struct.fields[name]
         nested = field.is_struct_array() and value is not None
+        if field.is_struct() and value is not None:
+            values[name] = build(field.data_class, value)
+            continue
         values[name] = [build(field.data_class, one) for one in value] if nested else value
     return kind(**values)
 
@@ -73,6 +76,9 @@ class Connection:
         if len(length) < 4:
             raise ConnectionError(f"{api} v{version} closed the connection")
         answer = self.file.read(struct.unpack(">i", length)[0])
+        if api == "ApiVersions" and version > 0:
+            # The codec takes every error for an answer of version 0.
+            return {"error_code": struct.unpack_from(">h", answer, 4)[0]}
         return plain(message_class(f"{api}Response").decode(answer, version=version, header=True), version)
 
     def ask(self, api: str, version: int, fields: Fields) -> Fields:

@@ -47,6 +47,11 @@ enum Command {
         count: usize,
         start: Start,
     },
+    /// Prints the values of these topics, and never answers.
+    Print {
+        topics: Vec<String>,
+        settings: HashMap<String, String>,
+    },
     Join {
         topic: String,
         group: String,
@@ -100,6 +105,16 @@ async fn run(servers: &str, member: &mut Option<Reader>, command: Command) -> Ou
     match command {
         Command::Produce { topic, records, settings } => produce(servers, &topic, records, settings).await,
         Command::Read { topic, count, start } => read(servers, topic, count, start).await,
+        Command::Print { topics, settings } => {
+            let settings: Vec<_> = settings.iter().map(|(name, value)| (&**name, &**value)).collect();
+            let mut consumer = consumer(servers, &settings)?;
+            consumer.assign(topics.into_iter().map(|topic| TopicPartition::new(topic, 0)).collect()).await?;
+            loop {
+                for record in consumer.poll(Duration::from_millis(500)).await?.into_iter().map(record_of) {
+                    println!("{}", String::from_utf8_lossy(&record.value.unwrap_or_default()));
+                }
+            }
+        }
         Command::Join { topic, group } => {
             let mut consumer = consumer(servers, &[("group.id", &group)])?;
             consumer.subscribe_with_topics(vec![topic]).await?;

@@ -1,14 +1,15 @@
 //! `plimsoll topic create`.
 
 use clap::Args;
-use plimsoll_advice::create::{check_name, planned_replicas};
+use plimsoll_advice::create::{Inherited, check_name, planned_replicas};
 use plimsoll_advice::settings;
 use plimsoll_client::{Client, FlushPolicy, OnPressure, TopicConfig};
 use plimsoll_controller::cluster::{ConfigError, with_defaults};
 use plimsoll_host::Host;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::copies::DEFAULT_MAX;
-use plimsoll_proto::topic::{BATCH_BYTES_DEFAULT, with_request};
+use plimsoll_proto::settings::new_config;
+use plimsoll_proto::topic::BATCH_BYTES_DEFAULT;
 
 use super::settings::SettingArgs;
 use super::{Many, One, Topic, after, copies};
@@ -44,10 +45,15 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
     let client = args.connect.connect(host).await?;
     check_names(&client, &args.names)?;
     client.admin().check_topic_config(&config).await?;
-    let configs: Vec<_> = args.names.iter().map(|name| (name.clone(), config)).collect();
+    let inherited = Inherited::of(&client, config).await?;
+    if let Some(note) = &inherited.note {
+        say(format!("plimsoll: {note}"));
+    }
+    let configs: Vec<_> = args.names.iter().map(|name| (name.clone(), inherited.config)).collect();
     let image = client.metadata();
-    let full =
-        planned_replicas(&image, config).ok().and_then(|replicas| with_defaults(config, replicas).ok());
+    let full = planned_replicas(&image, config)
+        .ok()
+        .and_then(|replicas| with_defaults(inherited.config, replicas).ok());
     if let Some(warning) = full.and_then(|full| super::power_loss::warning(&full, image.feature_level)) {
         say(&warning);
     }
@@ -100,12 +106,7 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
 /// # Errors
 /// Flags that contradict each other. They are found without asking the controllers.
 fn config(args: &CreateArgs) -> Result<TopicConfig, Failure> {
-    let shape = TopicConfig {
-        partitions: args.partitions,
-        replicas: args.replicas.unwrap_or(0),
-        ..Default::default()
-    };
-    let mut config = with_request(&shape, &args.settings.0);
+    let mut config = new_config(args.partitions, args.replicas.unwrap_or(0), &args.settings.0);
     if config.flush_interval_ms > 0 && config.flush() != FlushPolicy::Interval {
         say("plimsoll: --flush-interval has no effect without --flush interval");
         config.flush_interval_ms = 0;

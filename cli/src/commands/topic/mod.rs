@@ -3,6 +3,7 @@
 pub(crate) mod cleanup;
 pub(crate) mod copies;
 mod create;
+mod defaults;
 mod power_loss;
 mod remote;
 pub(crate) mod settings;
@@ -36,6 +37,9 @@ pub(crate) enum TopicCommand {
     List(QueryArgs),
     /// Changes the settings of topics; they can be in use meanwhile
     Alter(AlterArgs),
+    /// Shows and changes the settings that new topics get unless they give their own
+    #[command(subcommand)]
+    Defaults(defaults::DefaultsCommand),
     /// Adds partitions to a topic
     AddPartitions(AddPartitionsArgs),
     /// Raises the number of copies of topics; they can be in use meanwhile
@@ -153,6 +157,7 @@ pub(crate) async fn run(command: TopicCommand, host: &Host) -> Outcome {
         TopicCommand::Export(args) => crate::commands::export::topic::run(args, host).await,
         TopicCommand::Import(args) => crate::commands::export::import::run(args, host).await,
         TopicCommand::Delete(args) => delete(args, host).await,
+        TopicCommand::Defaults(command) => defaults::run(command, host).await,
         TopicCommand::Alter(args) => topic_change::alter(args, host).await,
         TopicCommand::AddReplicas(args) => copies::add(args, host).await,
         TopicCommand::AddPartitions(args) => topic_change::add_partitions(args, host).await,

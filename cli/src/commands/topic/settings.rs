@@ -101,7 +101,8 @@ mod tests {
     fn row(setting: &TopicSetting) -> Option<String> {
         let code = |text: Option<String>| text.map_or("-".to_owned(), |text| format!("`{text}`"));
         let flag = code(setting.flag.map(|flag| format!("--{flag}")));
-        let kafka = code(setting.kafka.map(|kafka| kafka.name.to_owned()));
+        let mut kafka = code(setting.kafka.map(|kafka| kafka.name.to_owned()));
+        kafka.extend(setting.kafka_default.map(|name| format!(" (`{name}`)")));
         let mut about = format!("{}.", setting.about);
         if let Kind::Choice(choices) = setting.kind {
             let names: Vec<String> = choices.iter().map(|choice| format!("`{}`", choice.name)).collect();
@@ -121,8 +122,9 @@ mod tests {
     #[test]
     fn the_manual_has_a_row_for_each_setting() {
         let rows: String = ALL.iter().filter_map(|setting| row(setting)).collect();
-        let table =
-            format!("| flag | Kafka's name | default | level | meaning |\n|---|---|---|---|---|\n{rows}");
+        let table = format!(
+            "| flag | Kafka's name (of the cluster's default) | default | level | meaning |\n|---|---|---|---|---|\n{rows}"
+        );
         crate::pages::assert_tables("topics.md", "settings", &[("a topic", table)]);
     }
 }

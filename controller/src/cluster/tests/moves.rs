@@ -96,7 +96,7 @@ fn adding_replicas_begins_a_leader_epoch_and_their_order_alone_does_not() {
 fn a_move_is_checked_before_it_begins() {
     let mut cluster = five();
     assert_eq!(cluster.refused(start(&cluster, &[1, 2, 3])), Mismatch::Unchanged);
-    assert_eq!(cluster.refused(start(&cluster, &[4])), Mismatch::Malformed, "below the minimum");
+    assert_eq!(cluster.refused(start(&cluster, &[])), Mismatch::Malformed);
     assert_eq!(cluster.refused(start(&cluster, &[4, 4])), Mismatch::Malformed);
     assert_eq!(cluster.refused(start(&cluster, &[4, 9])), Mismatch::PlacementChanged);
     cluster.fill(4);
@@ -251,4 +251,50 @@ fn a_future_replica_of_a_former_run_or_of_a_cancelled_move_takes_nothing_over() 
     cluster.done(cancel(&cluster));
     assert_eq!(cluster.refused(Change::SetInSync(late)), Mismatch::StalePartitionEpoch);
     assert_eq!(cluster.refused(Change::SetInSync(with_future(&cluster, 2))), Mismatch::IneligibleMember);
+}
+
+/// The minimum that acts, and the one that is due.
+fn minimums(cluster: &Cluster) -> (u32, Option<u32>) {
+    let topic = cluster.state.topic(TOPIC).expect("the topic");
+    (topic.config.min_in_sync, topic.due_minimum())
+}
+
+#[test]
+fn the_usual_minimum_follows_the_replicas_and_returns_after_a_cancelled_move() {
+    let mut cluster = five();
+    cluster.done(start(&cluster, &[1, 2]));
+    assert_eq!(minimums(&cluster), (2, None));
+    cluster.done(finish(&cluster));
+    assert_eq!(minimums(&cluster), (2, Some(1)));
+
+    let mut cluster = five();
+    cluster.done(start(&cluster, &[1]));
+    assert_eq!(minimums(&cluster), (1, None));
+    cluster.done(cancel(&cluster));
+    assert_eq!(minimums(&cluster), (1, Some(2)));
+    join(&mut cluster, &[1]);
+    assert_eq!(minimums(&cluster), (1, None), "a higher one would stop producers");
+}
+
+#[test]
+fn a_chosen_minimum_stays_even_if_it_becomes_the_usual_one() {
+    let mut cluster = Cluster::of(3);
+    cluster.create_topic("t", TOPIC, &[&[1, 2]], 2);
+    for replicas in [&[1, 2, 3][..], &[1, 2]] {
+        assert_eq!(cluster.refused(start(&cluster, &[1])), Mismatch::Malformed);
+        cluster.done(start(&cluster, replicas));
+        join(&mut cluster, replicas);
+        cluster.done(finish(&cluster));
+        assert_eq!(minimums(&cluster), (2, None));
+    }
+}
+
+#[test]
+fn below_its_feature_level_no_minimum_follows() {
+    let mut cluster = five();
+    cluster.state.feature_level = FeatureLevel::from_wire(9);
+    assert_eq!(cluster.refused(start(&cluster, &[1])), Mismatch::Malformed);
+    cluster.done(start(&cluster, &[1, 2]));
+    cluster.done(finish(&cluster));
+    assert_eq!(minimums(&cluster), (2, None));
 }

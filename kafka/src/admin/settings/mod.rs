@@ -11,15 +11,17 @@ mod tests;
 use kafka_protocol::ResponseError as Code;
 use plimsoll_proto::compaction;
 use plimsoll_proto::feature::{Feature, FeatureLevel};
+use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::settings::kafka::{KafkaSetting, items, parse_limit};
-use plimsoll_proto::settings::table::{CLEANUP_POLICY, MIN_IN_SYNC};
-use plimsoll_proto::settings::{self, TopicSetting};
+use plimsoll_proto::settings::table::{CLEANUP_POLICY, FLUSH, MIN_IN_SYNC};
+use plimsoll_proto::settings::{self, TopicSetting, minimum};
 use plimsoll_proto::topic::{
     self, BATCH_BYTES, BATCH_BYTES_DEFAULT, ConfigError, FLUSH_INTERVAL_MS, KEPT_FOR_EVER_MS, KafkaSettings,
     keeps_everything,
 };
 use plimsoll_proto::v1::{
-    AlterTopicRequest, CleanupPolicy, FlushPolicy, KafkaSettingsChange, OnPressure, TopicConfig, TopicInfo,
+    AlterTopicRequest, CleanupPolicy, FlushPolicy, KafkaSettingsChange, OnPressure, TopicConfig,
+    TopicDefaults, TopicInfo,
 };
 
 use self::catalog::Kind;
@@ -31,8 +33,10 @@ use crate::wire::text::signed_long;
 pub(crate) enum Source {
     Topic = 1,
     RunningNode = 2,
+    Cluster = 3,
     StartOfNode = 4,
     Default = 5,
+    Group = 8,
 }
 
 /// A setting as it is reported.
@@ -54,15 +58,19 @@ pub(crate) fn is_compacted(config: &TopicConfig) -> bool {
 
 /// All settings of a topic.
 pub(crate) fn describe(topic: &TopicInfo) -> Vec<Setting> {
-    let own = Settings::of(topic);
+    let mut own = Settings::of(topic);
+    if topic.name == OFFSETS_TOPIC {
+        own.given.insert(POLICY.to_owned(), "compact".to_owned());
+    }
     let default = |known: &KafkaSetting| match settings::kafka::named(known.name) == Some(MIN_IN_SYNC) {
-        true => Some(topic::default_min_in_sync(topic.config?.replicas).to_string()),
+        true => Some(topic.config?.min_in_sync.to_string()),
         false => known.default.map(str::to_owned),
     };
     let setting = |known: &KafkaSetting| {
-        let (value, source) = match own.given.get(known.name) {
-            Some(value) => (value.clone(), Source::Topic),
-            None => (default(known)?, Source::Default),
+        let (value, source) = match (own.given.get(known.name), own.inherited.get(known.name)) {
+            (Some(value), _) => (value.clone(), Source::Topic),
+            (None, Some(value)) => (value.clone(), Source::Cluster),
+            (None, None) => (default(known)?, Source::Default),
         };
         Some(Setting { name: known.name, value, source, kind: known.values.into() })
     };
@@ -73,6 +81,8 @@ pub(crate) fn describe(topic: &TopicInfo) -> Vec<Setting> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
     given: KafkaSettings,
+    /// The defaults of the cluster when the topic was created. They act where `given` has no value.
+    inherited: KafkaSettings,
     /// True if the client has set the policy. Only that starts the cleaning of a topic that
     /// [awaits its policy](compaction::awaits_policy).
     is_policy_set: bool,
@@ -81,14 +91,71 @@ pub(crate) struct Settings {
 impl Settings {
     /// The settings that Kafka clients gave, and those that stand for what other clients configured.
     pub(crate) fn of(topic: &TopicInfo) -> Self {
-        let mut own = Self { given: topic.kafka_settings.clone(), is_policy_set: false };
-        let explained = translated(&own.effect());
-        for setting in translated(&topic.config.unwrap_or_default()) {
-            if !explained.contains(&setting) {
-                own.given.insert(setting.0.to_owned(), setting.1);
-            }
+        let mut own = Self { given: topic.kafka_settings.clone(), ..Self::default() };
+        topic.inherited.iter().for_each(|defaults| own.inherit(defaults));
+        let (explained, acting) = (translated(&own.effect()), translated(&topic.config.unwrap_or_default()));
+        // The minimum that acts also depends on the replicas, so it tells nothing about the settings.
+        let follows = |name: &str| {
+            name == minimum::NAME && (topic.inherited.is_some() || topic.kafka_settings.contains_key(name))
+        };
+        for (name, value) in
+            acting.iter().filter(|setting| !explained.contains(setting) && !follows(setting.0))
+        {
+            own.given.insert((*name).to_owned(), value.clone());
+        }
+        // Another client has turned these off.
+        for (name, _) in
+            explained.iter().filter(|(name, _)| !follows(name) && acting.iter().all(|it| it.0 != *name))
+        {
+            own.inherited.remove(*name);
         }
         own
+    }
+
+    fn inherit(&mut self, defaults: &TopicDefaults) {
+        let named = translated(&defaults.to_config()).into_iter().filter(|(name, _)| *name != POLICY);
+        self.inherited = named.map(|(name, value)| (name.to_owned(), value)).collect();
+    }
+
+    /// Gives every setting its default.
+    pub(crate) fn without_own(self) -> Self {
+        Self { inherited: self.inherited, ..Self::default() }
+    }
+
+    /// The configuration with which a new topic gets these settings, and the defaults of the cluster for all others.
+    pub(super) fn for_creation(
+        &mut self,
+        defaults: &TopicDefaults,
+        level: FeatureLevel,
+    ) -> Result<TopicConfig, Refused> {
+        // Some settings act only together with a default, such as a local retention.
+        let inherited = defaults.fill(&mut self.asked(level)?);
+        self.inherit(&inherited);
+        self.asked(level)
+    }
+
+    fn asked(&self, level: FeatureLevel) -> Result<TopicConfig, Refused> {
+        let mut config = self.checked_effect(level)?;
+        if level.has(Feature::ClusterSettings) {
+            for setting in settings::ALL.iter().filter(|setting| setting.given_in(&self.given).is_some()) {
+                setting.mark_given(&mut config);
+            }
+            if self.get("flush.messages").or(self.get("flush.ms")).is_none() {
+                FLUSH.clear(&mut config);
+            }
+            // The controllers take it from the Kafka settings, where it may exceed the replicas.
+            config.min_in_sync = 0;
+        }
+        Ok(config)
+    }
+
+    /// As [`Self::checked_effect`], with the minimum that acts with this many replicas.
+    fn effect_with(&self, replicas: u32, level: FeatureLevel) -> Result<TopicConfig, Refused> {
+        let mut config = self.checked_effect(level)?;
+        if level.has(Feature::FollowingMinimum) {
+            config.min_in_sync = config.min_in_sync.min(replicas);
+        }
+        Ok(config)
     }
 
     /// # Errors
@@ -136,7 +203,7 @@ impl Settings {
         replicas: u32,
         level: FeatureLevel,
     ) -> Result<TopicInfo, Refused> {
-        let config = TopicConfig { partitions, replicas, ..self.checked_effect(level)? };
+        let config = TopicConfig { partitions, replicas, ..self.effect_with(replicas, level)? };
         let config = topic::with_defaults(config, replicas).map_err(|error| refusal(error, replicas))?;
         let kafka_settings =
             if level.has(Feature::KafkaSettings) { self.given } else { KafkaSettings::new() };
@@ -148,8 +215,9 @@ impl Settings {
     /// # Errors
     /// The refusal that the controllers would give.
     pub(crate) fn change(self, topic: &TopicInfo, level: FeatureLevel) -> Result<AlterTopicRequest, Refused> {
-        let (before, after) = (Self::of(topic).effect(), self.checked_effect(level)?);
         let config = topic.config.unwrap_or_default();
+        let (mut before, after) = (Self::of(topic).effect(), self.effect_with(config.replicas, level)?);
+        before.min_in_sync = before.min_in_sync.min(config.replicas);
         let waits = compaction::awaits_policy(&config) && !self.is_policy_set;
         let stored = KafkaSettingsChange { expected: topic.kafka_settings.clone(), wanted: self.given };
         let mut request = AlterTopicRequest {
@@ -202,7 +270,7 @@ impl Settings {
     fn effect(&self) -> TopicConfig {
         let mut config = TopicConfig::default();
         for setting in settings::ALL {
-            if let Some(value) = setting.given_in(&self.given) {
+            if let Some(value) = self.value_of(setting) {
                 setting.set(&mut config, value);
             }
         }
@@ -216,7 +284,7 @@ impl Settings {
             config = settings::without(Feature::ObjectStore, config);
         }
         let mut batch_bytes = BATCH_BYTES_DEFAULT;
-        if self.given.contains_key("max.message.bytes") {
+        if self.get("max.message.bytes").is_some() {
             batch_bytes = config.batch_bytes_max.clamp(*BATCH_BYTES.start(), *BATCH_BYTES.end());
             config.batch_bytes_max = batch_bytes;
         }
@@ -232,7 +300,7 @@ impl Settings {
         };
         // Kafka 3 has one setting for both directions.
         for setting in [settings::table::TIMESTAMP_BEFORE_MAX, settings::table::TIMESTAMP_AFTER_MAX] {
-            if setting.given_in(&self.given).is_none() {
+            if self.value_of(setting).is_none() {
                 setting.set(&mut config, self.limit("message.timestamp.difference.max.ms"));
             }
         }
@@ -240,7 +308,11 @@ impl Settings {
     }
 
     fn get(&self, name: &str) -> Option<&str> {
-        self.given.get(name).map(String::as_str)
+        self.given.get(name).or_else(|| self.inherited.get(name)).map(String::as_str)
+    }
+
+    fn value_of(&self, setting: &TopicSetting) -> Option<u64> {
+        setting.parse_kafka(self.get(setting.kafka?.name)?)
     }
 
     fn is_true(&self, name: &str) -> bool {

@@ -105,7 +105,6 @@ fn wrong_values_are_refused() {
         &[("max.message.bytes", "2147483648")],
         &[("min.cleanable.dirty.ratio", "NaN")],
         &[("min.compaction.lag.ms", "2"), ("max.compaction.lag.ms", "1")],
-        &[("min.insync.replicas", "4")],
         &[("no.such.setting", "1")],
         &[("remote.log.copy.disable", "true"), ("remote.storage.enable", "true")],
         &[("retention.ms", "-5")],
@@ -257,4 +256,48 @@ fn the_settings_of_tiered_storage_take_effect() {
     assert_eq!(tiered.config.map(limits), Some((true, 5000, 1000)));
     assert_eq!(own(&native(tiered.config.expect("complete"))), own(&tiered));
     assert!(created_at(NEWEST, &[("cleanup.policy", "compact"), ("remote.storage.enable", "true")]).is_err());
+}
+
+/// A topic that was created while the cluster had a retention of 7 s and synced each batch.
+fn inheriting(given: &[(&str, &str)]) -> TopicInfo {
+    let values = [("retention_ms", 7000), ("flush", FlushPolicy::Ack as u64)];
+    let defaults = TopicDefaults { values: values.map(|(field, value)| (field.to_owned(), value)).into() };
+    let mut settings = Settings::default();
+    given.iter().for_each(|(name, value)| settings.set(name, value).expect(name));
+    let mut config = settings.for_creation(&defaults, NEWEST).expect("good settings");
+    let inherited = Some(defaults.fill(&mut config));
+    TopicInfo { inherited, kafka_settings: settings.given, ..native(config) }
+}
+
+fn retention_ms(topic: &TopicInfo) -> u64 {
+    topic.config.expect("complete").retention_ms
+}
+
+#[test]
+fn a_default_of_the_cluster_acts_but_is_no_setting_of_the_topic() {
+    let plain = inheriting(&[]);
+    assert_eq!((own(&plain), retention_ms(&plain)), (Vec::new(), 7000));
+    assert_eq!(plain.config.map(|config| config.flush()), Some(FlushPolicy::Ack));
+    let for_ever = inheriting(&[("retention.ms", "-1")]);
+    assert_eq!(retention_ms(&for_ever), 0);
+    assert_eq!(changed(&for_ever, &[("retention.ms", None)]), plain);
+    assert_eq!(retention_ms(&inheriting(&[("cleanup.policy", "compact")])), 0);
+}
+
+#[test]
+fn a_default_that_another_client_turned_off_does_not_come_back() {
+    let mut topic = inheriting(&[]);
+    topic.config.as_mut().expect("complete").retention_ms = 0;
+    let shown = describe(&topic).into_iter().find(|setting| setting.name == "retention.ms");
+    assert_eq!(shown.map(|setting| setting.value).as_deref(), Some("-1"));
+    let request = Settings::of(&topic).without_own().change(&topic, NEWEST).expect("a good change");
+    assert_eq!(request.retention_ms, None);
+}
+
+#[test]
+fn a_minimum_above_the_replicas_reads_back_and_asks_for_all_of_them() {
+    let topic = changed(&created(&[]), &[("min.insync.replicas", Some("4"))]);
+    assert_eq!(own(&topic), ["min.insync.replicas=4"]);
+    assert_eq!(topic.config.map(|config| config.min_in_sync), Some(3));
+    assert!(created_at(FeatureLevel::from_wire(9), &[("min.insync.replicas", "4")]).is_err());
 }

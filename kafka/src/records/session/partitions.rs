@@ -4,23 +4,35 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
-use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_spu::runtime::Subscription;
+use uuid::Uuid;
 
 use crate::broker::Broker;
 use crate::limits::{Share, shrink};
-use crate::records::find;
+use crate::records::find_readable;
+use crate::topic_ids;
+use crate::wire::TopicRef;
 use crate::wire::text::{self, signed_long};
 
 /// Memory that a partition is counted with, beside the name of its topic.
 const PARTITION_BYTES: usize = 400;
 
 /// A topic and an index. The name is a copy, so that the buffer of its request can go.
-type Key = (Arc<str>, i32);
+type Key = (Arc<TopicRef>, i32);
+
+fn topic_key(name: &str, id: Uuid) -> Arc<TopicRef> {
+    Arc::new(TopicRef { name: text::topic(name), id })
+}
+
+fn look_up(image: &MetadataImage, (topic, index): &Key) -> Option<PartitionId> {
+    topic_ids::check(image, &topic.name, topic.id).ok()?;
+    find_readable(image, &topic.name, *index).ok().map(|(id, ..)| id)
+}
 
 struct Entry {
     offset: i64,
@@ -67,11 +79,11 @@ impl Partitions {
         self.reads_committed = request.isolation_level == crate::records::READ_COMMITTED;
         let (mut added, mut removed) = (Vec::new(), Vec::new());
         for topic in &request.topics {
-            let name: Arc<str> = Arc::from(topic.topic.as_str());
+            let name = topic_key(&topic.topic, topic.topic_id);
             for asked in &topic.partitions {
                 let key = (name.clone(), asked.partition);
                 if !self.entries.contains_key(&key) {
-                    let Some(more) = broker.sessions.try_take(PARTITION_BYTES + name.len()) else {
+                    let Some(more) = broker.sessions.try_take(PARTITION_BYTES + topic.topic.len()) else {
                         return false;
                     };
                     match &mut self.memory {
@@ -89,14 +101,14 @@ impl Partitions {
         }
         // A full request has nothing to forget.
         for topic in request.forgotten_topics_data.iter().filter(|_| request.session_epoch > 0) {
-            let name: Arc<str> = Arc::from(topic.topic.as_str());
+            let name = topic_key(&topic.topic, topic.topic_id);
             removed.extend(topic.partitions.iter().filter_map(|index| self.forget(&(name.clone(), *index))));
         }
         self.subscription.change(&broker.node, &added, &removed)
     }
 
     fn add(&mut self, image: &MetadataImage, key: &Key) -> Option<PartitionId> {
-        let id = find(image, &key.0, key.1).ok().map(|(id, ..)| id);
+        let id = look_up(image, key);
         self.turns += 1;
         let entry = Entry { offset: 0, leader_epoch: -1, bytes_max: 0, id, told: None, turn: self.turns };
         self.entries.insert(key.clone(), entry);
@@ -108,7 +120,7 @@ impl Partitions {
         let entry = self.entries.remove(key)?;
         self.due.remove(key);
         if let Some(memory) = &mut self.memory {
-            shrink(memory, memory.num_permits().saturating_sub(PARTITION_BYTES + key.0.len()));
+            shrink(memory, memory.num_permits().saturating_sub(PARTITION_BYTES + key.0.name.len()));
         }
         entry.id.inspect(|id| drop(self.keys.remove(id)))
     }
@@ -117,7 +129,7 @@ impl Partitions {
     pub(super) fn look_up_all(&mut self, broker: &Broker, image: &MetadataImage) -> bool {
         self.keys.clear();
         for (key, entry) in &mut self.entries {
-            entry.id = find(image, &key.0, key.1).ok().map(|(id, ..)| id);
+            entry.id = look_up(image, key);
             self.keys.extend(entry.id.map(|id| (id, key.clone())));
         }
         self.due = self.entries.keys().cloned().collect();
@@ -143,7 +155,8 @@ impl Partitions {
                 .with_partition_max_bytes(entry.bytes_max)
         };
         let topic = |same: &[(&Key, &Entry)]| {
-            let topic = FetchTopic::default().with_topic(text::topic(&*same[0].0.0));
+            let TopicRef { name, id } = &*same[0].0.0;
+            let topic = FetchTopic::default().with_topic(name.clone()).with_topic_id(*id);
             topic.with_partitions(same.iter().map(asked).collect())
         };
         due.chunk_by(|(one, _), (next, _)| one.0 == next.0).map(topic).collect()
@@ -154,16 +167,20 @@ impl Partitions {
         let all =
             || response.responses.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
         let bytes: usize = all().map(|(_, data)| size(data)).sum();
-        let has_more = |name: &str, data: &PartitionData| {
+        let has_more = |topic: &FetchableTopicResponse, data: &PartitionData| {
             let batches = data.records.iter().flat_map(iter_batches).filter_map(Result::ok);
             let read_to = batches.last().map(|(header, _)| signed_long(header.end_offset().get()));
-            let asked = || self.entries.get(&(name.into(), data.partition_index)).map(|entry| entry.offset);
+            let asked = || {
+                self.entries
+                    .get(&(topic_key(&topic.topic, topic.topic_id), data.partition_index))
+                    .map(|entry| entry.offset)
+            };
             read_to.or_else(asked).is_some_and(|at| at < end(data, self.reads_committed))
         };
         if bytes >= bytes_min || all().any(|(_, data)| is_refused(data)) {
             return Supply::Enough;
         }
-        match (bytes, all().any(|(topic, data)| has_more(&topic.topic, data))) {
+        match (bytes, all().any(|(topic, data)| has_more(topic, data))) {
             (0, false) => Supply::Nothing,
             (0, true) => Supply::OnItsWay,
             (_, false) => Supply::TooLittle,
@@ -174,7 +191,7 @@ impl Partitions {
     /// Takes the answer to [`Self::due`] that the client will get, and removes the partitions without news from it.
     pub(super) fn keep_news(&mut self, response: &mut FetchResponse) {
         for topic in &mut response.responses {
-            let name: Arc<str> = Arc::from(topic.topic.as_str());
+            let name = topic_key(&topic.topic, topic.topic_id);
             topic.partitions.retain(|data| {
                 let key = (name.clone(), data.partition_index);
                 let Some(entry) = self.entries.get_mut(&key) else { return true };

@@ -20,6 +20,8 @@ pub struct JoinRequest {
     pub new_id: String,
     /// A member without an id gets one first, and joins with it.
     pub needs_id: bool,
+    /// The member understands [`Joined::keeps_assignment`].
+    pub can_keep_assignment: bool,
     /// Name that the member keeps when it starts again.
     pub instance_id: Option<String>,
     /// Kind of the group, such as `consumer`.
@@ -51,6 +53,8 @@ pub struct Joined {
     pub member_id: String,
     /// All members, for the leader. Empty for the others.
     pub members: Vec<Peer>,
+    /// The member leads, but must make no new assignment.
+    pub keeps_assignment: bool,
 }
 
 /// A member as the leader sees it.

@@ -129,7 +129,7 @@ impl Classic {
         self.expected.remove(&id);
         let known = self.members.get(&id).map(|member| member.protocols == asked.protocols);
         let reads_the_same = replaced.is_some() && self.reads_the_same(&id, &asked);
-        let is_leader = id == self.leader;
+        let (is_leader, can_keep_assignment) = (id == self.leader, asked.can_keep_assignment);
         self.protocol_type.clone_from(&asked.protocol_type);
         let member = self.members.entry(id.clone()).or_default();
         member.update(asked, now);
@@ -141,7 +141,8 @@ impl Classic {
         };
         if as_before {
             let mut joined = self.joined(&id);
-            if let Some(old) = replaced.filter(|_| is_leader) {
+            joined.keeps_assignment = replaced.is_some() && is_leader && can_keep_assignment;
+            if let Some(old) = replaced.filter(|_| is_leader && !can_keep_assignment) {
                 // The assignment stands. So it must not think that it has to make another one.
                 (joined.leader, joined.members) = (old, Vec::new());
             }
@@ -293,6 +294,7 @@ impl Classic {
             leader: self.leader.clone(),
             member_id: id.to_owned(),
             members,
+            keeps_assignment: false,
         }
     }
 

@@ -70,6 +70,7 @@ impl Consumers {
         self.retarget(group, now, image);
         let told = self.reconcile(group, &id, 0, Some(&subscription.owned), now)?;
         Ok(Joined {
+            keeps_assignment: false,
             generation: told.epoch,
             protocol_type: CONSUMER.to_owned(),
             protocol,

@@ -21,6 +21,8 @@ pub struct ConsumerBeat {
     pub instance_id: Option<String>,
     /// Rack of the client.
     pub rack: Option<String>,
+    /// Silence after which the group removes the member.
+    pub session: Duration,
     /// Time that the member may take to give up partitions.
     pub rebalance: Option<Duration>,
     /// Names of topics that the member subscribes to.

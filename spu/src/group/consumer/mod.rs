@@ -25,7 +25,7 @@ use plimsoll_proto::v1::Operation;
 use member::Member;
 pub use member::{ConsumerBeat, ConsumerTold};
 use pattern::Matches;
-pub(super) use pattern::compile;
+pub use pattern::compile;
 
 use super::assign::Assignor;
 use super::classic::Refusal;
@@ -35,9 +35,7 @@ use super::group::Group;
 use super::kafka_groups::KafkaMember;
 use super::membership::Owned;
 
-/// Silence after which the group removes a member, as in Apache Kafka.
-const SESSION: Duration = Duration::from_secs(45);
-/// The same while the cluster stores no members. Each move of a coordinator then delays new members by this time.
+/// The session of every member while the cluster stores no members. Each move of a coordinator then delays new members by this time.
 const SHORT_SESSION: Duration = Duration::from_secs(10);
 /// Epochs begin here, far above the generations of classic groups. So a coordinator that does not know a member can tell
 /// its protocol from its commit.
@@ -106,7 +104,8 @@ impl Consumers {
         let may_read = |name: &&String| beat.scope.allows(Operation::Consume, Resource::Topic(name));
         let matched = self.matches.of(&member.pattern, image).iter().filter(may_read);
         let topics: BTreeSet<String> = matched.chain(&member.names).cloned().collect();
-        let session = if image.feature_level.has(Feature::StoredMembers) { SESSION } else { SHORT_SESSION };
+        let session =
+            if image.feature_level.has(Feature::StoredMembers) { beat.session } else { SHORT_SESSION };
         self.has_changed |= group.admit(id, &beat.client, member.instance_id.clone(), topics, session, now);
         if beat.pattern.is_some() {
             self.matches.retain(|pattern| self.members.values().any(|member| member.pattern == pattern));

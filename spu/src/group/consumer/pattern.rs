@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_proto::group::kafka_name;
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::image::MetadataImage;
 use regex_lite::{Regex, RegexBuilder};
@@ -16,7 +16,7 @@ const COMPILED_BYTES_MAX: usize = 512 << 10;
 ///
 /// # Errors
 /// A sentence for the client.
-pub(crate) fn compile(pattern: &str) -> Result<Regex, String> {
+pub fn compile(pattern: &str) -> Result<Regex, String> {
     if pattern.len() > PATTERN_BYTES_MAX {
         return Err(format!("the pattern is longer than {PATTERN_BYTES_MAX} bytes"));
     }
@@ -68,8 +68,8 @@ impl Matches {
         }
         self.names.entry(pattern.to_owned()).or_insert_with(|| {
             let Ok(regex) = compile(pattern) else { return Vec::new() };
-            let names = image.topics.values().map(|topic| &topic.name);
-            names.filter(|name| *name != OFFSETS_TOPIC && regex.is_match(name)).cloned().collect()
+            let names = image.topics.values().filter_map(|topic| kafka_name(&topic.name));
+            names.filter(|name| regex.is_match(name)).map(str::to_owned).collect()
         })
     }
 

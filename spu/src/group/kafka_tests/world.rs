@@ -244,6 +244,7 @@ pub(super) fn stays(id: &str, epoch: i32) -> ConsumerBeat {
         epoch,
         instance_id: None,
         rack: None,
+        session: Duration::from_secs(45),
         rebalance: None,
         topics: None,
         pattern: None,

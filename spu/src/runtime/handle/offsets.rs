@@ -149,6 +149,18 @@ impl<'a> OffsetsHandle<'a> {
         Ok(groups.into_iter().map(|(name, kept)| (name, Arc::unwrap_or_clone(kept))).collect())
     }
 
+    /// As [`Self::read_offsets`] for all groups, without a copy. A group that has not changed is the same as in the last answer.
+    ///
+    /// # Errors
+    /// [`ErrorDetail`].
+    pub async fn share_offsets(
+        self,
+        led: LedOffsets,
+        timeout: Duration,
+    ) -> Result<BTreeMap<String, Arc<GroupOffsets>>, ErrorDetail> {
+        self.read(led, |reply| Wanted::Groups(None, reply), timeout).await
+    }
+
     /// As [`Self::read_offsets`], for all transactional ids.
     pub(crate) async fn read_transactions(
         self,

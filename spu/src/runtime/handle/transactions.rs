@@ -70,9 +70,15 @@ impl TransactionsHandle<'_> {
     ///
     /// # Errors
     /// As [`NodeHandle::fetch`].
-    pub async fn producers(self, partition: PartitionId) -> Result<Vec<KnownProducer>, ErrorDetail> {
+    pub async fn producers(
+        self,
+        partition: PartitionId,
+        any_replica: bool,
+    ) -> Result<Vec<KnownProducer>, ErrorDetail> {
         let worker = self.node.worker_of(&partition)?;
         let (reply, answer) = oneshot::channel();
-        self.node.ask(worker, Work::Producers { partition, reply }, answer, Duration::ZERO).await?
+        self.node
+            .ask(worker, Work::Producers { partition, any_replica, reply }, answer, Duration::ZERO)
+            .await?
     }
 }

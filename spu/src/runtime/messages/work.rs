@@ -63,9 +63,10 @@ pub(crate) enum Work {
     },
     /// Ends a transaction in a partition that this node leads.
     Marker(MarkerWork),
-    /// Asks for the producers of a partition that this node leads.
+    /// Asks for the producers of a partition. This node must lead it, unless any replica may answer.
     Producers {
         partition: PartitionId,
+        any_replica: bool,
         reply: Reply<Vec<KnownProducer>>,
     },
     /// A follower fetches from replicas that this node leads.

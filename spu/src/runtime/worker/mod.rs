@@ -199,7 +199,9 @@ impl Worker {
                 drop(reply.send(delete_records(state, &partition, to)))
             }
             Work::Marker(work) => self.appends.verifier().on_marker(state, acks, work),
-            Work::Producers { partition, reply } => drop(reply.send(producers(state, &partition))),
+            Work::Producers { partition, any_replica, reply } => {
+                drop(reply.send(producers(state, &partition, any_replica)))
+            }
             Work::StoreOffsets(work) => offsets.store(state, acks, work),
             Work::ReadOffsets(work) => on_read_offsets(state, acks, work),
             Work::Replicate(work) => self.leaders.on_replicate(state, reads, offsets, work),
@@ -319,6 +321,10 @@ impl Worker {
         review_reports(&mut self.state, &watched, now);
         usage::tick(&mut self.state);
         holds::tick(&mut self.state, now);
+        // The watchlist does not note commits of offsets.
+        for (store, _) in self.state.volume.offsets_rooms() {
+            self.subscribers.tell(&self.state, store);
+        }
         self.state.cleaning.renew(&self.state.volume, &self.state.replicas, now);
     }
 

@@ -1,4 +1,7 @@
-"""Messages that kafka-python does not have. Each class gets its fields from the JSON file of its name."""
+"""Messages that kafka-python lacks, or has only in older versions.
+
+Each class gets its fields from the JSON file of its name.
+"""
 
 # kafka-python has no types for its classes.
 # mypy: disable-error-code="misc, call-arg"
@@ -16,3 +19,18 @@ class ConsumerGroupDescribeRequest(ApiMessage, load_json=__name__): ...
 
 
 class ConsumerGroupDescribeResponse(ApiMessage, load_json=__name__): ...
+
+
+class ApiVersionsRequest(ApiMessage, load_json=__name__): ...
+
+
+class TxnOffsetCommitRequest(ApiMessage, load_json=__name__): ...
+
+
+class TxnOffsetCommitResponse(ApiMessage, load_json=__name__): ...
+
+
+class DeleteGroupsRequest(ApiMessage, load_json=__name__): ...
+
+
+class DeleteGroupsResponse(ApiMessage, load_json=__name__): ...

@@ -277,8 +277,14 @@ fn forced(log: TransactionView<'_>, first_offset: Offset) -> Result<Marker, Erro
 }
 
 /// The producers of a log that this node leads.
-pub(crate) fn producers(state: &State, partition: &PartitionId) -> Result<Vec<KnownProducer>, ErrorDetail> {
+pub(crate) fn producers(
+    state: &State,
+    partition: &PartitionId,
+    any_replica: bool,
+) -> Result<Vec<KnownProducer>, ErrorDetail> {
     let epoch = state.replicas.get(partition).map(|replica| replica.epoch);
-    leader_of(state, partition, epoch.unwrap_or_default())?;
+    if !any_replica || epoch.is_none() {
+        leader_of(state, partition, epoch.unwrap_or_default())?;
+    }
     Ok(certain(state, partition)?.producers().collect())
 }

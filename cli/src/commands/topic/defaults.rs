@@ -1,0 +1,135 @@
+//! `plimsoll topic defaults`: the settings that new topics get unless they give their own.
+
+use std::collections::BTreeMap;
+
+use clap::builder::PossibleValuesParser;
+use clap::{Args, Subcommand};
+use plimsoll_advice::settings::{exact, readable, typed, with_flags};
+use plimsoll_host::Host;
+use plimsoll_proto::settings::table::CLEANUP_POLICY;
+use plimsoll_proto::settings::{Kind, TopicSetting};
+use serde::Serialize;
+
+use super::settings::SettingArgs;
+use crate::change::{Change, ChangeArgs};
+use crate::connect::{ConnectArgs, QueryArgs};
+use crate::exit::{Code, Failure, Outcome};
+use crate::output::{print, table};
+use crate::typed::Typed;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum DefaultsCommand {
+    /// Lists the defaults of the cluster
+    List(QueryArgs),
+    /// Sets defaults; existing topics do not change
+    #[command(mut_arg(CLEANUP_POLICY.field, |flag| flag.hide(true)))]
+    Set(Box<SetArgs>),
+    /// Removes defaults; existing topics do not change
+    Unset(UnsetArgs),
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct SetArgs {
+    #[command(flatten)]
+    settings: SettingArgs<false>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct UnsetArgs {
+    /// A flag of `topic defaults set`, without its dashes
+    #[arg(value_name = "SETTING", required = true, hide_possible_values = true, value_parser = flags())]
+    settings: Vec<String>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+fn flags() -> PossibleValuesParser {
+    PossibleValuesParser::new(
+        with_flags().filter(|(_, setting)| setting.has_cluster_default()).map(|(flag, _)| flag),
+    )
+}
+
+#[derive(Serialize)]
+struct Listed {
+    /// By flag, each as it is typed.
+    defaults: BTreeMap<&'static str, String>,
+}
+
+/// A flag, its setting, and the new default if there is one.
+type Wanted = (&'static str, &'static TopicSetting, Option<u64>);
+
+pub(super) async fn run(command: DefaultsCommand, host: &Host) -> Outcome {
+    match command {
+        DefaultsCommand::List(args) => {
+            let values = args.connect.connect(host).await?.admin().topic_defaults().await?;
+            let set = with_flags()
+                .filter_map(|(flag, setting)| Some((flag, typed(setting, *values.get(setting.field)?))));
+            print(args.show, &Listed { defaults: set.collect() }, text)
+        }
+        DefaultsCommand::Set(args) => {
+            let wanted =
+                with_flags().map(|(flag, setting)| (flag, setting, setting.requested(&args.settings.0)));
+            change(wanted.filter(|(.., value)| value.is_some()).collect(), &args.connect, args.change, host)
+                .await
+        }
+        DefaultsCommand::Unset(args) => {
+            let named = with_flags().filter(|(flag, _)| args.settings.iter().any(|name| name == flag));
+            change(
+                named.map(|(flag, setting)| (flag, setting, None)).collect(),
+                &args.connect,
+                args.change,
+                host,
+            )
+            .await
+        }
+    }
+}
+
+async fn change(wanted: Vec<Wanted>, connect: &ConnectArgs, args: ChangeArgs, host: &Host) -> Outcome {
+    if wanted.is_empty() {
+        return Err(Failure::new(Code::Usage, "give a setting, such as --retention 7d"));
+    }
+    let admin = connect.connect(host).await?.admin();
+    let before = admin.topic_defaults().await?;
+    let changes: Vec<_> = wanted.iter().map(|(_, setting, value)| (setting.field, *value)).collect();
+    admin.change_topic_defaults(&changes, args.dry_run).await?;
+    let words = |(flag, setting, value): &Wanted| {
+        let shown = |value: Option<u64>| value.map_or_else(|| "none".to_owned(), |it| readable(setting, it));
+        format!("{flag} {} -> {}", shown(before.get(setting.field).copied()), shown(*value))
+    };
+    let what = format!(
+        "set the defaults for new topics: {}",
+        wanted.iter().map(words).collect::<Vec<_>>().join(", ")
+    );
+    Change::new(args, what.clone(), what).undo_all(undo(&wanted, &before)).print(args)
+}
+
+fn undo(wanted: &[Wanted], before: &BTreeMap<String, u64>) -> Vec<Typed> {
+    let (mut set, mut unset) = (None, Vec::new());
+    let command = |so_far: Option<Typed>| so_far.unwrap_or_else(|| Typed::new("topic defaults set", &[]));
+    for (flag, setting, value) in wanted {
+        match (before.get(setting.field).copied(), setting.kind) {
+            (old, _) if old == *value => {}
+            (None, _) | (Some(0), Kind::Switch) => unset.push(*flag),
+            (Some(_), Kind::Switch) => set = Some(command(set).flags(&format!("--{flag}"))),
+            (Some(old), _) => set = Some(command(set).flag(&format!("--{flag}"), exact(setting, old))),
+        }
+    }
+    (!unset.is_empty()).then(|| Typed::new("topic defaults unset", &unset)).into_iter().chain(set).collect()
+}
+
+fn text(listed: &Listed) -> String {
+    if listed.defaults.is_empty() {
+        return "no defaults: a new topic keeps its records for ever, unless it has a limit of its own\n"
+            .to_owned();
+    }
+    let rows: Vec<_> =
+        listed.defaults.iter().map(|(flag, value)| vec![(*flag).to_owned(), value.clone()]).collect();
+    table(&["setting", "default"], &rows)
+}
