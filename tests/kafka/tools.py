@@ -1,5 +1,6 @@
 """Runs the command-line tools of Apache Kafka against a cluster of real processes."""
 
+import contextlib
 import json
 import re
 import subprocess
@@ -13,8 +14,9 @@ from typing import Any
 from confluent_kafka import Consumer, Producer
 
 from applications.program import running
-from oracle.apache import JAVA, class_path
+from oracle.apache import JAVA, class_path, wait_for_port
 from oracle.session import until
+from oracle.wire import Connection
 from testbed.cluster import Cluster
 
 TOOL_MAX_S = 180
@@ -279,6 +281,22 @@ def the_cluster(tools: Tools) -> None:
     tools.run("metadata-quorum describe --replication", r"^1\s.*Leader")
 
 
+def start_without_controllers(tools: Tools) -> None:
+    """The first answer of a node waits until it can name the nodes and the topics."""
+    cluster = tools.cluster
+    cluster.plimsoll("topic", "create", "before")
+    cluster.kill("controller-1")
+    cluster.kill("spu-1")
+    cluster.start_node(0)
+    wait_for_port(int(cluster.kafka[0].rpartition(":")[2]), cluster.running["spu-1"], cluster.folder)
+    with contextlib.closing(Connection(cluster.kafka[0])) as connection:
+        connection.send("Metadata", 12, {"topics": [{"name": "before"}]})
+        time.sleep(1)
+        cluster.start_controllers()
+        answer = connection.receive("Metadata", 12)
+    assert answer["brokers"] and answer["topics"][0]["partitions"], answer
+
+
 CASES: tuple[Callable[[Tools], None], ...] = (
     topics,
     topic_settings,
@@ -292,6 +310,7 @@ CASES: tuple[Callable[[Tools], None], ...] = (
     offsets_and_logs,
     transactions,
     the_cluster,
+    start_without_controllers,
 )
 
 

@@ -86,10 +86,13 @@ class Cluster:
     ) -> None:
         self.stop_all()
 
-    def start_all(self) -> None:
+    def start_controllers(self) -> None:
         for number, address in enumerate(self.controllers, 1):
             args = ["controller", "run", "--id", str(number), "--listen", address, "--bootstrap"]
             self._start(f"controller-{number}", args)
+
+    def start_all(self) -> None:
+        self.start_controllers()
         for node in range(len(self.kafka)):
             self.start_node(node)
         self.wait_until_online()
