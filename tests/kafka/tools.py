@@ -15,6 +15,7 @@ from confluent_kafka import Consumer, Producer
 
 from applications.program import running
 from oracle.apache import JAVA, class_path, wait_for_port
+from oracle.groups import commit
 from oracle.session import until
 from oracle.wire import Connection
 from testbed.cluster import Cluster
@@ -179,6 +180,12 @@ def offsets_as_a_topic(tools: Tools) -> None:
         '"group":"watched".*"clientId":"the-owner"',
     )
     member.close()
+    # Old Java consumers without a group commit under the empty id.
+    for address in tools.cluster.kafka:
+        with contextlib.closing(Connection(address)) as connection:
+            connection.ask("OffsetCommit", 3, commit("", 1, "watched"))
+    assert "watched" in tools.cluster.plimsoll("group", "describe", "")
+    tools.cluster.plimsoll("group", "delete", "")
     tools.run("topics --describe", "Topic: __consumer_offsets.*cleanup.policy=compact")
     tools.run("transactions find-hanging --broker-id 1")
     tools.run("topics --delete --topic __consumer_offsets", "can only be read", fails=True)

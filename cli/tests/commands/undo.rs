@@ -41,6 +41,7 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
     local.must(&format!("health mute DISK_FULL --controller {at}"));
     local.must("profile set a --controller c1:7001");
     local.must("profile set b --controller c2:7001");
+    local.must(&format!("topic defaults set --retention 7d --controller {at}"));
     local.must(&format!("quota set --user app --fetch 1MiB --controller {at}"));
 
     let (certs, other_certs) = (local.folder.path("certs"), local.folder.path("other-certs"));
@@ -83,6 +84,8 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
         ("partition relief".to_owned(), false),
         ("partition relief --cancel".to_owned(), false),
         ("retention set t --for 1h".to_owned(), true),
+        ("topic defaults set --retention 1d --flush ack".to_owned(), true),
+        ("topic defaults unset retention".to_owned(), true),
         ("quota set --client-id importer --produce 1MiB".to_owned(), true),
         ("quota delete --user app".to_owned(), true),
         ("group reset g --to latest".to_owned(), true),

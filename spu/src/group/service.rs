@@ -97,7 +97,12 @@ pub(crate) fn show(node: &NodeHandle, scope: &Scope, offsets: &mut Vec<v1::Commi
 
 /// Checks a permission on the group that a request names, before anything that could tell if the group exists.
 pub(crate) fn named(permit: &Permit, operation: Operation, group: &str) -> Result<(), ErrorDetail> {
-    request::name(group)?;
+    // Operators can see and delete the offsets that Kafka clients keep under the empty name.
+    if operation == Operation::Group {
+        request::name(group)?
+    } else {
+        request::name_with_offsets(group)?
+    }
     permit.check(operation, Resource::Group(group))
 }
 

@@ -116,7 +116,9 @@ async fn an_upgraded_cluster_gets_its_missing_copies_with_one_command() {
         1,
         "NO_PLACEMENT",
     );
-    assert!(notes(&cluster, "topic add-replicas --all").await.contains("--min-in-sync 2"));
+    notes(&cluster, "topic create chosen --replicas 1 --min-in-sync 1").await;
+    let said = notes(&cluster, "topic add-replicas --all").await;
+    assert!(said.contains("alter chosen --min-in-sync 2") && !said.contains("alter t "), "{said}");
     t.produce(100, 100).await;
     has(&client, "t", 3, &[1, 2]).await;
     assert!(!health(&cluster).await.contains("FEW_COPIES"));
@@ -125,7 +127,8 @@ async fn an_upgraded_cluster_gets_its_missing_copies_with_one_command() {
     has(&client, "t", 3, &[1, 2, 3]).await;
     has(&client, OFFSETS_TOPIC, 3, &[1, 2, 3]).await;
     let needs_two = client.wait_metadata(PATIENCE, |image| {
-        image.topic_by_name(OFFSETS_TOPIC).and_then(|topic| topic.config).is_some_and(|c| c.min_in_sync == 2)
+        let minimum = |name| Some(image.topic_by_name(name)?.config?.min_in_sync);
+        [OFFSETS_TOPIC, "t", "chosen"].map(minimum) == [2, 2, 1].map(Some)
     });
     assert!(needs_two.await);
     t.judge().await;

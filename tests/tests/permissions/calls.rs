@@ -93,6 +93,8 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Admin/ChangeMaintenance", ADMINS, nothing),
     call("plimsoll.v1.Admin/ListQuotas", WATCHERS, nothing),
     call("plimsoll.v1.Admin/ChangeQuotas", ADMINS, nothing),
+    call("plimsoll.v1.Admin/DescribeTopicDefaults", USERS, nothing),
+    call("plimsoll.v1.Admin/ChangeSettings", ADMINS, nothing),
     call("plimsoll.v1.Admin/ChangeAccess", ADMINS, nothing),
     call("plimsoll.v1.Admin/ListDenials", ADMINS, nothing),
     call("plimsoll.v1.Admin/OwnPermissions", USERS, nothing),
