@@ -21,8 +21,10 @@ from testbed.cluster import Cluster
 from tools import CLASSES
 
 HERE = Path(__file__).parent
-# The features of our nodes are those of this version of Apache Kafka.
+# librdkafka takes this version of Apache Kafka for one without share groups.
 KAFKA_VERSION = "4.0.0"
+# The newest one that kafka-python can tell from the versions of requests.
+INFERRED_VERSION = "4.3.0"
 # Most cases of librdkafka wait for time to pass.
 AT_ONCE = 4
 CASE_MAX_S = 300
@@ -217,7 +219,7 @@ def run_kafka_python(
     source = folder / "source"
     shutil.copytree(kafka_python_source(builds), source)
     # For brokers that the tests start themselves.
-    (source / f"servers/{KAFKA_VERSION}/kafka-bin").mkdir(parents=True)
+    (source / f"servers/{INFERRED_VERSION}/kafka-bin").mkdir(parents=True)
     (source / "test/__init__.py").touch()
     (source / "test/service.py").write_text(SERVICE)
     # They expect a single broker.
@@ -225,7 +227,7 @@ def run_kafka_python(
         Cluster(binary, folder / "cluster", nodes=1, partitions=PARTITIONS) as cluster,
         (folder / "pytest.log").open("wb") as log,
     ):
-        variables = {"KAFKA_URI": f"kafka://{cluster.kafka[0]}", "KAFKA_VERSION": KAFKA_VERSION}
+        variables = {"KAFKA_URI": f"kafka://{cluster.kafka[0]}", "KAFKA_VERSION": INFERRED_VERSION}
         files = [f"test/integration/test_{part}_integration.py" for part in ("admin", "consumer", "producer")]
         pytest = [sys.executable, "-m", "pytest", "-p", "no:cacheprovider", "--junit-xml", "found.xml"]
         pytest += ["-k", " or ".join(only)]
