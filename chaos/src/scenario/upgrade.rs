@@ -106,7 +106,8 @@ async fn earlier_node_stays_out(run: &mut Run) -> anyhow::Result<()> {
 async fn earlier_controller_stays_out(run: &mut Run) -> anyhow::Result<()> {
     const ID: u32 = 1;
     restart_controller(run, ID, true).await?;
-    let says_why = |run: &mut Run| run.cluster.controller(ID).last_lines(10).contains("upgrade it");
+    let says_why =
+        |run: &mut Run| run.cluster.controller(ID).last_lines(10).contains("install a newer version");
     let deadline = run.now() + Duration::from_secs(15);
     while !says_why(run) && run.now() < deadline {
         run.pause(0.1).await;
