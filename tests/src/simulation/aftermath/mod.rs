@@ -275,11 +275,15 @@ impl Aftermath<'_> {
     }
 
     async fn apply(&self, remedy: Remedy) -> Result<(), Problem> {
+        let takes_no_limit = |name: &str| {
+            let config = self.observer.client.metadata().topic_by_name(name).and_then(|topic| topic.config);
+            config.is_some_and(|config| config.cleanup_policy() == plimsoll_client::CleanupPolicy::Compact)
+        };
         match remedy {
             Remedy::StartNode(node) => self.inject(Fault::Start(Node::Spu(node))),
             Remedy::RemoveOtherFiles(node) => self.disk(node).release(),
             Remedy::RepairStore => self.set_store_stopped(false),
-            Remedy::Limit(topic) if topic == KEYED => {
+            Remedy::Limit(topic) if takes_no_limit(&topic) => {
                 (1..=3).for_each(|node| self.disk(node).resize(|it| it.capacity_bytes += 16 * MIB));
             }
             Remedy::Limit(name) => {
