@@ -89,9 +89,8 @@ fn take_waiting(node: &mut Node, events: &mut Events, now: Duration) -> bool {
 /// applied state. The lock of the data directory is released last.
 async fn stop(mut node: Node) {
     node.settle();
-    let Node { host, mut feed, state, applied, raw, identity, .. } = node;
-    feed.finish(&state, applied, host.clock.now());
-    let thread = feed.close();
+    let Node { host, feed, state, applied, raw, identity, .. } = node;
+    let thread = feed.close(&state, applied, host.clock.now());
     if host.clock.timeout(FINISH, thread).await.is_err() {
         tracing::warn!(
             "the metadata store did not close in time; the next start rebuilds it from the journal"

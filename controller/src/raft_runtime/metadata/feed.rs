@@ -111,14 +111,17 @@ impl MetadataFeed {
         }
     }
 
-    /// Gives the remaining changes to the store at once, unless it is busy.
-    pub(crate) fn finish(&mut self, state: &ClusterState, applied: (u64, u64), now: Duration) {
+    /// Gives the remaining changes to the store, and ends its thread. Resolves when the store is closed.
+    pub(crate) async fn close(mut self, state: &ClusterState, applied: (u64, u64), now: Duration) {
+        if self.in_flight
+            && let Some(written) = self.written.recv().await
+        {
+            // A store that has just failed gets no further batch, which would delay the stop.
+            self.unusable |= written.result.is_err();
+            self.answered(written, now);
+        }
         self.next_at = Duration::ZERO;
         self.tend(state, applied, now);
-    }
-
-    /// Ends the store's thread. Resolves when the store is closed.
-    pub(crate) async fn close(self) {
         let Self { mut thread, batches, written, .. } = self;
         drop((batches, written));
         thread.finished().await;
