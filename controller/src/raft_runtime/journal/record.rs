@@ -150,9 +150,12 @@ pub(super) fn decode(bytes: &[u8], at: usize, generation: u64) -> Option<Record<
 /// Decides if the unreadable place at `from` is damage or only a torn tail. It is damage if a later record
 /// was written after that place had been synced. Returns the offset of such a record.
 pub(super) fn find_rot_witness(bytes: &[u8], from: usize, generation: u64) -> Option<usize> {
+    // Most of a file is zeros, which one comparison skips.
+    const ZEROS: [u8; 128 * ALIGN] = [0; 128 * ALIGN];
     let from_u64 = u64::try_from(from).ok()?;
-    (from..bytes.len())
-        .step_by(ALIGN)
+    (bytes.get(from..)?.chunks(ZEROS.len()).zip((from..).step_by(ZEROS.len())))
+        .filter(|(chunk, _)| **chunk != ZEROS)
+        .flat_map(|(chunk, start)| (start..start + chunk.len()).step_by(ALIGN))
         .filter(|at| bytes.get(*at..*at + 4) == Some(&MAGIC.to_le_bytes()))
         .find(|at| decode(bytes, *at, generation).is_some_and(|record| record.synced_end > from_u64))
 }
