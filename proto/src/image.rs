@@ -279,13 +279,19 @@ fn topic_in_0_1(topic: &v1::TopicInfo) -> Cow<'_, v1::TopicInfo> {
         offsets_area_bytes: config.offsets_area_bytes,
         ..v1::TopicConfig::default()
     });
-    let are_known = topic.partitions.iter().all(|it| it.former.is_empty() && it.remote.is_none());
+    let are_known = topic
+        .partitions
+        .iter()
+        .all(|it| it.former.is_empty() && it.remote.is_none() && !it.is_placed_by_hand);
     if config == topic.config && topic.kafka_settings.is_empty() && topic.inherited.is_none() && are_known {
         return Cow::Borrowed(topic);
     }
     let mut known =
         v1::TopicInfo { config, kafka_settings: BTreeMap::new(), inherited: None, ..topic.clone() };
-    known.partitions.iter_mut().for_each(|it| (it.former, it.remote) = (Vec::new(), None));
+    known
+        .partitions
+        .iter_mut()
+        .for_each(|it| (it.former, it.remote, it.is_placed_by_hand) = (Vec::new(), None, false));
     Cow::Owned(known)
 }
 
@@ -424,10 +430,14 @@ mod tests {
     }
 
     #[test]
-    fn former_members_are_left_out_of_the_digest() {
+    fn former_members_and_placements_by_hand_are_left_out_of_the_digest() {
         let digest = |former: Vec<u32>| {
             let mut image = MetadataImage::empty();
-            let partitions = vec![v1::PartitionInfo { former, ..Default::default() }];
+            let partitions = vec![v1::PartitionInfo {
+                is_placed_by_hand: !former.is_empty(),
+                former,
+                ..Default::default()
+            }];
             image.topics.insert(TopicId([1; 16]), v1::TopicInfo { partitions, ..topic(1) });
             image.digest()
         };
