@@ -6,6 +6,7 @@
 #![no_main]
 
 mod http;
+mod seeds;
 
 use std::sync::LazyLock;
 
@@ -23,4 +24,13 @@ static TARGET: LazyLock<Target> = LazyLock::new(|| {
     found.unwrap_or_else(|| panic!("PLIMSOLL_FUZZ={asked} names no target")).1
 });
 
-fuzz_target!(|input: &[u8]| TARGET(input));
+/// Fills the folder that `PLIMSOLL_FUZZ_SEEDS` names, before libFuzzer reads it.
+fn write_seeds() {
+    if let (Ok(target), Some(folder)) =
+        (std::env::var("PLIMSOLL_FUZZ"), std::env::var_os("PLIMSOLL_FUZZ_SEEDS"))
+    {
+        seeds::write(&target, folder.as_ref()).expect("the folder takes the seeds");
+    }
+}
+
+fuzz_target!(init: write_seeds(), |input: &[u8]| TARGET(input));

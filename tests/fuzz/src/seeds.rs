@@ -1,7 +1,6 @@
-//! Writes the inputs that fuzzing `PLIMSOLL_FUZZ` begins with into the folder that it is given: files as a volume or a
-//! controller leaves them, and messages of good clients.
+//! The inputs with which fuzzing begins: files as a volume or a controller leaves them, and messages of good clients.
 
-use std::path::PathBuf;
+use std::path::Path;
 
 /// Requests to the HTTP server.
 const HTTP: [&str; 3] = [
@@ -10,13 +9,11 @@ const HTTP: [&str; 3] = [
     "POST /health HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n",
 ];
 
-fn main() -> std::io::Result<()> {
-    let folder = PathBuf::from(std::env::args_os().nth(1).unwrap_or_default());
-    let asked = std::env::var("PLIMSOLL_FUZZ").unwrap_or_default();
-    let corpus = match asked.as_str() {
+pub fn write(target: &str, folder: &Path) -> std::io::Result<()> {
+    let corpus = match target {
         "http" => HTTP.map(|request| request.as_bytes().to_vec()).to_vec(),
-        "kafka" | "sasl" => plimsoll_kafka::fuzz::corpus(&asked),
-        "journal" | "identity" => plimsoll_controller::fuzz::corpus(&asked),
+        "kafka" | "sasl" => plimsoll_kafka::fuzz::corpus(target),
+        "journal" | "identity" => plimsoll_controller::fuzz::corpus(target),
         _ => plimsoll_storage::fuzz::corpus(),
     };
     for (number, input) in corpus.into_iter().enumerate() {
