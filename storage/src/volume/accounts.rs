@@ -72,6 +72,8 @@ pub(crate) struct SpaceAccounts {
     written_total: u64,
     /// Value of [`SpaceLedger::committed_total`] just before the last sample was requested.
     committed_at_sample: u64,
+    /// Value of [`Self::overhead`] at the last sample.
+    overhead_at_sample: i128,
     meter: Arc<Meter>,
     running_reclaim: RunningReclaim,
     /// Bytes of deleted records that jobs have not freed yet.
@@ -118,6 +120,7 @@ impl SpaceAccounts {
             logs,
             written_total: totals.written,
             committed_at_sample: totals.committed,
+            overhead_at_sample: 0,
             meter: totals.meter,
             running_reclaim: RunningReclaim::default(),
             pending_bytes: 0,
@@ -125,6 +128,7 @@ impl SpaceAccounts {
             unclassified: false,
             disk_reserves: disk.reserves(),
         };
+        accounts.overhead_at_sample = accounts.overhead();
         accounts.refresh_ledger();
         accounts.update_meter();
         accounts.meter.outdate_samples();
@@ -158,9 +162,17 @@ impl SpaceAccounts {
         self.marks().shape().capacity_bytes
     }
 
-    /// Free bytes at the last sample, less the appends since then.
+    /// Free bytes at the last sample, less the appends since then and the blocks that came with them.
     pub(crate) fn free_bytes(&self) -> u64 {
-        self.ledger.free()
+        let grown = u64::try_from(self.overhead() - self.overhead_at_sample).unwrap_or(0);
+        self.ledger.free().saturating_sub(grown)
+    }
+
+    /// Rises with all that files take beside batches, such as indexes and the rest of each last block.
+    fn overhead(&self) -> i128 {
+        i128::from(self.usage.disk_bytes)
+            - i128::from(self.usage.preallocated)
+            - i128::from(self.written_total)
     }
 
     pub(crate) fn usage(&self) -> Usage {
@@ -302,6 +314,7 @@ impl SpaceAccounts {
         let commands = self.sensor.observe(observation, own, now);
         if sampled {
             self.committed_at_sample = committed;
+            self.overhead_at_sample = self.overhead();
             self.refresh_ledger();
         }
         commands

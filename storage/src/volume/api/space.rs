@@ -51,7 +51,7 @@ impl Volume {
         self.cx.space.admit(class, bytes, waited)
     }
 
-    /// Free bytes at the last sample, less the appends since then.
+    /// Free bytes at the last sample, less what the logs have taken since then.
     pub fn free_bytes(&self) -> u64 {
         self.cx.space.free_bytes()
     }

@@ -110,3 +110,15 @@ fn a_sample_from_before_a_rebuild_does_not_count_after_it() {
     volume.observe_measured(late, NOW);
     assert_eq!(volume.level().level, DiskLevel::Normal);
 }
+
+#[test]
+fn a_burst_between_two_samples_counts_with_its_indexes_and_partial_blocks() {
+    let (_disk, mut volume) = half_full();
+    sample(&mut volume);
+    for _ in 0..100 {
+        produce(&mut volume, 0).unwrap();
+    }
+    let estimated = volume.free_bytes();
+    sample(&mut volume);
+    assert!(estimated.abs_diff(volume.free_bytes()) <= 16 << 10, "{estimated} {}", volume.free_bytes());
+}
