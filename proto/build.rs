@@ -20,6 +20,7 @@ mod generate {
         "access",
         "admin",
         "alerts",
+        "backup",
         "common",
         "control",
         "group",

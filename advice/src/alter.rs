@@ -149,7 +149,9 @@ fn later_losses(before: &TopicConfig, after: &TopicConfig) -> Vec<String> {
     let whole = lowered(before.retention_topic_bytes, after.retention_topic_bytes).map(|bytes| {
         format!("the oldest records of the largest partitions beyond {} in all", ByteSize(bytes))
     });
-    [age, size, whole, trimmed].into_iter().flatten().collect()
+    let evicted = (before.remote_storage && !after.remote_storage)
+        .then(|| "all that a disk has evicted by the time of the change".to_owned());
+    [evicted, age, size, whole, trimmed].into_iter().flatten().collect()
 }
 
 /// The settings whose values differ, each with its flag.
@@ -171,8 +173,11 @@ fn differences(before: &TopicConfig, after: &TopicConfig) -> Vec<Difference> {
 /// The command that restores the settings. `None` if they are the same.
 pub fn undo(name: &str, before: &TopicConfig, after: &TopicConfig) -> Option<Typed> {
     let mut flags = changed(before, after);
-    // No flag turns a switch off.
+    // The end of remote storage deletes records, so it undoes nothing and has no undo.
     flags.retain(|(_, setting)| setting.kind != Kind::Switch);
+    flags.retain(|(_, it)| {
+        after.remote_storage || it.value(before) == it.value(&plimsoll_proto::remote::turned_off(*before))
+    });
     // The interval follows from the flush policy, and is refused with any other policy.
     flags.retain(|(_, setting)| *setting != FLUSH_INTERVAL || before.flush() == FlushPolicy::Interval);
     let mut alter = Typed::new("topic alter", &[name]);

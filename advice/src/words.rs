@@ -83,6 +83,17 @@ pub fn hex(bytes: &[u8]) -> String {
 }
 
 /// Name of the value on the command line.
+/// Tells up to which time a back-up is complete.
+pub fn backup_age(complete_ms: u64, now_ms: u64) -> String {
+    match complete_ms {
+        0 => "it has never been complete".to_owned(),
+        _ => format!(
+            "it has everything that is older than {}",
+            span(now_ms.saturating_sub(complete_ms).next_multiple_of(1000))
+        ),
+    }
+}
+
 pub fn pressure_name(pressure: OnPressure) -> &'static str {
     ON_PRESSURE.name_of(pressure as u64).unwrap_or_default()
 }

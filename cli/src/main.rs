@@ -359,7 +359,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 48] = [
+    const FREE_TEXT: [&str; 50] = [
         "advertise",
         "allow-host",
         "bundle",
@@ -387,6 +387,8 @@ mod tests {
         "object-store-ca",
         "object-store-credentials",
         "object-store-endpoint",
+        "object-store-kms-key",
+        "object-store-proxy",
         "object-store-region",
         "password-file",
         "peer-token",

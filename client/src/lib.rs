@@ -57,6 +57,7 @@ mod metadata;
 mod mock;
 mod moves;
 mod node;
+mod object_store;
 mod online;
 mod operations;
 mod producer;
@@ -112,9 +113,9 @@ pub use words::cluster::{
 pub use words::disks::{
     BorrowRequest, BorrowResponse, CheckObjectStoreResponse, Cleaning, CleaningOfLog, CleaningWait,
     DiskCause, DiskDetail, DiskLevel, DrillRequest, DrillResponse, FreeSpace, LogSize, LogsOfTopic,
-    PlanReclaimResponse, ReclaimOfLog, ReclaimReason, RemoteSize, ReplaceRequest, ReplaceResponse,
-    ScrubFinding, ScrubResponse, ScrubbedFile, ScrubbedState, VolumeCleaning, VolumeFacts, VolumeInfo,
-    VolumeRemote, VolumeState,
+    PlanReclaimResponse, ReclaimOfLog, ReclaimReason, RecoverRequest, RecoverResponse, RemoteSize,
+    ReplaceRequest, ReplaceResponse, ScrubFinding, ScrubResponse, ScrubbedFile, ScrubbedState,
+    VolumeCleaning, VolumeFacts, VolumeInfo, VolumeRemote, VolumeState,
 };
 pub use words::errors::{ErrorDetail, LeaderHint, OutOfSync, Reason};
 pub use words::groups::{

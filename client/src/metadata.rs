@@ -103,7 +103,7 @@ impl Source {
                 tonic::Code::Unimplemented => lost(UNIMPLEMENTED),
                 _ => ControllerFailure::of_status(&status),
             };
-            let request = WatchRequest { cluster_id, in_parts: true };
+            let request = WatchRequest { cluster_id, in_parts: true, takes_uploads: true };
             let mut updates = Updates::new(client.watch(request).await.map_err(failed)?.into_inner());
             let update = updates.message().await.map_err(failed)?;
             let update = update.ok_or_else(|| lost("it closed the watch at once"))?;

@@ -176,6 +176,22 @@ impl Node {
         self.ask(async |mut volumes| volumes.check_object_store(v1::CheckObjectStoreRequest {}).await).await
     }
 
+    /// Lets this node fill its unused cluster from a back-up in the object store, and waits for the end. The call sets
+    /// `attempt`. It is safe to repeat, also after an error.
+    ///
+    /// # Errors
+    /// [`NodeError`]. After `INVALID_ARGUMENT`, follow its message.
+    pub async fn recover(&self, request: v1::RecoverRequest) -> Result<v1::RecoverResponse, NodeError> {
+        let request = v1::RecoverRequest { attempt: self.client.shared.host.random.next_u64(), ..request };
+        loop {
+            let request = request.clone();
+            let answer = self.ask(async move |mut volumes| volumes.recover(request).await).await?;
+            if answer.is_done {
+                return Ok(answer);
+            }
+        }
+    }
+
     /// Returns the requests to this node that no permission allows. Controllers have lists of their own:
     /// [`Admin::denials_of_controller`](crate::Admin::denials_of_controller).
     ///

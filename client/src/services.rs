@@ -56,6 +56,7 @@ service!(AdminService(v1::admin_client::AdminClient<Channel>) {
     change_quotas(ChangeQuotasRequest) -> ChangeQuotasResponse;
     describe_topic_defaults(DescribeTopicDefaultsRequest) -> TopicDefaults;
     change_settings(ChangeSettingsRequest) -> ChangeSettingsResponse;
+    configure_object_store(ConfigureObjectStoreRequest) -> ConfigureObjectStoreResponse;
     change_access(ChangeAccessRequest) -> ChangeAccessResponse;
     own_permissions(OwnPermissionsRequest) -> OwnPermissionsResponse;
     list_denials(ListDenialsRequest) -> ListDenialsResponse;
@@ -99,4 +100,5 @@ service!(VolumesService(v1::volumes_client::VolumesClient<Channel>) {
     list_denials(ListDenialsRequest) -> ListDenialsResponse;
     abort_open_transaction(AbortOpenTransactionRequest) -> AbortOpenTransactionResponse;
     check_object_store(CheckObjectStoreRequest) -> CheckObjectStoreResponse;
+    recover(RecoverRequest) -> RecoverResponse;
 });

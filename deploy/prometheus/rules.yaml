@@ -179,6 +179,18 @@ groups:
           remedy: "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically. A cluster that was started from a back-up needs `plimsoll cluster restore`."
           next: "plimsoll doctor"
 
+      - alert: PlimsollBackupBehind
+        expr: |
+          max by (cluster, subject) (plimsoll:fault{code="BACKUP_BEHIND"})
+          or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollBackupBehind"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: ticket, kind: fault, code: BACKUP_BEHIND, from: controllers }
+        annotations:
+          summary: "The back-up in the object store is further behind than its interval"
+          remedy: "Look for a failed or slow object store, a partition without a leader, an open transaction, or paused uploads. The first back-up of large topics may take longer than the interval."
+          next: "plimsoll cluster object-store"
+
       - alert: PlimsollTopicFillsDisk
         expr: |
           max by (cluster, subject) (plimsoll:fault{code="TOPIC_FILLS_DISK"})

@@ -149,6 +149,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="PlimsollObjectStoreFailed"}', value: 1 }
 
+  - name: a late back-up is one ticket
+    interval: 1m
+    input_series:
+      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="BACKUP_BEHIND", subject="the back-up"}', values: 1x20 }
+    promql_expr_test:
+      - expr: *now
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="PlimsollBackupBehind"}', value: 1 }
+
   - name: a topic that fills the disks is one page
     interval: 1m
     input_series:

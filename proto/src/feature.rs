@@ -18,7 +18,7 @@ impl FeatureLevel {
     /// The level of clusters whose servers know no levels.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports. It supports all lower ones, too.
-    pub const NEWEST: Self = Self(10);
+    pub const NEWEST: Self = Self(11);
 
     /// Reads a level from a message or a file. Servers that know no levels leave the field at 0.
     pub const fn from_wire(level: u32) -> Self {
@@ -158,6 +158,9 @@ features! {
     SelfHealing = 9, "a cluster that moves replicas to wherever there is room";
     ClusterSettings = 10, "a default for new topics, or a setting of a group";
     FollowingMinimum = 10, "a minimum of in-sync replicas that follows the number of replicas";
+    ObjectRepairs = 11, "repairing lost objects";
+    Spilling = 11, "spilling into the object store, pausing uploads, or turning remote storage off";
+    Backup = 11, "a back-up in the object store";
 }
 
 #[cfg(test)]

@@ -149,7 +149,8 @@ impl MetadataImage {
         let access = update.access.map(Access::from_wire).transpose()?;
 
         let before = self.version;
-        let nothing = topics.is_empty() && removed.is_empty() && update.spus.is_empty();
+        let nothing =
+            topics.is_empty() && removed.is_empty() && update.spus.is_empty() && update.uploads.is_empty();
         if update.full {
             self.spus.clear();
             self.topics.clear();
@@ -159,6 +160,9 @@ impl MetadataImage {
         self.cluster_id = cluster_id;
         self.version = MetadataVersion(update.version);
         self.topics.extend(topics);
+        for upload in update.uploads {
+            self.take_upload(upload);
+        }
         for id in removed {
             self.topics.remove(&id);
         }
@@ -198,6 +202,13 @@ impl MetadataImage {
         let cluster_changed = controllers_changed || access_changed || raised || store_changed;
         let changed = !nothing || cluster_changed || (update.full && before != self.version);
         Ok(if changed { Changed::Yes } else { Changed::No })
+    }
+
+    fn take_upload(&mut self, upload: v1::PartitionUpload) -> Option<()> {
+        let topic = self.topics.get_mut(&TopicId::from_slice(&upload.topic_id).ok()?)?;
+        topic.partitions.get_mut(usize::try_from(upload.partition).ok()?)?.remote =
+            upload.remote.map(Box::new);
+        Some(())
     }
 
     fn remember_deleted<'a>(&mut self, ids: impl Iterator<Item = &'a TopicId>) {

@@ -27,6 +27,7 @@ pub fn cut_update(mut update: v1::MetadataUpdate) -> Vec<v1::MetadataUpdate> {
     let topics = std::mem::take(&mut update.topics);
     let removed = std::mem::take(&mut update.removed_topic_ids);
     let deleted = std::mem::take(&mut update.deleted_topic_ids);
+    let uploads = std::mem::take(&mut update.uploads);
     // Only the first part has quotas, settings, users and permissions.
     let (quotas, settings) = (update.quotas.take(), update.settings.take());
     let access = std::mem::take(&mut update.access);
@@ -40,6 +41,9 @@ pub fn cut_update(mut update: v1::MetadataUpdate) -> Vec<v1::MetadataUpdate> {
     }
     for topic in topics.into_iter().flat_map(cut_topic) {
         parts.with(topic.encoded_len()).topics.push(topic);
+    }
+    for upload in uploads {
+        parts.with(upload.encoded_len()).uploads.push(upload);
     }
     for id in removed {
         parts.with(id.len()).removed_topic_ids.push(id);
@@ -124,6 +128,7 @@ fn join(begun: &mut Option<v1::MetadataUpdate>, mut part: v1::MetadataUpdate) ->
         None => part,
         Some(mut whole) => {
             whole.spus.extend(part.spus);
+            whole.uploads.extend(part.uploads);
             whole.removed_topic_ids.extend(part.removed_topic_ids);
             whole.deleted_topic_ids.extend(part.deleted_topic_ids);
             whole

@@ -1,9 +1,9 @@
 //! Topics whose old records move to an object store (`docs/rfcs/0041-object-store.md`).
 
 use crate::feature::Feature;
-use crate::ids::{Offset, PartitionId};
+use crate::ids::{ClusterId, Offset, PartitionId};
 use crate::image::MetadataImage;
-use crate::topic::ConfigError;
+use crate::topic::{ConfigError, KafkaSettings};
 use crate::v1::{ErrorDetail, ObjectStoreInfo, Reason, RemoteLog, TopicConfig};
 
 /// Most changes of partitions in one request.
@@ -12,6 +12,9 @@ pub const CHANGES_MAX: usize = 256;
 pub const NAME_BYTES_MAX: usize = 512;
 /// Longest name of a manifest. The controllers reserve this much for each tiered partition.
 pub const MANIFEST_NAME_BYTES_MAX: usize = 176;
+
+/// Most topics that a volume asks to spill in one heartbeat.
+pub const SPILLING_TOPICS_MAX: usize = 16;
 
 /// The state of a partition before its first upload.
 pub static NOTHING: RemoteLog = RemoteLog {
@@ -25,6 +28,9 @@ pub static NOTHING: RemoteLog = RemoteLog {
     max_timestamp_ms: 0,
     first_bytes: 0,
     first_appended_ms: 0,
+    lost_records: 0,
+    dropped_to: 0,
+    recovered_epoch: 0,
 };
 
 impl RemoteLog {
@@ -50,6 +56,28 @@ pub fn log_of<'a>(image: &'a MetadataImage, partition: &PartitionId) -> Option<&
     Some(image.partition(partition)?.remote.as_deref().unwrap_or(&NOTHING))
 }
 
+/// The folder of the store in which a cluster writes and deletes.
+pub fn own_folder(image: &MetadataImage) -> ClusterId {
+    let taken_over = image.object_store.as_ref().and_then(|store| ClusterId::from_slice(&store.folder).ok());
+    taken_over.unwrap_or(image.cluster_id)
+}
+
+/// The configuration without remote storage, and without the settings that need it.
+pub fn turned_off(config: TopicConfig) -> TopicConfig {
+    TopicConfig { uploads_paused: false, ..crate::settings::without(Feature::ObjectStore, config) }
+}
+
+/// True if a filling disk may turn remote storage on. A Kafka client that has turned it off by name has opted out.
+pub fn may_spill(config: &TopicConfig, kafka: &KafkaSettings) -> bool {
+    use crate::settings::table::{REMOTE_STORAGE, UPLOADS_PAUSED};
+    let opts_out = config.never_spills
+        || REMOTE_STORAGE.given_in(kafka) == Some(0)
+        || UPLOADS_PAUSED.given_in(kafka) == Some(1);
+    let can =
+        config.offsets_area_bytes == 0 && check(&TopicConfig { remote_storage: true, ..*config }).is_ok();
+    can && !opts_out && !config.remote_storage
+}
+
 /// Checks that a cluster with this store can have a topic with this configuration.
 ///
 /// # Errors
@@ -66,7 +94,7 @@ pub fn allow(store: Option<&ObjectStoreInfo>, config: &TopicConfig) -> Result<()
 pub(crate) fn check(config: &TopicConfig) -> Result<(), ConfigError> {
     if config.remote_storage && (config.needs_keys || crate::compaction::is_cleaned(config)) {
         Err(ConfigError::CompactWithRemote)
-    } else if !config.remote_storage && *config != crate::settings::without(Feature::ObjectStore, *config) {
+    } else if !config.remote_storage && *config != turned_off(*config) {
         Err(ConfigError::LocalWithoutRemote)
     } else {
         Ok(())
@@ -80,7 +108,7 @@ mod tests {
     use crate::v1::{AlterTopicRequest, CleanupPolicy};
 
     #[test]
-    fn remote_storage_stays_on_and_excludes_compaction() {
+    fn remote_storage_ends_only_with_consent_and_excludes_compaction() {
         let plain = with_defaults(TopicConfig::default(), 1).expect("the defaults");
         let nothing = AlterTopicRequest::default;
         let turn = |on| AlterTopicRequest { remote_storage: Some(on), ..nothing() };
@@ -94,5 +122,12 @@ mod tests {
         assert_eq!(altered(&compacted, &turn(true)), Err(ConfigError::CompactWithRemote));
         assert_eq!(altered(&plain, &local), Err(ConfigError::LocalWithoutRemote));
         assert_eq!(altered(&tiered, &local).map(|config| config.local_retention_ms), Ok(1));
+        let paused = TopicConfig { uploads_paused: true, local_retention_ms: 1, ..tiered };
+        assert_eq!(altered(&paused, &AlterTopicRequest { deletes_evicted: true, ..turn(false) }), Ok(plain));
+
+        let opted_out = TopicConfig { never_spills: true, ..plain };
+        let spilling = [plain, tiered, compacted, opted_out].map(|it| may_spill(&it, &KafkaSettings::new()));
+        assert_eq!(spilling, [true, false, false, false]);
+        assert!(!may_spill(&plain, &[("remote.storage.enable".to_owned(), "false".to_owned())].into()));
     }
 }

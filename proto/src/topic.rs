@@ -68,11 +68,14 @@ pub enum ConfigError {
     /// The topic is compacted and has `remote_storage`.
     #[error("a compacted topic stays on the disks, so it can't have remote storage")]
     CompactWithRemote,
-    /// The topic has a local retention, but no `remote_storage`.
-    #[error("a local retention needs remote storage")]
+    /// The topic has a local retention or paused uploads, but no `remote_storage`.
+    #[error("a local retention needs remote storage, and so does a pause of uploads")]
     LocalWithoutRemote,
-    /// The request turns `remote_storage` off.
-    #[error("remote storage can't be turned off, because the disks may lack records of the topic")]
+    /// The request turns `remote_storage` off, but does not allow the deletion.
+    #[error(
+        "remote storage can't be turned off without deleting the records that the disks have evicted; to allow that, \
+         set remote.log.delete.on.disable=true, or use `plimsoll topic alter --no-remote-storage`"
+    )]
     RemoteStays,
 }
 
@@ -144,7 +147,7 @@ pub fn altered(
     config: &v1::TopicConfig,
     request: &v1::AlterTopicRequest,
 ) -> Result<v1::TopicConfig, ConfigError> {
-    if config.remote_storage && request.remote_storage == Some(false) {
+    if config.remote_storage && request.remote_storage == Some(false) && !request.deletes_evicted {
         return Err(ConfigError::RemoteStays);
     }
     let next = with_defaults(with_request(config, request), config.replicas)?;
@@ -157,6 +160,9 @@ pub fn with_request(config: &v1::TopicConfig, request: &v1::AlterTopicRequest) -
     let mut next = *config;
     if let Some(policy) = request.cleanup_policy {
         compaction::set_policy(&mut next, policy);
+    }
+    if request.remote_storage == Some(false) {
+        next = crate::remote::turned_off(next);
     }
     if request.flush.is_some() && request.flush() != FlushPolicy::Interval {
         next.flush_interval_ms = 0;

@@ -155,9 +155,13 @@ fn pinned_seeds_reach_their_situations_second_half() {
 #[test]
 fn all_features_work_side_by_side() {
     let lines = whole_with(QUIET_OS, &Features::all()).lines;
-    for sign in
-        ["fold alike everywhere", "of the ledger hold", "the store has", "fresh copies of 8 partitions agree"]
-    {
+    for sign in [
+        "fold alike everywhere",
+        "of the ledger hold",
+        "the store has",
+        "the recovered cluster has",
+        "fresh copies of 8 partitions agree",
+    ] {
         assert!(lines.iter().any(|line| line.contains(sign)), "no check has said {sign:?}");
     }
 }

@@ -17,6 +17,8 @@ const LOADS_AT_ONCE: usize = 48;
 const LOADS_QUEUED: usize = 4096;
 /// A download stays for this long, unless it is spent. Otherwise many readers could push out each other's downloads for ever.
 const KEPT: Duration = Duration::from_secs(2);
+/// Downloads wait this long for a slow reader, but leave an eighth of the memory to all others.
+const KEPT_FOR_SLOW: Duration = Duration::from_secs(30);
 /// Callers get the error of a download for this long. It limits the requests to a store that is down.
 const ERROR_KEPT: Duration = Duration::from_millis(500);
 const LOOK_AGAIN: Duration = Duration::from_millis(10);
@@ -40,18 +42,22 @@ struct Slot<T> {
     outcome: watch::Receiver<Outcome<T>>,
     bytes: u64,
     used_at: Duration,
+    kept: Duration,
     /// Nobody is expected to ask for it again.
     is_spent: bool,
+    stale_at: Option<Duration>,
 }
 
 impl<T> Slot<T> {
     fn is_stale(&self, now: Duration) -> bool {
         matches!(&*self.outcome.borrow(), Some((Err(_), at)) if now >= *at + ERROR_KEPT)
+            || self.stale_at.is_some_and(|at| now >= at)
     }
 
     fn may_go(&self, now: Duration) -> bool {
         let came_at = self.outcome.borrow().as_ref().map(|(_, at)| *at);
-        came_at.is_some_and(|at| self.is_spent || now >= at.max(self.used_at) + KEPT) || self.is_stale(now)
+        came_at.is_some_and(|at| self.is_spent || now >= at.max(self.used_at) + self.kept)
+            || self.is_stale(now)
     }
 }
 
@@ -126,11 +132,16 @@ impl<K: Ord + Clone, T: Send + Sync + 'static> Cache<K, T> {
         if held + bytes + spare > self.bytes_max {
             return None;
         }
+        let waiting = slots.values().filter(|slot| slot.kept == KEPT_FOR_SLOW && !slot.may_go(now));
+        let has_room = waiting.map(|slot| slot.bytes).sum::<u64>() + bytes <= self.bytes_max / 8 * 7;
+        let kept = if has_room { KEPT_FOR_SLOW } else { KEPT };
         let place = self.loads.try_reserve().ok()?;
         let mut all: u64 = slots.values().map(|slot| slot.bytes).sum();
         while all + bytes > self.bytes_max {
-            let oldest =
-                slots.iter().filter(|(_, slot)| slot.may_go(now)).min_by_key(|(_, slot)| slot.used_at);
+            let oldest = slots
+                .iter()
+                .filter(|(_, slot)| slot.may_go(now))
+                .min_by_key(|(_, slot)| (!slot.is_spent, slot.used_at));
             let oldest = oldest?.0.clone();
             all -= slots.remove(&oldest)?.bytes;
         }
@@ -139,13 +150,23 @@ impl<K: Ord + Clone, T: Send + Sync + 'static> Cache<K, T> {
             let result = load.await.map(Arc::new);
             tell.send_replace(Some((result, clock.now())));
         }));
-        slots.insert(key.clone(), Slot { outcome: outcome.clone(), bytes, used_at: now, is_spent: false });
+        slots.insert(
+            key.clone(),
+            Slot { outcome: outcome.clone(), bytes, used_at: now, kept, is_spent: false, stale_at: None },
+        );
         Some(Pending(outcome))
     }
 
     /// Lets other downloads take the room of this one.
     pub(crate) fn spend(&self, key: &K) {
         self.lock().entry(key.clone()).and_modify(|slot| slot.is_spent = true);
+    }
+
+    /// Keeps a download only for the callers that are about to ask again.
+    pub(crate) fn forget_soon(&self, key: &K) {
+        if let Some(slot) = self.lock().get_mut(key) {
+            slot.stale_at.get_or_insert(self.clock.now() + KEPT);
+        }
     }
 
     pub(crate) fn forget(&self, key: &K) {

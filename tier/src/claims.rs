@@ -18,6 +18,8 @@ use crate::{Store, StoreError, names};
 const RENEW_AFTER: Duration = Duration::from_secs(60);
 /// All work of a node shares one listing for this time.
 const LISTING_LASTS: Duration = Duration::from_secs(2);
+/// A take-over skips this many generations, so that it also beats the claims that the old cluster is about to write.
+const GENERATIONS_SKIPPED: u64 = 1000;
 /// Pause after the controllers did not answer.
 const ASK_AGAIN: Duration = Duration::from_secs(1);
 
@@ -111,6 +113,27 @@ impl Claims {
         self.store.delete(names).await
     }
 
+    /// Stops all changes of the cluster that holds this folder. Returns the claim that the new holder must commit.
+    pub(crate) async fn fence(&self, folder: ClusterId) -> Result<StoreClaim, StoreError> {
+        let (host, listed) = (self.store.host(), self.store.list_few(&names::claims(folder)).await?);
+        let generations =
+            listed.iter().filter_map(|name| names::claim_in(name)).map(|claim| claim.generation);
+        let generation = generations.fold(self.generation(), u64::max).saturating_add(GENERATIONS_SKIPPED);
+        let claim = StoreClaim { generation, random: host.random.next_u64() };
+        self.write(folder, claim).await?;
+        host.clock.sleep(LISTING_LASTS + ASK_AGAIN).await;
+        Ok(claim)
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.committed.borrow().generation
+    }
+
+    async fn write(&self, folder: ClusterId, claim: StoreClaim) -> Result<(), StoreError> {
+        let text = Bytes::from_static(b"This object keeps copies of the cluster out. Do not delete it.\n");
+        self.store.put(&names::claim(folder, claim), vec![text]).await
+    }
+
     /// Brings the committed claim into the store, and returns it. `None` if the controllers do not answer.
     async fn publish(&self, registry: &impl ClaimRegistry) -> Result<Option<StoreClaim>, StoreError> {
         self.store.verify().await?;
@@ -121,17 +144,20 @@ impl Claims {
         if let Some(rival) = rival(&listed, committed) {
             return Err(StoreError::Failed(format!(
                 "another cluster with this id has used the store since this one was copied (claim {}, here {}); \
-                 this copy uploads and deletes nothing; stop it, and run `plimsoll cluster restore` on its directories",
+                 this copy uploads and deletes nothing; stop it, and run `plimsoll cluster restore` on its directories; \
+                 if another cluster has taken over with `plimsoll cluster recover`, stop this one for good",
                 rival.generation, committed.generation
             )));
         }
         if committed.generation > 0 && !listed.contains(&committed) {
-            let text =
-                Bytes::from_static(b"This object keeps copies of the cluster out. Do not delete it.\n");
-            self.store.put(&names::claim(self.cluster, committed), vec![text]).await?;
+            self.write(self.store.folder_of(self.cluster), committed).await?;
             // The claim before it stays: a listing that runs now may miss the new one.
             let old = listed.into_iter().filter(|claim| claim.generation + 1 < committed.generation);
-            self.store.delete(&Vec::from_iter(old.map(|claim| names::claim(self.cluster, claim)))).await?;
+            self.store
+                .delete(&Vec::from_iter(
+                    old.map(|claim| names::claim(self.store.folder_of(self.cluster), claim)),
+                ))
+                .await?;
         }
         Ok(Some(committed))
     }
@@ -147,7 +173,7 @@ impl Claims {
     }
 
     async fn list(&self) -> Result<Vec<StoreClaim>, StoreError> {
-        let folder = names::claims(self.cluster);
+        let folder = names::claims(self.store.folder_of(self.cluster));
         let mut listed = self.store.list_few(&folder).await?;
         if listed.is_empty() && self.committed.borrow().generation > 0 {
             // A directory that is not mounted looks empty.

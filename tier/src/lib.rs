@@ -3,12 +3,13 @@
 //! This crate knows no local disk and no controller. A storage node gives it both through [`Led`].
 //!
 //! ```text
-//!   store <- names <- manifest <- cache <- manifests <- { reader | sweep <- upload }
-//!                     claims, invariants <- { sweep, upload }
+//!   store <- names <- manifest <- cache <- manifests <- { reader | backup | sweep <- upload }
+//!           claims, invariants, suspects <- { sweep, upload }
 //! ```
 //!
 //! Start at [`Tier`], and at [`StoreSettings::open`] for its store.
 
+mod backup;
 mod cache;
 mod claims;
 mod invariants;
@@ -18,6 +19,7 @@ mod names;
 mod reader;
 mod retention;
 mod store;
+mod suspects;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -27,13 +29,14 @@ use std::sync::Arc;
 
 use plimsoll_proto::ids::ClusterId;
 
+pub use backup::Backups;
 pub use claims::{ClaimRegistry, Claims};
 pub use invariants::{Violation, evictable_to};
 pub use reader::{ReadError, Reader, Records, Wanted};
 pub use retention::Retention;
-pub use store::{Objects, Place, Store, StoreError, StoreSettings, Traffic};
+pub use store::{Bucket, Objects, Place, Store, StoreError, StoreSettings, Traffic};
 pub use sweep::{Sweeper, TopicIds};
-pub use upload::{BLOCK_BYTES, Led, Local, Piece, Uploader};
+pub use upload::{BLOCK_BYTES, CopySource, Led, Local, Piece, Uploader};
 
 /// The users of the object store in one node. They share their limits of memory.
 pub struct Tier {
@@ -47,6 +50,8 @@ pub struct Tier {
     pub uploader: Uploader,
     /// Deletes the objects of deleted topics.
     pub sweeper: Sweeper,
+    /// Keeps topics and groups for a recovery.
+    pub backups: Backups,
 }
 
 impl Tier {
@@ -58,6 +63,7 @@ impl Tier {
         let claims = Arc::new(Claims::new(store.clone(), cluster));
         let sweeper = Sweeper::new(store.clone(), cluster, manifests.clone(), claims.clone());
         let tier = Self {
+            backups: Backups::new(store.clone(), claims.clone()),
             reader: Reader::new(store.clone(), manifests.clone(), loads),
             uploader: Uploader::new(store.clone(), cluster, manifests, sweeper.clone(), claims.clone()),
             claims,

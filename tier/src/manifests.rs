@@ -4,36 +4,44 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
 
+use futures::{FutureExt as _, TryFutureExt as _};
 use plimsoll_proto::ids::ClusterId;
 use plimsoll_proto::v1::RemoteLog;
 
 use crate::cache::{Cache, Loads};
 use crate::manifest::{Entry, Manifest};
 use crate::names::{self, Origin};
+use crate::suspects::Suspects;
 use crate::{Store, StoreError};
 
-/// Each takes about 100 KiB, and 200 bytes more for each page.
+/// Each takes about 100 KiB.
 const KEPT: u64 = 128;
 
 pub(crate) struct Manifests {
     store: Store,
     cluster: ClusterId,
     cache: Cache<String, Manifest>,
+    pub(crate) suspects: Suspects,
 }
 
 impl Manifests {
     pub(crate) fn new(store: Store, cluster: ClusterId, loads: Loads) -> Self {
-        Self { cache: Cache::new(KEPT, store.host().clock.clone(), loads), store, cluster }
+        Self {
+            cache: Cache::new(KEPT, store.host().clock.clone(), loads),
+            store,
+            cluster,
+            suspects: Suspects::default(),
+        }
     }
 
     /// False for an object of the cluster from whose back-up this one was restored. That cluster may have deleted it.
     pub(crate) fn is_own(&self, name: &str) -> bool {
-        names::is_of(self.cluster, name)
+        names::is_of(self.store.folder_of(self.cluster), name)
     }
 
     /// True if the log still has the manifest from the back-up.
     pub(crate) fn is_inherited(&self, log: &RemoteLog) -> bool {
-        names::is_inherited(self.cluster, log)
+        names::is_inherited(self.store.folder_of(self.cluster), log)
     }
 
     /// The manifest of a log. Unless it [is our own](Self::is_own), it may list records behind the end of the log.
@@ -43,10 +51,19 @@ impl Manifests {
 
     /// A manifest or a page.
     pub(crate) async fn named(&self, name: &String) -> Result<Arc<Manifest>, StoreError> {
-        let load = || load(self.store.clone(), name.clone(), self.is_own(name));
+        let load = || {
+            let suspects = self.suspects.clone();
+            load(self.store.clone(), name.clone(), self.is_own(name))
+                .inspect_err(move |error| suspects.note(error))
+        };
         let manifest = self.cache.get(name, 1, load).await;
         self.cache.spend(name);
         manifest
+    }
+
+    /// A manifest or a page, if it is in memory.
+    pub(crate) fn remembered(&self, name: &String) -> Option<Arc<Manifest>> {
+        self.cache.find(name, |key| key == name)?.1.ended().now_or_never()?.ok()
     }
 
     /// Keeps a manifest that this node has written, in the place of the one before it.
@@ -64,7 +81,7 @@ async fn load(store: Store, name: String, is_own: bool) -> Result<Manifest, Stor
     }
 }
 
-async fn read(store: &Store, name: &str) -> Result<Manifest, StoreError> {
+pub(crate) async fn read(store: &Store, name: &str) -> Result<Manifest, StoreError> {
     Manifest::from_bytes(&store.get(name, None).await?).ok_or_else(|| store.damaged(name))
 }
 
@@ -102,14 +119,14 @@ async fn objects_among(
 ) -> Result<Manifest, StoreError> {
     let overlaps =
         |entry: &Entry| entry.blocks.iter().any(|it| it.from < offsets.end && it.to > offsets.start);
-    let mut entries = Vec::new();
-    for entry in manifest.entries {
-        if !entry.is_page {
-            entries.push(entry);
-        } else if overlaps(&entry) {
-            entries.extend(read(store, &entry.name).await?.entries);
+    let (mut entries, mut open) = (Vec::new(), manifest.entries);
+    while let Some(entry) = open.pop() {
+        match (overlaps(&entry), entry.is_page) {
+            (true, true) => open.extend(read(store, &entry.name).await?.entries),
+            (true, false) => entries.push(entry),
+            (false, _) => {}
         }
     }
-    entries.retain(overlaps);
-    Ok(Manifest { entries })
+    entries.reverse();
+    Ok(Manifest::of(entries))
 }

@@ -3,6 +3,7 @@
 //! ```text
 //!   CLUSTER/marker-RANDOM
 //!   CLUSTER/claims/GENERATION-RANDOM
+//!   CLUSTER/backup/{catalog,groups-N}/GENERATION-TIME-RANDOM
 //!   CLUSTER/TOPIC_ID/PARTITION/VERSION-EPOCH-FROM-TO-RANDOM.{records,page,manifest}
 //! ```
 
@@ -56,6 +57,20 @@ pub(crate) fn folder(cluster: ClusterId, partition: &PartitionId) -> String {
 
 pub(crate) fn marker(cluster: ClusterId, random: u64) -> String {
     format!("{cluster}/marker-{random:016x}")
+}
+
+pub(crate) fn is_marker(name: &str) -> bool {
+    name.contains("/marker-") && is_complete(name)
+}
+
+/// A directory also lists the temporary files of writes that a crash has ended.
+pub(crate) fn is_complete(name: &str) -> bool {
+    !name.contains('#')
+}
+
+/// True if the object has some of these offsets.
+pub(crate) fn overlaps(name: &str, with: &Range<u64>) -> bool {
+    offsets(name).is_some_and(|own| own.start < with.end && with.start < own.end)
 }
 
 pub(crate) fn claims(cluster: ClusterId) -> String {

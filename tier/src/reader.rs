@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::FutureExt as _;
+use futures::{FutureExt as _, TryFutureExt as _};
 use plimsoll_proto::batch::{Limits, iter_batches, records};
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{AbortedTransaction, RemoteLog};
@@ -60,6 +60,8 @@ pub struct Records {
     pub next_offset: u64,
     /// The aborted transactions that overlap these batches.
     pub aborted: Vec<AbortedTransaction>,
+    /// Cluster time from which their age counts; `u64::MAX` if it is not known.
+    pub appended_ms: u64,
 }
 
 /// An offset of a partition never gets other records once it is uploaded. So offsets name a block, whichever manifest is current.
@@ -69,6 +71,8 @@ struct Key {
     to: u64,
     from: u64,
 }
+
+type Download = Result<Option<Bytes>, StoreError>;
 
 /// A block and its object.
 struct Located {
@@ -81,7 +85,7 @@ struct Located {
 pub struct Reader {
     store: Store,
     manifests: Arc<Manifests>,
-    /// `None` stands for a block that another cluster has deleted.
+    /// `None` stands for a block that is lost, or that another cluster has deleted.
     blocks: Cache<Key, Option<Content>>,
 }
 
@@ -110,7 +114,12 @@ impl Reader {
                 (found.key, self.content(&found).await?)
             }
         };
-        let records = cut((*content).as_ref().ok_or(ReadError::Gap { to: key.to })?, wanted);
+        let Some(content) = &*content else {
+            // Somebody may put the object back.
+            self.blocks.forget_soon(&key);
+            return Err(ReadError::Gap { to: key.to });
+        };
+        let records = cut(content, Wanted { limit: wanted.limit.min(key.to), ..wanted });
         // A caller that asks for one byte only looks at a batch, or waits for the block.
         if wanted.bytes_max > 1 {
             if records.next_offset >= key.to {
@@ -147,6 +156,15 @@ impl Reader {
         Ok(None)
     }
 
+    /// Forgets the blocks of a partition. A fresh copy of a compacted log has other batches at the same offsets.
+    pub fn forget(&self, partition: PartitionId) {
+        while let Some((key, _)) =
+            self.blocks.find(&Key { partition, to: 0, from: 0 }, |key| key.partition == partition)
+        {
+            self.blocks.forget(&key);
+        }
+    }
+
     fn begun(&self, partition: PartitionId, offset: u64) -> Option<(Key, Pending<Option<Content>>)> {
         let lowest = Key { partition, to: offset.saturating_add(1), from: 0 };
         self.blocks.find(&lowest, |key| key.partition == partition && key.from <= offset)
@@ -171,28 +189,39 @@ impl Reader {
                 block,
             })
         };
-        let manifest = self.manifests.of(log).await?;
-        for entry in &manifest.entries[manifest.entries.partition_point(|entry| entry.to() <= offset)..] {
-            let found = match within(entry) {
-                Some(page) if entry.is_page => {
-                    self.manifests.named(&page.name).await?.entries.iter().find_map(within)
-                }
-                found => found,
-            };
-            if found.is_some() {
-                return Ok(found);
+        // Each list with the place of its next entry.
+        let mut open = vec![(self.manifests.of(log).await?, 0)];
+        while let Some((list, next)) = open.pop() {
+            let next = list.entries.partition_point(|entry| entry.to() <= offset).max(next);
+            let mut rest = list.entries.iter().enumerate().skip(next);
+            let Some((at, found)) = rest.find_map(|(at, entry)| Some((at, within(entry)?))) else { continue };
+            if !list.entries[at].is_page {
+                return Ok(Some(found));
             }
+            open.extend([(list, at + 1), (self.manifests.named(&found.name).await?, 0)]);
         }
         Ok(None)
     }
 
     async fn content(&self, found: &Located) -> Result<Arc<Option<Content>>, StoreError> {
-        let download = || {
-            let (bytes, store) = (self.download(&found.name, ready(found.block.range())), self.store.clone());
-            let (name, block) = (found.name.clone(), found.block);
-            async move { open(&store, &name, &block, bytes.await?) }
-        };
+        let download = || self.download(&found.name, ready(found.block.range())).map(self.opener(found));
         self.blocks.get(&found.key, cost(&found.block), download).await
+    }
+
+    /// Returns the function that checks the download of a block. Only a loss that the leader has committed is a gap.
+    fn opener(
+        &self,
+        found: &Located,
+    ) -> impl FnOnce(Download) -> Result<Option<Content>, StoreError> + Send + use<> {
+        let (store, suspects) = (self.store.clone(), self.manifests.suspects.clone());
+        let (name, block) = (found.name.clone(), found.block);
+        move |download| {
+            let open = |bytes| block.open(bytes).ok_or_else(|| store.damaged(&name));
+            match download.and_then(|bytes| bytes.map(open).transpose()) {
+                Err(error) if error.lost_object().is_some() && block.lost_records > 0 => Ok(None),
+                opened => opened.inspect_err(|error| suspects.note(error)),
+            }
+        }
     }
 
     /// Gives `None` if another cluster has deleted the object.
@@ -200,7 +229,7 @@ impl Reader {
         &self,
         name: &str,
         range: R,
-    ) -> impl Future<Output = Result<Option<Bytes>, StoreError>> + Send + use<R> {
+    ) -> impl Future<Output = Download> + Send + use<R> {
         let (store, name, is_own) = (self.store.clone(), name.to_owned(), self.manifests.is_own(name));
         async move {
             match store.get(&name, Some(range.await)).await {
@@ -236,11 +265,15 @@ impl Reader {
         let (tell_end, end) = oneshot::channel();
         let all =
             self.download(&first.name, end.map(move |end| start..end.unwrap_or(start))).boxed().shared();
-        let begin = |Located { key, name, block }: Located| {
-            let (all, store, range) = (all.clone(), self.store.clone(), block.range());
-            let download =
-                async move { open(&store, &name, &block, all.await?.map(|all| part(&all, start, &block))) };
-            self.blocks.begin(&key, (cost(&block), CACHE_BYTES / 4), || download).map(|_| range.end)
+        let begin = |found: Located| {
+            let block = found.block;
+            let download = all
+                .clone()
+                .map_ok(move |all| all.map(|all| part(&all, start, &block)))
+                .map(self.opener(&found));
+            self.blocks
+                .begin(&found.key, (cost(&block), CACHE_BYTES / 4), || download)
+                .map(|_| block.range().end)
         };
         tell_end.send(once(first).chain(blocks).map_while(begin).last()?).ok()?;
         Some(first_end)
@@ -251,15 +284,6 @@ impl Reader {
 fn part(all: &[u8], start: u64, block: &Block) -> Bytes {
     let at = |position: u64| usize::try_from(position - start).unwrap_or(usize::MAX);
     Bytes::copy_from_slice(all.get(at(block.position)..at(block.range().end)).unwrap_or_default())
-}
-
-fn open(
-    store: &Store,
-    name: &str,
-    block: &Block,
-    bytes: Option<Bytes>,
-) -> Result<Option<Content>, StoreError> {
-    bytes.map(|bytes| block.open(bytes).ok_or_else(|| store.damaged(name))).transpose()
 }
 
 fn cost(block: &Block) -> u64 {
@@ -283,7 +307,12 @@ fn cut(content: &Content, Wanted { from, limit, bytes_max }: Wanted) -> Records 
     let overlaps =
         |it: &&AbortedTransaction| it.marker_offset >= first_offset && it.first_offset < next_offset;
     let aborted = content.aborted.iter().filter(overlaps).copied().collect();
-    Records { batches: content.batches.slice(skipped..skipped + taken), next_offset, aborted }
+    Records {
+        batches: content.batches.slice(skipped..skipped + taken),
+        next_offset,
+        aborted,
+        appended_ms: content.appended_ms,
+    }
 }
 
 /// As on a disk, a batch whose records can't be decoded gives its first offset.

@@ -23,8 +23,16 @@ impl Retention {
     pub(crate) fn is_due(&self, log: &RemoteLog) -> bool {
         !log.manifest.is_empty()
             && (log.start > log.listed_from
-                || self.expires((log.first_bytes, log.first_appended_ms), log.bytes)
+                || self.expires(
+                    (log.first_bytes, log.first_appended_ms),
+                    log.bytes.saturating_sub(self.slack_bytes()),
+                )
                 || self.corrected(log.first_appended_ms) != log.first_appended_ms)
+    }
+
+    /// A smaller surplus waits for the next upload. Otherwise each block that expires would cost a manifest.
+    fn slack_bytes(&self) -> u64 {
+        self.bytes_max.map_or(0, |max| ((max / 8) >> 20).min(32) << 20)
     }
 
     /// True if the oldest block must go, when all uploaded blocks together have `uploaded_bytes`.

@@ -1,4 +1,4 @@
-//! Finds and deletes the objects that a crash, a deposed leader or a deleted topic has left behind.
+//! Finds and deletes the objects that a crash, a deposed leader or a deleted topic has left behind. Also finds those that are missing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,9 +11,10 @@ use tokio::sync::Semaphore;
 use crate::invariants::{self, JobError};
 use crate::manifests::Manifests;
 use crate::names::{self, Origin};
+use crate::store::LISTED_MAX;
 use crate::{Claims, Store, Violation};
 
-/// A sweep has all names of its partition in memory.
+/// A sweep has one part of a listing in memory.
 const SWEEPS_AT_ONCE: usize = 2;
 
 /// The topics in one version of the metadata. A topic that is in neither set keeps its objects.
@@ -63,14 +64,20 @@ impl Sweeper {
 
     async fn empty_folders(&self, topics: &TopicIds) -> Result<(), JobError> {
         self.store.verify().await?;
-        for folder in self.list(&self.cluster.to_string()).await? {
+        for folder in self.list(&self.store.folder_of(self.cluster).to_string()).await? {
             let id = folder.rsplit('/').next().and_then(|id| id.parse::<TopicId>().ok());
             let Some(id) = id.filter(|id| topics.deleted.contains(id)) else { continue };
             invariants::require(!topics.live.contains(&id), || {
                 format!("the deleted topic {id} still exists")
             })?;
             for partition in self.list(&folder).await? {
-                self.claims.delete(&self.list(&partition).await?).await?;
+                let mut after = Some(String::new());
+                while let Some(from) = after {
+                    let listed = self.store.list_after(&partition, &from).await?;
+                    invariants::within(&partition, &listed)?;
+                    self.claims.delete(&listed).await?;
+                    after = listed.get(LISTED_MAX - 1).cloned();
+                }
             }
         }
         Ok(())
@@ -83,33 +90,71 @@ impl Sweeper {
         partition: PartitionId,
         epoch: LeaderEpoch,
         committed: impl Fn() -> Option<RemoteLog>,
-    ) -> Result<(), JobError> {
+    ) -> Result<(), Violation> {
+        let folder = names::folder(self.store.folder_of(self.cluster), &partition);
+        let mut after = Some(String::new());
+        while let Some(from) = after {
+            after = self.store.persist_job(|| self.part(&folder, &from, epoch, &committed)).await?;
+        }
+        Ok(())
+    }
+
+    /// Sweeps one part of the listing. Returns its last name if more may follow.
+    async fn part(
+        &self,
+        folder: &str,
+        after: &str,
+        epoch: LeaderEpoch,
+        committed: impl Fn() -> Option<RemoteLog>,
+    ) -> Result<Option<String>, JobError> {
         let _turn = self.turns.acquire().await;
-        let listed = self.list(&names::folder(self.cluster, &partition)).await?;
-        let Some(log) = committed() else { return Ok(()) };
+        let Some(before) = committed() else { return Ok(None) };
+        let listed = self.store.list_after(folder, after).await?;
+        invariants::within(folder, &listed)?;
+        let Some(log) = committed() else { return Ok(None) };
         invariants::none_ahead(Origin { version: log.version, epoch }, &listed)?;
+        let last = listed.get(LISTED_MAX - 1).cloned();
+        let offsets = offsets_of_part(after, &listed);
         // An object for the next version stays, even if its epoch is over. A copy of the cluster can't tell it from one
         // that the original has committed.
-        let is_over = |name: &String| Origin::of(name).is_some_and(|origin| origin.version <= log.version);
-        let mut unused: BTreeSet<String> = listed.into_iter().filter(is_over).collect();
-        unused.remove(&log.manifest);
-        if unused.is_empty() {
-            return Ok(());
+        let is_of = |log: &RemoteLog, name: &str| {
+            Origin::of(name).is_some_and(|origin| origin.version <= log.version)
+        };
+        let is_expected = |name: &String| {
+            **name > *after && last.as_ref().is_none_or(|last| name <= last) && is_of(&before, name)
+        };
+        let mut unused: BTreeSet<String> = listed.into_iter().filter(|name| is_of(&log, name)).collect();
+        if !unused.remove(&log.manifest) && is_expected(&log.manifest) {
+            self.manifests.suspects.add(&log.manifest);
         }
-        let manifest = self.manifests.of(&log).await?;
-        invariants::manifest_of(&log, &manifest)?;
-        for entry in &manifest.entries {
-            unused.remove(&entry.name);
-            // The page of another cluster lists no object of this one.
-            if entry.is_page && self.manifests.is_own(&entry.name) {
+        // The lists of another cluster have no object of this one.
+        let mut open = Vec::new();
+        if !self.manifests.is_inherited(&log) {
+            let manifest = self.manifests.of(&log).await?;
+            invariants::manifest_of(&log, &manifest)?;
+            open.clone_from(&manifest.entries);
+        }
+        while let Some(entry) = open.pop() {
+            let is_there = unused.remove(&entry.name);
+            let mut is_suspect = !is_there && is_expected(&entry.name) && entry.to() > log.start;
+            if entry.is_page && self.manifests.is_own(&entry.name) && names::overlaps(&entry.name, &offsets) {
                 let page = self.manifests.named(&entry.name).await?;
-                invariants::page_of(entry, &page)?;
-                for object in &page.entries {
-                    unused.remove(&object.name);
-                }
+                invariants::page_of(&entry, &page)?;
+                open.extend(page.entries.iter().cloned());
+            } else if !entry.is_page && entry.has_lost() {
+                // An object with lost offsets may be one that somebody has put back.
+                let count = unused.len();
+                unused.retain(|name| {
+                    !(name.ends_with(names::RECORDS) && names::overlaps(name, &entry.offsets()))
+                });
+                is_suspect = is_there || unused.len() < count;
+            }
+            if is_suspect {
+                self.manifests.suspects.add(&entry.name);
             }
         }
-        Ok(self.claims.delete(&Vec::from_iter(unused)).await?)
+        self.claims.delete(&Vec::from_iter(unused)).await?;
+        Ok(last)
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<String>, JobError> {
@@ -119,4 +164,13 @@ impl Sweeper {
         invariants::within(folder, &listed)?;
         Ok(listed)
     }
+}
+
+/// The offsets of the objects in a part of a listing, and of those that are missing between the parts.
+fn offsets_of_part(after: &str, listed: &[String]) -> std::ops::Range<u64> {
+    let all =
+        listed.iter().filter(|name| !name.ends_with(names::MANIFEST)).filter_map(|name| names::offsets(name));
+    let from = names::offsets(after).map_or(0, |before| before.start);
+    let to = if listed.len() < LISTED_MAX { u64::MAX } else { 0 };
+    all.fold(from..to, |all, next| all.start.min(next.start)..all.end.max(next.end))
 }

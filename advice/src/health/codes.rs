@@ -257,6 +257,16 @@ codes! {
         effect "Consumers are notified, and continue after the lost offsets. The rest of the partition is served as usual."
         remedy "If an old disk or a node that held a replica still exists, bring it back: the records are then fetched automatically. Otherwise write them again from their source. The finding ends when retention has deleted the records around them; until then acknowledge it with `plimsoll health mute RECORDS_LOST --for 30d`."
         next "plimsoll topic describe TOPIC";
+    ObjectsLost "OBJECTS_LOST" Critical
+        cause "Objects are missing or damaged in the object store, and no disk has their records any more."
+        effect "Consumers are notified, and continue after the lost offsets. The rest of the partition is served as usual."
+        remedy "The log of the leader names the first object. If the bucket keeps old versions, put the objects back under their names. Make sure that no rule of the bucket expires objects. The finding also ends when retention has deleted these offsets."
+        next "plimsoll topic describe TOPIC";
+    BackupBehind "BACKUP_BEHIND" Degraded
+        cause "The back-up in the object store is further behind than its interval."
+        effect "The cluster serves as usual. If it were lost now, more records would be lost with it than the interval allows."
+        remedy "Look for a failed or slow object store, a partition without a leader, an open transaction, or paused uploads. The first back-up of large topics may take longer than the interval."
+        next "plimsoll cluster object-store";
     RecordsSetAside "RECORDS_SET_ASIDE" Degraded
         cause "A replica had records that its leader lacks. They may have been acknowledged, because they are older than a restart of a leader or an unclean election. The replica has moved them from its log into a directory of their own."
         effect "Consumers do not get these records. The partition is served as usual."

@@ -266,6 +266,10 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::ReplicaDamaged, |w| {
             damage(w, 0, DamagedReplica { stop: MendingStop::NoAnswer.into(), ..lacking(40, 80) });
         }),
+        (Code::ObjectsLost, |w| w.topics[0].partitions[0].remote.get_or_insert_default().lost_records = 1),
+        (Code::BackupBehind, |w| {
+            w.status.object_store.get_or_insert_default().backup.get_or_insert_default().behind_index = 1
+        }),
         (Code::RecordsSetAside, |w| {
             let directory = "set-aside/x".to_owned();
             w.facts().set_aside.push(plimsoll_proto::v1::SetAsideRecords {

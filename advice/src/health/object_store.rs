@@ -1,9 +1,10 @@
-//! Storage nodes that can't use the object store, or have stopped a job for it.
+//! Storage nodes that can't use the object store, or have stopped a job for it; lost objects; a late back-up.
 
 use plimsoll_client::{SpuState, SpuStatus};
 
 use super::codes::Code;
-use super::evaluate::{Findings, Member};
+use super::evaluate::{Findings, Member, Picture};
+use crate::words;
 
 pub(super) fn look(spu: &SpuStatus, found: &mut Findings) {
     let Some(info) = spu.info.as_ref().filter(|info| info.state() != SpuState::Offline) else { return };
@@ -19,4 +20,35 @@ pub(super) fn look(spu: &SpuStatus, found: &mut Findings) {
     if let Some(remote) = reports().find(|remote| !remote.stopped_job.is_empty()) {
         found.add(Code::TieringStopped, member(&remote.stopped_job), Vec::new());
     }
+}
+
+pub(super) fn look_at_content(picture: &Picture<'_>, found: &mut Findings) {
+    for topic in picture.topics {
+        for partition in &topic.partitions {
+            let Some(log) = partition.remote.as_ref().filter(|log| log.lost_records > 0) else { continue };
+            let name = format!("{}/{}", topic.name, partition.index);
+            let detail = format!("the object store has lost {} records", log.lost_records);
+            found.add(
+                Code::ObjectsLost,
+                Member { name, detail, since_ms: None },
+                vec![("TOPIC", topic.name.clone())],
+            );
+        }
+    }
+    let Some(store) = &picture.status.object_store else { return };
+    let (detail, since_ms) = match store.backup {
+        Some(backup) if !store.recovering_from.is_empty() => (
+            "a recovery has not ended; wait for `plimsoll cluster recover`, or run it again".to_owned(),
+            backup.since_ms,
+        ),
+        Some(backup) if backup.behind_index > 0 => {
+            (words::backup_age(backup.complete_ms, picture.now_ms), backup.behind_ms)
+        }
+        Some(_) | None => return,
+    };
+    found.add(
+        Code::BackupBehind,
+        Member { name: "the back-up".to_owned(), detail, since_ms: Some(since_ms) },
+        Vec::new(),
+    );
 }

@@ -90,7 +90,7 @@ async fn start_minio(program: &Path, folder: &Path) -> Result<(Server, [String; 
     let (url, endpoint) = ("s3://bucket".to_owned(), format!("http://{address}"));
     let flags = [("", &url), ("-endpoint", &endpoint), ("-credentials", &keys)];
     let flags = flags.map(|(key, value)| format!("--object-store{key}={value}"));
-    let (endpoint, credentials, region) = (Some(endpoint), Some(keys.into()), "us-east-1".to_owned());
+    let (endpoint, credentials, region) = (Some(endpoint), Some(keys.into()), Some("us-east-1".to_owned()));
     let store = StoreSettings { url, endpoint, region, credentials, ..StoreSettings::default() }
         .open(&host, &|_| None)?;
     host.clock.timeout(Duration::from_secs(60), store.persist(|| store.objects().list("plain"))).await?;

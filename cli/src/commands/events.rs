@@ -19,7 +19,7 @@ const FOLLOW_PAUSE: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1000;
 
 /// Kinds of events, as the controllers name them.
-const KINDS: [&str; 24] = [
+const KINDS: [&str; 25] = [
     "cluster_restored",
     "controllers_changed",
     "feature_level_raised",
@@ -29,6 +29,7 @@ const KINDS: [&str; 24] = [
     "mark_restored",
     "moves_state",
     "object_store_state",
+    "backup_state",
     "partitions_added",
     "reassignment_cancelled",
     "reassignment_finished",

@@ -27,6 +27,9 @@ pub(crate) struct AlterArgs {
     names: Vec<String>,
     #[command(flatten)]
     settings: SettingArgs<false>,
+    /// Turns remote storage off, and deletes the records that the disks have evicted; try it with --dry-run
+    #[arg(long, conflicts_with = "remote_storage")]
+    no_remote_storage: bool,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -72,6 +75,7 @@ impl From<RetentionArgs> for AlterArgs {
         Self {
             names: args.topics,
             settings: SettingArgs(request),
+            no_remote_storage: false,
             connect: args.connect,
             change: args.change,
         }
@@ -105,7 +109,10 @@ struct Many {
 }
 
 pub(crate) async fn alter(args: AlterArgs, host: &Host) -> Outcome {
-    let request = args.settings.0;
+    let mut request = args.settings.0;
+    if args.no_remote_storage {
+        (request.remote_storage, request.deletes_evicted) = (Some(false), true);
+    }
     if request == AlterTopicRequest::default() {
         let why = "no setting is given; see `plimsoll topic alter --help`";
         return Err(Failure::new(Code::Usage, why));

@@ -40,23 +40,24 @@ fn the_level_rises_when_an_admin_asks_and_every_server_agrees() {
     let (mut leading, _stays, mut leaves) = (start_controller(), start_spu(1, &first), start_spu(2, &second));
     wait("spu describe 1", 0, "online");
     wait("spu describe 2", 0, "online");
-    let said = wait("cluster upgrade --check", 0, "level 10 is available");
+    let newest = plimsoll_proto::feature::FeatureLevel::NEWEST;
+    let said = wait("cluster upgrade --check", 0, &format!("level {newest} is available"));
     assert!(said.contains("plimsoll cluster finalize"), "{said}");
-    assert!(ask("doctor").1.contains("level 10 is available"));
+    assert!(ask("doctor").1.contains(&format!("level {newest} is available")));
 
     // A node that is away may return with an older build.
     terminate(&mut leaves);
     wait("cluster finalize --dry-run", 1, "storage node 2 does not answer");
     assert_eq!(ask("cluster finalize").0, 1);
     let _returned = start_spu(2, &second);
-    wait("cluster finalize --dry-run", 0, "would raise the feature level from 1 to 10");
+    wait("cluster finalize --dry-run", 0, &format!("would raise the feature level from 1 to {newest}"));
     assert!(ask("cluster upgrade --check").1.contains("at feature level 1"));
-    wait("cluster finalize", 0, "raised the feature level from 1 to 10");
+    wait("cluster finalize", 0, &format!("raised the feature level from 1 to {newest}"));
 
     // The flag applies only to a new cluster.
     terminate(&mut leading);
     let _leading = start_controller();
-    wait("cluster finalize", 0, "at feature level 10 already");
+    wait("cluster finalize", 0, &format!("at feature level {newest} already"));
     assert!(!ask("cluster upgrade --check").1.contains("feature level"));
     assert!(ask("events").1.contains("feature_level_raised"));
 }

@@ -386,3 +386,25 @@ pub use plimsoll_proto::v1::VolumeRemote;
 /// ```
 #[doc(inline)]
 pub use plimsoll_proto::v1::CheckObjectStoreResponse;
+
+/// The request of [`Node::recover`](crate::Node::recover).
+///
+/// ```
+/// use plimsoll_client::RecoverRequest;
+///
+/// let look = RecoverRequest { take_over: true, dry_run: true, ..RecoverRequest::default() };
+/// assert!(look.folder.is_empty(), "the only back-up in the store");
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::RecoverRequest;
+
+/// The back-up that [`Node::recover`](crate::Node::recover) has found.
+///
+/// ```
+/// use plimsoll_client::RecoverResponse;
+///
+/// let has_all_before = |found: &RecoverResponse, ms: u64| found.complete_ms >= ms;
+/// assert!(!has_all_before(&RecoverResponse::default(), 1));
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::RecoverResponse;

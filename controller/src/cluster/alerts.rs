@@ -30,7 +30,12 @@ impl ClusterState {
         }
         let volumes = spu.volumes.iter().filter_map(|(volume, record)| of_volume(id, *volume, record));
         let others = super::remote::alert(self, id).into_iter().chain(super::runaways::alerts(self, id));
-        of_spu(id, spu).into_iter().chain(volumes).chain(others).collect()
+        of_spu(id, spu)
+            .into_iter()
+            .chain(volumes)
+            .chain(others)
+            .chain(super::backup::alert(self, id))
+            .collect()
     }
 
     /// Number of replicas outside the in-sync sets of their partitions, for each volume that has some.

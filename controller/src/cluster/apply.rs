@@ -196,6 +196,7 @@ impl Applying<'_> {
             Change::SetAccess(change) => self.set_access(change),
             Change::RaiseFeatureLevel(change) => self.raise_feature_level(change),
             Change::ChangeRemote(change) => super::remote::apply(self, change),
+            Change::ChangeBackup(change) => super::backup::apply(self, change),
         }
     }
 

@@ -5,8 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use plimsoll_proto::backup::is_uploaded;
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::remote::MANIFEST_NAME_BYTES_MAX;
+use plimsoll_proto::v1::ObjectStoreInfo;
+use plimsoll_proto::v1::backup_entry::Step;
 use plimsoll_proto::v1::entry::Change;
 use prost::Message;
 
@@ -32,7 +35,9 @@ const PLACE: usize = 21;
 /// The report of a lost page cache, without the id of its node.
 const CACHE_LOSS: usize = 23;
 const MOVE: usize = 16;
-const REMOTE_LOG: usize = 101 + MANIFEST_NAME_BYTES_MAX;
+/// A log that is no longer uploaded keeps its version.
+const EMPTIED_LOG: usize = 14;
+const REMOTE_LOG: usize = 129 + MANIFEST_NAME_BYTES_MAX;
 
 /// The effect that a kind of entry can have on the [`footprint`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,6 +60,11 @@ impl Growth {
                     [alter.expected, alter.config].map(|config| config.is_some_and(|it| it.remote_storage));
                 if is_tiered && !was_tiered { Self::Expansion } else { Self::Upkeep }
             }
+            Change::ChangeBackup(entry) => match entry.step {
+                Some(Step::Configure(_) | Step::Begin(_)) => Self::Expansion,
+                Some(Step::Finish(_)) => Self::Upkeep,
+                Some(Step::SavedMs(_) | Step::IsBehind(_)) | None => Self::Reserved,
+            },
             Change::RegisterSpu(_)
             | Change::NoteRunaway(_)
             | Change::StartReassignment(_)
@@ -110,11 +120,11 @@ pub fn footprint(state: &ClusterState) -> u64 {
         event_counts: _,
         maintenance: _,
         moves_paused: _,
-        object_store: _,
+        object_store,
     } = state;
     let bytes = COUNTERS
         + spus.values().map(|spu| of_node(spu)).sum::<usize>()
-        + topics.values().map(|topic| of_topic(topic)).sum::<usize>()
+        + topics.values().map(|topic| of_topic(topic, object_store.as_ref())).sum::<usize>()
         + deleted.len() * DELETED_TOPIC
         + quotas.to_wire().encoded_len()
         + settings.encoded_len()
@@ -152,10 +162,11 @@ fn of_node(spu: &Spu) -> usize {
         + notified.iter().map(|note| FRAME + note.encoded_len()).sum::<usize>()
 }
 
-fn of_topic(topic: &Topic) -> usize {
+fn of_topic(topic: &Topic, store: Option<&ObjectStoreInfo>) -> usize {
     let Topic { name, config, kafka_settings, inherited, partitions, was_not_synced: _ } = topic;
     let inherited = inherited.as_ref().map_or(0, |inherited| inherited.encoded_len() + FIELD_OF_DEFAULTS);
-    let remote = if config.remote_storage { REMOTE_LOG } else { 0 };
+    let emptied = if partitions.iter().any(|partition| partition.remote.is_some()) { EMPTIED_LOG } else { 0 };
+    let remote = if is_uploaded(store, config) { REMOTE_LOG } else { emptied };
     let of_partitions: usize = partitions.iter().map(|partition| of_partition(partition) + remote).sum();
     TOPIC + name.len() + config.encoded_len() + of_texts(kafka_settings) + inherited + of_partitions
 }

@@ -12,6 +12,7 @@
 mod access;
 mod alerts;
 mod apply;
+mod backup;
 mod controllers;
 mod copies;
 mod duty;
@@ -47,6 +48,7 @@ mod topic_change;
 mod volume_change;
 
 pub use apply::{Applied, Effect, Outcome, Touched};
+pub use backup::may_recover;
 pub use controllers::{CONTROLLERS_MAX, Controllers};
 pub use expectation::Mismatch;
 pub use feature_level::{RULES_VERSION, level_of, rules_of};

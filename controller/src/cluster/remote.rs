@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use plimsoll_proto::backup::is_uploaded;
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, SpuId};
 use plimsoll_proto::remote::NOTHING;
@@ -69,7 +70,7 @@ fn next_log(
     let present = partition.remote.as_deref().unwrap_or(&NOTHING);
     let next = change.next.as_ref().unwrap_or(present);
     let start = present.start.max(change.start).max(next.start);
-    let holds = state.topic(id.topic_id)?.config.remote_storage
+    let holds = is_uploaded(state.object_store.as_ref(), &state.topic(id.topic_id)?.config)
         && partition.leader == Some((SpuId(sender.spu_id), Incarnation(sender.incarnation)))
         && partition.leader_epoch == LeaderEpoch(change.leader_epoch)
         && (change.next.is_none() || present.version.checked_add(1) == Some(next.version))
@@ -83,8 +84,10 @@ fn next_store(
     request: &v1::ChangeRemoteRequest,
     (since_index, since_ms): (u64, u64),
 ) -> Option<v1::ObjectStoreInfo> {
-    let offered =
-        || request.store.clone().map(|store| v1::ObjectStoreInfo { fault: None, claim: None, ..store });
+    let offered = || {
+        let v1::ObjectStoreInfo { url, marker, is_read_only, .. } = request.store.clone()?;
+        Some(v1::ObjectStoreInfo { url, marker, is_read_only, ..Default::default() })
+    };
     let mut store = state.object_store.clone().or_else(offered)?;
     let next_generation = store.claim.unwrap_or_default().generation.checked_add(1);
     let claim = request.claim.filter(|claim| Some(claim.generation) == next_generation);

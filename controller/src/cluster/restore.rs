@@ -25,6 +25,11 @@ impl Applying<'_> {
         expect(before.is_empty() || before.keys().eq(members.keys()), Mismatch::OtherState)?;
 
         self.state.cluster_id = Some(id);
+        if let Some(store) = &mut self.state.object_store {
+            // The copy writes into a folder of its own.
+            store.folder.clear();
+            store.backup = store.backup.map(|backup| super::backup::begun(backup.interval_ms, self.time_ms));
+        }
         self.state.controllers.members = members;
         // Each controller now compacts its journal past this entry, so no later start meets the former id.
         self.state.controllers.since_index = self.index;

@@ -21,11 +21,15 @@ impl Applying<'_> {
         let taken = self.state.names.contains_key(name.as_str()) || self.state.topics.contains_key(&id);
         expect(!taken, Mismatch::TopicExists)?;
         expect(u32::try_from(change.partitions.len()) == Ok(config.partitions), Mismatch::Malformed)?;
-        let partitions = change
+        let mut partitions = change
             .partitions
             .iter()
             .map(|placement| self.new_partition(&config, placement))
             .collect::<Result<Vec<_>, _>>()?;
+        for (partition, log) in partitions.iter_mut().zip(&change.recovered) {
+            (partition.leader_epoch, partition.remote) =
+                (LeaderEpoch(log.recovered_epoch), Some(Box::new(log.clone())));
+        }
         self.event(v1::ClusterEvent {
             kind: "topic_created".to_owned(),
             topic_id: id.to_bytes(),

@@ -25,7 +25,15 @@ impl Applying<'_> {
         if let Some((kafka, topic)) = kafka.zip(self.state.topics.get_mut(&id)) {
             Arc::make_mut(topic).kafka_settings.clone_from(&kafka.wanted);
         }
+        let spilled = self.state.topics.get_mut(&id).filter(|_| change.is_spill);
+        if let Some(inherited) = spilled.and_then(|topic| Arc::make_mut(topic).inherited.as_mut()) {
+            // Kafka clients then see a setting of the cluster, so Terraform finds no difference.
+            inherited.values.insert(settings::table::REMOTE_STORAGE.field.to_owned(), 1);
+        }
         self.store_config(id, config);
+        if expected.remote_storage && !config.remote_storage {
+            super::backup::drop_unwanted_logs(self);
+        }
         Ok(Effect::Done)
     }
 

@@ -309,7 +309,7 @@ fn one_word(name: &str) -> String {
 
 /// Checks that every server uses TLS, before the audit mode or the enforcement begins. From then on no server is let in without a
 /// certificate. Controllers that are too old to know permissions do not pass either.
-async fn servers_use_tls(shared: &Shared, view: &View) -> Result<(), ErrorDetail> {
+pub(super) async fn servers_use_tls(shared: &Shared, view: &View) -> Result<(), ErrorDetail> {
     const REMEDY: &str = "restart it with tls_ca, tls_cert and tls_key, and try again";
     let is_plain = |id| shared.facts.get(id).is_none_or(|heard| !heard.encrypted);
     let mut live = view.state.spus().iter().filter(|(_, spu)| spu.state.is_live());

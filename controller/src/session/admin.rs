@@ -262,6 +262,13 @@ impl Admin for AdminService {
         Ok(Response::new(self.shared.read().await?.state.settings().defaults()))
     }
 
+    async fn configure_object_store(
+        &self,
+        request: Request<v1::ConfigureObjectStoreRequest>,
+    ) -> Result<Response<v1::ConfigureObjectStoreResponse>, Status> {
+        Ok(Response::new(super::backup::configure(&self.shared, request.into_inner()).await?))
+    }
+
     async fn change_settings(
         &self,
         request: Request<v1::ChangeSettingsRequest>,

@@ -27,6 +27,9 @@ pub(super) async fn alter(
             .map_err(|error| answer::invalid(error.to_string()))?;
         view.state.feature_level().allow_config(&config).map_err(|detail| *detail)?;
         super::remote::allow(shared, &config).await?;
+        if topic.config.remote_storage && !config.remote_storage {
+            view.state.feature_level().require(Feature::Spilling).map_err(|detail| *detail)?;
+        }
         let mut wanted = kafka_settings::after(topic, &request, &config);
         if request.kafka_settings.is_none() && view.state.feature_level().has(Feature::FollowingMinimum) {
             minimum::note(&mut wanted, request.min_in_sync());
@@ -39,6 +42,7 @@ pub(super) async fn alter(
         let entry = v1::AlterTopicEntry {
             topic_id: id.to_bytes(),
             expected: Some(topic.config),
+            is_spill: false,
             config: Some(config),
             // Also if they stay the same: a setting that is added meanwhile may be one that this request overrides.
             kafka_settings: (view.state.feature_level().has(Feature::KafkaSettings))

@@ -337,6 +337,13 @@ impl Control for ControlService {
         Ok(Response::new(Self::hand_over(self, request.into_inner()).await?))
     }
 
+    async fn change_backup(
+        &self,
+        request: Request<v1::ChangeBackupRequest>,
+    ) -> Result<Response<v1::ChangeBackupResponse>, Status> {
+        Ok(Response::new(super::backup::change(&self.shared, request.into_inner()).await?))
+    }
+
     async fn change_remote(
         &self,
         request: Request<v1::ChangeRemoteRequest>,

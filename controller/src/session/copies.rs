@@ -132,6 +132,7 @@ fn new_minimum(state: &ClusterState, id: TopicId, topic: &Topic, min_in_sync: u3
         expected: Some(topic.config),
         config: Some(v1::TopicConfig { min_in_sync, ..topic.config }),
         kafka_settings: state.feature_level().has(Feature::FollowingMinimum).then(same),
+        is_spill: false,
     })
 }
 

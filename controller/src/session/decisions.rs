@@ -16,7 +16,7 @@ use super::loans::next_note;
 use super::offsets_topic::OffsetsTopic;
 use super::reach::Reaching;
 use super::shared::{EVENTS_WAITING_MAX, Shared};
-use super::{cluster_time, holdings, probe, runaways, topics};
+use super::{backup, cluster_time, holdings, probe, runaways, spill, topics};
 use crate::election::{LeaderMove, leave_damaged, leave_short, next_leader_moves};
 use crate::liveness::{Command, Event, Judge};
 use crate::placement;
@@ -242,7 +242,7 @@ impl Turn {
         }
     }
 
-    /// Records one change at a time: of a lowered read-only threshold, or of a topic that volumes refuse.
+    /// Records one change at a time: of a lowered read-only threshold, of the back-up, or of a topic that fills a volume.
     fn note_one_report(&mut self, now: Duration, view: &View) {
         if self.noting.as_ref().is_some_and(|noting| !noting.is_finished()) {
             return;
@@ -251,7 +251,10 @@ impl Turn {
         let since = now.saturating_sub(shared.settings.facts_fresh);
         let heard = |spu| shared.facts.get(spu);
         let runaway = || runaways::next_note(&view.state, heard, since).map(Change::NoteRunaway);
-        if let Some(note) = next_note(&view.state, heard, since).map(Change::NoteLoan).or_else(runaway) {
+        let backup = || backup::next_note(&view.state, shared.time.borrow().agreed_ms(now)?);
+        let spill = || spill::next(&view.state, heard, since).map(Change::AlterTopic);
+        let loan = next_note(&view.state, heard, since).map(Change::NoteLoan);
+        if let Some(note) = loan.or_else(runaway).or_else(backup).or_else(spill) {
             let task = propose(self.shared.clone(), note);
             self.noting = Some(self.shared.host.tasks.spawn("note a report", task));
         }

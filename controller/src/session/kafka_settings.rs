@@ -77,17 +77,18 @@ pub(super) fn after(
     let segment =
         request.batch_bytes_max.is_some() && before.segment_bytes == u64::from(before.batch_bytes_max);
     let skew = request.timestamp_before_ms_max.is_some() || request.timestamp_after_ms_max.is_some();
-    let opts_in = after.remote_storage && !before.remote_storage;
+    let remote = after.remote_storage != before.remote_storage;
     let is_overridden = |name: &str| match name {
         "cleanup.policy" => policy || before.needs_keys != after.needs_keys,
         "flush.messages" | "flush.ms" => flush,
         "message.timestamp.difference.max.ms" => skew,
-        "remote.storage.enable" | "remote.log.copy.disable" => opts_in,
+        "remote.storage.enable" => remote,
+        "remote.log.copy.disable" if remote => true,
         "segment.bytes" if segment => true,
         _ => kafka::named(name).is_some_and(|setting| {
             setting.requested(request).is_some()
                 || (policy && LIMITS.contains(&setting))
-                || (opts_in && setting.feature == Some(Feature::ObjectStore))
+                || (remote && setting.feature == Some(Feature::ObjectStore))
         }),
     };
     let mut settings = topic.kafka_settings.clone();

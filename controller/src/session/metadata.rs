@@ -55,7 +55,7 @@ impl Metadata for MetadataService {
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         request::cluster(&self.shared.raft.view().state, &request.get_ref().cluster_id)?;
         let permit = Permit::of(&request)?;
-        let watcher = Watcher::new(self.shared.clone(), permit, request.get_ref().in_parts);
+        let watcher = Watcher::new(self.shared.clone(), permit, request.get_ref());
         let updates = futures::stream::unfold(watcher, |mut watcher| async {
             let update = watcher.next().await?;
             Some((update, watcher))
@@ -103,6 +103,7 @@ struct Watcher {
     /// True after the last message.
     ended: bool,
     in_parts: bool,
+    takes_uploads: bool,
     /// Parts of the current update that are not sent yet.
     rest: VecDeque<v1::MetadataUpdate>,
     bookmark_at: Duration,
@@ -111,7 +112,7 @@ struct Watcher {
 }
 
 impl Watcher {
-    fn new(shared: Shared, permit: Permit, in_parts: bool) -> Self {
+    fn new(shared: Shared, permit: Permit, request: &v1::WatchRequest) -> Self {
         let views = shared.raft.watch();
         Self {
             shared,
@@ -119,7 +120,8 @@ impl Watcher {
             views,
             sent: None,
             ended: false,
-            in_parts,
+            in_parts: request.in_parts,
+            takes_uploads: request.takes_uploads,
             rest: VecDeque::new(),
             bookmark_at: Duration::ZERO,
             digest_at: Duration::ZERO,
@@ -220,6 +222,11 @@ impl Watcher {
         update.feature_level = view.state.feature_level().to_wire();
         self.bookmark_at = now.saturating_add(self.shared.settings.bookmark_interval);
         self.paused_until = pause_after(&update).map(|pause| now + pause);
+        if let Some(sent) = self.sent.as_ref().filter(|_| self.takes_uploads && !update.full) {
+            update.topics.retain(|topic| {
+                only_uploads(&sent.state, topic).map(|it| update.uploads.extend(it)).is_none()
+            });
+        }
         self.sent = Some(Sent { state: Arc::clone(&view.state), controllers, scope });
         Some(update)
     }
@@ -231,6 +238,24 @@ impl Sent {
         let older = self.state.version() > state.version();
         older || *self.scope != *scope || lost_a_node(&self.state, state)
     }
+}
+
+/// The uploaded logs of a topic that have changed since `from`. `None` if anything else has changed, too.
+fn only_uploads(from: &ClusterState, topic: &v1::TopicInfo) -> Option<Vec<v1::PartitionUpload>> {
+    let id = TopicId::from_slice(&topic.topic_id).ok()?;
+    topic.partitions.iter().find(|partition| partition.remote.is_some())?;
+    let (mut known, mut uploads) = (from.topic(id)?.to_info(id), Vec::new());
+    for (known, now) in
+        known.partitions.iter_mut().zip(&topic.partitions).filter(|(known, now)| known.remote != now.remote)
+    {
+        known.remote.clone_from(&now.remote);
+        uploads.push(v1::PartitionUpload {
+            topic_id: id.to_bytes(),
+            partition: now.index,
+            remote: now.remote.as_deref().cloned(),
+        });
+    }
+    (known == *topic).then_some(uploads)
 }
 
 fn pause_after(update: &v1::MetadataUpdate) -> Option<Duration> {
@@ -302,4 +327,24 @@ fn digest(state: &ClusterState, scope: &Scope) -> u64 {
     image.spus = state.spus().iter().map(|(id, spu)| (*id, spu.to_info(*id))).collect();
     image.topics = seen(state, scope).map(|(id, topic)| (*id, topic.to_info(*id))).collect();
     image.digest()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::testing::{Cluster, TOPIC};
+
+    #[test]
+    fn an_upload_travels_without_its_topic_unless_more_has_changed() {
+        let state = Cluster::with_topic().state;
+        let mut topic = state.topic(TOPIC).unwrap().to_info(TOPIC);
+        topic.partitions[0].remote = Some(Box::new(v1::RemoteLog { end: 5, ..Default::default() }));
+        let (scope, mut image) = (state.access().scope(&Caller::Trusted), MetadataImage::empty());
+        image.apply(full(&state, &scope)).unwrap();
+        let uploads = only_uploads(&state, &topic).unwrap();
+        image.apply(v1::MetadataUpdate { uploads, ..delta(&state, &state, &scope) }).unwrap();
+        assert_eq!(image.topics[&TOPIC], topic);
+        topic.partitions[0].leader_epoch += 1;
+        assert_eq!(only_uploads(&state, &topic), None);
+    }
 }

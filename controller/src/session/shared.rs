@@ -135,6 +135,7 @@ pub struct Shared {
     pub(super) time: watch::Sender<ClusterTime>,
     pub(super) events: mpsc::Sender<(Duration, Event)>,
     pub(super) producer_ids: Arc<ProducerIds>,
+    pub(super) backup_reports: super::backup::Reports,
     /// Alerts and their receivers while this controller leads.
     pub(super) board: watch::Sender<Option<SharedBoard>>,
     /// Term in which this controller leads and its judge tracks every registered node.
@@ -175,6 +176,7 @@ impl Shared {
                 time,
                 events,
                 producer_ids,
+                backup_reports: super::backup::Reports::default(),
                 board,
                 judging,
                 outlook: watch::Sender::new(None),

@@ -67,6 +67,7 @@ pub(super) async fn create(
                     partitions,
                     kafka_settings: new.kafka,
                     inherited: new.inherited,
+                    recovered: Vec::new(),
                 };
                 match shared.change(Change::CreateTopic(entry)).await {
                     Ok((version, _)) => {

@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http::uri::PathAndQuery;
 use http::{HeaderValue, Request, Response, Uri};
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, Empty};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 
-use super::{HttpUrl, PostError};
+use super::{HttpUrl, Io, PostError, transport};
 use crate::{Host, Task};
 
 /// Largest body of an answer.
@@ -31,10 +31,11 @@ struct Connection<B> {
 
 type Idle<B> = BTreeMap<String, Vec<Connection<B>>>;
 
-/// Sends requests with bodies of the type `B`. It checks servers by the host's [`crate::WebAuthorities`], follows no
-/// redirect, and uses no proxy.
+/// Sends requests with bodies of the type `B`. It checks servers by the host's [`crate::WebAuthorities`], and follows no
+/// redirect.
 pub struct WebClient<B> {
     host: Host,
+    proxy: Option<HttpUrl>,
     idle: Mutex<Idle<B>>,
 }
 
@@ -51,7 +52,13 @@ where
 {
     /// A client without connections.
     pub fn new(host: Host) -> Self {
-        Self { host, idle: Mutex::default() }
+        Self { host, proxy: None, idle: Mutex::default() }
+    }
+
+    /// Sends all requests through a proxy. Those for `https` go through a tunnel, so the proxy can't read them.
+    #[must_use]
+    pub fn through(self, proxy: HttpUrl) -> Self {
+        Self { proxy: Some(proxy), ..self }
     }
 
     /// Sends a request with an absolute URI, and reads the whole answer, up to 64 MiB. It sets no time limit. If it is
@@ -66,8 +73,13 @@ where
         let url: HttpUrl = origin.parse().map_err(|why| unsent(format!("the URL {why}")))?;
         let name = HeaderValue::from_str(url.host()).map_err(unsent)?;
         request.headers_mut().entry(http::header::HOST).or_insert(name);
-        *request.uri_mut() =
-            Uri::from(uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")));
+        match &self.proxy {
+            Some(proxy) if !url.is_https() => log_in(&mut request, proxy)?,
+            _ => {
+                *request.uri_mut() =
+                    Uri::from(uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/")))
+            }
+        }
 
         let mut connection = self.connection(&origin, &url).await?;
         let (head, body) = connection.sender.send_request(request).await.map_err(unsure)?.into_parts();
@@ -85,11 +97,31 @@ where
                 return Ok(idle);
             }
         }
-        let io = self.host.network.open_post(url).await?.into_io();
+        let mut io = self.host.network.open_post(self.proxy.as_ref().unwrap_or(url)).await?.into_io();
+        if let Some(proxy) = self.proxy.as_ref().filter(|_| url.is_https()) {
+            io = self.tunnel(io, proxy, url).await?;
+        }
         let (sender, driver) = http1::handshake(TokioIo::new(io)).await.map_err(unsent)?;
         // The request gets the error of the connection.
         let driver = self.host.tasks.spawn("web connection", async move { drop(driver.await) });
         Ok(Connection { sender, used_at: self.host.clock.now(), _driver: driver })
+    }
+
+    /// Lets the proxy connect to the server, and encrypts that connection.
+    async fn tunnel(&self, io: Io, proxy: &HttpUrl, url: &HttpUrl) -> Result<Io, PostError> {
+        let server = url.authority();
+        let request = Request::connect(server).header(http::header::HOST, server);
+        let mut request = request.body(Empty::<Bytes>::new()).map_err(unsent)?;
+        log_in(&mut request, proxy)?;
+        let (mut sender, driver) = http1::handshake(TokioIo::new(io)).await.map_err(unsent)?;
+        let _driver = self.host.tasks.spawn("tunnel", async move { drop(driver.with_upgrades().await) });
+        let answer = sender.send_request(request).await.map_err(unsent)?;
+        if !answer.status().is_success() {
+            return Err(unsent(format!("the proxy does not connect to {server}: {}", answer.status())));
+        }
+        let io = Io::new(TokioIo::new(hyper::upgrade::on(answer).await.map_err(unsent)?), None);
+        let (name, _) = transport::split_authority(server).unwrap_or_default();
+        self.host.network.web.connect(io, &name).await.map_err(|error| unsent(format!("{server}: {error}")))
     }
 
     fn take(&self, origin: &str) -> Option<Connection<B>> {
@@ -107,6 +139,14 @@ where
             idle.push(Connection { used_at: self.host.clock.now(), ..connection });
         }
     }
+}
+
+fn log_in<B>(request: &mut Request<B>, proxy: &HttpUrl) -> Result<(), PostError> {
+    if let Some(login) = proxy.basic() {
+        let value = HeaderValue::from_str(&format!("Basic {}", login.expose())).map_err(unsent)?;
+        request.headers_mut().insert(http::header::PROXY_AUTHORIZATION, value);
+    }
+    Ok(())
 }
 
 async fn whole(mut body: Incoming) -> Result<Bytes, PostError> {

@@ -800,8 +800,8 @@ pub struct TopicConfig {
     /// Cleaning is due when this share of a log is not cleaned yet, in millionths. Absent for the default of 500,000.
     #[prost(uint32, optional, tag = "174")]
     pub min_cleanable_dirty_ppm: ::core::option::Option<u32>,
-    /// Old records move to the object store of the cluster. Retention then counts the records in both places. This can't be
-    /// turned off, and the topic can't be compacted. Needs feature level 6.
+    /// Old records move to the object store of the cluster. Retention then counts the records in both places. The topic
+    /// can't be compacted. Needs feature level 6.
     #[prost(bool, tag = "175")]
     pub remote_storage: bool,
     /// Uploaded records leave the disks at this age; 0 keeps them while there is room.
@@ -815,6 +815,12 @@ pub struct TopicConfig {
     /// knows the others. Set all bits to take no default of the cluster.
     #[prost(uint64, tag = "178")]
     pub kept_empty: u64,
+    /// A topic with `remote_storage` uploads no further records. This field and the next need feature level 11.
+    #[prost(bool, tag = "179")]
+    pub uploads_paused: bool,
+    /// A filling disk never turns `remote_storage` on.
+    #[prost(bool, tag = "180")]
+    pub never_spills: bool,
 }
 /// The state of cleaning in one replica of a compacted topic.
 #[allow(clippy::all)]
@@ -1413,6 +1419,554 @@ impl OnPressure {
         }
     }
 }
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopicPartitions {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, repeated, tag = "2")]
+    pub partitions: ::prost::alloc::vec::Vec<u32>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GroupHeartbeatRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// Unique id that the member chooses and keeps for as long as it is a member.
+    #[prost(string, tag = "2")]
+    pub member_id: ::prost::alloc::string::String,
+    /// The epoch from the last answer; 0 to join.
+    #[prost(uint64, tag = "3")]
+    pub member_epoch: u64,
+    /// Number of the member's heartbeat. A heartbeat that arrives late is ignored.
+    #[prost(uint64, tag = "4")]
+    pub sequence: u64,
+    /// The member leaves. When the answer comes, its partitions are free.
+    #[prost(bool, tag = "5")]
+    pub leave: bool,
+    /// Names of the topics that the member subscribes to.
+    #[prost(string, repeated, tag = "6")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Partitions that the member reads now. It has given up all others.
+    #[prost(message, repeated, tag = "7")]
+    pub owned: ::prost::alloc::vec::Vec<TopicPartitions>,
+    /// Silence after which the group removes the member; 1000 to 300000.
+    #[prost(uint32, tag = "8")]
+    pub session_timeout_ms: u32,
+    #[prost(uint32, tag = "9")]
+    pub wait_ms_max: u32,
+    /// Name of the member, for people.
+    #[prost(string, tag = "10")]
+    pub client: ::prost::alloc::string::String,
+    /// `sequence` of the heartbeat whose answer the member received last. If a later answer was lost, the
+    /// coordinator repeats it at once. Without this field, it repeats the answer only after wait_ms_max.
+    #[prost(uint64, optional, tag = "11")]
+    pub heard_sequence: ::core::option::Option<u64>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GroupHeartbeatResponse {
+    #[prost(uint64, tag = "1")]
+    pub member_epoch: u64,
+    /// Partitions that the member may read. The member starts to read new ones. It commits and gives up those
+    /// that are not in the list.
+    #[prost(message, repeated, tag = "2")]
+    pub assigned: ::prost::alloc::vec::Vec<TopicPartitions>,
+    /// True if more partitions will follow as soon as other members have given them up.
+    #[prost(bool, tag = "3")]
+    pub incomplete: bool,
+    /// Subscribed topics that do not exist.
+    #[prost(string, repeated, tag = "4")]
+    pub unknown_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommittedOffset {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Offset of the next record to read.
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+    /// Leader epoch of the record before `offset`; 0 when not known.
+    #[prost(uint32, tag = "4")]
+    pub leader_epoch: u32,
+    /// Only in answers: time of the commit.
+    #[prost(uint64, tag = "5")]
+    pub committed_ms: u64,
+    /// Text that the consumer keeps with the offset; at most 4096 bytes.
+    #[prost(string, tag = "6")]
+    pub metadata: ::prost::alloc::string::String,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CommitOffsetsRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// Empty if the sender is not a member. Such a request is refused while the group has members.
+    #[prost(string, tag = "2")]
+    pub member_id: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub offsets: ::prost::alloc::vec::Vec<CommittedOffset>,
+    /// Longest time for the in-sync set to store the offsets; at most 60000. 0 selects 10000.
+    #[prost(uint32, tag = "4")]
+    pub timeout_ms: u32,
+    /// Number of the member's commit, from 1. A retry keeps the number. If an older commit of a partition
+    /// arrives after a newer one, it is refused (EXPECTATION_FAILED). With 0, the order of arrival counts.
+    #[prost(uint64, tag = "5")]
+    pub sequence: u64,
+    /// The last `member_epoch` that the member has heard as the owner of these partitions. If it has lost one of them and
+    /// got it again since, the commit is refused (NOT_PARTITION_OWNER). With 0, this is not checked.
+    #[prost(uint64, tag = "6")]
+    pub member_epoch: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommitOffsetsResponse {}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FetchOffsetsRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    /// Empty for all partitions with a committed offset.
+    #[prost(message, repeated, tag = "2")]
+    pub partitions: ::prost::alloc::vec::Vec<TopicPartitions>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FetchOffsetsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub offsets: ::prost::alloc::vec::Vec<CommittedOffset>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListGroupsRequest {}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupInfo {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub members: u32,
+    /// Number of partitions with a committed offset.
+    #[prost(uint32, tag = "3")]
+    pub offsets: u32,
+    /// Time of the newest commit; 0 when there is none.
+    #[prost(uint64, tag = "4")]
+    pub committed_ms: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListGroupsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<GroupInfo>,
+    /// Partitions of `__offsets` that this answer covers.
+    #[prost(uint32, repeated, tag = "2")]
+    pub partitions: ::prost::alloc::vec::Vec<u32>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeGroupRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GroupMember {
+    #[prost(string, tag = "1")]
+    pub member_id: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub client: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "4")]
+    pub assigned: ::prost::alloc::vec::Vec<TopicPartitions>,
+    /// True if the member has to give up partitions or waits for some.
+    #[prost(bool, tag = "5")]
+    pub rebalancing: bool,
+    #[prost(uint64, tag = "6")]
+    pub heartbeat_age_ms: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct DescribeGroupResponse {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub group_epoch: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub members: ::prost::alloc::vec::Vec<GroupMember>,
+    #[prost(message, repeated, tag = "4")]
+    pub offsets: ::prost::alloc::vec::Vec<CommittedOffset>,
+    #[prost(uint32, tag = "5")]
+    pub coordinator: u32,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteGroupRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteGroupResponse {}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupCommitsRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster_id: ::prost::bytes::Bytes,
+    /// The caller.
+    #[prost(uint32, tag = "2")]
+    pub spu_id: u32,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupCommit {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "3")]
+    pub partition: u32,
+    #[prost(uint64, tag = "4")]
+    pub offset: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GroupCommitsResponse {
+    /// At most 3 MiB, and at most 5 s old.
+    #[prost(message, repeated, tag = "1")]
+    pub commits: ::prost::alloc::vec::Vec<GroupCommit>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupFloorsRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster_id: ::prost::bytes::Bytes,
+    /// Only groups that committed offsets or had members within this many milliseconds.
+    #[prost(uint64, tag = "2")]
+    pub active_within_ms: u64,
+    /// Only these topics.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub topic_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupFloor {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct GroupFloorsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub floors: ::prost::alloc::vec::Vec<GroupFloor>,
+    /// Partitions of `__offsets` that this answer covers.
+    #[prost(uint32, repeated, tag = "2")]
+    pub partitions: ::prost::alloc::vec::Vec<u32>,
+}
+/// Generated client implementations.
+pub mod group_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Consumer groups. The name of a group determines a partition of the internal topic `__offsets`. The leader
+    /// of that partition coordinates the group. Other nodes answer NOT_LEADER and name the leader.
+    #[derive(Debug, Clone)]
+    pub struct GroupClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl GroupClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> GroupClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> GroupClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            GroupClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// A member joins or stays in the group, reports the partitions that it reads, and learns which ones it may
+        /// read. The coordinator holds the request until the assignment changes, at most `wait_ms_max`.
+        pub async fn group_heartbeat(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GroupHeartbeatRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GroupHeartbeatResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Group/GroupHeartbeat",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Group", "GroupHeartbeat"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Commits all offsets of the request or none. The answer comes when every in-sync copy has them on its
+        /// disk.
+        pub async fn commit_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CommitOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CommitOffsetsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Group/CommitOffsets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Group", "CommitOffsets"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the committed offsets. The answer includes every commit that was acknowledged before the call.
+        pub async fn fetch_offsets(
+            &mut self,
+            request: impl tonic::IntoRequest<super::FetchOffsetsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::FetchOffsetsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Group/FetchOffsets",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Group", "FetchOffsets"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the groups whose partition of `__offsets` this node leads.
+        pub async fn list_groups(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListGroupsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListGroupsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Group/ListGroups",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Group", "ListGroups"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn describe_group(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeGroupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DescribeGroupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Group/DescribeGroup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Group", "DescribeGroup"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes a group without members, and its offsets.
+        pub async fn delete_group(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteGroupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteGroupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Group/DeleteGroup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Group", "DeleteGroup"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// For storage nodes: the lowest offsets of active groups. A node short of space does not trim past them.
+        pub async fn group_floors(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GroupFloorsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GroupFloorsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Group/GroupFloors",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Group", "GroupFloors"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// For storage nodes: the offsets of groups in partitions that the caller leads, and of which the coordinator has no
+        /// in-sync replica. The caller reports the lag there.
+        pub async fn group_commits(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GroupCommitsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GroupCommitsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Group/GroupCommits",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Group", "GroupCommits"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
 /// The limits of a user, of a client id, or of a client id of one user. At least one of the two names is set. The
 /// name "*" is the default: it gives these limits to each user or client id that has none of its own.
 #[allow(clippy::all)]
@@ -1553,6 +2107,9 @@ pub struct WatchRequest {
     /// update is one message, which may exceed the client's size limit.
     #[prost(bool, tag = "2")]
     pub in_parts: bool,
+    /// True if the watcher can apply `MetadataUpdate.uploads`.
+    #[prost(bool, tag = "3")]
+    pub takes_uploads: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1656,7 +2213,7 @@ pub struct PartitionInfo {
     /// lost its power before they left. If every complete replica has lost its page cache, the election waits for them.
     #[prost(uint32, repeated, tag = "120")]
     pub former: ::prost::alloc::vec::Vec<u32>,
-    /// Absent until the first change of a partition whose topic has `remote_storage`.
+    /// Absent until the first change of a partition whose topic has `remote_storage`, or is backed up.
     #[prost(message, optional, boxed, tag = "23")]
     pub remote: ::core::option::Option<::prost::alloc::boxed::Box<RemoteLog>>,
     /// True if somebody has chosen the nodes. The controllers then move replicas only to end an outage, or for a drain.
@@ -1764,6 +2321,19 @@ pub struct MetadataUpdate {
     /// Absent until a storage node has reached its object store.
     #[prost(message, optional, tag = "16")]
     pub object_store: ::core::option::Option<ObjectStoreInfo>,
+    /// Stands for topics in which only uploaded logs have changed. Used only if the watcher set `takes_uploads`.
+    #[prost(message, repeated, tag = "17")]
+    pub uploads: ::prost::alloc::vec::Vec<PartitionUpload>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartitionUpload {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    #[prost(message, optional, tag = "3")]
+    pub remote: ::core::option::Option<RemoteLog>,
 }
 /// A controller and its address.
 #[allow(clippy::all)]
@@ -1806,6 +2376,15 @@ pub struct RemoteLog {
     pub first_bytes: u64,
     #[prost(uint64, tag = "10")]
     pub first_appended_ms: u64,
+    /// Number of offsets whose objects are missing or damaged. This field and the next ones need feature level 11.
+    #[prost(uint64, tag = "11")]
+    pub lost_records: u64,
+    /// The copy of a compacted log may lack tombstones below this offset, and has no value that they deleted.
+    #[prost(uint64, tag = "12")]
+    pub dropped_to: u64,
+    /// First leader epoch of a partition that was recovered from a back-up, until its next manifest. Otherwise 0.
+    #[prost(uint32, tag = "13")]
+    pub recovered_epoch: u32,
 }
 /// The object store of a cluster.
 #[allow(clippy::all)]
@@ -1822,6 +2401,43 @@ pub struct ObjectStoreInfo {
     /// The latest claim of the cluster. From feature level 7 on.
     #[prost(message, optional, tag = "4")]
     pub claim: ::core::option::Option<StoreClaim>,
+    /// The folder that the cluster has taken over. Empty if its folder is its own id. This field and the next ones need
+    /// feature level 11.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub folder: ::prost::bytes::Bytes,
+    /// The cluster writes and deletes no object.
+    #[prost(bool, tag = "6")]
+    pub is_read_only: bool,
+    /// A filling disk turns `remote_storage` on for the topics that fill it.
+    #[prost(bool, tag = "7")]
+    pub spills: bool,
+    /// Absent while the cluster keeps no back-up.
+    #[prost(message, optional, tag = "8")]
+    pub backup: ::core::option::Option<BackupState>,
+    /// The folder of a recovery that has begun and has not ended. Otherwise empty.
+    #[prost(bytes = "bytes", tag = "9")]
+    pub recovering_from: ::prost::bytes::Bytes,
+}
+/// All times are milliseconds since 1970.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupState {
+    /// The back-up should have everything that is older than this.
+    #[prost(uint64, tag = "1")]
+    pub interval_ms: u64,
+    /// Time at which this cluster began to keep it.
+    #[prost(uint64, tag = "2")]
+    pub since_ms: u64,
+    /// It has everything from before this time. 0 until it is complete for the first time.
+    #[prost(uint64, tag = "3")]
+    pub complete_ms: u64,
+    /// Raft index and time of the entry that raised the alert, and the node that has the alert. 0 without one.
+    #[prost(uint64, tag = "4")]
+    pub behind_index: u64,
+    #[prost(uint64, tag = "5")]
+    pub behind_ms: u64,
+    #[prost(uint32, tag = "6")]
+    pub behind_spu_id: u32,
 }
 /// Tells a cluster from a copy with the same id. The cluster commits each claim, and then writes it into its object store.
 #[allow(clippy::all)]
@@ -2131,6 +2747,168 @@ pub mod metadata_client {
             self.inner.server_streaming(req, path, codec).await
         }
     }
+}
+/// Absent fields stay as they are. See `ObjectStoreInfo`.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureObjectStoreRequest {
+    #[prost(bool, optional, tag = "1")]
+    pub spills: ::core::option::Option<bool>,
+    /// 0 ends the back-up, and deletes its copies of records. Otherwise 5 seconds to 7 days.
+    #[prost(uint64, optional, tag = "2")]
+    pub backup_interval_ms: ::core::option::Option<u64>,
+    /// Only checks the request.
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConfigureObjectStoreResponse {
+    /// Version of the metadata that has the change.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+}
+/// Repeat the same request until the answer has `is_done`. Another request ends the work for this one.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoverRequest {
+    /// A random number that tells this recovery from earlier ones.
+    #[prost(uint64, tag = "1")]
+    pub attempt: u64,
+    /// The folder of the back-up. May be empty if the store has only one.
+    #[prost(string, tag = "2")]
+    pub folder: ::prost::alloc::string::String,
+    /// Fences the old cluster, and goes on in its folder. Without it, the store of this cluster must be read-only.
+    #[prost(bool, tag = "3")]
+    pub take_over: bool,
+    /// Only reads the back-up, and checks that this cluster can take it.
+    #[prost(bool, tag = "4")]
+    pub dry_run: bool,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoverResponse {
+    #[prost(bool, tag = "1")]
+    pub is_done: bool,
+    /// The folder of the back-up: the id of the cluster that began it.
+    #[prost(string, tag = "2")]
+    pub folder: ::prost::alloc::string::String,
+    /// The back-up has everything from before this time, in milliseconds since 1970. 0 if it never was complete.
+    #[prost(uint64, tag = "3")]
+    pub complete_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub topics: u64,
+    #[prost(uint64, tag = "5")]
+    pub groups: u64,
+    #[prost(uint64, tag = "6")]
+    pub users: u64,
+    /// Size of the topics without remote storage. Their leaders download them before they serve.
+    #[prost(uint64, tag = "7")]
+    pub download_bytes: u64,
+}
+/// The object that lists the topics of a back-up.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupCatalog {
+    /// See `RecoverResponse`.
+    #[prost(uint64, tag = "1")]
+    pub complete_ms: u64,
+    /// Without the internal topic.
+    #[prost(message, repeated, tag = "2")]
+    pub topics: ::prost::alloc::vec::Vec<TopicInfo>,
+    #[prost(message, optional, tag = "3")]
+    pub settings: ::core::option::Option<ClusterSettings>,
+    #[prost(message, optional, tag = "4")]
+    pub quotas: ::core::option::Option<QuotaList>,
+    #[prost(message, optional, tag = "5")]
+    pub access: ::core::option::Option<Access>,
+    #[prost(bool, tag = "6")]
+    pub spills: bool,
+    #[prost(uint64, tag = "7")]
+    pub interval_ms: u64,
+    #[prost(uint32, tag = "8")]
+    pub feature_level: u32,
+}
+/// The object with the groups of one offset store.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct BackupGroups {
+    #[prost(message, repeated, tag = "1")]
+    pub groups: ::prost::alloc::vec::Vec<CommitOffsetsRequest>,
+}
+/// Each step is safe to repeat.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeBackupRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub spu_id: u32,
+    #[prost(uint64, tag = "3")]
+    pub incarnation: u64,
+    #[prost(oneof = "change_backup_request::Step", tags = "4, 5, 6, 7, 8, 9")]
+    pub step: ::core::option::Option<change_backup_request::Step>,
+}
+/// Nested message and enum types in `ChangeBackupRequest`.
+pub mod change_backup_request {
+    #[allow(clippy::all)]
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Step {
+        #[prost(message, tag = "4")]
+        Progress(super::BackupProgress),
+        /// The sender has written a catalog with this `complete_ms`.
+        #[prost(uint64, tag = "5")]
+        SavedMs(u64),
+        /// Only checks that the recovery can begin.
+        #[prost(message, tag = "6")]
+        Check(super::RecoveryStart),
+        #[prost(message, tag = "7")]
+        Begin(super::RecoveryStart),
+        /// Creates a topic with the id, the leader epochs and the uploaded logs that it has here.
+        #[prost(message, tag = "8")]
+        Topic(super::TopicInfo),
+        /// Ends the recovery with these users and permissions.
+        #[prost(message, tag = "9")]
+        Finish(super::Access),
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeBackupResponse {
+    /// Version of the metadata after the step.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// For `progress`: all partitions of that version are backed up to this time. 0 if a report is missing.
+    #[prost(uint64, tag = "2")]
+    pub complete_ms: u64,
+}
+/// All partitions that a node leads.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BackupProgress {
+    /// The store has what they had committed at this cluster time.
+    #[prost(uint64, tag = "1")]
+    pub complete_ms: u64,
+    /// A checksum of these partitions and their leader epochs.
+    #[prost(uint64, tag = "2")]
+    pub leaderships: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoveryStart {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub folder: ::prost::bytes::Bytes,
+    /// The claim that fences the old cluster. Absent for a rehearsal.
+    #[prost(message, optional, tag = "2")]
+    pub claim: ::core::option::Option<StoreClaim>,
+    /// Without its topics and its users.
+    #[prost(message, optional, tag = "3")]
+    pub catalog: ::core::option::Option<BackupCatalog>,
+    #[prost(bool, tag = "4")]
+    pub has_users: bool,
+    /// Largest number of replicas of a topic.
+    #[prost(uint32, tag = "5")]
+    pub replicas_max: u32,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2778,6 +3556,9 @@ pub struct VolumeRemote {
     /// A job that has stopped before a deletion, and the rule that it found violated; empty if there is none.
     #[prost(string, tag = "6")]
     pub stopped_job: ::prost::alloc::string::String,
+    /// Topics that fill the volume and should get remote storage, the largest first; at most 16.
+    #[prost(bytes = "bytes", repeated, tag = "7")]
+    pub spilling_topic_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 /// Each part is applied by itself. A part whose expectations do not hold has no effect.
 #[allow(clippy::all)]
@@ -3168,6 +3949,31 @@ pub mod control_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Control", "ChangeRemote"));
             self.inner.unary(req, path, codec).await
         }
+        /// Reports the progress of the back-up, or takes a step of a recovery. Needs feature level 11.
+        pub async fn change_backup(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeBackupRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeBackupResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Control/ChangeBackup",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Control", "ChangeBackup"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 #[allow(clippy::all)]
@@ -3414,6 +4220,13 @@ pub struct AlterTopicRequest {
     pub local_retention_ms: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "177")]
     pub local_retention_bytes: ::core::option::Option<u64>,
+    #[prost(bool, optional, tag = "179")]
+    pub uploads_paused: ::core::option::Option<bool>,
+    #[prost(bool, optional, tag = "180")]
+    pub never_spills: ::core::option::Option<bool>,
+    /// Allows `remote_storage = false`, which deletes the records that the disks have evicted. Needs feature level 11.
+    #[prost(bool, tag = "181")]
+    pub deletes_evicted: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3875,6 +4688,9 @@ pub struct ClusterStatusResponse {
     /// Absent until the leading controller has made its first plan.
     #[prost(message, optional, tag = "20")]
     pub moves: ::core::option::Option<MoveSummary>,
+    /// Absent if the cluster has none.
+    #[prost(message, optional, tag = "21")]
+    pub object_store: ::core::option::Option<ObjectStoreInfo>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3896,7 +4712,7 @@ pub struct ClusterEvent {
     /// One of a finite list: spu_registered, spu_state, spu_duty, volume_state, leader_changed, in_sync_changed,
     /// topic_created, topic_deleted, topic_altered, partitions_added, reassignment_started, reassignment_finished,
     /// reassignment_cancelled, controllers_changed, unclean_election, mark_lowered, mark_restored, spu_removed,
-    /// feature_level_raised, object_store_state, topic_state, moves_state, replica_relocated.
+    /// feature_level_raised, object_store_state, backup_state, topic_state, moves_state, replica_relocated.
     #[prost(string, tag = "3")]
     pub kind: ::prost::alloc::string::String,
     #[prost(uint32, tag = "4")]
@@ -4668,6 +5484,31 @@ pub mod admin_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "ChangeSettings"));
             self.inner.unary(req, path, codec).await
         }
+        /// Turns spilling and the back-up on or off. Needs feature level 11.
+        pub async fn configure_object_store(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ConfigureObjectStoreRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ConfigureObjectStoreResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Admin/ConfigureObjectStore",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Admin", "ConfigureObjectStore"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Changes users or permissions. Without a change it only lists them.
         pub async fn change_access(
             &mut self,
@@ -4767,554 +5608,6 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "RaiseFeatureLevel"));
-            self.inner.unary(req, path, codec).await
-        }
-    }
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct TopicPartitions {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub topic_id: ::prost::bytes::Bytes,
-    #[prost(uint32, repeated, tag = "2")]
-    pub partitions: ::prost::alloc::vec::Vec<u32>,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GroupHeartbeatRequest {
-    #[prost(string, tag = "1")]
-    pub group: ::prost::alloc::string::String,
-    /// Unique id that the member chooses and keeps for as long as it is a member.
-    #[prost(string, tag = "2")]
-    pub member_id: ::prost::alloc::string::String,
-    /// The epoch from the last answer; 0 to join.
-    #[prost(uint64, tag = "3")]
-    pub member_epoch: u64,
-    /// Number of the member's heartbeat. A heartbeat that arrives late is ignored.
-    #[prost(uint64, tag = "4")]
-    pub sequence: u64,
-    /// The member leaves. When the answer comes, its partitions are free.
-    #[prost(bool, tag = "5")]
-    pub leave: bool,
-    /// Names of the topics that the member subscribes to.
-    #[prost(string, repeated, tag = "6")]
-    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Partitions that the member reads now. It has given up all others.
-    #[prost(message, repeated, tag = "7")]
-    pub owned: ::prost::alloc::vec::Vec<TopicPartitions>,
-    /// Silence after which the group removes the member; 1000 to 300000.
-    #[prost(uint32, tag = "8")]
-    pub session_timeout_ms: u32,
-    #[prost(uint32, tag = "9")]
-    pub wait_ms_max: u32,
-    /// Name of the member, for people.
-    #[prost(string, tag = "10")]
-    pub client: ::prost::alloc::string::String,
-    /// `sequence` of the heartbeat whose answer the member received last. If a later answer was lost, the
-    /// coordinator repeats it at once. Without this field, it repeats the answer only after wait_ms_max.
-    #[prost(uint64, optional, tag = "11")]
-    pub heard_sequence: ::core::option::Option<u64>,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GroupHeartbeatResponse {
-    #[prost(uint64, tag = "1")]
-    pub member_epoch: u64,
-    /// Partitions that the member may read. The member starts to read new ones. It commits and gives up those
-    /// that are not in the list.
-    #[prost(message, repeated, tag = "2")]
-    pub assigned: ::prost::alloc::vec::Vec<TopicPartitions>,
-    /// True if more partitions will follow as soon as other members have given them up.
-    #[prost(bool, tag = "3")]
-    pub incomplete: bool,
-    /// Subscribed topics that do not exist.
-    #[prost(string, repeated, tag = "4")]
-    pub unknown_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CommittedOffset {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub topic_id: ::prost::bytes::Bytes,
-    #[prost(uint32, tag = "2")]
-    pub partition: u32,
-    /// Offset of the next record to read.
-    #[prost(uint64, tag = "3")]
-    pub offset: u64,
-    /// Leader epoch of the record before `offset`; 0 when not known.
-    #[prost(uint32, tag = "4")]
-    pub leader_epoch: u32,
-    /// Only in answers: time of the commit.
-    #[prost(uint64, tag = "5")]
-    pub committed_ms: u64,
-    /// Text that the consumer keeps with the offset; at most 4096 bytes.
-    #[prost(string, tag = "6")]
-    pub metadata: ::prost::alloc::string::String,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct CommitOffsetsRequest {
-    #[prost(string, tag = "1")]
-    pub group: ::prost::alloc::string::String,
-    /// Empty if the sender is not a member. Such a request is refused while the group has members.
-    #[prost(string, tag = "2")]
-    pub member_id: ::prost::alloc::string::String,
-    #[prost(message, repeated, tag = "3")]
-    pub offsets: ::prost::alloc::vec::Vec<CommittedOffset>,
-    /// Longest time for the in-sync set to store the offsets; at most 60000. 0 selects 10000.
-    #[prost(uint32, tag = "4")]
-    pub timeout_ms: u32,
-    /// Number of the member's commit, from 1. A retry keeps the number. If an older commit of a partition
-    /// arrives after a newer one, it is refused (EXPECTATION_FAILED). With 0, the order of arrival counts.
-    #[prost(uint64, tag = "5")]
-    pub sequence: u64,
-    /// The last `member_epoch` that the member has heard as the owner of these partitions. If it has lost one of them and
-    /// got it again since, the commit is refused (NOT_PARTITION_OWNER). With 0, this is not checked.
-    #[prost(uint64, tag = "6")]
-    pub member_epoch: u64,
-}
-#[allow(clippy::all)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct CommitOffsetsResponse {}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct FetchOffsetsRequest {
-    #[prost(string, tag = "1")]
-    pub group: ::prost::alloc::string::String,
-    /// Empty for all partitions with a committed offset.
-    #[prost(message, repeated, tag = "2")]
-    pub partitions: ::prost::alloc::vec::Vec<TopicPartitions>,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct FetchOffsetsResponse {
-    #[prost(message, repeated, tag = "1")]
-    pub offsets: ::prost::alloc::vec::Vec<CommittedOffset>,
-}
-#[allow(clippy::all)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ListGroupsRequest {}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GroupInfo {
-    #[prost(string, tag = "1")]
-    pub group: ::prost::alloc::string::String,
-    #[prost(uint32, tag = "2")]
-    pub members: u32,
-    /// Number of partitions with a committed offset.
-    #[prost(uint32, tag = "3")]
-    pub offsets: u32,
-    /// Time of the newest commit; 0 when there is none.
-    #[prost(uint64, tag = "4")]
-    pub committed_ms: u64,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct ListGroupsResponse {
-    #[prost(message, repeated, tag = "1")]
-    pub groups: ::prost::alloc::vec::Vec<GroupInfo>,
-    /// Partitions of `__offsets` that this answer covers.
-    #[prost(uint32, repeated, tag = "2")]
-    pub partitions: ::prost::alloc::vec::Vec<u32>,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DescribeGroupRequest {
-    #[prost(string, tag = "1")]
-    pub group: ::prost::alloc::string::String,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GroupMember {
-    #[prost(string, tag = "1")]
-    pub member_id: ::prost::alloc::string::String,
-    #[prost(string, tag = "2")]
-    pub client: ::prost::alloc::string::String,
-    #[prost(string, repeated, tag = "3")]
-    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    #[prost(message, repeated, tag = "4")]
-    pub assigned: ::prost::alloc::vec::Vec<TopicPartitions>,
-    /// True if the member has to give up partitions or waits for some.
-    #[prost(bool, tag = "5")]
-    pub rebalancing: bool,
-    #[prost(uint64, tag = "6")]
-    pub heartbeat_age_ms: u64,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct DescribeGroupResponse {
-    #[prost(string, tag = "1")]
-    pub group: ::prost::alloc::string::String,
-    #[prost(uint64, tag = "2")]
-    pub group_epoch: u64,
-    #[prost(message, repeated, tag = "3")]
-    pub members: ::prost::alloc::vec::Vec<GroupMember>,
-    #[prost(message, repeated, tag = "4")]
-    pub offsets: ::prost::alloc::vec::Vec<CommittedOffset>,
-    #[prost(uint32, tag = "5")]
-    pub coordinator: u32,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeleteGroupRequest {
-    #[prost(string, tag = "1")]
-    pub group: ::prost::alloc::string::String,
-}
-#[allow(clippy::all)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct DeleteGroupResponse {}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GroupCommitsRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub cluster_id: ::prost::bytes::Bytes,
-    /// The caller.
-    #[prost(uint32, tag = "2")]
-    pub spu_id: u32,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GroupCommit {
-    #[prost(string, tag = "1")]
-    pub group: ::prost::alloc::string::String,
-    #[prost(bytes = "bytes", tag = "2")]
-    pub topic_id: ::prost::bytes::Bytes,
-    #[prost(uint32, tag = "3")]
-    pub partition: u32,
-    #[prost(uint64, tag = "4")]
-    pub offset: u64,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GroupCommitsResponse {
-    /// At most 3 MiB, and at most 5 s old.
-    #[prost(message, repeated, tag = "1")]
-    pub commits: ::prost::alloc::vec::Vec<GroupCommit>,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GroupFloorsRequest {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub cluster_id: ::prost::bytes::Bytes,
-    /// Only groups that committed offsets or had members within this many milliseconds.
-    #[prost(uint64, tag = "2")]
-    pub active_within_ms: u64,
-    /// Only these topics.
-    #[prost(bytes = "bytes", repeated, tag = "3")]
-    pub topic_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GroupFloor {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub topic_id: ::prost::bytes::Bytes,
-    #[prost(uint32, tag = "2")]
-    pub partition: u32,
-    #[prost(uint64, tag = "3")]
-    pub offset: u64,
-}
-#[allow(clippy::all)]
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GroupFloorsResponse {
-    #[prost(message, repeated, tag = "1")]
-    pub floors: ::prost::alloc::vec::Vec<GroupFloor>,
-    /// Partitions of `__offsets` that this answer covers.
-    #[prost(uint32, repeated, tag = "2")]
-    pub partitions: ::prost::alloc::vec::Vec<u32>,
-}
-/// Generated client implementations.
-pub mod group_client {
-    #![allow(
-        unused_variables,
-        dead_code,
-        missing_docs,
-        clippy::wildcard_imports,
-        clippy::let_unit_value,
-    )]
-    use tonic::codegen::*;
-    use tonic::codegen::http::Uri;
-    /// Consumer groups. The name of a group determines a partition of the internal topic `__offsets`. The leader
-    /// of that partition coordinates the group. Other nodes answer NOT_LEADER and name the leader.
-    #[derive(Debug, Clone)]
-    pub struct GroupClient<T> {
-        inner: tonic::client::Grpc<T>,
-    }
-    impl GroupClient<tonic::transport::Channel> {
-        /// Attempt to create a new client by connecting to a given endpoint.
-        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
-        where
-            D: TryInto<tonic::transport::Endpoint>,
-            D::Error: Into<StdError>,
-        {
-            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
-            Ok(Self::new(conn))
-        }
-    }
-    impl<T> GroupClient<T>
-    where
-        T: tonic::client::GrpcService<tonic::body::Body>,
-        T::Error: Into<StdError>,
-        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
-        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
-    {
-        pub fn new(inner: T) -> Self {
-            let inner = tonic::client::Grpc::new(inner);
-            Self { inner }
-        }
-        pub fn with_origin(inner: T, origin: Uri) -> Self {
-            let inner = tonic::client::Grpc::with_origin(inner, origin);
-            Self { inner }
-        }
-        pub fn with_interceptor<F>(
-            inner: T,
-            interceptor: F,
-        ) -> GroupClient<InterceptedService<T, F>>
-        where
-            F: tonic::service::Interceptor,
-            T::ResponseBody: Default,
-            T: tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-                Response = http::Response<
-                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                >,
-            >,
-            <T as tonic::codegen::Service<
-                http::Request<tonic::body::Body>,
-            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
-        {
-            GroupClient::new(InterceptedService::new(inner, interceptor))
-        }
-        /// Compress requests with the given encoding.
-        ///
-        /// This requires the server to support it otherwise it might respond with an
-        /// error.
-        #[must_use]
-        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.send_compressed(encoding);
-            self
-        }
-        /// Enable decompressing responses.
-        #[must_use]
-        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
-            self.inner = self.inner.accept_compressed(encoding);
-            self
-        }
-        /// Limits the maximum size of a decoded message.
-        ///
-        /// Default: `4MB`
-        #[must_use]
-        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_decoding_message_size(limit);
-            self
-        }
-        /// Limits the maximum size of an encoded message.
-        ///
-        /// Default: `usize::MAX`
-        #[must_use]
-        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
-            self.inner = self.inner.max_encoding_message_size(limit);
-            self
-        }
-        /// A member joins or stays in the group, reports the partitions that it reads, and learns which ones it may
-        /// read. The coordinator holds the request until the assignment changes, at most `wait_ms_max`.
-        pub async fn group_heartbeat(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GroupHeartbeatRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GroupHeartbeatResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/plimsoll.v1.Group/GroupHeartbeat",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("plimsoll.v1.Group", "GroupHeartbeat"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Commits all offsets of the request or none. The answer comes when every in-sync copy has them on its
-        /// disk.
-        pub async fn commit_offsets(
-            &mut self,
-            request: impl tonic::IntoRequest<super::CommitOffsetsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::CommitOffsetsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/plimsoll.v1.Group/CommitOffsets",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("plimsoll.v1.Group", "CommitOffsets"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the committed offsets. The answer includes every commit that was acknowledged before the call.
-        pub async fn fetch_offsets(
-            &mut self,
-            request: impl tonic::IntoRequest<super::FetchOffsetsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::FetchOffsetsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/plimsoll.v1.Group/FetchOffsets",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("plimsoll.v1.Group", "FetchOffsets"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Returns the groups whose partition of `__offsets` this node leads.
-        pub async fn list_groups(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ListGroupsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::ListGroupsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/plimsoll.v1.Group/ListGroups",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("plimsoll.v1.Group", "ListGroups"));
-            self.inner.unary(req, path, codec).await
-        }
-        pub async fn describe_group(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DescribeGroupRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DescribeGroupResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/plimsoll.v1.Group/DescribeGroup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("plimsoll.v1.Group", "DescribeGroup"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// Deletes a group without members, and its offsets.
-        pub async fn delete_group(
-            &mut self,
-            request: impl tonic::IntoRequest<super::DeleteGroupRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::DeleteGroupResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/plimsoll.v1.Group/DeleteGroup",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("plimsoll.v1.Group", "DeleteGroup"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// For storage nodes: the lowest offsets of active groups. A node short of space does not trim past them.
-        pub async fn group_floors(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GroupFloorsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GroupFloorsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/plimsoll.v1.Group/GroupFloors",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("plimsoll.v1.Group", "GroupFloors"));
-            self.inner.unary(req, path, codec).await
-        }
-        /// For storage nodes: the offsets of groups in partitions that the caller leads, and of which the coordinator has no
-        /// in-sync replica. The caller reports the lag there.
-        pub async fn group_commits(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GroupCommitsRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GroupCommitsResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/plimsoll.v1.Group/GroupCommits",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("plimsoll.v1.Group", "GroupCommits"));
             self.inner.unary(req, path, codec).await
         }
     }
@@ -7326,6 +7619,31 @@ pub mod volumes_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("plimsoll.v1.Volumes", "CheckObjectStore"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Fills an unused cluster from a back-up in its object store. Needs feature level 11.
+        pub async fn recover(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecoverRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RecoverResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Volumes/Recover",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Volumes", "Recover"));
             self.inner.unary(req, path, codec).await
         }
     }

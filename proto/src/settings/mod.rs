@@ -257,7 +257,7 @@ mod tests {
     fn every_field_that_a_user_can_change_has_a_row() {
         for (message, others) in [
             ("TopicConfig", &["partitions", "replicas", "offsets_area_bytes", "kept_empty"][..]),
-            ("AlterTopicRequest", &["name", "expected", "kafka_settings"]),
+            ("AlterTopicRequest", &["name", "expected", "kafka_settings", "deletes_evicted"]),
         ] {
             let mut fields = fields_of(message);
             fields.retain(|field| ALL.iter().all(|setting| setting.field != field));

@@ -187,7 +187,7 @@ settings! {
         .feature(Feature::Compaction);
 
     REMOTE_STORAGE = remote_storage, remote_storage(bool), Kind::Switch,
-        "Moves old records to the object store of the cluster. This can't be turned off",
+        "Moves old records to the object store of the cluster",
         .flag("remote-storage")
         .kafka("remote.storage.enable", "false", Values::Boolean)
         .kafka_default("plimsoll.remote.storage.enable")
@@ -207,6 +207,21 @@ settings! {
         .kafka("local.retention.bytes", "-2", Values::Long(-2))
         .kafka_default("log.local.retention.bytes")
         .feature(Feature::ObjectStore);
+
+    UPLOADS_PAUSED = uploads_paused, uploads_paused(bool), Kind::Choice(UPLOADS),
+        "Whether a topic with remote storage uploads further records",
+        .flag("uploads")
+        .kafka("remote.log.copy.disable", "false", Values::Boolean)
+        .kafka_default("plimsoll.remote.log.copy.disable")
+        .feature(Feature::Spilling);
+
+    NEVER_SPILLS = never_spills, never_spills(bool), Kind::Choice(SPILLS),
+        "Whether a filling disk may turn remote storage on, in a cluster that spills",
+        .flag("spill")
+        .kafka("plimsoll.spill", "allowed", Values::OneOf(&["allowed", "never"]))
+        .kafka_default("plimsoll.spill")
+        .feature(Feature::Spilling)
+        .page("object-store.md#spill-when-a-disk-fills");
 }
 
 const fn choice(name: &'static str, value: u64, about: &'static str) -> Choice {
@@ -228,6 +243,16 @@ const PRESSURE_POLICIES: &[Choice] = &[
 const FULL_POLICIES: &[Choice] = &[
     choice("wait", 0, "Kafka producers retry until there is room"),
     choice("fail", 1, "Kafka producers get a final error"),
+];
+
+const UPLOADS: &[Choice] = &[
+    choice("on", 0, "Leaders upload sealed segments"),
+    choice("paused", 1, "New records stay on the disks; uploaded ones stay readable"),
+];
+
+const SPILLS: &[Choice] = &[
+    choice("allowed", 0, "The topic gets remote storage if it fills a disk"),
+    choice("never", 1, "The topic stays on the disks"),
 ];
 
 const TIMESTAMPS: &[Choice] = &[

@@ -13,7 +13,9 @@ use plimsoll_proto::ids::ProducerId;
 use plimsoll_proto::reasons::passes_at_controllers;
 use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::control_client::ControlClient;
-use plimsoll_proto::v1::{ChangeRemoteRequest, ChangeRemoteResponse};
+use plimsoll_proto::v1::{
+    ChangeBackupRequest, ChangeBackupResponse, ChangeRemoteRequest, ChangeRemoteResponse,
+};
 use plimsoll_proto::v1::{ErrorDetail, InitProducerRequest, Reason};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -140,6 +142,21 @@ impl Controllers {
             Err(CallError::Refused(detail)) => Err(*detail),
             Err(error) => Err(ErrorDetail::not_written(Reason::NoQuorum, error.to_string())),
         }
+    }
+
+    /// Sends a step of the back-up or of a recovery once. After `NO_QUORUM` it may have had its effect.
+    pub(crate) async fn change_backup(
+        &self,
+        request: ChangeBackupRequest,
+    ) -> Result<ChangeBackupResponse, ErrorDetail> {
+        let ask = |mut client: ControlClient<Channel>| {
+            let request = request.clone();
+            async move { client.change_backup(request).await }
+        };
+        self.call(CHANGE_REMOTE_MAX, ask).await.map_err(|error| match error {
+            CallError::Refused(detail) => *detail,
+            CallError::NoLeader { .. } => ErrorDetail::unknown(Reason::NoQuorum, error.to_string()),
+        })
     }
 
     /// Sends a change about the object store once. The metadata shows whether it had an effect.

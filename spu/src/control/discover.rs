@@ -70,8 +70,11 @@ async fn ask(
     spu: SpuId,
 ) -> Result<(String, Discovered), String> {
     let channel = controllers.channel(address).map_err(|status| describe(&status))?;
-    let request =
-        v1::WatchRequest { cluster_id: cluster.map(ClusterId::to_bytes).unwrap_or_default(), in_parts: true };
+    let request = v1::WatchRequest {
+        cluster_id: cluster.map(ClusterId::to_bytes).unwrap_or_default(),
+        in_parts: true,
+        takes_uploads: true,
+    };
     // A controller of an older version sends everything in one message.
     let mut client = MetadataClient::new(channel).max_decoding_message_size(usize::MAX);
     let updates = client.watch(request).await.map_err(|status| describe(&status))?;

@@ -72,7 +72,11 @@ impl Follower<'_> {
             Ok(channel) => channel,
             Err(status) => return describe(&status),
         };
-        let request = v1::WatchRequest { cluster_id: settings.cluster_id.to_bytes(), in_parts: true };
+        let request = v1::WatchRequest {
+            cluster_id: settings.cluster_id.to_bytes(),
+            in_parts: true,
+            takes_uploads: true,
+        };
         // A controller of an older version sends everything in one message.
         let mut client = MetadataClient::new(channel).max_decoding_message_size(usize::MAX);
         let mut updates = match clock.timeout(SILENCE_MAX, client.watch(request)).await {

@@ -93,6 +93,11 @@ impl CleaningReports {
         self.holder = slowest.filter(|(to, _)| *to < own.held_to).map(|(_, spu)| (spu, since(spu)));
     }
 
+    /// Keeps the tombstones that the back-up still lacks, until the next review.
+    pub fn keep_from(&mut self, copied_to: Offset) {
+        self.bounds.drop_below = self.bounds.drop_below.min(copied_to);
+    }
+
     /// The bounds for all replicas, as of the last review.
     pub fn bounds(&self) -> CleaningBounds {
         self.bounds

@@ -33,10 +33,10 @@ pub use handle::NodeHandle;
 pub use handle::access::AllowedTopics;
 pub use handle::control::ControlHandle;
 pub use handle::follower_session::FollowerSession;
+pub(crate) use handle::led::LedPartition;
 pub use handle::offsets::OffsetsHandle;
 pub use handle::orders::OrdersHandle;
 pub use handle::quotas::Allowance;
-pub(crate) use handle::remote::LedPartition;
 pub use handle::repair::RepairHandle;
 pub use handle::replication::{POSITIONS_MAX, ReplicationHandle};
 pub use handle::subscription::Subscription;
@@ -51,9 +51,10 @@ pub use request::{
     ChangeInSync, ChangeVolume, ControlRequest, FetchFrom, FetchJob, Fetched, Following, Lacking, LedOffsets,
     ListOffsetsJob, ProduceJob, ProduceResult, RepairAnswer, TransactionName, Verification,
 };
-pub(crate) use request::{Ending, Unmarked};
+pub(crate) use request::{CopyRead, Ending, RefillStep, Unmarked};
 pub use shared::cluster_time::TimeHeard;
 pub use shared::floors::GroupFloors;
 pub use shared::missing::MissingVolume;
+pub(crate) use shared::remote::RecoveryCall;
 pub use worker::repair::scrubber::ScrubSettings;
 pub use worker::start::VolumeOpened;

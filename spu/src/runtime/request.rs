@@ -259,3 +259,23 @@ pub struct ChangeVolume {
     /// Reason, for the cluster's events.
     pub reason: String,
 }
+
+/// The result of a read from the back-up's copy of a log.
+#[derive(Debug)]
+pub(crate) struct CopyRead {
+    pub(crate) from: Offset,
+    /// The error is the end of the records that the copy has lost.
+    pub(crate) records: Result<plimsoll_tier::Records, Offset>,
+}
+
+/// The answer of a replica that may need the records of its copy.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RefillStep {
+    /// The replica leads.
+    Done,
+    Read(Offset),
+    /// Ask again in a moment.
+    Again,
+    /// The replica waits for something else, such as room.
+    Wait,
+}

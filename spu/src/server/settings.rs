@@ -126,14 +126,22 @@ pub struct SpuSettings {
     pub object_store: Option<String>,
     /// URL of a server that is compatible with S3. Default: Amazon's server of the region.
     pub object_store_endpoint: Option<String>,
-    /// Region of the bucket. Default "us-east-1".
-    pub object_store_region: String,
+    /// Region of the bucket. Default: `AWS_REGION`, or else "us-east-1".
+    pub object_store_region: Option<String>,
     /// File with the access keys. Default none: they come from the environment.
     pub object_store_credentials: Option<PathBuf>,
     /// Takes the role of the machine or the pod, and asks a metadata service for it. Default no.
     pub object_store_role: bool,
     /// Authorities of the server's certificate. Default: those that the machine trusts.
     pub object_store_ca: Option<PathBuf>,
+    /// Puts the name of the bucket before that of the server. Default no.
+    pub object_store_virtual_host: bool,
+    /// URL of an HTTP proxy. Default none.
+    pub object_store_proxy: Option<Secret>,
+    /// The key of AWS KMS for new objects. Default: that of the bucket.
+    pub object_store_kms_key: Option<String>,
+    /// The node writes and deletes no object. Default no.
+    pub object_store_read_only: bool,
     /// Certificates of the authority of the cluster. With this, `tls_cert` and `tls_key`, all ports and
     /// connections of the node are encrypted. Default none.
     pub tls_ca: Option<PathBuf>,
@@ -189,10 +197,14 @@ impl Default for SpuSettings {
             http_listen: None,
             object_store: None,
             object_store_endpoint: None,
-            object_store_region: "us-east-1".to_owned(),
+            object_store_region: None,
             object_store_credentials: None,
             object_store_role: false,
             object_store_ca: None,
+            object_store_virtual_host: false,
+            object_store_proxy: None,
+            object_store_kms_key: None,
+            object_store_read_only: false,
             tls_ca: None,
             tls_cert: None,
             tls_key: None,
@@ -251,6 +263,10 @@ impl SpuSettings {
             credentials: self.object_store_credentials.clone(),
             role: self.object_store_role,
             ca: self.object_store_ca.clone(),
+            virtual_host: self.object_store_virtual_host,
+            proxy: self.object_store_proxy.clone(),
+            kms_key: self.object_store_kms_key.clone(),
+            read_only: self.object_store_read_only,
         })
     }
 

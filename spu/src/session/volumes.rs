@@ -148,6 +148,13 @@ impl v1::volumes_server::Volumes for VolumesService {
         Ok(Response::new(self.node.remote().check().await))
     }
 
+    async fn recover(
+        &self,
+        request: Request<v1::RecoverRequest>,
+    ) -> Result<Response<v1::RecoverResponse>, Status> {
+        Ok(Response::new(self.node.remote().recover(request.into_inner()).await?))
+    }
+
     async fn list_logs(
         &self,
         request: Request<v1::ListLogsRequest>,

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use plimsoll_proto::ids::{SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::v1::SpuState;
 use plimsoll_tier::{Sweeper, Tier, TopicIds};
 
 use super::Images;
@@ -28,8 +27,7 @@ pub(super) async fn run(node: NodeHandle, tier: Arc<Tier>, mut images: Images) {
 
 /// The topic that was deleted last, if this node has to sweep.
 fn duty(image: &MetadataImage, me: SpuId) -> Option<TopicId> {
-    let first = image.spus.iter().find(|(_, spu)| spu.state() != SpuState::Offline)?;
-    image.deleted.back().copied().filter(|_| *first.0 == me && image.object_store.is_some())
+    image.deleted.back().copied().filter(|_| super::acts_for_cluster(image, me))
 }
 
 /// Sweeps at once, and then ever more rarely: an upload may have been on its way.

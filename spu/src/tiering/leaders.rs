@@ -1,20 +1,23 @@
-//! One uploader for each tiered partition that the node leads.
+//! The tasks for each led partition that has something in the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
 use plimsoll_host::Task;
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_tier::Tier;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 
-use super::Images;
+use super::backup::{self, Ages};
+use super::{Images, refill};
 use crate::runtime::{LedPartition, NodeHandle};
 
 struct Running {
     led: Arc<LedPartition>,
     _task: Task,
+    backup: Option<Task>,
 }
 
 pub(super) async fn run(
@@ -22,6 +25,7 @@ pub(super) async fn run(
     tier: Arc<Tier>,
     mut images: Images,
     mut due: mpsc::Receiver<PartitionId>,
+    ages: Ages,
 ) {
     let mut running: BTreeMap<PartitionId, Running> = BTreeMap::new();
     images.mark_changed();
@@ -30,9 +34,9 @@ pub(super) async fn run(
             biased;
             Ok(()) = images.changed() => {
                 let image = images.borrow_and_update().clone();
-                follow(&mut running, &image, &node, &tier);
+                follow(&mut running, &image, &node, &tier, &ages);
             }
-            Some(partition) = due.recv() => running.get(&partition).into_iter().for_each(|it| it.led.due.notify_one()),
+            Some(partition) = due.recv() => running.get(&partition).into_iter().for_each(|it| it.led.wake()),
             else => return,
         }
     }
@@ -43,6 +47,7 @@ fn follow(
     image: &MetadataImage,
     node: &NodeHandle,
     tier: &Arc<Tier>,
+    ages: &Ages,
 ) {
     if let Some(recorded) = &image.object_store {
         tier.store.follow(recorded);
@@ -50,22 +55,33 @@ fn follow(
     }
     let wanted = led_by(image, node.identity().0);
     running.retain(|partition, it| wanted.get(partition) == Some(&it.led.epoch));
+    let (tasks, interval) =
+        (&node.host().tasks, image.object_store.as_ref().and_then(|it| it.backs_up_within()));
+    ages.retain(|partition| interval.is_some() && running.contains_key(partition));
     for (partition, epoch) in wanted {
-        running.entry(partition).or_insert_with(|| {
-            let led = Arc::new(LedPartition { node: node.clone(), partition, epoch, due: Notify::new() });
-            let (tier, its) = (tier.clone(), led.clone());
-            let work = async move { tier.uploader.run(partition, epoch, &*its).await };
-            Running { led, _task: node.host().tasks.spawn("upload", work) }
+        let running = running.entry(partition).or_insert_with(|| {
+            let led = Arc::new(LedPartition::new(node.clone(), partition, epoch));
+            Running { _task: tasks.spawn("upload", work(tier.clone(), led.clone())), led, backup: None }
         });
+        let start = || tasks.spawn("back-up", backup::run(tier.clone(), running.led.clone(), ages.clone()));
+        let before = running.backup.take();
+        running.backup = interval.map(|_| before.unwrap_or_else(start));
     }
 }
 
-fn led_by(image: &MetadataImage, me: SpuId) -> BTreeMap<PartitionId, LeaderEpoch> {
-    let tiered =
-        image.topics.iter().filter(|(_, topic)| topic.config.is_some_and(|config| config.remote_storage));
-    let mut led = BTreeMap::new();
-    for (topic_id, topic) in tiered {
-        for info in topic.partitions.iter().filter(|info| info.leader == me.0) {
+async fn work(tier: Arc<Tier>, led: Arc<LedPartition>) {
+    let uploads = (!tier.store.is_read_only()).then(|| tier.uploader.run(led.partition, led.epoch, &*led));
+    futures::join!(OptionFuture::from(uploads), refill::run(&tier, &led));
+}
+
+/// A partition that is no longer uploaded still needs its sweeps.
+pub(super) fn led_by(image: &MetadataImage, me: SpuId) -> BTreeMap<PartitionId, LeaderEpoch> {
+    let (Some(store), mut led) = (&image.object_store, BTreeMap::new()) else { return BTreeMap::new() };
+    for (topic_id, topic) in image.topics.iter() {
+        let has_work = store.backup.is_some() || topic.config.is_some_and(|config| config.remote_storage);
+        for info in
+            topic.partitions.iter().filter(|info| info.leader == me.0 && (has_work || info.remote.is_some()))
+        {
             led.insert(
                 PartitionId { topic_id: *topic_id, index: info.index },
                 LeaderEpoch(info.leader_epoch),

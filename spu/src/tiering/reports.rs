@@ -1,9 +1,12 @@
 //! Tells the controllers about uploads, about the place of the store, and whether the node can use it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use plimsoll_host::Host;
 use plimsoll_proto::feature::Feature;
+use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::remote::CHANGES_MAX;
 use plimsoll_proto::v1::{self, ChangeRemoteRequest, SpuState};
 use plimsoll_tier::{ClaimRegistry, Store, Tier};
@@ -24,6 +27,7 @@ pub(super) struct Reports {
     pub(super) host: Host,
     pub(super) node: NodeHandle,
     pub(super) controllers: Controllers,
+    pub(super) images: Images,
 }
 
 impl Reports {
@@ -36,7 +40,8 @@ impl Reports {
         }
     }
 
-    pub(super) async fn watch_store(self, mut images: Images) {
+    pub(super) async fn watch_store(self) {
+        let mut images = self.images.clone();
         match self.node.remote().tier() {
             Some(tier) => {
                 futures::join!(self.keep_verified(tier, images), self.report(Some(&tier.store)));
@@ -75,7 +80,11 @@ impl Reports {
                 () = offering => {}
             }
         }
-        futures::join!(store.watch(), Box::pin(tier.claims.keep(self)));
+        let only_reads = images.borrow().object_store.as_ref().is_some_and(|it| it.is_read_only);
+        futures::join!(
+            store.watch(),
+            OptionFuture::from((!only_reads).then(|| Box::pin(tier.claims.keep(self))))
+        );
     }
 
     /// Keeps the workers, the log and the controllers informed.
@@ -115,6 +124,27 @@ impl Reports {
         let is_live =
             |id: &u32| image.spus.values().any(|spu| spu.spu_id == *id && spu.state() != SpuState::Offline);
         named.contains(&self.node.identity().0.0) != fails || !named.iter().all(is_live)
+    }
+
+    /// Sends a step once. Returns when the metadata of this node shows it.
+    pub(super) async fn change_backup(
+        &self,
+        step: v1::change_backup_request::Step,
+    ) -> Result<v1::ChangeBackupResponse, v1::ErrorDetail> {
+        let ((spu, incarnation), cluster_id) = (self.node.identity(), self.node.cluster_id().to_bytes());
+        let request = v1::ChangeBackupRequest {
+            cluster_id,
+            spu_id: spu.0,
+            incarnation: incarnation.0,
+            step: Some(step),
+        };
+        let answer = self.controllers.change_backup(request).await?;
+        drop(self.images.clone().wait_for(|image| image.version.0 >= answer.version).await);
+        Ok(answer)
+    }
+
+    pub(super) fn image(&self) -> Arc<MetadataImage> {
+        self.images.borrow().clone()
     }
 
     async fn send(&self, request: ChangeRemoteRequest) -> Option<v1::ChangeRemoteResponse> {

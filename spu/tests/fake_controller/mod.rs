@@ -211,6 +211,13 @@ impl Control for FakeController {
         Ok(Response::new(v1::ChangeInSyncResponse::default()))
     }
 
+    async fn change_backup(
+        &self,
+        _: Request<v1::ChangeBackupRequest>,
+    ) -> Result<Response<v1::ChangeBackupResponse>, Status> {
+        Err(Status::unimplemented("these nodes have no object store"))
+    }
+
     async fn change_remote(
         &self,
         _: Request<v1::ChangeRemoteRequest>,

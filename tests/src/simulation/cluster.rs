@@ -181,7 +181,8 @@ fn run_here(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Rep
         told.grouped = plan.grouped;
         told.clocked = plan.clocked;
         (told.seed, told.features) = (seed, plan.features.clone());
-        told.object_store = plan.features.has(Feature::ObjectStore).then(|| ObjectStore::new(seed));
+        let has_store = plan.features.has(Feature::ObjectStore) || plan.features.has(Feature::Recovery);
+        told.object_store = has_store.then(|| ObjectStore::new(seed));
         told.transacted = plan.transacted;
         told.wall_clocks = Node::SERVERS.map(|node| (node, WallSteps::default())).into();
         told.copy_on_write = plan.copy_on_write;
@@ -300,7 +301,10 @@ async fn beside_a_copier(
 
 fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut u64) -> Result<(), String> {
     let machine = MachineClock::stopped();
-    let limit = if plan.features.has(Feature::Aftermath) || plan.features.has(Feature::Relocations) {
+    let limit = if [Feature::Aftermath, Feature::Relocations, Feature::Recovery]
+        .into_iter()
+        .any(|it| plan.features.has(it))
+    {
         LIMIT + AFTERMATH_LIMIT
     } else {
         LIMIT

@@ -157,7 +157,11 @@ fn compare(copies: &[ReplicaContent], is_compacted: bool) -> Result<(), String> 
 }
 
 /// The records from `start` on that every replica must have. In a compacted topic these are the last values.
-fn counting(copy: &ReplicaContent, start: u64, is_compacted: bool) -> BTreeMap<Offset, &ConsumedRecord> {
+pub(super) fn counting(
+    copy: &ReplicaContent,
+    start: u64,
+    is_compacted: bool,
+) -> BTreeMap<Offset, &ConsumedRecord> {
     let last: BTreeMap<_, _> = copy.records.iter().map(|record| (&record.key, record.offset)).collect();
     let is_live = |record: &ConsumedRecord| record.value.is_some() && last[&record.key] == record.offset;
     let kept = copy.records.iter().filter(|it| it.offset.get() >= start && (!is_compacted || is_live(it)));

@@ -29,12 +29,14 @@ pub enum Feature {
     Aftermath,
     /// Replicas move between the volumes of a node that crashes.
     Relocations,
+    /// The cluster spills and keeps a back-up in a faulty store that loses objects. A new cluster recovers from it.
+    Recovery,
 }
 
 impl Feature {
     /// Each feature with its flag, and the number of runs in six that draw it. Add new ones at the end, so that
     /// seeds keep theirs.
-    const ALL: [(Self, &str, u64); 9] = [
+    const ALL: [(Self, &str, u64); 10] = [
         (Self::Compacted, "--compacted", 3),
         (Self::Transactions, "--transactions", 2),
         (Self::ObjectStore, "--object-store", 2),
@@ -44,6 +46,7 @@ impl Feature {
         (Self::Blackout, "--blackout", 2),
         (Self::Aftermath, "--aftermath", 4),
         (Self::Relocations, "--relocations", 2),
+        (Self::Recovery, "--recovery", 2),
     ];
 
     /// The feature that a flag of `simulate` names.

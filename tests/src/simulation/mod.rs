@@ -51,6 +51,7 @@ mod panics;
 pub mod pins;
 mod producers;
 mod reader;
+mod recovery;
 mod relocations;
 mod servers;
 mod side_topics;

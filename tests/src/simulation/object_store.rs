@@ -44,6 +44,10 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
+    pub(super) fn lose(&mut self, name: &str) {
+        self.objects.remove(name);
+    }
+
     pub(super) fn names(&self) -> impl Iterator<Item = &String> {
         self.objects.keys()
     }
@@ -151,7 +155,7 @@ impl Objects for Way {
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<String>, StoreError> {
-        let within = format!("{folder}/");
+        let within = if folder.is_empty() { String::new() } else { format!("{folder}/") };
         let child =
             |name: &String| Some(format!("{within}{}", name.strip_prefix(&within)?.split('/').next()?));
         let list = |bucket: &mut Bucket| {

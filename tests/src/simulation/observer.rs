@@ -15,6 +15,7 @@ use super::compacted::{self, Compacted};
 use super::faults::{LAST, Node};
 use super::features::Feature;
 use super::ledger::{self, Ledger};
+use super::recovery::Recovery;
 use super::servers::{EPOCH_MS, controllers};
 use super::side_topics::{self, SideTopic};
 use super::told::{Phase, RunFacts, Shared};
@@ -98,7 +99,7 @@ pub(super) async fn observe(
         retention_ms: if told.borrow().clocked { clocks::LONG_MS } else { 0 },
         ..TopicConfig::default()
     };
-    let config = if told.borrow().object_store.is_some() { tiered::config(plain) } else { plain };
+    let config = if told.borrow().features.has(Feature::ObjectStore) { tiered::config(plain) } else { plain };
     let admin = client.admin().timeout(FORM_MAX);
     let topic = admin.create_topic(TOPIC, config).await?;
     let doomed = admin.create_topic(DOOMED, tiered::doomed(config)).await?;
@@ -117,6 +118,7 @@ pub(super) async fn observe(
     }
     let observer = Observer { host, client, topic, told };
     let compacted = Compacted::of(&observer);
+    let recovery = Recovery::of(&observer);
     let (ledger, side_topics) = (Ledger::of(&observer), SideTopic::all(&observer));
     let run = async {
         observer.wait_until_healed().await?;
@@ -135,7 +137,8 @@ pub(super) async fn observe(
         Box::pin(tiered::judge(&observer, doomed)).await?;
         observer.committed_events().await?;
         aftermath::prepare(&observer).await?;
-        copies::judge(&observer).await
+        copies::judge(&observer).await?;
+        OptionFuture::from(recovery.as_ref().map(|it| Box::pin(it.judge()))).await.unwrap_or(Ok(()))
     };
     tokio::select! {
         biased;
@@ -148,6 +151,7 @@ pub(super) async fn observe(
         () = groups::watch(&observer) => Ok(()),
         () = clocks::produce(&observer) => Ok(()),
         Some(result) = OptionFuture::from(compacted.as_ref().map(Compacted::work)) => result,
+        Some(Err(problem)) = OptionFuture::from(recovery.as_ref().map(|it| Box::pin(it.work()))) => Err(problem),
         Some(()) = OptionFuture::from(ledger.as_ref().map(Ledger::work)) => Ok(()),
         Err(problem) = try_join_all(side_topics.iter().map(SideTopic::work)) => Err(problem),
     }?;

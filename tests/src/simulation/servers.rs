@@ -123,9 +123,21 @@ async fn run_controller(
     let host = host_with(seed, &told.borrow().wall_clock(Node::Controller(n)));
     let id = ControllerId(n.into());
     let peers: BTreeMap<_, _> = (1..=3u64).map(ControllerId).zip(controllers()).collect();
+    let running = start_controller(host, RaftSettings::new(id, peers), session, disk).await?;
+    told.borrow_mut().truth.add_view(Node::Controller(n), running.raft().watch());
+    std::future::pending::<()>().await;
+    drop(running);
+    Ok(())
+}
+
+pub(super) async fn start_controller(
+    host: Host,
+    raft: RaftSettings,
+    session: SessionSettings,
+    disk: MemoryDisk,
+) -> turmoil::Result<Controller> {
     let shared: SharedDisk = Arc::new(disk);
     let journal_settings = JournalSettings { file_bytes: 2 << 20, ..JournalSettings::default() };
-    let raft = RaftSettings::new(id, peers);
     let voters = raft.peers.keys().copied().collect();
     let (identity, journal) = open_data_dir(&host, &shared, &raft, true, voters, &journal_settings).await?;
     let parts = Stores {
@@ -135,11 +147,7 @@ async fn run_controller(
         disk: Some(Arc::clone(&shared)),
     };
     let listener = host.network.bind("0.0.0.0:7001").await?;
-    let running = Controller::start_with(host, raft, session, parts, listener).await?;
-    told.borrow_mut().truth.add_view(Node::Controller(n), running.raft().watch());
-    std::future::pending::<()>().await;
-    drop(running);
-    Ok(())
+    Ok(Controller::start_with(host, raft, session, parts, listener).await?)
 }
 
 async fn run_spu(n: u8, seed: u64, disk: MemoryDisk, told: &Shared) -> turmoil::Result {

@@ -9,6 +9,7 @@ use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_proto::remote::log_of;
 use plimsoll_proto::v1::TopicConfig;
 
+use super::features::Feature;
 use super::object_store::ObjectStore;
 use super::observer::{DOOMED, Observer, PARTITIONS, Problem, TOPIC};
 use super::told::Phase;
@@ -34,7 +35,7 @@ pub(super) fn doomed(config: TopicConfig) -> TopicConfig {
 pub(super) async fn work(observer: &Observer) -> Result<(), Problem> {
     let is_running = || {
         let told = observer.told.borrow();
-        told.object_store.is_some() && told.phase < Phase::Drain
+        told.features.has(Feature::ObjectStore) && told.phase < Phase::Drain
     };
     let writing = async {
         if is_running()
@@ -83,7 +84,8 @@ async fn read_old(observer: &Observer) -> Result<(), Problem> {
 
 /// Checks that uploads and evictions have gone on, and that the store has nothing else than the topics need.
 pub(super) async fn judge(observer: &Observer, doomed: TopicId) -> Result<(), Problem> {
-    let Some(store) = observer.told.borrow().object_store.clone() else { return Ok(()) };
+    let store = observer.told.borrow().object_store.clone();
+    let Some(store) = store.filter(|_| observer.has(Feature::ObjectStore)) else { return Ok(()) };
     if !observer.told.borrow().delete_topic {
         // Its first offset must be readable, wherever expiry and elections have left it.
         let settings = observer.client.consumer(DOOMED).partitions([0]).start(StartAt::Earliest).until_end();
@@ -142,7 +144,7 @@ async fn is_tidy(observer: &Observer, store: &ObjectStore, doomed: TopicId) -> R
 }
 
 /// The offsets in the name of an object (`docs/formats.md`).
-fn offsets(name: &str) -> Option<(u64, u64)> {
+pub(super) fn offsets(name: &str) -> Option<(u64, u64)> {
     let mut parts = name.rsplit('-').skip(1).map(str::parse::<u64>);
     let to = parts.next()?.ok()?;
     Some((parts.next()?.ok()?, to))

@@ -163,3 +163,34 @@ pub(crate) async fn full_disks_name_the_store_and_recover_with_it(mut store: Sto
     };
     eventually(PATIENCE, "the alert ends", look).await
 }
+
+pub(crate) async fn a_lost_object_costs_only_its_own_records(store: Store) -> Result<()> {
+    let mut rig = Rig::start(&store, 1, config(1)).await?;
+    for from in [0, 10, 20] {
+        rig.produce(from..from + 10).await?;
+        rig.evicted(from + 10).await?;
+    }
+    rig.cluster.spu(1).kill();
+    let is_in_the_middle = |name: &String| {
+        name.rsplit('-')
+            .nth(2)
+            .and_then(|it| it.parse().ok())
+            .is_some_and(|from: u64| (10..20).contains(&from))
+    };
+    let lost = rig
+        .objects(&store)
+        .await?
+        .into_iter()
+        .filter(|name| name.ends_with("manifest") || is_in_the_middle(name));
+    store.delete(&Vec::from_iter(lost)).await?;
+    rig.cluster.spu(1).start()?;
+    rig.says(&["cluster", "health"], "the object store has lost 10 records").await?;
+    rig.produce(30..40).await?;
+    rig.evicted(40).await?;
+    let (mut consumer, mut read) = (rig.consumer(StartAt::Earliest).until_end().build().await?, Vec::new());
+    while let Some(record) = consumer.next().await {
+        read.extend(record.map(|record| record.offset.get()));
+    }
+    assert_eq!(read, Vec::from_iter((0..10).chain(20..40)));
+    Ok(())
+}

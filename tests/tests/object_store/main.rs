@@ -8,7 +8,9 @@ mod life;
 mod metrics;
 #[expect(clippy::disallowed_methods, reason = "stands for the network in front of the store")]
 mod proxy;
+mod recovery;
 mod rig;
+mod spill;
 mod store;
 
 /// Makes a test of each case.
@@ -35,6 +37,12 @@ mod directory {
         kafka::a_mixed_fetch_keeps_its_byte_limit,
         kafka::a_fetch_session_waits_for_downloads,
         metrics::they_follow_the_records_into_the_store_and_back,
+        faults::a_lost_object_costs_only_its_own_records,
+        spill::ten_times_the_disks_fit_without_any_setting_of_a_topic,
+        spill::uploads_pause_and_remote_storage_ends_as_the_dry_run_says,
+        recovery::a_rehearsal_changes_nothing_and_a_take_over_fences_the_old_cluster,
+        recovery::a_late_backup_is_one_alert,
+        recovery::a_leader_that_lacks_records_takes_them_from_the_backup,
     }
 }
 
@@ -49,6 +57,8 @@ mod minio {
         faults::kills_after_each_step_leave_a_whole_log_and_no_orphan,
         faults::writes_that_succeed_with_an_error_count_once,
         faults::both_tiers_agree_after_an_unclean_election,
+        faults::a_lost_object_costs_only_its_own_records,
+        recovery::a_cluster_that_is_lost_under_load_comes_back,
         faults::full_disks_name_the_store_and_recover_with_it,
         kafka::a_mixed_fetch_keeps_its_byte_limit,
     }

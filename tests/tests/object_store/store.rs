@@ -38,7 +38,7 @@ impl Store {
     pub(crate) async fn start(kind: Kind) -> anyhow::Result<Option<Self>> {
         let scratch = Scratch::new()?;
         let url = format!("file://{}", scratch.folder("store")?.display());
-        let mut settings = StoreSettings { url, region: "us-east-1".to_owned(), ..StoreSettings::default() };
+        let mut settings = StoreSettings { url, ..StoreSettings::default() };
         let (address, mut minio, mut proxy) = (free_address()?, None, None);
         if kind != Kind::Directory {
             let folders = std::env::var_os("PATH").unwrap_or_default();
@@ -108,6 +108,20 @@ impl Store {
         }
         let answers = eventually(PATIENCE, "the store answers", || self.objects("nothing")).await;
         answers.map(drop).with_context(|| self.minio.as_ref().map(|it| it.last_lines(10)).unwrap_or_default())
+    }
+
+    pub(crate) async fn delete(&self, names: &[String]) -> anyhow::Result<()> {
+        Ok(self.direct.objects().delete(names).await?)
+    }
+
+    /// The names of all objects and folders.
+    pub(crate) async fn everything(&self) -> BTreeSet<String> {
+        let (mut open, mut all) = (vec![String::new()], BTreeSet::new());
+        while let Some(name) = open.pop() {
+            open.extend(self.direct.objects().list(&name).await.unwrap_or_default());
+            all.insert(name);
+        }
+        all
     }
 
     /// The objects in the folder of a topic.

@@ -95,6 +95,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Admin/ChangeQuotas", ADMINS, nothing),
     call("plimsoll.v1.Admin/DescribeTopicDefaults", USERS, nothing),
     call("plimsoll.v1.Admin/ChangeSettings", ADMINS, nothing),
+    call("plimsoll.v1.Admin/ConfigureObjectStore", ADMINS, nothing),
     call("plimsoll.v1.Admin/ChangeAccess", ADMINS, nothing),
     call("plimsoll.v1.Admin/ListDenials", ADMINS, nothing),
     call("plimsoll.v1.Admin/OwnPermissions", USERS, nothing),
@@ -106,6 +107,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Control/HandOver", SERVERS, nothing),
     call("plimsoll.v1.Control/RegisterInParts", SERVERS, nothing),
     call("plimsoll.v1.Control/ChangeRemote", SERVERS, nothing),
+    call("plimsoll.v1.Control/ChangeBackup", SERVERS, nothing),
     call("plimsoll.v1.RaftPeer/Deliver", SERVERS, nothing),
     call("plimsoll.v1.RaftPeer/Probe", SERVERS, nothing),
     call("plimsoll.v1.RaftPeer/Recall", SERVERS, nothing),
@@ -144,6 +146,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Volumes/ListDenials", ADMINS, nothing),
     call("plimsoll.v1.Volumes/AbortOpenTransaction", ADMINS, nothing),
     call("plimsoll.v1.Volumes/CheckObjectStore", ADMINS, nothing),
+    call("plimsoll.v1.Volumes/Recover", ADMINS, nothing),
     call("plimsoll.v1.Volumes/ListFreeSpace", WATCHERS, nothing),
     call("plimsoll.v1.Volumes/ListGroupLags", WATCHERS, nothing),
     call("plimsoll.v1.Group/GroupHeartbeat", "group admin server", |_| {

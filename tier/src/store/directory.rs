@@ -9,24 +9,21 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use object_store::local::LocalFileSystem;
-use object_store::path::Path;
-use object_store::prefix::PrefixStore;
 
 use super::library::Library;
 use super::{Objects, StoreError};
 
 pub(super) struct Directory {
     root: PathBuf,
-    files: Library<PrefixStore<LocalFileSystem>>,
+    files: Library,
 }
 
 impl Directory {
     /// Touches no disk, so a node starts while the directory is not mounted.
     pub(super) fn new(root: &str) -> Result<Self, String> {
-        let prefix = Path::parse(root).map_err(|error| error.to_string())?;
         // By default the library syncs nothing. With this it syncs each file, and each directory that it changes.
         let files = LocalFileSystem::new().with_fsync(true);
-        Ok(Self { root: root.into(), files: Library(PrefixStore::new(files, prefix)) })
+        Ok(Self { root: root.into(), files: Library::new(Ok(files), root)? })
     }
 
     fn failed(&self, name: &str, error: &std::io::Error) -> StoreError {
@@ -36,7 +33,7 @@ impl Directory {
     async fn names_in(&self, folder: &str) -> std::io::Result<Vec<String>> {
         let (mut entries, mut names) = (tokio::fs::read_dir(self.root.join(folder)).await?, Vec::new());
         while let Some(entry) = entries.next_entry().await? {
-            names.push(format!("{folder}/{}", entry.file_name().to_string_lossy()));
+            names.push(PathBuf::from(folder).join(entry.file_name()).to_string_lossy().into_owned());
         }
         Ok(names)
     }

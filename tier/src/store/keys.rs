@@ -31,8 +31,8 @@ impl KeyFile {
     }
 }
 
-/// Takes all keys from one profile: the only one, or else the `wanted` one, or else `default`.
-fn parse(text: &str, wanted: Option<&str>) -> Result<AwsCredential, String> {
+/// The values of one profile, by their names in capitals: the only profile, or else the `wanted` one, or else `default`.
+pub(super) fn values(text: &str, wanted: Option<&str>) -> Result<BTreeMap<String, String>, String> {
     const DEFAULT: &str = "default";
     let (mut profiles, mut current) = (BTreeMap::<&str, BTreeMap<String, &str>>::new(), DEFAULT);
     for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
@@ -50,8 +50,12 @@ fn parse(text: &str, wanted: Option<&str>) -> Result<AwsCredential, String> {
             format!("has several profiles, but none named {wanted}; choose one with AWS_PROFILE")
         })?,
     };
-    let found = keys(|name| values.get(name).map(|value| (*value).to_owned()));
-    found.ok_or_else(|| {
+    Ok(values.into_iter().map(|(name, value)| (name, value.to_owned())).collect())
+}
+
+fn parse(text: &str, wanted: Option<&str>) -> Result<AwsCredential, String> {
+    let values = values(text, wanted)?;
+    keys(|name| values.get(name).cloned()).ok_or_else(|| {
         "must have aws_access_key_id and aws_secret_access_key, in ASCII without spaces".to_owned()
     })
 }

@@ -1,16 +1,21 @@
 //! The object store of a node: time limits, retries, and the fault that the node reports.
 
+mod azure;
+mod dialect;
 mod directory;
 mod faults;
+mod google;
+mod http;
 mod keys;
 mod library;
-#[cfg(test)]
-mod role_tests;
+mod pace;
 mod s3;
 mod settings;
+#[cfg(test)]
+mod tests;
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -20,12 +25,13 @@ use plimsoll_host::Host;
 use plimsoll_host::retry::Backoff;
 use plimsoll_proto::ids::ClusterId;
 use plimsoll_proto::v1::ObjectStoreInfo;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 
 use crate::invariants::JobError;
 use crate::{Violation, names, size};
 use faults::Faults;
-pub use settings::{Place, StoreSettings};
+use pace::Pace;
+pub use settings::{Bucket, Place, StoreSettings};
 
 const MARKER_MAX: Duration = Duration::from_secs(5);
 const GET_MAX: Duration = Duration::from_secs(20);
@@ -40,6 +46,10 @@ const WATCH_PAUSE: Duration = Duration::from_secs(5);
 const WATCH_PAUSE_AWAY: Duration = Duration::from_millis(200);
 /// Most objects in one request to delete, as in S3.
 const DELETES_MAX: usize = 1000;
+/// Most requests in flight for the marker, and again for all other work but downloads.
+const REQUESTS_AT_ONCE: usize = 48;
+/// Most names in one part of a listing.
+pub(crate) const LISTED_MAX: usize = if cfg!(test) { 100 } else { 10_000 };
 /// Most characters of the store's own words in an error.
 const WORDS_MAX: usize = 600;
 
@@ -58,6 +68,14 @@ pub enum StoreError {
 }
 
 impl StoreError {
+    /// The name of the object, if the store has answered that it is missing or damaged.
+    pub(crate) fn lost_object(&self) -> Option<&str> {
+        match self {
+            Self::NotFound(name) | Self::Damaged(name) => Some(name),
+            Self::Failed(_) => None,
+        }
+    }
+
     /// A failure in the words of the store, on one line.
     fn failed(why: impl ToString) -> Self {
         let words = why.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
@@ -72,8 +90,17 @@ pub trait Objects: Send + Sync {
     async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError>;
     /// Reads an object, or a range of it.
     async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError>;
-    /// The whole names of the objects and folders directly in a folder, in any order.
+    /// The whole names of the objects and folders directly in a folder, in any order. The empty name is the root.
     async fn list(&self, folder: &str) -> Result<Vec<String>, StoreError>;
+    /// The first `most` objects of a folder whose whole names sort behind `after`.
+    async fn list_after(&self, folder: &str, after: &str, most: usize) -> Result<Vec<String>, StoreError> {
+        let mut names = self.list(folder).await?;
+        // Some stores list a folder as an object within itself.
+        names.retain(|name| **name > *after && name != folder);
+        names.sort_unstable();
+        names.truncate(most);
+        Ok(names)
+    }
     /// Deletes objects. A name without an object is no error.
     async fn delete(&self, names: &[String]) -> Result<(), StoreError>;
 }
@@ -99,6 +126,12 @@ struct Inner {
     objects: Arc<dyn Objects>,
     /// The store of the cluster, once the metadata names it.
     recorded: OnceLock<ObjectStoreInfo>,
+    taken_over: OnceLock<ClusterId>,
+    is_read_only: AtomicBool,
+    retries: Pace,
+    downloads: Pace,
+    marker_slots: Semaphore,
+    slots: Semaphore,
     faults: Faults<StoreError>,
     stopped_jobs: Faults<String>,
     /// Ends the pauses of all retries.
@@ -116,6 +149,12 @@ impl Store {
             url,
             objects,
             recorded: OnceLock::new(),
+            taken_over: OnceLock::new(),
+            is_read_only: AtomicBool::new(false),
+            retries: Pace::new(REQUESTS_AT_ONCE),
+            downloads: Pace::new(REQUESTS_AT_ONCE),
+            marker_slots: Semaphore::new(REQUESTS_AT_ONCE),
+            slots: Semaphore::new(REQUESTS_AT_ONCE),
             faults: Faults::new(),
             stopped_jobs: Faults::new(),
             returned: Notify::new(),
@@ -163,15 +202,15 @@ impl Store {
         std::future::pending::<()>().await;
     }
 
-    /// Reads the marker from time to time. When the store is back after a fault, all retries go on at once. Never returns.
+    /// Reads the marker from time to time. When the store is back after a fault, the retries go on at once. Never returns.
     pub async fn watch(&self) {
         loop {
             let mut attempts = 0_u64;
             let verify = || {
                 attempts += 1;
-                self.verify()
+                self.read_marker()
             };
-            self.retry(WATCH_PAUSE_AWAY, verify).await;
+            self.retry(WATCH_PAUSE_AWAY, None, verify).await;
             if attempts > 1 {
                 self.0.returned.notify_waiters();
             }
@@ -180,16 +219,58 @@ impl Store {
     }
 
     /// Writes a new marker, and returns the record that makes this place the store of the cluster. Retries until it works.
+    /// A node that only reads takes the marker of another cluster.
     pub async fn offer(&self, cluster: ClusterId) -> ObjectStoreInfo {
+        let url = self.0.url.clone();
+        if self.is_read_only() {
+            let marker = self.persist(|| self.any_marker()).await;
+            return ObjectStoreInfo { url, marker, is_read_only: true, ..Default::default() };
+        }
         let marker = names::marker(cluster, self.0.host.random.next_u64());
         let text = Bytes::from_static(b"A Plimsoll cluster keeps records here. Do not delete this object.\n");
         self.persist(|| self.put(&marker, vec![text.clone()])).await;
-        ObjectStoreInfo { url: self.0.url.clone(), marker, fault: None, claim: None }
+        ObjectStoreInfo { url, marker, ..Default::default() }
     }
 
-    /// Takes the store that the cluster has recorded. It never changes.
+    async fn any_marker(&self) -> Result<String, StoreError> {
+        for cluster in self.folders().await? {
+            let mut listed = self.list(&cluster.to_string()).await?.into_iter();
+            if let Some(marker) = listed.find(|name| names::is_marker(name)) {
+                return Ok(marker);
+            }
+        }
+        Err(StoreError::failed(format!("the node only reads, but no cluster has written to {}", self.0.url)))
+    }
+
+    /// The clusters that have a folder here.
+    pub(crate) async fn folders(&self) -> Result<Vec<ClusterId>, StoreError> {
+        Ok(self.list_few("").await?.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// The folder in which this cluster writes and deletes.
+    pub(crate) fn folder_of(&self, cluster: ClusterId) -> ClusterId {
+        self.0.taken_over.get().copied().unwrap_or(cluster)
+    }
+
+    /// From now on, each write and each deletion fails without a request.
+    pub fn forbid_changes(&self) {
+        self.0.is_read_only.store(true, Ordering::Relaxed);
+    }
+
+    /// True after [`Self::forbid_changes`].
+    pub fn is_read_only(&self) -> bool {
+        self.0.is_read_only.load(Ordering::Relaxed)
+    }
+
+    /// Takes the store that the cluster has recorded. Its place never changes.
     pub fn follow(&self, recorded: &ObjectStoreInfo) {
         self.0.recorded.get_or_init(|| recorded.clone());
+        if let Ok(folder) = ClusterId::from_slice(&recorded.folder) {
+            self.0.taken_over.get_or_init(|| folder);
+        }
+        if recorded.is_read_only {
+            self.forbid_changes();
+        }
     }
 
     /// Checks that this is the place that the cluster has recorded, and that it answers.
@@ -197,6 +278,11 @@ impl Store {
     /// # Errors
     /// [`StoreError::Failed`], with the remedy if the place is another one.
     pub async fn verify(&self) -> Result<(), StoreError> {
+        let _slot = self.0.marker_slots.acquire().await;
+        self.read_marker().await
+    }
+
+    async fn read_marker(&self) -> Result<(), StoreError> {
         let recorded = self.0.recorded.get();
         let recorded =
             recorded.ok_or_else(|| StoreError::failed("the cluster has recorded no object store yet"))?;
@@ -221,6 +307,9 @@ impl Store {
         if self.0.recorded.get().is_some() {
             self.verify().await.map_err(step("reading the marker"))?;
         }
+        if self.is_read_only() {
+            return self.any_marker().await.map(drop).map_err(step("listing"));
+        }
         let (folder, name) = names::probe(cluster, self.0.host.random.next_u64());
         let text = Bytes::from(name.clone());
         self.put(&name, vec![text.clone()]).await.map_err(step("writing"))?;
@@ -236,7 +325,7 @@ impl Store {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
-        self.retry(RETRY_PAUSE_MAX, work).await
+        self.retry(RETRY_PAUSE_MAX, Some(&self.0.retries), work).await
     }
 
     /// As [`Store::persist`], but a violated rule ends the retries.
@@ -252,7 +341,7 @@ impl Store {
         self.persist(|| job().map(sort)).await
     }
 
-    async fn retry<T, F>(&self, pause_max: Duration, mut work: impl FnMut() -> F) -> T
+    async fn retry<T, F>(&self, pause_max: Duration, pace: Option<&Pace>, mut work: impl FnMut() -> F) -> T
     where
         F: Future<Output = Result<T, StoreError>>,
     {
@@ -262,10 +351,19 @@ impl Store {
         loop {
             let (began, returned) = (clock.now(), self.0.returned.notified());
             match work().await {
-                Ok(done) => return done,
+                Ok(done) => {
+                    // Work that never failed says nothing about the requests that do, such as writes to a full bucket.
+                    if fault.is_some() {
+                        self.0.retries.succeeded();
+                    }
+                    return done;
+                }
                 Err(error) => fault.get_or_insert_with(|| self.0.faults.begin(began)).note(error),
             }
             let _ = clock.timeout(pauses.next_pause(), returned).await;
+            if let Some(pace) = pace {
+                pace.turn(clock).await;
+            }
         }
     }
 
@@ -275,29 +373,59 @@ impl Store {
 
     pub(crate) async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
         let bytes = parts.iter().map(Bytes::len).sum();
-        self.limited(WRITE_MAX, self.0.objects.put(name, parts)).await?;
+        self.change(self.0.objects.put(name, parts)).await?;
         self.0.uploaded_bytes.fetch_add(size(bytes), Ordering::Relaxed);
         Ok(())
     }
 
     pub(crate) async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
-        let bytes = self.limited(GET_MAX, self.0.objects.get(name, range)).await?;
+        let limit = if range.is_none() && name.ends_with(names::RECORDS) { WRITE_MAX } else { GET_MAX };
+        self.0.downloads.turn(&self.0.host.clock).await;
+        let answer = self.limited(limit, self.0.objects.get(name, range)).await;
+        if !matches!(answer, Err(StoreError::Failed(_))) {
+            self.0.downloads.succeeded();
+        }
+        let bytes = answer?;
         self.0.downloaded_bytes.fetch_add(size(bytes.len()), Ordering::Relaxed);
         Ok(bytes)
     }
 
     pub(crate) async fn list(&self, folder: &str) -> Result<Vec<String>, StoreError> {
-        self.limited(LIST_MAX, self.0.objects.list(folder)).await
+        self.queued(LIST_MAX, self.0.objects.list(folder)).await
+    }
+
+    /// A part of a listing, in order. It is the last one if it has fewer than [`LISTED_MAX`] names.
+    pub(crate) async fn list_after(&self, folder: &str, after: &str) -> Result<Vec<String>, StoreError> {
+        let mut names = self.queued(WRITE_MAX, self.0.objects.list_after(folder, after, LISTED_MAX)).await?;
+        names.sort_unstable();
+        Ok(names)
+    }
+
+    /// The names behind `after` that are `wanted`, in order.
+    pub(crate) async fn find(
+        &self,
+        folder: &str,
+        mut after: String,
+        wanted: impl Fn(&String) -> bool,
+    ) -> Result<Vec<String>, StoreError> {
+        let mut found = Vec::new();
+        loop {
+            let part = self.list_after(folder, &after).await?;
+            let next = part.get(LISTED_MAX - 1).cloned();
+            found.extend(part.into_iter().filter(&wanted));
+            let Some(next) = next else { return Ok(found) };
+            after = next;
+        }
     }
 
     /// As [`Store::list`], for a folder that one request can list.
     pub(crate) async fn list_few(&self, folder: &str) -> Result<Vec<String>, StoreError> {
-        self.limited(GET_MAX, self.0.objects.list(folder)).await
+        self.queued(GET_MAX, self.0.objects.list(folder)).await
     }
 
     pub(crate) async fn delete(&self, names: &[String]) -> Result<(), StoreError> {
         for some in names.chunks(DELETES_MAX) {
-            self.limited(WRITE_MAX, self.0.objects.delete(some)).await?;
+            self.change(self.0.objects.delete(some)).await?;
         }
         Ok(())
     }
@@ -306,6 +434,22 @@ impl Store {
     pub(crate) fn damaged(&self, name: &str) -> StoreError {
         self.0.errors.fetch_add(1, Ordering::Relaxed);
         StoreError::Damaged(name.to_owned())
+    }
+
+    async fn change(&self, request: impl Future<Output = Result<(), StoreError>>) -> Result<(), StoreError> {
+        if self.is_read_only() {
+            return Err(StoreError::failed("the node has object_store_read_only, and changes no object"));
+        }
+        self.queued(WRITE_MAX, request).await
+    }
+
+    async fn queued<T>(
+        &self,
+        limit: Duration,
+        request: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        let _slot = self.0.slots.acquire().await;
+        self.limited(limit, request).await
     }
 
     async fn limited<T>(

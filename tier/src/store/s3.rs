@@ -1,23 +1,19 @@
-//! S3 and compatible servers, reached through the network of `host`.
+//! S3 and compatible servers.
 
+use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Full};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse,
-    HttpResponseBody, HttpService,
-};
-use object_store::path::Path;
-use object_store::prefix::PrefixStore;
-use object_store::{ClientOptions, RetryConfig, StaticCredentialProvider};
-use plimsoll_host::net::WebClient;
-use plimsoll_host::{Host, WebAuthorities};
+use bytes::Bytes;
+use object_store::StaticCredentialProvider;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
+use plimsoll_host::Host;
 
-use super::StoreSettings;
+use super::dialect::Dialect;
+use super::http::{self, Connector};
 use super::keys::{self, KeyFile};
 use super::library::Library;
+use super::settings::{Bucket, Variables, check_region};
+use super::{Objects, StoreError, StoreSettings};
 
 /// The variables with which a platform tells a process how to take its role.
 const ROLE_VARIABLES: [(&str, AmazonS3ConfigKey); 8] = [
@@ -31,34 +27,49 @@ const ROLE_VARIABLES: [(&str, AmazonS3ConfigKey); 8] = [
     ("AWS_EC2_METADATA_SERVICE_ENDPOINT", AmazonS3ConfigKey::MetadataEndpoint),
 ];
 
+pub(super) struct S3 {
+    usual: Library,
+    /// Sends checksums, and deletes objects one by one.
+    strict: Library,
+    dialect: Arc<Dialect>,
+}
+
 pub(super) fn open(
     settings: &StoreSettings,
-    (bucket, prefix): (&str, &str),
+    bucket: &Bucket,
     host: &Host,
-    variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Library<PrefixStore<AmazonS3>>, String> {
-    let authorities = settings.ca.clone().map_or_else(WebAuthorities::default, WebAuthorities::of);
-    let is_encrypted = settings.endpoint.as_ref().is_none_or(|url| url.starts_with("https:"));
-    if is_encrypted {
-        authorities.check().map_err(|error| format!("object_store_ca: {error}"))?;
-    }
-    let network = host.network.clone().with_web_authorities(authorities);
-    // Callers retry for as long as it takes. This covers only a connection that the server has just closed.
-    let retry =
-        RetryConfig { max_retries: 1, retry_timeout: Duration::from_secs(2), ..RetryConfig::default() };
+    variable: Variables<'_>,
+) -> Result<S3, String> {
+    let of_platform =
+        || ["AWS_REGION", "AWS_DEFAULT_REGION"].into_iter().filter_map(variable).find(|it| !it.is_empty());
+    let region = settings.region.clone().or_else(of_platform).unwrap_or_else(|| "us-east-1".to_owned());
+    check_region("AWS_REGION", &region)?;
+    let subdomain = if settings.virtual_host { format!("://{}.", bucket.name) } else { "://".to_owned() };
+    let endpoint =
+        settings.endpoint.as_ref().map(|url| url.trim_end_matches('/').replacen("://", &subdomain, 1));
+    let connector = Connector::new(settings, endpoint.clone(), host)?;
+    let dialect = connector.dialect();
     let mut builder = AmazonS3Builder::new()
-        .with_bucket_name(bucket)
-        .with_region(&settings.region)
-        .with_retry(retry)
+        .with_bucket_name(&bucket.name)
+        .with_region(region)
+        .with_virtual_hosted_style_request(settings.virtual_host)
+        .with_retry(http::retry())
         // Without TLS, the signature lets the server notice bytes that have changed on their way.
-        .with_unsigned_payload(is_encrypted)
-        .with_http_connector(Connector(Host { network, ..host.clone() }));
-    if let Some(endpoint) = &settings.endpoint {
+        .with_unsigned_payload(settings.is_encrypted())
+        .with_http_connector(connector);
+    if let Some(endpoint) = endpoint {
         builder = builder.with_endpoint(endpoint);
     }
-    let bucket = with_credentials(builder, settings, host, variable)?.build();
-    let prefix = Path::parse(prefix).map_err(|error| error.to_string())?;
-    Ok(Library(PrefixStore::new(bucket.map_err(|error| error.to_string())?, prefix)))
+    if let Some(key) = &settings.kms_key {
+        builder = builder.with_sse_kms_encryption(key);
+    }
+    let usual = with_credentials(builder, settings, host, variable)?;
+    let strict = usual.clone().with_checksum_algorithm(Checksum::SHA256).with_disable_bulk_delete(true);
+    Ok(S3 {
+        usual: Library::new(usual.build(), &bucket.prefix)?,
+        strict: Library::new(strict.build(), &bucket.prefix)?,
+        dialect,
+    })
 }
 
 /// Without keys the library asks a metadata service. So only a role that the operator has chosen may leave them out.
@@ -66,7 +77,7 @@ fn with_credentials(
     builder: AmazonS3Builder,
     settings: &StoreSettings,
     host: &Host,
-    variable: &dyn Fn(&str) -> Option<String>,
+    variable: Variables<'_>,
 ) -> Result<AmazonS3Builder, String> {
     if settings.role {
         let given = ROLE_VARIABLES.into_iter().filter_map(|(name, key)| Some((key, variable(name)?)));
@@ -84,24 +95,41 @@ fn with_credentials(
     Ok(builder.with_credentials(Arc::new(StaticCredentialProvider::new(keys))))
 }
 
-#[derive(Debug)]
-struct Connector(Host);
-
-impl HttpConnector for Connector {
-    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Service(WebClient::new(self.0.clone()))))
+impl S3 {
+    fn client(&self, is_strict: bool) -> &Library {
+        if is_strict { &self.strict } else { &self.usual }
     }
 }
 
-#[derive(Debug)]
-struct Service(WebClient<HttpRequestBody>);
-
 #[async_trait::async_trait]
-impl HttpService for Service {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let answer = self.0.send(request).await.map_err(|error| {
-            HttpError::new(if error.unsent { HttpErrorKind::Connect } else { HttpErrorKind::Request }, error)
-        })?;
-        Ok(answer.map(|body| HttpResponseBody::new(Full::new(body).map_err(|never| match never {}))))
+impl Objects for S3 {
+    async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
+        let is_strict = self.dialect.needs_checksums();
+        match self.client(is_strict).put(name, parts.clone()).await {
+            Err(_) if self.dialect.needs_checksums() != is_strict => {
+                self.client(!is_strict).put(name, parts).await
+            }
+            result => result,
+        }
+    }
+
+    async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        self.usual.get(name, range).await
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<String>, StoreError> {
+        self.usual.list(folder).await
+    }
+
+    async fn list_after(&self, folder: &str, after: &str, most: usize) -> Result<Vec<String>, StoreError> {
+        self.usual.list_after(folder, after, most).await
+    }
+
+    async fn delete(&self, names: &[String]) -> Result<(), StoreError> {
+        let is_strict = self.dialect.lacks_bulk_delete();
+        match self.client(is_strict).delete(names).await {
+            Err(_) if self.dialect.lacks_bulk_delete() != is_strict => self.strict.delete(names).await,
+            result => result,
+        }
     }
 }

@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use plimsoll_host::config::Secret;
 use plimsoll_host::{Host, HttpUrl};
 
 use super::directory::Directory;
-use super::{Objects, Store, s3};
+use super::{Objects, Store, azure, google, s3};
 
 /// Longest URL. The names below it need the rest of the 1,024 bytes that S3 allows.
 const URL_BYTES_MAX: usize = 400;
@@ -16,16 +17,23 @@ const URL_BYTES_MAX: usize = 400;
 /// The place of a store. Two URLs of one place give equal values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// `s3://BUCKET/PREFIX`.
-    Bucket {
-        /// Name of the bucket.
-        bucket: String,
-        /// Without a slash at its ends; may be empty.
-        prefix: String,
-    },
+    /// `s3://`, `gs://` or `az://`, then `BUCKET/PREFIX`.
+    Bucket(Bucket),
     /// `file:///DIR`, as an absolute path.
     Directory(String),
 }
+
+/// A folder in a bucket.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Bucket {
+    scheme: String,
+    pub(super) name: String,
+    /// Without a slash at its ends; may be empty.
+    pub(super) prefix: String,
+}
+
+/// Returns a variable of the environment.
+pub(super) type Variables<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 impl FromStr for Place {
     type Err = &'static str;
@@ -39,11 +47,17 @@ impl FromStr for Place {
             !matches!(*part, "." | "..") && part.bytes().all(is_allowed)
         };
         let place = match (scheme, parts.split_first()) {
-            ("s3", Some((bucket, prefix))) if !rest.starts_with('/') => {
-                Self::Bucket { bucket: (*bucket).to_owned(), prefix: prefix.join("/") }
-            }
+            ("s3" | "gs" | "az", Some((bucket, prefix))) if !rest.starts_with('/') => Self::Bucket(Bucket {
+                scheme: scheme.to_owned(),
+                name: (*bucket).to_owned(),
+                prefix: prefix.join("/"),
+            }),
             ("file", Some(_)) if rest.starts_with('/') => Self::Directory(format!("/{}", parts.join("/"))),
-            _ => return Err("must be s3://BUCKET/PREFIX or file:///DIR"),
+            _ => {
+                return Err(
+                    "must be s3://BUCKET/PREFIX or file:///DIR; for Google and Azure, begin with gs:// or az://",
+                );
+            }
         };
         if text.len() > URL_BYTES_MAX {
             Err("is longer than 400 bytes")
@@ -58,8 +72,10 @@ impl FromStr for Place {
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Bucket { bucket, prefix } if prefix.is_empty() => write!(f, "s3://{bucket}"),
-            Self::Bucket { bucket, prefix } => write!(f, "s3://{bucket}/{prefix}"),
+            Self::Bucket(Bucket { scheme, name, prefix }) if prefix.is_empty() => {
+                write!(f, "{scheme}://{name}")
+            }
+            Self::Bucket(Bucket { scheme, name, prefix }) => write!(f, "{scheme}://{name}/{prefix}"),
             Self::Directory(path) => write!(f, "file://{path}"),
         }
     }
@@ -70,16 +86,24 @@ impl fmt::Display for Place {
 pub struct StoreSettings {
     /// See [`Place`].
     pub url: String,
-    /// URL of a server that is compatible with S3. Without it, Amazon's server of the region.
+    /// URL of the server. Without it, that of Amazon, Google or Azure.
     pub endpoint: Option<String>,
-    /// The region for which requests are signed.
-    pub region: String,
+    /// The region for which requests are signed. Without it, `AWS_REGION` or `us-east-1`.
+    pub region: Option<String>,
     /// File with the access keys. Without it and without `role`, the keys come from the environment.
     pub credentials: Option<PathBuf>,
     /// Takes the role of the machine or the pod. Only then does the node ask a metadata service.
     pub role: bool,
     /// File with the authorities of the server's certificate. Without it, those that the machine trusts.
     pub ca: Option<PathBuf>,
+    /// Puts the name of the bucket before that of the server, and not into the path.
+    pub virtual_host: bool,
+    /// URL of an HTTP proxy, perhaps with a login.
+    pub proxy: Option<Secret>,
+    /// The key of AWS KMS with which the server encrypts new objects.
+    pub kms_key: Option<String>,
+    /// The node writes and deletes no object.
+    pub read_only: bool,
 }
 
 impl StoreSettings {
@@ -98,10 +122,10 @@ impl StoreSettings {
                 );
             }
         }
-        if self.region.is_empty()
-            || !self.region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-        {
-            return Err("object_store_region must consist of ASCII letters, digits and -".to_owned());
+        self.region.iter().try_for_each(|region| check_region("object_store_region", region))?;
+        self.proxy()?;
+        if (self.virtual_host || self.kms_key.is_some()) && !self.url.starts_with("s3:") {
+            return Err("object_store_virtual_host and object_store_kms_key need an s3:// bucket".to_owned());
         }
         if self.role && self.credentials.is_some() {
             return Err("set object_store_credentials or object_store_role, not both".to_owned());
@@ -116,11 +140,35 @@ impl StoreSettings {
     pub fn open(&self, host: &Host, variable: &dyn Fn(&str) -> Option<String>) -> Result<Store, String> {
         let place = self.check()?;
         let objects: Arc<dyn Objects> = match &place {
-            Place::Bucket { bucket, prefix } => Arc::new(s3::open(self, (bucket, prefix), host, variable)?),
+            Place::Bucket(bucket) => match &*bucket.scheme {
+                "gs" => Arc::new(google::open(self, bucket, host, variable)?),
+                "az" => Arc::new(azure::open(self, bucket, host, variable)?),
+                _ => Arc::new(s3::open(self, bucket, host, variable)?),
+            },
             Place::Directory(path) => Arc::new(Directory::new(path)?),
         };
-        Ok(Store::new(host.clone(), place.to_string(), objects))
+        let store = Store::new(host.clone(), place.to_string(), objects);
+        if self.read_only {
+            store.forbid_changes();
+        }
+        Ok(store)
     }
+
+    pub(super) fn is_encrypted(&self) -> bool {
+        self.endpoint.as_ref().is_none_or(|url| url.starts_with("https:"))
+    }
+
+    pub(super) fn proxy(&self) -> Result<Option<HttpUrl>, String> {
+        let parsed = self.proxy.as_ref().map(|url| url.expose().parse()).transpose();
+        parsed.map_err(|why| format!("the URL of object_store_proxy {why}"))
+    }
+}
+
+pub(super) fn check_region(setting: &str, region: &str) -> Result<(), String> {
+    if region.is_empty() || !region.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-') {
+        return Err(format!("{setting} must consist of ASCII letters, digits and -"));
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -129,12 +177,7 @@ mod tests {
 
     fn bucket() -> StoreSettings {
         let endpoint = Some("http://127.0.0.1:1".to_owned());
-        StoreSettings {
-            url: "s3://b/p".to_owned(),
-            endpoint,
-            region: "r".to_owned(),
-            ..StoreSettings::default()
-        }
+        StoreSettings { url: "s3://b/p".to_owned(), endpoint, ..StoreSettings::default() }
     }
 
     #[test]
@@ -158,7 +201,7 @@ mod tests {
         for (settings, named) in [
             (with_endpoint("127.0.0.1:1"), "object_store_endpoint"),
             (with_endpoint("http://key:secret@127.0.0.1:1"), "object_store_endpoint"),
-            (StoreSettings { region: "a/b".to_owned(), ..bucket() }, "object_store_region"),
+            (StoreSettings { region: Some("a/b".to_owned()), ..bucket() }, "object_store_region"),
             (StoreSettings { role: true, credentials: Some("/a".into()), ..bucket() }, "not both"),
         ] {
             let why = settings.check().expect_err("a wrong setting");
@@ -174,5 +217,11 @@ mod tests {
         assert!(why(&|name| (name == "AWS_ACCESS_KEY_ID").then(|| "k".to_owned())).is_some());
         assert!(why(&|name| (name == "AWS_ROLE_ARN").then(|| "r".to_owned())).is_some());
         assert_eq!(why(&|name| name.contains("KEY").then(|| "k".to_owned())), None);
+        for url in ["gs://b", "az://b"] {
+            let settings = StoreSettings { url: url.to_owned(), ..bucket() };
+            let opened =
+                settings.open(&Host::real(), &|name| name.ends_with("ACCOUNT").then(|| "a".to_owned()));
+            assert!(opened.is_err_and(|why| why.contains("needs credentials")), "{url}");
+        }
     }
 }

@@ -1,5 +1,8 @@
+mod backup;
 mod copies;
+mod costs;
 mod invariants;
+mod losses;
 mod rig;
 
 use std::time::Duration;

@@ -8,12 +8,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use plimsoll_host::{Clock, Host, Random, Task};
 use plimsoll_proto::batch::{BatchBuilder, Compression, RecordParts, iter_batches, stamp};
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{ClusterId, LeaderEpoch, Offset, PartitionId, TopicId};
 use plimsoll_proto::v1::{AbortedTransaction, RemoteLog, StoreClaim};
 
 use crate::{
-    ClaimRegistry, Led, Local, Objects, Piece, ReadError, Retention, Store, StoreError, Tier, TopicIds,
-    Wanted,
+    ClaimRegistry, CopySource, Led, Local, Objects, Piece, ReadError, Retention, Store, StoreError, Tier,
+    TopicIds, Wanted,
 };
 
 pub(super) const PARTITION: PartitionId = PartitionId { topic_id: TopicId([7; 16]), index: 0 };
@@ -37,6 +38,11 @@ pub(super) struct State {
     pub(super) end: u64,
     pub(super) aborted: Vec<AbortedTransaction>,
     pub(super) retention: Retention,
+    pub(super) copy: Option<CopySource>,
+    /// Makes each record this much larger. Readers can't compare such records.
+    pub(super) padding: usize,
+    pub(super) requests: u64,
+    pub(super) puts: u64,
 }
 
 /// The store, the disk of the leader, and the controllers. Each step of them takes 2 ms, and has its effect in the middle.
@@ -66,6 +72,7 @@ impl World {
         &self,
         effect: impl FnOnce(&mut State) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
+        self.state().requests += 1;
         self.step(
             |state| if state.is_down { Err(StoreError::Failed("503".to_owned())) } else { effect(state) },
         )
@@ -111,6 +118,7 @@ impl Objects for World {
             if state.objects_max.is_some_and(|max| state.objects.len() >= max) {
                 return Err(StoreError::Failed("403".to_owned()));
             }
+            state.puts += 1;
             let bytes = Bytes::from(parts.concat());
             let former = state.objects.insert(name.to_owned(), bytes.clone());
             assert!(former.as_ref().is_none_or(|former| *former == bytes), "{name} got other bytes");
@@ -127,7 +135,7 @@ impl Objects for World {
         self.request(|state| {
             state.downloads.extend(range.as_ref().map(|range| range.end - range.start));
             let bytes = state.objects.get(name).ok_or_else(|| StoreError::NotFound(name.to_owned()))?;
-            let at = |position| usize::try_from(position).expect("a small object");
+            let at = |position| usize::try_from(position).expect("a small object").min(bytes.len());
             Ok(range.map_or_else(|| bytes.clone(), |range| bytes.slice(at(range.start)..at(range.end))))
         })
         .await
@@ -153,10 +161,14 @@ impl Objects for World {
 
 /// The batch at an offset. Its timestamp and its append time are ten times the offset.
 pub(super) fn batch(offset: u64) -> Bytes {
+    padded(offset, 0)
+}
+
+fn padded(offset: u64, padding: usize) -> Bytes {
+    let value = [&offset.to_be_bytes()[..], &vec![0; padding]].concat();
     let mut builder = BatchBuilder::new(Compression::None);
     let timestamp_ms = i64::try_from(offset * 10).expect("a small offset");
-    let record =
-        RecordParts::<&[u8]> { value: Some(&offset.to_be_bytes()), timestamp_ms, ..RecordParts::default() };
+    let record = RecordParts::<&[u8]> { value: Some(&value), timestamp_ms, ..RecordParts::default() };
     builder.push(&record).expect("a small record");
     let mut bytes = builder.build().expect("a batch");
     stamp(&mut bytes, Offset::new(offset).expect("an offset"), LeaderEpoch(1)).expect("a batch");
@@ -166,6 +178,10 @@ pub(super) fn batch(offset: u64) -> Bytes {
 struct Leader<'a>(&'a World, u32);
 
 impl Led for Leader<'_> {
+    fn feature_level(&self) -> FeatureLevel {
+        FeatureLevel::NEWEST
+    }
+
     fn committed(&self) -> Option<RemoteLog> {
         Some(self.0.state().log.clone())
     }
@@ -180,12 +196,19 @@ impl Led for Leader<'_> {
             remote: state.log.clone(),
             start: state.start,
             due_to: state.end,
+            settled_to: state.end,
+            copy: state.copy,
             retention: state.retention,
         })
     }
 
     async fn read(&self, from: u64, to: u64) -> Piece {
-        let batches = (from..to.min(from + BLOCK_RECORDS)).map(batch).collect::<Vec<_>>().concat().into();
+        let padding = self.0.state().padding;
+        let batches = (from..to.min(from + BLOCK_RECORDS))
+            .map(|offset| padded(offset, padding))
+            .collect::<Vec<_>>()
+            .concat()
+            .into();
         Piece::Batches { batches, aborted: self.0.state().aborted.clone(), appended_ms: Some(from * 10) }
     }
 
@@ -197,7 +220,7 @@ impl Led for Leader<'_> {
         }
     }
 
-    async fn commit(&self, next: RemoteLog) {
+    async fn commit(&self, next: RemoteLog) -> bool {
         let apply = |state: &mut State| {
             let is_next = state.epoch == self.1 && state.log.version + 1 == next.version;
             is_next.then(|| state.log = RemoteLog { start: state.log.start.max(next.start), ..next })
@@ -205,6 +228,7 @@ impl Led for Leader<'_> {
         if self.0.step(apply).await.is_none() {
             std::future::pending::<()>().await;
         }
+        true
     }
 }
 

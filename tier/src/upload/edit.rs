@@ -21,6 +21,11 @@ pub(super) struct Edit {
 }
 
 impl Edit {
+    /// Replaces all entries. A sweep deletes the objects of the former ones.
+    pub(super) fn anew(log: &RemoteLog) -> Self {
+        Self { manifest: Manifest::default(), start: log.start, unlisted: Vec::new(), is_changed: true }
+    }
+
     pub(super) async fn begin(
         manifests: &Manifests,
         log: &RemoteLog,
@@ -46,6 +51,8 @@ impl Edit {
         let (mut start, mut unlisted) = (log.start, Vec::new());
         let mut bytes: u64 = entries.iter().map(bytes_of).sum();
         while let Some(mut first) = entries.pop_front() {
+            // A repair may have kept only the first blocks of an object. A sweep deletes that one.
+            let is_whole = crate::names::offsets(&first.name).is_none_or(|named| named.end <= first.to());
             if first.is_page {
                 let page = manifests.named(&first.name).await?;
                 if manifests.is_own(&first.name) {
@@ -66,7 +73,7 @@ impl Edit {
                 entries.push_front(first);
                 break;
             }
-            unlisted.push(first.name);
+            unlisted.extend(is_whole.then_some(first.name));
         }
 
         for block in entries.iter_mut().flat_map(|entry| &mut entry.blocks) {
@@ -74,7 +81,7 @@ impl Edit {
         }
         invariants::expiry(log, start, retention)?;
         let is_changed = is_foreign || retention.is_due(log) || start > log.start;
-        Ok(Self { manifest: Manifest { entries: entries.into() }, start, unlisted, is_changed })
+        Ok(Self { manifest: Manifest::of(entries.into()), start, unlisted, is_changed })
     }
 }
 

@@ -1,30 +1,34 @@
 //! The work of a leader for one partition, in rounds: expire, upload, write the manifest, commit, delete.
 
 mod edit;
+mod led;
 mod object;
+mod rebuild;
+mod repair;
 mod size;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt as _, StreamExt as _};
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{ClusterId, LeaderEpoch, PartitionId};
-use plimsoll_proto::v1::{AbortedTransaction, RemoteLog};
+use plimsoll_proto::v1::RemoteLog;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc};
 
 use crate::invariants::{self, Commit};
 use crate::manifest::{Entry, Manifest};
 use crate::manifests::Manifests;
 use crate::names::{self, Origin};
+use crate::suspects::PartitionSuspects;
 use crate::{Claims, Retention, Store, Sweeper, Violation};
 use edit::Edit;
+pub use led::{BLOCK_BYTES, CopySource, Led, Local, Piece};
 use object::Object;
+use repair::Repair;
 use size::ObjectSize;
 
-/// Size of the batches that [`Led::read`] should return.
-pub const BLOCK_BYTES: usize = 1 << 20;
 /// Objects that a node has in memory, for all its partitions.
 const OBJECTS_AT_ONCE: usize = 6;
 /// A round begins no object after this time, because nothing is evicted before its commit.
@@ -38,66 +42,6 @@ const GRACE: Duration = Duration::from_secs(2);
 /// Commits whose objects wait for their deletion. A sweep finds those of further ones.
 const DELETIONS_QUEUED: usize = 256;
 
-/// The state of a led partition.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Local {
-    /// The committed state of the uploaded part.
-    pub remote: RemoteLog,
-    /// First offset on the disk.
-    pub start: u64,
-    /// End of the records that should be uploaded. Each transaction that begins before it has a committed marker.
-    pub due_to: u64,
-    /// The limits.
-    pub retention: Retention,
-}
-
-impl Local {
-    /// True if a round has work.
-    pub fn is_due(&self, cluster: ClusterId) -> bool {
-        self.from() < self.due_to
-            || self.retention.is_due(&self.remote)
-            || names::is_inherited(cluster, &self.remote)
-    }
-
-    fn from(&self) -> u64 {
-        self.remote.covered_to().get().max(self.start)
-    }
-}
-
-/// The result of [`Led::read`].
-#[derive(Clone, Debug)]
-pub enum Piece {
-    /// Whole batches, the first of which has the offset that was asked for.
-    Batches {
-        /// The batches.
-        batches: Bytes,
-        /// The aborted transactions that have a batch or their marker among them.
-        aborted: Vec<AbortedTransaction>,
-        /// Cluster time from which their age counts, if it is known.
-        appended_ms: Option<u64>,
-    },
-    /// The records before this offset are deleted, or lost on all replicas.
-    Gone(u64),
-    /// The records can't be read now.
-    Later,
-}
-
-/// A partition that this node leads in one epoch.
-pub trait Led: Sync {
-    /// The uploaded part, from the latest metadata. `None` if the topic is gone.
-    fn committed(&self) -> Option<RemoteLog>;
-    /// Waits until the partition may have work.
-    fn woken(&self) -> impl Future<Output = ()> + Send;
-    /// `None` if the replica does not lead at the moment.
-    fn state(&self) -> impl Future<Output = Option<Local>> + Send;
-    /// Reads about [`BLOCK_BYTES`] of the records from `from` to `to`.
-    fn read(&self, from: u64, to: u64) -> impl Future<Output = Piece> + Send;
-    /// Returns when the metadata has this version of the log. Never returns if the node has lost the lead.
-    fn commit(&self, next: RemoteLog) -> impl Future<Output = ()> + Send;
-    /// As [`Led::commit`], but only moves the start of the log.
-    fn commit_start(&self, start: u64) -> impl Future<Output = ()> + Send;
-}
-
 /// Uploads for all partitions that a node leads.
 pub struct Uploader {
     store: Store,
@@ -108,6 +52,9 @@ pub struct Uploader {
     memory: Semaphore,
     object_size: ObjectSize,
 }
+
+/// The objects that a commit has made useless. `None` if nothing was committed.
+type Outcome = Result<Option<Vec<String>>, Violation>;
 
 /// The commit that a round works for.
 struct Aim {
@@ -165,19 +112,34 @@ impl Uploader {
     ) -> Result<(), Violation> {
         // The objects of a former leader, or of a round that was given up, are useless only after the next commit.
         let mut may_have_orphans = true;
+        let own = self.store.folder_of(self.cluster);
+        let folder = names::folder(own, &partition);
+        let aim_after = |log: &RemoteLog| Aim {
+            folder: folder.clone(),
+            origin: Origin { version: log.version + 1, epoch },
+        };
+        let suspects = self.manifests.suspects.of(folder.clone());
         loop {
-            let Some(local) = led.state().await.filter(|local| local.is_due(self.cluster)) else {
-                led.woken().await;
+            if needs_repair(led, &suspects).now_or_never().is_some() {
+                // One answer of the store proves no loss.
+                self.store.host().clock.sleep(STUCK_PAUSE).await;
+                let Some(log) = led.committed() else { continue };
+                let aim = aim_after(&log);
+                let repair = Box::pin(Repair::new(self, led, &aim, log, suspects.take()).run());
+                if self.beside_expiry(led, &aim, repair).await? {
+                    sweep_soon.notify_one();
+                }
+            }
+            let Some(local) = led.state().await.filter(|local| local.is_due(own)) else {
+                futures::future::select(Box::pin(led.woken()), Box::pin(needs_repair(led, &suspects))).await;
                 continue;
             };
-            let origin = Origin { version: local.remote.version + 1, epoch };
-            let aim = Aim { folder: names::folder(self.cluster, &partition), origin };
-            let (round, expiry) =
-                (Box::pin(self.round(led, &aim, local)), Box::pin(self.expire_in_place(led, &aim)));
-            let outcome = tokio::select! {
-                biased;
-                outcome = round => outcome?,
-                Err(violation) = expiry => return Err(violation),
+            let aim = aim_after(&local.remote);
+            let outcome = if local.needs_fresh_copy(own) {
+                may_have_orphans = true;
+                self.beside_expiry(led, &aim, Box::pin(self.copy_afresh(led, &aim, local))).await?
+            } else {
+                self.beside_expiry(led, &aim, Box::pin(self.round(led, &aim, local, &suspects))).await?
             };
             let Some(names) = outcome else {
                 may_have_orphans = true;
@@ -191,44 +153,113 @@ impl Uploader {
         }
     }
 
-    /// Returns the objects that the commit has made useless. `None` if nothing was committed.
-    async fn round(&self, led: &impl Led, aim: &Aim, local: Local) -> Result<Option<Vec<String>>, Violation> {
-        let (store, before) = (&self.store, &local.remote);
-        store.persist(|| store.verify()).await;
-        store.persist(|| self.claims.confirm()).await;
-        let mut edit = store.persist_job(|| Edit::begin(&self.manifests, before, local.retention)).await?;
+    async fn beside_expiry<T>(
+        &self,
+        led: &impl Led,
+        aim: &Aim,
+        work: impl Future<Output = Result<T, Violation>>,
+    ) -> Result<T, Violation> {
+        tokio::select! {
+            biased;
+            outcome = work => outcome,
+            Err(violation) = Box::pin(self.expire_in_place(led, aim)) => Err(violation),
+        }
+    }
+
+    /// Waits until the node may write to the store.
+    async fn admitted(&self) {
+        self.store.persist(|| self.store.verify()).await;
+        self.store.persist(|| self.claims.confirm()).await;
+    }
+
+    async fn round(&self, led: &impl Led, aim: &Aim, local: Local, suspects: &PartitionSuspects) -> Outcome {
+        let before = &local.remote;
+        self.admitted().await;
+        let mut edit = tokio::select! {
+            biased;
+            edit = self.store.persist_job(|| Edit::begin(&self.manifests, before, local.retention)) => edit?,
+            () = needs_repair(led, suspects) => return Ok(None),
+        };
         if self.manifests.is_inherited(before) {
-            let Some(objects) = self.upload_again(led, aim, &local, &edit).await else { return Ok(None) };
+            // The original may have deleted the objects of records that this restored cluster has on its disks.
+            let to = edit.manifest.sum().map_or(before.end, |listed| listed.from);
+            let Some((objects, _)) = self.upload_all(led, aim, edit.start.max(local.start), to).await else {
+                return Ok(None);
+            };
             edit.manifest.entries.splice(..0, objects);
         }
         let (objects, last_epoch) = self.upload(led, aim, local.from(), local.due_to).await;
-        if objects.is_empty() && !edit.is_changed {
+        let may_lack_tombstones =
+            local.copy.is_some() && source(led).await.is_none_or(|now| now.dropped_to > local.from());
+        if may_lack_tombstones || (objects.is_empty() && !edit.is_changed) {
             return Ok(None);
         }
         let end = objects.last().map_or(before.end, Entry::to);
-        for object in objects {
-            edit.manifest.entries.push(object);
-            if let Some(page) = edit.manifest.take_page() {
-                let name = self.write(aim, &page, names::PAGE).await;
-                edit.manifest.entries.push(Entry { name, blocks: Vec::from_iter(page.sum()), is_page: true });
+        self.extend(led, aim, &mut edit.manifest, objects).await;
+        let last_epoch = last_epoch.map_or(before.last_epoch, |epoch| epoch.0);
+        self.commit(led, aim, before, edit, RemoteLog { end, last_epoch, ..before.clone() }).await
+    }
+
+    /// Replaces the copy of a log in one commit, so that the back-up never lacks a key.
+    async fn copy_afresh(&self, led: &impl Led, aim: &Aim, local: Local) -> Outcome {
+        let (before, dropped_to) = (&local.remote, local.copy.unwrap_or_default().dropped_to);
+        self.admitted().await;
+        let (mut edit, mut next) = (Edit::anew(before), RemoteLog { dropped_to, ..before.clone() });
+        let (mut from, mut to) = (local.start.max(before.start), local.settled_to);
+        while from < to {
+            let Some((objects, last_epoch)) = self.upload_all(led, aim, from, to).await else {
+                return Ok(None);
+            };
+            next.end = objects.last().map_or(0, Entry::to).max(next.end);
+            next.last_epoch = last_epoch.map_or(next.last_epoch, |epoch| epoch.0);
+            self.extend(led, aim, &mut edit.manifest, objects).await;
+            // Meanwhile cleaning may have dropped the tombstone of a copied value, or a value that a later record replaces.
+            match led.state().await.and_then(|now| Some((now.copy?, now.settled_to))) {
+                Some((now, settled_to)) if now.dropped_to == dropped_to && now.replaced_to <= settled_to => {
+                    (from, to) = (to, if now.replaced_to > to { settled_to } else { to });
+                }
+                _ => return Ok(None),
             }
         }
+        self.commit(led, aim, before, edit, next).await
+    }
+
+    /// Adds entries to a manifest, and writes the pages that they fill.
+    async fn extend(&self, led: &impl Led, aim: &Aim, manifest: &mut Manifest, entries: Vec<Entry>) {
+        for entry in entries {
+            manifest.entries.push(entry);
+            while let Some(page) = manifest.take_page(led.feature_level().has(Feature::ObjectRepairs)) {
+                manifest.entries.push(Entry::page(self.write(aim, &page, names::PAGE).await, &page));
+            }
+        }
+    }
+
+    /// Writes the manifest, and commits it. `next` has the fields that do not follow from the manifest.
+    async fn commit(
+        &self,
+        led: &impl Led,
+        aim: &Aim,
+        before: &RemoteLog,
+        mut edit: Edit,
+        next: RemoteLog,
+    ) -> Outcome {
+        let (store, version) = (&self.store, aim.origin.version);
+        let mut next = edit.manifest.describe(RemoteLog {
+            start: edit.start,
+            version,
+            manifest: String::new(),
+            recovered_epoch: 0,
+            ..next
+        });
         let is_empty = edit.manifest.entries.is_empty();
-        let name =
-            if is_empty { String::new() } else { self.write(aim, &edit.manifest, names::MANIFEST).await };
+        if !is_empty {
+            edit.manifest.log = Some(next.clone());
+            next.manifest = self.write(aim, &edit.manifest, names::MANIFEST).await;
+        }
         // No retry: if a directory was not mounted for a moment, the objects may lie below its mount point.
         if store.verify().await.is_err() {
             return Ok(None);
         }
-
-        let next = edit.manifest.describe(RemoteLog {
-            start: edit.start,
-            end,
-            last_epoch: last_epoch.map_or(before.last_epoch, |epoch| epoch.0),
-            version: aim.origin.version,
-            manifest: name.clone(),
-            ..RemoteLog::default()
-        });
         edit.unlisted.push(before.manifest.clone());
         edit.unlisted.retain(|name| self.manifests.is_own(name));
         Commit {
@@ -241,10 +272,9 @@ impl Uploader {
         .check()?;
         store.persist(|| self.claims.confirm()).await;
         if !is_empty {
-            self.manifests.replace(&before.manifest, &name, edit.manifest);
+            self.manifests.replace(&before.manifest, &next.manifest, edit.manifest);
         }
-        led.commit(next).await;
-        Ok(Some(edit.unlisted))
+        Ok(led.commit(next).await.then_some(edit.unlisted))
     }
 
     /// Expires records while a round is stuck. It writes no manifest, so it also frees a store that is full. The manifest
@@ -273,19 +303,18 @@ impl Uploader {
         }
     }
 
-    /// Uploads the local records of a restored cluster whose objects the original has deleted. Returns their objects, which
-    /// come before those of the manifest. `None` if the records can't be read now.
-    async fn upload_again(
+    /// As [`Self::upload`], for all these records. `None` if some can't be read now.
+    async fn upload_all(
         &self,
         led: &impl Led,
         aim: &Aim,
-        local: &Local,
-        edit: &Edit,
-    ) -> Option<Vec<Entry>> {
-        let to = edit.manifest.sum().map_or(local.remote.end, |listed| listed.from);
-        let (mut from, mut all) = (edit.start.max(local.start), Vec::new());
+        mut from: u64,
+        to: u64,
+    ) -> Option<(Vec<Entry>, Option<LeaderEpoch>)> {
+        let (mut all, mut last_epoch) = (Vec::new(), None);
         while from < to {
-            let (objects, _) = self.upload(led, aim, from, to).await;
+            let (objects, epoch) = self.upload(led, aim, from, to).await;
+            last_epoch = epoch.or(last_epoch);
             from = match objects.last() {
                 Some(last) => last.to(),
                 None => match led.read(from, to).await {
@@ -295,7 +324,7 @@ impl Uploader {
             };
             all.extend(objects);
         }
-        Some(all)
+        Some((all, last_epoch))
     }
 
     /// Uploads the first of these records. Returns their objects in order, and the epoch of the last record.
@@ -382,8 +411,20 @@ impl Uploader {
                 pause = Sweeper::FIRST_PAUSE;
                 continue;
             }
-            self.store.persist_job(|| self.sweeper.partition(partition, epoch, || led.committed())).await?;
+            self.sweeper.partition(partition, epoch, || led.committed()).await?;
             pause = Sweeper::pause_after(pause);
         }
     }
+}
+
+async fn source(led: &impl Led) -> Option<CopySource> {
+    led.state().await?.copy
+}
+
+/// Waits for a suspect. Servers of lower feature levels would misread a repaired manifest.
+async fn needs_repair(led: &impl Led, suspects: &PartitionSuspects) {
+    if !led.feature_level().has(Feature::ObjectRepairs) {
+        std::future::pending::<()>().await;
+    }
+    suspects.any().await;
 }

@@ -63,6 +63,7 @@ impl Object {
             position: self.bytes(),
             trailer_bytes: size(trailer.len()),
             crc: crc32c::crc32c_append(crc32c::crc32c(&batches), &trailer),
+            lost_records: 0,
         });
         self.parts.extend([batches, trailer].into_iter().filter(|part| !part.is_empty()));
         self.last_epoch = last.leader_epoch;
@@ -86,6 +87,6 @@ impl Object {
     }
 
     pub(super) fn into_entry(self, name: String) -> Entry {
-        Entry { name, blocks: self.blocks, is_page: false }
+        Entry::object(name, self.blocks)
     }
 }

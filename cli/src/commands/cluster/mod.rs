@@ -5,6 +5,8 @@ mod finalize;
 mod local;
 mod metrics;
 mod node_restart;
+mod object_store;
+mod recover;
 mod restore;
 mod start;
 mod status;
@@ -45,6 +47,10 @@ pub(crate) enum ClusterCommand {
     Finalize(finalize::FinalizeArgs),
     /// Makes restored data directories a cluster of their own; run it on each machine before its servers start
     Restore(restore::RestoreArgs),
+    /// Shows the age of the back-up in the object store; turns that back-up and spilling on or off
+    ObjectStore(object_store::ObjectStoreArgs),
+    /// Fills a new cluster from the back-up in its object store, with the same offsets
+    Recover(recover::RecoverArgs),
 }
 
 pub(crate) async fn run(command: ClusterCommand, host: &Host) -> Outcome {
@@ -59,5 +65,7 @@ pub(crate) async fn run(command: ClusterCommand, host: &Host) -> Outcome {
         ClusterCommand::Wait(args) => wait::run(args, host).await,
         ClusterCommand::Finalize(args) => finalize::run(args, host).await,
         ClusterCommand::Restore(args) => restore::run(&args, host),
+        ClusterCommand::ObjectStore(args) => object_store::run(args, host).await,
+        ClusterCommand::Recover(args) => recover::run(args, host).await,
     }
 }

@@ -75,6 +75,7 @@ fn a_lower_minimum_forgets_nobody_while_there_is_no_leader() {
         expected: Some(expected),
         config: Some(config),
         kafka_settings: None,
+        is_spill: false,
     }));
     // Node 1 has lost its unsynced records. Node 2 has every record and may come back.
     assert_eq!((cluster.leader(), eligible(&cluster)), (0, vec![2]));

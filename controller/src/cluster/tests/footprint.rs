@@ -62,6 +62,9 @@ fn largest_partition(spus: [SpuId; 3]) -> Partition {
             max_timestamp_ms: i64::MIN,
             first_bytes: MAX,
             first_appended_ms: MAX,
+            lost_records: MAX,
+            dropped_to: MAX,
+            recovered_epoch: u32::MAX,
         })),
     }
 }
@@ -116,7 +119,24 @@ fn the_largest_counters_are_covered() {
     state.event_counts = (0..64).map(|kind| (format!("{kind:32}"), MAX)).collect();
     let fault = Some(v1::ObjectStoreFault { reason: longest_reason(), ..Default::default() });
     let claim = Some(v1::StoreClaim { generation: MAX, random: MAX });
-    state.object_store = Some(v1::ObjectStoreInfo { url: name.clone(), marker: name, fault, claim });
+    state.object_store = Some(v1::ObjectStoreInfo {
+        url: name.clone(),
+        marker: name,
+        fault,
+        claim,
+        folder: vec![1; 16].into(),
+        is_read_only: true,
+        spills: true,
+        recovering_from: vec![1; 16].into(),
+        backup: Some(v1::BackupState {
+            interval_ms: MAX,
+            since_ms: MAX,
+            complete_ms: MAX,
+            behind_index: MAX,
+            behind_ms: MAX,
+            behind_spu_id: u32::MAX,
+        }),
+    });
     assert!(stored(&state) <= footprint(&ClusterState::empty()), "{}", stored(&state));
 }
 

@@ -159,6 +159,7 @@ fn change(cluster: &Cluster, step: &Step, last: Option<&Change>) -> Option<Chang
                 expected: Some(expected),
                 config: Some(config),
                 kafka_settings: None,
+                is_spill: false,
             })
         }
         Step::Grow => {

@@ -90,3 +90,21 @@ fn only_the_next_claim_is_committed_and_only_at_its_level() {
     cluster.state.feature_level = FeatureLevel::from_wire(6);
     assert_eq!(cluster.refused(claim(&cluster, 3, 7)), Mismatch::Unchanged);
 }
+
+#[test]
+fn the_end_of_the_backup_empties_its_copies_and_refuses_their_late_commits() {
+    let interval = |ms| {
+        let wanted = v1::ConfigureObjectStoreRequest { backup_interval_ms: Some(ms), ..Default::default() };
+        Change::ChangeBackup(v1::BackupEntry { step: Some(v1::backup_entry::Step::Configure(wanted)) })
+    };
+    let mut cluster = Cluster::with_topic();
+    cluster.done(offer(&cluster, "s3://a"));
+    assert_eq!(cluster.refused(commit(&cluster, 1, 1, 100)), Mismatch::Unchanged);
+    cluster.done(interval(5000));
+    cluster.done(commit(&cluster, 1, 1, 100));
+    assert_eq!(ClusterState::decode_snapshot(&cluster.state.encode_snapshot()).unwrap(), cluster.state);
+    cluster.done(interval(0));
+    cluster.done(interval(5000));
+    assert_eq!(cluster.refused(commit(&cluster, 1, 2, 200)), Mismatch::Unchanged);
+    assert_eq!(cluster.p().remote.as_ref().map(|log| (log.version, log.end)), Some((2, 0)));
+}

@@ -13,6 +13,7 @@ fn alter(cluster: &Cluster, request: &v1::AlterTopicRequest) -> Change {
         expected: Some(config),
         config: Some(altered(&config, request).unwrap()),
         kafka_settings: None,
+        is_spill: false,
     })
 }
 
@@ -155,6 +156,7 @@ fn kafka_settings_change_only_as_expected_and_are_stored() {
             expected: config,
             config,
             kafka_settings,
+            is_spill: false,
         })
     };
     cluster.done(change(Default::default(), settings("1")));

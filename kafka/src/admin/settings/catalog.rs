@@ -62,7 +62,6 @@ const OTHERS: &[KafkaSetting] = &[
     known("preallocate", "true", Values::Boolean),
     known("remote.copy.lag.bytes", "-1", Values::Long(-1)),
     known("remote.copy.lag.ms", "0", Values::Long(-1)),
-    known("remote.log.copy.disable", "false", Values::Boolean),
     known("remote.log.delete.on.disable", "false", Values::Boolean),
     known("segment.index.bytes", "10485760", Values::Int(4, INT_MAX)),
     known("segment.jitter.ms", "0", Values::Long(0)),

@@ -49,7 +49,6 @@ pub(crate) struct Setting {
 }
 
 const POLICY: &str = "cleanup.policy";
-const REMOTE: &str = "remote.storage.enable";
 
 /// True if the topic has `cleanup.policy=compact`, without `delete`.
 pub(crate) fn is_compacted(config: &TopicConfig) -> bool {
@@ -219,10 +218,13 @@ impl Settings {
         let (mut before, after) = (Self::of(topic).effect(), self.effect_with(config.replicas, level)?);
         before.min_in_sync = before.min_in_sync.min(config.replicas);
         let waits = compaction::awaits_policy(&config) && !self.is_policy_set;
+        let deletes_evicted =
+            config.remote_storage && !after.remote_storage && self.is_true("remote.log.delete.on.disable");
         let stored = KafkaSettingsChange { expected: topic.kafka_settings.clone(), wanted: self.given };
         let mut request = AlterTopicRequest {
             name: topic.name.clone(),
             expected: topic.config,
+            deletes_evicted,
             kafka_settings: level.has(Feature::KafkaSettings).then_some(stored),
             ..AlterTopicRequest::default()
         };
@@ -246,9 +248,6 @@ impl Settings {
         let wrong = |why| Err(Refused::new(Code::InvalidConfig, why));
         if self.number("min.compaction.lag.ms") > self.number("max.compaction.lag.ms").or(Some(i64::MAX)) {
             return wrong("min.compaction.lag.ms must not exceed max.compaction.lag.ms");
-        }
-        if self.is_true(REMOTE) && self.is_true("remote.log.copy.disable") {
-            return wrong("remote.log.copy.disable=true is not supported with remote storage");
         }
         if self.number("compression.gzip.level") == Some(0) {
             return wrong("compression.gzip.level=0 is not valid; give -1, or 1 to 9");
@@ -281,7 +280,7 @@ impl Settings {
             config.set_on_pressure(OnPressure::Refuse);
         }
         if !config.remote_storage {
-            config = settings::without(Feature::ObjectStore, config);
+            config = plimsoll_proto::remote::turned_off(config);
         }
         let mut batch_bytes = BATCH_BYTES_DEFAULT;
         if self.get("max.message.bytes").is_some() {

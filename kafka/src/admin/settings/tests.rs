@@ -106,7 +106,6 @@ fn wrong_values_are_refused() {
         &[("min.cleanable.dirty.ratio", "NaN")],
         &[("min.compaction.lag.ms", "2"), ("max.compaction.lag.ms", "1")],
         &[("no.such.setting", "1")],
-        &[("remote.log.copy.disable", "true"), ("remote.storage.enable", "true")],
         &[("retention.ms", "-5")],
         &[("segment.bytes", "1000")],
     ] {
@@ -256,6 +255,17 @@ fn the_settings_of_tiered_storage_take_effect() {
     assert_eq!(tiered.config.map(limits), Some((true, 5000, 1000)));
     assert_eq!(own(&native(tiered.config.expect("complete"))), own(&tiered));
     assert!(created_at(NEWEST, &[("cleanup.policy", "compact"), ("remote.storage.enable", "true")]).is_err());
+}
+
+#[test]
+fn uploads_pause_and_remote_storage_ends_only_with_the_setting_that_allows_it() {
+    let paused = created(&[("remote.storage.enable", "true"), ("remote.log.copy.disable", "true")]);
+    assert!(paused.config.is_some_and(|it| it.remote_storage && it.uploads_paused));
+    let mut settings = Settings::of(&paused);
+    settings.remove("remote.storage.enable");
+    assert!(settings.change(&paused, NEWEST).is_err_and(|it| it.message.contains("delete.on.disable")));
+    let off = [("remote.storage.enable", Some("false")), ("remote.log.delete.on.disable", Some("true"))];
+    assert_eq!(changed(&paused, &off).config, created(&[]).config);
 }
 
 /// A topic that was created while the cluster had a retention of 7 s and synced each batch.

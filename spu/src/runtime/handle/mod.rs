@@ -5,6 +5,7 @@
 pub(crate) mod access;
 pub(crate) mod control;
 pub(crate) mod follower_session;
+pub(crate) mod led;
 mod move_rate;
 pub(crate) mod offsets;
 pub(crate) mod orders;

@@ -62,7 +62,7 @@ impl<'a> OrdersHandle<'a> {
         let planned = async {
             let turn = self.node.shared().dry_run.clone().lock_owned().await;
             let config = Box::new(config);
-            let BegunDryRun { local, uploaded } =
+            let BegunDryRun { local, uploaded, evicted } =
                 self.order(volume_id, |reply| Order::Retention { topic, config, floors, reply }).await?;
             let (tell, told) = oneshot::channel();
             self.node.host().tasks.spawn_thread("dry run", move || {
@@ -75,7 +75,13 @@ impl<'a> OrdersHandle<'a> {
             let losses = told.await.map_err(|_| late())?;
             let logs =
                 losses.into_iter().map(|loss| self.with_uploaded(loss, uploaded.get(&loss.partition.index)));
-            Ok(v1::PlanRetentionResponse { logs: join_all(logs).await.into_iter().flatten().collect() })
+            let mut logs: Vec<_> = join_all(logs).await.into_iter().flatten().collect();
+            for log in &mut logs {
+                let evicted = evicted.get(&log.partition).copied().unwrap_or_default();
+                log.kept_from = log.kept_from.max(evicted.local_start);
+                log.deleted_bytes = log.deleted_bytes.max(evicted.evicted_bytes);
+            }
+            Ok(v1::PlanRetentionResponse { logs })
         };
         self.node.clock().timeout(DRY_RUN_MAX, Box::pin(planned)).await.map_err(|_| late())?
     }

@@ -4,20 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use plimsoll_proto::backup::copy_of;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerId};
 use plimsoll_proto::remote::log_of;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, RemoteLog};
 use plimsoll_storage::log::AbortedTransaction;
-use plimsoll_tier::{Led, Local, Piece, ReadError, Tier, Wanted};
-use tokio::sync::{Notify, mpsc, oneshot};
+use plimsoll_tier::{ReadError, Tier, Wanted};
+use tokio::sync::{mpsc, oneshot};
 
 use super::NodeHandle;
 use crate::runtime::convert::{millis, offset};
-use crate::runtime::messages::work::Work;
 use crate::runtime::refusal;
 use crate::runtime::request::{FetchFrom, FetchJob, Fetched};
 use crate::runtime::shared::Routes;
-use crate::runtime::shared::remote::Links;
+use crate::runtime::shared::remote::{Links, RecoveryCall};
 
 /// Length of the queues of the tasks.
 const QUEUED_MAX: usize = 4096;
@@ -38,9 +38,10 @@ impl<'a> RemoteHandle<'a> {
     pub(crate) fn connect(
         self,
         tier: Option<Arc<Tier>>,
+        recoveries: mpsc::Sender<RecoveryCall>,
     ) -> (mpsc::Receiver<v1::RemoteChange>, mpsc::Receiver<PartitionId>) {
         let ((changes, proposed), (due, woken)) = (mpsc::channel(QUEUED_MAX), mpsc::channel(QUEUED_MAX));
-        self.node.shared().remote.links.get_or_init(|| Links { tier, changes, due });
+        self.node.shared().remote.links.get_or_init(|| Links { tier, changes, due, recoveries });
         (proposed, woken)
     }
 
@@ -76,6 +77,17 @@ impl<'a> RemoteHandle<'a> {
             failure: checked.unwrap_or_else(silent).err().unwrap_or_default(),
             took_ms: millis(clock.now().saturating_sub(began)),
         }
+    }
+
+    /// Begins a recovery, or asks for its result.
+    pub(crate) async fn recover(
+        self,
+        request: v1::RecoverRequest,
+    ) -> Result<v1::RecoverResponse, ErrorDetail> {
+        let links = self.node.shared().remote.links.get().filter(|links| links.tier.is_some());
+        let (links, (reply, answer)) = (links.ok_or_else(|| refusal::invalid(NO_STORE))?, oneshot::channel());
+        links.recoveries.try_send((request, reply)).map_err(|_| refusal::busy("recoveries"))?;
+        answer.await.map_err(|_| refusal::shutting_down())?
     }
 
     /// Adds the records to an answer that [awaits them](Fetched::awaits_download), if they come by the deadline.
@@ -153,7 +165,8 @@ impl<'a> RemoteHandle<'a> {
         deadline: Duration,
     ) -> Result<Offset, ErrorDetail> {
         let image = self.node.metadata();
-        let Some(info) = image.partition(&partition).filter(|_| log_of(&image, &partition).is_some()) else {
+        let is_uploaded = log_of(&image, &partition).or(copy_of(&image, &partition)).is_some();
+        let Some(info) = image.partition(&partition).filter(|_| is_uploaded) else {
             return Ok(local_start);
         };
         let (led, to) = ((partition, LeaderEpoch(info.leader_epoch)), to.unwrap_or(local_start));
@@ -161,65 +174,34 @@ impl<'a> RemoteHandle<'a> {
         let committed = self.node.clock().timeout(left, self.commit(led, to.get(), None)).await;
         let why = "the controllers have not committed the new start of the log yet; try again";
         committed.map_err(|_| ErrorDetail::unknown(Reason::TimedOut, why))?;
-        Ok(log_of(&self.node.metadata(), &partition).map_or(to, RemoteLog::start_offset))
+        Ok(log_of(&self.node.metadata(), &partition).map_or(local_start, RemoteLog::start_offset))
     }
 
-    /// Proposes a change until the metadata shows it. A repeated change has no effect.
-    async fn commit(self, led: (PartitionId, LeaderEpoch), start: u64, next: Option<RemoteLog>) {
-        let shows = |routes: &Arc<Routes>| {
-            log_of(&routes.image, &led.0).is_some_and(|log| {
-                let is_next =
-                    |next: &RemoteLog| (log.version, &log.manifest) == (next.version, &next.manifest);
-                log.start >= start && next.as_ref().is_none_or(is_next)
-            })
+    /// Proposes a change until the metadata shows it, or that it can't be made any more. Returns false in that case.
+    pub(super) async fn commit(
+        self,
+        led: (PartitionId, LeaderEpoch),
+        start: u64,
+        next: Option<RemoteLog>,
+    ) -> bool {
+        let outcome = |routes: &Arc<Routes>| match (
+            log_of(&routes.image, &led.0).or(copy_of(&routes.image, &led.0)),
+            &next,
+        ) {
+            (None, _) => Some(false),
+            (Some(log), None) => (log.start >= start).then_some(true),
+            (Some(log), Some(next)) => (log.version >= next.version).then(|| {
+                (log.version, &log.manifest) == (next.version, &next.manifest) && log.start >= start
+            }),
         };
         let mut routes = self.node.shared().routes.subscribe();
-        while !shows(&routes.borrow_and_update()) {
+        loop {
+            if let Some(is_made) = outcome(&routes.borrow_and_update()) {
+                return is_made;
+            }
             self.node.shared().remote.propose(led, start, next.clone());
-            let shown = async { drop(routes.wait_for(shows).await) };
+            let shown = async { drop(routes.wait_for(|routes| outcome(routes).is_some()).await) };
             let _ = self.node.clock().timeout(PROPOSE_AGAIN, shown).await;
         }
-    }
-}
-
-/// A partition that the node leads, for its uploader.
-pub(crate) struct LedPartition {
-    pub(crate) node: NodeHandle,
-    pub(crate) partition: PartitionId,
-    pub(crate) epoch: LeaderEpoch,
-    pub(crate) due: Notify,
-}
-
-impl LedPartition {
-    async fn ask<T>(&self, work: impl FnOnce(oneshot::Sender<T>) -> Work) -> Option<T> {
-        let (worker, (reply, answer)) = (self.node.worker_of(&self.partition).ok()?, oneshot::channel());
-        self.node.ask(worker, work(reply), answer, Duration::ZERO).await.ok()
-    }
-}
-
-impl Led for LedPartition {
-    fn committed(&self) -> Option<RemoteLog> {
-        log_of(&self.node.metadata(), &self.partition).cloned()
-    }
-
-    async fn woken(&self) {
-        self.due.notified().await;
-    }
-
-    async fn state(&self) -> Option<Local> {
-        self.ask(|reply| Work::UploadState { partition: self.partition, reply }).await?
-    }
-
-    async fn read(&self, from: u64, to: u64) -> Piece {
-        let (partition, offsets) = (self.partition, offset(from)..offset(to));
-        self.ask(|reply| Work::ReadUpload { partition, offsets, reply }).await.unwrap_or(Piece::Later)
-    }
-
-    async fn commit(&self, next: RemoteLog) {
-        self.node.remote().commit((self.partition, self.epoch), next.start, Some(next)).await;
-    }
-
-    async fn commit_start(&self, start: u64) {
-        self.node.remote().commit((self.partition, self.epoch), start, None).await;
     }
 }

@@ -122,6 +122,13 @@ pub(crate) enum Work {
         offsets: std::ops::Range<Offset>,
         reply: oneshot::Sender<plimsoll_tier::Piece>,
     },
+    /// Takes a step of the refill of a replica that is to lead in this epoch.
+    Refill {
+        partition: PartitionId,
+        epoch: plimsoll_proto::ids::LeaderEpoch,
+        read: Option<crate::runtime::request::CopyRead>,
+        reply: oneshot::Sender<crate::runtime::request::RefillStep>,
+    },
     /// An order of an operator.
     Order(Order),
     /// The node is about to ask for a registration.
@@ -269,6 +276,8 @@ pub(crate) enum Order {
 /// The parts of a dry run that read, and that the worker therefore leaves to its caller.
 #[derive(Debug)]
 pub(crate) struct BegunDryRun {
+    /// By partition, if the topic would lose its remote storage.
+    pub(crate) evicted: BTreeMap<u32, v1::RemoteSize>,
     pub(crate) local: plimsoll_storage::volume::RetentionPreview,
     /// The uploaded logs that are led here, by their index, with the supposed limits.
     pub(crate) uploaded: std::collections::BTreeMap<u32, plimsoll_tier::Local>,

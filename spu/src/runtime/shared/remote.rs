@@ -5,7 +5,11 @@ use std::sync::{Arc, OnceLock};
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
 use plimsoll_proto::v1;
 use plimsoll_tier::Tier;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
+
+/// A request, and the place for its answer.
+pub(crate) type RecoveryCall =
+    (v1::RecoverRequest, oneshot::Sender<Result<v1::RecoverResponse, v1::ErrorDetail>>);
 
 /// The queues of the tasks. If one is full, its sender asks again later.
 #[derive(Debug)]
@@ -16,6 +20,8 @@ pub(crate) struct Links {
     pub(crate) changes: mpsc::Sender<v1::RemoteChange>,
     /// Led partitions that have something to upload or to delete.
     pub(crate) due: mpsc::Sender<PartitionId>,
+    /// Requests for a recovery.
+    pub(crate) recoveries: mpsc::Sender<RecoveryCall>,
 }
 
 #[derive(Debug, Default)]

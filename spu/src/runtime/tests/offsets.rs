@@ -109,7 +109,7 @@ async fn a_full_follower_stops_only_new_groups_and_only_while_it_is_full() {
         commit(&cluster, &[1, 2], groups, 1).await.expect("there is room again");
         assert!(percent(&cluster, 3) < 80);
     };
-    LocalSet::new().run_until(test).await;
+    Box::pin(LocalSet::new().run_until(test)).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -18,6 +18,7 @@ mod postponed;
 mod publish;
 mod reconcile;
 pub(crate) mod records;
+mod refill;
 pub(crate) mod repair;
 mod replication;
 pub(crate) mod start;
@@ -222,6 +223,9 @@ impl Worker {
             Work::UploadState { partition, reply } => drop(reply.send(uploads::state_of(state, &partition))),
             Work::ReadUpload { partition, offsets, reply } => {
                 drop(reply.send(uploads::read(state, &partition, offsets)))
+            }
+            Work::Refill { partition, epoch, read, reply } => {
+                let _ = reply.send(refill::step(state, repairs, partition, epoch, read));
             }
             Work::Scrub(request) => self.scrubbing.on_request(state, repairs, request),
             Work::Order(order) => on_order(state, &mut self.scrubbing, order),

@@ -18,7 +18,7 @@ use super::state::context::Context;
 use super::state::doubts::{self, may_take_over};
 use super::state::remote;
 use super::state::replica::{Replica, Role, log_settings};
-use super::state::{State, usage};
+use super::state::{State, backup, usage};
 use super::topic_limits::Shares;
 use crate::replica::{Completeness, Follower, Leader, LogEnds, MayLead};
 use crate::runtime::meter::survey::Tracked;
@@ -121,6 +121,7 @@ impl Reconcile<'_> {
         self.delete_unwanted(image, &desired);
         self.shares.assign(desired.values().map(|wanted| (wanted.partition, wanted.config)));
         self.state.tiered.assign(desired.values().map(|wanted| (wanted.partition, wanted.config)));
+        self.state.copied.assign(image, desired.values().map(|wanted| (wanted.partition, wanted.config)));
         let State { doubts, replicas, volume, .. } = &mut *self.state;
         doubts.retain(|it| desired.contains_key(it) || replicas.contains_key(it) || volume.log(it).is_some());
         let ends = self.state.now() + CREATING_MAX;
@@ -307,8 +308,9 @@ impl Reconcile<'_> {
         if self.state.volume.log(partition).is_none() {
             let me = self.state.context.spu().0;
             // In its first leader epoch, a partition has no older records that this copy could lack.
-            let may_lack =
-                info.leader_epoch > 1 && (info.in_sync.contains(&me) || info.eligible.contains(&me));
+            let first_epoch = info.remote.as_ref().map_or(0, |log| log.recovered_epoch).max(1);
+            let may_lack = info.leader_epoch > first_epoch
+                && (info.in_sync.contains(&me) || info.eligible.contains(&me));
             if may_lack && wanted.arrival != v1::Arrival::Future {
                 self.state.doubts.tell(partition, Completeness::on_emptied);
             }
@@ -470,6 +472,16 @@ impl Reconcile<'_> {
         let partition = wanted.partition;
         if self.state.volume.is_lent(&partition) {
             // A truncation for the former leader may still move the end of the log.
+            self.retry.unfinished = true;
+            return;
+        }
+        if backup::lack(self.state, &partition, wanted.info).is_some() {
+            if !self.state.copied.is_refilled(&partition, epoch) {
+                self.state
+                    .context
+                    .tell(&partition, "the replica takes records from the back-up before it leads");
+            }
+            self.state.copied.await_refill(partition, epoch);
             self.retry.unfinished = true;
             return;
         }

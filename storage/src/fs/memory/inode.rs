@@ -115,7 +115,7 @@ impl Inode {
         let end = offset + bytes.len() as u64;
         if end > self.len() {
             self.mark_dirty(self.len(), end);
-            self.live.resize(index(end), 0);
+            set_length(&mut self.live, index(end));
         }
         self.mark_dirty(offset, end);
         self.bad.retain(|block| !(offset.div_ceil(BLOCK_BYTES)..end / BLOCK_BYTES).contains(block));
@@ -127,7 +127,7 @@ impl Inode {
     pub(super) fn set_len(&mut self, len: u64) {
         let (low, high) = (len.min(self.len()), len.max(self.len()));
         self.mark_dirty(low, high);
-        self.live.resize(index(len), 0);
+        set_length(&mut self.live, index(len));
         self.bad.split_off(&len.div_ceil(BLOCK_BYTES));
     }
 
@@ -138,7 +138,7 @@ impl Inode {
     }
 
     pub(super) fn sync(&mut self) {
-        self.durable.resize(self.live.len(), 0);
+        set_length(&mut self.durable, self.live.len());
         for sector in std::mem::take(&mut self.dirty) {
             copy_sector(&self.live, &mut self.durable, sector);
         }
@@ -174,13 +174,13 @@ impl Inode {
                 _ => low + pick(high - low),
             };
             // Unwritten bytes beyond the durable length read as zeros.
-            self.durable.resize(index(high), 0);
+            set_length(&mut self.durable, index(high));
             for sector in &self.dirty {
                 if pick(1) == 1 {
                     copy_sector(&self.live, &mut self.durable, *sector);
                 }
             }
-            self.durable.resize(index(len), 0);
+            set_length(&mut self.durable, index(len));
         }
         self.live.clone_from(&self.durable);
         self.dirty.clear();
@@ -209,4 +209,10 @@ fn copy_sector(from: &[u8], to: &mut [u8], sector: u64) {
     if let (Some(source), Some(target)) = (from.get(start..end), to.get_mut(start..end)) {
         target.copy_from_slice(source);
     }
+}
+
+/// `Vec::resize` writes byte by byte in the builds of tests, which would take half the time of the proofs.
+fn set_length(bytes: &mut Vec<u8>, length: usize) {
+    bytes.truncate(length);
+    bytes.extend_from_slice(&vec![0; length - bytes.len()]);
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use crate::log::PartitionLog;
@@ -12,6 +13,9 @@ use crate::volume::retention::evictions;
 
 /// A busy segment is uploaded when it is sealed. Otherwise each batch could become an object.
 const IDLE: Duration = Duration::from_secs(1);
+/// To make room, a smaller active segment is not worth its requests, unless it rests for this long or producers are slowed down.
+const WORTH_BYTES: u64 = 256 << 10;
+const RESTS: Duration = Duration::from_secs(600);
 
 /// A log whose records before an offset are uploaded.
 #[derive(Clone, Copy)]
@@ -51,11 +55,19 @@ impl<'a> UploadView<'a> {
         let active = self.log.segments().active();
         let age = self.age(active.last_append_ms);
         let age_max = self.log.settings().tiering.and_then(|tiering| tiering.age_max);
-        let should_go = age_max.is_some_and(|max| age > max) || evictions::lacking_bytes(self.cx) > 0;
+        let is_worth =
+            active.size >= WORTH_BYTES || age >= RESTS || self.cx.space.level() >= DiskLevel::Throttle;
+        let should_go =
+            age_max.is_some_and(|max| age > max) || (is_worth && evictions::lacking_bytes(self.cx) > 0);
         if should_go && age >= IDLE {
             return self.log.transactions().settled_end();
         }
         self.due().last().map_or(self.uploaded_to, |segment| segment.end_offset)
+    }
+
+    /// Cleaning may have removed records because of those below this offset.
+    pub fn replaced_to(self) -> Offset {
+        self.log.cleaning().progress().replaced_to
     }
 
     /// Bytes of the sealed, settled segments that are not uploaded, and the age of the oldest one.

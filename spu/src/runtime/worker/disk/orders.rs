@@ -98,7 +98,9 @@ fn begin_dry_run(
             log.retention.now_ms.map(|ms| ms.saturating_add(millis(RetentionPreview::AHEAD)));
         Some((partition.index, log))
     });
+    let turned_off = state.tiered.logs.keys().filter(|it| it.topic_id == topic && !config.remote_storage);
     BegunDryRun {
+        evicted: turned_off.filter_map(|it| Some((it.index, remote::size_of(state, it)?))).collect(),
         uploaded: uploaded.collect(),
         local: state.volume.retention().preview(topic, settings, &guards),
     }

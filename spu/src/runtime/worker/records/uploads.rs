@@ -4,24 +4,25 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use plimsoll_proto::backup::copy_of;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Offset, PartitionId};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::remote::log_of;
+use plimsoll_proto::remote::{log_of, own_folder};
 use plimsoll_proto::v1;
 use plimsoll_storage::log::ReadError;
-use plimsoll_tier::{BLOCK_BYTES, Local, Piece, Retention};
+use plimsoll_tier::{BLOCK_BYTES, CopySource, Local, Piece, Retention};
 
 use crate::runtime::convert::{aborted_to_wire, millis, offset};
-use crate::runtime::worker::state::State;
-use crate::runtime::worker::state::remote::Progress;
+use crate::runtime::worker::state::remote::{Progress, STALLED_AFTER};
 use crate::runtime::worker::state::replica::Role;
+use crate::runtime::worker::state::{State, spill};
 
 /// The pause between two looks grows with the number of tiered logs, up to [`PAUSE_MAX`].
 const PAUSE_PER_LOG: Duration = Duration::from_micros(200);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// Producers do not wait for an upload that takes longer.
-const STALLED_AFTER: Duration = Duration::from_secs(15);
+/// A copy is uploaded before its time when this much waits.
+const COPIED_EARLY_BYTES: u64 = 64 << 20;
 
 /// Looks at the tiered logs, if that is due.
 pub(crate) fn tick(state: &mut State, now: Duration) {
@@ -33,6 +34,10 @@ pub(crate) fn tick(state: &mut State, now: Duration) {
     for (partition, progress) in &mut logs {
         look(state, &image, (partition, progress), &mut summary, now);
     }
+    for partition in state.copied.due(now) {
+        look_at_copy(state, &image, partition);
+    }
+    summary.spilling_topic_ids = spill::review(state, &image, now).iter().map(|id| id.to_bytes()).collect();
     summary.stopped_job = stopped_job(state, logs.keys()).unwrap_or_default();
     if !summary.stopped_job.is_empty() && state.tiered.summary.stopped_job.is_empty() {
         tracing::error!("a check before a deletion has failed, and has stopped {}", summary.stopped_job);
@@ -72,13 +77,13 @@ fn look(
     let waited = progress.waits_since.filter(|_| progress.end == remote.end);
     *progress = Progress { start: Some(remote.start), end: remote.end, waits_since: None };
 
-    let local = local(state, image, partition)?;
     let (behind_bytes, behind) = state.volume.uploads(partition, remote.covered_to())?.behind();
-    progress.waits_since = (behind_bytes > 0).then(|| waited.unwrap_or(now));
+    progress.waits_since = (behind_bytes > 0 && !is_paused(image, partition)).then(|| waited.unwrap_or(now));
+    let local = local(state, image, partition)?;
     summary.bytes += remote.bytes;
     summary.behind_bytes += behind_bytes;
     summary.behind_ms = summary.behind_ms.max(millis(behind));
-    if local.is_due(image.cluster_id) {
+    if local.is_due(own_folder(image)) {
         shared.remote.wake(*partition);
     }
     let replica = state.replicas.get_mut(partition)?;
@@ -93,11 +98,28 @@ fn look(
     Some(())
 }
 
+/// A copy loses what its log has deleted.
+fn look_at_copy(state: &State, image: &MetadataImage, partition: PartitionId) -> Option<()> {
+    let (local, remote) = (local(state, image, &partition)?, &state.context.shared.remote);
+    if local.copy.is_some() && local.start > local.remote.start {
+        remote.propose((partition, state.replicas.get(&partition)?.epoch), local.start, None);
+    }
+    local.is_due(own_folder(image)).then(|| remote.wake(partition))
+}
+
+fn is_paused(image: &MetadataImage, partition: &PartitionId) -> bool {
+    let config = image.topics.get(&partition.topic_id).and_then(|topic| topic.config);
+    config.is_some_and(|it| it.uploads_paused)
+        || image.object_store.as_ref().is_some_and(|it| it.is_read_only)
+}
+
 /// The figures of the volume for heartbeats. `None` if it has nothing to do with an object store.
 pub(crate) fn facts(state: &State) -> Option<v1::VolumeRemote> {
     let failure = state.context.shared.remote.failure.borrow().clone();
-    (failure.is_some() || !state.tiered.logs.is_empty() || !state.tiered.summary.stopped_job.is_empty())
-        .then(|| v1::VolumeRemote { failure: failure.unwrap_or_default(), ..state.tiered.summary.clone() })
+    (failure.is_some()
+        || !state.tiered.logs.is_empty()
+        || state.tiered.summary != v1::VolumeRemote::default())
+    .then(|| v1::VolumeRemote { failure: failure.unwrap_or_default(), ..state.tiered.summary.clone() })
 }
 
 /// `None` unless this replica leads.
@@ -107,18 +129,39 @@ pub(crate) fn state_of(state: &State, partition: &PartitionId) -> Option<Local> 
 
 fn local(state: &State, image: &MetadataImage, partition: &PartitionId) -> Option<Local> {
     let replica = state.replicas.get(partition).filter(|replica| matches!(replica.role, Role::Leads(_)))?;
-    let remote = log_of(image, partition)?;
+    let (copy, log) = (copy_of(image, partition), state.volume.log(partition)?);
+    let remote = copy.or_else(|| log_of(image, partition))?;
     let uploads = state.volume.uploads(partition, remote.covered_to())?;
-    Some(Local {
+    let settled_to = if is_paused(image, partition) {
+        0
+    } else {
+        state.volume.transactions(partition)?.settled_end().get()
+    };
+    let (start, due_to) = (log.log_start.get(), uploads.due_to().get().min(settled_to));
+    let local = Local {
         remote: remote.clone(),
-        start: state.volume.log(partition)?.log_start.get(),
-        due_to: uploads.due_to().get(),
+        start,
+        due_to,
+        settled_to,
+        retention: Retention::default(),
+        copy: None,
+    };
+    if copy.is_some() {
+        let (dropped_to, replaced_to) =
+            (state.volume.cleaned(partition).dropped_to.get(), uploads.replaced_to().get());
+        let copy = Some(CopySource { bytes: log.bytes, dropped_to, replaced_to, expires_to: 0 });
+        let due_to = if uploads.behind().0 >= COPIED_EARLY_BYTES { due_to } else { 0 };
+        // A new leader may not know yet that these records are committed.
+        return (settled_to >= remote.end.max(dropped_to)).then_some(Local { due_to, copy, ..local });
+    }
+    Some(Local {
         retention: Retention {
             age_ms_max: replica.settings.retention_age_max.map(millis),
             bytes_max: replica.settings.retention_bytes_max,
             waiting_bytes: uploads.waiting_bytes(),
             now_ms: state.context.shared.time.borrow().ms_at(state.now()),
         },
+        ..local
     })
 }
 
@@ -155,17 +198,24 @@ pub(crate) fn read(state: &mut State, partition: &PartitionId, offsets: Range<Of
 /// and so does a leader that lacks followers with room.
 pub(crate) fn waits_for_upload(state: &State, partition: &PartitionId) -> bool {
     let waits = || {
-        let progress = state.tiered.logs.get(partition)?;
+        let progress = state.tiered.logs.get(partition);
+        if progress.is_none() && !spill::is_awaited(state, partition.topic_id) {
+            return None;
+        }
         let replica = state.replicas.get(partition)?;
         let Role::Leads(leader) = &replica.role else { return None };
-        let uploads = state.volume.uploads(partition, replica.settings.tiering?.uploaded_to)?;
-        let is_stalled = || progress.waits_since.is_some_and(|since| state.now() >= since + STALLED_AFTER);
+        let uploaded_to = replica.settings.tiering.map_or(Offset::ZERO, |tiering| tiering.uploaded_to);
+        let uploads = state.volume.uploads(partition, uploaded_to)?;
+        let is_stalled = || {
+            progress.and_then(|it| it.waits_since).is_some_and(|since| state.now() >= since + STALLED_AFTER)
+        };
         Some(
             (uploads.is_short() || leader.has_throttled_member())
                 && state.volume.level().level < DiskLevel::ReadOnly
                 && leader.admit(v1::Acks::All, true).is_ok()
-                && uploads.behind().0 > 0
+                && (progress.is_none() || uploads.behind().0 > 0)
                 && !is_stalled()
+                && !is_paused(&state.context.image(), partition)
                 && state.context.shared.remote.failure.borrow().is_none(),
         )
     };

@@ -391,7 +391,7 @@ fn sync_what_was_left(state: &mut State, partition: &PartitionId, high_watermark
 }
 
 /// Appends the leader's batches. Returns whether it succeeded.
-fn append_copy(state: &mut State, partition: &PartitionId, copied: Copied) -> bool {
+pub(crate) fn append_copy(state: &mut State, partition: &PartitionId, copied: Copied) -> bool {
     let (now, wall_ms) = (state.now(), state.context.cluster_ms());
     let bytes = u64::try_from(copied.batches.len()).unwrap_or(u64::MAX);
     if state.volume.prepare_copy_soon(partition, &copied, now, wall_ms) {

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use plimsoll_proto::backup::copy_of;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
 use plimsoll_proto::v1::{self, ReplicaRoom, replica_batches};
@@ -18,6 +19,7 @@ use crate::runtime::worker::state::replica::{Replica, Role};
 /// Lets the leaders of the `watched` compacted partitions compute their bounds again.
 pub(crate) fn review_reports(state: &mut State, watched: &[PartitionId], now: Duration) {
     let is_pressed = state.volume.level().level >= DiskLevel::Reclaim && state.volume.facts().drill.is_none();
+    let image = state.context.image();
     for partition in watched {
         if let Some(replica) = state.replicas.get_mut(partition)
             && let Role::Leads(leader) = &replica.role
@@ -28,6 +30,9 @@ pub(crate) fn review_reports(state: &mut State, watched: &[PartitionId], now: Du
             let assigned = leader.term().peers.keys().copied();
             let assigned = assigned.filter(|spu| !(gives_up && leader.is_left_behind(*spu, now)));
             replica.cleaning_reports.review(state.volume.cleaned(partition), assigned, now);
+            if let Some(copy) = copy_of(&image, partition).filter(|_| !gives_up) {
+                replica.cleaning_reports.keep_from(copy.covered_to());
+            }
             set_bounds(&mut state.volume, partition, replica.cleaning_reports.bounds());
         }
     }

@@ -19,6 +19,7 @@ pub(crate) fn guard(state: &State) -> impl Fn(&PartitionId, &Role) -> ReplicaGua
     move |partition, role| {
         let group_floor = floors.floor(partition, groups, state.volume.log(partition));
         match role {
+            _ if super::spill::spares(state, partition, now) => ReplicaGuard::default(),
             Role::Leads(leader) => ReplicaGuard {
                 leads: true,
                 asks_leader: false,

@@ -1,5 +1,6 @@
 //! The volume and its replicas. Every part of a worker works on them, and keeps the rest of its state to itself.
 
+pub(crate) mod backup;
 pub(crate) mod cleaning;
 pub(crate) mod context;
 pub(crate) mod doubts;
@@ -9,6 +10,7 @@ pub(crate) mod guards;
 pub(crate) mod holds;
 pub(crate) mod remote;
 pub(crate) mod replica;
+pub(crate) mod spill;
 #[cfg(test)]
 pub(crate) mod testing;
 pub(crate) mod usage;
@@ -45,6 +47,8 @@ pub(crate) struct State {
     pub(crate) usage: usage::Usage,
     pub(crate) fresh: FreshBatches,
     pub(crate) tiered: remote::TieredLogs,
+    pub(crate) copied: backup::CopiedLogs,
+    pub(crate) spill: spill::Spill,
     has_failed: bool,
 }
 
@@ -62,6 +66,8 @@ impl State {
             usage: usage::Usage::default(),
             fresh: FreshBatches::default(),
             tiered: remote::TieredLogs::default(),
+            copied: backup::CopiedLogs::default(),
+            spill: spill::Spill::default(),
             has_failed: false,
         };
         state.adopt(&state.volume.partitions());

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use plimsoll_proto::ids::{ClusterId, LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::remote::{NOTHING, log_of};
+use plimsoll_proto::remote::{NOTHING, log_of, own_folder};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, RemoteLog};
 use plimsoll_storage::log::{LogSettings, LogView, Tiering};
 use plimsoll_storage::volume::LogChange;
@@ -19,6 +19,8 @@ use crate::runtime::convert::{millis, offset};
 const ACTIVE_SHARE: u64 = 16;
 /// A log has at least this many segments within its local size limit.
 const SEGMENTS_MIN: u64 = 4;
+/// Neither producers nor trims wait for an upload that takes longer.
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(15);
 
 /// The tiered logs of one volume.
 #[derive(Debug, Default)]
@@ -73,7 +75,7 @@ pub(crate) fn with_tiering(
 ) -> LogSettings {
     let Some(remote) = log_of(image, partition) else { return settings };
     let tiering = Tiering {
-        uploaded_to: state.tiered.evictable_to(image.cluster_id, partition, remote),
+        uploaded_to: state.tiered.evictable_to(own_folder(image), partition, remote),
         age_max: Some(config.local_retention_ms).filter(|ms| *ms > 0).map(Duration::from_millis),
         bytes_max: Some(config.local_retention_bytes).filter(|bytes| *bytes > 0),
     };
@@ -157,17 +159,33 @@ pub(crate) fn change_before_leading(
     partition: &PartitionId,
     info: &v1::PartitionInfo,
 ) -> Option<LogChange> {
+    state.tiered.logs.get(partition)?;
     let (remote, log) = (info.remote.as_deref()?, state.volume.log(partition)?);
     if log.log_end < remote.covered_to() {
         return Some(LogChange::Trim(remote.covered_to()));
     }
-    let (end, last) = (offset(remote.end), LeaderEpoch(remote.last_epoch));
-    let differs = log.log_start < end
+    let end = offset(remote.end);
+    may_differ(state, partition, info, &log).then_some(if log.log_end > end {
+        LogChange::Truncate(end)
+    } else {
+        LogChange::Trim(end)
+    })
+}
+
+/// True if an election has given up records, and the log may have others in the place of the uploaded ones.
+pub(super) fn may_differ(
+    state: &State,
+    partition: &PartitionId,
+    info: &v1::PartitionInfo,
+    log: &LogView,
+) -> bool {
+    let remote = info.remote.as_deref().unwrap_or(&NOTHING);
+    let (end, last) = (offset(remote.end).min(log.log_end), LeaderEpoch(remote.last_epoch));
+    log.log_start < end
         && info.lossy_epoch > remote.last_epoch
         && match state.volume.epoch_end(partition, last) {
             Some((epoch, until)) => epoch != last || until < end,
             // The log has only older epochs, or it has forgotten this one.
             None => log.last_epoch < Some(last),
-        };
-    differs.then_some(if log.log_end > end { LogChange::Truncate(end) } else { LogChange::Trim(end) })
+        }
 }

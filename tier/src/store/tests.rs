@@ -1,8 +1,9 @@
-//! Roles, on a network in memory. No request leaves the process.
+//! Roles, proxies and servers with their own demands, on a network in memory. No request leaves the process.
 
 use std::io;
 use std::sync::{Arc, Mutex};
 
+use plimsoll_host::config::Secret;
 use plimsoll_host::net::{Accept, Io, NetFuture, Network, Provider};
 use plimsoll_host::{Host, Tasks};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, DuplexStream};
@@ -16,7 +17,7 @@ const ASSUMED: &str = "<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIden
     <Expiration>2200-01-01T00:00:00Z</Expiration>\
     </Credentials></AssumeRoleWithWebIdentityResult></AssumeRoleWithWebIdentityResponse>";
 
-/// Answers as the store and as each source of keys. Notes the server and the head of each request.
+/// Answers as each source of keys, and as a store that demands checksums and has no bulk delete. Notes the server and the head of each request.
 #[derive(Clone, Debug, Default)]
 struct Platform(Arc<Mutex<Vec<(String, String)>>>);
 
@@ -29,9 +30,12 @@ impl Platform {
             path if path.ends_with("/role") => KEYS,
             _ => "role",
         };
+        let is_refused = head.contains("?delete")
+            || (head.starts_with("PUT") && head.contains("/object") && !head.contains("x-amz-checksum"));
+        let status = if is_refused { "400 Bad Request" } else { "200 OK" };
         self.0.lock().unwrap().push((server, head));
         let fields = "connection: close\r\netag: 1\r\nlast-modified: Thu, 01 Jan 2026 00:00:00 GMT";
-        let answer = format!("HTTP/1.1 200 OK\r\n{fields}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        let answer = format!("HTTP/1.1 {status}\r\n{fields}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
         io.write_all(answer.as_bytes()).await
     }
 }
@@ -54,7 +58,7 @@ async fn read_twice(role: bool, variables: &[(&str, &str)]) -> (Vec<String>, Str
     let platform = Platform::default();
     let host = Host { network: Network::new(Arc::new(platform.clone())), ..Host::real() };
     let (url, endpoint) = ("s3://b".to_owned(), Some("http://store".to_owned()));
-    let settings = StoreSettings { url, endpoint, region: "r".to_owned(), role, ..StoreSettings::default() };
+    let settings = StoreSettings { url, endpoint, role, ..StoreSettings::default() };
     let variable =
         |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
     let store = settings.open(&host, &variable).unwrap();
@@ -97,4 +101,40 @@ async fn only_a_chosen_role_asks_its_platform_for_keys() {
         assert!(asked.is_empty() && head.contains("Credential=own/"), "{asked:?} {head}");
     }
     std::fs::remove_file(&file).unwrap();
+}
+
+#[tokio::test]
+async fn a_node_learns_what_its_server_demands_and_reaches_it_as_configured() {
+    let platform = Platform::default();
+    let host = Host { network: Network::new(Arc::new(platform.clone())), ..Host::real() };
+    let settings = StoreSettings {
+        url: "s3://b".to_owned(),
+        endpoint: Some("http://store".to_owned()),
+        role: true,
+        virtual_host: true,
+        proxy: Some(Secret::new("http://a:b@proxy:3128")),
+        kms_key: Some("our-key".to_owned()),
+        ..StoreSettings::default()
+    };
+    let variable = |name: &str| match name {
+        "AWS_REGION" => Some("north".to_owned()),
+        "AWS_EC2_METADATA_SERVICE_ENDPOINT" => Some("http://machine".to_owned()),
+        _ => None,
+    };
+    let store = settings.open(&host, &variable).unwrap();
+    for _ in 0..2 {
+        platform.0.lock().unwrap().retain(|(server, _)| server == "machine");
+        store.put("object", Vec::new()).await.unwrap();
+        store.delete(&["object".to_owned()]).await.unwrap();
+    }
+    let (direct, proxied): (Vec<_>, Vec<_>) =
+        platform.0.lock().unwrap().drain(..).partition(|(server, _)| server != "proxy");
+    assert!(!direct.is_empty() && direct.iter().all(|(server, _)| server == "machine"));
+    let [(_, put), (_, delete)] = &proxied[..] else { panic!("{proxied:?}") };
+    for part in
+        ["PUT http://b.store/object ", "/north/s3/", "kms-key-id: our-key", "proxy-authorization: Basic YTpi"]
+    {
+        assert!(put.contains(part), "{put}");
+    }
+    assert!(delete.starts_with("DELETE "), "{delete}");
 }

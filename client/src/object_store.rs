@@ -1,0 +1,30 @@
+//! Spilling into the object store, and the back-up there.
+
+use std::time::Duration;
+
+use plimsoll_proto::v1;
+
+use crate::admin::Admin;
+use crate::error::AdminError;
+
+impl Admin {
+    /// Turns spilling on or off, and sets the interval of the back-up. An interval of zero ends the back-up, and deletes it.
+    /// `None` changes nothing. With `dry_run` the call only checks the values. It is safe to repeat.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`: the cluster has no object store, or the interval is not 5 seconds to 7 days. `FEATURE_DISABLED`:
+    /// upgrade every server, then call [`Admin::raise_feature_level`].
+    pub async fn configure_object_store(
+        &self,
+        spills: Option<bool>,
+        backup_interval: Option<Duration>,
+        dry_run: bool,
+    ) -> Result<(), AdminError> {
+        let backup_interval_ms =
+            backup_interval.map(|it| u64::try_from(it.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX));
+        let request = v1::ConfigureObjectStoreRequest { spills, backup_interval_ms, dry_run };
+        self.call(&mut false, move |mut admin| async move { admin.configure_object_store(request).await })
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,148 @@
+//! Spilling, the back-up in the object store, and the recovery from it (`docs/rfcs/0058-recovery.md`).
+
+use std::sync::Arc;
+
+use plimsoll_proto::backup::is_uploaded;
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::group::is_internal;
+use plimsoll_proto::ids::SpuId;
+use plimsoll_proto::quota::Quotas;
+use plimsoll_proto::v1::{self, backup_entry::Step};
+
+use super::apply::{Applying, expect};
+use super::{ClusterState, Effect, Mismatch, Partition};
+
+const CODE: &str = "BACKUP_BEHIND";
+/// A recovered cluster takes its producer ids from the time, so that they lie above all that the old one has given out.
+const PRODUCER_IDS_A_MILLISECOND: u64 = 1 << 10;
+
+/// True if the cluster can take the back-up in this folder. A producer id in use could be that of a recovered record.
+pub fn may_recover(state: &ClusterState, folder: &[u8]) -> bool {
+    let is_unused =
+        state.next_producer_id == 1 && state.topics.values().all(|topic| is_internal(&topic.name));
+    state.object_store.as_ref().is_some_and(|store| is_unused || store.recovering_from == folder)
+}
+
+pub(super) fn apply(applying: &mut Applying<'_>, entry: &v1::BackupEntry) -> Result<Effect, Mismatch> {
+    expect(applying.state.feature_level.has(Feature::Backup), Mismatch::UnknownRules)?;
+    let mut store = applying.state.object_store.clone().ok_or(Mismatch::OtherState)?;
+    let from = condition(&store);
+    match entry.step.as_ref().ok_or(Mismatch::Malformed)? {
+        Step::Configure(wanted) => {
+            expect(store.recovering_from.is_empty(), Mismatch::OtherState)?;
+            store.spills = wanted.spills.unwrap_or(store.spills);
+            if let Some(interval_ms) = wanted.backup_interval_ms {
+                let before = store.backup.unwrap_or(begun(interval_ms, applying.time_ms));
+                store.backup = (interval_ms > 0).then_some(v1::BackupState { interval_ms, ..before });
+            }
+        }
+        Step::SavedMs(saved_ms) => {
+            let backup =
+                store.backup.as_mut().filter(|backup| *saved_ms >= backup.since_ms.max(backup.complete_ms));
+            backup.ok_or(Mismatch::OtherState)?.complete_ms = *saved_ms;
+        }
+        Step::IsBehind(is_behind) => {
+            let backup = store.backup.as_mut().ok_or(Mismatch::OtherState)?;
+            let owner =
+                applying.state.spus.keys().min_by_key(|spu| !applying.state.spu_state(**spu).is_live());
+            let alert = (applying.index, applying.time_ms, owner.map_or(0, |spu| spu.0));
+            (backup.behind_index, backup.behind_ms, backup.behind_spu_id) =
+                if *is_behind { alert } else { (0, 0, 0) };
+        }
+        Step::Begin(start) => begin(applying, &mut store, start)?,
+        Step::Finish(access) => {
+            expect(!store.recovering_from.is_empty(), Mismatch::Unchanged)?;
+            // A back-up without users leaves those of the new cluster alone.
+            if *access != v1::Access::default() {
+                applying.set_access(&v1::Access { since_index: applying.index, ..access.clone() })?;
+            }
+            store.recovering_from.clear();
+            store.backup =
+                store.backup.map(|backup| v1::BackupState { since_ms: applying.time_ms, ..backup });
+        }
+    }
+    let to = condition(&store);
+    applying.state.object_store = Some(store);
+    if from != to {
+        drop_unwanted_logs(applying);
+        let (kind, from, to) = ("backup_state".to_owned(), from.to_owned(), to.to_owned());
+        applying.event(v1::ClusterEvent { kind, from, to, ..Default::default() });
+    }
+    Ok(Effect::Done)
+}
+
+/// A back-up that has nothing yet.
+pub(super) fn begun(interval_ms: u64, since_ms: u64) -> v1::BackupState {
+    v1::BackupState { interval_ms, since_ms, ..Default::default() }
+}
+
+fn begin(
+    applying: &mut Applying<'_>,
+    store: &mut v1::ObjectStoreInfo,
+    start: &v1::RecoveryStart,
+) -> Result<(), Mismatch> {
+    let catalog = start.catalog.as_ref().filter(|_| start.folder.len() == 16).ok_or(Mismatch::Malformed)?;
+    let quotas =
+        Quotas::from_wire(&catalog.quotas.clone().unwrap_or_default()).map_err(|_| Mismatch::Malformed)?;
+    expect(may_recover(applying.state, &start.folder), Mismatch::OtherState)?;
+    expect(store.is_read_only == start.claim.is_none(), Mismatch::OtherState)?;
+    if let Some(claim) = start.claim {
+        let is_newest = store.claim.is_none_or(|own| own == claim || own.generation < claim.generation);
+        expect(is_newest, Mismatch::OtherState)?;
+        (store.folder, store.claim, store.spills) = (start.folder.clone(), Some(claim), catalog.spills);
+    }
+    store.recovering_from = start.folder.clone();
+    store.backup = Some(v1::BackupState {
+        complete_ms: catalog.complete_ms,
+        ..begun(catalog.interval_ms, applying.time_ms)
+    });
+    let state = &mut *applying.state;
+    state.next_producer_id =
+        state.next_producer_id.max(applying.time_ms.saturating_mul(PRODUCER_IDS_A_MILLISECOND));
+    (state.quotas, state.settings) =
+        (Arc::new(quotas), Arc::new(catalog.settings.clone().unwrap_or_default()));
+    (applying.touched.quotas, applying.touched.settings) = (true, true);
+    Ok(())
+}
+
+fn condition(store: &v1::ObjectStoreInfo) -> &'static str {
+    match store.backup {
+        None => "off",
+        Some(_) if !store.recovering_from.is_empty() => "recovering",
+        Some(backup) if backup.behind_index > 0 => "behind",
+        Some(_) => "on",
+    }
+}
+
+/// Empties the uploaded logs of topics that have neither remote storage nor a back-up. The next version refuses commits that
+/// are on their way, and lets the leaders sweep all objects.
+pub(super) fn drop_unwanted_logs(applying: &mut Applying<'_>) {
+    let emptied = |version| v1::RemoteLog { version, ..Default::default() };
+    let has_records =
+        |partition: &Partition| partition.remote.as_deref().is_some_and(|log| *log != emptied(log.version));
+    for (id, topic) in &mut applying.state.topics {
+        if !is_uploaded(applying.state.object_store.as_ref(), &topic.config)
+            && topic.partitions.iter().any(has_records)
+        {
+            for partition in &mut Arc::make_mut(topic).partitions {
+                let version = partition.remote.as_ref().map_or(0, |log| log.version);
+                partition.remote = Some(Box::new(emptied(version.saturating_add(1))));
+            }
+            applying.touched.topics.insert(*id);
+        }
+    }
+}
+
+/// The one alert for a back-up that is further behind than its interval.
+pub(super) fn alert(state: &ClusterState, spu: SpuId) -> Option<v1::Alert> {
+    let backup = state.object_store.as_ref()?.backup.filter(|backup| backup.behind_spu_id == spu.0)?;
+    Some(v1::Alert {
+        id: format!("{CODE}/{}", backup.behind_index),
+        code: CODE.to_owned(),
+        subject: "the back-up".to_owned(),
+        spu_id: spu.0,
+        index: backup.behind_index,
+        since_ms: backup.behind_ms,
+        ..v1::Alert::default()
+    })
+}

@@ -1,0 +1,130 @@
+//! Requests about the back-up in the object store, and its age.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use plimsoll_proto::backup::{INTERVAL_MS, add_leadership};
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::ids::SpuId;
+use plimsoll_proto::v1::change_backup_request::Step as Asked;
+use plimsoll_proto::v1::{self, ErrorDetail, backup_entry::Step, entry::Change};
+
+use super::shared::Shared;
+use super::{answer, recovery, request};
+use crate::cluster::{ClusterState, object_store};
+
+/// The last report of each node. It stays true for as long as the node leads the same partitions. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Reports(Arc<Mutex<BTreeMap<SpuId, v1::BackupProgress>>>);
+
+impl Reports {
+    /// Returns the time up to which every partition is backed up. `None` unless the reports cover each one.
+    fn exchange(&self, state: &ClusterState, sender: SpuId, report: v1::BackupProgress) -> Option<u64> {
+        let mut reports = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        reports.insert(sender, report);
+        let mut expected = BTreeMap::<SpuId, u64>::new();
+        for (id, _, partition) in state.partitions() {
+            let sum = expected.entry(partition.leader_spu()?).or_default();
+            *sum = add_leadership(*sum, id, partition.leader_epoch);
+        }
+        expected.into_iter().try_fold(report.complete_ms, |oldest, (spu, leaderships)| {
+            Some(oldest.min(reports.get(&spu).filter(|it| it.leaderships == leaderships)?.complete_ms))
+        })
+    }
+}
+
+fn entry(step: Step) -> Change {
+    Change::ChangeBackup(v1::BackupEntry { step: Some(step) })
+}
+
+pub(super) async fn configure(
+    shared: &Shared,
+    request: v1::ConfigureObjectStoreRequest,
+) -> Result<v1::ConfigureObjectStoreResponse, ErrorDetail> {
+    let state = &shared.current().await?.state;
+    let unchanged = v1::ConfigureObjectStoreResponse { version: state.version().0 };
+    if request.spills.is_none() && request.backup_interval_ms.is_none() {
+        return Ok(unchanged);
+    }
+    let feature = if request.spills.is_some() { Feature::Spilling } else { Feature::Backup };
+    state.feature_level().require(feature).map_err(|detail| *detail)?;
+    if request.backup_interval_ms.is_some_and(|ms| ms > 0 && !INTERVAL_MS.contains(&ms)) {
+        return Err(answer::invalid("the interval of the back-up must be 5 seconds to 7 days"));
+    }
+    super::remote::allow(shared, &v1::TopicConfig { remote_storage: true, ..Default::default() }).await?;
+    match object_store(state) {
+        Some(store) if store.is_read_only => Err(answer::invalid("this cluster only reads its object store")),
+        Some(store) if !store.recovering_from.is_empty() => {
+            Err(answer::invalid("a recovery has not ended; run `plimsoll cluster recover` again"))
+        }
+        _ if request.dry_run => Ok(unchanged),
+        _ => Ok(v1::ConfigureObjectStoreResponse {
+            version: shared.change(entry(Step::Configure(request))).await?.0,
+        }),
+    }
+}
+
+pub(super) async fn change(
+    shared: &Shared,
+    asked: v1::ChangeBackupRequest,
+) -> Result<v1::ChangeBackupResponse, ErrorDetail> {
+    let view = shared.current().await?;
+    request::cluster(&view.state, &asked.cluster_id)?;
+    request::sender(&view.state, asked.spu_id, asked.incarnation)?;
+    view.state.feature_level().require(Feature::Backup).map_err(|detail| *detail)?;
+    let store = object_store(&view.state);
+    let (mut version, mut complete_ms) = (view.state.version().0, 0);
+    let change = match asked.step.ok_or_else(|| answer::invalid("the request has no step"))? {
+        Asked::Progress(report) => {
+            // An older report is about a back-up that was deleted.
+            let since_ms = store.and_then(|store| store.backup).map_or(u64::MAX, |backup| backup.since_ms);
+            let of_all = shared.backup_reports.exchange(&view.state, SpuId(asked.spu_id), report);
+            complete_ms = of_all.filter(|ms| *ms >= since_ms).unwrap_or(0);
+            None
+        }
+        Asked::SavedMs(saved_ms) => Some(entry(Step::SavedMs(saved_ms))),
+        Asked::Check(start) => recovery::check(shared, &view, &start).await.map(|()| None)?,
+        Asked::Begin(start) => {
+            recovery::await_offsets_topic(shared).await?;
+            Some(entry(Step::Begin(start)))
+        }
+        Asked::Topic(topic) => recovery::topic(shared, &view.state, topic)?.map(Change::CreateTopic),
+        Asked::Finish(_) if store.is_some_and(|store| store.recovering_from.is_empty()) => None,
+        Asked::Finish(access) => Some(entry(Step::Finish(access))),
+    };
+    if let Some(change) = change {
+        version = shared.change(change).await?.0;
+    }
+    Ok(v1::ChangeBackupResponse { version, complete_ms })
+}
+
+/// The entry that raises or ends the alert, if one is due. Pure.
+pub(super) fn next_note(state: &ClusterState, now_ms: u64) -> Option<Change> {
+    let backup = object_store(state).filter(|store| store.backs_up_within().is_some())?.backup?;
+    let is_behind = now_ms.saturating_sub(backup.complete_ms.max(backup.since_ms)) > backup.interval_ms;
+    let has_lost_its_node =
+        is_behind && state.spu(SpuId(backup.behind_spu_id)).is_none() && !state.spus().is_empty();
+    (is_behind != (backup.behind_index > 0) || has_lost_its_node).then(|| entry(Step::IsBehind(is_behind)))
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::ids::LeaderEpoch;
+
+    use super::*;
+    use crate::cluster::testing::{Cluster, P0};
+
+    #[test]
+    fn only_a_report_of_the_present_leadership_counts() {
+        let (state, reports) = (Cluster::with_topic().state, Reports::default());
+        let partition = state.partition(P0).unwrap();
+        let (leader, epoch) = (partition.leader_spu().unwrap(), partition.leader_epoch);
+        let led_in = |epoch| v1::BackupProgress { complete_ms: 5, leaderships: add_leadership(0, P0, epoch) };
+        let (other, idle) = (SpuId(leader.0 % 3 + 1), v1::BackupProgress { complete_ms: 9, leaderships: 0 });
+        assert_eq!(reports.exchange(&state, other, idle), None);
+        assert_eq!(reports.exchange(&state, leader, idle), None);
+        assert_eq!(reports.exchange(&state, leader, led_in(LeaderEpoch(epoch.0 - 1))), None);
+        assert_eq!(reports.exchange(&state, leader, led_in(epoch)), Some(5));
+        assert_eq!(reports.exchange(&state, other, idle), Some(5));
+    }
+}

@@ -1,0 +1,91 @@
+//! Checks that a cluster can take a back-up, and places its topics.
+
+use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_proto::remote::MANIFEST_NAME_BYTES_MAX;
+use plimsoll_proto::v1::{self, ErrorDetail};
+
+use super::shared::Shared;
+use super::{access, answer, request, topics};
+use crate::cluster::{ClusterState, may_recover, object_store};
+use crate::raft_runtime::View;
+
+/// Finds the reasons against a recovery before it fences the old cluster.
+pub(super) async fn check(
+    shared: &Shared,
+    view: &View,
+    start: &v1::RecoveryStart,
+) -> Result<(), ErrorDetail> {
+    let (state, takes_over) = (&view.state, start.claim.is_some());
+    let is_read_only = object_store(state).is_some_and(|store| store.is_read_only);
+    let level = FeatureLevel::from_wire(start.catalog.as_ref().map_or(0, |catalog| catalog.feature_level));
+    let why = if !may_recover(state, &start.folder) {
+        "this cluster has topics, or producers have used it; start new servers on empty directories, and keep clients away".to_owned()
+    } else if takes_over && is_read_only {
+        "this cluster only reads its object store; to take over, start new servers without object_store_read_only".to_owned()
+    } else if !takes_over && !is_read_only {
+        "add --take-over if the old cluster is lost; for a rehearsal, start new servers with object_store_read_only".to_owned()
+    } else if level > state.feature_level() {
+        format!("the back-up has feature level {level}, but this cluster only {}", state.feature_level())
+    } else if takes_over && start.replicas_max > state.members() {
+        format!(
+            "the topics need {} storage nodes, but this cluster has {}",
+            start.replicas_max,
+            state.members()
+        )
+    } else if start.has_users
+        && let Err(plain) = access::servers_use_tls(shared, view).await
+    {
+        format!("the back-up has users, but {}", plain.message)
+    } else {
+        return Ok(());
+    };
+    Err(answer::invalid(why))
+}
+
+/// Creates the topic that the offsets of the groups need, unless it exists.
+pub(super) async fn await_offsets_topic(shared: &Shared) -> Result<(), ErrorDetail> {
+    match topics::create(
+        shared,
+        v1::CreateTopicRequest { name: OFFSETS_TOPIC.to_owned(), ..Default::default() },
+    )
+    .await
+    {
+        Err(detail) if detail.reason() != v1::Reason::TopicExists => Err(detail),
+        Ok(_) | Err(_) => Ok(()),
+    }
+}
+
+/// The entry that creates a topic of the back-up. `None` if the cluster has that topic.
+pub(super) fn topic(
+    shared: &Shared,
+    state: &ClusterState,
+    topic: v1::TopicInfo,
+) -> Result<Option<v1::CreateTopicEntry>, ErrorDetail> {
+    if state.topic(request::topic_id(&topic.topic_id)?).is_some() {
+        return Ok(None);
+    }
+    let store = object_store(state).filter(|store| !store.recovering_from.is_empty());
+    let store = store.ok_or_else(|| answer::invalid("no recovery has begun"))?;
+    let mut config = topic.config.unwrap_or_default();
+    if store.is_read_only {
+        // One machine is enough for a rehearsal.
+        config.replicas = config.replicas.min(state.members());
+        config.min_in_sync = config.min_in_sync.min(config.replicas);
+    }
+    plimsoll_proto::topic::check(&config).map_err(|error| answer::invalid(error.to_string()))?;
+    let logs = topic.partitions.into_iter().filter_map(|partition| Some(*partition.remote?));
+    let recovered: Vec<_> = logs.filter(|log| log.manifest.len() <= MANIFEST_NAME_BYTES_MAX).collect();
+    if u32::try_from(recovered.len()) != Ok(config.partitions) {
+        return Err(answer::invalid("each partition needs a log"));
+    }
+    Ok(Some(v1::CreateTopicEntry {
+        topic_id: topic.topic_id,
+        name: topic.name,
+        config: Some(config),
+        partitions: topics::place(shared, state, &config, config.partitions, &[])?,
+        kafka_settings: topic.kafka_settings,
+        inherited: topic.inherited,
+        recovered,
+    }))
+}

@@ -1,0 +1,46 @@
+//! The back-up of a running cluster in its object store (`docs/rfcs/0058-recovery.md`). Pure.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::ids::{LeaderEpoch, PartitionId};
+use crate::image::MetadataImage;
+use crate::remote::NOTHING;
+use crate::v1::{ObjectStoreInfo, RemoteLog, TopicConfig};
+
+/// The intervals that a cluster can have.
+pub const INTERVAL_MS: RangeInclusive<u64> = 5000..=7 * 24 * 3_600_000;
+
+impl ObjectStoreInfo {
+    /// The interval, if the cluster writes its back-up now. During a recovery it would replace the back-up by a part of it.
+    pub fn backs_up_within(&self) -> Option<Duration> {
+        let backup = self.backup.filter(|_| !self.is_read_only && self.recovering_from.is_empty())?;
+        Some(Duration::from_millis(backup.interval_ms))
+    }
+}
+
+/// True if the store keeps a copy of the topic's records, which no consumer reads.
+pub fn is_copied(store: Option<&ObjectStoreInfo>, config: &TopicConfig) -> bool {
+    store.is_some_and(|store| store.backup.is_some())
+        && !config.remote_storage
+        && config.offsets_area_bytes == 0
+}
+
+/// True if the store keeps records of the topic, for remote storage or as a copy.
+pub fn is_uploaded(store: Option<&ObjectStoreInfo>, config: &TopicConfig) -> bool {
+    config.remote_storage || is_copied(store, config)
+}
+
+/// The copy of a partition. `None` unless its topic [is copied](is_copied).
+pub fn copy_of<'a>(image: &'a MetadataImage, partition: &PartitionId) -> Option<&'a RemoteLog> {
+    let store = image.object_store.as_ref()?;
+    image.topics.get(&partition.topic_id)?.config.filter(|config| is_copied(Some(store), config))?;
+    Some(image.partition(partition)?.remote.as_deref().unwrap_or(&NOTHING))
+}
+
+/// Adds a leadership to a checksum. The order of the calls does not matter.
+pub fn add_leadership(sum: u64, partition: PartitionId, epoch: LeaderEpoch) -> u64 {
+    let bytes = [&partition.topic_id.0[..], &partition.index.to_be_bytes(), &epoch.0.to_be_bytes()].concat();
+    // The square keeps the same change in two partitions from cancelling out.
+    sum.wrapping_add(u64::from(crc32c::crc32c(&bytes)).pow(2) + 1)
+}

@@ -1,0 +1,89 @@
+//! A partition that the node leads, for the tasks that upload it or refill it.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
+use plimsoll_proto::v1::RemoteLog;
+use plimsoll_tier::{CopySource, Led, Local, Piece};
+use tokio::sync::{Notify, oneshot, watch};
+
+use super::NodeHandle;
+use crate::runtime::convert::offset;
+use crate::runtime::messages::work::Work;
+use crate::runtime::request::{CopyRead, RefillStep};
+
+pub(crate) struct LedPartition {
+    pub(crate) node: NodeHandle,
+    pub(crate) partition: PartitionId,
+    pub(crate) epoch: LeaderEpoch,
+    due: Notify,
+    /// The offsets that the back-up should have.
+    goal: watch::Sender<Range<u64>>,
+}
+
+impl LedPartition {
+    pub(crate) fn new(node: NodeHandle, partition: PartitionId, epoch: LeaderEpoch) -> Self {
+        Self { node, partition, epoch, due: Notify::new(), goal: watch::Sender::new(0..0) }
+    }
+
+    pub(crate) fn wake(&self) {
+        self.due.notify_one();
+    }
+
+    /// Asks the uploader for these offsets, even if their segment is not sealed.
+    pub(crate) fn back_up(&self, offsets: Range<u64>) {
+        self.goal.send_replace(offsets);
+        self.wake();
+    }
+
+    pub(crate) async fn refill(&self, read: Option<CopyRead>) -> RefillStep {
+        let Self { partition, epoch, .. } = *self;
+        self.ask(|reply| Work::Refill { partition, epoch, read, reply }).await.unwrap_or(RefillStep::Wait)
+    }
+
+    async fn ask<T>(&self, work: impl FnOnce(oneshot::Sender<T>) -> Work) -> Option<T> {
+        let (worker, (reply, answer)) = (self.node.worker_of(&self.partition).ok()?, oneshot::channel());
+        self.node.ask(worker, work(reply), answer, Duration::ZERO).await.ok()
+    }
+}
+
+impl Led for LedPartition {
+    fn feature_level(&self) -> FeatureLevel {
+        self.node.metadata().feature_level
+    }
+
+    fn committed(&self) -> Option<RemoteLog> {
+        Some(self.node.metadata().partition(&self.partition)?.remote.as_deref().cloned().unwrap_or_default())
+    }
+
+    async fn woken(&self) {
+        self.due.notified().await;
+    }
+
+    async fn state(&self) -> Option<Local> {
+        let mut local = self.ask(|reply| Work::UploadState { partition: self.partition, reply }).await??;
+        let goal = self.goal.borrow().clone();
+        // Cleaning may have made the goal a part of a longer batch, so the upload goes as far as it may.
+        if local.remote.covered_to().get() < goal.end {
+            local.due_to = local.settled_to;
+        }
+        local.copy = local.copy.map(|copy| CopySource { expires_to: goal.start, ..copy });
+        Some(local)
+    }
+
+    async fn read(&self, from: u64, to: u64) -> Piece {
+        let (partition, offsets) = (self.partition, offset(from)..offset(to));
+        self.ask(|reply| Work::ReadUpload { partition, offsets, reply }).await.unwrap_or(Piece::Later)
+    }
+
+    async fn commit(&self, next: RemoteLog) -> bool {
+        self.node.remote().commit((self.partition, self.epoch), next.start, Some(next)).await
+    }
+
+    async fn commit_start(&self, start: u64) {
+        // If the log is no longer uploaded, none of its objects is needed.
+        self.node.remote().commit((self.partition, self.epoch), start, None).await;
+    }
+}
