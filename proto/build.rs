@@ -57,6 +57,8 @@ mod generate {
             .btree_map(".")
             // Most partitions have none.
             .boxed(".plimsoll.v1.PartitionInfo.remote")
+            .boxed(".plimsoll.v1.Entry.origin")
+            .boxed(".plimsoll.v1.Access.logins")
             // The SDK exports this request with both traits, and prost derives neither for a message that contains a map.
             .message_attribute(".plimsoll.v1.AlterTopicRequest", "#[derive(Eq, Hash)]")
             .message_attribute(".plimsoll.v1.KafkaSettingsChange", "#[derive(Eq, Hash)]")

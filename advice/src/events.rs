@@ -25,6 +25,11 @@ pub struct Event {
     pub from: String,
     pub to: String,
     pub reason: String,
+    /// The consumer group that it concerns.
+    pub group: Option<String>,
+    /// The client that asked for it. Without a login it has only an address.
+    pub user: Option<String>,
+    pub address: Option<String>,
 }
 
 /// Names for the ids in events.
@@ -69,6 +74,7 @@ impl From<ClusterEvent> for Event {
     fn from(event: ClusterEvent) -> Self {
         let id = |bytes: &[u8]| (!bytes.is_empty()).then(|| hex(bytes));
         let topic_id = id(&event.topic_id);
+        let given = |text: String| (!text.is_empty()).then_some(text);
         Self {
             index: event.index,
             ordinal: event.ordinal,
@@ -83,6 +89,9 @@ impl From<ClusterEvent> for Event {
             from: event.from,
             to: event.to,
             reason: event.reason,
+            group: given(event.group),
+            user: given(event.user),
+            address: given(event.address),
         }
     }
 }
@@ -97,10 +106,16 @@ impl Event {
             Some(partition) => format!("{topic}/{partition}"),
             None => topic,
         }));
+        subject.extend(self.group.iter().map(|group| format!("group {group}")));
         subject.extend(self.spu.map(|spu| format!("spu {spu}")));
         let volume = || short(&self.volume_id).map(|id| format!("volume {id}"));
         subject.extend(self.volume.clone().or_else(volume));
         subject.join(" ")
+    }
+
+    /// The client, such as "ann at 10.0.0.7:51234". Empty if the cluster acted by itself.
+    pub fn by(&self) -> String {
+        self.user.iter().chain(&self.address).cloned().collect::<Vec<_>>().join(" at ")
     }
 
     pub fn row(&self) -> Vec<String> {
@@ -116,6 +131,7 @@ impl Event {
             self.subject(),
             change,
             self.reason.clone(),
+            self.by(),
         ]
     }
 }

@@ -89,6 +89,11 @@ pub fn or_forever<T>(text: &str, limit: impl Fn(&str) -> Result<T, String>) -> R
     }
 }
 
+/// An IP address or a network.
+pub fn network(text: &str) -> Result<String, String> {
+    plimsoll_proto::access::check_network(text).map(|()| text.to_owned()).map_err(|why| why.to_string())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -131,6 +131,7 @@ pub(crate) struct Target {
     /// `None`: connections are not encrypted.
     pub(crate) certificates: Sourced<Option<TlsFiles>>,
     pub(crate) login: Sourced<Option<Login>>,
+    pub(crate) token_file: Sourced<Option<std::path::PathBuf>>,
 }
 
 /// The value that is nearer to the hand: that of a profile if it was named, else that of the environment.
@@ -226,11 +227,14 @@ impl ConnectArgs {
             ),
             None => (nearer(named, None, identity.certificates()?), nearer(named, None, identity.login()?)),
         };
-        Ok(Target { controllers, timeout, certificates, login })
+        let of_profile =
+            profile.and_then(|(name, profile)| Some((name.as_str(), profile.token_file.clone()?)));
+        let token_file = nearer(named, of_profile, identity.token_file.clone());
+        Ok(Target { controllers, timeout, certificates, login, token_file })
     }
 
     pub(crate) fn builder(&self, host: &Host) -> Result<ClientBuilder, Failure> {
-        let Target { controllers, timeout, certificates, login } = self.target()?;
+        let Target { controllers, timeout, certificates, login, token_file } = self.target()?;
         // Refuse an invalid address at once, before waiting for a connection.
         given::controllers(&controllers.value)
             .map_err(|why| Failure::new(Code::Usage, format!("{why} ({})", controllers.origin)))?;
@@ -241,6 +245,19 @@ impl ConnectArgs {
             .refused_timeout(REFUSED_MAX)
             .no_quorum_timeout(NO_QUORUM_MAX)
             .call_timeout(timeout.value.0);
+        let has_other =
+            login.value.is_some() || certificates.value.as_ref().is_some_and(|files| files.cert.is_some());
+        let settings = match token_file.value {
+            Some(_) if has_other => {
+                let why = format!(
+                    "a token ({}) and a certificate or a password are given; keep one",
+                    token_file.origin
+                );
+                return Err(Failure::new(Code::Configuration, why));
+            }
+            Some(file) => settings.token_file(file),
+            None => settings,
+        };
         let settings = match (login.value, &certificates.value) {
             (None, _) => settings,
             (Some(login), Some(_)) => settings.credentials(&login.user, login.password()?.expose()),

@@ -39,6 +39,7 @@ pub(crate) struct Given {
     pub(crate) key: Option<PathBuf>,
     pub(crate) user: Option<String>,
     pub(crate) password_file: Option<PathBuf>,
+    pub(crate) token_file: Option<PathBuf>,
 }
 
 impl Given {
@@ -52,6 +53,7 @@ impl Given {
             key: file("PLIMSOLL_KEY"),
             user: given("PLIMSOLL_USER").map(|user| user.to_string_lossy().into_owned()),
             password_file: file("PLIMSOLL_PASSWORD_FILE"),
+            token_file: file("PLIMSOLL_TOKEN_FILE"),
         }
     }
 

@@ -115,6 +115,9 @@ enum Command {
     /// Shows and changes what users may do
     #[command(subcommand)]
     Acl(acl::AclCommand),
+    /// Sets how certificates and tokens name their users
+    #[command(subcommand)]
+    Auth(commands::auth::AuthCommand),
     /// Limits the bytes per second of users and client ids
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
@@ -221,6 +224,7 @@ async fn once(command: Command, host: &Host) -> Outcome {
         Command::Maintenance(command) => maintenance::run(command, host).await,
         Command::User(command) => user::run(command, host).await,
         Command::Acl(command) => acl::run(command, host).await,
+        Command::Auth(command) => commands::auth::run(command, host).await,
         Command::Quota(command) => quota::run(command, host).await,
         Command::Health(command) => health::run(command, host),
         Command::Profile(command) => profile::run(command),

@@ -41,6 +41,8 @@ pub(crate) struct Profile {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) password_file: Option<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) token_file: Option<PathBuf>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) schema_registry: Option<crate::registry::RegistryArgs>,
 }
 
@@ -53,6 +55,7 @@ impl Profile {
             key: self.key.clone(),
             user: self.user.clone(),
             password_file: self.password_file.clone(),
+            token_file: self.token_file.clone(),
         }
     }
 }

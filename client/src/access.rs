@@ -1,6 +1,6 @@
 //! Users and their permissions.
 
-use plimsoll_proto::access::{Verifier, secret_bytes};
+use plimsoll_proto::access::{Verifier, secret_bytes, split_rules};
 use plimsoll_proto::v1::change_access_request::Change;
 use plimsoll_proto::v1::{self, Enforcement, ErrorDetail, Reason};
 
@@ -65,6 +65,43 @@ impl Admin {
         rule: v1::AccessRule,
     ) -> Result<v1::ChangeAccessResponse, AdminError> {
         self.take_away(Change::RemoveRule(rule)).await
+    }
+
+    /// As [`Admin::add_permission`], for any rule.
+    ///
+    /// # Errors
+    /// Also `FEATURE_DISABLED`: the rule needs feature level 12.
+    pub async fn add_acl(&self, acl: v1::Acl) -> Result<v1::ChangeAccessResponse, AdminError> {
+        match split_rules([&acl]).0.pop() {
+            Some(plain) => self.add_permission(plain).await,
+            None => understood(self.change_access(&mut false, Some(Change::AddAcl(acl))).await?),
+        }
+    }
+
+    /// As [`Admin::remove_permission`], for any rule.
+    ///
+    /// # Errors
+    /// As [`Admin::remove_permission`].
+    pub async fn remove_acl(&self, acl: v1::Acl) -> Result<v1::ChangeAccessResponse, AdminError> {
+        match split_rules([&acl]).0.pop() {
+            Some(plain) => self.remove_permission(plain).await,
+            None => understood(self.take_away(Change::RemoveAcl(acl)).await?),
+        }
+    }
+
+    /// Replaces the settings for certificates and tokens. `expected` are those that [`Admin::access`] has returned.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT`: a setting is wrong, or would lock the caller out. `EXPECTATION_FAILED`: somebody has changed them.
+    /// `FEATURE_DISABLED`: the feature level is below 12.
+    pub async fn set_logins(
+        &self,
+        expected: v1::LoginSettings,
+        wanted: v1::LoginSettings,
+        dry_run: bool,
+    ) -> Result<v1::ChangeAccessResponse, AdminError> {
+        let change = v1::LoginsChange { expected: Some(expected), wanted: Some(wanted), dry_run };
+        understood(self.change_access(&mut false, Some(Change::SetLogins(change))).await?)
     }
 
     /// Begins the audit mode: servers serve every client that they let in, and note the requests that no permission allows.
@@ -148,4 +185,13 @@ impl Admin {
         })
         .await
     }
+}
+
+/// An older controller takes a change that it does not know for a request to list.
+fn understood(answer: v1::ChangeAccessResponse) -> Result<v1::ChangeAccessResponse, AdminError> {
+    if answer.logins.is_some() {
+        return Ok(answer);
+    }
+    let why = "the leading controller is older and does not know this change; upgrade it";
+    Err(AdminError::Refused(Refusal::new(ErrorDetail::not_written(Reason::UnsupportedProtocol, why))))
 }

@@ -1,5 +1,7 @@
 //! The client: the entry point of the SDK.
 
+use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,6 +21,7 @@ use crate::metadata::{self, Attempts};
 use crate::node::Node;
 use crate::producer::{ProducerBuilder, Turns};
 use crate::raw::RawProducer;
+use crate::token::Token;
 
 /// A connection to a cluster: its metadata, kept up to date, and the connections to the nodes in use.
 ///
@@ -88,7 +91,8 @@ pub struct ClientBuilder {
     tls: Option<TlsFiles>,
     framed: bool,
     /// Name and password.
-    credentials: Option<(String, Secret)>,
+    credentials: Option<Credentials>,
+    forwarded_for: Option<SocketAddr>,
     controllers: Vec<String>,
     cluster_id: Option<ClusterId>,
     client_id: String,
@@ -107,6 +111,7 @@ impl Client {
             tls: None,
             framed: true,
             credentials: None,
+            forwarded_for: None,
             controllers: Vec::new(),
             cluster_id: None,
             client_id: String::new(),
@@ -271,8 +276,27 @@ impl ClientBuilder {
     /// Logs in with a name and a password. They go only over encrypted connections, so [`ClientBuilder::tls`] is needed,
     /// too.
     pub fn credentials(mut self, name: impl Into<String>, password: impl Into<String>) -> Self {
-        self.credentials = Some((name.into(), Secret::new(password)));
+        self.credentials = Some(Credentials::Password(name.into(), Secret::new(password)));
         self
+    }
+
+    /// Logs in with a token. It needs [`ClientBuilder::tls`], without a certificate of the client.
+    pub fn token(mut self, token: Token) -> Self {
+        self.credentials = Some(Credentials::Token(token));
+        self
+    }
+
+    /// As [`ClientBuilder::token`], with a file that another program keeps fresh. The client reads it every second.
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.credentials = Some(Credentials::TokenFile(path.into()));
+        self
+    }
+
+    /// Names the browser for which the console calls. Framed connections have no place for that.
+    #[doc(hidden)]
+    pub fn forwarded_for(mut self, browser: Option<SocketAddr>) -> Self {
+        self.forwarded_for = browser;
+        self.framed(false)
     }
 
     /// Replaces the clock, task spawner, random source and network that the client uses, for simulations. By
@@ -316,7 +340,10 @@ impl ClientBuilder {
         if let Some(files) = self.tls {
             host = host.with_tls(files).map_err(|error| ConnectError::Settings(error.to_string()))?;
         }
-        let login = login(self.credentials, host.network.tls())?;
+        let login = login(self.credentials, &host)
+            .await
+            .map_err(ConnectError::Settings)?
+            .forwarded_for(self.forwarded_for);
         let connections = Connections::new(host.network.clone(), login).framed(self.framed);
         let watch = metadata::Source {
             host: host.clone(),
@@ -388,20 +415,30 @@ impl ClientBuilder {
     }
 }
 
+#[derive(Clone, Debug)]
+enum Credentials {
+    Password(String, Secret),
+    Token(Token),
+    TokenFile(PathBuf),
+}
+
 /// The login with these credentials, which must not be read on their way.
-fn login(credentials: Option<(String, Secret)>, tls: Option<&Tls>) -> Result<Login, ConnectError> {
-    let Some((name, password)) = credentials else { return Ok(Login::default()) };
-    if tls.is_none_or(Tls::is_optional) {
-        let why =
-            "a password goes only over encrypted connections: also give the CA certificate of the cluster";
-        return Err(ConnectError::Settings(why.to_owned()));
+async fn login(credentials: Option<Credentials>, host: &Host) -> Result<Login, String> {
+    let Some(credentials) = credentials else { return Ok(Login::default()) };
+    if host.network.tls().is_none_or(Tls::is_optional) {
+        let what = if matches!(credentials, Credentials::Password(..)) { "password" } else { "token" };
+        return Err(format!(
+            "a {what} goes only over encrypted connections: also give the CA certificate of the cluster"
+        ));
     }
-    if name.contains(':') {
-        return Err(ConnectError::Settings(format!(
-            "'{name}' is not a user name, because it contains a colon"
-        )));
+    match credentials {
+        Credentials::Password(name, _) if name.contains(':') => {
+            Err(format!("'{name}' is not a user name, because it contains a colon"))
+        }
+        Credentials::Password(name, password) => Ok(Login::new(&name, &password)),
+        Credentials::Token(token) => Ok(Login::by_token(token)),
+        Credentials::TokenFile(path) => Token::of_file(host, path).await.map(Login::by_token),
     }
-    Ok(Login::new(&name, &password))
 }
 
 #[cfg(test)]

@@ -71,6 +71,7 @@ mod services;
 mod streams;
 #[cfg(feature = "testkit")]
 pub mod testkit;
+mod token;
 mod trace;
 mod transaction;
 mod words;
@@ -92,14 +93,15 @@ pub use raw::{RawProducer, RawReport};
 pub use record::{ConsumedRecord, Record};
 pub use refusal::{Outcome, Refusal};
 pub use retry::{RetryAdvice, Space};
+pub use token::Token;
 pub use trace::{InvalidTraceContext, TraceContext};
 pub use transaction::{
     TransactionError, TransactionErrorKind, TransactionalProducer, TransactionalProducerBuilder, Transactions,
 };
 
 pub use words::access::{
-    AccessRule, ChangeAccessResponse, Denial, Enforcement, ListDenialsResponse, Operation, ScramMechanism,
-    UserMechanism,
+    AccessRule, Acl, CertificateName, ChangeAccessResponse, Denial, Enforcement, ListDenialsResponse,
+    LoginSettings, Operation, ScramMechanism, TokenIssuer, UserMechanism,
 };
 pub use words::alerts::{
     AddMaintenance, AlertReceiver, AlertSent, AlertState, AlertStatus, ListAlertsResponse, MaintenanceWindow,

@@ -103,7 +103,8 @@ impl Refusal {
         }
     }
 
-    /// True if the server did not check the password, because too many wrong ones came before. It may be right.
+    /// True if the server did not check the login, because too many wrong passwords came before, or it lacks the keys for a
+    /// token. It may be right.
     pub(crate) fn is_login_delayed(&self) -> bool {
         self.reason() == crate::Reason::NotLoggedIn && self.retry_after().is_some()
     }

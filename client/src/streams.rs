@@ -58,6 +58,9 @@ impl SpuStream {
         if self.framed.is_none() {
             return Ok(None);
         }
-        host.network.open_framed(&self.address, path, self.login.authorization()).await
+        let header = self.login.authorization();
+        host.network
+            .open_framed(&self.address, path, header.as_ref().map_or(&[], |it| it.as_encoded_bytes()))
+            .await
     }
 }

@@ -21,6 +21,7 @@ mod recent;
 mod records;
 mod session;
 mod sessions;
+mod sign_on;
 mod stock;
 mod text;
 mod visit;
@@ -37,6 +38,7 @@ use plimsoll_host::{Host, Listener};
 use crate::pages::{cluster, groups, login, overview, topics, transactions, users, volume};
 use crate::records::Searches;
 use crate::sessions::Sessions;
+pub use crate::sign_on::SignOn;
 
 /// Settings of a console.
 #[derive(Debug)]
@@ -47,6 +49,8 @@ pub struct Settings {
     pub cluster_flags: String,
     /// True if people log in as users of the cluster. Otherwise every visitor may do what `cluster` may.
     pub needs_login: bool,
+    /// Lets people log in at an identity provider, too.
+    pub sign_on: Option<Arc<SignOn>>,
     /// Refuses changes, and sends no records.
     pub read_only: bool,
     /// Names under which browsers may reach the console, besides `localhost` and IP addresses.
@@ -96,9 +100,12 @@ fn router(console: Arc<Console>) -> Router {
         .route("/group", get(groups::one))
         .route("/cluster", get(cluster::show))
         .route("/transactions", get(transactions::show))
+        .route("/events", get(pages::events::show))
         .route("/users", get(users::show))
         .route("/change/{kind}", get(change::preview).post(change::make))
         .route("/login", get(login::form).post(login::log_in))
+        .route("/sso", get(pages::sign_on::begin))
+        .route("/sso/done", get(pages::sign_on::finish))
         .route("/logout", post(login::log_out))
         .route("/console.css", asset("text/css; charset=utf-8", include_str!("../assets/console.css")))
         .route("/console.js", asset("text/javascript; charset=utf-8", include_str!("../assets/console.js")))

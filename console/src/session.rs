@@ -123,7 +123,9 @@ impl Session {
         let admin = self.client.admin().timeout_at_most(ANSWER_MAX);
         let ask = |before: Option<Arc<Scope>>| async move {
             let known = admin.own_permissions().await.ok().map(Scope::from).or(before.as_deref().cloned());
-            known.unwrap_or_else(|| OwnPermissionsResponse { is_everything: true, rules: Vec::new() }.into())
+            known.unwrap_or_else(|| {
+                OwnPermissionsResponse { is_everything: true, ..Default::default() }.into()
+            })
         };
         self.scope.get("", ask).await
     }

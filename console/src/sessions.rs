@@ -1,13 +1,14 @@
 //! The sessions of those who are logged in, and the one that all visitors share if there is no login.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use axum::http::{HeaderMap, header};
 use plimsoll_advice::words::hex;
-use plimsoll_client::{Client, ClientBuilder, ConnectError, Invalid, Reason};
-use plimsoll_host::Host;
+use plimsoll_client::{Client, ClientBuilder, ConnectError, Invalid, Reason, Token};
+use plimsoll_host::{Host, Task};
 use plimsoll_proto::access::secret_bytes;
 use tokio::sync::Semaphore;
 
@@ -27,6 +28,8 @@ struct Kept {
     session: Arc<Session>,
     began: Duration,
     used: Duration,
+    /// Keeps the token of the session fresh.
+    _renewal: Option<Task>,
 }
 
 pub(crate) struct Sessions {
@@ -57,27 +60,43 @@ impl Sessions {
             return Ok(session);
         }
         let client = self.connect(self.cluster.clone()).await?;
-        let new = || self.add(SHARED, Session::new(client, &self.host, None, self.signer.clone()));
+        let new = || self.add(SHARED, Session::new(client, &self.host, None, self.signer.clone()), None);
         Ok(self.get(SHARED).unwrap_or_else(new))
     }
 
     /// Lets the controllers check a password. Returns the id of the new session.
-    pub(crate) async fn log_in(&self, user: &str, password: &str) -> Result<String, Problem> {
-        let client = self.connect(self.cluster.clone().credentials(user, password)).await?;
-        let no_secret = |why: Invalid| Problem::unavailable(why.to_string());
-        let (id, signer) =
-            (hex(&secret_bytes::<32>().map_err(no_secret)?), Signer::new().map_err(no_secret)?);
-        self.add(&id, Session::new(client, &self.host, Some(user.to_owned()), signer));
+    pub(crate) async fn log_in(
+        &self,
+        user: &str,
+        password: &str,
+        browser: Option<SocketAddr>,
+    ) -> Result<String, Problem> {
+        let client =
+            self.connect(self.cluster.clone().forwarded_for(browser).credentials(user, password)).await?;
+        self.begin(client, user.to_owned(), None)
+    }
+
+    /// As [`Self::log_in`], for a token.
+    pub(crate) async fn log_in_by_token(
+        &self,
+        token: Token,
+        renewal: Task,
+        browser: Option<SocketAddr>,
+    ) -> Result<String, Problem> {
+        let client = self.connect(self.cluster.clone().forwarded_for(browser).token(token)).await?;
+        let user = client.admin().own_permissions().await?.user;
+        self.begin(client, user, Some(renewal))
+    }
+
+    fn begin(&self, client: Client, user: String, renewal: Option<Task>) -> Result<String, Problem> {
+        let (id, signer) = (new_secret()?, Signer::new().map_err(no_secret)?);
+        self.add(&id, Session::new(client, &self.host, Some(user), signer), renewal);
         Ok(id)
     }
 
     /// The session whose id the browser has sent.
     pub(crate) fn of(&self, headers: &HeaderMap) -> Option<Arc<Session>> {
-        let name = cookie_name(headers);
-        let cookies = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
-        let cookies =
-            cookies.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
-        cookies.filter(|(found, id)| *found == name && *id != SHARED).find_map(|(_, id)| self.get(id))
+        cookies(headers, cookie_name(headers)).filter(|id| *id != SHARED).find_map(|id| self.get(id))
     }
 
     pub(crate) fn end(&self, session: &Arc<Session>) {
@@ -114,19 +133,37 @@ impl Sessions {
         Some(kept.session.clone())
     }
 
-    fn add(&self, id: &str, session: Session) -> Arc<Session> {
+    fn add(&self, id: &str, session: Session, renewal: Option<Task>) -> Arc<Session> {
         let (mut all, now, session) = (self.kept(), self.host.clock.now(), Arc::new(session));
         let idlest = all.iter().min_by_key(|(_, kept)| kept.used).map(|(id, _)| id.clone());
         if let Some(idlest) = idlest.filter(|_| all.len() >= SESSIONS_MAX) {
             all.remove(&idlest);
         }
-        all.insert(self.signer.sign("session", id), Kept { session: session.clone(), began: now, used: now });
+        all.insert(
+            self.signer.sign("session", id),
+            Kept { session: session.clone(), began: now, used: now, _renewal: renewal },
+        );
         session
     }
 
     fn kept(&self) -> MutexGuard<'_, BTreeMap<String, Kept>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+pub(crate) fn new_secret() -> Result<String, Problem> {
+    Ok(hex(&secret_bytes::<32>().map_err(no_secret)?))
+}
+
+fn no_secret(why: Invalid) -> Problem {
+    Problem::unavailable(why.to_string())
+}
+
+/// The values of the cookies with this name.
+pub(crate) fn cookies(headers: &HeaderMap, name: String) -> impl Iterator<Item = &str> {
+    let lines = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
+    let all = lines.flat_map(|line| line.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
+    all.filter_map(move |(found, value)| (found == name).then_some(value))
 }
 
 /// Browsers share cookies between the ports of a host, so each console has a name of its own.

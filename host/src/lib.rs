@@ -30,6 +30,8 @@ pub mod memory;
 #[cfg(feature = "server")]
 pub mod metrics;
 pub mod net;
+#[cfg(feature = "server")]
+pub mod oidc;
 mod open_files;
 mod percentile;
 #[cfg(feature = "server")]

@@ -12,6 +12,7 @@ use plimsoll_proto::quota::Direction;
 use plimsoll_spu::runtime::Allowance;
 
 use crate::access::{acls, credentials};
+use crate::actor::acting_for;
 use crate::admin::{cluster, configs, disks, moves, partitions, producers, quotas, topic_pages, topics};
 use crate::broker::Broker;
 use crate::client::Client;
@@ -102,10 +103,10 @@ pub(crate) async fn begin(
             let mut $request = $read;
             match guard::screen(client, needs, version, || View::of(&broker), &mut $request) {
                 Err(refused) => Due::ready(refused),
-                Ok(change) => Due::later(async move {
+                Ok(change) => Due::later(acting_for(client.actor(), async move {
                     let $broker = &*broker;
                     $answer.await.into()
-                })
+                }))
                 .then(change),
             }
         }};
@@ -117,7 +118,8 @@ pub(crate) async fn begin(
             match guard::screen(client, needs, version, || View::of(&broker), &mut request) {
                 Err(refused) => Due::ready(refused),
                 Ok(change) => {
-                    let debt = client.throttle.produce(&broker, &client.caller, &call.client, bytes).await;
+                    let debt =
+                        client.throttle.produce(&broker, &client.permit.caller, &call.client, bytes).await;
                     let begun =
                         records::produce::begin(broker.clone(), client.sequences.clone(), request, version);
                     throttle::tell(&broker, begun.await.then(change), debt)
@@ -125,7 +127,8 @@ pub(crate) async fn begin(
             }
         }
         ApiKey::Fetch => {
-            let allowance = Allowance::of(&broker.node, Direction::Fetch, &client.caller, &call.client);
+            let allowance =
+                Allowance::of(&broker.node, Direction::Fetch, &client.permit.caller, &call.client);
             let (session, allowed) = client.fetch_session();
             later!(with ids |broker, request| throttle::fetch(broker, allowance, request, |request| {
                 session.answer(broker, allowed, request, version)
@@ -161,18 +164,18 @@ pub(crate) async fn begin(
             later!(|broker, request| ready(acls::describe(&broker.image().access, &scope, &request)))
         }
         ApiKey::CreateAcls => {
-            let permit = client.permit();
+            let permit = client.permit.clone();
             later!(|broker, request| acls::create(broker, &permit, request))
         }
         ApiKey::DeleteAcls => {
-            let permit = client.permit();
+            let permit = client.permit.clone();
             later!(|broker, request| acls::delete(broker, &permit, request))
         }
         ApiKey::DescribeUserScramCredentials => {
             later!(|broker, request| ready(credentials::describe(&broker.image().access, &request)))
         }
         ApiKey::AlterUserScramCredentials => {
-            let permit = client.permit();
+            let permit = client.permit.clone();
             later!(|broker, request| credentials::alter(broker, &permit, request))
         }
         ApiKey::FindCoordinator => later!(|broker, request| coordinator::answer(broker, request, version)),

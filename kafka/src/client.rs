@@ -9,17 +9,18 @@ use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::{SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse};
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_host::gate::Gate;
+use plimsoll_host::oidc::TokenError;
 use plimsoll_host::{Peer, Permit};
 use plimsoll_proto::access::table::{self, Needs};
-use plimsoll_proto::access::{Access, Caller, Credential, Denied, Resource};
-use plimsoll_proto::v1::Operation;
+use plimsoll_proto::access::{Access, Caller, Resource};
+use plimsoll_proto::v1::{Actor, Operation};
 use plimsoll_spu::transaction::ConnectionNumber;
 
 use crate::answer::Answer;
 use crate::broker::Broker;
 use crate::records::sequences::Sequences;
 use crate::records::session::{Allowed, FetchSession};
-use crate::sasl::{Login, MECHANISMS, Step, Wrong};
+use crate::sasl::{Login, Step, Wrong, mechanisms};
 use crate::throttle::Throttle;
 use crate::wire::{self, Broken, Call};
 
@@ -41,10 +42,9 @@ pub(crate) struct Client {
     pub(crate) throttle: Throttle,
     peer: Peer,
     gate: Gate,
-    pub(crate) caller: Caller,
+    pub(crate) permit: Permit,
+    actor: Arc<Actor>,
     login: Login,
-    /// Credential of the password with which the client logged in. `None` without a password.
-    password: Option<Credential>,
     /// Users and rules at the last request.
     access: Arc<Access>,
     /// Topics on which these rules allow an operation.
@@ -53,6 +53,8 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(gate: Gate, peer: &Peer) -> Self {
+        // In this order, so that the next request notices a change in between.
+        let (access, permit) = (gate.access(), gate.permit(peer));
         Self {
             address: peer.address.map_or_else(|| "unknown".to_owned(), |address| address.ip().to_string()),
             connection: ConnectionNumber(0),
@@ -60,10 +62,10 @@ impl Client {
             fetch_session: FetchSession::default(),
             throttle: Throttle::default(),
             peer: peer.clone(),
-            caller: gate.caller(peer),
+            actor: Arc::new(permit.actor()),
+            permit,
             login: Login::default(),
-            password: None,
-            access: gate.access(),
+            access,
             allowed: BTreeMap::new(),
             gate,
         }
@@ -71,7 +73,7 @@ impl Client {
 
     /// Largest request that the client may send now, in bytes.
     pub(crate) fn request_bytes_max(&self) -> u32 {
-        if self.caller == Caller::Nobody { STRANGER_BYTES_MAX } else { crate::oversized::BYTES_MAX }
+        if self.permit.caller == Caller::Nobody { STRANGER_BYTES_MAX } else { crate::oversized::BYTES_MAX }
     }
 
     /// Splits a frame into the header and the body of a request.
@@ -86,13 +88,17 @@ impl Client {
     /// permissions lacks the API.
     pub(crate) fn enter(&mut self, call: &Call) -> Result<Needs, Broken> {
         self.look_at_rules();
+        if self.permit.time_left() == Some(Duration::ZERO) {
+            // The client may still bring a new token.
+            self.permit.caller = Caller::Nobody;
+        }
         if self.is_free() {
             return Ok(Needs::Nothing);
         }
         let unknown = Broken::NotOffered { api: call.api as i16, version: call.version };
         match table::kafka(&format!("{:?}", call.api)) {
             Some(Needs::Nothing) => Ok(Needs::Nothing),
-            _ if !self.is_let_in() => Err(Denied::NotLoggedIn.into()),
+            _ if !self.is_let_in() => Err(self.gate.why_nobody(&self.peer).into()),
             _ if self.access.is_off() => Err(Broken::NoUsers),
             Some(Needs::Server) | None => Err(unknown),
             Some(needs) => Ok(needs),
@@ -101,7 +107,7 @@ impl Client {
 
     /// True for a user. The audit mode also lets a client without TLS in, and notes that.
     fn is_let_in(&self) -> bool {
-        match self.caller {
+        match self.permit.caller {
             Caller::User(_) | Caller::Server(_) => true,
             Caller::Trusted => self.access.is_audit() && self.check(Operation::Describe, Resource::Cluster),
             Caller::Nobody => false,
@@ -109,19 +115,20 @@ impl Client {
     }
 
     fn check(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.gate.check(self.peer.address, &self.caller, operation, resource).is_ok()
+        self.gate.check(self.peer.address, &self.permit.caller, operation, resource).is_ok()
     }
 
-    /// The caller and its connection, for a request that changes users or permissions.
-    pub(crate) fn permit(&self) -> Permit {
-        let mut permit = self.gate.permit(&self.peer);
-        permit.caller = self.caller.clone();
-        permit
+    /// The user and its address, for events.
+    pub(crate) fn actor(&self) -> Arc<Actor> {
+        self.actor.clone()
     }
 
     /// The fetch session of this connection, and the permissions of the present request.
     pub(crate) fn fetch_session(&self) -> (FetchSession, Allowed) {
-        (self.fetch_session.clone(), Allowed { caller: self.caller.clone(), access: self.access.clone() })
+        (
+            self.fetch_session.clone(),
+            Allowed { caller: self.permit.caller.clone(), access: self.access.clone() },
+        )
     }
 
     /// Forgets permissions if users or rules have changed.
@@ -131,25 +138,23 @@ impl Client {
         if Arc::ptr_eq(&access, &self.access) {
             return;
         }
-        if let Caller::User(name) = &self.caller
-            && self.password.as_ref().is_some_and(|password| !access.has_credential(name, password))
-        {
-            // The user was deleted, or has another password.
-            self.caller = Caller::Nobody;
-        }
+        // A user may have been deleted, or have another password.
+        self.permit.caller =
+            self.permit.holds().map_or(Caller::Nobody, |()| self.permit.caller_under(&access));
+        self.actor = Arc::new(self.permit.actor());
         self.access = access;
         self.allowed.clear();
     }
 
     /// True if no rule limits the client.
     fn is_free(&self) -> bool {
-        match self.caller {
+        match self.permit.caller {
             Caller::Server(_) => true,
             Caller::Nobody => false,
             Caller::User(_) | Caller::Trusted => {
                 // A node that does not know its users yet has no rules either, but allows nothing.
                 self.access.is_off()
-                    && self.access.allows(&self.caller, Operation::Describe, Resource::Cluster)
+                    && self.access.allows(&self.permit.caller, Operation::Describe, Resource::Cluster)
             }
         }
     }
@@ -176,12 +181,12 @@ impl Client {
 
     /// The permissions that the client has now. Questions to them are neither counted nor logged.
     pub(crate) fn scope(&self) -> plimsoll_proto::access::Scope {
-        self.access.scope(&self.caller)
+        self.access.scope(&self.permit.caller)
     }
 
     /// The part of the cluster that the client may see now.
     pub(crate) fn sight(&self) -> Sight {
-        Sight { access: self.access.clone(), caller: self.caller.clone() }
+        Sight { access: self.access.clone(), caller: self.permit.caller.clone() }
     }
 
     /// Agrees with the client on a mechanism for its login.
@@ -201,13 +206,13 @@ impl Client {
             let code = Code::UnsupportedSaslMechanism.code();
             return Ok(SaslHandshakeResponse::default().with_error_code(code));
         }
-        if self.access.is_off() {
+        if self.access.is_off() && self.access.logins().issuers.is_empty() {
             return Err(Broken::NoUsers);
         }
-        let chosen = self.login.choose(&request.mechanism, version);
+        let chosen = self.login.choose(&self.access, &request.mechanism, version);
         Ok(SaslHandshakeResponse::default()
             .with_error_code(chosen.err().map_or(0, |code| code.code()))
-            .with_mechanisms(MECHANISMS.map(StrBytes::from_static_str).to_vec()))
+            .with_mechanisms(mechanisms(&self.access).map(StrBytes::from_static_str).collect()))
     }
 
     /// Takes a message of the login. After a failure, the connection has to end.
@@ -215,33 +220,39 @@ impl Client {
         let clock = &broker.host.clock;
         let (began, is_bare) = (clock.now(), self.login.is_bare());
         let answer = SaslAuthenticateResponse::default().with_error_message(None);
-        let refused = |code: Code, why| {
-            let why = Some(StrBytes::from_static_str(why));
+        let refused = |code: Code, why: &str| {
+            let why = Some(StrBytes::from_string(why.to_owned()));
             answer.clone().with_error_code(code.code()).with_error_message(why)
         };
-        match self.login.take(&self.gate, &self.peer, message) {
+        match self.login.take(&self.gate, &self.peer, message).await {
             Step::Next(message) => answer.with_auth_bytes(message).into(),
-            Step::Done(user, message) => {
-                self.password = Some(user.credential);
-                self.caller = Caller::User(user.name);
+            Step::Done(caller, proof, message) => {
+                self.permit.logged_in(caller, proof);
+                self.actor = Arc::new(self.permit.actor());
                 self.allowed.clear();
-                answer.with_auth_bytes(message).into()
+                let lifetime_ms = self.permit.time_left().map_or(0, |left| left.as_millis().max(1));
+                answer
+                    .with_auth_bytes(message)
+                    .with_session_lifetime_ms(lifetime_ms.try_into().unwrap_or(i64::MAX))
+                    .into()
             }
             Step::OutOfOrder => {
                 refused(Code::IllegalSaslState, "SaslHandshake comes first, and only one login").into()
             }
             Step::Failed(why) => {
-                // The gate has logged these two.
-                if !matches!(why, Wrong::Password | Wrong::TooOften) {
+                // The gate has logged these.
+                if !matches!(why, Wrong::Password | Wrong::TooOften | Wrong::Token(_)) {
                     broker.complain(&self.address, "refused a login", &why);
                 }
                 clock.sleep_until(began + REFUSED_AFTER).await;
                 // Without a header there is no code, and clients take an empty answer for a yes. They take a refusal for
                 // final, but connect again after a lost connection.
-                if is_bare || matches!(why, Wrong::TooOften) {
+                if is_bare || matches!(why, Wrong::TooOften | Wrong::Token(TokenError::NoKeys)) {
                     return Answer { response: None, share: None };
                 }
-                refused(Code::SaslAuthenticationFailed, "wrong name or password").into()
+                let told =
+                    if matches!(why, Wrong::Token(_) | Wrong::OtherUser) { why } else { Wrong::Password };
+                refused(Code::SaslAuthenticationFailed, &told.to_string()).into()
             }
         }
     }

@@ -11,8 +11,13 @@ use plimsoll_proto::reasons::passes_at_controllers;
 use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_spu::runtime::NodeHandle;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
+
+use crate::actor::NamesActor;
+
+type Admin = AdminClient<InterceptedService<Channel, NamesActor>>;
 
 /// Time for a change, with all attempts. To create a topic, the controller may wait 10 s for nodes to join.
 const CALL_MAX: Duration = Duration::from_secs(20);
@@ -53,7 +58,7 @@ impl Controllers {
     /// The refusal of the leading controller. If none leads, the last reason.
     pub(crate) async fn call<T, F, A>(&self, ask: F) -> Result<T, ErrorDetail>
     where
-        F: Fn(AdminClient<Channel>) -> A,
+        F: Fn(Admin) -> A,
         A: Future<Output = Result<Response<T>, Status>>,
     {
         let ends = self.host.clock.now() + CALL_MAX;
@@ -77,7 +82,7 @@ impl Controllers {
 
     async fn ask_one<T, F, A>(&self, address: &str, ask: &F) -> Answer<T>
     where
-        F: Fn(AdminClient<Channel>) -> A,
+        F: Fn(Admin) -> A,
         A: Future<Output = Result<Response<T>, Status>>,
     {
         let elsewhere = |why| Answer::Elsewhere { leader: String::new(), why };
@@ -87,7 +92,12 @@ impl Controllers {
             Ok(channel) => channel,
             Err(why) => return elsewhere(unknown(why)),
         };
-        let status = match self.host.clock.timeout(ATTEMPT_MAX, ask(AdminClient::new(channel))).await {
+        let status = match self
+            .host
+            .clock
+            .timeout(ATTEMPT_MAX, ask(AdminClient::with_interceptor(channel, NamesActor)))
+            .await
+        {
             Ok(Ok(answer)) => return Answer::Done(answer.into_inner()),
             Ok(Err(status)) => status,
             Err(_) => return elsewhere(unknown("no answer in time".to_owned())),

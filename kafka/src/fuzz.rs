@@ -59,7 +59,7 @@ pub fn request(input: &[u8]) {
 fn is_request(input: &[u8]) -> bool {
     let gate = Gate::new(&Host::real(), Arc::new(|| Arc::clone(&ACCESS)));
     let certificate = Some(Certificate::Client(USER.to_owned()));
-    let mut client = Client::new(gate, &Peer { address: None, encrypted: true, certificate });
+    let mut client = Client::new(gate, &Peer { address: None, encrypted: true, certificate, facts: None });
     let Ok((call, mut body)) = client.parse(Bytes::copy_from_slice(input)) else { return false };
     let Ok(needs) = client.enter(&call) else { return false };
     let (client, body) = (&mut client, &mut body);
@@ -160,9 +160,19 @@ fn screen<R: Guarded, A: Default + Into<ResponseKind>>(
 }
 
 /// Reads the messages of a login. First byte, modulo 2: 0 one message of PLAIN, 1 two messages of SCRAM-SHA-256 with a line
-/// break between them.
+/// break between them. The whole input is also read as a message of OAUTHBEARER, and as mapping rules.
 pub fn login(input: &[u8]) {
     is_login(input);
+    let text = String::from_utf8_lossy(input);
+    for message in [&*text, &format!("n,,\x01auth=Bearer {text}\x01\x01")] {
+        if let Ok(offer) = crate::sasl::bearer::Offer::parse(message) {
+            assert!(!offer.token.contains('\x01'), "a token ends before the next key");
+        }
+    }
+    let short: String = text.chars().take(200).collect();
+    if let Ok(rules) = plimsoll_host::gate::MappingRules::parse(&format!("RULE:{short}")) {
+        rules.apply("CN=app,O=Example");
+    }
 }
 
 /// Returns whether the user gets in.

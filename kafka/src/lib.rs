@@ -6,6 +6,7 @@
 //! Start at [`KafkaListeners`].
 
 mod access;
+mod actor;
 mod admin;
 mod advertised;
 mod answer;

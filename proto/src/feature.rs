@@ -18,7 +18,7 @@ impl FeatureLevel {
     /// The level of clusters whose servers know no levels.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports. It supports all lower ones, too.
-    pub const NEWEST: Self = Self(11);
+    pub const NEWEST: Self = Self(12);
 
     /// Reads a level from a message or a file. Servers that know no levels leave the field at 0.
     pub const fn from_wire(level: u32) -> Self {
@@ -161,6 +161,10 @@ features! {
     ObjectRepairs = 11, "repairing lost objects";
     Spilling = 11, "spilling into the object store, pausing uploads, or turning remote storage off";
     Backup = 11, "a back-up in the object store";
+    WholeAcls = 12, "a permission that denies, or is for a host, a group of users, or the settings of groups";
+    ManyRules = 12, "having more than 1,000 permissions, or more than 256 KiB of them";
+    Logins = 12, "a setting for tokens, or for the names in certificates";
+    Actors = 12, "naming the user of each change";
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! the generated messages and services.
 
 pub mod access;
+pub mod action;
 pub mod backup;
 pub mod batch;
 pub mod buffer_pool;

@@ -18,6 +18,7 @@ from confluent_kafka.admin import AdminClient, NewTopic
 import registry
 from browser import ENTER, OTHER_NAME, TAB, until
 from rig import Rig
+from testbed import keycloak
 from testbed.disks import fill, give_back
 
 TOPICS = 9000
@@ -138,8 +139,41 @@ def with_every_disk_full_a_user_logs_in_and_deletes_a_topic(rig: Rig) -> None:
     page.click("#confirm")
     page.wait("#done", "Deleted topic old")
     assert "old" not in topics(rig)
+    page.open(f"{url}/events?search=topic+deleted")
+    page.wait("#events", "ann at 127.0.0.1:")
     until("room on the disk", lambda: os.statvfs(rig.dir).f_bavail)
     give_back(rig.dir)
+
+
+@case
+def a_person_signs_on_at_keycloak_and_outlives_the_first_token(rig: Rig) -> None:
+    page, secret = rig.browser, rig.folder / "secret"
+    rig.start(tls=True)
+    issuer = rig.ends.enter_context(keycloak.running(rig.folder))
+    rig.run(f"auth set-issuer {issuer} {keycloak.ISSUER_FLAGS}")
+    rig.run("acl add --user-group sso:apps --allow admin --host 127.0.0.1")
+    rig.run("topic create old")
+    secret.write_text(keycloak.SECRET)
+    flags = [f"--sso-issuer={issuer}", "--sso-client-id=app", f"--sso-secret-file={secret}"]
+    rig.start_console(*flags, f"--allow-host={OTHER_NAME}")
+    # The provider is on another site, as it is in a company.
+    url = rig.url.replace("127.0.0.1", OTHER_NAME)
+    page.open(f"{url}/sso/done?code=1&state=00/")
+    page.wait("main", "began in another browser")
+    page.open(f"{url}/topic?name=old")
+    rig.shot("sign-on")
+    page.click("#sso")
+    page.fill("username", "ann")
+    page.fill("password", keycloak.SECRET + ENTER)
+    page.wait("header", "Log out sso:ann")
+    # Servers allow for 30 s between the clocks.
+    time.sleep(keycloak.LIFETIME_S + 31)
+    page.follow("Delete")
+    page.click("#confirm")
+    page.wait("#done", "Deleted topic old")
+    page.open(f"{url}/events")
+    page.wait("#events", "sso:ann at 127.0.0.1:")
+    rig.shot("events")
 
 
 @case

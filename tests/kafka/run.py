@@ -18,6 +18,7 @@ from builds import rust_client
 from cases import CASES, ON_FULL_DISKS, QUICK, Given
 from client import Missing, Unsupported
 from libraries import connect
+from logins.runner import LOGINS, run_logins
 from oracle.comparison import run_apache_kafka, run_oracle
 from secured import run_secured
 from shapes.readers import run_shapes
@@ -35,7 +36,7 @@ KAFKA_TOOLS, SHAPES = "kafka-tools", "shapes"
 
 # Each is a part of the full suite.
 PARTS = {
-    "clients": [*CLIENTS, APACHE_KAFKA, ORACLE, KAFKA_TOOLS, SHAPES],
+    "clients": [*CLIENTS, APACHE_KAFKA, ORACLE, KAFKA_TOOLS, SHAPES, *LOGINS],
     "at-least-once": [*AT_LEAST_ONCE],
     "exactly-once": [*EXACTLY_ONCE],
     "suites": [*SUITES],
@@ -114,6 +115,8 @@ def run_suites(binary: Path, builds: Path, folder: Path, names: list[str], only:
                 outcomes += run_oracle(binary, folder / name)
             elif name == APACHE_KAFKA:
                 outcomes += run_apache_kafka(binary, builds, folder / name)
+            elif name in LOGINS:
+                outcomes += run_logins(name, binary, builds, folder / name, only)
             elif name == SHAPES:
                 outcomes += run_shapes(binary, builds, folder / name, only)
             elif name == KAFKA_TOOLS:

@@ -56,7 +56,7 @@ class Cluster:
         self.certs = folder / "certs"
         # The environment of a command that uses this cluster.
         self.environment = clean_environment() | {"PLIMSOLL_CONTROLLER": ",".join(self.controllers)}
-        self._tls_flags: list[str] = []
+        self.tls_flags: list[str] = []
         if tls:
             self._make_certificates()
 
@@ -64,7 +64,7 @@ class Cluster:
         for args in (["init"], ["server", "servers"], ["client", ADMIN]):
             self.plimsoll("certs", *args, "--dir", str(self.certs))
         for flag, file in (("ca", "ca"), ("cert", "servers"), ("key", "servers-key")):
-            self._tls_flags += [f"--tls-{flag}", str(self.certs / f"{file}.pem")]
+            self.tls_flags += [f"--tls-{flag}", str(self.certs / f"{file}.pem")]
         for name, file in (("CA", "ca"), ("CERT", ADMIN), ("KEY", f"{ADMIN}-key")):
             self.environment[f"PLIMSOLL_{name}"] = str(self.certs / f"{file}.pem")
 
@@ -101,7 +101,7 @@ class Cluster:
         data = self.folder / name
         data.mkdir(exist_ok=True)
         with (self.folder / f"{name}.log").open("ab") as log:
-            command = [str(self.binary), *args, *self._voters, *self._tls_flags, "--data-dir", str(data)]
+            command = [str(self.binary), *args, *self._voters, *self.tls_flags, "--data-dir", str(data)]
             self.running[name] = subprocess.Popen(command, stdout=log, stderr=log, env=clean_environment())
 
     def start_node(self, node: int, *flags: str) -> None:

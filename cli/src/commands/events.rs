@@ -7,19 +7,25 @@ pub(crate) use plimsoll_advice::events::{Event, Names};
 use plimsoll_client::{AdminError, Client};
 use plimsoll_host::Host;
 use plimsoll_host::config::Span;
+use plimsoll_proto::action::Action;
 use serde::Serialize;
 
 use crate::commands::topic::milliseconds;
 use crate::connect::ConnectArgs;
 use crate::exit::{Code, Failure, Outcome};
-use crate::output::{ShowArgs, one_line, print, reader_gone, table, write_document};
+use crate::output::{ShowArgs, one_cell, one_line, print, reader_gone, table, write_document};
 use crate::{given, known};
 
 const FOLLOW_PAUSE: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1000;
 
-/// Kinds of events, as the controllers name them.
-const KINDS: [&str; 25] = [
+/// Kinds of events, as the controllers name them, beside those of an [`Action`].
+const KINDS: [&str; 30] = [
+    "access_changed",
+    "maintenance_changed",
+    "partition_released",
+    "quotas_changed",
+    "settings_changed",
     "cluster_restored",
     "controllers_changed",
     "feature_level_raised",
@@ -72,11 +78,14 @@ struct Filter {
     /// Only events of this topic, which may be deleted
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
+    /// Only events that this user has caused
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
     /// Only events of this storage node
     #[arg(long, value_name = "NUMBER")]
     spu: Option<u32>,
     /// Only events of this kind; repeat it for several
-    #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(KINDS))]
+    #[arg(long, value_name = "KIND", value_delimiter = ',', value_parser = clap::builder::PossibleValuesParser::new(KINDS.into_iter().chain(Action::KINDS)))]
     kind: Vec<String>,
     /// Only events that are not older than this, such as 1h
     #[arg(long, value_name = "TIME", value_parser = given::time)]
@@ -85,12 +94,17 @@ struct Filter {
 
 impl Filter {
     fn is_any(&self) -> bool {
-        self.topic.is_some() || self.spu.is_some() || !self.kind.is_empty() || self.since.is_some()
+        self.topic.is_some()
+            || self.user.is_some()
+            || self.spu.is_some()
+            || !self.kind.is_empty()
+            || self.since.is_some()
     }
 
     fn takes(&self, event: &Event, now_ms: u64) -> bool {
         let since = self.since.map_or(0, |span| now_ms.saturating_sub(milliseconds(span)));
         self.topic.as_ref().is_none_or(|name| event.topic.as_ref() == Some(name))
+            && (self.user.is_none() || self.user == event.user)
             && self.spu.is_none_or(|spu| event.spu == Some(spu))
             && (self.kind.is_empty() || self.kind.contains(&event.kind))
             && event.time_ms >= since
@@ -120,7 +134,7 @@ pub(crate) async fn run(args: EventsArgs, host: &Host) -> Outcome {
     }
     print(args.show, &Events { events }, |events| {
         let rows: Vec<Vec<String>> = events.events.iter().map(Event::row).collect();
-        table(&["event", "time", "kind", "subject", "change", "reason"], &rows)
+        table(&["event", "time", "kind", "subject", "change", "reason", "by"], &rows)
     })
 }
 
@@ -155,7 +169,7 @@ async fn follow(client: &Client, args: EventsArgs, mut names: Names, host: &Host
                 continue;
             }
             let line = if args.show.output.for_people() {
-                event.row().join("  ").trim_end().to_owned() + "\n"
+                one_cell(&event.row().join("  ")).trim_end().to_owned() + "\n"
             } else {
                 one_line(args.show.output.output, &event)?
             };

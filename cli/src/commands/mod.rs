@@ -2,6 +2,7 @@
 
 pub(crate) mod acl;
 pub(crate) mod alerts;
+pub(crate) mod auth;
 pub(crate) mod bench;
 pub(crate) mod certs;
 pub(crate) mod cluster;

@@ -52,6 +52,9 @@ pub(crate) struct SetArgs {
     /// File with the password; the profile has only its name
     #[arg(long, value_name = "FILE", requires = "user")]
     password_file: Option<PathBuf>,
+    /// File with a token of your identity provider, instead of a certificate or a password
+    #[arg(long, value_name = "FILE", requires = "ca", conflicts_with_all = ["cert", "user"])]
+    token_file: Option<PathBuf>,
     #[command(flatten)]
     registry: RegistryArgs,
     #[command(flatten)]
@@ -76,6 +79,7 @@ impl SetArgs {
             key: absolute(&self.key),
             user: self.user.clone(),
             password_file: absolute(&self.password_file),
+            token_file: absolute(&self.token_file),
             schema_registry: self.registry.to_save()?,
         })
     }
@@ -100,6 +104,8 @@ struct Row {
     cert: Option<PathBuf>,
     /// User who logs in with a password; absent if there is none.
     user: Option<String>,
+    /// File with the token of the user; absent if there is none.
+    token_file: Option<PathBuf>,
 }
 
 pub(crate) fn run(command: ProfileCommand) -> Outcome {
@@ -172,6 +178,7 @@ fn set(name: &str, profile: &Profile) -> Typed {
         ("--key", path(&profile.key)),
         ("--user", profile.user.clone()),
         ("--password-file", path(&profile.password_file)),
+        ("--token-file", path(&profile.token_file)),
         ("--schema-registry", registry.url),
         ("--schema-registry-user", registry.user),
         ("--schema-registry-password-file", path(&registry.password_file)),
@@ -192,6 +199,7 @@ fn list(path: &Path, profiles: Profiles, show: ShowArgs) -> Outcome {
         ca: profile.ca,
         cert: profile.cert,
         user: profile.user,
+        token_file: profile.token_file,
     });
     let listed = Listed { file: path.display().to_string(), profiles: rows.collect(), current };
     print(show, &listed, |listed| {
@@ -206,7 +214,8 @@ fn list(path: &Path, profiles: Profiles, show: ShowArgs) -> Outcome {
                 let mark = if row.current { "*" } else { "" };
                 let timeout = row.timeout.map_or_else(|| "-".to_owned(), |span| span.to_string());
                 let encrypted = if row.ca.is_some() { "tls" } else { "-" };
-                let cert = row.cert.as_ref().map(|cert| cert.display().to_string());
+                let cert =
+                    row.cert.as_ref().or(row.token_file.as_ref()).map(|cert| cert.display().to_string());
                 let login = row.user.clone().or(cert).unwrap_or_else(|| "-".to_owned());
                 let controllers = row.controllers.join(",");
                 vec![mark.to_owned(), row.name.clone(), controllers, timeout, encrypted.to_owned(), login]

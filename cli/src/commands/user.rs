@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use plimsoll_client::{ChangeAccessResponse, Operation};
+use plimsoll_client::ChangeAccessResponse;
 use plimsoll_host::Host;
 use plimsoll_proto::access::{Verifier, check_login_name};
 use serde::Serialize;
@@ -74,14 +74,14 @@ fn name(text: &str) -> Result<String, String> {
 }
 
 fn users(access: &ChangeAccessResponse) -> Vec<User> {
+    let rules = access.all_rules();
     let mut users: BTreeMap<&str, User> = BTreeMap::new();
     let user = |name: &str| User { name: name.to_owned(), password: false, admin: false };
     for name in &access.users {
         users.entry(name).or_insert_with(|| user(name)).password = true;
     }
-    for rule in access.rules.iter().filter(|rule| rule.user != "*") {
-        let admin = rule.allow.contains(&Operation::Admin.into());
-        users.entry(&rule.user).or_insert_with(|| user(&rule.user)).admin |= admin;
+    for rule in rules.iter().filter(|rule| rule.user != "*" && !rule.is_for_user_group) {
+        users.entry(&rule.user).or_insert_with(|| user(&rule.user)).admin |= rule.is_admin();
     }
     users.into_values().collect()
 }
@@ -155,7 +155,7 @@ fn text(listed: &Users) -> String {
 
 #[cfg(test)]
 mod tests {
-    use plimsoll_client::AccessRule;
+    use plimsoll_client::{AccessRule, Operation};
 
     use super::*;
 

@@ -135,6 +135,17 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
         let (code, _, err) = local.run(&needs_tls(changes_access, at));
         assert!(code == 1 && err.contains("TLS"), "{changes_access}: {err}");
     }
+    for (name, more) in [
+        ("certificates", "--name uri"),
+        ("set-issuer", "https://sso.example --audience a"),
+        ("remove-issuer", "https://sso.example"),
+        ("proxies", "--none"),
+    ] {
+        assert!(all.remove(&format!("auth {name}")), "{name}");
+        let line = format!("auth {name} {more} --dry-run --controller {at}");
+        let (code, _, err) = local.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(code == 1 && err.contains("TLS"), "{line}: {err}");
+    }
     let names = |line: &str, name: &str| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(' '));
     for name in &all {
         let case = |line: &str| line == name || names(line, name);

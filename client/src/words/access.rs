@@ -90,3 +90,45 @@ pub use plimsoll_proto::v1::UserMechanism;
 /// ```
 #[doc(inline)]
 pub use plimsoll_proto::v1::ScramMechanism;
+
+/// A permission that may also deny, name a host, or be for a group of users.
+///
+/// ```
+/// use plimsoll_client::{AccessRule, Acl, Operation};
+///
+/// let writing = AccessRule::allowing("sso:interns", [Operation::Produce]).on_topic("payroll");
+/// assert!(!Acl::from(writing).for_user_group().denying().is_plain());
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::Acl;
+
+/// The settings by which servers find out who calls.
+///
+/// ```
+/// use plimsoll_client::LoginSettings;
+///
+/// assert!(LoginSettings::default().issuers.is_empty(), "a new cluster accepts no token");
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::LoginSettings;
+
+/// The part of a certificate that names its user.
+///
+/// ```
+/// use plimsoll_client::{CertificateName, LoginSettings};
+///
+/// assert_eq!(LoginSettings::default().certificate_name(), CertificateName::CommonName);
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::CertificateName;
+
+/// An identity provider whose tokens the cluster accepts.
+///
+/// ```
+/// use plimsoll_client::TokenIssuer;
+///
+/// let issuer = TokenIssuer { url: "https://sso.example".into(), audience: "plimsoll".into(), ..Default::default() };
+/// assert!(issuer.keys_url.is_empty(), "servers ask the issuer for it");
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::TokenIssuer;

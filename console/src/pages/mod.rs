@@ -3,10 +3,12 @@
 mod chart;
 pub(crate) mod cluster;
 mod disk;
+pub(crate) mod events;
 mod findings;
 pub(crate) mod groups;
 pub(crate) mod login;
 pub(crate) mod overview;
+pub(crate) mod sign_on;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod users;

@@ -2,18 +2,16 @@
 
 use axum::response::Response;
 use maud::{Markup, html};
-use plimsoll_advice::events::{Event, utc};
 use plimsoll_advice::health::{Verdict, verdict};
 use plimsoll_advice::taken::taken;
 use plimsoll_advice::volume::{Volume, why};
-use plimsoll_advice::words::span;
 use plimsoll_client::SpuState;
 
 use super::{disk, findings};
 use crate::figures::{Figures, Trouble};
 use crate::layout::{Page, Section};
 use crate::links;
-use crate::parts::{Tone, UNKNOWN, figure, rate, size, table};
+use crate::parts::{Tone, UNKNOWN, figure, rate, size};
 use crate::session::Answer;
 use crate::stock::Stock;
 use crate::text::{count, line};
@@ -71,9 +69,8 @@ async fn page(visit: &Visit) -> Answer<Page> {
         @if !figures.events.is_empty() {
             section id="recent" {
                 h2 { "Recent events" }
-                (table("events", &["When", "Event", "Subject", "Change"], html! {
-                    @for event in &figures.events { (event_row(event, visit.now_ms())) }
-                }))
+                (super::events::list(&figures.events, visit.now_ms()))
+                p { a href="/events" { "All events" } }
             }
         }
     };
@@ -138,22 +135,6 @@ fn row(visit: &Visit, volume: &Volume, stock: Option<&Stock>) -> Markup {
                 }
             } @else if !why(volume).is_empty() {
                 p.dim { (line(&why(volume))) }
-            }
-        }
-    }
-}
-
-fn event_row(event: &Event, now_ms: u64) -> Markup {
-    html! {
-        tr id={ "event-" (event.index) "-" (event.ordinal) } {
-            td { time datetime=(utc(event.time_ms)) { (span(now_ms.saturating_sub(event.time_ms))) " ago" } }
-            td { (event.kind.replace('_', " ")) }
-            td.name { (line(&event.subject())) }
-            td.name {
-                (line(&event.from))
-                @if !event.from.is_empty() && !event.to.is_empty() { " \u{2192} " }
-                (line(&event.to))
-                @if !event.reason.is_empty() { " " span.dim { (line(&event.reason)) } }
             }
         }
     }

@@ -1,11 +1,12 @@
 //! Users and their permissions.
 //!
-//! Each entry contains all of them, as with [maintenance windows](super::Maintenance). The session checks that all
-//! controllers know such entries before it proposes the first one.
+//! Each entry contains all users. Below feature level 12 it also contains all rules, and later only those that change.
 
 use std::sync::Arc;
 
 use plimsoll_proto::access::Access;
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::invalid::Invalid;
 use plimsoll_proto::v1;
 
 use super::apply::{Applying, Effect, expect};
@@ -22,9 +23,23 @@ impl ClusterState {
 impl Applying<'_> {
     /// Replaces all users and permissions.
     pub(super) fn set_access(&mut self, change: &v1::Access) -> Result<Effect, Mismatch> {
+        self.change_access(change, |_, wire| Access::from_wire(wire))
+    }
+
+    /// Replaces all users, and some permissions.
+    pub(super) fn patch_access(&mut self, change: &v1::Access) -> Result<Effect, Mismatch> {
+        expect(self.state.feature_level.has(Feature::ManyRules), Mismatch::UnknownRules)?;
+        self.change_access(change, Access::patched)
+    }
+
+    fn change_access(
+        &mut self,
+        change: &v1::Access,
+        read: fn(&Access, v1::Access) -> Result<Access, Invalid>,
+    ) -> Result<Effect, Mismatch> {
         expect(change.since_index >= self.state.access.since_index(), Mismatch::OtherState)?;
         let wire = v1::Access { since_index: self.index, ..change.clone() };
-        let access = Access::from_wire(wire).map_err(|_| Mismatch::Malformed)?;
+        let access = read(&self.state.access, wire).map_err(|_| Mismatch::Malformed)?;
         expect(
             access.features().all(|feature| self.state.feature_level.has(feature)),
             Mismatch::UnknownRules,

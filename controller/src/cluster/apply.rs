@@ -117,6 +117,9 @@ impl ClusterState {
             Ok(effect) => Outcome::Changed(effect),
             Err(mismatch) => Outcome::NoOp(mismatch),
         };
+        if let (Some(origin), Outcome::Changed(_)) = (&entry.origin, &outcome) {
+            change.name_origin(origin);
+        }
         let Applying { events, mut touched, .. } = change;
         if matches!(outcome, Outcome::NoOp(_)) {
             self.no_ops = self.no_ops.saturating_add(1);
@@ -194,6 +197,11 @@ impl Applying<'_> {
             Change::ChangeSettings(change) => self.change_settings(change),
             Change::NoteNotified(change) => self.note_notified(change),
             Change::SetAccess(change) => self.set_access(change),
+            Change::PatchAccess(change) => self.patch_access(change),
+            Change::NoteActions(change) => {
+                change.events.iter().for_each(|event| self.event(event.clone()));
+                Ok(Effect::Done)
+            }
             Change::RaiseFeatureLevel(change) => self.raise_feature_level(change),
             Change::ChangeRemote(change) => super::remote::apply(self, change),
             Change::ChangeBackup(change) => super::backup::apply(self, change),
@@ -373,6 +381,15 @@ impl Applying<'_> {
     pub(super) fn event(&mut self, event: v1::ClusterEvent) {
         let ordinal = u32::try_from(self.events.len()).unwrap_or(u32::MAX);
         self.events.push(v1::ClusterEvent { index: self.index, ordinal, time_ms: self.time_ms, ..event });
+    }
+
+    fn name_origin(&mut self, origin: &v1::ClusterEvent) {
+        for event in &mut self.events {
+            (event.user, event.address) = (origin.user.clone(), origin.address.clone());
+        }
+        if !origin.kind.is_empty() {
+            self.event(origin.clone());
+        }
     }
 
     /// Remembers the deleted topic, so that a node that hears of it late still deletes its replicas.

@@ -69,6 +69,7 @@ impl Growth {
             | Change::NoteRunaway(_)
             | Change::StartReassignment(_)
             | Change::SetAccess(_)
+            | Change::PatchAccess(_)
             | Change::ChangeQuotas(_)
             | Change::ChangeSettings(_)
             | Change::NoteNotified(_) => Self::Upkeep,
@@ -89,6 +90,7 @@ impl Growth {
             | Change::PauseMoves(_)
             | Change::ReleasePartition(_)
             | Change::NoteLoan(_)
+            | Change::NoteActions(_)
             | Change::NoteHoldings(_)
             | Change::RemoveSpu(_)
             | Change::SetMaintenance(_)
@@ -128,7 +130,7 @@ pub fn footprint(state: &ClusterState) -> u64 {
         + deleted.len() * DELETED_TOPIC
         + quotas.to_wire().encoded_len()
         + settings.encoded_len()
-        + access.to_wire().encoded_len();
+        + access.bytes();
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 

@@ -195,6 +195,7 @@ impl Node {
             proposal_id: self.host.random.id16().to_vec().into(),
             time_ms: self.host.clock.wall_ms(),
             change: Some(change),
+            origin: None,
         };
         self.raw.propose(Vec::new(), entry.encode_to_vec()).is_ok()
     }

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use plimsoll_host::gate::check_logins;
 use plimsoll_host::{ChannelOptions, Permit};
 use plimsoll_proto::access::{
-    Access, Caller, Credential, Mechanism, Resource, Verifier, check_rule, operation_name, secret_bytes,
-    spelled_out,
+    Access, Caller, Credential, Mechanism, Resource, RuleSet, Verifier, check_rule, join_rules, secret_bytes,
+    spelled_out, split_rules,
 };
 use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::invalid::Invalid;
@@ -13,8 +14,8 @@ use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::change_access_request::Change as Asked;
 use plimsoll_proto::v1::credential_edit::Edit;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, Reason, entry::Change};
-use prost::Message as _;
 
+use super::actions::Requester;
 use super::answer;
 use super::shared::Shared;
 use crate::cluster::{ClusterState, Mismatch, Outcome};
@@ -22,7 +23,7 @@ use crate::raft_runtime::View;
 
 /// Attempts when another request changes users or permissions in between.
 const ATTEMPTS: u32 = 5;
-/// Most bytes of all users and permissions. Each entry contains all of them, and a journal may be as small as 1 MiB.
+/// Most bytes of an entry with all users and permissions. A journal may be as small as 1 MiB.
 const BYTES_MAX: usize = 256 << 10;
 /// Time limit for another controller to tell if it uses TLS.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -37,27 +38,42 @@ pub(super) async fn change(
 ) -> Result<v1::ChangeAccessResponse, ErrorDetail> {
     let Some(asked) = request.change else {
         let state = &shared.read().await?.state;
-        return Ok(listed(state, permit));
+        return Ok(listed(state, permit, false));
     };
     if !permit.is_encrypted() {
         return Err(answer::invalid(NEEDS_TLS));
     }
+    let is_brief = matches!(&asked, Asked::Edits(edits) if edits.is_brief);
+    let shared = &shared.asked_by(Requester::changing_access(permit.actor(), done(&asked)));
+    let _turn = shared.access_turn.lock().await;
     for _ in 0..ATTEMPTS {
         let view = shared.current().await?;
         let before = view.state.access();
         let after = changed_at(view.state.feature_level(), before, asked.clone())?;
         if after == **before {
-            return Ok(listed(&view.state, permit));
+            return Ok(listed(&view.state, permit, is_brief));
         }
         keeps_an_administrator(before, &after, &permit.caller)?;
+        if let Asked::SetLogins(change) = &asked {
+            keeps_the_login(&after, &permit.caller_under(&after))?;
+            if change.dry_run {
+                return Ok(listed(&view.state, permit, is_brief));
+            }
+        }
         if !before.is_on() && !after.is_off() && after.enforcement() != before.enforcement() {
             servers_use_tls(shared, &view).await?;
         }
-        let proposed = shared.propose(Change::SetAccess(entry(&after)?)).await?;
+        let change = if view.state.feature_level().has(Feature::ManyRules) {
+            let acls = after.rules().changes_since(before.rules());
+            Change::PatchAccess(with_secret(v1::Access { acls, ..after.without_rules() })?)
+        } else {
+            Change::SetAccess(with_secret(after.to_wire())?)
+        };
+        let proposed = shared.propose(change).await?;
         match proposed.applied {
             Outcome::Changed(_) => {
                 permit.note_change(&done(&asked));
-                return Ok(listed(&shared.raft.view().state, permit));
+                return Ok(listed(&shared.raft.view().state, permit, is_brief));
             }
             Outcome::NoOp(Mismatch::OtherState) => {}
             Outcome::NoOp(mismatch) => return Err(answer::mismatch(mismatch)),
@@ -69,10 +85,8 @@ pub(super) async fn change(
     ))
 }
 
-/// The entry that replaces users and permissions. The first one gets the secret for the salts of names that no user has;
-/// later ones keep it.
-fn entry(after: &Access) -> Result<v1::Access, ErrorDetail> {
-    let mut wire = after.to_wire();
+/// The first entry gets the secret for the salts of names that no user has; later ones keep it.
+fn with_secret(mut wire: v1::Access) -> Result<v1::Access, ErrorDetail> {
     if wire.decoy_secret.is_empty() {
         let secret: [u8; 32] = secret_bytes().map_err(refused)?;
         wire.decoy_secret = secret.to_vec().into();
@@ -80,8 +94,9 @@ fn entry(after: &Access) -> Result<v1::Access, ErrorDetail> {
     Ok(wire)
 }
 
-fn listed(state: &ClusterState, permit: &Permit) -> v1::ChangeAccessResponse {
+fn listed(state: &ClusterState, permit: &Permit, is_brief: bool) -> v1::ChangeAccessResponse {
     let access = state.access();
+    let (rules, acls) = if is_brief { Default::default() } else { split_rules(access.rules().iter()) };
     let mechanisms = access.users().iter().flat_map(|(user, verifier)| {
         let mechanisms = verifier.credentials().iter().map(Credential::mechanism);
         mechanisms.map(|mechanism| v1::UserMechanism { user: user.clone(), mechanism: mechanism.to_wire() })
@@ -90,39 +105,49 @@ fn listed(state: &ClusterState, permit: &Permit) -> v1::ChangeAccessResponse {
         enforcement: access.enforcement().into(),
         mechanisms: mechanisms.collect(),
         users: access.users().keys().cloned().collect(),
-        rules: access.rules().to_vec(),
+        rules,
+        acls,
+        logins: Some(access.logins().clone()),
         version: state.version().0,
         encrypted: permit.is_encrypted(),
     }
 }
 
-/// Description of a change, for the log.
+/// Description of a change, for the log and its event.
 fn done(asked: &Asked) -> String {
-    let rule = |rule: &v1::AccessRule| {
-        let names = rule.allow.iter().filter_map(|operation| Operation::try_from(*operation).ok());
-        let names: Vec<&str> = names.map(operation_name).collect();
-        format!("'{}': topic '{}', group '{}', {}", rule.user, rule.topic, rule.group, names.join(", "))
-    };
+    let added = |rule: &v1::Acl| format!("added the rule: {rule}");
+    let removed = |rule: &v1::Acl| format!("removed the rule: {rule}");
     match asked {
         Asked::SetUser(set) => {
             let name = set.user.as_ref().map_or("", |user| user.name.as_str());
             format!("set the password of user '{name}'{}", if set.admin { ", an administrator" } else { "" })
         }
         Asked::DeleteUser(name) => format!("deleted user '{name}'"),
-        Asked::AddRule(added) => format!("gave a permission to {}", rule(added)),
-        Asked::RemoveRule(removed) => format!("took a permission from {}", rule(removed)),
+        Asked::AddRule(rule) => added(&rule.clone().into()),
+        Asked::RemoveRule(rule) => removed(&rule.clone().into()),
+        Asked::AddAcl(rule) => added(rule),
+        Asked::RemoveAcl(rule) => removed(rule),
+        Asked::SetLogins(change) => {
+            let it = change.wanted.clone().unwrap_or_default();
+            let issuers: Vec<&String> = it.issuers.iter().map(|issuer| &issuer.url).collect();
+            let (part, rules, proxies) = (it.certificate_name(), &it.mapping_rules, &it.trusted_proxies);
+            format!(
+                "set the logins: certificates by {part:?} {rules:?}, issuers {issuers:?}, proxies {proxies:?}"
+            )
+        }
         Asked::SetAudit(true) | Asked::AuditIfOff(_) => {
             "began the audit mode: permissions are not enforced".to_owned()
         }
         Asked::SetAudit(false) => "enforced the permissions".to_owned(),
-        // The node that passes them on logs each edit with its user.
-        Asked::Edits(v1::AccessEdits { grant, revoke, credentials }) => {
-            format!(
-                "gave {} permissions, took {}, and changed {} passwords",
-                grant.len(),
-                revoke.len(),
-                credentials.len()
-            )
+        // A long list is cut. The node that passes it on logs each edit with its user.
+        Asked::Edits(edits) => {
+            let mut parts: Vec<String> =
+                join_rules(&edits.grant, &edits.add_acls).iter().map(added).collect();
+            parts.extend(join_rules(&edits.revoke, &edits.remove_acls).iter().map(removed));
+            parts.extend(
+                edits.credentials.iter().map(|it| format!("changed a password of user '{}'", it.user)),
+            );
+            parts.join("; ")
         }
     }
 }
@@ -139,38 +164,44 @@ fn changed_at(level: FeatureLevel, before: &Access, mut asked: Asked) -> Result<
         user.sha512 = None;
     }
     let after = changed(before, &asked)?;
-    after.features().try_for_each(|feature| level.require(feature)).map_err(|detail| *detail)?;
+    let is_large = after.bytes() > BYTES_MAX;
+    after
+        .features()
+        .chain(is_large.then_some(Feature::ManyRules))
+        .try_for_each(|feature| level.require(feature))
+        .map_err(|detail| *detail)?;
     Ok(after)
 }
 
 /// Returns users and permissions after a change.
 fn changed(before: &Access, asked: &Asked) -> Result<Access, ErrorDetail> {
-    let mut wire = before.to_wire();
+    let (mut wire, mut rules) = (before.without_rules(), before.rules().clone());
     match asked {
         Asked::SetUser(set) => {
             let user = set.user.clone().ok_or_else(|| answer::invalid("the request names no user"))?;
             if set.admin {
-                add(&mut wire.rules, &administrator(&user.name));
+                rules.add(administrator(&user.name).into());
             }
             wire.users.retain(|known| known.name != user.name);
             wire.users.push(user);
         }
         Asked::DeleteUser(name) => {
-            let count = wire.users.len() + wire.rules.len();
             wire.users.retain(|user| user.name != *name);
-            wire.rules.retain(|rule| rule.user != *name);
-            if wire.users.len() + wire.rules.len() == count {
+            if !rules.remove_user(name) && !before.users().contains_key(name) {
                 return Err(answer::invalid(format!(
                     "user '{name}' does not exist; list the users with `plimsoll user list`"
                 )));
             }
+            // The user may still have a certificate or a token, and must not gain by its deletion.
+            let denials = before.rules().iter().filter(|rule| rule.denies && rule.user == *name);
+            denials.for_each(|rule| rules.add(rule.clone()));
         }
-        Asked::AddRule(rule) => {
-            check_rule(rule).map_err(refused)?;
-            add(&mut wire.rules, rule);
-        }
-        Asked::RemoveRule(rule) => remove(&mut wire.rules, rule)?,
-        Asked::SetAudit(false) if wire.users.is_empty() && wire.rules.is_empty() => {
+        Asked::AddRule(rule) => add(&mut rules, rule.clone().into())?,
+        Asked::AddAcl(rule) => add(&mut rules, rule.clone())?,
+        Asked::RemoveRule(rule) => remove(&mut rules, &rule.clone().into())?,
+        Asked::RemoveAcl(rule) => remove(&mut rules, rule)?,
+        Asked::SetLogins(change) => wire.logins = Some(Box::new(logins(before.logins(), change)?)),
+        Asked::SetAudit(false) if wire.users.is_empty() && rules.is_empty() => {
             return Err(answer::invalid(
                 "there are no permissions to enforce; add some with `plimsoll acl add`",
             ));
@@ -178,31 +209,43 @@ fn changed(before: &Access, asked: &Asked) -> Result<Access, ErrorDetail> {
         Asked::SetAudit(audit) => wire.audit = *audit,
         Asked::AuditIfOff(audit) => wire.audit |= *audit && before.is_off(),
         Asked::Edits(_) if before.is_off() => return Err(answer::invalid("permissions are off")),
-        Asked::Edits(edits) => edit(&mut wire, before, edits)?,
+        Asked::Edits(edits) => edit(&mut wire, &mut rules, before, edits)?,
     }
-    if matches!(asked, Asked::DeleteUser(_) | Asked::RemoveRule(_))
+    if matches!(asked, Asked::DeleteUser(_) | Asked::RemoveRule(_) | Asked::RemoveAcl(_))
         && wire.users.is_empty()
-        && wire.rules.is_empty()
+        && rules.is_empty()
     {
         wire.audit = false;
     }
-    if wire.encoded_len() > BYTES_MAX {
-        let text =
-            "more than 256 KiB of users and permissions; name topics by their beginning, as in 'orders*'";
-        return Err(answer::invalid(text));
-    }
-    Access::from_wire(wire).map_err(refused)
+    before.patched(v1::Access { acls: rules.changes_since(before.rules()), ..wire }).map_err(refused)
 }
 
-fn edit(wire: &mut v1::Access, before: &Access, edits: &v1::AccessEdits) -> Result<(), ErrorDetail> {
-    for rule in edits.grant.iter().chain(&edits.revoke) {
+fn logins(now: &v1::LoginSettings, change: &v1::LoginsChange) -> Result<v1::LoginSettings, ErrorDetail> {
+    let wanted = change.wanted.clone().ok_or_else(|| answer::invalid("the request has no settings"))?;
+    check_logins(&wanted).map_err(answer::invalid)?;
+    if change.expected.as_ref() != Some(now) && wanted != *now {
+        let why = "somebody has just changed the settings for logins; try again";
+        return Err(ErrorDetail::not_written(Reason::ExpectationFailed, why));
+    }
+    Ok(wanted)
+}
+
+fn edit(
+    wire: &mut v1::Access,
+    rules: &mut RuleSet,
+    before: &Access,
+    edits: &v1::AccessEdits,
+) -> Result<(), ErrorDetail> {
+    let (added, removed) =
+        (join_rules(&edits.grant, &edits.add_acls), join_rules(&edits.revoke, &edits.remove_acls));
+    for rule in added.iter().chain(&removed) {
         check_rule(rule).map_err(refused)?;
-        if rule.allow().any(|operation| operation == Operation::Admin) {
+        if rule.is_admin() {
             return Err(answer::invalid("edits do not change the administrators"));
         }
     }
-    edits.grant.iter().for_each(|rule| add(&mut wire.rules, rule));
-    edits.revoke.iter().for_each(|rule| revoke(&mut wire.rules, rule));
+    added.into_iter().for_each(|rule| rules.add(rule));
+    removed.iter().for_each(|rule| revoke(rules, rule));
     let mut users = before.users().clone();
     for v1::CredentialEdit { user, edit } in &edits.credentials {
         let (mechanism, new) = match edit.clone().ok_or_else(|| answer::invalid("an edit is empty"))? {
@@ -218,68 +261,64 @@ fn edit(wire: &mut v1::Access, before: &Access, edits: &v1::AccessEdits) -> Resu
 }
 
 /// Takes away those of the operations that the user has. If one is a part of `alter`, the other part stays.
-fn revoke(rules: &mut Vec<v1::AccessRule>, revoked: &v1::AccessRule) {
+fn revoke(rules: &mut RuleSet, revoked: &v1::Acl) {
     let taken = spelled_out(revoked);
-    let Some(rule) = rules.iter_mut().find(|rule| same_object(rule, revoked)) else { return };
+    let Some(mut rule) = rules.get(revoked).cloned() else { return };
     let parts = [Operation::AddPartitions, Operation::AlterConfigs];
     if parts.iter().any(|part| taken.contains(part)) {
-        rule.allow = spelled_out(rule).into_iter().map(i32::from).collect();
+        rule.operations = spelled_out(&rule).into_iter().map(i32::from).collect();
     }
-    rule.allow.retain(|held| !taken.iter().any(|taken| i32::from(*taken) == *held));
-    rules.retain(|rule| !rule.allow.is_empty());
+    rule.operations.retain(|held| !taken.iter().any(|taken| i32::from(*taken) == *held));
+    rules.set(rule);
 }
 
 fn administrator(user: &str) -> v1::AccessRule {
-    v1::AccessRule {
-        user: user.to_owned(),
-        allow: vec![Operation::Admin.into()],
-        ..v1::AccessRule::default()
-    }
+    v1::AccessRule::allowing(user, [Operation::Admin])
 }
 
-fn same_object(a: &v1::AccessRule, b: &v1::AccessRule) -> bool {
-    (&a.user, &a.topic, &a.group) == (&b.user, &b.topic, &b.group)
+fn add(rules: &mut RuleSet, added: v1::Acl) -> Result<(), ErrorDetail> {
+    check_rule(&added).map_err(refused)?;
+    rules.add(added);
+    Ok(())
 }
 
-/// Adds the operations of a rule to the one for the same user and names, if there is one.
-fn add(rules: &mut Vec<v1::AccessRule>, added: &v1::AccessRule) {
-    let at = rules.iter().position(|rule| same_object(rule, added)).unwrap_or_else(|| {
-        rules.push(v1::AccessRule { allow: Vec::new(), ..added.clone() });
-        rules.len() - 1
-    });
-    let allow = &mut rules[at].allow;
-    allow.extend(&added.allow);
-    allow.sort_unstable();
-    allow.dedup();
-}
-
-fn remove(rules: &mut Vec<v1::AccessRule>, removed: &v1::AccessRule) -> Result<(), ErrorDetail> {
-    let has_all =
-        |rule: &v1::AccessRule| removed.allow.iter().all(|operation| rule.allow.contains(operation));
-    let at = rules.iter().position(|rule| same_object(rule, removed) && has_all(rule));
-    let Some(at) = at.filter(|_| !removed.allow.is_empty()) else {
+fn remove(rules: &mut RuleSet, removed: &v1::Acl) -> Result<(), ErrorDetail> {
+    let taken = &removed.operations;
+    let has_all = |rule: &&v1::Acl| !taken.is_empty() && taken.iter().all(|it| rule.operations.contains(it));
+    let Some(mut rule) = rules.get(removed).filter(has_all).cloned() else {
         return Err(answer::invalid(
             "this permission does not exist; list the permissions with `plimsoll acl list`",
         ));
     };
-    rules[at].allow.retain(|operation| !removed.allow.contains(operation));
-    if rules[at].allow.is_empty() {
-        rules.remove(at);
-    }
+    rule.operations.retain(|operation| !taken.contains(operation));
+    rules.set(rule);
     Ok(())
+}
+
+/// Refuses settings for logins that the caller could not take back. `caller` is the one that it would be afterwards.
+fn keeps_the_login(after: &Access, caller: &Caller) -> Result<(), ErrorDetail> {
+    match caller {
+        _ if after.allows(caller, Operation::Admin, Resource::Cluster) => Ok(()),
+        Caller::User(user) => Err(answer::invalid(format!(
+            "your certificate would name another user; first type `plimsoll acl add --user {} --allow admin`",
+            one_word(&user.name)
+        ))),
+        _ => Err(answer::invalid(
+            "this would end your own login; do it as an administrator who logs in another way, such as with a password",
+        )),
+    }
 }
 
 /// Refuses a change after which nobody could change permissions any more, or no longer the caller. A caller who creates
 /// an administrator with a password still has only its own certificate for the next command.
 fn keeps_an_administrator(before: &Access, after: &Access, caller: &Caller) -> Result<(), ErrorDetail> {
-    let admin = i32::from(Operation::Admin);
-    let some_admin = after.rules().iter().any(|rule| rule.allow.contains(&admin));
+    let (name, some_admin) = (caller.name(), after.rules().iter().any(v1::Acl::is_admin));
     let is_admin = after.allows(caller, Operation::Admin, Resource::Cluster);
     if !after.is_on() || (some_admin && is_admin) {
         return Ok(());
     }
     Err(answer::invalid(match caller {
-        Caller::User(name) if !before.is_on() => format!(
+        Caller::User(_) if !before.is_on() => format!(
             "this would enforce the permissions, and {name} would lock itself out; first type `plimsoll acl add \
              --user {} --allow admin`{}",
             one_word(name),
@@ -288,7 +327,7 @@ fn keeps_an_administrator(before: &Access, after: &Access, caller: &Caller) -> R
         _ if !some_admin && before.is_on() => "this is the last administrator; make another one first, with \
              `plimsoll acl add --user NAME --allow admin`"
             .to_owned(),
-        Caller::User(name) => {
+        Caller::User(_) => {
             format!("user '{name}' would no longer be an administrator; let another administrator do this")
         }
         Caller::Server(_) => {

@@ -27,7 +27,7 @@ fn permissions_on_the_same_names_are_one_rule() {
         (Asked::RemoveRule(rule("a", "t", &[Consume])), vec![]),
     ] {
         access = changed(&access, &asked).expect("good");
-        assert_eq!(access.rules(), rules, "{}", done(&asked));
+        assert_eq!(access.to_wire().rules, rules, "{}", done(&asked));
     }
     let access = with(vec![rule("a", "t", &[Produce])]);
     for (asked, named) in [
@@ -48,17 +48,17 @@ fn permissions_on_the_same_names_are_one_rule() {
 fn a_deleted_user_leaves_no_permission() {
     let access = changed(&with(vec![rule("b", "t", &[Operation::Produce])]), &user("a", true));
     let access = access.expect("a new user");
-    assert!(access.users().contains_key("a") && access.rules().len() == 2);
+    assert!(access.users().contains_key("a") && access.to_wire().rules.len() == 2);
     let access = changed(&access, &Asked::DeleteUser("a".to_owned())).expect("it is there");
     assert!(access.users().is_empty());
-    assert_eq!(access.rules(), [rule("b", "t", &[Operation::Produce])]);
+    assert_eq!(access.to_wire().rules, [rule("b", "t", &[Operation::Produce])]);
 }
 
 #[test]
 fn the_salts_of_unknown_names_outlast_all_changes() {
     let after = |before: &Access, asked: Asked| {
         let access = changed(before, &asked).expect("a change");
-        Access::from_wire(entry(&access).expect("random numbers")).expect("sound")
+        Access::from_wire(with_secret(access.to_wire()).expect("random numbers")).expect("sound")
     };
     let first = after(&with(Vec::new()), user("a", true));
     let salt = first.decoy_salt("nobody");
@@ -74,13 +74,13 @@ fn the_salts_of_unknown_names_outlast_all_changes() {
 }
 
 fn edits(grant: Vec<v1::AccessRule>, revoke: Vec<v1::AccessRule>) -> Asked {
-    Asked::Edits(v1::AccessEdits { grant, revoke, credentials: Vec::new() })
+    Asked::Edits(v1::AccessEdits { grant, revoke, credentials: Vec::new(), ..Default::default() })
 }
 
 #[test]
 fn permissions_are_prepared_in_the_audit_mode_and_enforced_with_an_administrator() {
     use v1::Enforcement::{Audit, Off, On};
-    let jane = Caller::User("Jane Doe".to_owned());
+    let jane = Caller::user("Jane Doe");
     let (app, admin) = (rule("app", "t", &[Operation::Produce]), administrator("Jane Doe"));
     let mut access = with(Vec::new());
     for (asked, expected) in [
@@ -119,7 +119,7 @@ fn an_edit_may_be_repeated_and_takes_only_what_it_names() {
     ] {
         for _ in 0..2 {
             access = changed(&access, &asked).expect("good");
-            assert_eq!(access.rules()[1], rule("a", "t", left));
+            assert_eq!(access.to_wire().rules[0], rule("a", "t", left));
         }
     }
     access = changed(&access, &user("a", false)).expect("a user");
@@ -130,7 +130,7 @@ fn an_edit_may_be_repeated_and_takes_only_what_it_names() {
         let asked = Asked::Edits(v1::AccessEdits { credentials: vec![edit], ..v1::AccessEdits::default() });
         access = changed(&access, &asked).expect("good");
         assert_eq!(access.users().get("a").map(|verifier| verifier.credentials().len()), left);
-        assert_eq!(access.rules().len(), 2, "its permissions stay");
+        assert_eq!(access.to_wire().rules.len(), 2, "its permissions stay");
     }
 }
 
@@ -155,7 +155,7 @@ fn nobody_locks_the_cluster_or_himself_out() {
     let two = with(vec![admin("alice"), admin("bob")]);
     let app = || rule("app", "t", &[Operation::Produce]);
     let with_app = with(vec![admin("alice"), app()]);
-    let by = |name: &str| Caller::User(name.to_owned());
+    let by = |name: &str| Caller::user(name);
     let server = Caller::Server("c1".to_owned());
     let gone = |name: &str| Asked::DeleteUser(name.to_owned());
     for (before, asked, caller, refused) in [
@@ -184,4 +184,39 @@ fn nobody_locks_the_cluster_or_himself_out() {
         assert_eq!(text.is_some(), refused.is_some(), "{caller} {}: {text:?}", done(&asked));
         assert!(text.unwrap_or_default().contains(refused.unwrap_or_default()));
     }
+}
+
+#[test]
+fn fifty_thousand_rules_fit_and_a_change_names_only_its_own() {
+    let one = |n: u32| {
+        rule(
+            &format!("CN=service-{},OU=prod,O=Example", n % 500),
+            &format!("orders.europe.{n}"),
+            &[Operation::Produce],
+        )
+    };
+    let (old, before) = (FeatureLevel::from_wire(11), with((1..50_000).map(one).collect()));
+    let full = changed_at(FeatureLevel::NEWEST, &before, Asked::AddRule(one(0))).expect("the last one");
+    assert_eq!(full.rules().changes_since(before.rules()), [one(0).into()]);
+    assert!(changed(&full, &Asked::AddRule(one(50_000))).expect_err("too many").message.contains("50,000"));
+
+    let wanted = Some(v1::LoginSettings { mapping_rules: "DEFAULT".to_owned(), ..Default::default() });
+    for (before, asked) in [
+        (with((1..=1000).map(one).collect()), Asked::AddRule(one(0))),
+        (Access::default(), Asked::AddAcl(v1::Acl::from(one(0)).denying())),
+        (
+            Access::default(),
+            Asked::SetLogins(v1::LoginsChange { expected: Some(Default::default()), wanted, dry_run: false }),
+        ),
+    ] {
+        assert_eq!(changed_at(old, &before, asked).expect_err("too new").reason(), Reason::FeatureDisabled);
+    }
+}
+
+#[test]
+fn a_deleted_user_keeps_its_denials() {
+    let denial = v1::Acl::from(rule("a", "t", &[Operation::Produce])).denying();
+    let access = changed(&with(vec![rule("a", "*", &[Operation::All])]), &Asked::AddAcl(denial.clone()));
+    let access = changed(&access.expect("sound"), &Asked::DeleteUser("a".to_owned())).expect("it is there");
+    assert!(access.rules().iter().eq([&denial]));
 }

@@ -6,6 +6,7 @@ use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, admin_server::Admin};
 use tonic::{Request, Response, Status};
 
+use super::actions::{self, Requester};
 use super::shared::Shared;
 use super::{
     access, alter, copies, duty, elect, events, feature_level, maintenance, members, metrics, move_plan,
@@ -26,6 +27,11 @@ impl AdminService {
     /// Creates the service.
     pub fn new(shared: Shared) -> Self {
         Self { shared }
+    }
+
+    /// Every call that changes something must use this, so that its events name the caller.
+    fn asked_by<T>(&self, request: &Request<T>) -> Result<Shared, ErrorDetail> {
+        Ok(self.shared.asked_by(Requester::new(Permit::of(request)?.actor())))
     }
 
     async fn events(
@@ -79,16 +85,18 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::CreateTopicRequest>,
     ) -> Result<Response<v1::CreateTopicResponse>, Status> {
+        let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Create, |request| &request.name)?;
-        Ok(Response::new(topics::create(&self.shared, request).await?))
+        Ok(Response::new(topics::create(&shared, request).await?))
     }
 
     async fn delete_topic(
         &self,
         request: Request<v1::DeleteTopicRequest>,
     ) -> Result<Response<v1::DeleteTopicResponse>, Status> {
+        let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Delete, |request| &request.name)?;
-        Ok(Response::new(topics::delete(&self.shared, request).await?))
+        Ok(Response::new(topics::delete(&shared, request).await?))
     }
 
     async fn list_topics(
@@ -132,6 +140,14 @@ impl Admin for AdminService {
         Ok(Response::new(self.events(&scope, request.into_inner()).await?))
     }
 
+    async fn note_actions(
+        &self,
+        request: Request<v1::NoteActionsRequest>,
+    ) -> Result<Response<v1::NoteActionsResponse>, Status> {
+        actions::note(&self.shared, request.into_inner().events).await?;
+        Ok(Response::new(v1::NoteActionsResponse {}))
+    }
+
     async fn metrics(
         &self,
         request: Request<v1::MetricsRequest>,
@@ -153,52 +169,59 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::AlterTopicRequest>,
     ) -> Result<Response<v1::AlterTopicResponse>, Status> {
+        let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Alter, |request| &request.name)?;
-        Ok(Response::new(alter::alter(&self.shared, request).await?))
+        Ok(Response::new(alter::alter(&shared, request).await?))
     }
 
     async fn add_partitions(
         &self,
         request: Request<v1::AddPartitionsRequest>,
     ) -> Result<Response<v1::AddPartitionsResponse>, Status> {
+        let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Alter, |request| &request.name)?;
-        Ok(Response::new(alter::add_partitions(&self.shared, request).await?))
+        Ok(Response::new(alter::add_partitions(&shared, request).await?))
     }
 
     async fn add_replicas(
         &self,
         request: Request<v1::AddReplicasRequest>,
     ) -> Result<Response<v1::AddReplicasResponse>, Status> {
+        let shared = self.asked_by(&request)?;
         let request = allowed(request, Operation::Alter, |request| &request.name)?;
-        Ok(Response::new(copies::add(&self.shared, request).await?))
+        Ok(Response::new(copies::add(&shared, request).await?))
     }
 
     async fn elect_leader(
         &self,
         request: Request<v1::ElectLeaderRequest>,
     ) -> Result<Response<v1::ElectLeaderResponse>, Status> {
-        Ok(Response::new(elect::elect(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(elect::elect(&shared, request.into_inner()).await?))
     }
 
     async fn set_spu_duty(
         &self,
         request: Request<v1::SetSpuDutyRequest>,
     ) -> Result<Response<v1::SetSpuDutyResponse>, Status> {
-        Ok(Response::new(duty::set(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(duty::set(&shared, request.into_inner()).await?))
     }
 
     async fn reassign(
         &self,
         request: Request<v1::ReassignRequest>,
     ) -> Result<Response<v1::ReassignResponse>, Status> {
-        Ok(Response::new(requested_moves::reassign(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(requested_moves::reassign(&shared, request.into_inner()).await?))
     }
 
     async fn relieve(
         &self,
         request: Request<v1::RelieveRequest>,
     ) -> Result<Response<v1::RelieveResponse>, Status> {
-        Ok(Response::new(requested_moves::relieve(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(requested_moves::relieve(&shared, request.into_inner()).await?))
     }
 
     async fn list_moves(
@@ -213,28 +236,32 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::PauseMovesRequest>,
     ) -> Result<Response<v1::PauseMovesResponse>, Status> {
-        Ok(Response::new(move_plan::pause(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(move_plan::pause(&shared, request.into_inner()).await?))
     }
 
     async fn change_controller(
         &self,
         request: Request<v1::ChangeControllerRequest>,
     ) -> Result<Response<v1::ChangeControllerResponse>, Status> {
-        Ok(Response::new(members::change(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(members::change(&shared, request.into_inner()).await?))
     }
 
     async fn remove_spu(
         &self,
         request: Request<v1::RemoveSpuRequest>,
     ) -> Result<Response<v1::RemoveSpuResponse>, Status> {
-        Ok(Response::new(removal::remove(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(removal::remove(&shared, request.into_inner()).await?))
     }
 
     async fn raise_feature_level(
         &self,
         request: Request<v1::RaiseFeatureLevelRequest>,
     ) -> Result<Response<v1::RaiseFeatureLevelResponse>, Status> {
-        Ok(Response::new(feature_level::raise(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(feature_level::raise(&shared, request.into_inner()).await?))
     }
 
     async fn list_alerts(
@@ -266,14 +293,16 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::ConfigureObjectStoreRequest>,
     ) -> Result<Response<v1::ConfigureObjectStoreResponse>, Status> {
-        Ok(Response::new(super::backup::configure(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(super::backup::configure(&shared, request.into_inner()).await?))
     }
 
     async fn change_settings(
         &self,
         request: Request<v1::ChangeSettingsRequest>,
     ) -> Result<Response<v1::ChangeSettingsResponse>, Status> {
-        Ok(Response::new(super::settings::change(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(super::settings::change(&shared, request.into_inner()).await?))
     }
 
     async fn list_quotas(
@@ -287,14 +316,16 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::ChangeQuotasRequest>,
     ) -> Result<Response<v1::ChangeQuotasResponse>, Status> {
-        Ok(Response::new(super::quotas::change(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(super::quotas::change(&shared, request.into_inner()).await?))
     }
 
     async fn change_maintenance(
         &self,
         request: Request<v1::ChangeMaintenanceRequest>,
     ) -> Result<Response<v1::ChangeMaintenanceResponse>, Status> {
-        Ok(Response::new(maintenance::change(&self.shared, request.into_inner()).await?))
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(maintenance::change(&shared, request.into_inner()).await?))
     }
 
     async fn list_denials(
@@ -308,7 +339,8 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::OwnPermissionsRequest>,
     ) -> Result<Response<v1::OwnPermissionsResponse>, Status> {
-        Ok(Response::new(Permit::of(&request)?.scope().into()))
+        let permit = Permit::of(&request)?;
+        Ok(Response::new(permit.scope().to_wire(&permit.caller)))
     }
 
     async fn change_access(

@@ -166,7 +166,22 @@ impl Turn {
                         "applied"
                     );
                 }
-                kind => tracing::info!(kind, index = event.index, spu, from, to, reason, "applied"),
+                kind => {
+                    let [user, address, group] = [&event.user, &event.address, &event.group]
+                        .map(|text| (!text.is_empty()).then_some(text));
+                    tracing::info!(
+                        kind,
+                        index = event.index,
+                        spu,
+                        from,
+                        to,
+                        reason,
+                        group,
+                        user,
+                        address,
+                        "applied"
+                    );
+                }
             }
         }
         self.logged = view.state.version().0;

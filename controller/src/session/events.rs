@@ -6,9 +6,10 @@ use plimsoll_proto::access::{Resource, Scope};
 use plimsoll_proto::ids::TopicId;
 use plimsoll_proto::v1::{self, Operation};
 
+use super::actions::FOR_ADMINISTRATORS;
 use crate::cluster::ClusterState;
 
-/// The events after a Raft index, without those of topics that the caller may not describe.
+/// The events after a Raft index, without those of topics and groups that the caller may not describe.
 pub(super) fn visible<'a>(
     state: &'a ClusterState,
     scope: &'a Scope,
@@ -19,8 +20,12 @@ pub(super) fn visible<'a>(
     let deleted: BTreeMap<_, _> = deletions.map(|event| (&event.topic_id, &event.from)).collect();
     let sees_all = scope.allows(Operation::Admin, Resource::Cluster);
     state.events_after(after_index).filter(move |event| {
-        if sees_all || event.topic_id.is_empty() {
-            return true;
+        if sees_all || FOR_ADMINISTRATORS.contains(&&*event.kind) {
+            return sees_all;
+        }
+        if event.topic_id.is_empty() {
+            return event.group.is_empty()
+                || scope.allows(Operation::Describe, Resource::Group(&event.group));
         }
         let topic = TopicId::from_slice(&event.topic_id).ok().and_then(|id| state.topic(id));
         let name = topic.map(|topic| &topic.name).or_else(|| deleted.get(&event.topic_id).copied());

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_host::Probe;
+use plimsoll_proto::action::Action;
 use plimsoll_proto::ids::ControllerId;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, change_controller_request, entry::Change};
 
@@ -137,6 +138,8 @@ async fn transfer(
         let why = if silent { "does not answer" } else { "has not caught up with the others yet; try again" };
         return Err(ErrorDetail::not_written(Reason::ExpectationFailed, format!("controller {id} {why}")));
     }
+    // Afterwards this controller can commit nothing.
+    super::actions::note(shared, vec![Action::TransferOrdered.event(format!("controller {id}"))]).await?;
     if shared.raft.transfer_leader(id, TRANSFER).await {
         return Ok(v1::ChangeControllerResponse { version, leader: id.0 });
     }

@@ -55,12 +55,12 @@ impl Metadata for MetadataService {
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         request::cluster(&self.shared.raft.view().state, &request.get_ref().cluster_id)?;
         let permit = Permit::of(&request)?;
-        let watcher = Watcher::new(self.shared.clone(), permit, request.get_ref());
+        let watcher = Watcher::new(self.shared.clone(), permit.clone(), request.get_ref());
         let updates = futures::stream::unfold(watcher, |mut watcher| async {
             let update = watcher.next().await?;
             Some((update, watcher))
         });
-        Ok(Response::new(Box::pin(updates)))
+        Ok(Response::new(permit.while_logged_in(Box::pin(updates))))
     }
 }
 

@@ -10,6 +10,7 @@
 //! ```
 
 mod access;
+mod actions;
 mod admin;
 mod alter;
 mod answer;

@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use plimsoll_host::Host;
 use plimsoll_host::config::Secret;
-use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::ids::{ControllerId, SpuId};
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 use tokio::sync::{mpsc, watch};
 
+use super::actions::Requester;
 use super::answer;
 use super::cluster_time::{self, ClusterTime};
 use super::facts::FactsTable;
@@ -135,6 +136,8 @@ pub struct Shared {
     pub(super) time: watch::Sender<ClusterTime>,
     pub(super) events: mpsc::Sender<(Duration, Event)>,
     pub(super) producer_ids: Arc<ProducerIds>,
+    /// Changes of users and permissions take turns, because each replaces the result of the one before.
+    pub(super) access_turn: Arc<tokio::sync::Mutex<()>>,
     pub(super) backup_reports: super::backup::Reports,
     /// Alerts and their receivers while this controller leads.
     pub(super) board: watch::Sender<Option<SharedBoard>>,
@@ -145,6 +148,8 @@ pub struct Shared {
     /// See [`MOVES_HELD`].
     moves_held_until: watch::Sender<Duration>,
     stopping: watch::Receiver<bool>,
+    /// `None` if the cluster acts by itself.
+    requester: Option<Requester>,
 }
 
 impl Shared {
@@ -176,15 +181,22 @@ impl Shared {
                 time,
                 events,
                 producer_ids,
+                access_turn: Arc::default(),
                 backup_reports: super::backup::Reports::default(),
                 board,
                 judging,
                 outlook: watch::Sender::new(None),
                 moves_held_until,
                 stopping,
+                requester: None,
             },
             queue,
         )
+    }
+
+    /// A clone whose proposals name this client.
+    pub(super) fn asked_by(&self, requester: Requester) -> Self {
+        Self { requester: Some(requester), ..self.clone() }
     }
 
     /// Accepts writes in this term from now on: the judge has given every registered node a full deadline.
@@ -280,7 +292,10 @@ impl Shared {
             Change::RaiseFeatureLevel(raise) => FeatureLevel::from_wire(raise.level),
             _ => view.state.feature_level(),
         };
-        let mut entry = v1::Entry { rules: rules_of(level), change: Some(change), ..Default::default() };
+        let requester = self.requester.as_ref().filter(|_| level.has(Feature::Actors));
+        let origin = requester.map(|requester| Box::new(requester.origin(&change)));
+        let mut entry =
+            v1::Entry { rules: rules_of(level), origin, change: Some(change), ..Default::default() };
         handover::prepare(self, &entry, urgency).await?;
         entry.time_ms = cluster_time::date_ms(self);
         let proposed = self.raft.propose(entry, self.settings.propose_timeout).await;

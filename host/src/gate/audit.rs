@@ -79,7 +79,10 @@ pub(super) fn changed(caller: &Caller, address: Option<SocketAddr>, what: &str) 
 }
 
 pub(super) fn shown(address: Option<SocketAddr>) -> String {
-    address.map_or_else(|| "unknown".to_owned(), |address| address.to_string())
+    address.map_or_else(
+        || "unknown".to_owned(),
+        |at| SocketAddr::new(at.ip().to_canonical(), at.port()).to_string(),
+    )
 }
 
 /// Text of others for a line of the log: short, and without characters that could forge a line or hide a part of it.

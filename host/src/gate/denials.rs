@@ -38,6 +38,8 @@ struct Seen {
     count: u64,
     last: Duration,
     address: Option<SocketAddr>,
+    /// With the groups and the address of the latest request.
+    caller: Option<Caller>,
 }
 
 impl Denials {
@@ -58,7 +60,7 @@ impl Denials {
                 return;
             }
             Caller::User(user) => {
-                Request::OfUser { user: cut(user), operation, topic: cut(&topic), group: cut(&group) }
+                Request::OfUser { user: cut(&user.name), operation, topic: cut(&topic), group: cut(&group) }
             }
             Caller::Trusted => Request::WithoutTls(network(address.map(|address| address.ip()))),
             Caller::Nobody | Caller::Server(_) => return,
@@ -70,13 +72,16 @@ impl Denials {
             self.seen.remove(&oldest.clone());
         }
         let seen = self.seen.entry(request).or_default();
-        *seen = Seen { count: seen.count.saturating_add(1), last: now, address };
+        *seen =
+            Seen { count: seen.count.saturating_add(1), last: now, address, caller: Some(caller.clone()) };
     }
 
     /// Forgets the requests that these rules allow, and returns the others.
     pub(super) fn list(&mut self, access: &Access, now: Duration) -> v1::ListDenialsResponse {
         let full = self.seen.len() >= ENTRIES_MAX;
-        self.seen.retain(|request, _| !request.is_allowed(access));
+        self.seen.retain(|request, seen| {
+            !seen.caller.as_ref().is_some_and(|caller| request.is_allowed(access, caller))
+        });
         let denials = self.seen.iter().map(|(request, seen)| v1::Denial {
             address: shown(seen.address),
             count: seen.count,
@@ -88,10 +93,10 @@ impl Denials {
 }
 
 impl Request {
-    fn is_allowed(&self, access: &Access) -> bool {
-        let Self::OfUser { user, operation, topic, group } = self else { return false };
+    fn is_allowed(&self, access: &Access, caller: &Caller) -> bool {
+        let Self::OfUser { operation, topic, group, .. } = self else { return false };
         let resource = Resource::from_fields(topic, group);
-        access.would_allow(&Caller::User(user.clone()), *operation, resource)
+        access.would_allow(caller, *operation, resource)
     }
 
     fn to_wire(&self) -> v1::Denial {
@@ -110,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_full_list_keeps_the_latest_requests_and_says_that_it_is_full() {
-        let (mut denials, user) = (Denials::default(), Caller::User("app".to_owned()));
+        let (mut denials, user) = (Denials::default(), Caller::user("app"));
         for second in 0..=1000 {
             let (topic, now) = (second.to_string(), Duration::from_secs(second));
             denials.note(&user, None, Operation::Produce, Resource::Topic(&topic), now);

@@ -3,18 +3,21 @@
 //! ```text
 //!   connection ----> Gate::caller ---.                        .--> handler, with a Permit in the request
 //!   name, password -> Gate::log_in --+--> table of permissions |
-//!                                    '--> rules ---------------'--> refusal: typed, counted, in the log
+//!   token -> Gate::log_in_by_token --'--> rules ---------------'--> refusal: typed, counted, in the log
 //! ```
 //! The users and rules come from the controllers, with the metadata of the cluster. This module keeps none.
 
 mod attempts;
 mod audit;
-mod basic;
 mod denials;
+mod headers;
 mod layer;
+mod logins;
+mod mapping;
 mod open_calls;
 mod passwords;
 mod permit;
+mod proof;
 #[cfg(test)]
 mod tests;
 
@@ -22,20 +25,26 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
+use futures::future::BoxFuture;
 use plimsoll_proto::access::{Access, Caller, Credential, Denied, Resource, operation_name};
 use plimsoll_proto::v1::{Operation, Reason};
 
 use crate::Host;
 use crate::net::{Certificate, Peer};
+use crate::oidc::{Issuers, TokenError};
 use audit::Audit;
 use denials::Denials;
+use logins::CertificateUsers;
 use open_calls::OpenCalls;
 use passwords::{Passwords, lock};
 
 pub use audit::refusals;
 pub use layer::{GateLayer, Guarded};
+pub use logins::check_logins;
+pub use mapping::MappingRules;
 pub use passwords::LoginError;
 pub use permit::Permit;
+pub use proof::{Proof, user_at};
 
 /// Returns the users and permissions as the server knows them now.
 pub type AccessNow = Arc<dyn Fn() -> Arc<Access> + Send + Sync>;
@@ -50,6 +59,8 @@ struct Inner {
     host: Host,
     access: AccessNow,
     passwords: Passwords,
+    issuers: Issuers,
+    certificates: CertificateUsers,
     audit: Audit,
     denials: Mutex<Denials>,
     open_calls: OpenCalls,
@@ -68,6 +79,8 @@ impl Gate {
             host: host.clone(),
             access,
             passwords: Passwords::default(),
+            issuers: Issuers::new(host),
+            certificates: CertificateUsers::default(),
             audit: Audit::default(),
             denials: Mutex::default(),
             open_calls: OpenCalls::default(),
@@ -77,12 +90,19 @@ impl Gate {
 
     /// The caller at the other end of a connection, before any password.
     pub fn caller(&self, peer: &Peer) -> Caller {
+        self.caller_under(&self.access(), peer)
+    }
+
+    fn caller_under(&self, access: &Access, peer: &Peer) -> Caller {
         match &peer.certificate {
             Some(Certificate::Server(name)) => Caller::Server(name.clone()),
-            Some(Certificate::Client(name)) => Caller::User(name.clone()),
-            None if peer.encrypted || self.access().is_on() => Caller::Nobody,
+            Some(Certificate::Client(_)) => {
+                let name = self.inner.certificates.name(access.logins(), peer);
+                name.map_or(Caller::Nobody, |name| user_at(peer, name, Vec::new()))
+            }
+            None if peer.encrypted || access.is_on() => Caller::Nobody,
             // With `tls_optional` plaintext gets in. Until the users are known, nobody may be trusted for it.
-            None if self.access().is_pending() && self.inner.host.network.tls().is_some() => Caller::Nobody,
+            None if access.is_pending() && self.inner.host.network.tls().is_some() => Caller::Nobody,
             None => Caller::Trusted,
         }
     }
@@ -93,9 +113,38 @@ impl Gate {
             caller: self.caller(peer),
             gate: self.clone(),
             peer: peer.clone(),
-            password: None,
+            proof: Proof::Connection,
+            acts_for: None,
             _place: None,
         }
+    }
+
+    /// The refusal for a client that has not logged in.
+    pub fn why_nobody(&self, peer: &Peer) -> Denied {
+        let named =
+            peer.certificate.as_ref().map(|_| self.inner.certificates.name(self.access().logins(), peer));
+        named.and_then(Result::err).unwrap_or(Denied::NotLoggedIn)
+    }
+
+    /// The wait for the keys of a token's issuer, if [`Gate::log_in_by_token`] needs one. It takes at most 4 s.
+    pub fn keys_for(&self, token: &str) -> Option<BoxFuture<'static, ()>> {
+        self.inner.issuers.keys_for(&self.access().logins().issuers, token)
+    }
+
+    /// Checks a token.
+    ///
+    /// # Errors
+    /// [`TokenError`]. The refusal is counted, and appears in the log.
+    pub fn log_in_by_token(&self, peer: &Peer, token: &str) -> Result<(Caller, Proof), TokenError> {
+        let checked = match peer.encrypted {
+            true => self.inner.issuers.check(&self.access().logins().issuers, token),
+            false => Err(TokenError::NotEncrypted),
+        };
+        let (user, issuer) = checked.inspect_err(|why| {
+            self.refused(Reason::NotLoggedIn, &Caller::Nobody, peer.address, &format!("log in: {why}"));
+        })?;
+        let ends_at = self.inner.host.clock.now() + user.lifetime;
+        Ok((user_at(peer, user.name, user.groups), Proof::Token { issuer, ends_at }))
     }
 
     /// Checks a name and password, and returns the credential that has this password. Takes some milliseconds of
@@ -165,7 +214,9 @@ impl Gate {
         lock(&self.inner.denials).note(caller, address, operation, resource, now);
         match &checked {
             Ok(()) => self.inner.audit.let_through(caller, address, &what, now),
-            Err(Denied::NotLoggedIn) => self.refused(Reason::NotLoggedIn, caller, address, &what),
+            Err(Denied::NotLoggedIn | Denied::Nameless(_)) => {
+                self.refused(Reason::NotLoggedIn, caller, address, &what)
+            }
             Err(Denied::NotAllowed { .. }) => self.refused(Reason::PermissionDenied, caller, address, &what),
         }
         checked

@@ -2,23 +2,30 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use plimsoll_proto::access::{Access, Caller, Credential, Denied, Resource, Scope};
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use plimsoll_proto::access::{Access, Caller, Denied, Resource, Scope};
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, Reason};
 
 use super::open_calls::Place;
-use super::{Gate, audit, lock};
+use super::{Gate, Proof, audit, lock};
 use crate::net::Peer;
 
-/// The caller of one gRPC request. Handlers find it in the extensions of the request, see [`Permit::of`].
+/// Pause between two looks at the login of an open stream.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// The caller of one gRPC request or Kafka connection. gRPC handlers find it in the extensions of the request, see [`Permit::of`].
 #[derive(Clone, Debug)]
 pub struct Permit {
     /// The caller.
     pub caller: Caller,
     pub(super) gate: Gate,
     pub(super) peer: Peer,
-    /// The credential of the password with which the user logged in. `None` without a password.
-    pub(super) password: Option<Credential>,
+    pub(super) proof: Proof,
+    /// The client whose request a server passes on.
+    pub(super) acts_for: Option<v1::Actor>,
     /// Set on calls that need no login. The call counts as open while somebody has its permit.
     pub(super) _place: Option<Arc<Place>>,
 }
@@ -49,12 +56,58 @@ impl Permit {
     /// `NOT_LOGGED_IN` if the user was deleted or got another password, or if the network is trusted no longer.
     pub fn holds(&self) -> Result<(), ErrorDetail> {
         let access = self.access();
-        let valid = match (&self.caller, &self.password) {
-            (Caller::User(name), Some(password)) => access.has_credential(name, password),
+        let valid = match (&self.caller, &self.proof) {
+            (Caller::User(user), Proof::Password(password)) => access.has_credential(&user.name, password),
             (Caller::Trusted, _) => !access.is_on(),
             (Caller::Server(_) | Caller::User(_) | Caller::Nobody, _) => true,
         };
         if valid { Ok(()) } else { Err(Denied::NotLoggedIn.into()) }
+    }
+
+    /// Replaces the login.
+    pub fn logged_in(&mut self, caller: Caller, proof: Proof) {
+        (self.caller, self.proof) = (caller, proof);
+    }
+
+    /// Time until the token of the caller ends. `None` without a token.
+    pub fn time_left(&self) -> Option<Duration> {
+        let Proof::Token { ends_at, .. } = self.proof else { return None };
+        Some(ends_at.saturating_sub(self.gate.inner.host.clock.now()))
+    }
+
+    /// The caller under other settings for logins. A certificate may name another user then, and a token nobody.
+    pub fn caller_under(&self, access: &Access) -> Caller {
+        match &self.proof {
+            Proof::Connection if self.peer.certificate.is_some() => {
+                self.gate.caller_under(access, &self.peer)
+            }
+            Proof::Token { issuer, .. } if !access.logins().issuers.contains(issuer) => Caller::Nobody,
+            Proof::Connection | Proof::Password(_) | Proof::Token { .. } => self.caller.clone(),
+        }
+    }
+
+    /// Ends a stream with the token of its caller, or when the caller's name changes. The client then opens a new one.
+    pub fn while_logged_in<T: 'static>(&self, stream: BoxStream<'static, T>) -> BoxStream<'static, T> {
+        if !matches!(self.caller, Caller::User(_)) || matches!(self.proof, Proof::Password(_)) {
+            return stream;
+        }
+        let permit = self.clone();
+        let ended = async move {
+            while permit.time_left() != Some(Duration::ZERO)
+                && permit.caller_under(&permit.access()) == permit.caller
+            {
+                let pause = permit.time_left().unwrap_or(LOOK_AGAIN).min(LOOK_AGAIN);
+                permit.gate.inner.host.clock.sleep(pause).await;
+            }
+        };
+        stream.take_until(ended).boxed()
+    }
+
+    /// The user and the address, for events.
+    pub fn actor(&self) -> v1::Actor {
+        let own =
+            || v1::Actor { user: self.caller.name().to_owned(), address: audit::shown(self.peer.address) };
+        self.acts_for.clone().unwrap_or_else(own)
     }
 
     /// The users and permissions now. As long as nothing changes, this is the same allocation.

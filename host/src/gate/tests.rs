@@ -72,7 +72,7 @@ fn reason(refused: &Status) -> Reason {
 #[test]
 fn a_cluster_without_users_is_open_on_a_trusted_network_and_to_certificates() {
     let (gate, _) = gate(Access::default());
-    let user = Caller::User("x".to_owned());
+    let user = super::user_at(&encrypted(None), "x".to_owned(), Vec::new());
     for (peer, caller) in [
         (plain(), Caller::Trusted),
         (encrypted(None), Caller::Nobody),
@@ -242,4 +242,28 @@ fn a_server_that_has_just_started_asks_users_to_try_again() {
         assert!(detail.retry_after_ms > 0 && detail.reason() == Reason::NoLeader, "{detail:?}");
     }
     assert!(call(&gate, &plain(), path, None).is_ok() && call(&gate, &server(), path, None).is_ok());
+}
+
+#[test]
+fn only_a_trusted_proxy_names_a_browser_and_only_a_server_names_a_user() {
+    let logins = v1::LoginSettings { trusted_proxies: vec!["10.1.0.0/16".to_owned()], ..Default::default() };
+    let acls =
+        vec![v1::Acl::from(v1::AccessRule::allowing("ann", [Operation::Describe])).at_host("10.9.9.9")];
+    let wire = v1::Access { acls, logins: Some(Box::new(logins)), ..Default::default() };
+    let (gate, _) = gate(Access::from_wire(wire).expect("sound"));
+    let (ann, node) = (Certificate::Client("ann".to_owned()), Certificate::Server("node".to_owned()));
+    for (certificate, from, expected) in [
+        (&ann, "10.1.0.1:1", Some("ann 10.9.9.9:7")),
+        (&ann, "10.2.0.1:1", None),
+        (&ann, "[::ffff:10.9.9.9]:1", Some("ann 10.9.9.9:1")),
+        (&node, "10.2.0.1:1", Some("eve ")),
+    ] {
+        let peer = Peer { address: from.parse().ok(), ..encrypted(Some(certificate.clone())) };
+        let request = Request::get("/plimsoll.v1.Admin/ListEvents").extension(peer);
+        // The second header has the user "eve".
+        let request =
+            request.header("plimsoll-forwarded-for", "10.9.9.9:7").header("plimsoll-actor-bin", "CgNldmU");
+        let actor = gate.admit(&request.body(()).expect("a request")).ok().map(|permit| permit.actor());
+        assert_eq!(actor.map(|it| format!("{} {}", it.user, it.address)).as_deref(), expected, "{from}");
+    }
 }

@@ -1,6 +1,9 @@
 //! The other end of a connection.
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use crate::tls::CertificateFacts;
 
 /// The other end of a connection, as far as it is known. gRPC handlers find it in the extensions of a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -11,6 +14,8 @@ pub struct Peer {
     pub encrypted: bool,
     /// The certificate that it proved to own. `None` without one, and always without encryption.
     pub certificate: Option<Certificate>,
+    /// The contents of that certificate.
+    pub facts: Option<Arc<CertificateFacts>>,
 }
 
 /// A certificate of the cluster's authority, reduced to what it says about its owner.
@@ -18,7 +23,7 @@ pub struct Peer {
 pub enum Certificate {
     /// A server of the cluster: a controller or a storage node.
     Server(String),
-    /// A client with this name.
+    /// A client with this common name, which may be empty. The cluster can name its user by another part.
     Client(String),
 }
 

@@ -13,10 +13,10 @@ use hyper::body::{Body, Incoming};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
-use tower::Service;
+use tower::{Service, ServiceExt as _};
 
 use super::crowd::Crowd;
-use super::{Listener, Protocol};
+use super::{Listener, Peer, Protocol};
 
 /// Largest number of connections that are served at the same time. A browser opens up to six.
 const CONNECTIONS_MAX: usize = 512;
@@ -26,6 +26,7 @@ const HEAD_BYTES_MAX: usize = 128 << 10;
 const HTTP1: Protocol = Protocol { names: &["http/1.1"], opening_bytes: 16, opening_max: IDLE_MAX };
 
 /// Serves requests until the future is dropped. If a client closes its connection, the work for its request is dropped.
+/// The extensions of each request have its [`Peer`].
 pub async fn serve<S, B>(listener: Listener, service: S)
 where
     S: Service<Request<Incoming>, Response = Response<B>, Error = Infallible> + Clone + Send + 'static,
@@ -43,7 +44,11 @@ where
             Some(accepted) = incoming.next() => {
                 // The stream itself reports and survives failures.
                 let Ok(io) = accepted else { continue };
-                let (from, service) = (io.peer(), TowerToHyperService::new(service.clone()));
+                let from = io.peer();
+                let service = TowerToHyperService::new(service.clone().map_request(move |mut request: Request<Incoming>| {
+                    request.extensions_mut().insert(Peer { address: from, ..Peer::default() });
+                    request
+                }));
                 let serving = server.serve_connection(TokioIo::new(io), service).into_owned();
                 // An error or a panic concerns only this client, and it learns of it by the closed connection.
                 open.add(from, AssertUnwindSafe(serving).catch_unwind().map(drop));

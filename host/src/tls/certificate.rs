@@ -7,7 +7,7 @@ use rustls::pki_types::pem::PemObject as _;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 
-use super::subject::name_of;
+use super::subject::{name_of, whole};
 use crate::net::Certificate;
 
 /// URI name in the certificate of a server of the cluster.
@@ -21,6 +21,8 @@ const CHAIN_MAX: usize = 8;
 pub struct CertificateFacts {
     /// The owner, as servers see it. The name is empty if the certificate has none.
     pub owner: Certificate,
+    /// The whole subject, in the form of RFC 2253.
+    pub subject: String,
     /// DNS names and IP addresses of the owner.
     pub names: Vec<String>,
     /// URIs of the owner, such as a SPIFFE id.
@@ -97,6 +99,7 @@ impl CertificateFacts {
         let expires_s = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
         let mut facts = Self {
             owner: Certificate::Client(name_of(certificate.subject()).unwrap_or_default()),
+            subject: whole(certificate.subject()).unwrap_or_default(),
             names,
             uris,
             may_serve: usage.is_none_or(|usage| usage.server_auth),
@@ -140,6 +143,7 @@ mod tests {
         let facts = CertificateFacts::of_pem(server.cert.as_bytes());
         let expected = CertificateFacts {
             owner: Certificate::Server("node-1".to_owned()),
+            subject: "CN=node-1".to_owned(),
             names: ["node-1", "10.0.0.7", "::1"].map(str::to_owned).to_vec(),
             uris: vec![SERVER_URI.to_owned()],
             may_serve: true,

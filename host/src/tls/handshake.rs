@@ -144,6 +144,7 @@ pub(super) fn flaw_of(flaw: &CertificateError) -> String {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             "was signed by another authority".to_owned()
         }
+        CertificateError::Revoked => "was revoked".to_owned(),
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired".to_owned(),
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "is not valid yet; compare the clocks of both machines".to_owned()
@@ -173,6 +174,7 @@ fn refusal_of(alert: AlertDescription) -> String {
     let flaw = match alert {
         AlertDescription::UnknownCA | AlertDescription::DecryptError => "it was signed by another authority",
         AlertDescription::CertificateExpired => "it has expired, or is not valid yet",
+        AlertDescription::CertificateRevoked => "it was revoked",
         AlertDescription::UnsupportedCertificate => "it is for another purpose",
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => "it is not valid there",
         alert => return format!("refused the connection ({alert:?})"),

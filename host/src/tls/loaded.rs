@@ -8,6 +8,7 @@ use rustls::client::ClientConfig;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ServerConfig, WebPkiClientVerifier};
 use rustls::{CertificateError, RootCertStore};
 
@@ -15,10 +16,16 @@ use super::TlsFiles;
 use super::certificate::CertificateFacts;
 use super::error::TlsError;
 use super::handshake::flaw_of;
+use super::revocation::RevocationFile;
 use super::servers::Servers;
 
-/// The bytes of the files, in the order of [`TlsFiles::paths`].
-pub(super) type Contents = Vec<Vec<u8>>;
+/// The bytes of the files.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Contents {
+    /// In the order of [`TlsFiles::paths`].
+    pems: Vec<Vec<u8>>,
+    revocations: Option<RevocationFile>,
+}
 
 /// Certificates that were read together.
 pub(super) struct Loaded {
@@ -26,6 +33,8 @@ pub(super) struct Loaded {
     pub(super) client: Arc<ClientConfig>,
     /// `None` without an own certificate.
     pub(super) server: Option<Arc<ServerConfig>>,
+    /// Checks clients, if there are revocation lists.
+    pub(super) revocations: Option<Arc<dyn ClientCertVerifier>>,
     /// Contents of the own certificate.
     pub(super) own: Option<CertificateFacts>,
     /// The own certificate, and the one that it replaced: a handshake may have begun with that one.
@@ -35,16 +44,20 @@ pub(super) struct Loaded {
 }
 
 /// Reads the files. Blocks.
-pub(super) fn read(files: &TlsFiles) -> Result<Contents, TlsError> {
+pub(super) fn read(files: &TlsFiles, crl: Option<&Path>) -> Result<Contents, TlsError> {
     let read = |path: &Path| crate::text::read_pem(path).map_err(|error| TlsError::unreadable(path, &error));
-    files.paths().map(|path| read(path)).collect()
+    let revocations = crl.map(|path| RevocationFile::of(path, std::fs::read(path))).transpose()?;
+    Ok(Contents { pems: files.paths().map(|path| read(path)).collect::<Result<_, _>>()?, revocations })
 }
 
 /// Reads the files without blocking, for a look at them while the process works.
-pub(super) async fn read_again(files: &TlsFiles) -> Result<Contents, TlsError> {
-    let mut contents = Contents::new();
+pub(super) async fn read_again(files: &TlsFiles, crl: Option<&Path>) -> Result<Contents, TlsError> {
+    let mut contents = Contents { pems: Vec::new(), revocations: None };
+    if let Some(path) = crl {
+        contents.revocations = Some(RevocationFile::of(path, tokio::fs::read(path).await)?);
+    }
     for path in files.paths() {
-        contents.push(
+        contents.pems.push(
             tokio::fs::read(path)
                 .await
                 .map(crate::text::pem_of)
@@ -70,8 +83,8 @@ impl Loaded {
         wall_ms: u64,
     ) -> Result<Self, TlsError> {
         let provider = provider();
-        let trusted = certificates(&files.ca, contents.first().map_or(&[], Vec::as_slice))?;
-        let own = match (contents.as_slice(), &files.cert, &files.key) {
+        let trusted = certificates(&files.ca, contents.pems.first().map_or(&[], Vec::as_slice))?;
+        let own = match (contents.pems.as_slice(), &files.cert, &files.key) {
             ([_], None, None) => None,
             ([_, cert, key], Some(cert_path), Some(key_path)) => {
                 let own = Own::parse((cert_path, cert), (key_path, key), &trusted)?;
@@ -83,22 +96,27 @@ impl Loaded {
             _ => return Err(TlsError::Half),
         };
         let authorities = Arc::new(authorities(&files.ca, &trusted)?);
-        let server = match (&own, &files.cert, &files.key) {
+        let (server, revocations) = match (&own, &files.cert, &files.key) {
             (Some(own), Some(cert), Some(key)) => {
-                Some(server(provider.clone(), authorities.clone(), own, (cert, key), wall_ms)?)
+                let plain = verifier(authorities.clone(), own, cert, wall_ms)?;
+                let now = UnixTime::since_unix_epoch(Duration::from_millis(wall_ms));
+                let lists = contents.revocations.as_ref();
+                let revocations =
+                    lists.map(|it| it.verifier(authorities.clone(), &own.chain, now)).transpose()?;
+                (Some(server(revocations.clone().unwrap_or(plain), own, cert, key)?), revocations)
             }
-            _ => None,
+            _ => (None, None),
         };
         let facts = own.as_ref().map(|own| own.facts.clone());
         let leaves = own.iter().filter_map(|own| own.chain.first().cloned()).collect();
         let client = client(provider, authorities, own, files)?;
-        Ok(Self { contents, client, server, own: facts, leaves, trusted })
+        Ok(Self { contents, client, server, revocations, own: facts, leaves, trusted })
     }
 
     /// Prepares handshakes with browsers, which judge the certificate themselves. No authority is trusted.
     pub(super) fn for_website(files: &TlsFiles, contents: Contents) -> Result<Self, TlsError> {
         let ([_, cert, key], Some(cert_path), Some(key_path)) =
-            (contents.as_slice(), &files.cert, &files.key)
+            (contents.pems.as_slice(), &files.cert, &files.key)
         else {
             return Err(TlsError::Half);
         };
@@ -111,7 +129,7 @@ impl Loaded {
             .map_err(|error| other_key(cert_path, key_path, &error))?;
         let client = client(provider(), Arc::new(RootCertStore::empty()), None, files)?;
         let (server, own) = (Some(Arc::new(server)), Some(own.facts));
-        Ok(Self { contents, client, server, own, leaves: Vec::new(), trusted: Vec::new() })
+        Ok(Self { contents, client, server, revocations: None, own, leaves: Vec::new(), trusted: Vec::new() })
     }
 }
 
@@ -166,15 +184,14 @@ impl Own {
     }
 }
 
-/// Handshakes with clients. Checks first that others accept the own certificate.
-fn server(
-    provider: Arc<CryptoProvider>,
+/// Checks the certificates of clients. It must accept the own one, as other servers must.
+fn verifier(
     authorities: Arc<RootCertStore>,
     own: &Own,
-    (cert, key): (&Path, &Path),
+    cert: &Path,
     wall_ms: u64,
-) -> Result<Arc<ServerConfig>, TlsError> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(authorities, provider.clone())
+) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
+    let verifier = WebPkiClientVerifier::builder_with_provider(authorities, provider())
         .allow_unauthenticated()
         .build()
         .map_err(|error| refused(cert, error.to_string()))?;
@@ -184,7 +201,17 @@ fn server(
     {
         return Err(unverified(cert, own, &error, wall_ms));
     }
-    let mut config = ServerConfig::builder_with_provider(provider)
+    Ok(verifier)
+}
+
+/// Handshakes with clients.
+fn server(
+    verifier: Arc<dyn ClientCertVerifier>,
+    own: &Own,
+    cert: &Path,
+    key: &Path,
+) -> Result<Arc<ServerConfig>, TlsError> {
+    let mut config = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .expect("ring has cipher suites for TLS 1.2 and 1.3")
         .with_client_cert_verifier(verifier)

@@ -10,6 +10,7 @@ mod certificate;
 mod error;
 mod handshake;
 mod loaded;
+mod revocation;
 mod servers;
 mod subject;
 #[cfg(test)]
@@ -19,17 +20,19 @@ mod web;
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::CommonState;
 use rustls::client::ClientConfig;
 use tokio::io::AsyncWriteExt as _;
+use tokio::sync::watch;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use self::handshake::Other;
 use self::loaded::{Contents, Loaded};
+use self::revocation::Revocable;
 use crate::clock::Clock;
 use crate::log_budget::{Key, LogBudget};
 use crate::net::{Io, Peer};
@@ -118,7 +121,9 @@ struct Shared {
     servers: Option<Servers>,
     /// True if the clients are browsers.
     is_website: bool,
-    now: RwLock<Arc<Loaded>>,
+    /// The file with revocation lists.
+    crl: Option<PathBuf>,
+    now: watch::Sender<Arc<Loaded>>,
 }
 
 impl fmt::Debug for Tls {
@@ -147,22 +152,30 @@ impl Tls {
     }
 
     /// Reads the files of a server. Its own certificate must be one of the `servers`, also after a renewal.
+    /// The file `crl` has revocation lists.
     ///
     /// # Errors
     /// [`TlsError`] names the file and the remedy.
-    pub fn load_for_server(files: TlsFiles, servers: Servers) -> Result<Self, TlsError> {
-        Self::read(files, Some(servers), Clock::real().wall_ms())
+    pub fn load_for_server(files: TlsFiles, servers: Servers, crl: Option<&Path>) -> Result<Self, TlsError> {
+        Self::read(files, Some(servers), crl, Clock::real().wall_ms())
     }
 
     /// As [`Tls::load`], at another time.
     pub(crate) fn load_at(files: TlsFiles, wall_ms: u64) -> Result<Self, TlsError> {
-        Self::read(files, None, wall_ms)
+        Self::read(files, None, None, wall_ms)
     }
 
-    fn read(files: TlsFiles, servers: Option<Servers>, wall_ms: u64) -> Result<Self, TlsError> {
-        let loaded = Loaded::new(&files, servers.as_ref(), loaded::read(&files)?, wall_ms)?;
-        let now = RwLock::new(Arc::new(loaded));
-        Ok(Self { shared: Arc::new(Shared { files, servers, is_website: false, now }) })
+    fn read(
+        files: TlsFiles,
+        servers: Option<Servers>,
+        crl: Option<&Path>,
+        wall_ms: u64,
+    ) -> Result<Self, TlsError> {
+        let loaded = Loaded::new(&files, servers.as_ref(), loaded::read(&files, crl)?, wall_ms)?;
+        let now = watch::Sender::new(Arc::new(loaded));
+        Ok(Self {
+            shared: Arc::new(Shared { files, servers, is_website: false, crl: crl.map(Path::to_owned), now }),
+        })
     }
 
     /// Reads the files of a server for browsers. Any authority may have signed the certificate. The server asks its
@@ -172,8 +185,8 @@ impl Tls {
     /// [`TlsError`] names the file and the remedy.
     pub fn load_for_website(cert: &Path, key: &Path) -> Result<Self, TlsError> {
         let files = TlsFiles::new(cert).certificate(cert, key);
-        let now = RwLock::new(Arc::new(Loaded::for_website(&files, loaded::read(&files)?)?));
-        Ok(Self { shared: Arc::new(Shared { files, servers: None, is_website: true, now }) })
+        let now = watch::Sender::new(Arc::new(Loaded::for_website(&files, loaded::read(&files, None)?)?));
+        Ok(Self { shared: Arc::new(Shared { files, servers: None, is_website: true, crl: None, now }) })
     }
 
     /// Contents of the own certificate. `None` without one.
@@ -218,6 +231,7 @@ impl Tls {
                 return Accepted::Refused(HandshakeError::no_tls(Other::Client), io);
             }
         }
+        let later = self.shared.now.subscribe();
         let Some(server) = self.shared.now().server.clone() else {
             let why = "this process has no certificate of its own";
             return Accepted::Refused(HandshakeError::new(HandshakeFailure::Other, why), io);
@@ -227,12 +241,15 @@ impl Tls {
         let address = io.peer();
         match TlsAcceptor::from(Arc::new(config)).accept(io).into_fallible().await {
             Ok(stream) => match self.shared.peer(stream.get_ref().1, address) {
+                Some(peer) if peer.certificate.is_some() && self.shared.crl.is_some() => {
+                    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+                    let stream = Revocable::new(stream, chain, later, Clock::real().wall_ms());
+                    Accepted::Open(Io::encrypted(stream, peer))
+                }
                 Some(peer) => Accepted::Open(Io::encrypted(stream, peer)),
                 None => {
-                    let error = HandshakeError::new(
-                        HandshakeFailure::Certificate,
-                        "its certificate has no common name",
-                    );
+                    let error =
+                        HandshakeError::new(HandshakeFailure::Certificate, "its certificate can't be read");
                     Accepted::Refused(error, stream.into_inner().0)
                 }
             },
@@ -250,7 +267,7 @@ impl Tls {
         let peer = self.shared.peer(stream.get_ref().1, address).unwrap_or(Peer {
             address,
             encrypted: true,
-            certificate: None,
+            ..Peer::default()
         });
         Ok(Io::encrypted(stream, peer))
     }
@@ -282,27 +299,27 @@ async fn shake_hands(client: Arc<ClientConfig>, io: Io, host: &str) -> Result<Tl
 }
 
 impl Shared {
-    /// The other end of an encrypted connection. `None` if its certificate names nobody.
+    /// The other end of an encrypted connection. `None` if its certificate can't be read.
     fn peer(&self, session: &CommonState, address: Option<SocketAddr>) -> Option<Peer> {
         let Some(leaf) = session.peer_certificates().and_then(<[_]>::first) else {
-            return Some(Peer { address, encrypted: true, certificate: None });
+            return Some(Peer { address, encrypted: true, ..Peer::default() });
         };
         let facts = CertificateFacts::of_der(leaf)?;
         let owner = match &self.servers {
             Some(servers) => servers.owner(&facts, self.now().leaves.contains(leaf)),
-            None => facts.owner,
+            None => facts.owner.clone(),
         };
-        (!owner.name().is_empty()).then_some(Peer { address, encrypted: true, certificate: Some(owner) })
+        Some(Peer { address, encrypted: true, certificate: Some(owner), facts: Some(Arc::new(facts)) })
     }
 
     fn now(&self) -> Arc<Loaded> {
-        self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.now.borrow().clone()
     }
 
     /// Takes new certificates if the files have changed. Two looks in a row must see the same, so that files that are
     /// being written are left alone.
     async fn look(&self, seen: &mut Option<Result<Contents, TlsError>>, clock: &Clock, log: &LogBudget) {
-        let found = loaded::read_again(&self.files).await;
+        let found = loaded::read_again(&self.files, self.crl.as_deref()).await;
         let key = Key::new("tls", self.files.ca.display().to_string(), "reload");
         if found.as_ref().is_ok_and(|found| *found == self.now().contents) {
             *seen = None;
@@ -320,7 +337,7 @@ impl Shared {
         match found.and_then(load) {
             Ok(mut loaded) => {
                 loaded.leaves.extend(self.now().leaves.first().cloned());
-                *self.now.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(loaded);
+                self.now.send_replace(Arc::new(loaded));
                 tracing::info!("new certificates are in use");
             }
             Err(error) => {

@@ -29,7 +29,7 @@ pub(super) fn name_of(subject: &X509Name<'_>) -> Option<String> {
 }
 
 /// The subject in the form of RFC 2253, with its last part first.
-fn whole(subject: &X509Name<'_>) -> Option<String> {
+pub(super) fn whole(subject: &X509Name<'_>) -> Option<String> {
     let mut parts = Vec::new();
     for part in subject.iter() {
         parts.push(part.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));

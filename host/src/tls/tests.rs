@@ -44,7 +44,7 @@ fn a_server_takes_an_ordinary_certificate_or_names_what_it_lacks() {
         (Authority::until("middle", 3000, Some(&root)), Authority::until("old", 2001, Some(&root)));
     let listed = Servers::Named(vec!["*.log.example".parse().expect("a name")]);
     let load = |issued: &Issued, servers: &Servers| {
-        Tls::load_for_server(folder.files("own", issued, &[&root]), servers.clone())
+        Tls::load_for_server(folder.files("own", issued, &[&root]), servers.clone(), None)
     };
     let usual = || Wanted::ordinary("", &["n1.log.example"]);
     let chain = |wanted: Wanted| middle.issue(&wanted).with(&middle);
@@ -88,7 +88,7 @@ fn a_certificate_ends_with_the_first_authority_above_it() {
 async fn a_renewal_that_is_no_certificate_of_a_server_is_not_taken() {
     let (folder, authority) = (Certificates::new(), Authority::new("root"));
     let files = folder.files("own", &authority.issue(&Wanted::server("a", &["a"])), &[&authority]);
-    let tls = Tls::load_for_server(files, Servers::Named(Vec::new())).expect("it has the URI");
+    let tls = Tls::load_for_server(files, Servers::Named(Vec::new()), None).expect("it has the URI");
     let (clock, log) = (Clock::real(), LogBudget::new());
     for (wanted, in_use) in [(Wanted::ordinary("b", &["a"]), "a"), (Wanted::server("c", &["a"]), "c")] {
         folder.files("own", &authority.issue(&wanted), &[&authority]);

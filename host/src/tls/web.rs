@@ -30,6 +30,8 @@ pub struct WebAuthorities {
 #[derive(Debug, Default)]
 struct Shared {
     file: Option<PathBuf>,
+    /// Authorities that come from no file.
+    fixed: Option<Arc<ClientConfig>>,
     /// Read at the first connection, and again after a certificate was refused.
     client: Mutex<Option<Arc<ClientConfig>>>,
 }
@@ -37,7 +39,13 @@ struct Shared {
 impl WebAuthorities {
     /// The authorities in a file in PEM form.
     pub fn of(file: PathBuf) -> Self {
-        Self { shared: Arc::new(Shared { file: Some(file), client: Mutex::default() }) }
+        Self { shared: Arc::new(Shared { file: Some(file), ..Shared::default() }) }
+    }
+
+    /// The authorities in a text in PEM form. `None` if it has none.
+    pub fn of_pem(pem: &str) -> Option<Self> {
+        let fixed = Some(Arc::new(client(Path::new(""), pem.as_bytes()).ok()?));
+        Some(Self { shared: Arc::new(Shared { fixed, ..Shared::default() }) })
     }
 
     /// Reads the file, so that a mistake shows before the first connection. Blocks.
@@ -63,7 +71,7 @@ impl WebAuthorities {
         if done.as_ref().is_err_and(|error| error.failure == HandshakeFailure::Certificate) {
             *self.known() = None;
         }
-        Ok(Io::encrypted(done?, Peer { address, encrypted: true, certificate: None }))
+        Ok(Io::encrypted(done?, Peer { address, encrypted: true, ..Peer::default() }))
     }
 
     fn path(&self) -> Result<&Path, TlsError> {
@@ -76,7 +84,7 @@ impl WebAuthorities {
     }
 
     async fn client(&self) -> Result<Arc<ClientConfig>, TlsError> {
-        let known = self.known().clone();
+        let known = self.shared.fixed.clone().or_else(|| self.known().clone());
         if let Some(client) = known {
             return Ok(client);
         }

@@ -13,10 +13,10 @@ use kafka_protocol::messages::{
     DescribeAclsResponse,
 };
 use plimsoll_host::Permit;
-use plimsoll_proto::access::{Access, Resource, Scope};
-use plimsoll_proto::v1::{AccessEdits, Operation};
+use plimsoll_proto::access::{Access, Resource, Scope, split_rules};
+use plimsoll_proto::v1::{AccessEdits, CertificateName, Operation};
 
-use super::binding::{ALL_HOSTS, ALLOW, Binding, DENY, Filter};
+use super::binding::{Binding, DENY, Filter};
 use super::{Editor, outcome, security_disabled};
 use crate::admin::Refused;
 use crate::broker::Broker;
@@ -45,7 +45,7 @@ pub(crate) fn describe(
     described(if access.is_off() {
         Err(security_disabled())
     } else {
-        let matches = filter.choose(&Binding::of_rules(access.rules()));
+        let matches = filter.choose(&Binding::of_rules(access.rules().iter()));
         matches.map(|all| all.into_iter().filter(|binding| is_shown(binding, scope)).collect())
     })
 }
@@ -63,9 +63,9 @@ pub(crate) fn described(matches: Matches) -> DescribeAclsResponse {
     let acl = |binding: &Binding| {
         AclDescription::default()
             .with_principal(text(binding.principal.clone()))
-            .with_host(text(ALL_HOSTS))
+            .with_host(text(binding.host.clone()))
             .with_operation(binding.operation)
-            .with_permission_type(ALLOW)
+            .with_permission_type(binding.permission_type)
     };
     let resource = |bindings: &[Binding]| {
         let pattern = &bindings[0].pattern;
@@ -92,27 +92,39 @@ pub(crate) async fn create(
         Ok(editor) => editor,
         Err(why) => return created(vec![Err(why); request.creations.len()]),
     };
-    let bindings = checked(&request.creations);
-    let grant = bindings.iter().flatten().map(Binding::rule).collect();
-    let applied = editor.apply(AccessEdits { grant, ..AccessEdits::default() }).await;
+    let bindings = checked(&request.creations, broker.image().access.logins().certificate_name());
+    let rules: Vec<_> = bindings.iter().flatten().map(Binding::rule).collect();
+    let (grant, add_acls) = split_rules(&rules);
+    let applied = editor.apply(AccessEdits { grant, add_acls, ..AccessEdits::default() }).await;
     if applied.is_ok() {
-        bindings
-            .iter()
-            .flatten()
-            .for_each(|binding| permit.note_change(&format!("gave a permission to {binding}")));
+        rules.iter().for_each(|rule| permit.note_change(&format!("added the rule: {rule}")));
     }
     created(bindings.into_iter().map(|binding| binding.and(applied.clone())).collect())
 }
 
 /// Reads the ACLs of a request. An ACL that denies can be an exception to the others, which would allow too much without it.
-pub(super) fn checked(creations: &[AclCreation]) -> Vec<Result<Binding, Refused>> {
-    let denies = creations.iter().any(|acl| acl.permission_type == DENY);
-    let why = "the request also has an ACL that denies, and Plimsoll has none; so nothing was created";
+pub(super) fn checked(creations: &[AclCreation], part: CertificateName) -> Vec<Result<Binding, Refused>> {
+    let read = |acl| check_subject(acl, part).and_then(|()| Binding::of_creation(acl));
+    let lacks_denial = creations.iter().any(|acl| acl.permission_type == DENY && read(acl).is_err());
+    let why = "an ACL of this request that denies was refused, so nothing was created";
     let check = |acl| {
-        let binding = Binding::of_creation(acl)?;
-        if denies { Err(Refused::new(Code::InvalidRequest, why)) } else { Ok(binding) }
+        let binding = read(acl)?;
+        if lacks_denial { Err(Refused::new(Code::InvalidRequest, why)) } else { Ok(binding) }
     };
     creations.iter().map(check).collect()
+}
+
+/// Refuses a subject that would name nobody. With several common names, the user is always the whole subject.
+fn check_subject(acl: &AclCreation, part: CertificateName) -> Result<(), Refused> {
+    let parts = acl.principal.strip_prefix("User:").unwrap_or_default().split([',', '+']);
+    if part == CertificateName::CommonName
+        && parts.filter(|it| it.trim_start().starts_with("CN=")).count() == 1
+    {
+        let why = "this cluster names users by the common name: write 'User:app' for 'User:CN=app', or run \
+                   `plimsoll auth certificates --name subject`";
+        return Err(Refused::new(Code::InvalidRequest, why));
+    }
+    Ok(())
 }
 
 pub(crate) fn created(results: Vec<Result<(), Refused>>) -> CreateAclsResponse {
@@ -129,11 +141,12 @@ pub(crate) async fn delete(
     let filters = &request.filters;
     let done = async {
         let editor = Editor::new(broker, permit, filters.len())?;
-        let matches = matching(&Binding::of_rules(&editor.current().await?.rules), filters)?;
+        let matches = matching(&Binding::of_rules(&editor.current().await?.all_rules()), filters)?;
         let gone: BTreeSet<&Binding> = matches.iter().flatten().flatten().collect();
-        let revoke = gone.iter().map(|binding| binding.rule()).collect();
-        editor.apply(AccessEdits { revoke, ..AccessEdits::default() }).await?;
-        gone.iter().for_each(|binding| permit.note_change(&format!("took a permission from {binding}")));
+        let rules: Vec<_> = gone.into_iter().map(Binding::rule).collect();
+        let (revoke, remove_acls) = split_rules(&rules);
+        editor.apply(AccessEdits { revoke, remove_acls, ..AccessEdits::default() }).await?;
+        rules.iter().for_each(|rule| permit.note_change(&format!("removed the rule: {rule}")));
         Ok::<_, Refused>(matches)
     };
     deleted(done.await.unwrap_or_else(|why| vec![Err(why); filters.len()]))
@@ -170,9 +183,9 @@ pub(crate) fn deleted(results: Vec<Matches>) -> DeleteAclsResponse {
             .with_resource_name(text(binding.pattern.name))
             .with_pattern_type(binding.pattern.pattern_type)
             .with_principal(text(binding.principal))
-            .with_host(text(ALL_HOSTS))
+            .with_host(text(binding.host.clone()))
             .with_operation(binding.operation)
-            .with_permission_type(ALLOW)
+            .with_permission_type(binding.permission_type)
     };
     let one = |matches: Matches| {
         let (code, message) = outcome(&matches);

@@ -2,13 +2,11 @@
 //!
 //! An ACL is one operation of one rule. The translation works in both directions, so an ACL reads back as it was created.
 
-use std::fmt;
-
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_proto::access::{Resource, check_rule, operation_name, spelled_out};
-use plimsoll_proto::v1::{AccessRule, Operation};
+use plimsoll_proto::access::{Resource, check_rule, spelled_out};
+use plimsoll_proto::v1::{Acl, Operation};
 
 use crate::admin::Refused;
 
@@ -26,8 +24,7 @@ pub(super) const PREFIXED: i8 = 4;
 // Permission types.
 pub(super) const DENY: i8 = 2;
 pub(super) const ALLOW: i8 = 3;
-/// The host of every ACL here.
-pub(super) const ALL_HOSTS: &str = "*";
+const ALL_HOSTS: &str = "*";
 const CLUSTER_NAME: &str = "kafka-cluster";
 
 /// The number of each operation of Kafka, with ours on topics, on groups, on the cluster and on transactional ids.
@@ -47,8 +44,8 @@ const OPERATIONS: [(i8, [Option<Operation>; 4]); 10] = {
         // Alter
         (7, [Some(AddPartitions), None, Some(Alter), None]),
         (8, [Some(Describe), Some(Describe), Some(Describe), Some(Describe)]),
-        (10, [Some(DescribeConfigs), None, Some(DescribeConfigs), None]),
-        (11, [Some(AlterConfigs), None, Some(AlterConfigs), None]),
+        (10, [Some(DescribeConfigs), Some(DescribeConfigs), Some(DescribeConfigs), None]),
+        (11, [Some(AlterConfigs), Some(AlterConfigs), Some(AlterConfigs), None]),
         (12, [None, None, Some(IdempotentWrite), None]),
     ]
 };
@@ -67,12 +64,14 @@ pub(super) struct Pattern {
     pub(super) pattern_type: i8,
 }
 
-/// An ACL that allows one operation from all hosts.
+/// An ACL that allows or denies one operation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Binding {
     pub(super) pattern: Pattern,
-    /// `User:NAME`.
+    /// `User:NAME` or `Group:NAME`.
     pub(super) principal: String,
+    pub(super) host: String,
+    pub(super) permission_type: i8,
     pub(super) operation: i8,
     ours: Operation,
 }
@@ -87,20 +86,11 @@ impl Binding {
     /// # Errors
     /// The ACL is not valid, or no rule has its meaning.
     pub(super) fn of_creation(acl: &AclCreation) -> Result<Self, Refused> {
-        if acl.permission_type != ALLOW {
-            return Err(invalid("Plimsoll has only ACLs that allow; it refuses everything else anyway"));
+        if ![ALLOW, DENY].contains(&acl.permission_type) || acl.host.is_empty() {
+            return Err(invalid("an ACL must allow or deny, and have a host or '*'"));
         }
-        if acl.host.as_str() != ALL_HOSTS {
-            return Err(invalid("Plimsoll has no ACLs for single hosts; the host must be '*'"));
-        }
-        let Some(user) = acl.principal.strip_prefix("User:") else {
-            return Err(invalid("the principal must be 'User:NAME' or 'User:*'"));
-        };
-        // With several common names, the user is the whole subject.
-        if user.split([',', '+']).filter(|part| part.trim_start().starts_with("CN=")).count() == 1 {
-            return Err(invalid(
-                "the user of a certificate with one common name is that name alone: write 'User:app' for 'User:CN=app'",
-            ));
+        if !matches!(acl.principal.split_once(':'), Some(("User" | "Group", _))) {
+            return Err(invalid("the principal must be 'User:NAME', 'User:*' or 'Group:NAME'"));
         }
         let pattern = Pattern {
             resource_type: acl.resource_type,
@@ -111,13 +101,15 @@ impl Binding {
         let ours = operations(acl.resource_type).find(|(number, _)| *number == acl.operation);
         let (operation, ours) =
             ours.ok_or_else(|| invalid("Plimsoll has no such operation on this type of resource"))?;
-        let binding = Self { pattern, principal: acl.principal.to_string(), operation, ours };
+        let (principal, host) = (acl.principal.to_string(), acl.host.to_string());
+        let binding =
+            Self { pattern, principal, host, permission_type: acl.permission_type, operation, ours };
         check_rule(&binding.rule()).map_err(|why| invalid(why.to_string()))?;
         Ok(binding)
     }
 
     /// The ACLs of these rules, in order. `admin` has none.
-    pub(super) fn of_rules(rules: &[AccessRule]) -> Vec<Self> {
+    pub(super) fn of_rules<'a>(rules: impl IntoIterator<Item = &'a Acl>) -> Vec<Self> {
         let mut all = Vec::new();
         for rule in rules {
             let (pattern, held) = (Pattern::of_rule(rule), spelled_out(rule));
@@ -125,7 +117,13 @@ impl Binding {
             {
                 all.push(Self {
                     pattern: pattern.clone(),
-                    principal: format!("User:{}", rule.user),
+                    principal: format!(
+                        "{}:{}",
+                        if rule.is_for_user_group { "Group" } else { "User" },
+                        rule.user
+                    ),
+                    host: if rule.host.is_empty() { ALL_HOSTS } else { &rule.host }.to_owned(),
+                    permission_type: if rule.denies { DENY } else { ALLOW },
                     operation,
                     ours,
                 });
@@ -136,7 +134,7 @@ impl Binding {
     }
 
     /// The rule with the same meaning.
-    pub(super) fn rule(&self) -> AccessRule {
+    pub(super) fn rule(&self) -> Acl {
         let Pattern { resource_type, name, pattern_type } = &self.pattern;
         let names = if *pattern_type == PREFIXED { format!("{name}*") } else { name.clone() };
         let resource = match *resource_type {
@@ -146,21 +144,21 @@ impl Binding {
             _ => Resource::Cluster,
         };
         let (topic, group) = resource.to_fields();
-        let user = self.principal.strip_prefix("User:").unwrap_or_default().to_owned();
-        AccessRule { user, topic, group, allow: vec![self.ours.into()] }
-    }
-}
-
-/// For the log.
-impl fmt::Display for Binding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let AccessRule { user, topic, group, .. } = self.rule();
-        write!(f, "'{user}': topic '{topic}', group '{group}', {}", operation_name(self.ours))
+        let (kind, name) = self.principal.split_once(':').unwrap_or_default();
+        Acl {
+            user: name.to_owned(),
+            topic,
+            group,
+            operations: vec![self.ours.into()],
+            denies: self.permission_type == DENY,
+            host: if self.host == ALL_HOSTS { String::new() } else { self.host.clone() },
+            is_for_user_group: kind == "Group",
+        }
     }
 }
 
 impl Pattern {
-    fn of_rule(rule: &AccessRule) -> Self {
+    fn of_rule(rule: &Acl) -> Self {
         let (resource_type, names) = match Resource::from_fields(&rule.topic, &rule.group) {
             Resource::Cluster => (CLUSTER, CLUSTER_NAME),
             Resource::Group(groups) => (GROUP, groups),
@@ -246,8 +244,8 @@ impl Filter<'_> {
         named
             && number(self.resource_type, pattern.resource_type)
             && text(self.principal, &binding.principal)
-            && text(self.host, ALL_HOSTS)
+            && text(self.host, &binding.host)
             && number(self.operation, binding.operation)
-            && number(self.permission_type, ALLOW)
+            && number(self.permission_type, binding.permission_type)
     }
 }

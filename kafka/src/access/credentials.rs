@@ -119,9 +119,9 @@ pub(super) fn planned<'a>(
     let upsertions = request.upsertions.iter().map(|upsertion| {
         (upsertion.name.as_str(), credential(upsertion).map(|new| (new.mechanism(), Some(new))))
     });
-    let is_admin = |user: &str| {
-        now.rules.iter().any(|rule| rule.user == user && rule.allow().any(|held| held == Operation::Admin))
-    };
+    let mut admins = now.all_rules();
+    admins.retain(|rule| rule.is_admin() && !rule.is_for_user_group);
+    let is_admin = |user: &str| admins.iter().any(|rule| rule.user == user);
     let mut users = ByUser::new();
     for (user, change) in deletions.chain(upsertions) {
         let before = users.remove(user).unwrap_or_else(|| Ok(Changes::new()));

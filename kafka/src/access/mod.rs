@@ -61,7 +61,16 @@ impl<'a> Editor<'a> {
 
     /// Makes all edits or none, and waits until this node knows them.
     async fn apply(&self, edits: v1::AccessEdits) -> Result<(), Refused> {
+        // An older controller would leave out a denial, and make the other edits.
+        if !edits.add_acls.is_empty() {
+            self.broker
+                .image()
+                .feature_level
+                .require(Feature::WholeAcls)
+                .map_err(|detail| Refused::from(*detail))?;
+        }
         if edits != v1::AccessEdits::default() {
+            let edits = v1::AccessEdits { is_brief: true, ..edits };
             let changed = self.ask(Some(Change::Edits(edits))).await?;
             self.broker.controllers.visible(changed.version).await;
         }

@@ -75,30 +75,36 @@ fn every_acl_is_refused_or_reads_back_as_it_was_created() {
             }
         }
     }
-    // Five patterns with 9 operations on topics, seven with 4 on groups and 3 on transactional ids, and 7 on the cluster.
-    assert_eq!(accepted, 5 * 9 + 7 * (4 + 3) + 7);
+    // Five patterns with 9 operations on topics, seven with 6 on groups and 3 on transactional ids, and 7 on the cluster.
+    assert_eq!(accepted, 5 * 9 + 7 * (6 + 3) + 7);
 }
 
 #[test]
 fn an_acl_that_would_mean_more_is_refused() {
     let good = || acl(TOPIC, "orders", LITERAL, READ);
     for (bad, words) in [
-        (good().with_permission_type(DENY), "only ACLs that allow"),
-        (good().with_host(text("10.0.0.1")), "single hosts"),
-        (good().with_principal(text("Group:ops")), "User:NAME"),
+        (good().with_permission_type(ANY), "allow or deny"),
+        (good().with_host(text("db.example")), "an IP address"),
+        (good().with_host(text("")), "a host"),
+        (good().with_principal(text("Role:ops")), "User:NAME"),
         (good().with_principal(text("User:O=x, CN=app")), "common name"),
         (good().with_principal(text("User:")), "a user name"),
         (good().with_resource_name(text("orders*")), "prefixed pattern"),
         (good().with_resource_type(6), "only for topics"),
     ] {
-        let refused = Binding::of_creation(&bad).expect_err(words);
+        let refused = acls::checked(&[bad], v1::CertificateName::CommonName).remove(0).expect_err(words);
         assert!(refused.message.contains(words), "{}", refused.message);
     }
-    let with = |other| acls::checked(&[good(), other]).iter().map(Result::is_ok).collect::<Vec<_>>();
+    let with = |other| {
+        acls::checked(&[good(), other], v1::CertificateName::CommonName)
+            .iter()
+            .map(Result::is_ok)
+            .collect::<Vec<_>>()
+    };
     assert_eq!(with(good().with_principal(text("User:CN=alice,CN=Users,DC=example"))), [true, true]);
-    assert_eq!(with(good().with_host(text("10.0.0.1"))), [true, false]);
+    assert_eq!(with(good().with_host(text("db.example"))), [true, false]);
     assert_eq!(
-        with(good().with_permission_type(DENY)),
+        with(good().with_permission_type(DENY).with_host(text("db.example"))),
         [false, false],
         "it may be an exception to the first"
     );
@@ -112,13 +118,16 @@ fn filters_find_the_rules_of_the_command_line_and_no_administrator() {
         group: group.to_owned(),
         allow: vec![allow.into()],
     };
-    let all = Binding::of_rules(&[
-        rule("", "", Operation::Admin),
-        rule("*", "", Operation::Describe),
-        rule("ord*", "", Operation::Produce),
-        rule("orders", "", Operation::Alter),
-        rule("", "orders", Operation::Group),
-    ]);
+    let all = Binding::of_rules(
+        &[
+            rule("", "", Operation::Admin),
+            rule("*", "", Operation::Describe),
+            rule("ord*", "", Operation::Produce),
+            rule("orders", "", Operation::Alter),
+            rule("", "orders", Operation::Group),
+        ]
+        .map(v1::Acl::from),
+    );
     for (resource_type, name, pattern_type, expected) in [
         (ANY, None, ANY, "* 8, ord 4, orders 7, orders 11, orders 3"),
         (TOPIC, Some("orders-eu"), MATCH, "* 8, ord 4"),

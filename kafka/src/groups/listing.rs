@@ -13,6 +13,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::access::{Resource, Scope};
+use plimsoll_proto::action::Action;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::Operation;
@@ -176,6 +177,9 @@ pub(crate) async fn delete(broker: &Broker, request: DeleteGroupsRequest) -> Del
     for name in request.groups_names {
         let group = name.to_string();
         let deleted = with(broker, |groups| async move { groups.delete(group).await }).await;
+        if deleted.is_ok() {
+            crate::actor::note(broker, Action::GroupDeleted.in_group(&name, ""));
+        }
         let result = DeletableGroupResult::default().with_group_id(name);
         results.push(result.with_error_code(codes::group_result(&deleted)));
     }

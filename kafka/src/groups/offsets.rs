@@ -20,6 +20,7 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, OffsetFetchResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use plimsoll_proto::action::Action;
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::METADATA_BYTES_MAX;
 use plimsoll_proto::ids::TopicId;
@@ -95,6 +96,10 @@ pub(crate) async fn commit(
         })
         .await
     };
+    if committed.is_ok() && member.id.is_empty() && offsets.len() + cleared.len() > 0 {
+        let (actor, now) = (crate::actor::current(), broker.host.clock.now());
+        broker.node.actions().note_reset(&actor, &request.group_id, &offsets, now);
+    }
     committed_response(
         topics,
         codes::for_version(ApiKey::OffsetCommit, version, codes::group_result(&committed)),
@@ -334,11 +339,17 @@ pub(crate) async fn delete(broker: &Broker, request: OffsetDeleteRequest) -> Off
     for topic in &request.topics {
         ids.extend(topic.partitions.iter().filter_map(|one| id_of(&topic.name, one.partition_index).ok()));
     }
-    let group = request.group_id;
+    let (group, asked) = (request.group_id.clone(), ids.len());
     let subscribed = match with(broker, |groups| async move { groups.forget(&group, &ids).await }).await {
         Ok(subscribed) => subscribed,
         Err(error) => return OffsetDeleteResponse::default().with_error_code(codes::group_error(&error)),
     };
+    if let count @ 1.. = asked.saturating_sub(subscribed.len()) {
+        crate::actor::note(
+            broker,
+            Action::OffsetsDeleted.in_group(&request.group_id, format!("{count} partitions")),
+        );
+    }
     let topics = request.topics.into_iter().map(|topic| {
         let one = |index: i32| {
             let code = match id_of(&topic.name, index) {

@@ -91,7 +91,9 @@ fn settings(check: &mut Check<'_>, kind: i8, name: &str) -> bool {
     match kind {
         configs::TOPIC => check.topic(name),
         configs::GROUP => {
-            check.client.sight().allows(check.operation, Resource::Cluster) || check.group(name)
+            let scope = check.client.scope();
+            let is_denied = scope.forbids(check.operation, Resource::Group(name));
+            (scope.allows(check.operation, Resource::Cluster) && !is_denied) || check.group(name)
         }
         _ => check.cluster(),
     }

@@ -124,7 +124,7 @@ fn rules(own: Vec<AccessRule>) -> Arc<Access> {
 fn client(access: Arc<Access>, has_certificate: bool) -> Client {
     let gate = Gate::new(&Host::real(), Arc::new(move || access.clone()));
     let certificate = has_certificate.then(|| Certificate::Client("app".to_owned()));
-    Client::new(gate, &Peer { address: None, encrypted: true, certificate })
+    Client::new(gate, &Peer { address: None, encrypted: true, certificate, facts: None })
 }
 
 fn app(own: Vec<AccessRule>) -> Client {
@@ -528,7 +528,7 @@ fn a_permission_ends_with_its_rule() {
     let shown = now.clone();
     let gate = Gate::new(&Host::real(), Arc::new(move || shown.lock().expect("no panic").clone()));
     let certificate = Some(Certificate::Client("app".to_owned()));
-    let mut client = Client::new(gate, &Peer { address: None, encrypted: true, certificate });
+    let mut client = Client::new(gate, &Peer { address: None, encrypted: true, certificate, facts: None });
     let call = crate::wire::Call {
         api: ApiKey::Produce,
         version: 9,

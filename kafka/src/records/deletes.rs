@@ -9,7 +9,9 @@ use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use plimsoll_proto::action::Action;
 use plimsoll_proto::ids::Offset;
+use plimsoll_proto::v1::Outcome;
 
 use crate::admin::settings::is_compacted;
 use crate::broker::Broker;
@@ -65,6 +67,15 @@ async fn delete(
         }
     };
     let deleted = broker.node.delete_records(partition, to, timeout).await;
+    let what = match &deleted {
+        Ok(start) => Some(format!("before offset {start}")),
+        Err(detail) if detail.outcome() == Outcome::NotWritten => None,
+        Err(_) => Some(format!("asked for offset {}; the outcome is unknown", asked.offset)),
+    };
+    if let Some(what) = what {
+        let event = Action::RecordsDeleted.in_partition(partition, what);
+        broker.node.actions().note_routine(&crate::actor::current(), event, broker.host.clock.now());
+    }
     deleted.map_err(|detail| super::fetch::code(&detail, broker.me()))
 }
 

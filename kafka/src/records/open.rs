@@ -12,6 +12,7 @@ use kafka_protocol::messages::write_txn_markers_response::{
 use kafka_protocol::messages::{
     DescribeProducersRequest, DescribeProducersResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
+use plimsoll_proto::action::Action;
 use plimsoll_proto::batch::Sequence;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::ErrorDetail;
@@ -104,7 +105,10 @@ async fn abort_in(broker: &Broker, marker: &WritableTxnMarker, topic: &str, inde
     match known.and_then(|known| known.open) {
         Some(open) if marker.producer_epoch < open.epoch.0 => Err(Code::InvalidProducerEpoch.code()),
         Some(open) => {
-            markers::abort(&broker.node, partition, open.first_offset).await.map(drop).map_err(code)
+            markers::abort(&broker.node, partition, open.first_offset).await.map_err(code)?;
+            let what = format!("from offset {}", open.first_offset);
+            crate::actor::note(broker, Action::TransactionAborted.in_partition(partition, what));
+            Ok(())
         }
         None => Ok(()),
     }

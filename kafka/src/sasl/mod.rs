@@ -1,5 +1,6 @@
-//! Logging in with a name and a password (SASL), by SCRAM or PLAIN.
+//! Logging in (SASL): with a password by SCRAM or PLAIN, or with a token by OAUTHBEARER.
 
+pub(crate) mod bearer;
 pub(crate) mod scram;
 #[cfg(any(test, feature = "fuzz"))]
 pub(crate) mod testing;
@@ -10,15 +11,20 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
 use plimsoll_host::Peer;
-use plimsoll_host::gate::{Gate, LoginError};
-use plimsoll_proto::access::{Credential, Mechanism};
+use plimsoll_host::gate::{Gate, LoginError, Proof, user_at};
+use plimsoll_host::oidc::TokenError;
+use plimsoll_proto::access::{Access, Caller, Credential, Mechanism};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
 const PLAIN: &str = "PLAIN";
-/// Mechanisms that clients may choose.
-pub(crate) const MECHANISMS: [&str; 3] = [Mechanism::Sha256.name(), Mechanism::Sha512.name(), PLAIN];
-/// Largest message of a client, in bytes.
+const FOR_PASSWORDS: [&str; 3] = [Mechanism::Sha256.name(), Mechanism::Sha512.name(), PLAIN];
+/// Largest message of a login with a password, in bytes.
 const MESSAGE_BYTES_MAX: usize = 2048;
+
+/// Mechanisms that clients may choose.
+pub(crate) fn mechanisms(access: &Access) -> impl Iterator<Item = &'static str> {
+    FOR_PASSWORDS.into_iter().chain(access.logins().issuers.first().map(|_| bearer::NAME))
+}
 
 /// The login of one connection.
 #[derive(Debug, Default)]
@@ -26,6 +32,8 @@ pub(crate) struct Login {
     stage: Stage,
     /// Messages come without the header of a request.
     bare: bool,
+    /// The user of the first token. Later tokens must be those of the same one.
+    token_user: Option<String>,
 }
 
 #[derive(Debug, Default)]
@@ -36,6 +44,9 @@ enum Stage {
     Plain,
     Scram(Mechanism),
     Challenged(Box<scram::Challenge>),
+    Bearer,
+    /// The client has to confirm that its token was refused.
+    BadToken(TokenError),
     Done,
     Failed,
 }
@@ -54,14 +65,14 @@ pub(crate) enum Step {
     /// The client has to answer this.
     Next(Bytes),
     /// The client has logged in as this user, and gets this.
-    Done(User, Bytes),
+    Done(Caller, Proof, Bytes),
     /// The client has to send SaslHandshake first, or has logged in already.
     OutOfOrder,
     /// The connection has to end.
     Failed(Wrong),
 }
 
-/// Reason for which a login fails. Clients learn only that it failed.
+/// Reason for which a login fails. Clients with a password learn only that it failed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Wrong {
     #[error("the message is too long, or not one of the mechanism")]
@@ -76,6 +87,10 @@ pub(crate) enum Wrong {
     TooOften,
     #[error("the system gives no random numbers")]
     Random,
+    #[error(transparent)]
+    Token(TokenError),
+    #[error("the new token is that of another user")]
+    OtherUser,
 }
 
 impl Login {
@@ -83,13 +98,16 @@ impl Login {
     ///
     /// # Errors
     /// The code for the client. It may choose another mechanism.
-    pub(crate) fn choose(&mut self, mechanism: &str, version: i16) -> Result<(), Code> {
-        if !matches!(self.stage, Stage::New) {
+    pub(crate) fn choose(&mut self, access: &Access, mechanism: &str, version: i16) -> Result<(), Code> {
+        let renews =
+            matches!(self.stage, Stage::Done) && self.token_user.is_some() && mechanism == bearer::NAME;
+        if !matches!(self.stage, Stage::New) && !renews {
             return Err(Code::IllegalSaslState);
         }
         self.stage = match Mechanism::ALL.into_iter().find(|scram| scram.name() == mechanism) {
             Some(scram) => Stage::Scram(scram),
             None if mechanism == PLAIN => Stage::Plain,
+            None if mechanisms(access).any(|known| known == mechanism) => Stage::Bearer,
             None => return Err(Code::UnsupportedSaslMechanism),
         };
         self.bare = version == 0;
@@ -98,7 +116,7 @@ impl Login {
 
     /// True if the next message comes without the header of a request.
     pub(crate) fn is_bare(&self) -> bool {
-        self.bare && matches!(self.stage, Stage::Plain | Stage::Scram(_) | Stage::Challenged(_))
+        self.bare && !matches!(self.stage, Stage::New | Stage::Done | Stage::Failed)
     }
 
     /// True if the connection has to end.
@@ -107,19 +125,48 @@ impl Login {
     }
 
     /// Takes the next message of the client.
-    pub(crate) fn take(&mut self, gate: &Gate, peer: &Peer, message: &[u8]) -> Step {
+    pub(crate) async fn take(&mut self, gate: &Gate, peer: &Peer, message: &[u8]) -> Step {
         match std::mem::replace(&mut self.stage, Stage::Failed) {
             stage @ (Stage::New | Stage::Done | Stage::Failed) => {
                 self.stage = stage;
                 Step::OutOfOrder
             }
+            Stage::Bearer => self.take_token(gate, peer, message).await.unwrap_or_else(Step::Failed),
+            Stage::BadToken(why) => Step::Failed(Wrong::Token(why)),
             stage => self.go_on(stage, gate, peer, message).unwrap_or_else(Step::Failed),
         }
+    }
+
+    async fn take_token(&mut self, gate: &Gate, peer: &Peer, message: &[u8]) -> Result<Step, Wrong> {
+        let offer = bearer::Offer::parse(std::str::from_utf8(message).map_err(|_| Wrong::Malformed)?)?;
+        if let Some(keys) = gate.keys_for(offer.token) {
+            keys.await;
+        }
+        let (caller, proof) = match gate.log_in_by_token(peer, offer.token) {
+            Ok(login) => login,
+            Err(why @ TokenError::NoKeys) => return Err(Wrong::Token(why)),
+            Err(why) => {
+                self.stage = Stage::BadToken(why);
+                return Ok(Step::Next(bearer::objection(why).into()));
+            }
+        };
+        let prefix = if let Proof::Token { issuer, .. } = &proof { &issuer.prefix } else { "" };
+        if !offer.acts_for.is_empty() && caller.name().strip_prefix(prefix) != Some(&offer.acts_for) {
+            return Err(Wrong::Binding);
+        }
+        if self.token_user.get_or_insert_with(|| caller.name().to_owned()) != caller.name() {
+            return Err(Wrong::OtherUser);
+        }
+        self.stage = Stage::Done;
+        Ok(Step::Done(caller, proof, Bytes::new()))
     }
 
     fn go_on(&mut self, stage: Stage, gate: &Gate, peer: &Peer, message: &[u8]) -> Result<Step, Wrong> {
         let text = std::str::from_utf8(message).ok().filter(|text| text.len() <= MESSAGE_BYTES_MAX);
         let text = text.ok_or(Wrong::Malformed)?;
+        let done = |user: User, answer| {
+            Step::Done(user_at(peer, user.name, Vec::new()), Proof::Password(user.credential), answer)
+        };
         let (next, step) = match stage {
             Stage::Plain => {
                 let (name, password) = plain(text)?;
@@ -127,7 +174,7 @@ impl Login {
                     LoginError::TooOften => Wrong::TooOften,
                     LoginError::Wrong | LoginError::NotEncrypted => Wrong::Password,
                 })?;
-                (Stage::Done, Step::Done(User { name: name.to_owned(), credential }, Bytes::new()))
+                (Stage::Done, done(User { name: name.to_owned(), credential }, Bytes::new()))
             }
             Stage::Scram(mechanism) => {
                 let (challenge, answer) = scram::challenge(&gate.access(), mechanism, text, &nonce()?)?;
@@ -142,9 +189,11 @@ impl Login {
                     gate.end_proof(peer, challenge.name(), checked.is_ok());
                 }
                 let (user, answer) = checked?;
-                (Stage::Done, Step::Done(user, answer.into()))
+                (Stage::Done, done(user, answer.into()))
             }
-            Stage::New | Stage::Done | Stage::Failed => (stage, Step::OutOfOrder),
+            Stage::New | Stage::Bearer | Stage::BadToken(_) | Stage::Done | Stage::Failed => {
+                (stage, Step::OutOfOrder)
+            }
         };
         self.stage = next;
         Ok(step)

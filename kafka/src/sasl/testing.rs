@@ -15,7 +15,14 @@ pub(crate) fn user_with(name: &str, password: &str, salt: &[u8]) -> v1::User {
 
 /// Users and rules.
 pub(crate) fn access(users: Vec<v1::User>, rules: Vec<v1::AccessRule>) -> Arc<Access> {
-    let wire = v1::Access { since_index: 1, users, rules, decoy_secret: vec![9; 32].into(), audit: false };
+    let wire = v1::Access {
+        since_index: 1,
+        users,
+        rules,
+        decoy_secret: vec![9; 32].into(),
+        audit: false,
+        ..Default::default()
+    };
     Arc::new(Access::from_wire(wire).expect("sound users and rules"))
 }
 

@@ -39,7 +39,7 @@ impl<'a> Talk<'a> {
         let known = Arc::new(Mutex::new(users(PASSWORD)));
         let shown = known.clone();
         let gate = Gate::new(&Host::real(), Arc::new(move || shown.lock().expect("no panic").clone()));
-        let peer = Peer { address: None, encrypted, certificate: None };
+        let peer = Peer { address: None, encrypted, certificate: None, facts: None };
         Self { broker, client: Client::new(gate.clone(), &peer), gate, known, version }
     }
 

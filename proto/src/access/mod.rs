@@ -3,8 +3,11 @@
 //! The controllers keep users and rules, and every server has a copy. [`table`] names the permission that each
 //! call needs, [`Access`] tells whether a caller has it.
 
+mod acl;
 mod names;
+mod networks;
 mod password;
+mod rule_set;
 mod rules;
 mod scope;
 mod scram;
@@ -12,31 +15,56 @@ pub mod table;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use prost::Message as _;
 
 use crate::feature::Feature;
 use crate::invalid::Invalid;
 use crate::v1::{self, Enforcement, ErrorDetail, Operation, Reason};
 
+pub use acl::{join_rules, split_rules};
 pub use names::{NAME_BYTES_MAX, check_login_name, check_name};
+pub use networks::{check_network, is_within};
 use password::Decoys;
 pub use password::{Verifier, keyed_hash, secret_bytes};
+pub use rule_set::RuleSet;
 pub use rules::{OPERATIONS, TRANSACTIONAL_ID, check_rule, operation_name, spelled_out};
-use rules::{concerns, grants, is_public};
 pub use scope::Scope;
 pub use scram::{Credential, ITERATIONS, Mechanism};
 
 /// Most users with a password.
 pub const USERS_MAX: usize = 500;
 /// Most rules.
-pub const RULES_MAX: usize = 1000;
+pub const RULES_MAX: usize = 50_000;
+/// Most bytes of all users and rules. They must fit into one message of 4 MiB.
+const BYTES_MAX: usize = 4_000_000;
+/// Longest token. With the other headers of a request, it must fit into 16 KiB.
+pub const TOKEN_BYTES_MAX: usize = 15 << 10;
+/// The header in which a console names the address of a browser.
+pub const FORWARDED_FOR: &str = "plimsoll-forwarded-for";
+/// The header in which a server names the [`v1::Actor`] whose request it passes on.
+pub const ACTOR: &str = "plimsoll-actor-bin";
+
+/// A user, with all that rules can name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Identity {
+    /// Name of the user.
+    pub name: String,
+    /// The groups of users that its token names.
+    pub groups: Vec<String>,
+    /// Address of its client.
+    pub address: Option<IpAddr>,
+}
 
 /// The one who calls.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Caller {
     /// A server of the cluster. It may do everything.
     Server(String),
-    /// A user who logged in with a certificate or a password.
-    User(String),
+    /// A user who logged in with a certificate, a password or a token.
+    User(Arc<Identity>),
     /// Anyone, on a network that the operator trusts: the connection is not encrypted, and the cluster
     /// enforces no permissions. It may do everything.
     Trusted,
@@ -44,11 +72,27 @@ pub enum Caller {
     Nobody,
 }
 
+impl Caller {
+    /// A user without groups, at an unknown address.
+    pub fn user(name: impl Into<String>) -> Self {
+        Self::User(Arc::new(Identity { name: name.into(), ..Identity::default() }))
+    }
+
+    /// Name of the user or server. Empty for all others.
+    pub fn name(&self) -> &str {
+        match self {
+            Self::Server(name) => name,
+            Self::User(user) => &user.name,
+            Self::Trusted | Self::Nobody => "",
+        }
+    }
+}
+
 impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Server(name) => write!(f, "server '{name}'"),
-            Self::User(name) => write!(f, "user '{name}'"),
+            Self::User(user) => write!(f, "user '{}'", user.name),
             Self::Trusted => f.write_str("a client without TLS"),
             Self::Nobody => f.write_str("a client that did not log in"),
         }
@@ -104,8 +148,13 @@ impl fmt::Display for Resource<'_> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denied {
     /// The caller did not log in.
-    #[error("log in first: this cluster serves only users with a certificate or a password")]
+    #[error("log in first: this cluster serves only users with a certificate, a password or a token")]
     NotLoggedIn,
+    /// The certificate of the caller gives no name, for this reason.
+    #[error(
+        "the client's certificate names no user: {0}; `plimsoll auth certificates` chooses the part that names it"
+    )]
+    Nameless(String),
     /// The caller lacks a permission.
     #[error("{caller} lacks the permission '{operation}' on {resource}")]
     NotAllowed {
@@ -121,7 +170,7 @@ pub enum Denied {
 impl From<Denied> for ErrorDetail {
     fn from(denied: Denied) -> Self {
         let reason = match &denied {
-            Denied::NotLoggedIn => Reason::NotLoggedIn,
+            Denied::NotLoggedIn | Denied::Nameless(_) => Reason::NotLoggedIn,
             Denied::NotAllowed { .. } => Reason::PermissionDenied,
         };
         Self::not_written(reason, denied.to_string())
@@ -135,7 +184,10 @@ pub struct Access {
     pending: bool,
     since_index: u64,
     users: BTreeMap<String, Verifier>,
-    rules: Vec<v1::AccessRule>,
+    rules: RuleSet,
+    logins: v1::LoginSettings,
+    /// Size of the rules in a message.
+    rule_bytes: usize,
     /// `None` before the first change.
     decoys: Option<Decoys>,
     /// True if the rules are not enforced.
@@ -148,13 +200,28 @@ impl Access {
     /// # Errors
     /// [`Invalid`] if there are too many, or if one of them breaks a rule.
     pub fn from_wire(wire: v1::Access) -> Result<Self, Invalid> {
+        check_count(wire.rules.len() + wire.acls.len())?;
+        let rules = join_rules(&wire.rules, &wire.acls);
+        rules.iter().try_for_each(check_rule)?;
+        Self::of(wire, rules.into_iter().collect())
+    }
+
+    /// Reads a message that has only the [changes](RuleSet::changes_since) of the rules.
+    ///
+    /// # Errors
+    /// As [`Self::from_wire`].
+    pub fn patched(&self, patch: v1::Access) -> Result<Self, Invalid> {
+        patch.acls.iter().filter(|rule| !rule.operations.is_empty()).try_for_each(check_rule)?;
+        let mut rules = self.rules.clone();
+        patch.acls.iter().for_each(|rule| rules.set(rule.clone()));
+        Self::of(patch, rules)
+    }
+
+    fn of(wire: v1::Access, rules: RuleSet) -> Result<Self, Invalid> {
         if wire.users.len() > USERS_MAX {
             return Err(Invalid::new("the list of users", "has more than 500 entries"));
         }
-        if wire.rules.len() > RULES_MAX {
-            return Err(Invalid::new("the list of permissions", "has more than 1000 entries"));
-        }
-        wire.rules.iter().try_for_each(check_rule)?;
+        check_count(rules.iter().count())?;
         let mut users = BTreeMap::new();
         for user in wire.users {
             check_login_name(&user.name)?;
@@ -162,8 +229,14 @@ impl Access {
             users.insert(name, Verifier::from_wire(user)?);
         }
         let decoys = Decoys::from_wire(&wire.decoy_secret)?;
-        let (since_index, rules, audit) = (wire.since_index, wire.rules, wire.audit);
-        Ok(Self { pending: false, since_index, users, rules, decoys, audit })
+        let (since_index, logins, audit) = (wire.since_index, *wire.logins.unwrap_or_default(), wire.audit);
+        let rule_bytes = rules.iter().map(framed_bytes).sum();
+        let access = Self { pending: false, since_index, users, rules, logins, rule_bytes, decoys, audit };
+        if access.bytes() > BYTES_MAX {
+            let why = "has more than 4 MB; name topics by their beginning, as in 'orders*'";
+            return Err(Invalid::new("the list of users and permissions", why));
+        }
+        Ok(access)
     }
 
     /// The state of a server that has just started. It knows no users, but there may be some. So it serves only
@@ -179,10 +252,23 @@ impl Access {
 
     /// The message with all users and rules. Send it to servers only.
     pub fn to_wire(&self) -> v1::Access {
+        let (rules, acls) = split_rules(self.rules.iter());
+        v1::Access { rules, acls, ..self.without_rules() }
+    }
+
+    /// Size of that message.
+    pub fn bytes(&self) -> usize {
+        self.without_rules().encoded_len() + self.rule_bytes
+    }
+
+    /// The message without the rules.
+    pub fn without_rules(&self) -> v1::Access {
         v1::Access {
             since_index: self.since_index,
             users: self.users.iter().map(|(name, verifier)| verifier.to_wire(name)).collect(),
-            rules: self.rules.clone(),
+            rules: Vec::new(),
+            acls: Vec::new(),
+            logins: self.has_logins().then(|| Box::new(self.logins.clone())),
             decoy_secret: self.decoys.as_ref().map(Decoys::to_wire).unwrap_or_default(),
             audit: self.audit,
         }
@@ -229,6 +315,9 @@ impl Access {
             (is_of_kafka, Feature::KafkaAccess),
             (names.any(|name| name != "*" && !names::is_of_first_level(name)), Feature::FreeUserNames),
             (self.rules.iter().any(rules::is_on_transactional_ids), Feature::Transactions),
+            (self.rules.iter().any(rules::needs_whole_acls), Feature::WholeAcls),
+            (self.rules.iter().nth(1000).is_some(), Feature::ManyRules),
+            (self.has_logins(), Feature::Logins),
         ];
         used.into_iter().filter_map(|(is_used, feature)| is_used.then_some(feature))
     }
@@ -250,8 +339,18 @@ impl Access {
     }
 
     /// All rules.
-    pub fn rules(&self) -> &[v1::AccessRule] {
+    pub fn rules(&self) -> &RuleSet {
         &self.rules
+    }
+
+    /// The settings for certificates and tokens.
+    pub fn logins(&self) -> &v1::LoginSettings {
+        &self.logins
+    }
+
+    /// True if these settings differ from the default.
+    pub fn has_logins(&self) -> bool {
+        self.logins != v1::LoginSettings::default()
     }
 
     /// True if the caller may do this.
@@ -268,10 +367,7 @@ impl Access {
         match caller {
             Caller::Server(_) => true,
             Caller::Trusted | Caller::Nobody => false,
-            Caller::User(name) => {
-                let mut rules = self.rules.iter().filter(|rule| concerns(rule, name));
-                is_public(operation, resource) || rules.any(|rule| grants(rule, operation, resource))
-            }
+            Caller::User(user) => Scope::by(&self.rules, user).allows(operation, resource),
         }
     }
 
@@ -292,6 +388,19 @@ impl Access {
             resource: resource.to_string(),
         })
     }
+}
+
+fn check_count(rules: usize) -> Result<(), Invalid> {
+    if rules > RULES_MAX {
+        return Err(Invalid::new("the list of permissions", "has more than 50,000 entries"));
+    }
+    Ok(())
+}
+
+/// Size of a rule with its tag and its length.
+fn framed_bytes(rule: &v1::Acl) -> usize {
+    let bytes = rule.encoded_len();
+    bytes + prost::length_delimiter_len(bytes) + if rule.is_plain() { 1 } else { 2 }
 }
 
 #[cfg(test)]

@@ -1,9 +1,11 @@
 //! The meaning of one rule.
 
-use super::{Resource, check_name};
+use std::net::IpAddr;
+
+use super::{Resource, check_name, check_network, is_within};
 use crate::group::{CONSUMER_OFFSETS, is_internal};
 use crate::invalid::Invalid;
-use crate::v1::AccessRule;
+use crate::v1::Acl;
 use crate::v1::Operation::{
     self, AddPartitions, Admin, All, Alter, AlterConfigs, Consume, Create, Delete, Describe, DescribeConfigs,
     Group, IdempotentWrite, Produce, Unspecified,
@@ -37,16 +39,12 @@ pub fn operation_name(operation: Operation) -> &'static str {
     OPERATIONS.iter().find(|(_, known)| *known == operation).map_or("do this with", |(name, _)| name)
 }
 
-fn is_on_cluster(rule: &AccessRule) -> bool {
+fn is_on_cluster(rule: &Acl) -> bool {
     rule.topic.is_empty() && rule.group.is_empty()
 }
 
-pub(super) fn is_on_transactional_ids(rule: &AccessRule) -> bool {
+pub(super) fn is_on_transactional_ids(rule: &Acl) -> bool {
     rule.topic.starts_with(TRANSACTIONAL_ID)
-}
-
-pub(super) fn concerns(rule: &AccessRule, user: &str) -> bool {
-    rule.user == "*" || rule.user == user
 }
 
 /// Every user may see the system's own topics: their leaders coordinate the consumer groups. Kafka clients do not need that,
@@ -56,31 +54,49 @@ pub(super) fn is_public(operation: Operation, resource: Resource<'_>) -> bool {
         && matches!(resource, Resource::Topic(name) if is_internal(name) && name != CONSUMER_OFFSETS)
 }
 
-pub(super) fn grants(rule: &AccessRule, wanted: Operation, resource: Resource<'_>) -> bool {
-    if rule.allow().any(|held| held == Admin) {
-        return true;
-    }
-    let named = match (Resource::from_fields(&rule.topic, &rule.group), resource) {
-        (Resource::Cluster, Resource::Topic(name)) => wanted == Create && !is_internal(name),
-        (Resource::Topic(pattern), Resource::Topic(name)) => covers(pattern, name),
-        (Resource::Group(pattern), Resource::Group(name))
+pub(super) fn grants(rule: &Acl, wanted: Operation, resource: Resource<'_>) -> bool {
+    !rule.denies
+        && names(rule, resource)
+        && rule.operations().any(|held| includes(held, wanted, is_on_cluster(rule)))
+}
+
+/// A denial implies no others: a user who may not write can still see the topic.
+pub(super) fn forbids(rule: &Acl, wanted: Operation, resource: Resource<'_>) -> bool {
+    let is_part =
+        |part, whole| whole == Alter && matches!(part, AddPartitions | AlterConfigs) && !is_on_cluster(rule);
+    let overlaps = |held| held == All || held == wanted || is_part(held, wanted) || is_part(wanted, held);
+    rule.denies && names(rule, resource) && rule.operations().any(overlaps)
+}
+
+fn names(rule: &Acl, resource: Resource<'_>) -> bool {
+    match (rule.resource(), resource) {
+        (Resource::Topic(pattern), Resource::Topic(name)) if !rule.denies => covers(pattern, name),
+        (Resource::Topic(pattern), Resource::Topic(name))
+        | (Resource::Group(pattern), Resource::Group(name))
         | (Resource::TransactionalId(pattern), Resource::TransactionalId(name)) => matches(pattern, name),
         (Resource::Cluster, Resource::Cluster) => true,
         _ => false,
-    };
-    named && rule.allow().any(|held| includes(held, wanted, is_on_cluster(rule)))
+    }
+}
+
+/// True if the rule applies to a client at this address. An unknown address gets the denials of all hosts.
+pub(super) fn applies_at(rule: &Acl, address: Option<IpAddr>) -> bool {
+    rule.host.is_empty() || address.map_or(rule.denies, |address| is_within(address, &rule.host))
 }
 
 /// True if one operation allows another one on the same object.
 fn includes(held: Operation, wanted: Operation, on_cluster: bool) -> bool {
-    let sees = matches!(wanted, Describe | DescribeConfigs);
     held == wanted
         || match held {
             All | Admin => wanted != Admin,
-            Alter if !on_cluster => sees || matches!(wanted, AddPartitions | AlterConfigs),
+            Alter if !on_cluster => {
+                matches!(wanted, Describe | DescribeConfigs | AddPartitions | AlterConfigs)
+            }
             Create if on_cluster => false,
             AlterConfigs => wanted == DescribeConfigs,
-            Produce | Consume | Describe | Create | Alter | Delete | Group | AddPartitions => sees,
+            Produce | Consume | Describe | Create | Alter | Delete | Group | AddPartitions => {
+                wanted == Describe
+            }
             DescribeConfigs | IdempotentWrite | Unspecified => false,
         }
 }
@@ -98,9 +114,9 @@ fn matches(pattern: &str, name: &str) -> bool {
 }
 
 /// The operations of a rule in order, with `alter` on topics as the two operations that Kafka has for it.
-pub fn spelled_out(rule: &AccessRule) -> Vec<Operation> {
+pub fn spelled_out(rule: &Acl) -> Vec<Operation> {
     let mut operations = Vec::new();
-    for operation in rule.allow() {
+    for operation in rule.operations() {
         match operation {
             Alter if !rule.topic.is_empty() => operations.extend([AddPartitions, AlterConfigs]),
             other => operations.push(other),
@@ -115,10 +131,13 @@ pub fn spelled_out(rule: &AccessRule) -> Vec<Operation> {
 ///
 /// # Errors
 /// [`Invalid`] if the user, a pattern or an operation is not valid, or does not fit the others.
-pub fn check_rule(rule: &AccessRule) -> Result<(), Invalid> {
+pub fn check_rule(rule: &Acl) -> Result<(), Invalid> {
     let wrong = |why| Err(Invalid::new("a permission", why));
-    if rule.user != "*" {
+    if rule.user != "*" || rule.is_for_user_group {
         check_name(&rule.user)?;
+    }
+    if !rule.host.is_empty() {
+        check_network(&rule.host)?;
     }
     if !rule.topic.is_empty() && !rule.group.is_empty() {
         return wrong("is for topics or for groups, not for both");
@@ -132,14 +151,16 @@ pub fn check_rule(rule: &AccessRule) -> Result<(), Invalid> {
             return wrong("names a topic or group by at most 256 characters, with '*' only at the end");
         }
     }
-    if !(1..=OPERATIONS.len()).contains(&rule.allow.len()) || rule.allow().count() < rule.allow.len() {
+    if !(1..=OPERATIONS.len()).contains(&rule.operations.len())
+        || rule.operations().count() < rule.operations.len()
+    {
         return wrong("must name at least one known operation");
     }
-    rule.allow().find_map(|operation| misfit(rule, operation)).map_or(Ok(()), wrong)
+    rule.operations().find_map(|operation| misfit(rule, operation)).map_or(Ok(()), wrong)
 }
 
 /// Says why the rule can't have this operation.
-fn misfit(rule: &AccessRule, operation: Operation) -> Option<&'static str> {
+fn misfit(rule: &Acl, operation: Operation) -> Option<&'static str> {
     let (on_topics, on_groups) = (!rule.topic.is_empty(), !rule.group.is_empty());
     let (fits, why) = match operation {
         Unspecified => (false, "must name at least one known operation"),
@@ -147,6 +168,7 @@ fn misfit(rule: &AccessRule, operation: Operation) -> Option<&'static str> {
         _ if is_on_transactional_ids(rule) => {
             (operation == Produce, "allows only produce, describe and all on transactional ids")
         }
+        Admin if rule.denies => (false, "can't deny admin; deny all instead"),
         Admin => {
             (is_on_cluster(rule) && rule.user != "*", "allows admin only on the cluster, and not to everyone")
         }
@@ -156,19 +178,23 @@ fn misfit(rule: &AccessRule, operation: Operation) -> Option<&'static str> {
         Produce | Consume | AddPartitions => {
             (on_topics, "allows produce, consume and add-partitions only on topics")
         }
-        Create | Alter | DescribeConfigs | AlterConfigs => (
-            !on_groups,
-            "allows create, alter, describe-configs and alter-configs only on topics and on the cluster",
-        ),
+        Create | Alter => (!on_groups, "allows create and alter only on topics and on the cluster"),
+        DescribeConfigs | AlterConfigs => return None,
     };
     (!fits).then_some(why)
 }
 
 /// True if servers of every feature level accept the operations of this sound rule.
-pub(super) fn is_of_first_level(rule: &AccessRule) -> bool {
-    rule.allow().all(|operation| match operation {
+pub(super) fn is_of_first_level(rule: &Acl) -> bool {
+    rule.operations().all(|operation| match operation {
         Produce | Consume | Describe | Delete | Group | Admin => true,
         Create | Alter => !is_on_cluster(rule),
         All | AddPartitions | DescribeConfigs | AlterConfigs | IdempotentWrite | Unspecified => false,
     })
+}
+
+/// True if servers below feature level 12 would misread or refuse this sound rule.
+pub(super) fn needs_whole_acls(rule: &Acl) -> bool {
+    let is_on_settings = rule.operations().any(|held| matches!(held, DescribeConfigs | AlterConfigs));
+    !rule.is_plain() || (is_on_settings && !rule.group.is_empty())
 }

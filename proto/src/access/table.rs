@@ -67,6 +67,7 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Admin/ListDenials", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/OwnPermissions", Needs::Login),
     ("plimsoll.v1.Metadata/Watch", Needs::Login),
+    ("plimsoll.v1.Admin/NoteActions", Needs::Server),
     ("plimsoll.v1.Control/Register", Needs::Server),
     ("plimsoll.v1.Control/Heartbeat", Needs::Server),
     ("plimsoll.v1.Control/ChangeInSync", Needs::Server),

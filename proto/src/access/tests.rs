@@ -20,7 +20,7 @@ fn with(rules: Vec<v1::AccessRule>) -> Access {
 }
 
 fn user(name: &str) -> Caller {
-    Caller::User(name.to_owned())
+    Caller::user(name)
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn rules_that_could_mean_something_else_are_refused() {
         rule("a", "t", "", &[]),
         v1::AccessRule { allow: vec![99], ..rule("a", "t", "", &[]) },
     ] {
-        assert!(check_rule(&bad).is_err(), "{bad:?}");
+        assert!(check(&bad).is_err(), "{bad:?}");
     }
 }
 
@@ -208,6 +208,7 @@ fn users_and_rules_survive_the_wire() {
         rules: vec![rule("app", "t", "", &[Operation::Produce])],
         decoy_secret: vec![b'Z'; 32].into(),
         audit: false,
+        ..Default::default()
     };
     let access = Access::from_wire(wire.clone()).expect("sound");
     assert!(access.is_on() && access.users()["app"].find("correct horse").is_some());
@@ -312,6 +313,55 @@ fn rules_for_transactional_ids_and_rules_for_topics_do_not_mix() {
         assert_eq!(access.allows(&user(name), operation, resource), allowed, "{name} {resource}");
     }
     assert!(access.features().any(|feature| feature == Feature::Transactions));
-    assert!(check_rule(&rule("app", "transactional-id:a", "", &[Consume])).is_err());
-    assert!(check_rule(&rule("app", "transactional-id:", "", &[Produce])).is_err());
+    assert!(check(&rule("app", "transactional-id:a", "", &[Consume])).is_err());
+    assert!(check(&rule("app", "transactional-id:", "", &[Produce])).is_err());
+}
+
+fn check(rule: &v1::AccessRule) -> Result<(), Invalid> {
+    check_rule(&rule.clone().into())
+}
+
+#[test]
+fn a_denial_beats_every_permission_but_that_of_an_administrator() {
+    use Operation::{AddPartitions, Admin, All, Alter, Consume, Delete, Describe, Produce};
+    let acl =
+        |user, topic, operation| v1::Acl::from(v1::AccessRule::allowing(user, [operation]).on_topic(topic));
+    let acls = vec![
+        acl("*", "*", All).at_host("10.0.0.0/8"),
+        acl("*", "o*", Produce).denying(),
+        acl("ann", "orders", AddPartitions).denying(),
+        acl("ann", "*", Delete).denying().at_host("10.0.0.2"),
+        acl("ops", "", Admin).for_user_group(),
+        acl("bob", "*", Consume).at_host("2001:db8::/32"),
+    ];
+    let access = Access::from_wire(v1::Access { acls, ..Default::default() }).expect("sound");
+    assert_eq!(access.bytes(), access.to_wire().encoded_len());
+    assert!(access.to_wire().rules.is_empty() && access.features().any(|it| it == Feature::WholeAcls));
+    for (name, group, address, operation, expected) in [
+        ("ann", "", "10.0.0.1", Produce, false),
+        ("ann", "", "10.0.0.1", Describe, true),
+        ("ann", "", "10.0.0.1", Alter, false),
+        ("bob", "", "10.0.0.1", Alter, true),
+        ("ann", "", "::ffff:10.0.0.1", Delete, true),
+        ("ann", "", "::ffff:10.0.0.2", Delete, false),
+        ("ann", "", "11.0.0.1", Consume, false),
+        ("ann", "", "unknown", Consume, false),
+        ("bob", "", "2001:db8::7", Consume, true),
+        ("ann", "ops", "11.0.0.1", Produce, true),
+        ("ops", "", "11.0.0.1", Produce, false),
+        ("ann", "bob", "2001:db8::7", Consume, false),
+    ] {
+        let identity =
+            Identity { name: name.into(), groups: vec![group.into()], address: address.parse().ok() };
+        let (caller, orders) = (Caller::User(Arc::new(identity)), Resource::Topic("orders"));
+        assert_eq!(access.allows(&caller, operation, orders), expected, "{caller:?} {operation:?}");
+        assert_eq!(Scope::from(access.scope(&caller).to_wire(&caller)).allows(operation, orders), expected);
+    }
+    for bad in [
+        acl("a", "", Admin).denying(),
+        acl("a", "t", All).at_host("db.example"),
+        acl("*", "t", All).for_user_group(),
+    ] {
+        assert!(check_rule(&bad).is_err(), "{bad}");
+    }
 }

@@ -33,6 +33,95 @@ pub struct AccessRule {
     #[prost(enumeration = "Operation", repeated, tag = "4")]
     pub allow: ::prost::alloc::vec::Vec<i32>,
 }
+/// A rule that may also deny, name a host, or be for a group of users. These three need feature level 12. Lists have all other
+/// rules as `AccessRule`.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Acl {
+    /// The fields 1 to 4 are as in `AccessRule`.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(enumeration = "Operation", repeated, tag = "4")]
+    pub operations: ::prost::alloc::vec::Vec<i32>,
+    /// Forbids the operations, whatever other rules allow. Administrators are exempt.
+    #[prost(bool, tag = "5")]
+    pub denies: bool,
+    /// An IP address, or a network such as 10.0.0.0/8. Empty for all.
+    #[prost(string, tag = "6")]
+    pub host: ::prost::alloc::string::String,
+    /// True if `user` names a group of users, which their tokens give them.
+    #[prost(bool, tag = "7")]
+    pub is_for_user_group: bool,
+}
+/// An identity provider whose tokens (JWT) the servers accept.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TokenIssuer {
+    /// The value of the claim `iss`.
+    #[prost(string, tag = "1")]
+    pub url: ::prost::alloc::string::String,
+    /// The claim `aud` must have this value.
+    #[prost(string, tag = "2")]
+    pub audience: ::prost::alloc::string::String,
+    /// Address of its keys (JWKS). Without it and without `keys`, servers find it by OpenID Connect Discovery.
+    #[prost(string, tag = "3")]
+    pub keys_url: ::prost::alloc::string::String,
+    /// The keys themselves, for servers that can't reach the provider.
+    #[prost(string, tag = "4")]
+    pub keys: ::prost::alloc::string::String,
+    /// Authorities of the provider's certificate, in PEM form. Empty for those of each machine.
+    #[prost(string, tag = "5")]
+    pub ca: ::prost::alloc::string::String,
+    /// Empty for `sub`. In both names, a dot leads into an object.
+    #[prost(string, tag = "6")]
+    pub user_claim: ::prost::alloc::string::String,
+    /// Empty if its users have no groups.
+    #[prost(string, tag = "7")]
+    pub groups_claim: ::prost::alloc::string::String,
+    /// Stands before the names of its users and groups, so that they differ from all others.
+    #[prost(string, tag = "8")]
+    pub prefix: ::prost::alloc::string::String,
+}
+/// Tells how servers find out who calls. From feature level 12 on.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LoginSettings {
+    #[prost(enumeration = "CertificateName", tag = "1")]
+    pub certificate_name: i32,
+    /// Rewrites that name, in the form of Kafka's `ssl.principal.mapping.rules`.
+    #[prost(string, tag = "2")]
+    pub mapping_rules: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub issuers: ::prost::alloc::vec::Vec<TokenIssuer>,
+    /// Addresses or networks of consoles. Their requests may name the address of a browser in the header `plimsoll-forwarded-for`.
+    #[prost(string, repeated, tag = "4")]
+    pub trusted_proxies: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Refused if the present settings are neither of these.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LoginsChange {
+    #[prost(message, optional, tag = "1")]
+    pub expected: ::core::option::Option<LoginSettings>,
+    #[prost(message, optional, tag = "2")]
+    pub wanted: ::core::option::Option<LoginSettings>,
+    #[prost(bool, tag = "3")]
+    pub dry_run: bool,
+}
+/// The one who asked for a change. A server that passes a request on sends it in the header `plimsoll-actor-bin`.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Actor {
+    /// Empty for a client without a login.
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub address: ::prost::alloc::string::String,
+}
 /// Verifiers of a password (RFC 5802). The password can't be computed from them. The fields 2 to 5 are for
 /// SCRAM-SHA-256. They are empty if the user has only `sha512`.
 #[allow(clippy::all)]
@@ -72,11 +161,18 @@ pub struct Access {
     /// True if the rules are not enforced: see `ENFORCEMENT_AUDIT`.
     #[prost(bool, tag = "160")]
     pub audit: bool,
+    #[prost(message, repeated, tag = "161")]
+    pub acls: ::prost::alloc::vec::Vec<Acl>,
+    #[prost(message, optional, boxed, tag = "162")]
+    pub logins: ::core::option::Option<::prost::alloc::boxed::Box<LoginSettings>>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeAccessRequest {
-    #[prost(oneof = "change_access_request::Change", tags = "1, 2, 3, 4, 160, 161, 162")]
+    #[prost(
+        oneof = "change_access_request::Change",
+        tags = "1, 2, 3, 4, 160, 161, 162, 163, 164, 165"
+    )]
     pub change: ::core::option::Option<change_access_request::Change>,
 }
 /// Nested message and enum types in `ChangeAccessRequest`.
@@ -105,6 +201,13 @@ pub mod change_access_request {
         /// True begins the audit mode if the enforcement is off. A cluster that enforces permissions goes on with that.
         #[prost(bool, tag = "162")]
         AuditIfOff(bool),
+        /// As `add_rule` and `remove_rule`.
+        #[prost(message, tag = "163")]
+        AddAcl(super::Acl),
+        #[prost(message, tag = "164")]
+        RemoveAcl(super::Acl),
+        #[prost(message, tag = "165")]
+        SetLogins(super::LoginsChange),
     }
 }
 /// Edits never change the enforcement or the administrators, and are refused while the enforcement is off. An edit
@@ -118,6 +221,13 @@ pub struct AccessEdits {
     pub revoke: ::prost::alloc::vec::Vec<AccessRule>,
     #[prost(message, repeated, tag = "3")]
     pub credentials: ::prost::alloc::vec::Vec<CredentialEdit>,
+    #[prost(message, repeated, tag = "4")]
+    pub add_acls: ::prost::alloc::vec::Vec<Acl>,
+    #[prost(message, repeated, tag = "5")]
+    pub remove_acls: ::prost::alloc::vec::Vec<Acl>,
+    /// Leaves the rules out of the response.
+    #[prost(bool, tag = "6")]
+    pub is_brief: bool,
 }
 /// Changes one verifier of a user. Its other verifier and its rules stay.
 #[allow(clippy::all)]
@@ -167,6 +277,12 @@ pub struct ChangeAccessResponse {
     /// One entry for each verifier of each user.
     #[prost(message, repeated, tag = "161")]
     pub mechanisms: ::prost::alloc::vec::Vec<UserMechanism>,
+    /// The rules that an `AccessRule` can't express.
+    #[prost(message, repeated, tag = "162")]
+    pub acls: ::prost::alloc::vec::Vec<Acl>,
+    /// Absent if the controller is too old to know them.
+    #[prost(message, optional, tag = "163")]
+    pub logins: ::core::option::Option<LoginSettings>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -187,6 +303,15 @@ pub struct OwnPermissionsResponse {
     pub is_everything: bool,
     #[prost(message, repeated, tag = "2")]
     pub rules: ::prost::alloc::vec::Vec<AccessRule>,
+    #[prost(message, repeated, tag = "3")]
+    pub acls: ::prost::alloc::vec::Vec<Acl>,
+    /// The caller, as the server sees it.
+    #[prost(string, tag = "4")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "5")]
+    pub user_groups: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, tag = "6")]
+    pub address: ::prost::alloc::string::String,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -369,6 +494,39 @@ impl ScramMechanism {
             "SCRAM_MECHANISM_UNSPECIFIED" => Some(Self::Unspecified),
             "SCRAM_MECHANISM_SHA256" => Some(Self::Sha256),
             "SCRAM_MECHANISM_SHA512" => Some(Self::Sha512),
+            _ => None,
+        }
+    }
+}
+/// The part of a client's certificate that names its user.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum CertificateName {
+    CommonName = 0,
+    /// In the form of RFC 2253, as in Apache Kafka.
+    Subject = 1,
+    /// Its only URI, such as a SPIFFE id.
+    Uri = 2,
+}
+impl CertificateName {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::CommonName => "CERTIFICATE_NAME_COMMON_NAME",
+            Self::Subject => "CERTIFICATE_NAME_SUBJECT",
+            Self::Uri => "CERTIFICATE_NAME_URI",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CERTIFICATE_NAME_COMMON_NAME" => Some(Self::CommonName),
+            "CERTIFICATE_NAME_SUBJECT" => Some(Self::Subject),
+            "CERTIFICATE_NAME_URI" => Some(Self::Uri),
             _ => None,
         }
     }
@@ -4712,7 +4870,10 @@ pub struct ClusterEvent {
     /// One of a finite list: spu_registered, spu_state, spu_duty, volume_state, leader_changed, in_sync_changed,
     /// topic_created, topic_deleted, topic_altered, partitions_added, reassignment_started, reassignment_finished,
     /// reassignment_cancelled, controllers_changed, unclean_election, mark_lowered, mark_restored, spu_removed,
-    /// feature_level_raised, object_store_state, backup_state, topic_state, moves_state, replica_relocated.
+    /// feature_level_raised, object_store_state, backup_state, topic_state, moves_state, replica_relocated,
+    /// access_changed, quotas_changed, settings_changed, maintenance_changed, partition_released, records_deleted,
+    /// offsets_reset, offsets_deleted, group_deleted, transaction_aborted, volume_ordered, recovery_ordered,
+    /// transfer_ordered, actions_dropped.
     #[prost(string, tag = "3")]
     pub kind: ::prost::alloc::string::String,
     #[prost(uint32, tag = "4")]
@@ -4732,7 +4893,25 @@ pub struct ClusterEvent {
     /// Cluster time at which the leader proposed the entry.
     #[prost(uint64, tag = "11")]
     pub time_ms: u64,
+    /// The client that asked for it, from feature level 12 on. Both are empty if the cluster acted by itself.
+    #[prost(string, tag = "12")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(string, tag = "13")]
+    pub address: ::prost::alloc::string::String,
+    /// The consumer group that it concerns.
+    #[prost(string, tag = "14")]
+    pub group: ::prost::alloc::string::String,
 }
+/// At most 100 things that clients did at a storage node.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NoteActionsRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub events: ::prost::alloc::vec::Vec<ClusterEvent>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NoteActionsResponse {}
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListEventsResponse {
@@ -4986,6 +5165,31 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "ListEvents"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Only for storage nodes.
+        pub async fn note_actions(
+            &mut self,
+            request: impl tonic::IntoRequest<super::NoteActionsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::NoteActionsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Admin/NoteActions",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Admin", "NoteActions"));
             self.inner.unary(req, path, codec).await
         }
         /// Counters and alerts. Every controller gives the same answer, because they are computed from applied

@@ -173,7 +173,7 @@ impl Controllers {
     }
 
     /// As [`Controllers::call`], for any service.
-    async fn call_on<R, F, A>(&self, limit: Duration, ask: F) -> Result<R, CallError>
+    pub(super) async fn call_on<R, F, A>(&self, limit: Duration, ask: F) -> Result<R, CallError>
     where
         F: Fn(Channel) -> A,
         A: Future<Output = Result<Response<R>, Status>>,

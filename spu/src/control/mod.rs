@@ -12,6 +12,7 @@
 //!
 //! Start at [`ControlLink`].
 
+mod actions;
 mod controllers;
 mod discover;
 mod endpoints;
@@ -28,6 +29,7 @@ mod testing;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use actions::report_actions;
 pub use controllers::Controllers;
 pub use discover::{Discovered, discover};
 pub use endpoints::controller_authority;

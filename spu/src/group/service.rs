@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use plimsoll_host::{Host, Permit, Task};
 use plimsoll_proto::access::{Resource, Scope};
+use plimsoll_proto::action::Action;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId, TopicName};
 use plimsoll_proto::v1::group_server::Group;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation};
@@ -156,7 +157,16 @@ impl Group for GroupService {
         let request = request.into_inner();
         named(&permit, Operation::Group, &request.group)?;
         may_commit(&self.node, &permit, &request.offsets)?;
+        let reset = request.member_id.is_empty().then(|| request.clone());
         self.groups.commit(request).await?;
+        if let Some(reset) = reset {
+            self.node.actions().note_reset(
+                &permit.actor(),
+                &reset.group,
+                &reset.offsets,
+                self.host.clock.now(),
+            );
+        }
         Ok(Response::new(v1::CommitOffsetsResponse {}))
     }
 
@@ -201,7 +211,8 @@ impl Group for GroupService {
         let permit = Permit::of(&request)?;
         let group = request.into_inner().group;
         named(&permit, Operation::Delete, &group)?;
-        self.groups.delete(group).await?;
+        self.groups.delete(group.clone()).await?;
+        self.node.actions().note(&permit.actor(), Action::GroupDeleted.in_group(&group, ""));
         Ok(Response::new(v1::DeleteGroupResponse {}))
     }
 

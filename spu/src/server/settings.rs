@@ -153,6 +153,8 @@ pub struct SpuSettings {
     pub tls_server_names: Vec<String>,
     /// Also takes and makes connections without encryption, while a running cluster changes to TLS. Default no.
     pub tls_optional: bool,
+    /// File with revocation lists of the authorities.
+    pub tls_crl: Option<PathBuf>,
 }
 
 impl Default for SpuSettings {
@@ -210,6 +212,7 @@ impl Default for SpuSettings {
             tls_key: None,
             tls_server_names: Vec::new(),
             tls_optional: false,
+            tls_crl: None,
         }
     }
 }

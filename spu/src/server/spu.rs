@@ -51,7 +51,7 @@ pub struct Spu {
     hand_over_max: Duration,
     stopping: watch::Sender<bool>,
     server: Task,
-    _background: [Task; 2],
+    _background: [Task; 3],
     _tiering: Tiering,
 }
 
@@ -191,6 +191,8 @@ impl Spu {
             },
         );
         let tiering = tiering.start(&host, controllers.clone(), link.images());
+        let reporting = crate::control::report_actions(node.clone(), controllers.clone());
+        let reporting = host.tasks.spawn("report actions", reporting);
         let remembering = remembered.keep(host.clone(), in_use, controllers, link.images());
         let remembering = host.tasks.spawn("remember controllers", remembering);
         Ok(Self {
@@ -205,7 +207,7 @@ impl Spu {
             hand_over_max: settings.hand_over_max.0,
             stopping,
             server,
-            _background: [health, remembering],
+            _background: [health, remembering, reporting],
             _tiering: tiering,
         })
     }

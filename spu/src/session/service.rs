@@ -64,6 +64,8 @@ impl SpuService {
         permit: Permit,
         requests: Messages<v1::ProduceRequest>,
     ) -> produce::Answers {
+        // The requests that were taken still get their answers.
+        let requests = permit.while_logged_in(requests);
         produce::open(
             &self.host,
             task_group,
@@ -83,16 +85,16 @@ impl SpuService {
         permit: Permit,
         requests: Messages<v1::FetchRequest>,
     ) -> Messages<v1::FetchResponse> {
-        Box::pin(fetch::open(
+        permit.while_logged_in(Box::pin(fetch::open(
             self.host.clone(),
             task_group,
             self.node.clone(),
-            AllowedTopics::new(self.node.clone(), permit, Operation::Consume),
+            AllowedTopics::new(self.node.clone(), permit.clone(), Operation::Consume),
             self.settings.fetch_bytes_max,
             self.settings.fetch_heartbeat,
             self.stopping.clone(),
             requests,
-        ))
+        )))
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use plimsoll_host::Permit;
 use plimsoll_proto::access::Resource;
+use plimsoll_proto::action::Action;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
 use plimsoll_proto::v1::{self, ErrorDetail, Operation};
@@ -27,6 +28,12 @@ impl VolumesService {
     /// A service on `node`.
     pub fn new(node: NodeHandle) -> Self {
         Self { node }
+    }
+
+    fn note_order(&self, permit: &Permit, volume_id: bytes::Bytes, order: &str) {
+        self.node
+            .actions()
+            .note(&permit.actor(), v1::ClusterEvent { volume_id, ..Action::VolumeOrdered.event(order) });
     }
 }
 
@@ -69,8 +76,9 @@ impl v1::volumes_server::Volumes for VolumesService {
         &self,
         request: Request<v1::PlanReclaimRequest>,
     ) -> Result<Response<v1::PlanReclaimResponse>, Status> {
-        let request = request.into_inner();
+        let (permit, request) = (Permit::of(&request)?, request.into_inner());
         let plan = self.node.orders().reclaim(&request.volume_id, request.target_free_bytes, true).await?;
+        self.note_order(&permit, request.volume_id, "reclaim");
         Ok(Response::new(plan))
     }
 
@@ -103,11 +111,14 @@ impl v1::volumes_server::Volumes for VolumesService {
         &self,
         request: Request<v1::BorrowRequest>,
     ) -> Result<Response<v1::BorrowResponse>, Status> {
-        let request = request.into_inner();
+        let (permit, request) = (Permit::of(&request)?, request.into_inner());
         let ttl = if request.bytes == 0 { Duration::ZERO } else { ttl(request.ttl_ms, BORROW_MAX)? };
-        Ok(Response::new(
-            self.node.orders().borrow(&request.volume_id, request.bytes, ttl, request.dry_run).await?,
-        ))
+        let answer =
+            self.node.orders().borrow(&request.volume_id, request.bytes, ttl, request.dry_run).await?;
+        if !request.dry_run {
+            self.note_order(&permit, request.volume_id, &format!("borrow {} bytes", request.bytes));
+        }
+        Ok(Response::new(answer))
     }
 
     async fn scrub(&self, request: Request<v1::ScrubRequest>) -> Result<Response<v1::ScrubResponse>, Status> {
@@ -116,28 +127,39 @@ impl v1::volumes_server::Volumes for VolumesService {
     }
 
     async fn drill(&self, request: Request<v1::DrillRequest>) -> Result<Response<v1::DrillResponse>, Status> {
-        let request = request.into_inner();
+        let (permit, request) = (Permit::of(&request)?, request.into_inner());
         let level = drill_level(&request)?;
         let ttl = if level.is_none() { Duration::ZERO } else { ttl(request.ttl_ms, DRILL_MAX)? };
-        Ok(Response::new(self.node.orders().drill(&request.volume_id, level, ttl, request.dry_run).await?))
+        let answer = self.node.orders().drill(&request.volume_id, level, ttl, request.dry_run).await?;
+        if !request.dry_run {
+            self.note_order(&permit, request.volume_id, level.map_or("end the drill", |_| "drill"));
+        }
+        Ok(Response::new(answer))
     }
 
     async fn replace(
         &self,
         request: Request<v1::ReplaceRequest>,
     ) -> Result<Response<v1::ReplaceResponse>, Status> {
-        let request = request.into_inner();
-        Ok(Response::new(self.node.orders().replace_volume(&request.volume_id, request.dry_run).await?))
+        let (permit, request) = (Permit::of(&request)?, request.into_inner());
+        let answer = self.node.orders().replace_volume(&request.volume_id, request.dry_run).await?;
+        if !request.dry_run {
+            self.note_order(&permit, request.volume_id, "replace");
+        }
+        Ok(Response::new(answer))
     }
 
     async fn abort_open_transaction(
         &self,
         request: Request<v1::AbortOpenTransactionRequest>,
     ) -> Result<Response<v1::AbortOpenTransactionResponse>, Status> {
-        let request = request.into_inner();
+        let (permit, request) = (Permit::of(&request)?, request.into_inner());
         let partition = super::request::partition(&request.topic_id, request.partition)?;
         let first_offset = Offset::new(request.first_offset).map_err(|error| invalid(error.to_string()))?;
         let producer = crate::markers::abort(&self.node, partition, first_offset).await?;
+        let aborted =
+            Action::TransactionAborted.in_partition(partition, format!("from offset {first_offset}"));
+        self.node.actions().note(&permit.actor(), aborted);
         Ok(Response::new(v1::AbortOpenTransactionResponse { producer_id: producer.0 }))
     }
 
@@ -152,7 +174,13 @@ impl v1::volumes_server::Volumes for VolumesService {
         &self,
         request: Request<v1::RecoverRequest>,
     ) -> Result<Response<v1::RecoverResponse>, Status> {
-        Ok(Response::new(self.node.remote().recover(request.into_inner()).await?))
+        let (permit, request) = (Permit::of(&request)?, request.into_inner());
+        let answer = self.node.remote().recover(request.clone()).await?;
+        if answer.is_done && !request.dry_run {
+            let kind = if request.take_over { "take-over" } else { "rehearsal" };
+            self.node.actions().note(&permit.actor(), Action::RecoveryOrdered.event(kind));
+        }
+        Ok(Response::new(answer))
     }
 
     async fn list_logs(

@@ -117,7 +117,7 @@ impl Writer<'_> {
             topics: image.topics.values().filter(|topic| !is_internal(&topic.name)).cloned().collect(),
             settings: Some(v1::ClusterSettings::clone(&image.settings)),
             quotas: Some(image.quotas.to_wire()),
-            access: (!image.access.is_off()).then(|| image.access.to_wire()),
+            access: (!image.access.is_off() || image.access.has_logins()).then(|| image.access.to_wire()),
             spills: store.spills,
             interval_ms: backup.interval_ms,
             feature_level: image.feature_level.to_wire(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use plimsoll_host::{Host, Permit, Task};
 use plimsoll_proto::access::{Resource, Scope};
+use plimsoll_proto::action::Action;
 use plimsoll_proto::batch::Decision;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::transaction::{Producer, check_id};
@@ -215,8 +216,13 @@ impl Transaction for TransactionService {
         &self,
         request: Request<v1::AbortTransactionRequest>,
     ) -> Result<Response<v1::AbortTransactionResponse>, Status> {
-        let (_, asked) = named(request, Operation::Produce, |asked| &asked.transactional_id)?;
+        let (permit, asked) = named(request, Operation::Produce, |asked| &asked.transactional_id)?;
         let aborted = self.transactions.abort(&asked.transactional_id).await?;
+        if aborted {
+            self.node
+                .actions()
+                .note(&permit.actor(), Action::TransactionAborted.event(asked.transactional_id));
+        }
         Ok(Response::new(v1::AbortTransactionResponse { aborted }))
     }
 

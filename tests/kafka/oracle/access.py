@@ -8,6 +8,7 @@ import base64
 import contextlib
 import hashlib
 import hmac
+import random
 import socket
 import ssl
 import subprocess
@@ -183,8 +184,11 @@ def acls(session: Session) -> None:
         ("no name", [read | {"resource_name": ""}]),
         ("another name of the cluster", [acl(CLUSTER, "mine", "Describe")]),
         ("principal without a type", [read | {"principal": "app"}]),
-        ("only Kafka has: deny", [read, read | {"permission_type": DENY}]),
-        ("only Kafka has: host", [read | {"host": "10.0.0.1"}, read]),
+        ("deny", [read, read | {"permission_type": DENY}]),
+        ("host", [read | {"host": "10.0.0.1"}, read | {"host": "10.0.0.0/8"}]),
+        ("group of users", [read | {"principal": "Group:ops"}]),
+        ("settings of a group", [acl(GROUP, "g", "AlterConfigs")]),
+        ("only Kafka has: name of a host", [read | {"host": "db.example"}]),
         ("only Kafka has: * in a name", [acl(TOPIC, "other*", "Read")]),
         ("only Kafka has: distinguished name", [read | {"principal": "User:CN=app,O=Example"}]),
         ("transactional id", [acl(TRANSACTIONAL_ID, "id", "Write")]),
@@ -349,18 +353,57 @@ def effects(session: Session, server: Server) -> None:
     for user in users:
         with contextlib.closing(server.as_nobody()) as connection:
             assert log_in(connection, user) == 0, user
-            # Later versions name topics by their ids.
-            answers = {
-                name: connection.ask(
-                    api, min(session.versions(api)[-1], 11, WITH_IDS.get(api, 12) - 1), fields
-                )
-                for name, api, fields in requests()
-            }
-        session.note(
-            f"ACL: {user}",
-            0,
-            {name: "refused" if is_refused(answer) else "allowed" for name, answer in answers.items()},
+            session.note(f"ACL: {user}", 0, verdicts(session, connection))
+
+
+def verdicts(session: Session, connection: Connection) -> Fields:
+    # Later versions name topics by their ids.
+    answers = {
+        name: connection.ask(api, min(session.versions(api)[-1], 11, WITH_IDS.get(api, 12) - 1), fields)
+        for name, api, fields in requests()
+    }
+    return {name: "refused" if is_refused(answer) else "allowed" for name, answer in answers.items()}
+
+
+def drawn_acls(seed: int) -> list[Fields]:
+    """Leaves out `Create` on topics, which shows a topic only here."""
+    draw, found = random.Random(seed), []
+    for _ in range(draw.randint(5, 40)):
+        kind, operations = draw.choice(
+            [
+                *[(TOPIC, ["All", "Read", "Write", "Describe", "Delete", "Alter", "AlterConfigs"])] * 3,
+                (GROUP, ["All", "Read", "Describe", "Delete"]),
+                (CLUSTER, ["All", "Describe", "Alter", "Create"]),
+            ]
         )
+        name = (
+            "kafka-cluster"
+            if kind == CLUSTER
+            else draw.choice(["*", "g", "ga", "gu", "guard", "guarded", "h"])
+        )
+        pattern = LITERAL if kind == CLUSTER or name == "*" else draw.choice([LITERAL, PREFIXED, PREFIXED])
+        one = acl(kind, name, draw.choice(operations), draw.choice(["drawn", "drawn", "*", "other"]), pattern)
+        host = draw.choice(["*", "*", "127.0.0.1", "127.0.0.0/8", "127.0.0.2", "10.0.0.0/8"])
+        found.append(one | {"host": host, "permission_type": draw.choice([ALLOW, ALLOW, DENY])})
+    return list({str(one): one for one in found}.values())
+
+
+def random_rules(session: Session, server: Server) -> None:
+    """One connection tries every kind of request under one set of ACLs after the other."""
+    session.ask("AlterUserScramCredentials", {"upsertions": [upsertion("drawn")], "deletions": []})
+    with contextlib.closing(server.as_nobody()) as connection:
+        for seed in range(60):
+            creations = drawn_acls(seed)
+            session.ask("DeleteAcls", {"filters": [chosen()]})
+            until_acls(session, 0)
+            session.ask("CreateAcls", {"creations": creations})
+            until_acls(session, len(creations))
+            assert seed or log_in(connection, "drawn") == 0
+            # Reading settings is a listed difference.
+            allowed = [name for name, it in verdicts(session, connection).items() if it == "allowed"]
+            session.note(
+                f"ACL: random set {seed}", 0, {"allowed": " ".join(it for it in allowed if "read_" not in it)}
+            )
 
 
 def probe(server: Server, versions: Versions) -> Answers:
@@ -370,4 +413,5 @@ def probe(server: Server, versions: Versions) -> Answers:
         acls(session)
         credentials(session, server)
         effects(session, server)
+        random_rules(session, server)
         return session.answers

@@ -4,7 +4,7 @@ import socket
 import struct
 from typing import Any
 
-from kafka.protocol import admin, consumer, metadata, producer
+from kafka.protocol import admin, consumer, metadata, producer, sasl
 from kafka.record.default_records import DefaultRecordBatchBuilder
 from kafka.record.memory_records import MemoryRecords
 
@@ -20,7 +20,7 @@ TIME_MS = 1_700_000_000_000
 def message_class(name: str) -> Any:  # noqa: ANN401
     return next(
         getattr(module, name)
-        for module in (schemas, admin, consumer, metadata, producer)
+        for module in (schemas, admin, consumer, metadata, producer, sasl)
         if hasattr(module, name)
     )
 

@@ -52,6 +52,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("grpc.health.v1.Health/Watch", EVERYONE, nothing),
     call("grpc.reflection.v1.ServerReflection/ServerReflectionInfo", USERS, nothing),
     call("grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", USERS, nothing),
+    call("plimsoll.v1.Admin/NoteActions", SERVERS, nothing),
     call("plimsoll.v1.Admin/CreateTopic", "create admin server", |_| {
         v1::CreateTopicRequest { name: "t".to_owned(), config: None, ..Default::default() }.encode_to_vec()
     }),

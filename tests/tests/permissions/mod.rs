@@ -3,6 +3,7 @@
 mod calls;
 mod cluster;
 mod raw;
+mod tokens;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

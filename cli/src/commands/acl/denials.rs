@@ -142,7 +142,7 @@ impl Denied {
         allow.dedup();
         // Clients choose these names. In a rule, a '*' would stand for others, too.
         let is_literal = [&user, &topic, &group].iter().all(|name| !name.contains('*'));
-        let rule = AccessRule { user, topic, group, allow };
+        let rule = AccessRule { user, topic, group, allow }.into();
         Some(Self {
             can_be_allowed: is_literal && check_rule(&rule).is_ok(),
             needs: Permission::from(&rule),

@@ -4,7 +4,7 @@ mod denials;
 pub(crate) mod enforcement;
 
 use clap::{Args, Subcommand, ValueEnum};
-use plimsoll_client::{AccessRule, Admin, ChangeAccessResponse, Operation};
+use plimsoll_client::{Acl, Admin, ChangeAccessResponse, Operation};
 use plimsoll_host::Host;
 use plimsoll_proto::access::{Resource, check_rule, operation_name};
 use serde::Serialize;
@@ -12,16 +12,17 @@ use serde::Serialize;
 use crate::change::{Change, ChangeArgs};
 use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome};
+use crate::given;
 use crate::output::{one_cell, print, table};
 use crate::typed::Typed;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AclCommand {
-    /// Allows a user operations on topics, groups, transactional ids or the cluster
+    /// Allows or denies a user operations on topics, groups, transactional ids or the cluster
     Add(RuleArgs),
     /// Lists all permissions
     List(QueryArgs),
-    /// Takes operations from a user
+    /// Takes back what `acl add` allowed or denied
     Remove(RuleArgs),
     /// Lets every request pass, and notes those that no permission allows
     Audit(enforcement::AuditArgs),
@@ -34,8 +35,14 @@ pub(crate) enum AclCommand {
 #[derive(Debug, Args)]
 pub(crate) struct RuleArgs {
     /// Name of the user: that of the login, or of the client certificate; '*' for everyone who logs in
-    #[arg(long, value_name = "NAME")]
-    user: String,
+    #[arg(long, value_name = "NAME", required_unless_present = "user_group")]
+    user: Option<String>,
+    /// Group of users, as their tokens name it, with the prefix of the issuer
+    #[arg(long, value_name = "NAME", conflicts_with = "user")]
+    user_group: Option<String>,
+    /// Only for clients at this IP address, or in a network such as 10.0.0.0/8
+    #[arg(long, value_name = "ADDRESS", value_parser = given::network)]
+    host: Option<String>,
     /// Topic, or the beginning of names followed by '*'; without --topic, --group and --transactional-id it is about the cluster
     #[arg(long, value_name = "NAME", conflicts_with = "group")]
     topic: Option<String>,
@@ -46,8 +53,24 @@ pub(crate) struct RuleArgs {
     #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "group"])]
     transactional_id: Option<String>,
     /// Operations, separated by commas
-    #[arg(long, value_name = "OPERATION", value_enum, value_delimiter = ',', required = true)]
+    #[arg(
+        long,
+        value_name = "OPERATION",
+        value_enum,
+        value_delimiter = ',',
+        required_unless_present = "deny"
+    )]
     allow: Vec<Allow>,
+    /// Operations to forbid, whatever other permissions allow; administrators are exempt
+    #[arg(
+        long,
+        value_name = "OPERATION",
+        value_enum,
+        value_delimiter = ',',
+        conflicts_with = "allow",
+        hide_possible_values = true
+    )]
+    deny: Vec<Allow>,
     #[command(flatten)]
     connect: ConnectArgs,
     #[command(flatten)]
@@ -114,17 +137,24 @@ struct Permissions {
 
 #[derive(Serialize)]
 struct Permission {
+    /// Empty if it is for a group of users.
     user: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user_group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    host: Option<String>,
     topic: Option<String>,
     group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     transactional_id: Option<String>,
     allow: Vec<&'static str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    deny: Vec<&'static str>,
 }
 
-impl From<&AccessRule> for Permission {
-    fn from(rule: &AccessRule) -> Self {
-        let operations = rule.allow.iter().filter_map(|operation| Operation::try_from(*operation).ok());
+impl From<&Acl> for Permission {
+    fn from(rule: &Acl) -> Self {
+        let operations = rule.operations.iter().filter_map(|operation| Operation::try_from(*operation).ok());
         let (mut topic, mut group, mut transactional_id) = (None, None, None);
         match Resource::from_fields(&rule.topic, &rule.group) {
             Resource::Topic(names) => topic = Some(names.to_owned()),
@@ -132,8 +162,11 @@ impl From<&AccessRule> for Permission {
             Resource::TransactionalId(names) => transactional_id = Some(names.to_owned()),
             Resource::Cluster => {}
         }
-        let allow = operations.map(operation_name).collect();
-        Self { user: rule.user.clone(), topic, group, transactional_id, allow }
+        let (deny, allow) = operations.map(operation_name).partition(|_| rule.denies);
+        let user_group = rule.is_for_user_group.then(|| rule.user.clone());
+        let user = if rule.is_for_user_group { String::new() } else { rule.user.clone() };
+        let host = (!rule.host.is_empty()).then(|| rule.host.clone());
+        Self { user, user_group, host, topic, group, transactional_id, allow, deny }
     }
 }
 
@@ -147,20 +180,41 @@ impl Permission {
         }
     }
 
+    fn owner(&self) -> String {
+        self.user_group
+            .as_ref()
+            .map_or_else(|| format!("user {}", self.user), |name| format!("user group {name}"))
+    }
+
+    fn operations(&self) -> String {
+        let from = self.host.as_ref().map(|host| format!(" from {host}")).unwrap_or_default();
+        [&self.allow[..], &self.deny].concat().join(", ") + &from
+    }
+
     fn text(&self) -> String {
-        format!("{} on {}", self.allow.join(", "), self.object())
+        format!("{} on {}", self.operations(), self.object())
     }
 
     /// `plimsoll acl add` or `remove` for this permission.
     fn command(&self, verb: &str) -> Typed {
-        let mut command = Typed::new(&format!("acl {verb}"), &[]).flag("--user", &self.user);
-        let names = [&self.topic, &self.group, &self.transactional_id];
-        for (flag, name) in ["--topic", "--group", "--transactional-id"].into_iter().zip(names) {
+        let mut command = Typed::new(&format!("acl {verb}"), &[]);
+        for (flag, name) in [
+            ("--user", &self.user_group.is_none().then(|| self.user.clone())),
+            ("--user-group", &self.user_group),
+            ("--host", &self.host),
+            ("--topic", &self.topic),
+            ("--group", &self.group),
+            ("--transactional-id", &self.transactional_id),
+        ] {
             if let Some(name) = name {
                 command = command.flag(flag, name);
             }
         }
-        command.flag("--allow", self.allow.join(","))
+        if self.deny.is_empty() {
+            command.flag("--allow", self.allow.join(","))
+        } else {
+            command.flag("--deny", self.deny.join(","))
+        }
     }
 }
 
@@ -169,7 +223,7 @@ pub(crate) async fn run(command: AclCommand, host: &Host) -> Outcome {
         AclCommand::Add(args) => add(args, host).await,
         AclCommand::List(args) => {
             let access = args.connect.connect(host).await?.admin().access().await?;
-            let permissions = access.rules.iter().map(Permission::from).collect();
+            let permissions = access.all_rules().iter().map(Permission::from).collect();
             let listed = Permissions { enforcement: enforcement::name(&access), permissions };
             print(args.show, &listed, |listed| text(listed) + enforcement::note(&access))
         }
@@ -194,43 +248,54 @@ pub(crate) async fn changeable(admin: &Admin) -> Result<ChangeAccessResponse, Fa
     Err(Failure::new(Code::Failed, why))
 }
 
-fn rule(args: &RuleArgs) -> Result<AccessRule, Failure> {
-    let mut allow: Vec<i32> = args.allow.iter().map(|allow| Operation::from(*allow).into()).collect();
+fn rule(args: &RuleArgs) -> Result<Acl, Failure> {
+    let mut allow: Vec<i32> =
+        args.allow.iter().chain(&args.deny).map(|allow| Operation::from(*allow).into()).collect();
     allow.sort_unstable();
     allow.dedup();
     let (topic, group) = match &args.transactional_id {
         Some(ids) => Resource::TransactionalId(ids).to_fields(),
         None => (args.topic.clone().unwrap_or_default(), args.group.clone().unwrap_or_default()),
     };
-    let rule = AccessRule { user: args.user.clone(), topic, group, allow };
+    let rule = Acl {
+        user: args.user.clone().or_else(|| args.user_group.clone()).unwrap_or_default(),
+        topic,
+        group,
+        operations: allow,
+        denies: !args.deny.is_empty(),
+        host: args.host.clone().unwrap_or_default(),
+        is_for_user_group: args.user_group.is_some(),
+    };
     check_rule(&rule).map_err(|invalid| Failure::new(Code::Usage, invalid.to_string()))?;
     Ok(rule)
 }
 
 /// The present rule for the same user and the same names.
-fn known<'a>(access: &'a ChangeAccessResponse, rule: &AccessRule) -> Option<&'a AccessRule> {
-    let names = |rule: &AccessRule| (rule.user.clone(), rule.topic.clone(), rule.group.clone());
-    access.rules.iter().find(|known| names(known) == names(rule))
+fn known(access: &ChangeAccessResponse, rule: &Acl) -> Option<Acl> {
+    access.all_rules().into_iter().find(|known| known.key() == rule.key())
 }
 
 async fn add(args: RuleArgs, host: &Host) -> Outcome {
     let rule = rule(&args)?;
     let admin = args.connect.connect(host).await?.admin();
     let access = changeable(&admin).await?;
-    let has = |operation: &i32| known(&access, &rule).is_some_and(|known| known.allow.contains(operation));
-    let new: Vec<i32> = rule.allow.iter().copied().filter(|operation| !has(operation)).collect();
+    let has =
+        |operation: &i32| known(&access, &rule).is_some_and(|known| known.operations.contains(operation));
+    let new: Vec<i32> = rule.operations.iter().copied().filter(|operation| !has(operation)).collect();
     let makes_admin = args.allow.contains(&Allow::Admin);
     if args.change.dry_run {
         enforcement::tell_plan(&access, makes_admin);
     } else {
         enforcement::prepare(&admin, &access, makes_admin).await?;
-        enforcement::tell(&access, &admin.add_permission(rule.clone()).await?);
+        enforcement::tell(&access, &admin.add_acl(rule.clone()).await?);
     }
-    let what = format!("user {}: {}", rule.user, Permission::from(&rule).text());
+    let permission = Permission::from(&rule);
+    let what = format!("{}: {}", permission.owner(), permission.text());
+    let (would, done) = if rule.denies { ("deny", "denied") } else { ("allow", "allowed") };
     // Only what is new is taken back.
     let undo =
-        (!new.is_empty()).then(|| Permission::from(&AccessRule { allow: new, ..rule }).command("remove"));
-    Change::new(args.change, format!("allow {what}"), format!("allowed {what}"))
+        (!new.is_empty()).then(|| Permission::from(&Acl { operations: new, ..rule }).command("remove"));
+    Change::new(args.change, format!("{would} {what}"), format!("{done} {what}"))
         .undo_all(undo)
         .print(args.change)
 }
@@ -239,16 +304,18 @@ async fn remove(args: RuleArgs, host: &Host) -> Outcome {
     let rule = rule(&args)?;
     let admin = args.connect.connect(host).await?.admin();
     let access = changeable(&admin).await?;
-    let has = |operation: &i32| known(&access, &rule).is_some_and(|known| known.allow.contains(operation));
-    if !rule.allow.iter().all(has) {
+    let has =
+        |operation: &i32| known(&access, &rule).is_some_and(|known| known.operations.contains(operation));
+    if !rule.operations.iter().all(has) {
         let why = "this permission does not exist\nlist the permissions with `plimsoll acl list`";
         return Err(Failure::new(Code::NotFound, why));
     }
     if !args.change.dry_run {
-        enforcement::tell(&access, &admin.remove_permission(rule.clone()).await?);
+        enforcement::tell(&access, &admin.remove_acl(rule.clone()).await?);
     }
     let permission = Permission::from(&rule);
-    let what = format!("from user {}: {}", rule.user, permission.text());
+    let denial = if rule.denies { "the denial of " } else { "" };
+    let what = format!("from {}: {denial}{}", permission.owner(), permission.text());
     Change::new(args.change, format!("take {what}"), format!("took {what}"))
         .undo(permission.command("add"))
         .print(args.change)
@@ -259,7 +326,10 @@ fn text(listed: &Permissions) -> String {
         return "there are no permissions: everyone who can connect may do everything\n".to_owned();
     }
     let row = |permission: &Permission| {
-        vec![permission.user.clone(), one_cell(&permission.object()).into(), permission.allow.join(", ")]
+        let user = if permission.user_group.is_some() { permission.owner() } else { permission.user.clone() };
+        let may =
+            format!("{}{}", if permission.deny.is_empty() { "" } else { "NOT " }, permission.operations());
+        vec![user, one_cell(&permission.object()).into(), may]
     };
     let rows: Vec<Vec<String>> = listed.permissions.iter().map(row).collect();
     table(&["user", "on", "may"], &rows)
@@ -270,11 +340,12 @@ mod tests {
     use super::*;
 
     fn permission(topic: &str, group: &str, allow: &[Allow]) -> Permission {
-        Permission::from(&AccessRule {
+        Permission::from(&Acl {
             user: "app".to_owned(),
             topic: topic.to_owned(),
             group: group.to_owned(),
-            allow: allow.iter().map(|allow| Operation::from(*allow).into()).collect(),
+            operations: allow.iter().map(|allow| Operation::from(*allow).into()).collect(),
+            ..Acl::default()
         })
     }
 

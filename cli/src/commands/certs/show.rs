@@ -23,6 +23,8 @@ struct Row {
     /// Owner: authority, server or client.
     kind: &'static str,
     name: String,
+    subject: String,
+    uris: Vec<String>,
     /// Host names and addresses of a server.
     names: Vec<String>,
     /// Name of the authority that signed it.
@@ -80,6 +82,8 @@ fn row(path: &Path, facts: CertificateFacts, now: u64) -> Row {
         kind,
         name: facts.owner.name().to_owned(),
         names: facts.names,
+        subject: facts.subject,
+        uris: facts.uris,
         signed_by: facts.issuer,
         expires_ms: facts.expires_ms,
         expired: facts.expires_ms <= now,

@@ -10,6 +10,7 @@ use plimsoll_host::{BindError, Host, Listener, Tls, TlsFiles};
 
 use super::LogArgs;
 use super::http::{bind_next, shown};
+use super::sign_on::SignOnArgs;
 use super::signals::Signals;
 use crate::connect::{CONTROLLERS_DEFAULT, ConnectArgs};
 use crate::exit::{Code, Failure, Outcome};
@@ -44,6 +45,8 @@ pub(crate) struct ConsoleArgs {
     /// Needs neither TLS nor a login, also beyond this machine; every visitor may do all that this command may
     #[arg(long)]
     insecure: bool,
+    #[command(flatten)]
+    sign_on: SignOnArgs,
     #[command(flatten)]
     registry: RegistryArgs,
     #[command(flatten)]
@@ -100,7 +103,9 @@ pub(crate) async fn run(args: ConsoleArgs, host: &Host) -> Outcome {
 fn settings(args: &ConsoleArgs, host: &Host) -> Result<Settings, Failure> {
     let target = args.connect.target()?;
     let (controllers, files) = (target.controllers.value, target.certificates.value);
-    let has_login = target.login.value.is_some() || files.as_ref().is_some_and(|files| files.cert.is_some());
+    let has_login = target.login.value.is_some()
+        || target.token_file.value.is_some()
+        || files.as_ref().is_some_and(|files| files.cert.is_some());
     // Other users of this machine can reach the console, too. So it lends them its own login only if it is told to.
     let authority = files.map(|files| files.ca).filter(|_| !(args.insecure && has_login));
     let mut settings = plain_settings(&controllers, authority, &args.listen, host)?;
@@ -110,6 +115,12 @@ fn settings(args: &ConsoleArgs, host: &Host) -> Result<Settings, Failure> {
     };
     if let Some(profile) = args.connect.profile.as_ref().filter(|_| args.connect.controllers.is_empty()) {
         settings.cluster_flags = format!(" --profile {}", quoted(profile));
+    }
+    settings.sign_on = args.sign_on.client(host)?;
+    if settings.sign_on.is_some() && !settings.needs_login {
+        return Err(wrong(
+            "single sign-on needs the CA certificate of the cluster in PLIMSOLL_CA, and no login of the console's own",
+        ));
     }
     settings.decoder = args.registry.or_of_profile(&args.connect)?.decoder(host)?;
     settings.hosts.extend(args.allow_host.iter().cloned());
@@ -136,6 +147,7 @@ fn plain_settings(
         cluster: Client::builder().controllers(controllers).host(host),
         cluster_flags: if is_default { String::new() } else { format!(" --controller {}", quoted(&list)) },
         needs_login,
+        sign_on: None,
         read_only: false,
         hosts: listen.rsplit_once(':').map(|(name, _)| name.to_owned()).into_iter().collect(),
         is_encrypted: false,

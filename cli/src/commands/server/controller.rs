@@ -88,6 +88,7 @@ pub(crate) struct ControllerFile {
     pub(super) tls_key: Option<PathBuf>,
     pub(super) tls_server_names: Vec<String>,
     pub(super) tls_optional: bool,
+    pub(super) tls_crl: Option<PathBuf>,
 }
 
 const KEYS: &[Key] = &[
@@ -237,6 +238,7 @@ const KEYS: &[Key] = &[
     tls::KEY,
     tls::SERVER_NAMES,
     tls::OPTIONAL,
+    tls::CRL,
 ];
 
 impl Keys for ControllerFile {
@@ -297,6 +299,7 @@ impl Default for ControllerFile {
             tls_key: None,
             tls_server_names: Vec::new(),
             tls_optional: false,
+            tls_crl: None,
         }
     }
 }
@@ -490,7 +493,7 @@ pub(crate) async fn run(args: ControllerRunArgs, host: &Host) -> Outcome {
     let file: ControllerFile = args.keys.settings()?;
     let plan = file.plan()?;
     let listens: Vec<String> = [&plan.listen].into_iter().chain(&file.http_listen).cloned().collect();
-    let host = &secured(host, file.tls(), named(&file.tls_server_names)?, &listens)?;
+    let host = &secured(host, file.tls(), file.tls_crl.as_deref(), named(&file.tls_server_names)?, &listens)?;
     let endpoint = Endpoint::open(host, file.http_listen.as_deref()).await?;
     endpoint.controller(None);
     let controller = start(plan, host).await?;

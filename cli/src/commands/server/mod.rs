@@ -9,6 +9,7 @@ mod limits;
 mod secured;
 mod settings;
 mod show;
+mod sign_on;
 mod signals;
 mod spu;
 mod standalone;

@@ -1,5 +1,7 @@
 //! TLS of a server, from its settings.
 
+use std::path::Path;
+
 use plimsoll_host::config::Address;
 use plimsoll_host::tls::Servers;
 use plimsoll_host::{Host, Tls, TlsFiles};
@@ -9,7 +11,12 @@ use crate::exit::{Code, Failure, Outcome};
 /// Files from the settings of a server, or the mistake in them.
 type Given = Result<Option<TlsFiles>, &'static str>;
 
-fn files(given: Given) -> Result<Option<TlsFiles>, Failure> {
+fn files(given: Given, crl: Option<&Path>) -> Result<Option<TlsFiles>, Failure> {
+    let given = if given == Ok(None) && crl.is_some() {
+        Err("tls_crl needs tls_ca, tls_cert and tls_key, too")
+    } else {
+        given
+    };
     given.map_err(|why| Failure::new(Code::Configuration, format!("configuration: {why}")))
 }
 
@@ -21,9 +28,9 @@ pub(super) fn named(names: &[String]) -> Result<Servers, Failure> {
 }
 
 /// Makes the same checks as a start.
-pub(super) fn check(given: Given, servers: Servers) -> Outcome {
-    if let Some(files) = files(given)? {
-        Tls::load_for_server(files, servers)?;
+pub(super) fn check(given: Given, crl: Option<&Path>, servers: Servers) -> Outcome {
+    if let Some(files) = files(given, crl)? {
+        Tls::load_for_server(files, servers, crl)?;
     }
     Ok(())
 }
@@ -32,10 +39,11 @@ pub(super) fn check(given: Given, servers: Servers) -> Outcome {
 pub(super) fn secured(
     host: &Host,
     given: Given,
+    crl: Option<&Path>,
     servers: Servers,
     listens: &[String],
 ) -> Result<Host, Failure> {
-    let Some(files) = files(given)? else {
+    let Some(files) = files(given, crl)? else {
         if let Some(warning) = warning(listens) {
             tracing::warn!("{warning}");
         }
@@ -46,7 +54,7 @@ pub(super) fn secured(
             "tls_optional is on: connections may be unencrypted; remove it when every server has TLS"
         );
     }
-    Ok(host.clone().with_loaded_tls(Tls::load_for_server(files, servers)?))
+    Ok(host.clone().with_loaded_tls(Tls::load_for_server(files, servers, crl)?))
 }
 
 fn warning(listens: &[String]) -> Option<String> {

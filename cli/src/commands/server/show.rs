@@ -77,12 +77,16 @@ pub(crate) fn run(command: ConfigCommand) -> Outcome {
     match *subject {
         Subject::Controller(args) => server(check, "controller", args, |file: &ControllerFile| {
             file.plan()?;
-            secured::check(file.tls(), secured::named(&file.tls_server_names)?)
+            secured::check(file.tls(), file.tls_crl.as_deref(), secured::named(&file.tls_server_names)?)
         }),
         Subject::Spu(args) => server(check, "spu", args, |settings: &SpuSettings| {
             settings.validate()?;
             settings.open_store(&Host::real())?;
-            secured::check(settings.tls(), secured::named(&settings.tls_server_names)?)
+            secured::check(
+                settings.tls(),
+                settings.tls_crl.as_deref(),
+                secured::named(&settings.tls_server_names)?,
+            )
         }),
         Subject::Standalone(args) => server(check, "standalone", args, StandaloneFile::check),
         Subject::Client(args) => {

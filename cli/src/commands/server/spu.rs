@@ -226,6 +226,7 @@ const KEYS: &[Key] = &[
     tls::KEY,
     tls::SERVER_NAMES,
     tls::OPTIONAL,
+    tls::CRL,
 ];
 
 impl Keys for SpuSettings {
@@ -247,7 +248,13 @@ pub(crate) async fn run(args: SpuRunArgs, host: &Host) -> Outcome {
     settings.validate()?;
     let memory = settings.doubt_about_memory(&limits(&host.memory.read()));
     settings.doubt().into_iter().chain(memory).for_each(|doubt| tracing::warn!("{doubt}"));
-    let host = &secured(host, settings.tls(), named(&settings.tls_server_names)?, &listens(&settings))?;
+    let host = &secured(
+        host,
+        settings.tls(),
+        settings.tls_crl.as_deref(),
+        named(&settings.tls_server_names)?,
+        &listens(&settings),
+    )?;
     let endpoint = Endpoint::open(host, settings.http_listen.as_deref()).await?;
     serve(settings, host, &mut signals, &endpoint).await
 }

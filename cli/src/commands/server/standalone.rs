@@ -36,7 +36,7 @@ pub(crate) async fn run(args: StandaloneArgs, host: &Host) -> Outcome {
         make_data_dir(folder)?;
     }
     let listens = [vec![plan.listen.clone()], listens(&settings)].concat();
-    let host = &secured(host, settings.tls(), Servers::Own, &listens)?;
+    let host = &secured(host, settings.tls(), settings.tls_crl.as_deref(), Servers::Own, &listens)?;
     let endpoint = Endpoint::open(host, settings.http_listen.as_deref()).await?;
     endpoint.controller(None);
     let controller = start(plan, host).await?;

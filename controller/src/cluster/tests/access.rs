@@ -26,6 +26,7 @@ fn set(since_index: u64, rules: Vec<v1::AccessRule>) -> Change {
         rules,
         decoy_secret: vec![6; 32].into(),
         audit: false,
+        ..Default::default()
     })
 }
 
@@ -46,7 +47,7 @@ fn users_and_permissions_survive_snapshots_and_restarts() {
     assert!(restarted.access().users()["app"].find("correct horse").is_some());
     assert_eq!(restarted.access().since_index(), cluster.index);
     assert_ne!(restarted.access().decoy_salt("nobody"), [0; 16], "its secret is kept, too");
-    let user = plimsoll_proto::access::Caller::User("app".to_owned());
+    let user = plimsoll_proto::access::Caller::user("app");
     assert!(restarted.access().allows(&user, Operation::Produce, Resource::Topic("t")));
     assert_eq!(ClusterState::decode_snapshot(&cluster.state.encode_snapshot()).unwrap(), cluster.state);
     // Other entries do not write them again.

@@ -95,6 +95,9 @@ impl Call {
             request = request.header(AUTHORIZATION, &authorization[..]);
         }
         let request = request.uri(path).body(()).ok()?;
+        if let Some(keys) = gate.keys_for_request(&request) {
+            keys.await;
+        }
         match gate.admit(&request) {
             Ok(permit) => Some(Self { path: request.uri().path().to_owned(), permit, frames, out }),
             Err(refusal) => {

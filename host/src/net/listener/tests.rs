@@ -81,7 +81,8 @@ async fn an_ordinary_certificate_is_that_of_a_server_only_if_it_is_listed_or_the
     let callers = [own.clone(), files("other", &["n2.log"]), files("web", &["www", "127.0.0.1"])];
     let listed = Servers::Named(vec!["*.log".parse().expect("a name")]);
     for (servers, expected) in [(listed, [true, true, false]), (Servers::Own, [true, false, false])] {
-        let mut port = Port::with(Tls::load_for_server(own.clone(), servers).expect("it is a server")).await;
+        let mut port =
+            Port::with(Tls::load_for_server(own.clone(), servers, None).expect("it is a server")).await;
         for (caller, is_server) in callers.iter().zip(expected) {
             let network = Network::real().with_tls(Tls::load(caller.clone()).expect("good files"));
             let peer = port.ask(&network, "127.0.0.1").await.expect("it is served");

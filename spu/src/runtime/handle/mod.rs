@@ -3,6 +3,7 @@
 //! Clients produce and fetch through [`NodeHandle`] itself. Each other user has a narrow view of its own.
 
 pub(crate) mod access;
+mod actions;
 pub(crate) mod control;
 pub(crate) mod follower_session;
 pub(crate) mod led;
@@ -73,6 +74,7 @@ struct Inner {
     requests: Mutex<Option<mpsc::Receiver<ControlRequest>>>,
     serving: watch::Sender<bool>,
     access: plimsoll_host::Gate,
+    actions: actions::Actions,
     /// One for each [`Side`].
     throttles: [ReplicationThrottle; 2],
     move_rate: move_rate::MoveRate,
@@ -100,6 +102,7 @@ impl NodeHandle {
                 requests,
                 serving,
                 access,
+                actions: actions::Actions::default(),
                 throttles,
                 move_rate: move_rate::MoveRate::default(),
                 readiness: Readiness::default(),
@@ -112,6 +115,11 @@ impl NodeHandle {
             inner.host.tasks.spawn("produce serving", watched).detach();
         }
         handle
+    }
+
+    /// Takes the things that clients do here, for the events of the cluster.
+    pub fn actions(&self) -> &actions::Actions {
+        &self.inner.actions
     }
 
     /// The view of the control link.

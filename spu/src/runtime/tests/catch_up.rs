@@ -155,7 +155,7 @@ async fn live_records_without_end_leave_a_backlog_its_share() {
 async fn a_follower_that_skips_a_batch_recognises_its_retry_as_leader() {
     let mut cluster = two_partitions().await;
     let second = &mut cluster.image.topics.get_mut(&PARTITION.topic_id).expect("it is there").partitions[1];
-    (second.in_sync, second.partition_epoch) = (vec![1], 2);
+    (second.in_sync, second.partition_epoch) = (vec![1], second.partition_epoch + 1);
     cluster.publish();
     let retry = |partition, epoch| ProduceJob { partition, ..job(epoch, Acks::All, sequenced(0, b"a")) };
     for partition in [BEHIND, live()] {

@@ -32,3 +32,7 @@ pub(in crate::commands::server) const OPTIONAL: Key = key(
     "",
     "Also takes and makes connections without encryption, while a running cluster changes to TLS",
 );
+
+pub(in crate::commands::server) const CRL: Key =
+    key("tls_crl", Kind::File, "", "File with revocation lists; the connections of their certificates end")
+        .absent("none");

@@ -134,7 +134,7 @@ impl StandaloneFile {
         let (_, settings) = self.parts()?;
         self.console()?;
         settings.open_store(&plimsoll_host::Host::real())?;
-        secured::check(settings.tls(), Servers::Own)
+        secured::check(settings.tls(), settings.tls_crl.as_deref(), Servers::Own)
     }
 
     fn controller_address(&self) -> &String {

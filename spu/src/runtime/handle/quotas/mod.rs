@@ -68,7 +68,7 @@ impl Allowance {
     /// Finds the limit of a client. `None` if no quota limits it.
     pub fn of(node: &NodeHandle, direction: Direction, caller: &Caller, client_id: &str) -> Option<Self> {
         let user = match caller {
-            Caller::User(name) | Caller::Server(name) => name,
+            Caller::User(_) | Caller::Server(_) => caller.name(),
             Caller::Trusted | Caller::Nobody => ANONYMOUS,
         };
         let routes = node.shared().routes.borrow();
@@ -125,7 +125,7 @@ mod tests {
         let mut cluster = TestCluster::new(1, 64 << 20, config(1, 1)).await;
         let node = cluster.node(1).handle.clone();
         let of = |direction, user: &str, client_id| {
-            Allowance::of(&node, direction, &Caller::User(user.to_owned()), client_id)
+            Allowance::of(&node, direction, &Caller::user(user), client_id)
         };
         assert!(of(Direction::Produce, "a", "x").is_none());
         let default = Some(DEFAULT.to_owned());

@@ -1,10 +1,15 @@
-//! Reads name and password from the header of a request.
+//! Reads the caller from the headers of a request.
+
+use std::net::SocketAddr;
 
 use base64::Engine as _;
 use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
+use plimsoll_proto::access::{ACTOR, FORWARDED_FOR};
+use plimsoll_proto::v1::Actor;
+use prost::Message as _;
 
 /// Some clients leave out the padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -22,6 +27,22 @@ pub(super) fn credentials(headers: &HeaderMap) -> Option<(String, String)> {
     // A password may contain colons, a name may not.
     let (name, password) = text.split_once(':')?;
     Some((name.to_owned(), password.to_owned()))
+}
+
+/// The token of a header `authorization: Bearer TOKEN` (RFC 6750).
+pub(super) fn token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
+}
+
+/// The address of a browser. Every client can send this header.
+pub(super) fn forwarded_for(headers: &HeaderMap) -> Option<SocketAddr> {
+    headers.get(FORWARDED_FOR)?.to_str().ok()?.parse().ok()
+}
+
+/// The client of a server. Every client can send this header.
+pub(super) fn actor(headers: &HeaderMap) -> Option<Actor> {
+    Actor::decode(&BASE64.decode(headers.get(ACTOR)?).ok()?[..]).ok()
 }
 
 #[cfg(test)]

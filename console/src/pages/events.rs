@@ -1,0 +1,63 @@
+//! The events of the cluster, with the users who caused them.
+
+use axum::extract::Query;
+use axum::response::Response;
+use maud::{Markup, html};
+use plimsoll_advice::events::{Event, Names, utc};
+use plimsoll_advice::words::span;
+
+use super::Asked;
+use crate::layout::{Page, Section};
+use crate::links;
+use crate::parts::{field, paged, table};
+use crate::session::Answer;
+use crate::text::{counted, line};
+use crate::visit::Visit;
+
+pub(crate) async fn show(visit: Visit, Query(asked): Query<Asked>) -> Response {
+    visit.show(page(&visit, &asked).await)
+}
+
+async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
+    let (client, search) = (&visit.session.client, asked.search.trim().to_lowercase());
+    let mut names = Names::of(&client.metadata());
+    let all = client.admin().list_events(0, 0).await?.into_iter().map(|event| names.name(event));
+    let text = |event: &Event| format!("{} {}", event.kind.replace('_', " "), event.row().join(" "));
+    let mut events: Vec<Event> = all.filter(|event| text(event).to_lowercase().contains(&search)).collect();
+    events.reverse();
+    let (shown, pages) = paged(&events, &asked.page, |page| {
+        links::to("/events", &[("search", &asked.search), ("page", page)])
+    });
+    let body = html! {
+        h1 { (counted(events.len(), "event")) }
+        form.row id="search" role="search" { (field("User, topic or other text", "search", &asked.search, "")) button { "Search" } }
+        (list(shown, visit.now_ms()))
+        (pages)
+    };
+    Ok(Page::still(Section::Overview, "Events", body))
+}
+
+pub(super) fn list(events: &[Event], now_ms: u64) -> Markup {
+    table(
+        "events",
+        &["When", "Event", "Subject", "Change", "By"],
+        html! { @for event in events { (event_row(event, now_ms)) } },
+    )
+}
+
+fn event_row(event: &Event, now_ms: u64) -> Markup {
+    html! {
+        tr id={ "event-" (event.index) "-" (event.ordinal) } {
+            td { time datetime=(utc(event.time_ms)) { (span(now_ms.saturating_sub(event.time_ms))) " ago" } }
+            td { (event.kind.replace('_', " ")) }
+            td.name { (line(&event.subject())) }
+            td.name {
+                (line(&event.from))
+                @if !event.from.is_empty() && !event.to.is_empty() { " \u{2192} " }
+                (line(&event.to))
+                @if !event.reason.is_empty() { " " span.dim { (line(&event.reason)) } }
+            }
+            td.name { (line(&event.by())) }
+        }
+    }
+}

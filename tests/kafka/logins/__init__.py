@@ -1,0 +1,1 @@
+"""Tokens, certificates of a company, and the events that name their users."""
