@@ -347,7 +347,9 @@ impl Reader {
                 Offset::new(answer.next_offset).map_err(|_| malformed())
             } else {
                 let missing = || self.damage(Offset::ZERO, "no batch header".to_owned());
-                first_offset(&answer.batches).ok_or_else(missing)
+                // The first batch may begin with deleted records.
+                let start = Offset::new(answer.log_start).unwrap_or(Offset::ZERO);
+                first_offset(&answer.batches).map(|first| first.max(start)).ok_or_else(missing)
             };
             let started = match first {
                 Ok(first) => self.starts(first).await,
