@@ -128,6 +128,8 @@ struct Inner {
     recorded: OnceLock<ObjectStoreInfo>,
     taken_over: OnceLock<ClusterId>,
     is_read_only: AtomicBool,
+    /// For new work while other work fails. It does not wait behind the retries, because it may be of a kind that works.
+    first_attempts: Pace,
     retries: Pace,
     downloads: Pace,
     marker_slots: Semaphore,
@@ -151,6 +153,7 @@ impl Store {
             recorded: OnceLock::new(),
             taken_over: OnceLock::new(),
             is_read_only: AtomicBool::new(false),
+            first_attempts: Pace::new(REQUESTS_AT_ONCE),
             retries: Pace::new(REQUESTS_AT_ONCE),
             downloads: Pace::new(REQUESTS_AT_ONCE),
             marker_slots: Semaphore::new(REQUESTS_AT_ONCE),
@@ -325,6 +328,9 @@ impl Store {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
+        if self.fault().is_some() {
+            self.0.first_attempts.turn(&self.0.host.clock).await;
+        }
         self.retry(RETRY_PAUSE_MAX, Some(&self.0.retries), work).await
     }
 
@@ -352,6 +358,7 @@ impl Store {
             let (began, returned) = (clock.now(), self.0.returned.notified());
             match work().await {
                 Ok(done) => {
+                    self.0.first_attempts.succeeded();
                     // Work that never failed says nothing about the requests that do, such as writes to a full bucket.
                     if fault.is_some() {
                         self.0.retries.succeeded();

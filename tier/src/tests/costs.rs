@@ -72,8 +72,12 @@ async fn a_node_backs_off_as_a_whole_and_returns_at_once() {
     world.state().requests = 0;
     clock.timeout(10 * SECOND, &mut partitions).await.expect_err("the store is down");
     assert!((1..=60).contains(&world.state().requests));
+    world.state().requests = 0;
+    let mut later = join_all((0..600).map(|_| store.persist(|| store.verify())));
+    clock.timeout(SECOND, &mut later).await.expect_err("the store is down");
+    assert!(world.state().requests <= 80, "new work waits, too");
     world.state().is_down = false;
-    clock.timeout(3 * SECOND, partitions).await.expect("all go on");
+    clock.timeout(3 * SECOND, futures::future::join(partitions, later)).await.expect("all go on");
 }
 
 #[tokio::test(start_paused = true)]
