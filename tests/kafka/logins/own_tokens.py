@@ -175,7 +175,9 @@ def full_disks_and_a_dead_provider_stop_no_login_and_no_event(it: Company) -> No
     it.run("produce t", stdin="room again\n")
     it.run("acl add --user sso:eve --allow describe")
     seen = it.says(it.by_token(it.issuer.token("eve", groups=[])), "events")
-    assert "quotas_changed" in seen and not any(it in seen for it in ("carol", "dave", "access_changed")), seen
+    assert "quotas_changed" in seen and not any(it in seen for it in ("carol", "dave", "access_changed")), (
+        seen
+    )
 
 
 def a_recovered_cluster_has_the_same_logins_and_no_deleted_record(it: Company) -> None:
@@ -184,7 +186,10 @@ def a_recovered_cluster_has_the_same_logins_and_no_deleted_record(it: Company) -
 
     def await_backup() -> None:
         now_ms = time.time() * 1000 + 200
-        until("the back-up", lambda: (json.loads(it.run("cluster object-store -o json"))["backup_complete_ms"] or 0) > now_ms)
+        until(
+            "the back-up",
+            lambda: (json.loads(it.run("cluster object-store -o json"))["backup_complete_ms"] or 0) > now_ms,
+        )
 
     await_backup()
     inside_a_batch = [{"name": "kept", "partitions": [{"partition_index": 0, "offset": 2}]}]
@@ -198,7 +203,8 @@ def a_recovered_cluster_has_the_same_logins_and_no_deleted_record(it: Company) -
     it.cluster.start_all()
     it.run("cluster recover --take-over")
     assert list(map(it.run, lists)) == before
-    assert it.says(it.by_token(it.issuer.token()), "consume kept --from earliest --until-end") == "2\n3\n"
+    read = it.says(it.by_token(it.issuer.token()), "consume kept --from earliest --until-end")
+    assert read.split() == ["2", "3"], read
     it.await_events(ADMIN, "recovery_ordered")
 
 

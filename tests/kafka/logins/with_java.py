@@ -4,8 +4,8 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from applications.downloads import LIBRARIES, SMALL_JAVA, compiled
-from builds import jars
+from applications.downloads import SMALL_JAVA, compiled
+from oracle.apache import class_path
 from testbed import keycloak
 
 from .company import Company
@@ -13,7 +13,7 @@ from .own_tokens import one_transaction
 
 
 def java(it: Company, *args: str) -> str:
-    classes = compiled(it.builds, Path(__file__).parent, jars(it.builds, LIBRARIES))
+    classes = compiled(it.builds, Path(__file__).parent, class_path(it.builds))
     done = subprocess.run(
         [*SMALL_JAVA, "-cp", classes, "Logins", *args], capture_output=True, text=True, timeout=180
     )
