@@ -18,6 +18,7 @@ use crate::{given, known};
 
 const FOLLOW_PAUSE: Duration = Duration::from_millis(500);
 const PAGE: u32 = 1000;
+const CELL_CHARACTERS_MAX: usize = 100;
 
 /// Kinds of events, as the controllers name them, beside those of an [`Action`].
 const KINDS: [&str; 30] = [
@@ -133,9 +134,18 @@ pub(crate) async fn run(args: EventsArgs, host: &Host) -> Outcome {
         return Err(known::suggest(&client, topic, Failure::new(Code::NotFound, why)));
     }
     print(args.show, &Events { events }, |events| {
-        let rows: Vec<Vec<String>> = events.events.iter().map(Event::row).collect();
+        let rows: Vec<Vec<String>> = events.events.iter().map(short_row).collect();
         table(&["event", "time", "kind", "subject", "change", "reason", "by"], &rows)
     })
+}
+
+/// One long list of permissions would widen all rows. `-o json` has the whole text.
+fn short_row(event: &Event) -> Vec<String> {
+    let cut = |cell: String| match cell.char_indices().nth(CELL_CHARACTERS_MAX) {
+        Some((at, _)) if event.address.is_some() && cell == event.to => format!("{}...", &cell[..at]),
+        _ => cell,
+    };
+    event.row().into_iter().map(cut).collect()
 }
 
 /// Searches all events that the controllers keep, until it has found as many as requested.
