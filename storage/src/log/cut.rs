@@ -182,6 +182,14 @@ impl PartitionLog {
         Ok(())
     }
 
+    /// Completes the state of the producers with that of another copy. Ignores bytes that are no such state.
+    pub(crate) fn complete_producers(&mut self, mut encoded: &[u8]) {
+        if let Some(other) = decode_producers(&mut encoded, self.producers_max) {
+            self.producers.fill_gap(other);
+            self.checkpoint.outdate();
+        }
+    }
+
     /// Records that the log is being deleted. If a crash follows, the next open completes the deletion. Needs
     /// no space.
     pub(crate) fn mark_deleted(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {

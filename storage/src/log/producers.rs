@@ -132,6 +132,8 @@ pub(crate) struct Producers {
     /// Highest id of a forgotten producer. Ids are assigned in ascending blocks. So a producer with a higher
     /// id and without state has never written here.
     forgotten_to: Option<ProducerId>,
+    /// The state has missed batches, and another copy may know more. Not stored.
+    has_gap: bool,
 }
 
 impl Producers {
@@ -142,6 +144,7 @@ impl Producers {
             state_bytes: 0,
             ends: VecDeque::new(),
             forgotten_to: None,
+            has_gap: false,
         }
     }
 
@@ -193,6 +196,7 @@ impl Producers {
         for (id, producer) in &other.known {
             self.known.entry(*id).or_insert_with(|| producer.clone());
         }
+        self.has_gap |= other.has_gap;
         self.count_bytes();
         self.bound();
     }
@@ -327,6 +331,35 @@ impl Producers {
     /// Drops all state, because it may be older than the producers' latest batches.
     pub(crate) fn distrust(&mut self) {
         *self = self.to_be_read(true);
+        self.note_gap();
+    }
+
+    pub(crate) fn note_gap(&mut self) {
+        self.has_gap = true;
+    }
+
+    pub(crate) fn has_gap(&self) -> bool {
+        self.has_gap
+    }
+
+    /// Takes each producer of which another copy knows later batches, or more. That copy's state must end where this one ends.
+    pub(crate) fn fill_gap(&mut self, other: Self) {
+        let knowledge = |it: &Producer| (it.batches.back().map(KeptBatch::end_offset), it.batches.len());
+        for (id, mut theirs) in other.known {
+            if let Some(own) = self.known.get(&id) {
+                if knowledge(own) >= knowledge(&theirs) {
+                    continue;
+                }
+                theirs.is_in_transaction = own.is_in_transaction;
+                theirs.marker = theirs.marker.into_iter().chain(own.marker).max_by_key(|it| it.end_offset);
+            } else if theirs.end_offset() == Offset::ZERO && !theirs.has_older {
+                // The producer begins behind the end of this log.
+                continue;
+            }
+            self.insert(id, theirs);
+        }
+        self.set_forgotten_to(other.forgotten_to);
+        self.has_gap = false;
     }
 
     /// Marks lost producers as forgotten if reading the log did not find them again. The log's head is

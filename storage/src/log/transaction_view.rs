@@ -173,8 +173,18 @@ impl<'a> TransactionView<'a> {
 
     /// The state of the producers at the log start, for a copy that [restarts](crate::volume::LogChange::Restart) there.
     pub fn producers_at_start(self) -> Bytes {
+        self.producers_at(self.0.log_start)
+    }
+
+    /// True if the log has missed batches, so that it may not recognize their retries.
+    pub fn lacks_producers(self) -> bool {
+        self.0.producers.has_gap()
+    }
+
+    /// The state of the producers for a copy that ends at `end`.
+    pub fn producers_at(self, end: Offset) -> Bytes {
         let mut encoded = Vec::new();
-        encode_producers(&mut encoded, &self.0.producers.before(self.0.log_start));
+        encode_producers(&mut encoded, &self.0.producers.before(end));
         encoded.into()
     }
 

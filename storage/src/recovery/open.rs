@@ -232,6 +232,13 @@ impl Opening {
         if let Some(end) = trace::end(&traces, first, empty_counts) {
             self.log_start = self.log_start.max(end);
             self.has_traces = true;
+            if end > self.known_end {
+                // The checkpoint has not seen the removed batches.
+                self.producers.distrust();
+                if self.transactions.is_used() {
+                    self.transactions.has_missed();
+                }
+            }
         }
         Ok(())
     }
@@ -498,6 +505,10 @@ impl Opening {
         if transactions.is_used() && self.holes.iter().any(|hole| hole.to > seen_to) {
             transactions.has_missed();
         }
+        let mut producers = self.producers;
+        if self.holes.iter().any(|hole| hole.to > self.known_end) {
+            producers.note_gap();
+        }
         let mut log = PartitionLog::from_recovery(RecoveredLog {
             id: partition,
             dir: self.dir,
@@ -509,7 +520,7 @@ impl Opening {
             holes: self.holes,
             active,
             epochs,
-            producers: self.producers,
+            producers,
             producers_max: self.producers_max,
             transactions,
             checkpoint,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use plimsoll_proto::batch::Marker;
 use plimsoll_proto::disk::WriteClass;
-use plimsoll_proto::ids::{LeaderEpoch, PartitionId};
+use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 
 use crate::log::{AppendError, Appended, Env, PartitionLog, TransactionView};
 use crate::volume::Volume;
@@ -14,6 +14,13 @@ impl Volume {
     /// The transactions of a log. `None` for an offset store.
     pub fn transactions(&self, partition: &PartitionId) -> Option<TransactionView<'_>> {
         Some(self.partitions.logs.get(partition)?.log().transactions())
+    }
+
+    /// Takes [the state of the producers](TransactionView::producers_at) from another copy, if the log still ends at `end`.
+    pub fn complete_producers(&mut self, partition: &PartitionId, end: Offset, encoded: &[u8]) {
+        if let Some(log) = self.partitions.logs.here(partition).filter(|log| log.log_end() == end) {
+            log.complete_producers(encoded);
+        }
     }
 
     /// Appends a marker as the leader of `epoch`. Returns `None` and changes nothing if its transaction

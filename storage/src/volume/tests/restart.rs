@@ -5,6 +5,7 @@ use plimsoll_proto::ids::LeaderEpoch;
 
 use super::soon::{LOG, S, after_power_loss, busy};
 use super::world::*;
+use crate::fs::memory::MemoryDisk;
 use crate::log::AppendError;
 use crate::volume::{Driver, LogChange};
 
@@ -61,4 +62,40 @@ fn without_a_valid_state_a_restarted_log_forgets_its_producers() {
         copy.restart(&partition(LOG), offset(START), whole.slice(..length)).unwrap();
         assert_eq!(send(&mut copy, 5, 1), Err(AppendError::UnknownProducer), "{length}");
     }
+}
+
+/// Producer 5 writes on both sides of the last checkpoint, producer 6 only behind it.
+fn write_around_a_checkpoint() -> (MemoryDisk, Driver) {
+    let (disk, mut volume) = busy([LOG]);
+    send(&mut volume, 5, 0).unwrap();
+    volume.close(WALL_MS).unwrap();
+    disk.resize(|settings| settings.copy_on_write = true);
+    let (mut volume, _) = open(shared(&disk), S);
+    for (id, sequence) in [(5, 1), (6, 0), (6, 1)] {
+        send(&mut volume, id, sequence).unwrap();
+    }
+    (disk, volume)
+}
+
+#[test]
+fn a_log_that_deleted_batches_without_room_for_a_checkpoint_learns_their_producers_again() {
+    let (disk, mut copy) = write_around_a_checkpoint();
+    disk.set_greedy(true);
+    copy.trim_head(&partition(LOG), offset(START)).unwrap();
+    drop(copy);
+    disk.set_greedy(false);
+    disk.release();
+    let (mut copy, _) = open(shared(&disk), S);
+    assert_eq!(send(&mut copy, 5, 1), Err(AppendError::UnknownProducer), "a retry must not be written twice");
+
+    let (_disk, mut leader) = write_around_a_checkpoint();
+    send(&mut leader, 6, 2).unwrap();
+    for (end, still_lacks) in [(offset(START + 1), true), (offset(START), false)] {
+        let producers = leader.transactions(&partition(LOG)).unwrap().producers_at(end);
+        copy.complete_producers(&partition(LOG), end, &producers);
+        assert_eq!(copy.transactions(&partition(LOG)).unwrap().lacks_producers(), still_lacks);
+    }
+    assert_eq!(send(&mut copy, 5, 1), Ok((1, true)));
+    assert_eq!(send(&mut copy, 6, 0), Ok((2, true)));
+    assert_eq!(send(&mut copy, 6, 2), Ok((START, false)));
 }

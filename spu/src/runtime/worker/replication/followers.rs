@@ -139,7 +139,12 @@ impl Followers {
         let mut unproven = None;
         follower.has_more = false;
         let told = match answer.result {
-            Some(replica_batches::Result::Batches(batches)) => LeaderAnswer::Batches(batches),
+            Some(replica_batches::Result::Batches(batches)) => {
+                if !answer.producers.is_empty() {
+                    state.volume.complete_producers(partition, asked.log_end, &answer.producers);
+                }
+                LeaderAnswer::Batches(batches)
+            }
             Some(replica_batches::Result::Diverging(end)) => {
                 unproven = end.unproven;
                 LeaderAnswer::Diverging(EpochEnd {

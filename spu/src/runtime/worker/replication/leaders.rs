@@ -61,8 +61,8 @@ impl Leaders {
         for (at, asked) in positions.iter().enumerate() {
             let spu = follower(&asked.position);
             let (mut one, demand) = replicate_one(state, reads, offsets, (spu, incarnation), asked, at);
-            add_producers(state, &asked.partition, &mut one, &mut for_producers);
-            answer.ready |= one.result.is_some();
+            add_producers(state, asked, &mut one, &mut for_producers);
+            answer.ready |= one.result.is_some() || !one.producers.is_empty();
             any_live |= demand.is_some_and(|(_, live)| live);
             demands.extend(demand.and_then(|(demand, _)| demand));
             answer.partitions.push(one);
@@ -227,7 +227,8 @@ fn told(state: &State, partition: &PartitionId) -> Option<AnswerHeader> {
 fn let_rest(state: &mut State, spu: SpuId, asked: &FollowerPosition) -> bool {
     let FollowerPosition { partition, position, is_kept } = asked;
     // Offset stores report their sizes all the time.
-    let has_no_more_to_say = position.trim_to == 0 && !state.volume.is_offset_store(partition);
+    let has_no_more_to_say =
+        position.trim_to == 0 && !position.lacks_producers && !state.volume.is_offset_store(partition);
     !is_kept
         && has_no_more_to_say
         && state.volume.log(partition).is_some_and(|log| log.log_end.get() == position.log_end)
@@ -280,24 +281,30 @@ fn replicate_one(
     (answer, wanted)
 }
 
-/// Tells a follower that must restart its log which producers wrote before. When no bytes are left, it must ask again.
+/// Tells a follower which producers wrote before, if it must restart its log or has missed batches. When no bytes are left, it
+/// must ask again.
 fn add_producers(
     state: &State,
-    partition: &PartitionId,
+    FollowerPosition { partition, position, .. }: &FollowerPosition,
     answer: &mut v1::ReplicaBatches,
     bytes_left: &mut usize,
 ) {
-    let Some(replica_batches::Result::Error(detail)) = &mut answer.result else { return };
-    let Some(log) = state.volume.transactions(partition).filter(|_| detail.reason() == Reason::OffsetTrimmed)
-    else {
-        return;
+    let log = || state.volume.transactions(partition);
+    let producers = match &mut answer.result {
+        Some(replica_batches::Result::Error(detail)) if detail.reason() == Reason::OffsetTrimmed => {
+            if *bytes_left == 0 && log().is_some() {
+                *detail = refusal::busy("logs that restart");
+                return;
+            }
+            log().map(|log| log.producers_at_start())
+        }
+        None if position.lacks_producers && *bytes_left > 0 => {
+            log().map(|log| log.producers_at(offset(position.log_end)))
+        }
+        _ => None,
     };
-    if *bytes_left == 0 {
-        *detail = refusal::busy("logs that restart");
-    } else {
-        answer.producers = log.producers_at_start();
-        *bytes_left = bytes_left.saturating_sub(answer.producers.len());
-    }
+    answer.producers = producers.unwrap_or_default();
+    *bytes_left = bytes_left.saturating_sub(answer.producers.len());
 }
 
 fn demand(

@@ -132,6 +132,7 @@ fn position(
         paused: is_full || is_completing || is_lent,
         incomplete: log.damaged,
         has_more: follower.has_more,
+        lacks_producers: state.volume.transactions(partition).is_some_and(|log| log.lacks_producers()),
         cleaned: cleaned_to_wire(state.volume.cleaned(partition)),
         trim_to: trim.map_or(0, |request| request.to().get()),
         trim_age_ms: trim.map_or(0, |request| u64::try_from(request.age().as_millis()).unwrap_or(u64::MAX)),
