@@ -103,7 +103,11 @@ impl Store {
         let away = self.scratch.root().join("away");
         match &mut self.minio {
             Some(minio) => minio.start()?,
-            None if away.exists() => std::fs::rename(away, self.scratch.root().join("store"))?,
+            None if away.exists() => {
+                let store = self.scratch.root().join("store");
+                remove_late_markers(&store)?;
+                std::fs::rename(away, store)?;
+            }
             None => {}
         }
         let answers = eventually(PATIENCE, "the store answers", || self.objects("nothing")).await;
@@ -132,6 +136,19 @@ impl Store {
         }
         Ok(names)
     }
+}
+
+/// Each starting node writes a marker. One that is under way when the directory goes creates the path again. Nothing else may.
+fn remove_late_markers(store: &std::path::Path) -> anyhow::Result<()> {
+    for cluster in std::fs::read_dir(store).into_iter().flatten() {
+        let cluster = cluster?.path();
+        for entry in std::fs::read_dir(&cluster)? {
+            let name = entry?.file_name().to_string_lossy().into_owned();
+            anyhow::ensure!(name.starts_with("marker-"), "a node wrote {name} while the store was away");
+        }
+        std::fs::remove_dir_all(cluster)?;
+    }
+    Ok(())
 }
 
 fn write_keys(scratch: &Scratch, secret: &str) -> anyhow::Result<PathBuf> {
