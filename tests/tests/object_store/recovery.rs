@@ -41,7 +41,7 @@ async fn recovered(store: &Store, spus: u32, takes_over: bool) -> Result<(Rig, u
         |takes_over| &["cluster", "recover", "-o", "json", "--take-over"][..4 + usize::from(takes_over)];
     let wrong = cluster.command(command(!takes_over)).await?;
     ensure!(wrong.stderr.contains("object_store_read_only"), "{}", wrong.stderr);
-    let ended = cluster.command(command(takes_over)).await?;
+    let ended = cluster.command(command(takes_over)).await.with_context(|| cluster.logs())?;
     ensure!(ended.stderr.contains("it has everything that is older than"), "{}", ended.stderr);
     let told: serde_json::Value = serde_json::from_str(&ended.stdout).context(ended.stderr.clone())?;
     Ok((Rig::of(cluster, None).await?, told["complete_ms"].as_u64().context(ended.stderr)?))
