@@ -24,12 +24,15 @@ def add_rules(cluster: SecuredCluster, count: int) -> None:
     tls = ssl.create_default_context(cafile=cluster.certs / "ca.pem")
     tls.load_cert_chain(cluster.certs / f"{ADMIN}.pem", cluster.certs / f"{ADMIN}-key.pem")
     rules = [
-        acl(TOPIC, f"{TOPICS}.{number}", "Write", "writer", PREFIXED) | {"permission_type": (ALLOW, DENY)[number % 2]}
+        acl(TOPIC, f"{TOPICS}.{number}", "Write", "writer", PREFIXED)
+        | {"permission_type": (ALLOW, DENY)[number % 2]}
         for number in range(count)
     ]
     with contextlib.closing(Encrypted(cluster.servers, tls)) as admin:
         for first in range(0, count, RULES_A_REQUEST):
-            results = admin.ask("CreateAcls", 3, {"creations": rules[first : first + RULES_A_REQUEST]})["results"]
+            results = admin.ask("CreateAcls", 3, {"creations": rules[first : first + RULES_A_REQUEST]})[
+                "results"
+            ]
             assert not any(result["error_code"] for result in results), results[0]
 
 
@@ -49,7 +52,9 @@ def main(binary: Path) -> None:
             cluster.add_users()
             cluster.plimsoll("topic", "create", f"{TOPICS}.x")
             add_rules(cluster, count)
-            producers.append(Producer(cluster.login("writer") | {"batch.num.messages": "1", "linger.ms": "0"}))
+            producers.append(
+                Producer(cluster.login("writer") | {"batch.num.messages": "1", "linger.ms": "0"})
+            )
             seconds(producers[-1])
         ratios = [seconds(producers[0]) / seconds(producers[1]) for _ in range(ROUNDS)]
         producers.clear()
