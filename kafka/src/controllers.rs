@@ -27,7 +27,6 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(12);
 const AGAIN: Duration = Duration::from_millis(100);
 /// Longest wait for a change to appear in the metadata of this node.
 const VISIBLE_MAX: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(10);
 
 /// The controllers that the metadata names.
 pub(crate) struct Controllers {
@@ -126,11 +125,7 @@ impl Controllers {
 
     /// Waits until the metadata of this node has a change.
     pub(crate) async fn visible(&self, version: u64) {
-        let seen = async {
-            while self.node.metadata().version.0 < version {
-                self.host.clock.sleep(LOOK_AGAIN).await;
-            }
-        };
+        let seen = self.node.control().await_version(version);
         // Another node may still lag. Clients ask again if they do not find a new topic.
         let _ = self.host.clock.timeout(VISIBLE_MAX, seen).await;
     }

@@ -121,6 +121,7 @@ impl Follower<'_> {
                     self.node.control().apply_metadata(image.clone());
                     self.images.send_replace(image);
                 }
+                self.node.control().hear_version(self.image.version.0);
                 Ok(())
             }
             // If the digest differs, the image can't be trusted. The next watch starts with an empty image. Users and

@@ -139,7 +139,7 @@ impl Reports {
             step: Some(step),
         };
         let answer = self.controllers.change_backup(request).await?;
-        drop(self.images.clone().wait_for(|image| image.version.0 >= answer.version).await);
+        self.node.control().await_version(answer.version).await;
         Ok(answer)
     }
 

@@ -59,6 +59,9 @@ def settings(node: int, folder: Path, port: int, controller: int) -> str:
         "transaction.state.log.min.isr": 1,
         "transaction.state.log.num.partitions": 4,
         "group.initial.rebalance.delay.ms": 0,
+        "share.coordinator.state.topic.replication.factor": 1,
+        "share.coordinator.state.topic.min.isr": 1,
+        "share.coordinator.state.topic.num.partitions": 4,
     }
     return "".join(f"{key}={value}\n" for key, value in lines.items())
 

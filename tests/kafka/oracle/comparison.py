@@ -18,6 +18,7 @@ from . import (
     groups,
     offsets_topic,
     producers,
+    queues,
     records,
     topics,
     transactions,
@@ -43,6 +44,7 @@ def probe(addresses: list[str], versions: Versions, cluster: Cluster | None = No
             *discovery.PROBES,
             *offsets_topic.PROBES,
             *defaults.PROBES,
+            *queues.PROBES,
         ):
             run(session)
         # These come last, because they leave all groups on one node.

@@ -41,6 +41,8 @@ async fn recovered(store: &Store, spus: u32, takes_over: bool) -> Result<(Rig, u
         |takes_over| &["cluster", "recover", "-o", "json", "--take-over"][..4 + usize::from(takes_over)];
     let wrong = cluster.command(command(!takes_over)).await?;
     ensure!(wrong.stderr.contains("object_store_read_only"), "{}", wrong.stderr);
+    // The newest entry of the controllers then changes nothing that nodes see.
+    ensure!(cluster.command(&["maintenance", "add", "--all", "--for=1s"]).await?.code == Some(0));
     let ended = cluster.command(command(takes_over)).await.with_context(|| cluster.logs())?;
     ensure!(ended.stderr.contains("it has everything that is older than"), "{}", ended.stderr);
     let told: serde_json::Value = serde_json::from_str(&ended.stdout).context(ended.stderr.clone())?;

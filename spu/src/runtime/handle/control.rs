@@ -30,6 +30,17 @@ pub struct ControlHandle<'a> {
 }
 
 impl ControlHandle<'_> {
+    /// Notes that the metadata of the node has every change up to this version.
+    pub(crate) fn hear_version(self, version: u64) {
+        self.node.shared().heard_version.send_replace(version);
+    }
+
+    /// Waits until the metadata has every change up to this version. Its own version may stay lower, because many entries
+    /// change nothing in it. Cancel safe.
+    pub async fn await_version(self, version: u64) {
+        drop(self.node.shared().heard_version.subscribe().wait_for(|heard| *heard >= version).await);
+    }
+
     /// The node's requests to the leading controller. `None` if the receiver was taken before.
     pub fn control_requests(self) -> Option<mpsc::Receiver<ControlRequest>> {
         self.node.inner.requests.lock().unwrap_or_else(PoisonError::into_inner).take()

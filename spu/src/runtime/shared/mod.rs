@@ -76,6 +76,8 @@ pub(crate) struct Shared {
     pub(crate) remote: remote::Remote,
     pub(crate) unreached: unreached::Unreached,
     pub(crate) waiting_room: waiting_room::WaitingRoom,
+    /// Version of the last update of the metadata. An update that changes nothing makes no new image.
+    pub(crate) heard_version: watch::Sender<u64>,
     /// Held by the one thread that reads for a dry run.
     pub(crate) dry_run: Arc<tokio::sync::Mutex<()>>,
 }
@@ -105,6 +107,7 @@ impl Shared {
             remote: remote::Remote::default(),
             unreached: unreached::Unreached::default(),
             waiting_room: waiting_room::WaitingRoom::default(),
+            heard_version: watch::Sender::new(0),
             dry_run: Arc::default(),
         }
     }
