@@ -25,7 +25,9 @@ mod generate {
         "control",
         "group",
         "metadata",
+        "mirror",
         "moves",
+        "queue",
         "quota",
         "settings",
         "spu",
@@ -57,6 +59,9 @@ mod generate {
             .btree_map(".")
             // Most partitions have none.
             .boxed(".plimsoll.v1.PartitionInfo.remote")
+            .boxed(".plimsoll.v1.TopicInfo.mirror")
+            .boxed(".plimsoll.v1.CreateTopicRequest.mirror")
+            .boxed(".plimsoll.v1.CreateTopicEntry.mirror")
             .boxed(".plimsoll.v1.Entry.origin")
             .boxed(".plimsoll.v1.Access.logins")
             // The SDK exports this request with both traits, and prost derives neither for a message that contains a map.

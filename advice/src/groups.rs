@@ -7,6 +7,7 @@ use futures::{StreamExt as _, stream};
 use plimsoll_client::{Client, GroupError, ListOffsetsResponse, MetadataImage, PartitionId, TopicId};
 use plimsoll_host::Host;
 use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_proto::queue::{Mark, QueueState};
 use serde::Serialize;
 
 use crate::{ChangeSummary, PlanError};
@@ -20,6 +21,10 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 pub struct Described {
     pub group: String,
     pub coordinator: u32,
+    /// True for a share group. Its lag is its backlog.
+    pub is_queue: bool,
+    /// Rejected records whose dead letters are not written yet.
+    pub letters_waiting: usize,
     pub members: Vec<Member>,
     pub offsets: Vec<Read>,
     pub lag: u64,
@@ -135,9 +140,13 @@ async fn describe_in(
             heartbeat_age_ms: member.heartbeat_age_ms,
         });
     }
-    let mut committed = BTreeMap::new();
+    let (mut committed, mut queues) = (BTreeMap::new(), BTreeMap::new());
     for offset in &described.offsets {
         let Ok(topic_id) = TopicId::from_slice(&offset.topic_id) else { continue };
+        queues.extend(
+            QueueState::parse(&offset.metadata)
+                .map(|state| (PartitionId { topic_id, index: offset.partition }, state)),
+        );
         committed
             .insert(PartitionId { topic_id, index: offset.partition }, (offset.offset, offset.committed_ms));
     }
@@ -154,6 +163,7 @@ async fn describe_in(
         let at = committed.get(&partition).copied();
         let next = |ends: ListOffsetsResponse| at.map_or(ends.log_start, |(offset, _)| offset);
         let last = |ends: ListOffsetsResponse| ends.records_end.unwrap_or(ends.high_watermark);
+        let done = queues.get(&partition).map_or(0, QueueState::done);
         offsets.push(Read {
             topic: name_of(client, partition.topic_id),
             partition: partition.index,
@@ -161,7 +171,7 @@ async fn describe_in(
             committed: at.map(|(offset, _)| offset),
             committed_ms: at.map(|(_, ms)| ms),
             end: ends.map(|ends| ends.high_watermark),
-            lag: ends.map(|ends| last(ends).saturating_sub(next(ends).max(ends.log_start))),
+            lag: ends.map(|ends| last(ends).saturating_sub((next(ends) + done).max(ends.log_start))),
             deleted_unread: ends.map(|ends| ends.log_start.min(last(ends)).saturating_sub(next(ends))),
         });
     }
@@ -169,6 +179,12 @@ async fn describe_in(
     Ok(Described {
         group: group.to_owned(),
         coordinator: described.coordinator,
+        is_queue: described.is_queue,
+        letters_waiting: queues
+            .values()
+            .flat_map(|it| &it.marks)
+            .filter(|it| matches!(it, Mark::Rejected(_)))
+            .count(),
         members,
         lag: offsets.iter().filter_map(|read| read.lag).sum(),
         partitions_unknown: offsets.iter().filter(|read| read.end.is_none()).count(),

@@ -18,6 +18,7 @@ pub mod holds;
 pub mod lags;
 pub mod limits;
 pub mod loss;
+pub mod mirrors;
 pub mod moves;
 pub mod place;
 mod plan;

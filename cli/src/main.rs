@@ -74,6 +74,9 @@ enum Command {
     /// Lists, describes, resets and deletes consumer groups
     #[command(subcommand)]
     Group(group::GroupCommand),
+    /// Copies Apache Kafka or another Plimsoll into this cluster, with the same offsets
+    #[command(subcommand)]
+    Mirror(commands::mirror::MirrorCommand),
     /// Lists, describes and aborts transactions
     #[command(subcommand)]
     Transaction(commands::transaction::TransactionCommand),
@@ -207,6 +210,7 @@ async fn once(command: Command, host: &Host) -> Outcome {
         Command::Cluster(command) => cluster::run(command, host).await,
         Command::Topic(command) => topic::run(*command, host).await,
         Command::Group(command) => group::run(command, host).await,
+        Command::Mirror(command) => Box::pin(commands::mirror::run(command, host)).await,
         Command::Transaction(command) => commands::transaction::run(command, host).await,
         Command::Partition(command) => partition::run(command, host).await,
         Command::Produce(args) => produce::run(args, host).await,
@@ -297,7 +301,12 @@ mod tests {
     }
 
     /// Required arguments of each command, so that a test can add a single wrong value.
-    const NEEDED: [(&str, &[&str]); 62] = [
+    const NEEDED: [(&str, &[&str]); 67] = [
+        ("plimsoll group set", &["g", "share.delivery.count.limit=3"]),
+        ("plimsoll mirror plan", &["--from=h:9092"]),
+        ("plimsoll mirror run", &["--from=h:9092"]),
+        ("plimsoll mirror verify", &["--from=h:9092"]),
+        ("plimsoll mirror promote", &["--from=h:9092"]),
         ("plimsoll topic create", &["t"]),
         ("plimsoll topic describe", &["t"]),
         ("plimsoll topic delete", &["t"]),
@@ -363,18 +372,20 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 50] = [
+    const FREE_TEXT: [&str; 53] = [
         "advertise",
         "allow-host",
         "bundle",
         "ca",
         "cert",
         "client-id",
+        "command-config",
         "config",
         "console-listen",
         "controller",
         "data-dir",
         "dir",
+        "exclude",
         "file",
         "group",
         "http-listen",
@@ -411,6 +422,7 @@ mod tests {
         "tls-key",
         "tls-server-name",
         "topic",
+        "topics",
         "transactional-id",
         "user",
         "volume",

@@ -174,7 +174,7 @@ impl Admin {
         }
     }
 
-    async fn change_access(
+    pub(crate) async fn change_access(
         &self,
         unknown: &mut bool,
         change: Option<Change>,

@@ -122,6 +122,10 @@ impl Admin {
         self.check_topic_config(&config).await?;
         let request =
             v1::CreateTopicRequest { name: name.into(), config: Some(config), ..Default::default() };
+        self.create(request).await
+    }
+
+    pub(crate) async fn create(&self, request: v1::CreateTopicRequest) -> Result<TopicId, AdminError> {
         let mut unknown = false;
         let sent = request.clone();
         let created = self

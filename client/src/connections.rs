@@ -15,7 +15,9 @@ use plimsoll_proto::v1::spu_client::SpuClient;
 use tokio::sync::Semaphore;
 
 use crate::login::{Channel, Login};
-use crate::services::{AdminService, GroupService, SpuService, TransactionService, VolumesService};
+use crate::services::{
+    AdminService, GroupService, MirrorService, QueueService, SpuService, TransactionService, VolumesService,
+};
 use crate::streams::SpuStream;
 
 /// Largest message accepted from a server. A batch larger than the credit arrives as a whole.
@@ -115,6 +117,14 @@ impl Connections {
 
     pub(crate) fn group(&self, authority: &str) -> Result<GroupService, Invalid> {
         self.channel(authority).map(GroupService::new)
+    }
+
+    pub(crate) fn mirror(&self, authority: &str) -> Result<MirrorService, Invalid> {
+        self.channel(authority).map(MirrorService::new)
+    }
+
+    pub(crate) fn queue(&self, authority: &str) -> Result<QueueService, Invalid> {
+        self.channel(authority).map(QueueService::new)
     }
 
     pub(crate) fn transaction(&self, authority: &str) -> Result<TransactionService, Invalid> {

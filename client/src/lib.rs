@@ -53,6 +53,8 @@ mod group;
 mod health;
 mod login;
 mod metadata;
+#[doc(hidden)]
+pub mod mirrors;
 #[cfg(test)]
 mod mock;
 mod moves;
@@ -81,7 +83,9 @@ pub use client::{Client, ClientBuilder};
 pub use consumer::{Consumer, ConsumerBuilder, ConsumerEvent, Gap, OnTrimmed, StartAt};
 pub use error::{AdminError, ConnectError, ConsumeError, LastCause, ProduceError, ProduceErrorKind};
 pub use error::{ControllerAttempt, ControllerFailure};
-pub use group::{Group, GroupBuilder, GroupConsumer, GroupError, GroupEvent, GroupRecord};
+pub use group::{
+    Group, GroupBuilder, GroupConsumer, GroupError, GroupEvent, GroupRecord, Job, Verdict, Worker,
+};
 pub use health::{ClusterHealth, HealthWatch, VolumeHealth};
 pub use moves::Moves;
 pub use node::{Node, NodeError};

@@ -58,6 +58,8 @@ service!(AdminService(v1::admin_client::AdminClient<Channel>) {
     change_settings(ChangeSettingsRequest) -> ChangeSettingsResponse;
     configure_object_store(ConfigureObjectStoreRequest) -> ConfigureObjectStoreResponse;
     change_access(ChangeAccessRequest) -> ChangeAccessResponse;
+    list_mirrors(ListMirrorsRequest) -> ListMirrorsResponse;
+    change_mirrors(ChangeMirrorsRequest) -> ChangeMirrorsResponse;
     own_permissions(OwnPermissionsRequest) -> OwnPermissionsResponse;
     list_denials(ListDenialsRequest) -> ListDenialsResponse;
     raise_feature_level(RaiseFeatureLevelRequest) -> RaiseFeatureLevelResponse;
@@ -70,6 +72,16 @@ service!(GroupService(v1::group_client::GroupClient<Channel>) {
     list_groups(ListGroupsRequest) -> ListGroupsResponse;
     describe_group(DescribeGroupRequest) -> DescribeGroupResponse;
     delete_group(DeleteGroupRequest) -> DeleteGroupResponse;
+});
+
+service!(MirrorService(v1::mirror_log_client::MirrorLogClient<Channel>) {
+    append_copies(AppendCopiesRequest) -> AppendCopiesResponse;
+});
+
+service!(QueueService(v1::queue_client::QueueClient<Channel>) {
+    queue_heartbeat(QueueHeartbeatRequest) -> QueueHeartbeatResponse;
+    take_records(TakeRecordsRequest) -> TakeRecordsResponse;
+    settle_records(SettleRecordsRequest) -> SettleRecordsResponse;
 });
 
 service!(SpuService(v1::spu_client::SpuClient<Channel>) {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_advice::groups::{self, Described};
+use plimsoll_advice::mirrors::{self, MirroredTopic};
 use plimsoll_advice::moves::MovePlan;
 use plimsoll_advice::words::hex;
 use plimsoll_client::{ChangeAccessResponse, Client, GroupInfo, Invalid, TopicId, TransactionInfo};
@@ -58,6 +59,7 @@ pub(crate) struct Session {
     stock: Recent<Stock>,
     groups: Recent<Answer<Vec<GroupInfo>>>,
     described: Recent<Answer<Described>>,
+    mirrors: Recent<Answer<Vec<MirroredTopic>>>,
     transactions: Recent<Answer<Vec<TransactionInfo>>>,
     moves: Recent<Answer<MovePlan>>,
     consumers: Recent<Answer<Vec<Described>>>,
@@ -78,6 +80,7 @@ impl Session {
             stock: Recent::new(host),
             groups: Recent::new(host),
             described: Recent::new(host),
+            mirrors: Recent::new(host),
             transactions: Recent::new(host),
             moves: Recent::new(host),
             consumers: Recent::new(host),
@@ -134,6 +137,13 @@ impl Session {
         let transactions = self.client.transactions().served();
         let ask = async move { transactions.list_open().await };
         self.transactions.get("", |_| in_time(self.host.clone(), ask)).await
+    }
+
+    pub(crate) async fn mirrors(&self) -> Arc<Answer<Vec<MirroredTopic>>> {
+        let client = self.client.clone();
+        self.mirrors
+            .get("", |_| in_time(self.host.clone(), async move { mirrors::list(&client).await }))
+            .await
     }
 
     pub(crate) async fn moves(&self) -> Arc<Answer<MovePlan>> {

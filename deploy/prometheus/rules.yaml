@@ -191,6 +191,18 @@ groups:
           remedy: "Look for a failed or slow object store, a partition without a leader, an open transaction, or paused uploads. The first back-up of large topics may take longer than the interval."
           next: "plimsoll cluster object-store"
 
+      - alert: PlimsollMirrorBehind
+        expr: |
+          max by (cluster, subject) (plimsoll:fault{code="MIRROR_BEHIND"})
+          or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollMirrorBehind"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: ticket, kind: fault, code: MIRROR_BEHIND, from: controllers }
+        annotations:
+          summary: "A mirror has stopped, or its source may soon delete records that are not copied"
+          remedy: "Make room, start the mirror again, or raise the retention in the source. The status names the reason for each topic."
+          next: "plimsoll mirror status"
+
       - alert: PlimsollTopicFillsDisk
         expr: |
           max by (cluster, subject) (plimsoll:fault{code="TOPIC_FILLS_DISK"})

@@ -161,6 +161,18 @@ tests:
         exp_samples:
           - { labels: '{alertname="PlimsollBackupBehind"}', value: 1 }
 
+  - name: a late mirror is one ticket
+    interval: 1m
+    input_series:
+      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="MIRROR_BEHIND", subject="the mirror"}', values: 1x20 }
+    promql_expr_test:
+      - expr: *now
+        eval_time: 10m
+        exp_samples:
+          - { labels: '{alertname="PlimsollMirrorBehind"}', value: 1 }
+
   - name: a topic that fills the disks is one page
     interval: 1m
     input_series:

@@ -20,6 +20,7 @@ use crate::groups::{consumers, coordinator, listing, members, offsets};
 use crate::guard::{self, Change, View};
 use crate::limits::Share;
 use crate::metadata;
+use crate::queues;
 use crate::records;
 use crate::throttle;
 use crate::topic_ids::add_names;
@@ -191,6 +192,36 @@ pub(crate) async fn begin(
         ApiKey::ConsumerGroupDescribe => {
             let scope = client.scope();
             later!(|broker, request| listing::describe_consumers(broker, &scope, request))
+        }
+        ApiKey::ShareGroupHeartbeat => {
+            let caller = members::Caller { client: call.client.clone(), host: client.address.clone() };
+            later!(|broker, request| queues::members::heartbeat(broker, caller, request))
+        }
+        ApiKey::ShareGroupDescribe => {
+            let scope = client.scope();
+            later!(|broker, request| queues::members::describe(broker, &scope, request))
+        }
+        ApiKey::ShareFetch => {
+            let allowance =
+                Allowance::of(&broker.node, Direction::Fetch, &client.permit.caller, &call.client);
+            let sight = client.sight();
+            later!(|broker, request| queues::records::fetch(broker, &sight, connection, allowance, request))
+        }
+        ApiKey::ShareAcknowledge => {
+            let sight = client.sight();
+            later!(|broker, request| queues::records::acknowledge(broker, &sight, request, version))
+        }
+        ApiKey::DescribeShareGroupOffsets => {
+            let sight = client.sight();
+            later!(|broker, request| queues::offsets::describe(broker, &sight, request, version))
+        }
+        ApiKey::AlterShareGroupOffsets => {
+            let sight = client.sight();
+            later!(|broker, request| queues::offsets::alter(broker, &sight, request))
+        }
+        ApiKey::DeleteShareGroupOffsets => {
+            let sight = client.sight();
+            later!(|broker, request| queues::offsets::delete(broker, &sight, request))
         }
         ApiKey::SyncGroup => later!(|broker, request| members::sync(broker, request, version)),
         ApiKey::Heartbeat => later!(|broker, request| members::heartbeat(broker, request)),

@@ -9,6 +9,7 @@ use plimsoll_proto::buffer_pool::{BufferPool, PoolSizes};
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_spu::group::Groups;
+use plimsoll_spu::queue::Queues;
 use plimsoll_spu::runtime::NodeHandle;
 use plimsoll_spu::transaction::{ConnectionNumber, Transactions};
 
@@ -17,6 +18,7 @@ use crate::controllers::Controllers;
 use crate::limits::{Budget, Intake};
 use crate::missing_topics::MissingTopics;
 use crate::offsets_view::OffsetsView;
+use crate::queues::ShareSessions;
 use crate::wire;
 
 /// Buffers for the large requests of all connections.
@@ -35,6 +37,8 @@ pub(crate) struct Broker {
     pub(crate) node: NodeHandle,
     pub(crate) groups: Groups,
     pub(crate) transactions: Transactions,
+    pub(crate) queues: Queues,
+    pub(crate) share_sessions: ShareSessions,
     pub(crate) controllers: Controllers,
     pub(crate) advertised: Advertised,
     /// Creates topics that clients ask for.
@@ -53,13 +57,21 @@ pub(crate) struct Broker {
 
 impl Broker {
     /// A node that creates no topics by itself.
-    pub(crate) fn new(host: Host, node: NodeHandle, groups: Groups, transactions: Transactions) -> Self {
+    pub(crate) fn new(
+        host: Host,
+        node: NodeHandle,
+        groups: Groups,
+        transactions: Transactions,
+        queues: Queues,
+    ) -> Self {
         Self {
             controllers: Controllers::new(host.clone(), node.clone()),
             host,
             node,
             groups,
             transactions,
+            queues,
+            share_sessions: ShareSessions::default(),
             advertised: Advertised::default(),
             auto_create_topics: false,
             missing_topics: MissingTopics::default(),
@@ -85,8 +97,15 @@ impl Broker {
             answers: self.answers.clone(),
             sessions: self.sessions.clone(),
             offsets_view: self.offsets_view.clone(),
+            share_sessions: self.share_sessions.clone(),
             connections: self.connections.clone(),
-            ..Self::new(self.host.clone(), self.node.clone(), self.groups.clone(), self.transactions.clone())
+            ..Self::new(
+                self.host.clone(),
+                self.node.clone(),
+                self.groups.clone(),
+                self.transactions.clone(),
+                self.queues.clone(),
+            )
         }
     }
 

@@ -77,6 +77,7 @@ pub(crate) async fn serve(broker: Arc<Broker>, io: Io, mut closed: watch::Receiv
     let peer = io.peer().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string());
     let mut client = Client::new(broker.node.gate(), io.identified());
     client.connection = broker.next_connection();
+    let _sessions = crate::queues::SessionsOf { broker: &broker, connection: client.connection };
     let (read, write) = tokio::io::split(io);
     let (queue, waiting) = mpsc::channel(WAITING_MAX);
     let mut stopping = broker.node.stopping();

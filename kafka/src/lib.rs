@@ -18,6 +18,7 @@ mod controllers;
 pub mod fuzz;
 mod groups;
 mod guard;
+pub mod import;
 mod limits;
 mod listener;
 mod metadata;
@@ -25,6 +26,7 @@ mod missing_topics;
 mod offsets_view;
 mod operations;
 mod oversized;
+mod queues;
 mod records;
 mod sasl;
 #[cfg(test)]

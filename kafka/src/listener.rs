@@ -111,7 +111,8 @@ impl KafkaListeners {
     /// Serves clients with the records of this node.
     pub fn serve(self, host: &Host, spu: &Spu) -> Serving {
         let (node, groups) = (spu.node().clone(), spu.groups().clone());
-        let mut broker = Broker::new(host.clone(), node, groups, spu.transactions().clone());
+        let mut broker =
+            Broker::new(host.clone(), node, groups, spu.transactions().clone(), spu.queues().clone());
         broker.auto_create_topics = self.auto_create_topics;
         broker.default_partitions = self.default_partitions;
         let (closed, is_closed) = watch::channel(false);

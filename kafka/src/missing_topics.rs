@@ -46,8 +46,8 @@ mod tests {
             let topics = vec![MetadataRequestTopic::default().with_name(Some(topic(name)))];
             let request = MetadataRequest::default().with_topics(Some(topics));
             let sight = Client::new(node.broker.node.gate(), &Default::default()).sight();
-            crate::metadata::answer(&node.broker, request.with_allow_auto_topic_creation(allowed), 12, sight)
-                .await;
+            let request = request.with_allow_auto_topic_creation(allowed);
+            Box::pin(crate::metadata::answer(&node.broker, request, 12, sight)).await;
         }
         let missing = &node.broker.missing_topics;
         assert_eq!(*missing.0.lock().expect("no panic"), BTreeSet::from(["wanted".to_owned()]));

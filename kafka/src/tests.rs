@@ -260,7 +260,10 @@ pub(crate) fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
                 vec![m::describe_topic_partitions_request::TopicRequest::default().with_name(topic(TOPIC))];
             m::DescribeTopicPartitionsRequest::default().with_topics(topics).into()
         }
-        _ => return crate::access::tests::sample(api),
+        _ => {
+            return crate::access::tests::sample(api)
+                .or_else(|| crate::queues::samples::sample(api, TOPIC, crate::testing::TOPIC_UUID));
+        }
     })
 }
 

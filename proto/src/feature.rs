@@ -18,7 +18,7 @@ impl FeatureLevel {
     /// The level of clusters whose servers know no levels.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports. It supports all lower ones, too.
-    pub const NEWEST: Self = Self(12);
+    pub const NEWEST: Self = Self(14);
 
     /// Reads a level from a message or a file. Servers that know no levels leave the field at 0.
     pub const fn from_wire(level: u32) -> Self {
@@ -165,6 +165,8 @@ features! {
     ManyRules = 12, "having more than 1,000 permissions, or more than 256 KiB of them";
     Logins = 12, "a setting for tokens, or for the names in certificates";
     Actors = 12, "naming the user of each change";
+    Mirrors = 13, "a mirror of another cluster";
+    Queues = 14, "a share group";
 }
 
 #[cfg(test)]

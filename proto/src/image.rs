@@ -294,11 +294,21 @@ fn topic_in_0_1(topic: &v1::TopicInfo) -> Cow<'_, v1::TopicInfo> {
         .partitions
         .iter()
         .all(|it| it.former.is_empty() && it.remote.is_none() && !it.is_placed_by_hand);
-    if config == topic.config && topic.kafka_settings.is_empty() && topic.inherited.is_none() && are_known {
+    if config == topic.config
+        && topic.kafka_settings.is_empty()
+        && topic.inherited.is_none()
+        && topic.mirror.is_none()
+        && are_known
+    {
         return Cow::Borrowed(topic);
     }
-    let mut known =
-        v1::TopicInfo { config, kafka_settings: BTreeMap::new(), inherited: None, ..topic.clone() };
+    let mut known = v1::TopicInfo {
+        config,
+        kafka_settings: BTreeMap::new(),
+        inherited: None,
+        mirror: None,
+        ..topic.clone()
+    };
     known
         .partitions
         .iter_mut()

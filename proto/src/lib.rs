@@ -22,9 +22,11 @@ pub mod image;
 pub mod invalid;
 pub mod listeners;
 pub mod methods;
+pub mod mirror;
 #[cfg(feature = "server")]
 mod moves;
 pub mod parts;
+pub mod queue;
 pub mod quota;
 pub mod reasons;
 pub mod remote;

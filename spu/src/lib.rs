@@ -7,15 +7,17 @@
 //! reach the replicas.
 //!
 //! ```text
-//! { replica | room | forecast } (pure) <- runtime <- { session | peer | control <- tiering | group <- transaction } <- server
+//! { replica | room | forecast } (pure) <- runtime <- { session | peer | control <- tiering | group <- { transaction | queue } } <- server
 //! ```
 
+mod calls;
 pub mod control;
 mod forecast;
 pub mod group;
 pub mod markers;
 pub mod offline;
 pub mod peer;
+pub mod queue;
 pub mod replica;
 mod room;
 pub mod runtime;

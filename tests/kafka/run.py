@@ -19,7 +19,9 @@ from cases import CASES, ON_FULL_DISKS, QUICK, Given
 from client import Missing, Unsupported
 from libraries import connect
 from logins.runner import LOGINS, run_logins
+from moving.runner import MIRRORS, run_mirror
 from oracle.comparison import run_apache_kafka, run_oracle
+from queues.runner import QUEUES, run_queues
 from secured import run_secured
 from shapes.readers import run_shapes
 from suites import SUITES, run_suite
@@ -40,6 +42,7 @@ PARTS = {
     "at-least-once": [*AT_LEAST_ONCE],
     "exactly-once": [*EXACTLY_ONCE],
     "suites": [*SUITES],
+    "mirror-and-queues": [*MIRRORS, *QUEUES],
 }
 GROUPS = PARTS | {"applications": [*APPLICATIONS]}
 
@@ -117,6 +120,10 @@ def run_suites(binary: Path, builds: Path, folder: Path, names: list[str], only:
                 outcomes += run_apache_kafka(binary, builds, folder / name)
             elif name in LOGINS:
                 outcomes += run_logins(name, binary, builds, folder / name, only)
+            elif name in MIRRORS:
+                outcomes += run_mirror(name, binary, builds, folder / name, only)
+            elif name in QUEUES:
+                outcomes += run_queues(name, binary, builds, folder / name, only)
             elif name == SHAPES:
                 outcomes += run_shapes(binary, builds, folder / name, only)
             elif name == KAFKA_TOOLS:

@@ -1,6 +1,7 @@
 """A cluster of real processes on this machine."""
 
 import contextlib
+import json
 import os
 import socket
 import subprocess
@@ -153,6 +154,20 @@ class Cluster:
                 f"plimsoll {' '.join(args)[:200]} ended with {done.returncode}: {done.stderr.strip()[-2000:]}"
             )
         return done.stdout
+
+    def reorder(self, topic: str, index: int, replicas: list[int]) -> None:
+        """Lets the first of these replicas lead for good."""
+        self.plimsoll("partition", "reassign", f"{topic}/{index}", "--to", ",".join(map(str, replicas)))
+        ends = time.monotonic() + COMMAND_MAX_S
+        # Until the new order counts, the controllers would give the lead back.
+        while (
+            json.loads(self.plimsoll("topic", "describe", topic, "-o", "json"))["topic"]["partitions"][index][
+                "replicas"
+            ]
+            != replicas
+        ):
+            assert time.monotonic() < ends, "the reassignment does not end"
+        self.plimsoll("partition", "elect", f"{topic}/{index}", "--to", str(replicas[0]))
 
     def wait_until_online(self) -> None:
         ends = time.monotonic() + START_MAX_S

@@ -8,7 +8,7 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Crates of the workspace that each crate may use. `tests` may use all of them.
-const ARROWS: [(&str, &[&str]); 15] = [
+const ARROWS: [(&str, &[&str]); 16] = [
     ("proto", &[]),
     ("host", &["proto"]),
     ("storage", &["proto"]),
@@ -20,7 +20,11 @@ const ARROWS: [(&str, &[&str]); 15] = [
     ("advice", &["proto", "host", "client"]),
     ("schema", &["host"]),
     ("console", &["proto", "host", "client", "advice", "schema"]),
-    ("cli", &["proto", "host", "spu", "kafka", "controller", "client", "advice", "schema", "console"]),
+    (
+        "cli",
+        &["proto", "host", "spu", "kafka", "controller", "client", "advice", "schema", "console", "mirror"],
+    ),
+    ("mirror", &["proto", "host", "client", "kafka"]),
     ("history", &["proto"]),
     ("chaos", &["proto", "host", "client", "history"]),
     ("bench", &["proto", "host", "storage", "tier", "client"]),
@@ -57,6 +61,11 @@ const FORBIDDEN: &[(&str, &[&str])] = &[
     ),
     ("spu/src/forecast", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/room", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
+    ("spu/src/queue/window", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
+    ("spu/src/group/workers", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
+    ("mirror/src/rewrite", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
+    ("mirror/src/ledger", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
+    ("spu/src/queue", &["crate::session", "crate::peer", "crate::control", "crate::server"]),
     ("spu/src/group/assign", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/group", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),
     ("spu/src/group/coordinator", &["plimsoll_host", "tokio::", "tracing::", "crate::runtime"]),

@@ -267,6 +267,11 @@ codes! {
         effect "The cluster serves as usual. If it were lost now, more records would be lost with it than the interval allows."
         remedy "Look for a failed or slow object store, a partition without a leader, an open transaction, or paused uploads. The first back-up of large topics may take longer than the interval."
         next "plimsoll cluster object-store";
+    MirrorBehind "MIRROR_BEHIND" Degraded
+        cause "A mirror has stopped a partition, is silent, or is so far behind that its source may soon delete records that are not copied."
+        effect "The copy gets older. If the source deletes such records, the partition stops."
+        remedy "Make room, start the mirror again, or raise the retention in the source. The status names the reason for each topic."
+        next "plimsoll mirror status";
     RecordsSetAside "RECORDS_SET_ASIDE" Degraded
         cause "A replica had records that its leader lacks. They may have been acknowledged, because they are older than a restart of a leader or an unclean election. The replica has moved them from its log into a directory of their own."
         effect "Consumers do not get these records. The partition is served as usual."

@@ -104,6 +104,7 @@ pub(super) fn evaluate(picture: &Picture<'_>) -> Vec<Finding> {
     plaintext::look(picture, &mut found);
     super::audit::look(picture, &mut found);
     controllers(picture, &mut found);
+    super::mirror::look(picture, &mut found);
     super::object_store::look_at_content(picture, &mut found);
     for spu in &picture.status.spus {
         node(picture, spu, &mut found);

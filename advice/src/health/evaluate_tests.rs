@@ -270,6 +270,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::BackupBehind, |w| {
             w.status.object_store.get_or_insert_default().backup.get_or_insert_default().behind_index = 1
         }),
+        (Code::MirrorBehind, |w| w.status.mirror.get_or_insert_default().behind_ms = 1),
         (Code::RecordsSetAside, |w| {
             let directory = "set-aside/x".to_owned();
             w.facts().set_aside.push(plimsoll_proto::v1::SetAsideRecords {

@@ -8,6 +8,7 @@ mod evaluate;
 mod few_copies;
 mod hidden;
 mod holds;
+mod mirror;
 mod moves;
 mod object_store;
 mod offsets;

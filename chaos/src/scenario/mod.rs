@@ -26,6 +26,7 @@ mod networks;
 mod object_store;
 mod one_full;
 mod pinned;
+mod queues;
 mod real_disks;
 mod recorder;
 mod report;
@@ -118,6 +119,7 @@ pub fn all() -> Vec<Scenario> {
         healing::scenarios(),
         groups::scenarios(),
         pinned::scenarios(),
+        queues::scenarios(),
         upgrade::scenarios(),
     ]
     .concat()

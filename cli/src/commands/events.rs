@@ -21,7 +21,7 @@ const PAGE: u32 = 1000;
 const CELL_CHARACTERS_MAX: usize = 100;
 
 /// Kinds of events, as the controllers name them, beside those of an [`Action`].
-const KINDS: [&str; 30] = [
+const KINDS: [&str; 32] = [
     "access_changed",
     "maintenance_changed",
     "partition_released",
@@ -37,6 +37,8 @@ const KINDS: [&str; 30] = [
     "moves_state",
     "object_store_state",
     "backup_state",
+    "mirror_state",
+    "topic_promoted",
     "partitions_added",
     "reassignment_cancelled",
     "reassignment_finished",

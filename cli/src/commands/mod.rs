@@ -18,6 +18,7 @@ pub(crate) mod group;
 pub(crate) mod health;
 pub(crate) mod log;
 pub(crate) mod maintenance;
+pub(crate) mod mirror;
 mod move_plan;
 pub(crate) mod moves;
 pub(crate) mod partition;

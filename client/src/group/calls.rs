@@ -221,7 +221,7 @@ pub(super) fn refusal_of(status: &Status) -> Option<Refusal> {
     typed.or_else(old).map(Refusal::new)
 }
 
-fn refused(refusal: Refusal) -> GroupError {
+pub(super) fn refused(refusal: Refusal) -> GroupError {
     match refusal.reason() {
         Reason::UnknownMember | Reason::NotPartitionOwner => GroupError::Lost(refusal),
         _ => GroupError::Refused(refusal),
@@ -280,6 +280,7 @@ async fn send_commits(
             timeout_ms: 0,
             sequence: by.sequence,
             member_epoch: by.member_epoch,
+            copied_at_version: 0,
         };
         call(&client, &group, |mut groups| {
             let request = request.clone();

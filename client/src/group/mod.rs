@@ -9,20 +9,25 @@ pub(crate) mod calls;
 mod consumer;
 mod error;
 mod event;
+mod job;
 mod member;
 mod revoke;
 mod step;
 mod uncommitted;
+mod worker;
 
 use std::collections::BTreeMap;
 
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
+use plimsoll_proto::settings::group::{LETTER_CONSENT, LETTER_TOPIC};
 use plimsoll_proto::v1;
 
 pub use self::builder::GroupBuilder;
 pub use self::consumer::GroupConsumer;
 pub use self::error::GroupError;
 pub use self::event::{GroupEvent, GroupRecord};
+pub use self::job::{Job, Verdict};
+pub use self::worker::Worker;
 use crate::client::Client;
 use crate::connections::Connections;
 use crate::error::LastCause;
@@ -60,6 +65,60 @@ impl Group {
     {
         let topics = topics.into_iter().map(Into::into).collect();
         GroupBuilder::new(self.client.clone(), self.name.clone(), topics)
+    }
+
+    /// Joins the group as a worker that uses these topics as queues.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` if consumers use the group. `FEATURE_DISABLED` below feature level 14.
+    pub async fn worker<I>(&self, topics: I) -> Result<Worker, GroupError>
+    where
+        I: IntoIterator,
+        I::Item: Into<String>,
+    {
+        Worker::join(self.client.clone(), self.name.clone(), topics.into_iter().map(Into::into).collect())
+            .await
+    }
+
+    /// Changes settings of the group by their Kafka names, such as `share.auto.offset.reset`. `None` restores the default.
+    /// The group need not exist yet. With `dry_run` the call only checks the values.
+    /// If the settings name a topic for dead letters, the call also alters that topic so that it takes them.
+    ///
+    /// # Errors
+    /// `INVALID_ARGUMENT` names the valid values.
+    pub async fn configure(
+        &self,
+        settings: &[(&str, Option<&str>)],
+        dry_run: bool,
+    ) -> Result<(), GroupError> {
+        let letters =
+            settings.iter().filter(|(name, _)| *name == LETTER_TOPIC.name).find_map(|(_, value)| *value);
+        if let Some(name) = letters.filter(|name| !name.is_empty()) {
+            let expected =
+                self.client.admin().describe_topic(name).await.map_err(GroupError::Admin)?.kafka_settings;
+            let mut wanted = expected.clone();
+            wanted.insert(LETTER_CONSENT.to_owned(), "true".to_owned());
+            if !dry_run && wanted != expected {
+                let kafka_settings = Some(v1::KafkaSettingsChange { expected, wanted });
+                let request =
+                    v1::AlterTopicRequest { name: name.to_owned(), kafka_settings, ..Default::default() };
+                self.client.admin().alter_topic(request).await.map_err(GroupError::Admin)?;
+            }
+        }
+        let change = |(name, value): &(&str, Option<&str>)| v1::GroupSettingChange {
+            group: self.name.clone(),
+            name: (*name).to_owned(),
+            value: value.map(str::to_owned),
+        };
+        let changes = Some(v1::SettingChanges {
+            topic_defaults: Vec::new(),
+            groups: settings.iter().map(change).collect(),
+        });
+        let ask = move |mut admin: crate::services::AdminService| {
+            let request = v1::ChangeSettingsRequest { changes: changes.clone(), dry_run };
+            async move { admin.change_settings(request).await }
+        };
+        self.client.admin().call(&mut false, ask).await.map(drop).map_err(GroupError::Admin)
     }
 
     /// Returns the members and the committed offsets of the group.

@@ -20,6 +20,9 @@ mod full_disk;
 #[path = "../../examples/producer.rs"]
 #[allow(dead_code, reason = "its main is for people")]
 mod producer;
+#[path = "../../examples/worker.rs"]
+#[allow(dead_code, reason = "its main is for people")]
+mod worker;
 
 #[tokio::test]
 async fn the_producer_delivers_everything() {
@@ -84,5 +87,16 @@ async fn two_runs_of_the_copy_write_each_record_once() {
     let mut reader = client.consumer("capitals").read_committed().build().await.expect("a consumer");
     for number in 0..250 {
         assert_eq!(super::next(&mut reader).await, format!("V{number}"));
+    }
+}
+
+#[tokio::test]
+async fn two_runs_of_a_worker_work_the_queue_off() {
+    let Some((cluster, client)) = cluster(1, 1).await else { return };
+    super::fill(&client, 0, 250).await;
+    for (count, start) in [(130, 130), (120, 250)] {
+        worker::run(cluster.controller_addresses(), "mailers", TOPIC, count).await.expect("no error");
+        let starts = client.group("mailers").committed().await.expect("no error");
+        assert_eq!(Vec::from_iter(starts.values().map(|offset| offset.get())), [start]);
     }
 }

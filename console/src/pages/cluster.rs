@@ -1,8 +1,9 @@
-//! The servers, and the work that is in progress: moves, transactions and alerts.
+//! The servers, and the work that is in progress: moves, mirrors and alerts.
 
 use axum::response::Response;
 use maud::{Markup, html};
 use plimsoll_advice::health::Code;
+use plimsoll_advice::mirrors::{COLUMNS, MirroredTopic};
 use plimsoll_advice::moves::MovePlan;
 use plimsoll_advice::words::{self, hex, span};
 use plimsoll_client::{AlertState, ControllerStatus, ListAlertsResponse, SpuDuty, SpuState};
@@ -23,6 +24,7 @@ pub(crate) async fn show(visit: Visit) -> Response {
 async fn page(visit: &Visit) -> Answer<Page> {
     let figures = visit.figures()?;
     let plan = visit.session.moves().await;
+    let mirrored = if figures.status.mirror.is_some() { Some(visit.session.mirrors().await) } else { None };
     let body = html! {
         h1 { "Cluster" }
         p.dim.path { (hex(&figures.status.cluster_id)) " \u{b7} feature level " (figures.status.feature_level.max(1)) }
@@ -37,6 +39,12 @@ async fn page(visit: &Visit) -> Answer<Page> {
             h2 { "Moves of replicas" }
             @match &*plan { Ok(plan) => (moves(visit, plan)), Err(problem) => (problem.notice()), }
         }
+        @if let Some(mirrored) = &mirrored {
+            section {
+                h2 { "Mirrored topics" }
+                @match &**mirrored { Ok(topics) => (mirrors(topics)), Err(problem) => (problem.notice()), }
+            }
+        }
         section {
             h2 { "Alerts" }
             @match &figures.alerts {
@@ -46,6 +54,13 @@ async fn page(visit: &Visit) -> Answer<Page> {
         }
     };
     Ok(Page::live(Section::Cluster, "Cluster", body))
+}
+
+fn mirrors(topics: &[MirroredTopic]) -> Markup {
+    let rows = topics.iter().map(
+        |it| html! { tr id={ "mirror-" (it.topic) } { @for cell in it.cells() { td { (line(&cell)) } } } },
+    );
+    first_rows("mirrors", &COLUMNS, rows, "You may see none of them.")
 }
 
 fn nodes(visit: &Visit, figures: &Figures) -> Markup {

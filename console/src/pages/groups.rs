@@ -81,7 +81,7 @@ async fn list_page(visit: &Visit, groups: &[GroupInfo], asked: &Asked) -> Page {
         (table("groups", &[&["Group", "Members"][..], &LAG_COLUMNS, &["Last commit"]].concat(), html! {
             @for group in shown {
                 tr id={ "group-" (links::encoded(&group.group)) } {
-                    td.name { a href=(links::group(&group.group)) { (line(&group.group)) } }
+                    td.name { a href=(links::group(&group.group)) { (line(&group.group)) } @if group.is_queue { " " (tag(Tone::Plain, "queue")) } }
                     td { (group.members) }
                     @match (lags.get(group.group.as_str()), uncommitted.get(&group.group)) {
                         (Some(lag), _) => (lag_cells(lag)),
@@ -117,7 +117,7 @@ fn page(visit: &Visit, group: &Described, asked: &Asked) -> Page {
     let may_reset = group.members.is_empty() && visit.may(Operation::Group, Resource::Group(name));
     let body = html! {
         div.spread id="title" {
-            h1 { span.dim { "Group " } (line(name)) }
+            h1 { span.dim { @if group.is_queue { "Queue " } @else { "Group " } } (line(name)) }
             p.row {
                 @if may_reset { a.button href=(links::reset(name)) { "Reset offsets\u{2026}" } }
                 @if !group.members.is_empty() {
@@ -129,7 +129,8 @@ fn page(visit: &Visit, group: &Described, asked: &Asked) -> Page {
         }
         @if lost > 0 { p.notice.bad id="deleted" { "The group has lost " (counted(lost, "record")) " to deletions before it could read them." } }
         dl.card.figures id="sizes" {
-            (figure("Unread records", unread(group)))
+            (figure(if group.is_queue { "Backlog" } else { "Unread records" }, unread(group)))
+            @if group.letters_waiting > 0 { (figure("Dead letters that wait", group.letters_waiting)) }
             (figure("Members", group.members.len()))
             (figure("Coordinator", format!("node {}", group.coordinator)))
         }

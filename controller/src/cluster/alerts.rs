@@ -35,6 +35,7 @@ impl ClusterState {
             .chain(volumes)
             .chain(others)
             .chain(super::backup::alert(self, id))
+            .chain(super::mirrors::alert(self, id))
             .collect()
     }
 

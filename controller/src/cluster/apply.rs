@@ -78,6 +78,8 @@ pub struct Touched {
     pub quotas: bool,
     /// True if defaults for topics or settings of groups changed.
     pub settings: bool,
+    /// True if the progress of a mirror changed.
+    pub mirrors: bool,
     /// Events added, as (index, ordinal).
     pub events_added: BTreeSet<(u64, u32)>,
     /// Old events that were dropped to make room.
@@ -96,6 +98,7 @@ impl Touched {
         self.topics.extend(later.topics);
         self.quotas |= later.quotas;
         self.settings |= later.settings;
+        self.mirrors |= later.mirrors;
         self.events_added.extend(later.events_added);
         self.events_dropped.extend(later.events_dropped);
         self.deletions.extend(later.deletions);
@@ -203,6 +206,8 @@ impl Applying<'_> {
                 Ok(Effect::Done)
             }
             Change::RaiseFeatureLevel(change) => self.raise_feature_level(change),
+            Change::ChangeMirrors(change) => super::mirrors::apply(self, change),
+            Change::IsMirrorBehind(is_behind) => super::mirrors::set_behind(self, *is_behind),
             Change::ChangeRemote(change) => super::remote::apply(self, change),
             Change::ChangeBackup(change) => super::backup::apply(self, change),
         }

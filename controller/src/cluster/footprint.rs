@@ -90,6 +90,8 @@ impl Growth {
             | Change::PauseMoves(_)
             | Change::ReleasePartition(_)
             | Change::NoteLoan(_)
+            | Change::ChangeMirrors(_)
+            | Change::IsMirrorBehind(_)
             | Change::NoteActions(_)
             | Change::NoteHoldings(_)
             | Change::RemoveSpu(_)
@@ -112,6 +114,8 @@ pub fn footprint(state: &ClusterState) -> u64 {
         // A snapshot has no names, and only the events that fit.
         names: _,
         events: _,
+        // Each topic counts its own progress.
+        mirrors: _,
         // These are in `COUNTERS`.
         cluster_id: _,
         version: _,
@@ -165,12 +169,18 @@ fn of_node(spu: &Spu) -> usize {
 }
 
 fn of_topic(topic: &Topic, store: Option<&ObjectStoreInfo>) -> usize {
-    let Topic { name, config, kafka_settings, inherited, partitions, was_not_synced: _ } = topic;
+    let Topic { name, config, kafka_settings, inherited, mirror: _, partitions, was_not_synced: _ } = topic;
     let inherited = inherited.as_ref().map_or(0, |inherited| inherited.encoded_len() + FIELD_OF_DEFAULTS);
     let emptied = if partitions.iter().any(|partition| partition.remote.is_some()) { EMPTIED_LOG } else { 0 };
     let remote = if is_uploaded(store, config) { REMOTE_LOG } else { emptied };
     let of_partitions: usize = partitions.iter().map(|partition| of_partition(partition) + remote).sum();
-    TOPIC + name.len() + config.encoded_len() + of_texts(kafka_settings) + inherited + of_partitions
+    TOPIC
+        + name.len()
+        + config.encoded_len()
+        + of_texts(kafka_settings)
+        + inherited
+        + of_partitions
+        + super::mirrors::footprint(topic)
 }
 
 fn of_partition(partition: &Partition) -> usize {

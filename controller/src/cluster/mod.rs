@@ -24,6 +24,7 @@ mod holdings;
 mod in_sync;
 mod maintenance;
 mod minimum;
+pub mod mirrors;
 mod node;
 mod notified;
 mod partition;

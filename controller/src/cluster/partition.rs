@@ -225,6 +225,8 @@ pub struct Topic {
     /// The defaults of the cluster when the topic was created. `None` for a topic from below feature level 10, until its
     /// replicas change.
     pub inherited: Option<v1::TopicDefaults>,
+    /// Present if a mirror has created the topic.
+    pub mirror: Option<Box<v1::TopicMirror>>,
     /// Partitions by index.
     pub partitions: Vec<Partition>,
     /// True if the topic ever had another setting than `flush = ack`. A lost page cache may then have cost
@@ -248,6 +250,7 @@ impl Topic {
             was_not_synced: self.was_not_synced,
             kafka_settings: self.kafka_settings.clone(),
             inherited: self.inherited.clone(),
+            mirror: self.mirror.clone(),
         }
     }
 }

@@ -6,6 +6,7 @@
 //! 'a'                                    users and permissions
 //! 'c'                                    counters
 //! 'd' index:u64be                        topic that the entry at `index` deleted: its id
+//! 'm'                                    progress of mirrored topics, if there are any
 //! 'o'                                    defaults for topics and settings of groups, if there are any
 //! 'q'                                    quotas, if there are any
 //! 's' spu_id:u32be                       node
@@ -145,6 +146,7 @@ impl ClusterState {
         records.push((counters_key(), self.counters_value()));
         records.extend(self.deleted.iter().map(|(index, id)| (deletion_key(*index), deletion_value(*id))));
         records.extend(self.events.iter().map(|e| (event_key(e.index, e.ordinal), value(e.as_ref()))));
+        records.extend(mirrors_value(self).map(|value| (mirrors_key(), value)));
         records.extend(self.settings_value().map(|value| (settings_key(), value)));
         records.extend(self.quotas_value().map(|value| (quotas_key(), value)));
         records.extend(self.spus.iter().map(|(id, spu)| (spu_key(*id), spu_value(*id, spu))));
@@ -162,6 +164,9 @@ impl ClusterState {
         }
         for id in &touched.spus {
             records.push((spu_key(*id), self.spu(*id).map(|spu| spu_value(*id, spu))));
+        }
+        if touched.mirrors {
+            records.push((mirrors_key(), mirrors_value(self)));
         }
         if touched.settings {
             records.push((settings_key(), self.settings_value()));
@@ -208,6 +213,7 @@ impl ClusterState {
             match kind {
                 b'a' => state.take_access(decode(value.as_ref())?)?,
                 b'c' => state.take_counters(decode(value.as_ref())?)?,
+                b'm' => state.mirrors = Arc::new(decode(value.as_ref())?),
                 b'o' => state.settings = Arc::new(decode(value.as_ref())?),
                 b'q' => state.take_quotas(&decode(value.as_ref())?)?,
                 b's' => state.take_spu(decode(value.as_ref())?)?,
@@ -392,10 +398,10 @@ impl ClusterState {
         }
         let config = info.config.ok_or(corrupt("a topic without configuration"))?;
         self.names.insert(info.name.clone(), id);
-        let v1::TopicInfo { name, kafka_settings, inherited, was_not_synced, .. } = info;
+        let v1::TopicInfo { name, kafka_settings, inherited, mirror, was_not_synced, .. } = info;
         self.topics.insert(
             id,
-            Arc::new(Topic { name, config, kafka_settings, inherited, partitions, was_not_synced }),
+            Arc::new(Topic { name, config, kafka_settings, inherited, mirror, partitions, was_not_synced }),
         );
         Ok(())
     }
@@ -472,6 +478,14 @@ fn access_key() -> Vec<u8> {
 
 fn counters_key() -> Vec<u8> {
     b"c".to_vec()
+}
+
+fn mirrors_key() -> Vec<u8> {
+    vec![b'm']
+}
+
+fn mirrors_value(state: &ClusterState) -> Option<Vec<u8>> {
+    (state.mirrors != Arc::default()).then(|| value(state.mirrors.as_ref()))
 }
 
 fn settings_key() -> Vec<u8> {

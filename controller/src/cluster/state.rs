@@ -45,6 +45,7 @@ pub struct ClusterState {
     pub(super) quotas: Arc<Quotas>,
     pub(super) settings: Arc<v1::ClusterSettings>,
     pub(super) access: Arc<Access>,
+    pub(super) mirrors: Arc<super::mirrors::Mirrors>,
     pub(super) object_store: Option<v1::ObjectStoreInfo>,
 }
 

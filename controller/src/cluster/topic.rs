@@ -39,7 +39,11 @@ impl Applying<'_> {
         let was_not_synced = config.flush() != FlushPolicy::Ack;
         let (name, kafka_settings) = (name.as_str().to_owned(), change.kafka_settings.clone());
         let inherited = change.inherited.clone();
-        self.store_topic(id, Topic { name, config, kafka_settings, inherited, partitions, was_not_synced });
+        let mirror = super::mirrors::begin(self, change);
+        self.store_topic(
+            id,
+            Topic { name, config, kafka_settings, inherited, mirror, partitions, was_not_synced },
+        );
         Ok(Effect::Done)
     }
 
@@ -76,6 +80,7 @@ impl Applying<'_> {
         let id = TopicId::from_slice(&change.topic_id).map_err(|_| Mismatch::Malformed)?;
         let topic = self.state.topics.remove(&id).ok_or(Mismatch::UnknownPartition)?;
         self.state.names.remove(&topic.name);
+        super::mirrors::end(self, &topic.name);
         self.touched.topics.insert(id);
         self.remember_deleted(id);
         self.event(v1::ClusterEvent {

@@ -3,6 +3,7 @@
 
 use plimsoll_host::metrics::{Family, Sheet, Source, counter, gauge};
 use plimsoll_proto::v1::MetricsResponse;
+use plimsoll_proto::v1::MirrorSummary;
 
 use crate::cluster::ClusterState;
 
@@ -55,6 +56,30 @@ const OUT_OF_SYNC: Family = gauge(
     "Replicas on a volume that are outside their in-sync sets; absent if there are none. Replicas that a move is still filling do not count.",
 );
 
+type MirrorFigure = (Family, fn(&MirrorSummary) -> u64);
+
+const MIRROR: [MirrorFigure; 3] = [
+    (
+        gauge(
+            "plimsoll_mirror_lag_records",
+            &[],
+            "Offsets that mirrors have not copied yet; absent without mirrored topics.",
+        ),
+        |it| it.lag_records,
+    ),
+    (gauge("plimsoll_mirror_stopped_partitions", &[], "Partitions that a mirror can't keep exact."), |it| {
+        it.stopped_partitions.into()
+    }),
+    (
+        gauge(
+            "plimsoll_mirror_complete_seconds",
+            &[],
+            "Mirrored topics have all records and commits from before this time, in seconds since 1970.",
+        ),
+        |it| it.complete_ms / 1000,
+    ),
+];
+
 /// State that the controllers agreed on. Every controller has the same values.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterMetrics(pub MetricsResponse);
@@ -72,6 +97,7 @@ impl ClusterMetrics {
             partitions_under_replicated: counts.under_replicated,
             partitions_below_min_in_sync: counts.below_min_in_sync,
             out_of_sync: state.out_of_sync(),
+            mirror: crate::cluster::mirrors::summary(state),
         })
     }
 }
@@ -85,6 +111,11 @@ impl Source for ClusterMetrics {
         sheet.one(&NO_OPS, answer.no_ops_total);
         for (family, count) in PARTITIONS {
             sheet.one(&family, count(answer));
+        }
+        for (family, figure) in MIRROR {
+            sheet.family(&family, |rows| {
+                answer.mirror.iter().for_each(|mirror| rows.add(&[], figure(mirror)))
+            });
         }
         sheet.family(&OUT_OF_SYNC, |rows| {
             for place in &answer.out_of_sync {

@@ -297,6 +297,21 @@ impl Admin for AdminService {
         Ok(Response::new(super::backup::configure(&shared, request.into_inner()).await?))
     }
 
+    async fn list_mirrors(
+        &self,
+        request: Request<v1::ListMirrorsRequest>,
+    ) -> Result<Response<v1::ListMirrorsResponse>, Status> {
+        Ok(Response::new(super::mirrors::list(&self.shared, &Permit::of(&request)?.scope()).await?))
+    }
+
+    async fn change_mirrors(
+        &self,
+        request: Request<v1::ChangeMirrorsRequest>,
+    ) -> Result<Response<v1::ChangeMirrorsResponse>, Status> {
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(super::mirrors::change(&shared, request.into_inner()).await?))
+    }
+
     async fn change_settings(
         &self,
         request: Request<v1::ChangeSettingsRequest>,

@@ -267,9 +267,10 @@ impl Turn {
         let heard = |spu| shared.facts.get(spu);
         let runaway = || runaways::next_note(&view.state, heard, since).map(Change::NoteRunaway);
         let backup = || backup::next_note(&view.state, shared.time.borrow().agreed_ms(now)?);
+        let mirror = || crate::cluster::mirrors::next_note(&view.state, shared.time.borrow().agreed_ms(now)?);
         let spill = || spill::next(&view.state, heard, since).map(Change::AlterTopic);
         let loan = next_note(&view.state, heard, since).map(Change::NoteLoan);
-        if let Some(note) = loan.or_else(runaway).or_else(backup).or_else(spill) {
+        if let Some(note) = loan.or_else(runaway).or_else(backup).or_else(mirror).or_else(spill) {
             let task = propose(self.shared.clone(), note);
             self.noting = Some(self.shared.host.tasks.spawn("note a report", task));
         }

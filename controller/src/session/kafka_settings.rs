@@ -115,6 +115,7 @@ mod tests {
             partitions: Vec::new(),
             inherited: None,
             was_not_synced: true,
+            mirror: None,
         }
     }
 

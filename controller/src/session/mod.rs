@@ -37,6 +37,7 @@ mod maintenance;
 mod members;
 mod metadata;
 mod metrics;
+mod mirrors;
 mod missing;
 mod move_plan;
 mod notify;

@@ -86,6 +86,7 @@ pub(super) fn topic(
         partitions: topics::place(shared, state, &config, config.partitions, &[])?,
         kafka_settings: topic.kafka_settings,
         inherited: topic.inherited,
+        mirror: topic.mirror,
         recovered,
     }))
 }

@@ -1,6 +1,7 @@
 //! Requests for the defaults of topics and the settings of groups, and the defaults' effect on a new topic.
 
 use plimsoll_proto::feature::Feature;
+use plimsoll_proto::settings::group;
 use plimsoll_proto::settings::minimum;
 use plimsoll_proto::topic::KafkaSettings;
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
@@ -20,6 +21,9 @@ pub(super) async fn change(
         return Ok(unchanged);
     }
     state.feature_level().require(Feature::ClusterSettings).map_err(|refusal| *refusal)?;
+    if changes.groups.iter().any(|it| it.value.is_some() && group::is_for_queues(&it.name)) {
+        state.feature_level().require(Feature::Queues).map_err(|refusal| *refusal)?;
+    }
     super::remote::allow(shared, &changed.defaults().to_config()).await?;
     if request.dry_run {
         return Ok(unchanged);

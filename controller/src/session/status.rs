@@ -19,6 +19,7 @@ pub(super) fn status(shared: &Shared, view: &View) -> v1::ClusterStatusResponse 
         cluster_id: state.cluster_id().map(|id| id.to_bytes()).unwrap_or_default(),
         leader: view.leader.map_or(0, |leader| leader.0),
         term: view.term,
+        mirror: crate::cluster::mirrors::summary(state),
         object_store: crate::cluster::object_store(state).cloned(),
         applied_index: view.applied_index,
         controllers: view.peers.iter().map(|peer| controller(shared, view, peer)).collect(),

@@ -68,6 +68,7 @@ pub(super) async fn create(
                     kafka_settings: new.kafka,
                     inherited: new.inherited,
                     recovered: Vec::new(),
+                    mirror: request.mirror.clone(),
                 };
                 match shared.change(Change::CreateTopic(entry)).await {
                     Ok((version, _)) => {
@@ -101,6 +102,7 @@ fn check_level(state: &ClusterState, request: &v1::CreateTopicRequest) -> Result
     let level = state.feature_level();
     level.allow_topic_name(&request.name).map_err(|detail| *detail)?;
     level.allow_config(&request.config.unwrap_or_default()).map_err(|detail| *detail)?;
+    request.mirror.iter().try_for_each(|mirror| super::mirrors::check(state, mirror))?;
     kafka_settings::check(state, &request.kafka_settings)
 }
 

@@ -30,20 +30,30 @@ pub struct Posting {
 }
 
 impl Network {
+    /// Connects to `HOST:PORT` of another system, such as Apache Kafka. With `tls` it encrypts the connection. Sets no time limit.
+    ///
+    /// # Errors
+    /// The reason, for people.
+    pub async fn open_foreign(
+        &self,
+        authority: &str,
+        tls: Option<&crate::WebAuthorities>,
+    ) -> Result<Io, String> {
+        let (host, port) =
+            transport::split_authority(authority).ok_or_else(|| format!("{authority} is not HOST:PORT"))?;
+        let io = self.provider.connect(host.clone(), port).await;
+        let io = io.map_err(|error| format!("{authority} does not answer: {error}"))?;
+        let Some(tls) = tls else { return Ok(io) };
+        tls.connect(io, &host).await.map_err(|error| format!("{authority}: {error}"))
+    }
+
     /// Connects to the host of a URL, and encrypts the connection for `https`. No request is sent yet. Cancel safe.
     ///
     /// # Errors
     /// [`PostError`] with `unsent`.
     pub async fn open_post(&self, url: &HttpUrl) -> Result<Posting, PostError> {
-        let unsent = |why: String| PostError { unsent: true, why };
-        let (host, port) = transport::split_authority(url.authority())
-            .ok_or_else(|| unsent(format!("{} is not HOST:PORT", url.authority())))?;
-        let io = self.provider.connect(host.clone(), port).await;
-        let mut io = io.map_err(|error| unsent(format!("{} does not answer: {error}", url.authority())))?;
-        if url.is_https() {
-            let encrypted = self.web.connect(io, &host).await;
-            io = encrypted.map_err(|error| unsent(format!("{}: {error}", url.authority())))?;
-        }
+        let io = self.open_foreign(url.authority(), url.is_https().then_some(&self.web)).await;
+        let io = io.map_err(|why| PostError { unsent: true, why })?;
         Ok(Posting { io, url: url.clone() })
     }
 }

@@ -114,6 +114,11 @@ pub(super) fn checked(creations: &[AclCreation], part: CertificateName) -> Vec<R
     creations.iter().map(check).collect()
 }
 
+pub(crate) fn rule_of(acl: &AclCreation, part: CertificateName) -> Result<plimsoll_proto::v1::Acl, Refused> {
+    check_subject(acl, part)?;
+    Ok(Binding::of_creation(acl)?.rule())
+}
+
 /// Refuses a subject that would name nobody. With several common names, the user is always the whole subject.
 fn check_subject(acl: &AclCreation, part: CertificateName) -> Result<(), Refused> {
     let parts = acl.principal.strip_prefix("User:").unwrap_or_default().split([',', '+']);

@@ -39,6 +39,8 @@ const EXPECTED_NODE: i16 = 5;
 const FEATURE_LEVEL: &str = "plimsoll.version";
 /// Kafka's feature and level with which producers raise their epoch with each transaction (KIP-890).
 const TRANSACTION_VERSION: (&str, i16) = ("transaction.version", 2);
+/// Kafka's feature and level for share groups.
+const SHARE_VERSION: (&str, i16) = ("share.version", 1);
 
 pub(crate) fn describe(
     broker: &Broker,
@@ -108,9 +110,12 @@ pub(crate) fn with_features(
         let key = FinalizedFeatureKey::default().with_name(StrBytes::from_static_str(name));
         key.with_min_version_level(level).with_max_version_level(level)
     };
-    let known = [(FEATURE_LEVEL, number(FeatureLevel::NEWEST)), TRANSACTION_VERSION];
+    let known = [(FEATURE_LEVEL, number(FeatureLevel::NEWEST)), TRANSACTION_VERSION, SHARE_VERSION];
     let transactions = level.has(Feature::Transactions).then_some(TRANSACTION_VERSION);
-    let in_use = [(FEATURE_LEVEL, number(level))].into_iter().chain(transactions);
+    let in_use = [(FEATURE_LEVEL, number(level))]
+        .into_iter()
+        .chain(transactions)
+        .chain(level.has(Feature::Queues).then_some(SHARE_VERSION));
     // The level never falls, so it can serve as its own epoch.
     let answer = answer.with_finalized_features_epoch(level.to_wire().into());
     answer

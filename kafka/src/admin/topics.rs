@@ -124,7 +124,7 @@ async fn create_one(broker: &Broker, topic: &CreatableTopic, only_check: bool) -
     // The controllers replace each 0 by their default.
     let config = v1::TopicConfig { partitions, replicas: replicas.unwrap_or(0), ..asked };
     let (name, kafka_settings) = (topic.name.to_string(), planned.kafka_settings.clone());
-    let request = v1::CreateTopicRequest { name, config: Some(config), nodes, kafka_settings };
+    let request = v1::CreateTopicRequest { name, config: Some(config), nodes, kafka_settings, mirror: None };
     broker.controllers.create(request).await.map_err(refusal)?;
     Ok(broker.image().topic_by_name(&topic.name).cloned().unwrap_or(planned))
 }

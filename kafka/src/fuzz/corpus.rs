@@ -154,6 +154,6 @@ fn sample(api: ApiKey, version: i16) -> Option<RequestKind> {
         ApiKey::SaslAuthenticate => {
             m::SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(b"n,,")).into()
         }
-        _ => return None,
+        _ => return crate::queues::samples::sample(api, OWN, uuid::Uuid::from_bytes(super::TOPIC_ID.0)),
     })
 }

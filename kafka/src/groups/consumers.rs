@@ -98,7 +98,7 @@ fn partitions(owned: &[consumer_group_heartbeat_request::TopicPartitions]) -> BT
 }
 
 /// A sentence for errors whose code does not tell the user enough.
-fn explain(error: GroupError) -> Option<String> {
+pub(crate) fn explain(error: GroupError) -> Option<String> {
     match error {
         GroupError::Node(detail) => Some(detail.message),
         GroupError::Refused(Refusal::InvalidPattern(why)) => Some(why),
@@ -110,6 +110,7 @@ fn explain(error: GroupError) -> Option<String> {
             "a running member has this group.instance.id; stop it, or wait until its session expires"
                 .to_owned(),
         ),
+        GroupError::Refused(Refusal::OtherType) => Some(plimsoll_proto::v1::ErrorDetail::from(error).message),
         GroupError::Refused(_) => None,
     }
 }

@@ -50,6 +50,7 @@ pub(crate) async fn list(broker: &Broker, request: ListGroupsRequest, version: i
         let (kind, state, protocol_type) = match group {
             KafkaGroup::Classic(group) => ("classic", group.state, group.protocol_type),
             KafkaGroup::Consumer(group) => ("consumer", group.state, "consumer".to_owned()),
+            KafkaGroup::Share(group) => ("share", group.state, "share".to_owned()),
         };
         let listed =
             ListedGroup::default().with_group_id(GroupId(text(name))).with_protocol_type(text(protocol_type));
@@ -61,7 +62,7 @@ pub(crate) async fn list(broker: &Broker, request: ListGroupsRequest, version: i
 }
 
 /// The operations that a client may do with a group, as bits.
-fn authorized(is_asked: bool, scope: &Scope, group: &str) -> i32 {
+pub(crate) fn authorized(is_asked: bool, scope: &Scope, group: &str) -> i32 {
     let allowed = OPERATIONS.iter().filter(|(_, operation)| scope.allows(*operation, Resource::Group(group)));
     if is_asked { allowed.map(|(number, _)| 1 << number).sum() } else { NOT_ASKED }
 }
@@ -76,13 +77,13 @@ pub(crate) async fn describe(
     let mut groups = Vec::with_capacity(request.groups.len());
     for name in request.groups {
         let answer = match broker.groups.describe_kafka(&name).await {
-            Ok(Some(group)) => {
+            Ok(Some(group @ (KafkaGroup::Classic(_) | KafkaGroup::Consumer(_)))) => {
                 let image = broker.image();
                 let mut group = group.into_classic(&image);
                 group.retain_topics(&image, |topic| scope.sees(topic));
                 classic_group(group, version)
             }
-            Ok(None) => {
+            Ok(None | Some(KafkaGroup::Share(_))) => {
                 let code = if version >= 6 { Code::GroupIdNotFound.code() } else { 0 };
                 DescribedGroup::default().with_group_state(text("Dead")).with_error_code(code)
             }
@@ -125,6 +126,7 @@ pub(crate) async fn describe_consumers(
         let answer = match broker.groups.describe_kafka(&name).await {
             Ok(Some(KafkaGroup::Consumer(group))) => consumer_group(group, scope, &broker.image()),
             Ok(Some(KafkaGroup::Classic(_))) => not_found("the group is a classic one"),
+            Ok(Some(KafkaGroup::Share(_))) => not_found("the group is a share group"),
             Ok(None) => not_found("the group does not exist"),
             Err(error) => refused(codes::group_error(&error)),
         };

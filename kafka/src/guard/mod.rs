@@ -8,6 +8,7 @@ mod access;
 mod admin;
 mod groups;
 mod metadata;
+mod queues;
 mod quotas;
 mod records;
 #[cfg(test)]

@@ -107,6 +107,13 @@ const EXPECTED: &[(ApiKey, &str)] = &[
     (ApiKey::ConsumerGroupDescribe,    "x  G  G  G  G  G  G  G  -  -  -  G  -  -"),
     (ApiKey::ListConfigResources,      "x  C  C  C  C  C  C  C  C  C  C  -  C  -"),
     (ApiKey::DescribeTopicPartitions,  "x  T  -  -  -  -  -  -  T  T  T  T  -  -"),
+    (ApiKey::ShareGroupHeartbeat,      "x  G  G  G  G  G  G  G  T  G  G  G  -  -"),
+    (ApiKey::ShareGroupDescribe,       "x  G  G  G  G  G  G  G  -  -  -  G  -  -"),
+    (ApiKey::ShareFetch,               "x  G  G  G  G  G  G  G  T  G  G  G  -  -"),
+    (ApiKey::ShareAcknowledge,         "x  G  G  G  G  G  G  G  T  G  G  G  -  -"),
+    (ApiKey::DescribeShareGroupOffsets,"x  G  G  G  G  G  G  G  T  T  T  G  -  -"),
+    (ApiKey::AlterShareGroupOffsets,   "x  G  G  G  G  G  G  G  T  G  G  G  -  -"),
+    (ApiKey::DeleteShareGroupOffsets,  "x  G  G  G  G  G  G  G  G  G  T  G  G  -"),
 ];
 
 fn rule(topic: &str, group: &str, allow: &[Operation]) -> AccessRule {
@@ -191,6 +198,12 @@ async fn every_api_serves_those_who_may() {
             let (topics, groups, cluster) = CALLERS[number];
             let own = vec![rule("*", "", topics), rule("", "*", groups), rule("", "", cluster)];
             let mut client = client(rules(own), number > 0);
+            if api.key == ApiKey::ShareAcknowledge {
+                drop(
+                    ask(&broker, &mut client, 2, &request_for(ApiKey::ShareFetch, 2), ApiKey::ShareFetch)
+                        .await,
+                );
+            }
             let request = request_for(api.key, api.max);
             let found = refusals(&ask(&broker, &mut client, api.max, &request, api.key).await);
             if found != expected {

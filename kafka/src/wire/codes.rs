@@ -152,7 +152,7 @@ pub(crate) fn group_error(error: &GroupError) -> i16 {
             Refusal::StaleEpoch => Code::StaleMemberEpoch,
             Refusal::UnreleasedInstance => Code::UnreleasedInstanceId,
             Refusal::InvalidPattern(_) => Code::InvalidRegularExpression,
-            Refusal::NoConsumers => Code::GroupIdNotFound,
+            Refusal::NoConsumers | Refusal::OtherType => Code::GroupIdNotFound,
             Refusal::NotHeardYet => Code::CoordinatorLoadInProgress,
         },
     };
@@ -174,6 +174,17 @@ pub(crate) fn transaction(detail: &ErrorDetail, knows_fenced: bool) -> i16 {
         Reason::RecordTooLarge => Code::InvalidRequest,
         Reason::TimedOut | Reason::OffsetsFull => Code::CoordinatorNotAvailable,
         reason => codes(reason).group,
+    };
+    code.code()
+}
+
+/// Code for a partition of ShareFetch or ShareAcknowledge.
+pub(crate) fn queue(detail: &ErrorDetail) -> i16 {
+    let code = match detail.reason() {
+        Reason::NotPartitionOwner => Code::InvalidRecordState,
+        Reason::InvalidArgument => Code::InvalidRequest,
+        Reason::UnknownTopic => Code::UnknownTopicId,
+        reason => codes(reason).data,
     };
     code.code()
 }

@@ -15,6 +15,7 @@ pub(super) const MAGIC_AT: usize = 16;
 pub(super) const CRC_AT: usize = 17;
 pub(super) const ATTRIBUTES_AT: usize = 21;
 pub(super) const MAX_TIMESTAMP_AT: usize = 35;
+pub(super) const PRODUCER_AT: usize = 43;
 pub(super) const MAGIC: i8 = 2;
 
 const COMPRESSION_MASK: i16 = 0b111;
@@ -144,7 +145,7 @@ impl BatchHeader {
             base_timestamp_ms: i64::from_be_bytes(at(fields, 27)),
             max_timestamp_ms: i64::from_be_bytes(at(fields, MAX_TIMESTAMP_AT)),
             producer: producer(
-                i64::from_be_bytes(at(fields, 43)),
+                i64::from_be_bytes(at(fields, PRODUCER_AT)),
                 i16::from_be_bytes(at(fields, 51)),
                 i32::from_be_bytes(at(fields, 53)),
             )?,
@@ -217,7 +218,7 @@ impl BatchHeader {
         put(out, 23, delta.to_be_bytes());
         put(out, 27, self.base_timestamp_ms.to_be_bytes());
         put(out, MAX_TIMESTAMP_AT, self.max_timestamp_ms.to_be_bytes());
-        put(out, 43, id.to_be_bytes());
+        put(out, PRODUCER_AT, id.to_be_bytes());
         put(out, 51, epoch.to_be_bytes());
         put(out, 53, base.to_be_bytes());
         put(out, 57, count.to_be_bytes());

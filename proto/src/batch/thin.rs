@@ -89,7 +89,7 @@ pub fn last_record_up_to(batch: &[u8], later: &BatchHeader) -> Result<Vec<u8>, B
 }
 
 /// Writes the header and the CRC into a batch that has its records.
-fn finish(header: &BatchHeader, batch: &mut [u8]) -> Result<(), BatchError> {
+pub(super) fn finish(header: &BatchHeader, batch: &mut [u8]) -> Result<(), BatchError> {
     header.write_without_crc(batch.first_chunk_mut().expect("the batch has room for its header"))?;
     let crc = crc_of(batch);
     put(batch, CRC_AT, crc.to_be_bytes());
@@ -223,6 +223,33 @@ impl<'a> Thinning<'a> {
         out.extend_from_slice(&body);
         finish(&header, &mut out[at..]).inspect_err(|_| out.truncate(at))
     }
+}
+
+/// Returns the part of a batch from the offset `from` on, which must lie within it. The result begins there.
+pub(super) fn tail(batch: &[u8], from: Offset) -> Result<Vec<u8>, BatchError> {
+    let whole = Thinning::open(batch)?;
+    let cut = u32::try_from(from.distance_from(whole.header.base_offset))
+        .expect("the offset lies within the batch");
+    let (mut plain, mut record_count) = (Growing::with_capacity(whole.plain.len()), 0);
+    whole.walk(|_, span, mut record| {
+        let Some(offset_delta) = span.offset_delta.checked_sub(cut).map(i64::from) else { return };
+        let _length = varint::take(&mut record);
+        let (attributes, mut rest) = record.split_at(1);
+        let _old_deltas = (varint::take(&mut rest), varint::take(&mut rest));
+        let length =
+            attributes.len() + varint::len(span.timestamp_delta) + varint::len(offset_delta) + rest.len();
+        varint::put(&mut plain, i64::try_from(length).expect("a record is smaller than its batch"));
+        plain.extend(attributes);
+        varint::put(&mut plain, span.timestamp_delta);
+        varint::put(&mut plain, offset_delta);
+        plain.extend(rest);
+        record_count += 1;
+    })?;
+    let last_offset_delta = whole.header.last_offset_delta - cut;
+    let header = BatchHeader { base_offset: from, last_offset_delta, record_count, ..whole.header };
+    let mut out = Vec::new();
+    Thinning { header, plain: Cow::Owned(plain.into_vec()) }.write(|_| true, None, &mut out)?;
+    Ok(out)
 }
 
 /// Appends a valid record with another timestamp delta.

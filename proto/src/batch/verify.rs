@@ -8,9 +8,11 @@ use super::header::{
     crc_of, put,
 };
 use super::record;
+use super::split::first_batch;
 use super::timestamps::Timestamps;
 use crate::feature::{Feature, FeatureLevel};
 use crate::ids::{LeaderEpoch, Offset};
+use crate::topic::BATCH_BYTES;
 use crate::v1::TopicConfig;
 
 /// Limits for batches from outside.
@@ -138,6 +140,18 @@ pub struct CheckedBatch {
     /// True if its topic gives records the time of their append.
     wants_append_time: bool,
     if_unknown: IfUnknown,
+    mirrored: Option<Box<Mirrored>>,
+}
+
+/// The facts about batches of a mirror, which are appended together at their own offsets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Mirrored {
+    /// The header of each batch.
+    pub headers: Vec<BatchHeader>,
+    /// The time from which their age counts: their greatest timestamp. `None` for now, if records have none.
+    pub appended_ms: Option<u64>,
+    /// The leader epoch of the source when the mirror read them.
+    pub source_epoch: u32,
 }
 
 impl CheckedBatch {
@@ -168,11 +182,60 @@ impl CheckedBatch {
             header,
             wants_append_time: rules.timestamps == Timestamps::Appended,
             if_unknown: IfUnknown::default(),
+            mirrored: None,
         };
         if latest != header.max_timestamp_ms {
             batch.set_max_timestamp(latest);
         }
         Ok(batch)
+    }
+
+    /// Verifies the batches of a mirror with all their records, and stamps them with the leader's epoch. The result has the
+    /// bytes of all, and the header of the first one.
+    ///
+    /// # Errors
+    /// As [`verify`]; also if a batch is larger than any topic allows, has a producer, or does not follow the one before it.
+    pub fn of_mirror(bytes: Bytes, epoch: LeaderEpoch, source_epoch: u32) -> Result<Self, BatchError> {
+        let limits = Limits { batch_bytes_max: *BATCH_BYTES.end() as usize, ..Limits::REPLICA };
+        let (mut bytes, mut headers) = (BytesMut::from(bytes), Vec::<BatchHeader>::new());
+        // Gaps alone must not make a segment younger.
+        let (mut rest, mut appended_ms) = (&mut bytes[..], Some(1));
+        while headers.is_empty() || !rest.is_empty() {
+            let (batch, found);
+            found = first_batch(rest)?;
+            (batch, rest) = rest.split_at_mut(found.size_bytes);
+            stamp(batch, found.base_offset, epoch)?;
+            let header = verify(batch, &Limits { check_records: found.record_count > 0, ..limits })?;
+            if header.producer.is_some() || header.transactional || header.has_deadline {
+                return Err(BatchError::Header {
+                    field: "attributes",
+                    why: "or the producer are still those of the source",
+                });
+            }
+            if headers.last().is_some_and(|last| last.end_offset() != header.base_offset) {
+                return Err(BatchError::Header {
+                    field: "base_offset",
+                    why: "does not follow the batch before",
+                });
+            }
+            if header.record_count > 0 {
+                let own_ms = u64::try_from(header.max_timestamp_ms).ok().filter(|ms| *ms > 0);
+                appended_ms = appended_ms.zip(own_ms).map(|(before, own)| own.max(before));
+            }
+            headers.push(header);
+        }
+        Ok(Self {
+            bytes: bytes.freeze(),
+            header: headers[0],
+            wants_append_time: false,
+            if_unknown: IfUnknown::default(),
+            mirrored: Some(Box::new(Mirrored { headers, appended_ms, source_epoch })),
+        })
+    }
+
+    /// `None` for the batch of a producer.
+    pub fn mirrored(&self) -> Option<&Mirrored> {
+        self.mirrored.as_deref()
     }
 
     /// Gives all records this time, if their topic asks for the time of the append. Only the header changes.

@@ -28,7 +28,7 @@ pub enum SettingsError {
     #[error(transparent)]
     Group(#[from] Invalid),
     /// Members would be removed between their heartbeats.
-    #[error("consumer.heartbeat.interval.ms must be less than consumer.session.timeout.ms")]
+    #[error("the heartbeat.interval.ms of a group must be less than its session.timeout.ms")]
     Heartbeat,
     /// The settings are too large.
     #[error("the settings of all groups may take {BYTES_MAX} bytes; remove those of groups that are gone")]
@@ -58,7 +58,9 @@ impl ClusterSettings {
         changes.groups.iter().try_for_each(|change| next.change_group(change))?;
         for change in &changes.groups {
             let number = |setting| next.number_of_group(&change.group, setting);
-            if number(group::HEARTBEAT_INTERVAL) >= number(group::SESSION_TIMEOUT) {
+            if number(group::HEARTBEAT_INTERVAL) >= number(group::SESSION_TIMEOUT)
+                || number(group::SHARE_HEARTBEAT) >= number(group::SHARE_SESSION)
+            {
                 return Err(SettingsError::Heartbeat);
             }
         }

@@ -2,6 +2,7 @@
 
 use super::{ALL, Kind, TopicSetting, Zero};
 use crate::compaction::{MILLION, parse_ratio};
+use crate::ids::TopicName;
 
 /// Value of many settings for "never".
 pub const NEVER: &str = "9223372036854775807";
@@ -42,6 +43,10 @@ pub enum Values {
     Replicas,
     /// A version of Kafka, such as `3.0-IV1`.
     Version,
+    /// `earliest`, `latest`, or `by_duration:` with an age.
+    Start,
+    /// The name of a topic, or nothing.
+    Topic,
 }
 
 /// The setting with this Kafka name.
@@ -132,6 +137,12 @@ impl Values {
                 };
                 Some(items(value).map(replica).collect::<Option<Vec<_>>>()?.join(","))
             }
+            Self::Start => as_given(
+                matches!(value, "earliest" | "latest") || super::group::start_age_ms(value).is_some(),
+            ),
+            Self::Topic => {
+                as_given(value.is_empty() || (TopicName::new(value).is_ok() && !value.starts_with("__")))
+            }
             Self::Version => as_given(
                 (3..=16).contains(&value.len())
                     && value.bytes().all(|byte| b"0123456789.-IV".contains(&byte)),
@@ -152,6 +163,8 @@ impl Values {
             Self::Replicas => {
                 format!("* or a list of PARTITION:NODE with at most {VALUE_BYTES_MAX} characters")
             }
+            Self::Start => "earliest, latest, or an age such as by_duration:PT1H".to_owned(),
+            Self::Topic => "the name of a topic that does not begin with '__'".to_owned(),
             Self::Version => "a version such as 3.0".to_owned(),
         }
     }

@@ -16,6 +16,7 @@ use super::expiry::{self, Reading};
 use super::group::{Answer, Group, Heartbeat, Refused, Ticket, Told};
 use super::membership::{Membership, State, from_ms, to_ms};
 use super::membership_log::{MembershipLog, Note, Written};
+use super::workers::Workers;
 
 /// If more time than this passes between two turns, the coordinator itself was paused. Members are then not
 /// counted as late.
@@ -58,6 +59,8 @@ pub(super) struct Coordinator {
     pub(super) classic: BTreeMap<String, Classic>,
     /// The Kafka clients in those of `groups` that have or had some.
     pub(super) consumers: BTreeMap<String, Consumers>,
+    /// Share groups. No other group has one of their names.
+    pub(super) queues: Workers,
     log: MembershipLog,
     turned_at: Option<Duration>,
 }
@@ -67,6 +70,7 @@ impl Coordinator {
     pub(super) fn new(leader_epoch: u32, kept: &BTreeMap<String, GroupOffsets>, now: Duration) -> Self {
         let first_epoch = u64::from(leader_epoch) << 32;
         let mut this = Self { first_epoch, turned_at: Some(now), ..Self::default() };
+        this.queues.follow(kept);
         for (name, kept) in kept {
             let Some(value) = kept.group.filter(|value| value.has_members) else { continue };
             let (session, stored) = (from_ms(value.session_ms), Membership::read(kept.members.as_ref()));
@@ -96,6 +100,9 @@ impl Coordinator {
         now: Duration,
         image: &MetadataImage,
     ) -> Vec<Command> {
+        if let Err(detail) = self.queues.refuse(name) {
+            return vec![Command::Answer(ticket, Err(Box::new(detail)))];
+        }
         if self.is_classic(name) {
             let message = format!("group {name} has Kafka clients as members; choose another group");
             return vec![Command::Answer(
@@ -236,6 +243,7 @@ impl Coordinator {
     pub(super) fn tick(&mut self, now: Duration, image: &MetadataImage) -> Vec<Command> {
         let gap = self.turned_at.map_or(Duration::ZERO, |at| now.saturating_sub(at));
         self.turned_at = Some(now);
+        self.queues.tick(now, if gap > OWN_PAUSE_MIN { gap } else { Duration::ZERO });
         let mut commands = Vec::new();
         let names: Vec<String> = self.groups.keys().cloned().collect();
         for name in names {
@@ -269,6 +277,7 @@ impl Coordinator {
         CommitOrder { member_epoch, sequence }: CommitOrder,
         partitions: &BTreeSet<PartitionId>,
     ) -> Result<BTreeMap<PartitionId, u64>, ErrorDetail> {
+        self.queues.refuse(name)?;
         if member_id.is_empty() {
             self.check_idle(name)?;
             // This epoch is later than that of every owner until now. Members that join afterwards get later
@@ -311,6 +320,7 @@ impl Coordinator {
                 group.members.len()
             }
             (_, Some(group)) if !group.is_idle() => group.members.len(),
+            (_, _) if self.queues.count(name) > 0 => self.queues.count(name),
             (_, _) => return Ok(()),
         };
         let message = match members {
@@ -330,6 +340,8 @@ impl Coordinator {
     /// The topics that a group reads.
     pub(super) fn reading(&self, name: &str) -> Reading {
         let topics = match (self.groups.get(name), self.classic.get(name)) {
+            // The state of a queue never expires. Otherwise accepted records would return, or a backlog would be skipped.
+            (_, _) if self.queues.has(name) => None,
             (None, None) if !self.log.knows(name) => return Reading::Nothing,
             (Some(group), _) if !group.members.is_empty() && group.wait_until.is_none() => {
                 // A member of a former coordinator may not have named its topics yet.
@@ -347,7 +359,12 @@ impl Coordinator {
     /// Number of members of each group that this coordinator knows.
     pub(super) fn members(&self) -> BTreeMap<&str, usize> {
         let classic = self.classic.iter().map(|(name, group)| (name.as_str(), group.members.len()));
-        self.groups.iter().map(|(name, group)| (name.as_str(), group.members.len())).chain(classic).collect()
+        self.groups
+            .iter()
+            .map(|(name, group)| (name.as_str(), group.members.len()))
+            .chain(classic)
+            .chain(self.queues.counts())
+            .collect()
     }
 
     /// Epoch and members of a group.
@@ -360,7 +377,7 @@ impl Coordinator {
         if let Some(group) = self.classic.get(name) {
             return Some((self.classic_epoch(group), group.describe(now, image)));
         }
-        let group = self.groups.get(name)?;
+        let Some(group) = self.groups.get(name) else { return Some((0, self.queues.members(name, now)?)) };
         let member = |(id, member): (&String, &super::group::Member)| v1::GroupMember {
             member_id: id.clone(),
             client: member.client.clone(),

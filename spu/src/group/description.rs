@@ -22,6 +22,8 @@ pub enum KafkaGroup {
     Classic(ClassicGroup),
     /// A group of the new protocol.
     Consumer(ConsumerGroup),
+    /// A share group.
+    Share(ConsumerGroup),
 }
 
 /// A group of the classic protocol.
@@ -179,7 +181,7 @@ impl KafkaGroup {
     pub fn into_classic(self, image: &MetadataImage) -> ClassicGroup {
         let group = match self {
             Self::Classic(group) => return group,
-            Self::Consumer(group) => group,
+            Self::Consumer(group) | Self::Share(group) => group,
         };
         let member = |member: ConsumerGroupMember| ClassicGroupMember {
             member_id: member.member_id,

@@ -7,16 +7,22 @@ use std::time::Duration;
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
+use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
+use plimsoll_proto::v1::ErrorDetail;
 use plimsoll_proto::v1::group_client::GroupClient;
+use plimsoll_storage::offsets::Change;
 use tonic::transport::Channel;
 
+use crate::calls::Peers;
+use crate::runtime::LedOffsets;
 use crate::runtime::{GroupFloors, NodeHandle};
 
-/// Floors only rise, except after a reset. So an old floor is too low, which is safe.
+/// An old floor is too low, which is safe. A coordinator [announces](announce) each floor that falls.
 const INTERVAL: Duration = Duration::from_secs(10);
 /// A topic whose policy has just changed waits this long for its floors.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+const ANNOUNCE_MAX: Duration = Duration::from_secs(1);
 const DRY_RUN_ASK_MAX: Duration = Duration::from_secs(1);
 const ASK_MAX: Duration = Duration::from_secs(3);
 /// A group without a commit and without members for this long holds nothing back.
@@ -37,12 +43,79 @@ pub(super) async fn keep(host: Host, node: NodeHandle) {
         if topics.is_empty() || !has_groups || (topics == answered && host.clock.now() < due) {
             continue;
         }
+        node.offsets().expect_group_floors();
         // Unless every coordinator answers, the floors stay as they were.
         if let Some(floors) = ask_all(&host, &node, &topics, &mut channels).await {
-            node.offsets().set_group_floors(GroupFloors { floors, topics: topics.iter().copied().collect() });
+            node.offsets().set_group_floors(GroupFloors {
+                floors,
+                topics: topics.iter().copied().collect(),
+                ..GroupFloors::default()
+            });
             (answered, due) = (topics, host.clock.now() + INTERVAL);
         }
     }
+}
+
+/// Commits changes of a group. If it begins to need records that a full disk may trim, their replicas know that before the
+/// client does.
+pub(super) async fn store(
+    node: &NodeHandle,
+    led: LedOffsets,
+    changes: Vec<Change>,
+    timeout: Duration,
+) -> Result<(), ErrorDetail> {
+    let (image, mut lower) = (node.metadata(), Vec::new());
+    for change in &changes {
+        if let Change::Offset { partition, value: Some(value), .. } = change {
+            lower.push((*partition, value.offset));
+        } else if let Change::Pending { offsets, .. } = change {
+            lower.extend(offsets.iter().map(|(partition, value)| (*partition, value.offset)));
+        }
+    }
+    lower.retain(|(partition, _)| is_trimmed(&image, partition));
+    if let Some(group) = changes.first().filter(|_| !lower.is_empty()).map(Change::group) {
+        let kept = node
+            .offsets()
+            .read_offsets(led, Some(group.to_owned()), timeout)
+            .await?
+            .remove(group)
+            .unwrap_or_default();
+        let is_old = |ms: u64| Duration::from_millis(node.noted_ms().saturating_sub(ms)) >= ACTIVE_WITHIN;
+        lower.retain(|(partition, offset)| {
+            kept.offsets.get(partition).is_none_or(|it| *offset < it.offset || is_old(it.committed_ms))
+        });
+    }
+    let stored = node.offsets().store_offsets(led, changes, timeout).await;
+    if !lower.is_empty() {
+        Box::pin(announce(node, &lower)).await;
+    }
+    stored
+}
+
+fn is_trimmed(image: &MetadataImage, partition: &PartitionId) -> bool {
+    let config = image.topics.get(&partition.topic_id).and_then(|topic| topic.config);
+    config.is_some_and(|config| config.on_pressure() == v1::OnPressure::Trim)
+}
+
+/// Tells the replicas of floors that are stored. A node that does not answer learns them when it next asks.
+pub(super) async fn announce(node: &NodeHandle, floors: &[(PartitionId, Offset)]) {
+    let (image, mut by_node) = (node.metadata(), BTreeMap::<SpuId, Vec<v1::GroupFloor>>::new());
+    for (partition, offset) in floors.iter().filter(|(partition, _)| is_trimmed(&image, partition)) {
+        let floor = v1::GroupFloor {
+            topic_id: partition.topic_id.to_bytes(),
+            partition: partition.index,
+            offset: offset.get(),
+        };
+        for replica in image.partition(partition).iter().flat_map(|info| &info.replicas) {
+            by_node.entry(SpuId(replica.spu_id)).or_default().push(floor.clone());
+        }
+    }
+    let peers = Peers::new(node.host().clone(), node.clone());
+    let calls = by_node.into_iter().map(|(spu, floors)| {
+        let request = v1::LowerFloorsRequest { cluster_id: node.cluster_id().to_bytes(), floors };
+        peers.call(spu, |channel| async move { GroupClient::new(channel).lower_floors(request).await })
+    });
+    drop(node.clock().timeout(ANNOUNCE_MAX, futures::future::join_all(calls)).await);
 }
 
 /// The present floors of a topic, for a dry run. `None` unless every coordinator answers soon.

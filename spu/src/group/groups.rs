@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::queue::is_state;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{Change, GroupOffsets, OffsetValue};
 use tokio::sync::{mpsc, oneshot};
@@ -17,6 +18,7 @@ use super::expiry::Reading;
 use super::kafka_groups::KafkaMember;
 use super::kafka_requests::KafkaJob;
 use super::request;
+use super::share_group::ShareGroup;
 use super::thread::Job;
 use crate::runtime::{LedOffsets, NodeHandle};
 
@@ -42,10 +44,26 @@ impl From<ErrorDetail> for GroupError {
     }
 }
 
+impl From<GroupError> for ErrorDetail {
+    fn from(error: GroupError) -> Self {
+        let (reason, why) = match error {
+            GroupError::Node(detail) => return *detail,
+            GroupError::Refused(Refusal::OtherType) => {
+                (Reason::InvalidArgument, "a share group and a consumer group can't have the same name")
+            }
+            GroupError::Refused(Refusal::Full) => {
+                (Reason::InvalidArgument, "the group has too many members, or the node too many groups")
+            }
+            GroupError::Refused(_) => (Reason::UnknownMember, "this client is not a member of the group"),
+        };
+        Self::not_written(reason, why)
+    }
+}
+
 /// The groups that this node coordinates. Cheap to clone.
 #[derive(Clone)]
 pub struct Groups {
-    node: NodeHandle,
+    pub(super) node: NodeHandle,
     /// The thread ends with the service of the groups, however many others hold this.
     thread: mpsc::WeakSender<Job>,
 }
@@ -182,7 +200,7 @@ impl Groups {
         let mut changes =
             self.changes(group, &commits, |partition| epochs.get(partition).copied().unwrap_or(0));
         changes.extend(clearing);
-        Ok(self.node.offsets().store_offsets(led, changes, request::timeout(0)).await?)
+        Ok(super::floors::store(&self.node, led, changes, request::timeout(0)).await?)
     }
 
     /// Deletes committed and pending offsets, except in topics that members of the group may read. Returns the partitions of these
@@ -211,7 +229,7 @@ impl Groups {
         Ok(read.into_iter().collect())
     }
 
-    async fn idle(&self, group: &str) -> Result<LedOffsets, ErrorDetail> {
+    pub(super) async fn idle(&self, group: &str) -> Result<LedOffsets, ErrorDetail> {
         let (reply, answer) = oneshot::channel();
         self.ask(Job::Idle { group: group.to_owned(), reply }, answer).await?
     }
@@ -236,6 +254,16 @@ impl Groups {
     pub(super) async fn commit(&self, asked: v1::CommitOffsetsRequest) -> Result<(), ErrorDetail> {
         request::name(&asked.group)?;
         request::commit_size(&asked.group, asked.offsets.len())?;
+        if asked.copied_at_version > 0 {
+            return Box::pin(super::copies::commit(self, asked)).await;
+        }
+        let queue = ShareGroup::new(self, &asked.group);
+        // A back-up brings the state of a queue as its text.
+        if asked.member_id.is_empty()
+            && (asked.offsets.iter().any(|it| is_state(&it.metadata)) || queue.exists().await?)
+        {
+            return Box::pin(queue.reset(&asked.offsets)).await.map_err(ErrorDetail::from);
+        }
         let commits = request::commits(&asked.offsets)?;
         let (reply, answer) = oneshot::channel();
         let job = Job::MayCommit {
@@ -248,7 +276,7 @@ impl Groups {
         let (led, since) = self.ask(job, answer).await??;
         let since = |partition: &PartitionId| since.get(partition).copied().unwrap_or(0);
         let changes = self.changes(&asked.group, &commits, since);
-        self.node.offsets().store_offsets(led, changes, request::timeout(asked.timeout_ms)).await
+        super::floors::store(&self.node, led, changes, request::timeout(asked.timeout_ms)).await
     }
 
     /// The partition here that coordinates a group.
@@ -259,7 +287,7 @@ impl Groups {
     }
 
     /// Stored offsets of one group.
-    async fn kept(&self, group: &str) -> Result<(LedOffsets, Option<GroupOffsets>), ErrorDetail> {
+    pub(super) async fn kept(&self, group: &str) -> Result<(LedOffsets, Option<GroupOffsets>), ErrorDetail> {
         let led = self.led(group).await?;
         let mut kept = self.node.offsets().read_offsets(led, Some(group.to_owned()), READ_MAX).await?;
         Ok((led, kept.remove(group)))
@@ -326,6 +354,10 @@ impl Groups {
                     members: u32::try_from(members).unwrap_or(u32::MAX),
                     offsets: u32::try_from(offsets).unwrap_or(u32::MAX),
                     committed_ms: committed.unwrap_or(0),
+                    is_queue: match kept {
+                        Some(kept) => kept.is_queue(),
+                        None => ShareGroup::new(self, name).exists().await?,
+                    },
                 });
             }
         }
@@ -346,6 +378,7 @@ impl Groups {
         }
         let (group_epoch, members) = described.unwrap_or_default();
         Ok(v1::DescribeGroupResponse {
+            is_queue: ShareGroup::new(self, &group).exists().await?,
             group,
             group_epoch,
             members,
@@ -361,11 +394,14 @@ impl Groups {
     pub async fn delete(&self, group: String) -> Result<(), ErrorDetail> {
         let (led, kept) = self.kept(&group).await?;
         self.idle(&group).await?;
-        let kept = kept.ok_or_else(|| unknown(&group))?;
+        let queue = ShareGroup::new(self, &group);
+        let kept =
+            kept.or(queue.exists().await?.then(GroupOffsets::default)).ok_or_else(|| unknown(&group))?;
         let partitions: BTreeSet<PartitionId> =
             kept.offsets.keys().copied().chain(kept.pending.partitions()).collect();
         let (store, timeout) = (self.node.offsets(), request::timeout(0));
         store.delete_offsets(led, &group, &Vec::from_iter(partitions), &kept.pending, timeout).await?;
+        queue.forget().await?;
         store.store_offsets(led, vec![Change::Group { group, value: None }], timeout).await
     }
 }

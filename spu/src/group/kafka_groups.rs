@@ -64,6 +64,9 @@ impl Coordinator {
 
     /// Finds a group. A group without members becomes a classic one.
     fn find(&mut self, name: &str) -> Result<Found<'_>, Refusal> {
+        if self.queues.has(name) {
+            return Err(Refusal::InconsistentProtocol);
+        }
         if self.consumers.get(name).is_some_and(|consumers| consumers.count() > 0) {
             let found = self.groups.get_mut(name).zip(self.consumers.get_mut(name));
             return found
@@ -181,6 +184,9 @@ impl Coordinator {
         now: Duration,
         image: &MetadataImage,
     ) -> Result<Vec<Answer>, Refusal> {
+        if self.queues.has(name) {
+            return Err(Refusal::OtherType);
+        }
         let Some(classic) = self.classic.get_mut(name) else { return Ok(Vec::new()) };
         let may_come_back = beat.epoch > 0 && classic.come_back_until().is_some();
         if beat.epoch != 0 && !may_come_back {
@@ -229,6 +235,9 @@ impl Coordinator {
         partitions: &BTreeSet<PartitionId>,
         now: Duration,
     ) -> Result<BTreeMap<PartitionId, u64>, Refusal> {
+        if self.queues.has(name) {
+            return Err(Refusal::OtherType);
+        }
         let has_epoch = member.generation >= FIRST_EPOCH && !self.classic.contains_key(name);
         if member.is_outsider() {
             self.check_idle(name).map_err(|_| Refusal::UnknownMember)?;
@@ -286,6 +295,9 @@ impl Coordinator {
 
     /// A group as Kafka's tools show it. `None` if only the log can tell.
     pub(super) fn describe_kafka(&self, name: &str, image: &MetadataImage) -> Option<KafkaGroup> {
+        if let Some(queue) = self.queues.describe(name) {
+            return Some(KafkaGroup::Share(queue));
+        }
         match (self.classic.get(name), self.groups.get(name), self.consumers.get(name)) {
             (Some(group), ..) => (!group.members.is_empty()).then(|| KafkaGroup::of_classic(group)),
             (None, Some(group), Some(consumers)) => Some(KafkaGroup::Consumer(consumers.describe(group))),

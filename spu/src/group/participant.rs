@@ -80,7 +80,7 @@ impl GroupParticipant {
             return Err(ErrorDetail::not_written(Reason::InvalidTransactionState, why).into());
         }
         let change = Change::Pending { group: group.to_owned(), transaction, offsets };
-        self.node.offsets().store_offsets(led, vec![change], request::timeout(0)).await?;
+        super::floors::store(&self.node, led, vec![change], request::timeout(0)).await?;
         drop(last_ended);
         // A new owner may have read the offsets before that write. It would repeat the work of this transaction.
         self.check(group, committer, &partitions).await.map(drop)

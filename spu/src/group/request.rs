@@ -9,6 +9,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::OffsetValue;
 
 use super::group::Heartbeat;
+use super::workers::WorkerBeat;
 
 const TEXT_BYTES_MAX: usize = 256;
 const TOPICS_MAX: usize = 256;
@@ -89,6 +90,27 @@ pub(super) fn heartbeat(request: v1::GroupHeartbeatRequest) -> Result<(String, H
     Ok((request.group, beat))
 }
 
+pub(super) fn worker(beat: &WorkerBeat) -> Result<(), ErrorDetail> {
+    text("the member id", &beat.member_id)?;
+    let has_long_text = [&beat.client]
+        .into_iter()
+        .chain(&beat.rack)
+        .chain(beat.topics.iter().flatten())
+        .any(|it| it.len() > 1024);
+    match &beat.topics {
+        _ if beat.member_id.is_empty() || beat.epoch < WorkerBeat::LEAVES => {
+            Err(invalid("the member id or its epoch is not valid"))
+        }
+        topics if has_long_text || topics.as_ref().is_some_and(|it| it.len() > TOPICS_MAX) => {
+            Err(invalid("a worker has at most 256 topics, and names of at most 1024 bytes"))
+        }
+        topics if beat.epoch == 0 && topics.as_ref().is_none_or(BTreeSet::is_empty) => {
+            Err(invalid("a join needs topics"))
+        }
+        _ => Ok(()),
+    }
+}
+
 pub(crate) fn partitions(listed: &[v1::TopicPartitions]) -> Result<BTreeSet<PartitionId>, ErrorDetail> {
     let mut partitions = BTreeSet::new();
     for topic in listed {
@@ -122,6 +144,15 @@ pub(super) fn commit_size(group: &str, offsets: usize) -> Result<(), ErrorDetail
 }
 
 pub(super) fn commits(listed: &[v1::CommittedOffset]) -> Result<BTreeMap<PartitionId, Commit>, ErrorDetail> {
+    if listed.iter().any(|commit| plimsoll_proto::queue::is_state(&commit.metadata)) {
+        return Err(invalid("only a share group can have this metadata"));
+    }
+    commits_of_any_kind(listed)
+}
+
+pub(super) fn commits_of_any_kind(
+    listed: &[v1::CommittedOffset],
+) -> Result<BTreeMap<PartitionId, Commit>, ErrorDetail> {
     let mut commits = BTreeMap::new();
     if listed.is_empty() || listed.len() > PARTITIONS_MAX {
         return Err(invalid("a commit must have 1 to 16384 offsets"));

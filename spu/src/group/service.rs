@@ -68,9 +68,15 @@ impl GroupService {
         for Coordinated { index, members, kept } in self.groups.all().await? {
             response.partitions.push(index);
             for (name, kept) in &kept {
-                let newest = kept.offsets.values().map(|value| value.committed_ms).max().unwrap_or(0);
+                let needed: Vec<_> = kept
+                    .offsets
+                    .iter()
+                    .map(|(id, value)| (*id, value))
+                    .chain(kept.pending.latest())
+                    .collect();
+                let newest = needed.iter().map(|(_, value)| value.committed_ms).max().unwrap_or(0);
                 let active = newest >= since || members.get(name).is_some_and(|members| *members > 0);
-                for (partition, value) in kept.offsets.iter().filter(|_| active) {
+                for (partition, value) in needed.iter().filter(|_| active) {
                     if topics.contains(&partition.topic_id) {
                         let floor = lowest.entry(*partition).or_insert(value.offset);
                         *floor = value.offset.min(*floor);
@@ -157,7 +163,7 @@ impl Group for GroupService {
         let request = request.into_inner();
         named(&permit, Operation::Group, &request.group)?;
         may_commit(&self.node, &permit, &request.offsets)?;
-        let reset = request.member_id.is_empty().then(|| request.clone());
+        let reset = (request.member_id.is_empty() && request.copied_at_version == 0).then(|| request.clone());
         self.groups.commit(request).await?;
         if let Some(reset) = reset {
             self.node.actions().note_reset(
@@ -225,6 +231,23 @@ impl Group for GroupService {
         let commits =
             node.offsets().commits().for_node(&node.metadata(), node.identity().0, SpuId(asked.spu_id));
         Ok(Response::new(v1::GroupCommitsResponse { commits }))
+    }
+
+    async fn lower_floors(
+        &self,
+        request: Request<v1::LowerFloorsRequest>,
+    ) -> Result<Response<v1::LowerFloorsResponse>, Status> {
+        self.node.check_cluster(&request.get_ref().cluster_id)?;
+        for floor in request.into_inner().floors {
+            if let (Ok(topic_id), Ok(offset)) =
+                (TopicId::from_slice(&floor.topic_id), Offset::new(floor.offset))
+            {
+                self.node
+                    .offsets()
+                    .lower_group_floor(PartitionId { topic_id, index: floor.partition }, offset);
+            }
+        }
+        Ok(Response::new(v1::LowerFloorsResponse {}))
     }
 
     async fn group_floors(

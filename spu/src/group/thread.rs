@@ -79,6 +79,11 @@ pub(super) enum Job {
         group: String,
         reply: Reply<(LedOffsets, Option<Described>)>,
     },
+    /// A request about a share group.
+    Queue {
+        group: String,
+        work: QueueWork,
+    },
     /// A request of a Kafka client.
     Kafka {
         group: String,
@@ -90,6 +95,7 @@ pub(super) enum Job {
     },
 }
 
+type QueueWork = Box<dyn FnOnce(Result<(LedOffsets, &mut Coordinator), ErrorDetail>) + Send>;
 pub(super) type Described = (u64, Vec<v1::GroupMember>);
 type Kept = BTreeMap<String, GroupOffsets>;
 
@@ -272,8 +278,9 @@ impl GroupThread {
     }
 
     fn expire(&mut self, led: LedOffsets, before_ms: u64, kept: Kept) {
-        let here = self.led.get(&led.partition).filter(|here| here.led == led);
-        let Some(coordinator) = here.and_then(|here| here.coordinator.as_ref()) else { return };
+        let here = self.led.get_mut(&led.partition).filter(|here| here.led == led);
+        let Some(coordinator) = here.and_then(|here| here.coordinator.as_mut()) else { return };
+        coordinator.queues.follow(&kept);
         let dead: BTreeSet<String> = coordinator.dead(&kept, before_ms).into_iter().collect();
         let image = self.node.metadata();
         let mut deletions = Vec::new();
@@ -425,6 +432,7 @@ impl GroupThread {
                     .map(|(led, coordinator)| (led, coordinator.describe(&group, now, &image)));
                 drop(reply.send(described));
             }
+            Job::Queue { group, work } => work(self.coordinator(&group)),
             Job::Kafka { group, job } => self.take_kafka(&group, job),
             Job::KafkaGroups { reply } => {
                 let groups = |here: &Led| {

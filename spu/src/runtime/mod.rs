@@ -43,6 +43,7 @@ pub use handle::subscription::Subscription;
 pub(crate) use handle::throttle::Transfer;
 pub use handle::throttle::{ReplicationThrottle, Side};
 pub use handle::transactions::TransactionsHandle;
+pub(crate) use messages::work::Condition;
 pub use meter::commits::{Commits, lag_counter};
 pub use metrics::{NodeMetrics, VolumeMetrics};
 pub use node::{Node, NodeError, NodeSettings, OpenReport, VolumeTuning};

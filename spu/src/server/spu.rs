@@ -26,6 +26,7 @@ use super::settings::SpuSettings;
 use crate::control::{ControlLink, ControlSettings, Controllers};
 use crate::group::{GroupService, Groups};
 use crate::peer::PeerService;
+use crate::queue::{QueueService, Queues};
 use crate::runtime::{Node, NodeHandle, NodeSettings, OpenReport};
 use crate::session::{SpuService, VolumesService, report_health};
 use crate::tiering::{Prepared, Tiering};
@@ -44,6 +45,7 @@ pub struct Spu {
     node: NodeHandle,
     groups: Groups,
     transactions: Transactions,
+    queues: Queues,
     link: ControlLink,
     lookout: Lookout,
     address: SocketAddr,
@@ -146,7 +148,17 @@ impl Spu {
             producer_ids(controllers.clone()),
         );
         let transactions = transaction_service.transactions();
+        let queues = Queues::new(node.clone(), groups.clone());
         let routes = Routes::new(health_service)
+            .add_service(
+                v1::queue_server::QueueServer::new(QueueService(queues.clone()))
+                    .max_decoding_message_size(MESSAGE_BYTES_MAX)
+                    .accept_compressed(CompressionEncoding::Gzip),
+            )
+            .add_service(
+                v1::mirror_log_server::MirrorLogServer::new(service.for_mirrors())
+                    .max_decoding_message_size(MESSAGE_BYTES_MAX),
+            )
             .add_service(
                 v1::spu_server::SpuServer::new(service.clone())
                     .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -200,6 +212,7 @@ impl Spu {
             node,
             groups,
             transactions,
+            queues,
             link,
             lookout,
             address,
@@ -235,6 +248,11 @@ impl Spu {
     /// The transactions that this node coordinates.
     pub fn transactions(&self) -> &Transactions {
         &self.transactions
+    }
+
+    /// The share groups in the partitions that this node leads.
+    pub fn queues(&self) -> &Queues {
+        &self.queues
     }
 
     /// The metadata as this node sees it.

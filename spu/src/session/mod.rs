@@ -10,6 +10,7 @@ mod credit;
 mod fetch;
 mod health;
 mod migration;
+mod mirror;
 mod older;
 mod produce;
 mod request;

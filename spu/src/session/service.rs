@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::budget::{Budget, BudgetLimits};
+use super::mirror::MirrorService;
 use super::{fetch, produce, request};
 use crate::runtime::{AllowedTopics, NodeHandle};
 
@@ -55,6 +56,10 @@ impl SpuService {
         stopping: watch::Receiver<bool>,
     ) -> Self {
         Self { host, node, budget: Budget::new(settings.node_budget), settings, stopping }
+    }
+
+    pub(crate) fn for_mirrors(&self) -> MirrorService {
+        MirrorService { node: self.node.clone(), budget: self.budget.clone() }
     }
 
     /// Serves a produce stream, whichever kind of connection carries it.

@@ -7,6 +7,7 @@ use futures::{StreamExt as _, TryStreamExt as _, stream};
 use plimsoll_host::{ChannelOptions, Task};
 use plimsoll_proto::group::{OFFSETS_TOPIC, coordinator_partition};
 use plimsoll_proto::ids::{ClusterId, PartitionId, SpuId, TopicId};
+use plimsoll_proto::queue::QueueState;
 use plimsoll_proto::v1::group_client::GroupClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, change_backup_request::Step};
 use plimsoll_tier::{StoreError, Tier};
@@ -118,7 +119,11 @@ impl Recovery {
                 index: stored.partition,
             };
             let end = image.partition(&partition)?.remote.as_ref()?.covered_to().get();
-            Some(v1::CommittedOffset { offset: stored.offset.min(end), ..stored })
+            let metadata = QueueState::parse(&stored.metadata).map_or(stored.metadata, |mut queue| {
+                queue.marks.truncate(end.saturating_sub(stored.offset).try_into().unwrap_or(usize::MAX));
+                queue.to_string()
+            });
+            Some(v1::CommittedOffset { offset: stored.offset.min(end), metadata, ..stored })
         };
         // Only old Kafka consumers can commit without a group.
         let offsets: Vec<_> =

@@ -17,7 +17,6 @@ mod entry;
 #[cfg(test)]
 mod model_tests;
 mod participants;
-mod peers;
 mod rules;
 mod service;
 #[cfg(test)]

@@ -11,12 +11,13 @@ use plimsoll_proto::batch::{Decision, Marker};
 use plimsoll_proto::ids::{LeaderEpoch, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::transaction::Producer;
+use plimsoll_proto::v1::transaction_client::TransactionClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::TransactionSerial;
 
 use super::coordinator::Ending;
 use super::entry::Participant;
-use super::peers::Peers;
+use crate::calls::Peers;
 use crate::group::{GroupParticipant, partition_of};
 use crate::runtime::NodeHandle;
 
@@ -97,7 +98,11 @@ impl Participants {
         let answer = if leader == self.node.identity().0 {
             self.write_markers(request).await
         } else {
-            self.peers.call(leader, |mut client| async move { client.write_markers(request).await }).await
+            self.peers
+                .call(leader, |channel| async move {
+                    TransactionClient::new(channel).write_markers(request).await
+                })
+                .await
         };
         let failure = |index: u32| match &answer {
             Ok(answer) => answer.failed.get(&index).cloned(),

@@ -19,9 +19,9 @@ use tonic::{Request, Response, Status};
 use super::driver::{ProducerIds, Surroundings};
 use super::entry::Participant;
 use super::participants::{Participants, invalid};
-use super::peers::Peers;
 use super::rules::End;
 use super::transactions::{Coordinators, OffsetCommit, Transactions};
+use crate::calls::Peers;
 use crate::group::{self, Committer, GroupError, GroupParticipant, Groups};
 use crate::runtime::{NodeHandle, Verification};
 

@@ -9,6 +9,7 @@ use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{check_name, is_internal};
 use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::transaction::{Producer, TIMEOUT_MS, check_id};
+use plimsoll_proto::v1::transaction_client::TransactionClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use tokio::sync::{mpsc, oneshot};
 
@@ -16,8 +17,8 @@ use super::coordinator::busy;
 use super::driver::{self, Job, Reply, Surroundings};
 use super::entry::Participant;
 use super::participants::invalid;
-use super::peers::{CALL_MAX, Peers};
 use super::rules::{Answer, ConnectionNumber, End, Request};
+use crate::calls::{CALL_MAX, Peers};
 use crate::group::{Committer, GroupError, GroupParticipant, elsewhere, partition_of};
 use crate::runtime::{LedOffsets, NodeHandle};
 
@@ -234,9 +235,9 @@ impl Transactions {
                             (partition.topic_id.to_bytes(), partition.index);
                     }
                 }
-                let call = self
-                    .peers
-                    .call(leader, |mut client| async move { client.verify_transaction(request).await });
+                let call = self.peers.call(leader, |channel| async move {
+                    TransactionClient::new(channel).verify_transaction(request).await
+                });
                 call.await.map(|answer| answer.serial)
             }
             Some(_) | None => self.verify_here(id, producer, participant, adds).await,

@@ -45,6 +45,10 @@ impl PartitionLog {
         if let Some(current) = self.epochs.last().filter(|last| epoch < *last) {
             return Err(AppendError::StaleEpoch { given: epoch, current }.into());
         }
+        if let Some(mirrored) = batch.mirrored() {
+            env.wall_ms = mirrored.appended_ms.map_or(env.wall_ms, |at_ms| at_ms.min(env.wall_ms));
+            return self.append_as_follower(env, batch.bytes(), &mirrored.headers);
+        }
         if let Some(sequence) = &header.producer {
             match self.producers.check(sequence, header.record_count, batch.if_unknown())? {
                 SequenceCheck::Next => {}

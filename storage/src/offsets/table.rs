@@ -6,6 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use plimsoll_proto::batch::NewRecord;
 use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::queue;
 
 use super::packed;
 use super::pending::{PendingOffsets, TransactionSerial};
@@ -32,6 +33,11 @@ impl GroupOffsets {
     /// True if the group has a committed or a pending offset.
     pub fn has_offsets(&self) -> bool {
         !self.offsets.is_empty() || !self.pending.writes().is_empty()
+    }
+
+    /// True for a share group.
+    pub fn is_queue(&self) -> bool {
+        self.offsets.values().next().is_some_and(|value| queue::is_state(&value.metadata))
     }
 
     fn has_topic(&self, topic_id: TopicId) -> bool {
@@ -370,7 +376,8 @@ fn lasting(changes: &[Change]) -> impl Iterator<Item = &Change> {
 /// Bytes that count for the metadata of an offset. They change in steps, so that a consumer whose texts have
 /// similar lengths can commit in a full store.
 pub(super) fn metadata_bytes(value: &OffsetValue) -> u64 {
-    u64::try_from(value.metadata.len().next_multiple_of(METADATA_STEP)).unwrap_or(u64::MAX)
+    let bytes = value.metadata.len().max(queue::reserved_bytes(&value.metadata));
+    u64::try_from(bytes.next_multiple_of(METADATA_STEP)).unwrap_or(u64::MAX)
 }
 
 /// Size of an offset without its metadata.

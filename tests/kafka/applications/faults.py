@@ -48,12 +48,12 @@ def start_again(trial: Trial, spu: int) -> None:
 
 
 @contextlib.contextmanager
-def own_disks(cluster: Cluster) -> Iterator[None]:
+def own_disks(cluster: Cluster, mib: int = 768) -> Iterator[None]:
     """Gives each node a small filesystem, if this process may mount one."""
     with contextlib.ExitStack() as mounts:
         for spu in range(1, len(cluster.kafka) + 1):
             with contextlib.suppress(disks.MountError):
-                mounts.enter_context(disks.small_disk(cluster.folder / f"spu-{spu}", 768))
+                mounts.enter_context(disks.small_disk(cluster.folder / f"spu-{spu}", mib))
         yield
 
 

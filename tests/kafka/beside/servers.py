@@ -93,6 +93,9 @@ def of_kafka(
         # The controller keeps its files off the disk of its broker, as ours does.
         ours: dict[str, object] = {"metadata.log.dir": folder / f"metadata-{node}"}
         ours |= {"log.segment.delete.delay.ms": 0, "file.delete.delay.ms": 0}
+        ours |= {
+            f"{name}.replication.factor": nodes for name in ("offsets.topic", "share.coordinator.state.topic")
+        }
         if certs is None:
             return ours
         store = folder / "servers.pem"

@@ -1,5 +1,6 @@
 """Rates, latencies and the processor time of the servers. Both clusters run all the time, and take turns."""
 
+import itertools
 import os
 import time
 from collections import defaultdict
@@ -9,6 +10,7 @@ from pathlib import Path
 
 from figures import figure, ratios
 from secured import SecuredCluster
+from side import Side
 from testbed.cluster import Cluster
 
 from .servers import Clients, Result, Servers, of_kafka, of_plimsoll
@@ -16,6 +18,9 @@ from .servers import Clients, Result, Servers, of_kafka, of_plimsoll
 SMALL_BATCHES = {"keyed": "true", "batch": 16384}
 # The servers count as quiet when they use less than this share of a core.
 QUIET_SHARE, QUIET_MAX_S = 0.15, 5
+# Kafka is warm when its last two rounds are at most this much better than its best earlier one.
+STILL = 1.05
+WARM_ROUNDS_MAX = 20
 
 
 @dataclass(frozen=True)
@@ -27,6 +32,8 @@ class Workload:
     flags: Mapping[str, object] = field(default_factory=dict)
     is_read: bool = False
     has_tls: bool = False
+    # If any, only the share group that takes the records is measured.
+    workers: int = 0
 
 
 WORKLOADS = {
@@ -39,6 +46,10 @@ WORKLOADS = {
     "paced_1_partition": Workload("latency", 1),
     "paced_100_partitions": Workload("latency", 100),
 }
+QUEUES = {
+    f"queue_{count}_workers": Workload("produce", 12, SMALL_BATCHES, workers=count) for count in (1, 20)
+}
+ALL = WORKLOADS | QUEUES
 
 
 @dataclass(frozen=True)
@@ -61,16 +72,43 @@ def until_quiet(servers: Servers) -> None:
 
 def turn(servers: Servers, name: str, nodes: int, seconds: float) -> dict[str, Result]:
     """Returns the result for each row of a workload."""
-    workload, topic = WORKLOADS[name], f"{name}-{time.time_ns()}"
+    workload, topic = ALL[name], f"{name}-{time.time_ns()}"
     os.sync()
     servers.create(topic, workload.partitions, nodes)
     result = servers.load(workload.mode, topic=topic, seconds=seconds, **workload.flags)
     rows = {name if workload.mode == "latency" else f"produce_{name}": result}
     if workload.is_read:
         rows[f"read_{name}"] = servers.load("consume", topic=topic, count=int(result["records"]))
+    if workload.workers:
+        Side(servers.seeds).configure("group", topic, {"share.auto.offset.reset": "earliest"})
+        rows = {
+            name: servers.load("work", topic=topic, count=int(result["records"]), workers=workload.workers)
+        }
     servers.load("delete", topic=topic)
     until_quiet(servers)
     return rows
+
+
+def is_still(rounds: Sequence[Mapping[str, Result]]) -> bool:
+    """Looks at the rate and at the processor time of each row."""
+    for results in ([one[row] for one in rounds] for row in rounds[0]):
+        for merits in [it.get("mib_s", 0) for it in results], [it["records"] / it["cpu_s"] for it in results]:
+            if max(merits[-2:]) > STILL * max(merits[:-2], default=0):
+                return False
+    return True
+
+
+def warm(kafka: Sequence[Servers], nodes: int, plan: Plan) -> None:
+    """Repeats each workload until Kafka gets no better at it."""
+    rounds: dict[str, list[dict[str, Result]]] = {name: [] for name in plan.workloads}
+    while cold := [
+        name for name, done in rounds.items() if len(done) < plan.warm_rounds or not is_still(done)
+    ]:
+        for name in cold:
+            if len(rounds[name]) >= plan.warm_rounds + WARM_ROUNDS_MAX:
+                raise RuntimeError(f"Kafka still gets faster at {name}; is the machine busy?")
+            rounds[name].append(turn(kafka[ALL[name].has_tls], name, nodes, plan.seconds))
+    figure(f"{nodes}_nodes_kafka_warm_rounds", [len(done) for done in rounds.values()])
 
 
 def compare(row: str, ours: Sequence[Result], theirs: Sequence[Result]) -> None:
@@ -94,13 +132,10 @@ def measure(binary: Path, builds: Path, folder: Path, nodes: int, plan: Plan) ->
         of_kafka(clients, builds, folder / "kafka", nodes, secured.certs) as kafka,
     ):
         sides = (of_plimsoll(clients, plain), of_plimsoll(clients, secured, secured.certs)), kafka
-        for number in range(plan.warm_rounds + plan.rounds):
-            is_warm = number >= plan.warm_rounds
-            # Only Kafka needs more than one round to get fast.
-            order = [1] if number + 1 < plan.warm_rounds else [number % 2, 1 - number % 2]
-            for name, side in ((name, side) for name in plan.workloads for side in order):
-                rows = turn(sides[side][WORKLOADS[name].has_tls], name, nodes, plan.seconds)
-                for row, result in rows.items() if is_warm else ():
+        warm(kafka, nodes, plan)
+        for number, name in itertools.product(range(plan.rounds), plan.workloads):
+            for side in (number % 2, 1 - number % 2):
+                for row, result in turn(sides[side][ALL[name].has_tls], name, nodes, plan.seconds).items():
                     results[row][side].append(result)
         figure(f"{nodes}_nodes_resident_mib", [sides[0][0].resident_mib()])
         figure(f"{nodes}_nodes_kafka_resident_mib", [kafka[0].resident_mib()])

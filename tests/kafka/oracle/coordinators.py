@@ -23,8 +23,7 @@ def move_groups(session: Session, cluster: Cluster | None, group: str) -> int:
     node = other(former)
     if cluster:
         for index in INDEXES:
-            cluster.plimsoll("partition", "reassign", f"__offsets/{index}", "--to", f"{node},{former}")
-            cluster.plimsoll("partition", "elect", f"__offsets/{index}", "--to", str(node))
+            cluster.reorder("__offsets", index, [node, former])
     else:
         partitions = [{"partition_index": index, "replicas": [node, former]} for index in INDEXES]
         session.ask(

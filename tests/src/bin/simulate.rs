@@ -19,6 +19,8 @@ Each seed draws its features. With these flags, the runs have only those that ar
   --transactions  programs that copy the records exactly once
   --object-store  remote storage, in a store that is slow, fails and loses answers
   --recovery      spilling, a back-up, lost objects, and a new cluster from the store
+  --mirrors       mirrors to a second cluster and from it, and their promotion
+  --queues        a share group with dead letters
   --ledger        transactions in a compacted topic, in whose files bits flip
   --limited       a topic with a size limit
   --acks-leader   producers with acks=leader

@@ -31,12 +31,16 @@ pub enum Feature {
     Relocations,
     /// The cluster spills and keeps a back-up in a faulty store that loses objects. A new cluster recovers from it.
     Recovery,
+    /// Mirrors copy topics to a second cluster and from it, until they are promoted.
+    Mirrors,
+    /// A share group works off the topics of the run.
+    Queues,
 }
 
 impl Feature {
     /// Each feature with its flag, and the number of runs in six that draw it. Add new ones at the end, so that
     /// seeds keep theirs.
-    const ALL: [(Self, &str, u64); 10] = [
+    const ALL: [(Self, &str, u64); 12] = [
         (Self::Compacted, "--compacted", 3),
         (Self::Transactions, "--transactions", 2),
         (Self::ObjectStore, "--object-store", 2),
@@ -47,6 +51,8 @@ impl Feature {
         (Self::Aftermath, "--aftermath", 4),
         (Self::Relocations, "--relocations", 2),
         (Self::Recovery, "--recovery", 2),
+        (Self::Mirrors, "--mirrors", 2),
+        (Self::Queues, "--queues", 2),
     ];
 
     /// The feature that a flag of `simulate` names.

@@ -1,9 +1,10 @@
 //! The observer. It runs on a host without faults, waits until the cluster has recovered, and reads all
 //! copies back.
 
+use std::cell::Cell;
 use std::time::Duration;
 
-use futures::future::{OptionFuture, try_join_all};
+use futures::future::{FutureExt as _, OptionFuture, try_join_all};
 use plimsoll_client::{AdminError, Client, Record, StartAt};
 use plimsoll_history::{Event, Held, Payload, Regained};
 use plimsoll_host::Host;
@@ -20,15 +21,25 @@ use super::servers::{EPOCH_MS, controllers};
 use super::side_topics::{self, SideTopic};
 use super::told::{Phase, RunFacts, Shared};
 use super::transactions::{OUTPUT, Transacted};
-use super::{aftermath, clocks, copies, groups, operators, relocations, tiered, transactions};
+use super::{
+    aftermath, clocks, copies, groups, mirrors, operators, queues, relocations, tiered, transactions,
+};
 
 /// The main topic. The producers write to it during the whole run.
 pub(super) const TOPIC: &str = "t";
 /// A second topic. A fault deletes it.
 pub(super) const DOOMED: &str = "doomed";
 /// The topics whose replicas must agree at the end, as far as a run has them.
-pub(super) const COMPARED: [&str; 6] =
-    [TOPIC, OUTPUT, compacted::TOPIC, ledger::TOPIC, side_topics::PLAIN, side_topics::LIMITED];
+pub(super) const COMPARED: [&str; 8] = [
+    TOPIC,
+    OUTPUT,
+    compacted::TOPIC,
+    ledger::TOPIC,
+    side_topics::PLAIN,
+    side_topics::LIMITED,
+    mirrors::INBOUND,
+    queues::LETTERS,
+];
 pub(super) const PARTITIONS: u32 = 2;
 /// Number of replicas that must have a record before it is acknowledged.
 pub(super) const MIN_IN_SYNC: usize = 2;
@@ -120,7 +131,8 @@ pub(super) async fn observe(
     let compacted = Compacted::of(&observer);
     let recovery = Recovery::of(&observer);
     let (ledger, side_topics) = (Ledger::of(&observer), SideTopic::all(&observer));
-    let run = async {
+    let is_still = Cell::new(false);
+    let writers = async {
         observer.wait_until_healed().await?;
         observer.drain().await?;
         observer.read_back().await?;
@@ -134,6 +146,13 @@ pub(super) async fn observe(
             ledger.judge().await?;
         }
         try_join_all(side_topics.iter().map(SideTopic::judge)).await?;
+        is_still.set(true);
+        Ok(())
+    };
+    let mirrors = observer.has(Feature::Mirrors).then(|| mirrors::run(&observer, &is_still).boxed_local());
+    let queues = observer.has(Feature::Queues).then(|| queues::run(&observer, &is_still).boxed_local());
+    let run = async {
+        try_join_all([writers.boxed_local()].into_iter().chain(mirrors).chain(queues)).await?;
         Box::pin(tiered::judge(&observer, doomed)).await?;
         observer.committed_events().await?;
         aftermath::prepare(&observer).await?;
@@ -172,6 +191,7 @@ fn further_topics(
         (told.transacted != Transacted::No, OUTPUT, TopicConfig { flush, ..*main }),
         (told.clocked, clocks::BRIEF, clocks::brief(plain)),
         (has(Feature::Ledger), ledger::TOPIC, ledger::config(plain)),
+        (has(Feature::Queues), queues::LETTERS, TopicConfig { partitions: 1, ..*plain }),
     ];
     let beside = side_topics::TOPICS
         .map(|(name, feature, limit)| (has(feature), name, side_topics::config(plain, limit)));

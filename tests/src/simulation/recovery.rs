@@ -1,30 +1,24 @@
 //! Runs that spill and keep a back-up while the store loses objects. In the end a new cluster must have the same records.
 
 use std::cell::Cell;
-use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_client::{Client, OnTrimmed, RecoverRequest, SpuId, SpuState, StartAt};
-use plimsoll_controller::raft_runtime::RaftSettings;
-use plimsoll_controller::session::SessionSettings;
+use plimsoll_client::{Client, OnTrimmed, RecoverRequest, SpuId, StartAt};
 use plimsoll_proto::compaction::is_cleaned;
-use plimsoll_proto::ids::{ControllerId, Offset};
+use plimsoll_proto::ids::Offset;
 use plimsoll_proto::v1::{RemoteLog, TopicInfo};
-use plimsoll_spu::{Spu, SpuSettings};
-use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
 
 use super::copies::{self, ReplicaContent, counting};
 use super::faults::LAST;
 use super::features::Feature;
 use super::object_store::ObjectStore;
 use super::observer::{COMPARED, Observer, Problem, TOPIC};
-use super::{compacted, servers, tiered};
+use super::second_cluster::SecondCluster;
+use super::{compacted, tiered};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The pause before a sweep is three times the one before it.
 const WHOLE_MAX: Duration = Duration::from_secs(170);
-/// The new cluster runs on the host of the observer.
-const CONTROLLER: &str = "observer:7001";
 
 pub(super) struct Recovery<'a> {
     observer: &'a Observer,
@@ -83,38 +77,22 @@ impl<'a> Recovery<'a> {
         let complete_ms = || Some(client.metadata().object_store.as_ref()?.backup?.complete_ms);
         self.observer.wait_for("the back-up is complete", WHOLE_MAX, || complete_ms() > now_ms).await?;
 
-        let disk = || MemoryDisk::new(MemoryDiskSettings::plain(4 * servers::disk_bytes()));
-        let raft = RaftSettings::new(ControllerId(1), [(ControllerId(1), CONTROLLER.to_owned())].into());
-        let controller =
-            servers::start_controller(host.clone(), raft, SessionSettings::default(), disk()).await?;
-        let settings = SpuSettings {
-            id: 1,
-            data_dirs: vec!["/recovered".into()],
-            listen: "0.0.0.0:7301".to_owned(),
-            advertise: Some("observer:7301".to_owned()),
-            controllers: vec![CONTROLLER.to_owned()],
-            ..SpuSettings::default()
-        };
         let store = self.store.seen_by(1, host);
         store.forbid_changes();
-        let node =
-            Box::pin(Spu::start_with_store(host.clone(), settings, vec![Arc::new(disk())], Some(store)))
-                .await?;
-        let new = Client::builder().controllers([CONTROLLER]).host(host.clone()).build().await?;
-        new.wait_metadata(WHOLE_MAX, |image| image.spus.values().any(|spu| spu.state() == SpuState::Online))
-            .await;
-        new.node(SpuId(1)).recover(RecoverRequest::default()).await?;
+        let new = Box::pin(SecondCluster::start(host, 7001, Some(store))).await?;
+        new.client.node(SpuId(1)).recover(RecoverRequest::default()).await?;
         let image = client.metadata();
         for topic in COMPARED.iter().filter_map(|name| image.topic_by_name(name)) {
             for partition in &topic.partitions {
-                let compared =
-                    host.clock.timeout(WHOLE_MAX, Box::pin(self.compare(&new, topic, partition.index))).await;
+                let compared = host
+                    .clock
+                    .timeout(WHOLE_MAX, Box::pin(self.compare(&new.client, topic, partition.index)))
+                    .await;
                 compared
                     .unwrap_or_else(|_| Err("it hangs".into()))
                     .map_err(|why| format!("recovered {}/{}: {why}", topic.name, partition.index))?;
             }
         }
-        drop((node, controller));
         self.observer.line("the recovered cluster has the same records".to_owned());
         Ok(())
     }

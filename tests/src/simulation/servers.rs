@@ -11,6 +11,7 @@ use plimsoll_controller::session::SessionSettings;
 use plimsoll_controller::{Controller, Stores, open_data_dir};
 use plimsoll_host::config::Span;
 use plimsoll_host::{Clock, Host, Memory, Random, Tasks, WallSteps};
+use plimsoll_kafka::KafkaListeners;
 use plimsoll_proto::ids::ControllerId;
 use plimsoll_spu::{Spu, SpuSettings};
 use plimsoll_storage::fs::SharedDisk;
@@ -104,8 +105,9 @@ pub(super) async fn run(node: Node, seed: u64, disk: MemoryDisk, told: Shared) -
 /// create the internal topic early.
 fn session(told: &Shared) -> SessionSettings {
     let told = told.borrow();
-    let offsets_topic_early =
-        told.grouped || told.transacted != Transacted::No || told.features.has(Feature::Ledger);
+    let offsets_topic_early = told.grouped
+        || told.transacted != Transacted::No
+        || [Feature::Ledger, Feature::Mirrors, Feature::Queues].into_iter().any(|it| told.features.has(it));
     let mut session = SessionSettings { offsets_topic_early, ..SessionSettings::default() };
     if told.relieved {
         session.moves.relief_after = RELIEF_AFTER;
@@ -123,7 +125,7 @@ async fn run_controller(
     let host = host_with(seed, &told.borrow().wall_clock(Node::Controller(n)));
     let id = ControllerId(n.into());
     let peers: BTreeMap<_, _> = (1..=3u64).map(ControllerId).zip(controllers()).collect();
-    let running = start_controller(host, RaftSettings::new(id, peers), session, disk).await?;
+    let running = start_controller(host, RaftSettings::new(id, peers), session, disk, 7001).await?;
     told.borrow_mut().truth.add_view(Node::Controller(n), running.raft().watch());
     std::future::pending::<()>().await;
     drop(running);
@@ -135,6 +137,7 @@ pub(super) async fn start_controller(
     raft: RaftSettings,
     session: SessionSettings,
     disk: MemoryDisk,
+    port: u16,
 ) -> turmoil::Result<Controller> {
     let shared: SharedDisk = Arc::new(disk);
     let journal_settings = JournalSettings { file_bytes: 2 << 20, ..JournalSettings::default() };
@@ -146,7 +149,7 @@ pub(super) async fn start_controller(
         store: Box::<MemoryStore>::default(),
         disk: Some(Arc::clone(&shared)),
     };
-    let listener = host.network.bind("0.0.0.0:7001").await?;
+    let listener = host.network.bind(&format!("0.0.0.0:{port}")).await?;
     Ok(Controller::start_with(host, raft, session, parts, listener).await?)
 }
 
@@ -167,7 +170,11 @@ async fn run_spu(n: u8, seed: u64, disk: MemoryDisk, told: &Shared) -> turmoil::
     }
     let host = host_with(seed, &told.borrow().wall_clock(Node::Spu(n)));
     let store = told.borrow().object_store.as_ref().map(|store| store.seen_by(n, &host));
-    let running = Box::pin(Spu::start_with_store(host, settings, disks, store)).await?;
+    settings.kafka_listen = told.borrow().features.has(Feature::Mirrors).then(|| "0.0.0.0:9092".to_owned());
+    settings.kafka_advertise = Some(format!("s{n}:9092"));
+    let kafka = KafkaListeners::bind(&host, &mut settings).await?;
+    let running = Box::pin(Spu::start_with_store(host.clone(), settings, disks, store)).await?;
+    let _serving = kafka.serve(&host, &running);
     told.borrow_mut().nodes.insert(Node::Spu(n), running.node().clone());
     Err(running.failed().await.into())
 }

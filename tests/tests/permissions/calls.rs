@@ -174,6 +174,24 @@ pub(crate) const CALLS: &[Call] = &[
     }),
     call("plimsoll.v1.Group/GroupCommits", SERVERS, nothing),
     call("plimsoll.v1.Group/GroupFloors", SERVERS, nothing),
+    call("plimsoll.v1.Group/LowerFloors", SERVERS, nothing),
+    call("plimsoll.v1.Admin/ListMirrors", WATCHERS, nothing),
+    call("plimsoll.v1.Admin/ChangeMirrors", ADMINS, nothing),
+    call("plimsoll.v1.MirrorLog/AppendCopies", ADMINS, nothing),
+    call("plimsoll.v1.Queue/QueueHeartbeat", "group admin server", |_| {
+        v1::QueueHeartbeatRequest { group: group(), ..Default::default() }.encode_to_vec()
+    }),
+    // No user has permissions on both the group and the topic.
+    call("plimsoll.v1.Queue/TakeRecords", ADMINS, |topic_id| {
+        let partitions = vec![v1::TopicPartitions { topic_id: topic_id.clone(), partitions: vec![9] }];
+        v1::TakeRecordsRequest { group: group(), partitions, ..Default::default() }.encode_to_vec()
+    }),
+    call("plimsoll.v1.Queue/SettleRecords", ADMINS, |topic_id| {
+        let (topic_id, ranges) = (topic_id.clone(), vec![Default::default()]);
+        v1::SettleRecordsRequest { group: group(), topic_id, ranges, ..Default::default() }.encode_to_vec()
+    }),
+    call("plimsoll.v1.Queue/SaveQueue", SERVERS, nothing),
+    call("plimsoll.v1.Queue/AppendLetters", SERVERS, nothing),
     call("plimsoll.v1.Transaction/InitTransactions", WITH_ID, transactional_id),
     call("plimsoll.v1.Transaction/AddToTransaction", WITH_ID, transactional_id),
     // No user has permissions on both the id and the group.

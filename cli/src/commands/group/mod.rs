@@ -34,6 +34,8 @@ pub(crate) enum GroupCommand {
     Reset(ResetArgs),
     /// Deletes a group without members, and its offsets
     Delete(DeleteArgs),
+    /// Changes settings of a group, such as share.auto.offset.reset=earliest
+    Set(SetArgs),
 }
 
 #[derive(Debug, Args)]
@@ -72,6 +74,26 @@ pub(crate) struct ResetArgs {
     change: ChangeArgs,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct SetArgs {
+    group: String,
+    /// Kafka's name and the value; without a value, the default acts again
+    #[arg(required = true, value_name = "NAME=VALUE", value_parser = setting)]
+    settings: Vec<(String, String)>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(flatten)]
+    change: ChangeArgs,
+}
+
+fn setting(text: &str) -> Result<(String, String), String> {
+    let known: Vec<_> = plimsoll_proto::settings::group::ALL.iter().map(|setting| setting.name).collect();
+    let found = text.split_once('=').filter(|(name, _)| known.contains(name));
+    found
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .ok_or_else(|| format!("give NAME=VALUE, with one of {}", known.join(", ")))
+}
+
 #[derive(Serialize)]
 struct Reset {
     offsets: Vec<ResetTo>,
@@ -87,6 +109,7 @@ struct Groups {
 #[derive(Serialize)]
 struct Listed {
     group: String,
+    is_queue: bool,
     members: u32,
     partitions: u32,
     committed_ms: Option<u64>,
@@ -115,6 +138,7 @@ pub(crate) async fn run(command: GroupCommand, host: &Host) -> Outcome {
         }
         GroupCommand::Reset(args) => reset(args, host).await,
         GroupCommand::Delete(args) => delete(args, host).await,
+        GroupCommand::Set(args) => set(args, host).await,
     }
 }
 
@@ -123,6 +147,7 @@ async fn listed(client: &Client, host: &Host, info: &GroupInfo, wait_max: Durati
     Listed {
         group: info.group.clone(),
         members: info.members,
+        is_queue: info.is_queue,
         partitions: info.offsets,
         committed_ms: (info.committed_ms > 0).then_some(info.committed_ms),
         lag: described
@@ -139,6 +164,21 @@ async fn reset(args: ResetArgs, host: &Host) -> Outcome {
     let wanted = Wanted { group, topic, partitions, to };
     let (told, offsets) = reset::reset(&client, host, &wanted, change.dry_run).await?;
     Change::told(change, told, Reset { offsets }).print(change)
+}
+
+async fn set(args: SetArgs, host: &Host) -> Outcome {
+    let settings: Vec<_> = args
+        .settings
+        .iter()
+        .map(|(name, value)| (name.as_str(), Some(value.as_str()).filter(|it| !it.is_empty())))
+        .collect();
+    args.connect.connect(host).await?.group(&args.group).configure(&settings, args.change.dry_run).await?;
+    let values: Vec<_> = settings
+        .iter()
+        .map(|(name, value)| format!("{name} to {}", value.unwrap_or("its default")))
+        .collect();
+    let what = format!("set {} for group {}", values.join(", "), args.group);
+    Change::new(args.change, what.clone(), what).print(args.change)
 }
 
 async fn delete(args: DeleteArgs, host: &Host) -> Outcome {
@@ -162,10 +202,11 @@ fn list_table(groups: &Groups, now_ms: u64) -> String {
                 group.partitions.to_string(),
                 group.committed_ms.map_or_else(|| "never".to_owned(), age),
                 group.lag.map_or_else(|| "unknown".to_owned(), |lag| lag.to_string()),
+                if group.is_queue { "queue" } else { "consumers" }.to_owned(),
             ]
         })
         .collect();
-    table(&["group", "members", "partitions", "committed", "lag"], &rows)
+    table(&["group", "members", "partitions", "committed", "lag", "kind"], &rows)
         + &groups.missing.as_ref().map_or_else(String::new, |why| format!("{why}\n"))
 }
 
@@ -174,6 +215,10 @@ fn describe_table(group: &Described) -> String {
     let known =
         |number: Option<u64>| number.map_or_else(|| "unknown".to_owned(), |number| number.to_string());
     let notes = [
+        (
+            group.letters_waiting as u64,
+            "rejected records wait for their dead letters; the log of the leader tells why",
+        ),
         (group.deleted_unread, "records were deleted before the group read them"),
         (group.partitions_unknown as u64, "partitions do not answer: the lag leaves them out"),
     ];
@@ -209,8 +254,9 @@ fn describe_table(group: &Described) -> String {
             ]
         })
         .collect();
+    let (kind, lag) = if group.is_queue { ("queue", "backlog") } else { ("group", "lag") };
     format!(
-        "group {}: {} members, lag {} records; coordinated by spu {}\n{notes}\n{}\n{}",
+        "{kind} {}: {} members, {lag} {} records; coordinated by spu {}\n{notes}\n{}\n{}",
         group.group,
         group.members.len(),
         group.lag,

@@ -26,7 +26,7 @@ impl From<Values> for Kind {
             Values::Int(..) => Self::Int,
             Values::Long(_) => Self::Long,
             Values::Ratio => Self::Double,
-            Values::OneOf(_) | Values::Version => Self::Text,
+            Values::OneOf(_) | Values::Version | Values::Start | Values::Topic => Self::Text,
             Values::SomeOf(_) | Values::Replicas => Self::List,
         }
     }

@@ -116,13 +116,35 @@ impl Settings {
         self.inherited = named.map(|(name, value)| (name.to_owned(), value)).collect();
     }
 
+    /// Those of the values that a new topic would not have anyway.
+    pub(crate) fn differing_from(defaults: &TopicDefaults, values: &KafkaSettings) -> Result<Self, Refused> {
+        let mut own = Self::default();
+        own.inherit(defaults);
+        own.adopt(values)?;
+        own.inherited.clear();
+        Ok(own)
+    }
+
+    /// Sets those of the values that do not act yet. Returns true if there were any.
+    pub(crate) fn adopt(&mut self, values: &KafkaSettings) -> Result<bool, Refused> {
+        let mut differ = false;
+        for (name, value) in values {
+            let known = catalog::find(name)?;
+            if self.get(name).or(known.default) != known.values.normal(value).as_deref() {
+                self.set(name, value)?;
+                differ = true;
+            }
+        }
+        Ok(differ)
+    }
+
     /// Gives every setting its default.
     pub(crate) fn without_own(self) -> Self {
         Self { inherited: self.inherited, ..Self::default() }
     }
 
     /// The configuration with which a new topic gets these settings, and the defaults of the cluster for all others.
-    pub(super) fn for_creation(
+    pub(crate) fn for_creation(
         &mut self,
         defaults: &TopicDefaults,
         level: FeatureLevel,

@@ -96,6 +96,8 @@ pub enum Refusal {
     RebalanceInProgress,
     /// The other members speak none of its protocols.
     InconsistentProtocol,
+    /// The request is for a share group and the group is none, or the other way round.
+    OtherType,
     /// Another member has taken over its permanent name. The member ends.
     Fenced,
     /// The member joins again with this id.

@@ -228,6 +228,7 @@ impl World {
         {
             Some(KafkaGroup::Classic(group)) => ("classic", group.state),
             Some(KafkaGroup::Consumer(group)) => ("consumer", group.state),
+            Some(KafkaGroup::Share(group)) => ("share", group.state),
             None => ("none", "Dead"),
         }
     }

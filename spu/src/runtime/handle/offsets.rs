@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_proto::ids::Offset;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{self, ErrorDetail, produce_response};
@@ -13,6 +14,7 @@ use plimsoll_storage::offsets::{Change, GroupOffsets, PendingOffsets, StoredTran
 use tokio::sync::oneshot;
 
 use super::NodeHandle;
+use crate::runtime::messages::work::Condition;
 use crate::runtime::messages::work::{ReadOffsets, StoreOffsets, Wanted, Work};
 use crate::runtime::meter::commits::Commits;
 use crate::runtime::refusal;
@@ -109,24 +111,34 @@ impl<'a> OffsetsHandle<'a> {
             if ends_group && is_last {
                 changes.push(Change::Group { group: group.clone(), value: None });
             }
-            self.store_if(led, changes, Some((group.clone(), part)), timeout).await?;
+            let is_same = move |kept: &GroupOffsets| {
+                kept.group == part.group
+                    && part
+                        .offsets
+                        .iter()
+                        .all(|(partition, value)| kept.offsets.get(partition) == Some(value))
+            };
+            let condition =
+                Condition { group: group.clone(), holds: Box::new(move |kept| kept.is_some_and(&is_same)) };
+            self.store_if(led, changes, Some(condition), timeout).await?;
             if is_last {
                 return Ok(());
             }
         }
     }
 
-    async fn store_if(
+    /// As [`Self::store_offsets`]; `EXPECTATION_FAILED` unless the condition holds.
+    pub(crate) async fn store_if(
         self,
         led: LedOffsets,
         changes: Vec<Change>,
-        seen: Option<(String, GroupOffsets)>,
+        condition: Option<Condition>,
         timeout: Duration,
     ) -> Result<(), ErrorDetail> {
         let worker = self.node.worker_of(&led.partition)?;
         let (reply, answer) = oneshot::channel();
         let deadline = self.node.clock().now() + timeout;
-        let work = Work::StoreOffsets(StoreOffsets { led, changes, seen, deadline, reply });
+        let work = Work::StoreOffsets(StoreOffsets { led, changes, condition, deadline, reply });
         // The changes may be in the worker's queue. Without its answer, their outcome is unknown.
         match self.node.ask(worker, work, answer, timeout).await {
             Ok(result) => committed(result),
@@ -195,7 +207,37 @@ impl<'a> OffsetsHandle<'a> {
     /// Sets the lowest offsets that active groups still have to read. In topics with the policy `Trim`, disk
     /// pressure trims no records from there on.
     pub fn set_group_floors(self, floors: GroupFloors) {
-        self.node.shared().group_floors.send_replace(floors);
+        self.node.shared().group_floors.send_modify(|kept| kept.replace(floors));
+    }
+
+    /// Protects the records from this offset on at once.
+    pub(crate) fn lower_group_floor(self, partition: PartitionId, offset: Offset) {
+        self.node.shared().group_floors.send_modify(|kept| kept.lower(partition, offset));
+    }
+
+    /// Must be called before the node asks the coordinators. Their answers then include all floors that were lowered so far.
+    pub(crate) fn expect_group_floors(self) {
+        self.node
+            .shared()
+            .group_floors
+            .send_if_modified(|kept| !std::mem::take(&mut kept.lowered).is_empty());
+    }
+
+    /// End of the records of a leader epoch in this node's replica. `None` if the log does not remember it.
+    pub(crate) async fn epoch_end(
+        self,
+        partition: PartitionId,
+        epoch: LeaderEpoch,
+    ) -> Result<Option<Offset>, ErrorDetail> {
+        let (reply, answer) = oneshot::channel();
+        self.node
+            .ask(
+                self.node.worker_of(&partition)?,
+                Work::EpochEnd { partition, epoch, reply },
+                answer,
+                Duration::ZERO,
+            )
+            .await
     }
 
     /// Topics that disk pressure may trim and that have a replica on this node.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use plimsoll_host::memory::MemoryLevel;
+use plimsoll_proto::mirror::is_mirrored;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
 use tokio::sync::{mpsc, oneshot};
 
@@ -69,6 +70,11 @@ impl Intake<'_> {
     /// Refuses a batch without queueing it, if that is possible. So a client that retries without backoff
     /// costs only a lookup.
     fn enter(self, routes: &Routes, worker: &WorkerHandle, job: &ProduceJob) -> Result<(), Box<ErrorDetail>> {
+        if job.batch.mirrored().is_none() && is_mirrored(&routes.image, job.partition.topic_id) {
+            let why =
+                "only its mirror writes to this topic; `plimsoll mirror promote` opens it for producers";
+            return Err(Box::new(ErrorDetail::not_written(Reason::InvalidTopic, why)));
+        }
         let hint = Shared::hint(&routes.image, &job.partition);
         let elsewhere = hint.clone().filter(|leader| leader.spu_id != self.node.inner.shared.spu.0);
         // Check the disk level before the leadership. So even a client that ignores metadata learns which

@@ -55,6 +55,12 @@ pub(crate) enum Work {
         added: Vec<PartitionId>,
         removed: Vec<PartitionId>,
     },
+    /// Finds the end of the records of a leader epoch, if the log remembers it.
+    EpochEnd {
+        partition: PartitionId,
+        epoch: LeaderEpoch,
+        reply: oneshot::Sender<Option<Offset>>,
+    },
     /// Deletes the records before `to`, or all committed ones.
     DeleteRecords {
         partition: PartitionId,
@@ -211,12 +217,26 @@ pub(crate) struct ReplicateAnswer {
     pub(crate) ready: bool,
 }
 
+type GroupTest = dyn Fn(Option<&GroupOffsets>) -> bool + Send + Sync;
+
+/// A test of the stored state of a group.
+pub(crate) struct Condition {
+    pub(crate) group: String,
+    pub(crate) holds: Box<GroupTest>,
+}
+
+impl std::fmt::Debug for Condition {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Condition").field("group", &self.group).finish_non_exhaustive()
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct StoreOffsets {
     pub(crate) led: LedOffsets,
     pub(crate) changes: Vec<Change>,
-    /// Expected state of a group, and of some of its offsets. If the stored state differs, nothing is changed.
-    pub(crate) seen: Option<(String, GroupOffsets)>,
+    /// Nothing is changed unless this holds.
+    pub(crate) condition: Option<Condition>,
     pub(crate) deadline: Duration,
     pub(crate) reply: oneshot::Sender<ProduceResult>,
 }

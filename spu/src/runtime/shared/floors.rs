@@ -13,9 +13,24 @@ pub struct GroupFloors {
     /// The topics for which all coordinators have answered. In any other topic with the policy `Trim`, disk
     /// pressure trims no records that retention keeps.
     pub topics: BTreeSet<TopicId>,
+    /// Floors that have fallen since the node last asked. The answers may lack them.
+    pub lowered: BTreeMap<PartitionId, Offset>,
 }
 
 impl GroupFloors {
+    pub(crate) fn lower(&mut self, partition: PartitionId, offset: Offset) {
+        for floors in [&mut self.floors, &mut self.lowered] {
+            floors.entry(partition).and_modify(|floor| *floor = offset.min(*floor)).or_insert(offset);
+        }
+    }
+
+    /// Takes the answers of the coordinators.
+    pub(crate) fn replace(&mut self, answered: Self) {
+        for (partition, offset) in std::mem::replace(self, answered).lowered {
+            self.lower(partition, offset);
+        }
+    }
+
     /// Returns the floor of a partition. `groups` is false if the cluster never had a group.
     pub(crate) fn floor(
         &self,

@@ -6,6 +6,7 @@ pub(crate) mod memory;
 pub(crate) mod missing;
 pub(crate) mod open_files;
 pub(crate) mod remote;
+mod source_epochs;
 pub(crate) mod topic_sizes;
 mod unreached;
 pub(crate) mod waiting_room;
@@ -75,6 +76,7 @@ pub(crate) struct Shared {
     pub(crate) topic_sizes: SizeExchange,
     pub(crate) remote: remote::Remote,
     pub(crate) unreached: unreached::Unreached,
+    pub(crate) source_epochs: source_epochs::SourceEpochs,
     pub(crate) waiting_room: waiting_room::WaitingRoom,
     /// Version of the last update of the metadata. An update that changes nothing makes no new image.
     pub(crate) heard_version: watch::Sender<u64>,
@@ -106,6 +108,7 @@ impl Shared {
             topic_sizes: SizeExchange::default(),
             remote: remote::Remote::default(),
             unreached: unreached::Unreached::default(),
+            source_epochs: source_epochs::SourceEpochs::default(),
             waiting_room: waiting_room::WaitingRoom::default(),
             heard_version: watch::Sender::new(0),
             dry_run: Arc::default(),

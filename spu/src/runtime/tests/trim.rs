@@ -151,7 +151,11 @@ async fn ask(cluster: &TestCluster, trim_to: u64, trim_age_ms: u64) -> u64 {
 fn set_floor(cluster: &TestCluster, id: usize, floor: u64) {
     let floors = BTreeMap::from([(PARTITION, Offset::new(floor).unwrap())]);
     let offsets = cluster.node(id).handle.offsets();
-    offsets.set_group_floors(GroupFloors { floors, topics: offsets.trimmed_topics().into_iter().collect() });
+    offsets.set_group_floors(GroupFloors {
+        floors,
+        topics: offsets.trimmed_topics().into_iter().collect(),
+        ..GroupFloors::default()
+    });
 }
 
 fn add_groups(cluster: &mut TestCluster) {

@@ -196,6 +196,9 @@ impl Worker {
                 added.into_iter().for_each(|partition| self.subscribers.add(state, partition, &watcher));
             }
             Work::ListOffsets { job, reply } => drop(reply.send(list_offsets(state, &job))),
+            Work::EpochEnd { partition, epoch, reply } => {
+                let _ = reply.send(state.volume.epoch_end(&partition, epoch).map(|(_, end)| end));
+            }
             Work::DeleteRecords { partition, to, reply } => {
                 drop(reply.send(delete_records(state, &partition, to)))
             }

@@ -63,6 +63,7 @@ fn must_wait(state: &mut State, work: &Work) -> bool {
                 || (state.leader(partition).is_some()
                     && state.volume.prepare_soon(partition, Marker::BYTES, now, wall_ms))
         }
+        Work::EpochEnd { partition, .. } => state.volume.is_lent(partition),
         Work::RepairAnswer { lacking, .. } => state.volume.is_lent(&lacking.partition),
         Work::RunStored { .. } => state.volume.is_saving_runs(),
         Work::Scrub(ScrubRequest::Bad { partition, .. }) => state.volume.is_lent(partition),

@@ -75,7 +75,7 @@ impl Audit {
         if let Some(batch) = header.producer.filter(|_| header.transactional && header.record_count > 0) {
             *self.unmarked.entry(batch.id).or_default() |= removal.is_aborted;
         }
-        if self.mapped.start < header.end_offset() && at < self.mapped.end {
+        if !header.control && self.mapped.start < header.end_offset() && at < self.mapped.end {
             self.keys_left = self.keys_left.saturating_sub(removal.kept_records.into());
         }
         Ok(())

@@ -204,6 +204,9 @@ impl Rules {
         let stays = || Verdict::of(Fate::Stays, bytes.len());
         if header.base_offset >= self.end() {
             stays()
+        } else if header.control && header.producer.is_none() {
+            // A mirrored marker ends nothing. The last one takes readers to the end of the log.
+            if header.end_offset() < self.end() { Verdict::of(Fate::Goes, 0) } else { stays() }
         } else if header.control {
             self.judge_marker(header)
         } else if header.record_count == 0 || self.transactions.aborted_with(header).is_some() {

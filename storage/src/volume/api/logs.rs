@@ -301,7 +301,7 @@ impl Volume {
     ) -> Result<Appended, AppendError> {
         self.cx.time.set(now, wall_ms);
         let limit = self.batch_bytes_max(partition)?;
-        if batch.bytes().len() > limit {
+        if batch.bytes().len() > limit && batch.mirrored().is_none() {
             return Err(AppendError::TooLarge { limit });
         }
         let bytes = bytes_of(batch.bytes());

@@ -33,6 +33,7 @@ var (
 	seconds    = flag.Float64("seconds", 3, "")
 	rate       = flag.Int("rate", 5000, "records a second")
 	count      = flag.Int64("count", 0, "records to read")
+	workers    = flag.Int("workers", 1, "members of a share group")
 	settings   = flag.String("set", "", "topic settings, K=V,K=V")
 	certs      = flag.String("certs", "", "folder with ca.pem, admin.pem and admin-key.pem; turns TLS on")
 	ctx        = context.Background()
@@ -217,6 +218,6 @@ func remove() result {
 
 func main() {
 	must(flag.CommandLine.Parse(os.Args[2:]))
-	modes := map[string]func() result{"create": create, "produce": produce, "consume": consume, "latency": latency, "drill": drill, "delete": remove}
+	modes := map[string]func() result{"create": create, "produce": produce, "consume": consume, "latency": latency, "drill": drill, "work": work, "delete": remove}
 	must(json.NewEncoder(os.Stdout).Encode(modes[os.Args[1]]()))
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{self, Acks, ErrorDetail, produce_response};
+use plimsoll_storage::log::Copied;
 use plimsoll_storage::log::{AppendError, Appended};
 use plimsoll_storage::space::Refusal;
 use plimsoll_storage::space::admission::DELAY_MAX;
@@ -349,12 +350,23 @@ fn append(state: &mut State, queued: &QueuedProduce) -> Result<Appended, NotAppe
         // The culprit has had its delay, and the other topics get none.
         waited = waited.max(DELAY_MAX);
     }
-    if state.volume.prepare_soon(&job.partition, job.batch.size(), now, wall_ms) {
+    let is_in_job = match job.batch.mirrored() {
+        None => state.volume.prepare_soon(&job.partition, job.batch.size(), now, wall_ms),
+        Some(mirrored) => {
+            shared.source_epochs.admit(&shared.image(), job.partition, mirrored.source_epoch)?;
+            let copied = Copied { batches: job.batch.bytes().clone(), appended_ms: mirrored.appended_ms };
+            state.volume.prepare_copy_soon(&job.partition, &copied, now, wall_ms)
+        }
+    };
+    if is_in_job {
         return Err(NotAppended::Prepared);
     }
     let appended = state.volume.append_checked(&job.partition, &job.batch, epoch, waited, now, wall_ms);
     appended.map_err(|error| match error {
         AppendError::Later { retry_after } => NotAppended::Later(retry_after),
+        AppendError::NotContiguous { .. } => {
+            ErrorDetail::not_written(v1::Reason::ExpectationFailed, error.to_string()).into()
+        }
         AppendError::OutOfSpace(shortage) => {
             let elsewhere = hint().filter(|leader| leader.spu_id != state.context.spu().0);
             state.refused(Refusal::Full(shortage)).led_by(elsewhere).into()

@@ -8,9 +8,10 @@ use std::time::Duration;
 use plimsoll_proto::ids::{PartitionId, SpuId};
 use plimsoll_proto::v1::{self, Acks, ErrorDetail, Reason, produce_response};
 use plimsoll_storage::log::{AppendError, Appended};
-use plimsoll_storage::offsets::{Change, GroupOffsets, OffsetsError, StoreRoom, StoreSize};
+use plimsoll_storage::offsets::{Change, OffsetsError, StoreRoom, StoreSize};
 
 use super::acks::{Acknowledger, acknowledge};
+use crate::runtime::messages::work::Condition;
 use crate::runtime::messages::work::{ReadOffsets, StoreOffsets, Wanted};
 use crate::runtime::refusal;
 use crate::runtime::request::LedOffsets;
@@ -213,13 +214,9 @@ pub(crate) fn on_read_offsets(state: &mut State, acks: &mut Acknowledger, work: 
 
 /// Checks that a group still has the state that the caller has seen.
 fn check_seen(state: &State, work: &StoreOffsets) -> Result<(), ErrorDetail> {
-    let Some((group, seen)) = &work.seen else { return Ok(()) };
+    let Some(Condition { group, holds }) = &work.condition else { return Ok(()) };
     let kept = state.volume.offsets(&work.led.partition).and_then(|table| table.group(group));
-    let is_same = |kept: &GroupOffsets| {
-        kept.group == seen.group
-            && seen.offsets.iter().all(|(partition, value)| kept.offsets.get(partition) == Some(value))
-    };
-    if kept.is_some_and(is_same) {
+    if holds(kept) {
         return Ok(());
     }
     let message = format!("group {group} has changed in the meantime; try again");

@@ -8,6 +8,7 @@ use futures::stream::{FuturesUnordered, StreamExt as _};
 use plimsoll_proto::batch::{Decision, Marker};
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
+use plimsoll_proto::mirror::is_mirrored;
 use plimsoll_proto::transaction::Producer;
 use plimsoll_proto::v1::{Acks, ErrorDetail, Reason};
 use plimsoll_storage::log::{AppendError, KnownProducer, TransactionView};
@@ -188,7 +189,9 @@ impl Verifier {
         };
         let last_end = log.marker_end(marker.producer).unwrap_or(Offset::ZERO);
         let is_open = log.open_of(marker.producer).is_some();
-        let is_foreign = self.is_foreign(*partition, log, marker);
+        // In a mirrored log, a marker would take the offset of a record.
+        let is_foreign = self.is_foreign(*partition, log, marker)
+            || is_mirrored(&state.context.image(), partition.topic_id);
         let is_over = log.is_over(marker.producer, marker.epoch, marker.number);
         let (now, wall_ms) = (state.now(), state.context.cluster_ms());
         state.leader(partition).into_iter().for_each(|leader| leader.expect_marker(now));

@@ -35,7 +35,7 @@ impl FreshBatches {
         batch: &CheckedBatch,
         at: Appended,
     ) {
-        if batch.bytes().len() > BATCH_BYTES_MAX {
+        if batch.bytes().len() > BATCH_BYTES_MAX || batch.mirrored().is_some() {
             return;
         }
         let mut stamped = batch.bytes().to_vec();

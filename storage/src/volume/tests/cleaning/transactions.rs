@@ -47,6 +47,24 @@ fn cleaning_stops_at_an_open_transaction_and_drops_aborted_records() {
     history.check(&mut log.restart(None, "aborted"), "aborted");
 }
 
+#[test]
+fn mirrored_markers_go_except_the_last() {
+    let (mut source, mut copy, mut history) =
+        (Replica::new(lazy()), Replica::new(lazy()), History::default());
+    let all = [1, 2, 1].map(|key| transact(&mut source, &mut history, &[(key, Some(1))], Decision::Commit));
+    let mut batches = Vec::new();
+    for (header, mut bytes) in source.batches() {
+        let batch = plimsoll_proto::batch::ForeignBatch::split(&mut bytes, usize::MAX).unwrap().unwrap();
+        batch.write(header.base_offset, &mut batches).unwrap();
+    }
+    copy.volume.append_as_follower(&LOG, &Bytes::from(batches), copy.now, source.wall_ms()).unwrap();
+    copy.commit();
+    assert_eq!(markers(&mut copy), all);
+    copy.clean(Offset::MAX);
+    assert_eq!((markers(&mut copy), stored(&mut copy)), (vec![all[2]], 2));
+    history.check(&mut copy.restart(None, "mirrored"), "mirrored");
+}
+
 /// KAFKA-8351 and KAFKA-14055.
 #[test]
 fn a_marker_outlives_its_records_and_waits_for_all_replicas() {

@@ -1,4 +1,4 @@
-//! Calls to the transaction service of other nodes.
+//! Short calls to other storage nodes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::ids::SpuId;
-use plimsoll_proto::v1::transaction_client::TransactionClient;
 use plimsoll_proto::v1::{ErrorDetail, Reason};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -14,34 +13,34 @@ use tonic::{Response, Status};
 use crate::runtime::NodeHandle;
 
 /// Timeout of one call.
-pub(super) const CALL_MAX: Duration = Duration::from_secs(5);
+pub(crate) const CALL_MAX: Duration = Duration::from_secs(5);
 
 /// Connections to other nodes. Clones share them.
 #[derive(Clone)]
-pub(super) struct Peers {
+pub(crate) struct Peers {
     host: Host,
     node: NodeHandle,
     channels: Arc<Mutex<BTreeMap<SpuId, (String, Channel)>>>,
 }
 
 impl Peers {
-    pub(super) fn new(host: Host, node: NodeHandle) -> Self {
+    pub(crate) fn new(host: Host, node: NodeHandle) -> Self {
         Self { host, node, channels: Arc::default() }
     }
 
     /// Makes one call.
-    pub(super) async fn call<T, A>(
+    pub(crate) async fn call<T, A>(
         &self,
         spu: SpuId,
-        ask: impl FnOnce(TransactionClient<Channel>) -> A,
+        ask: impl FnOnce(Channel) -> A,
     ) -> Result<T, ErrorDetail>
     where
         A: Future<Output = Result<Response<T>, Status>>,
     {
         let silent =
             |why: &str| ErrorDetail::unknown(Reason::TimedOut, format!("SPU {spu} does not answer: {why}"));
-        let client = TransactionClient::new(self.channel(spu).ok_or_else(|| silent("it has no address"))?);
-        match self.host.clock.timeout(CALL_MAX, Box::pin(ask(client))).await {
+        let channel = self.channel(spu).ok_or_else(|| silent("it has no address"))?;
+        match self.host.clock.timeout(CALL_MAX, Box::pin(ask(channel))).await {
             Ok(Ok(answer)) => Ok(answer.into_inner()),
             Ok(Err(status)) => {
                 Err(ErrorDetail::from_status(&status).unwrap_or_else(|| silent(status.message())))

@@ -1,0 +1,23 @@
+//! A mirror that has stopped, is silent, or falls behind its source.
+
+use super::codes::Code;
+use super::evaluate::{Findings, Member, Picture};
+use crate::words::span;
+
+pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
+    let Some(mirror) = picture.status.mirror.filter(|mirror| mirror.behind_ms > 0) else { return };
+    let detail = match mirror.reported_ms {
+        0 => "it has not reported on all its topics".to_owned(),
+        ms => format!(
+            "{} ago, {} records were not copied, and {} partitions had stopped",
+            span(picture.now_ms.saturating_sub(ms)),
+            mirror.lag_records,
+            mirror.stopped_partitions
+        ),
+    };
+    found.add(
+        Code::MirrorBehind,
+        Member { name: "the mirror".to_owned(), detail, since_ms: Some(mirror.behind_ms) },
+        Vec::new(),
+    );
+}

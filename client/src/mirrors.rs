@@ -1,0 +1,87 @@
+//! The calls of `plimsoll mirror`. They serve the tools of this workspace, and are no part of the SDK's promise.
+
+use std::time::Duration;
+
+use plimsoll_proto::ids::SpuId;
+use plimsoll_proto::v1;
+
+use crate::connections::Connections;
+use crate::group::calls;
+use crate::{AdminError, Client, GroupError, LastCause};
+
+/// A node may wait 5 s for a deletion, and then 5 s for its followers.
+const APPEND_MAX: Duration = Duration::from_secs(15);
+
+/// Each call is safe to repeat.
+#[derive(Clone, Copy, Debug)]
+pub struct MirrorCalls<'a>(pub &'a Client);
+
+impl MirrorCalls<'_> {
+    #[doc(hidden)]
+    pub async fn list(self) -> Result<v1::ListMirrorsResponse, AdminError> {
+        self.0
+            .admin()
+            .call(&mut false, |mut admin| async move { admin.list_mirrors(v1::ListMirrorsRequest {}).await })
+            .await
+    }
+
+    /// Returns the version of the metadata after the change.
+    #[doc(hidden)]
+    pub async fn change(self, request: v1::ChangeMirrorsRequest) -> Result<u64, AdminError> {
+        let ask = move |mut admin: crate::services::AdminService| {
+            let request = request.clone();
+            async move { admin.change_mirrors(request).await }
+        };
+        Ok(self.0.admin().call(&mut false, ask).await?.version)
+    }
+
+    #[doc(hidden)]
+    pub async fn defaults(self) -> Result<v1::TopicDefaults, AdminError> {
+        let request = v1::DescribeTopicDefaultsRequest {};
+        self.0
+            .admin()
+            .call(&mut false, move |mut admin| async move { admin.describe_topic_defaults(request).await })
+            .await
+    }
+
+    #[doc(hidden)]
+    pub async fn create_topic(self, request: v1::CreateTopicRequest) -> Result<(), AdminError> {
+        self.0.admin().create(request).await.map(drop)
+    }
+
+    #[doc(hidden)]
+    pub async fn edit_access(self, edits: v1::AccessEdits) -> Result<(), AdminError> {
+        self.0
+            .admin()
+            .change_access(&mut false, Some(v1::change_access_request::Change::Edits(edits)))
+            .await
+            .map(drop)
+    }
+
+    /// Makes one attempt.
+    #[doc(hidden)]
+    pub async fn append(
+        self,
+        spu: SpuId,
+        parts: Vec<v1::CopyPart>,
+    ) -> Result<Vec<v1::CopyResult>, LastCause> {
+        let (shared, address) = (&self.0.shared, self.0.spu_address(spu).ok_or(LastCause::NoLeader)?);
+        let mut node = shared.connections.mirror(&address).map_err(|_| LastCause::NoLeader)?;
+        let answer = shared
+            .host
+            .clock
+            .timeout(APPEND_MAX, node.append_copies(v1::AppendCopiesRequest { parts }))
+            .await;
+        let answer = answer.map_err(|_| LastCause::Unanswered { spu })?;
+        Ok(answer.map_err(|status| LastCause::of_status(spu, &address, &status))?.into_inner().results)
+    }
+
+    #[doc(hidden)]
+    pub async fn commit(self, request: v1::CommitOffsetsRequest) -> Result<(), GroupError> {
+        let committed = calls::call_service(self.0, &request.group, Connections::group, |mut groups| {
+            let request = request.clone();
+            async move { groups.commit_offsets(request).await }
+        });
+        committed.await.map(drop)
+    }
+}

@@ -1,0 +1,173 @@
+//! The progress of mirrored topics, their alert, and their promotion (`docs/rfcs/0061-mirror.md`).
+//!
+//! Progress is no part of the metadata, so a report wakes no node and no client.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::ids::{SpuId, TopicId};
+use plimsoll_proto::mirror::PROBLEM_BYTES_MAX;
+use plimsoll_proto::v1;
+
+use super::apply::{Applying, expect};
+use super::{ClusterState, Effect, Mismatch, Topic};
+
+const CODE: &str = "MIRROR_BEHIND";
+
+/// Stored as one record.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Mirrors {
+    /// One for each mirrored topic, by its name.
+    #[prost(btree_map = "string, message", tag = "1")]
+    progress: BTreeMap<String, v1::MirrorProgress>,
+    #[prost(message, optional, tag = "2")]
+    alert: Option<v1::Alert>,
+}
+
+fn changed<'a>(applying: &'a mut Applying<'_>) -> &'a mut Mirrors {
+    applying.touched.mirrors = true;
+    Arc::make_mut(&mut applying.state.mirrors)
+}
+
+/// Most bytes that the mirror of a topic takes in a snapshot.
+pub(super) fn footprint(topic: &Topic) -> usize {
+    let Some(mirror) = &topic.mirror else { return 0 };
+    let progress = 128 + topic.name.len() + PROBLEM_BYTES_MAX + 5 * topic.partitions.len();
+    64 + mirror.source_cluster.len() + if mirror.promoted_ms == 0 { progress } else { 0 }
+}
+
+/// Returns the origin that a new topic keeps.
+pub(super) fn begin(
+    applying: &mut Applying<'_>,
+    entry: &v1::CreateTopicEntry,
+) -> Option<Box<v1::TopicMirror>> {
+    let mut mirror = entry.mirror.clone()?;
+    if mirror.promoted_ms == 0 {
+        mirror.since_ms = applying.time_ms;
+        let progress = v1::MirrorProgress { topic_id: entry.topic_id.clone(), ..Default::default() };
+        changed(applying).progress.insert(entry.name.clone(), progress);
+    }
+    Some(mirror)
+}
+
+/// Forgets the progress of a topic. Returns false if it was not mirrored.
+pub(super) fn end(applying: &mut Applying<'_>, name: &str) -> bool {
+    applying.state.mirrors.progress.contains_key(name) && changed(applying).progress.remove(name).is_some()
+}
+
+pub(super) fn apply(
+    applying: &mut Applying<'_>,
+    change: &v1::ChangeMirrorsRequest,
+) -> Result<Effect, Mismatch> {
+    expect(applying.state.feature_level.has(Feature::Mirrors), Mismatch::UnknownRules)?;
+    expect(
+        change.reports.iter().all(|report| report.problem.len() <= PROBLEM_BYTES_MAX),
+        Mismatch::Malformed,
+    )?;
+    let now_ms = applying.time_ms;
+    for report in &change.reports {
+        let Some((kept, _)) = progress_of(applying, &report.topic_id) else { continue };
+        *kept = v1::MirrorProgress {
+            reported_ms: now_ms,
+            caught_up_ms: kept.caught_up_ms.max(report.caught_up_ms.min(now_ms)),
+            complete_ms: kept.complete_ms.max(report.complete_ms.min(now_ms)),
+            source_epochs: std::mem::take(&mut kept.source_epochs),
+            topic_id: kept.topic_id.clone(),
+            ..report.clone()
+        };
+    }
+    for noted in &change.epochs {
+        let Some((kept, partitions)) = progress_of(applying, &noted.topic_id) else { continue };
+        kept.source_epochs.resize(partitions, 0);
+        if let Some(epoch) = kept.source_epochs.get_mut(noted.partition as usize) {
+            *epoch = noted.epoch.saturating_add(1).max(*epoch);
+        }
+    }
+    for id in change.promoted.iter().filter_map(|id| TopicId::from_slice(id).ok()) {
+        promote(applying, id);
+    }
+    Ok(Effect::Done)
+}
+
+/// The progress of a mirrored topic, and its number of partitions.
+fn progress_of<'a>(applying: &'a mut Applying<'_>, id: &[u8]) -> Option<(&'a mut v1::MirrorProgress, usize)> {
+    let topic = applying.state.topics.get(&TopicId::from_slice(id).ok()?)?.clone();
+    Some((changed(applying).progress.get_mut(&topic.name)?, topic.partitions.len()))
+}
+
+fn promote(applying: &mut Applying<'_>, id: TopicId) {
+    let Some(name) = applying.state.topic(id).map(|topic| topic.name.clone()) else { return };
+    if end(applying, &name)
+        && let Some(mirror) =
+            applying.state.topics.get_mut(&id).and_then(|topic| Arc::make_mut(topic).mirror.as_mut())
+    {
+        mirror.promoted_ms = applying.time_ms.max(1);
+        applying.touched.topics.insert(id);
+        applying.event(v1::ClusterEvent {
+            kind: "topic_promoted".to_owned(),
+            topic_id: id.to_bytes(),
+            to: name,
+            ..Default::default()
+        });
+    }
+}
+
+pub(super) fn set_behind(applying: &mut Applying<'_>, is_behind: bool) -> Result<Effect, Mismatch> {
+    let state = &*applying.state;
+    expect(state.feature_level.has(Feature::Mirrors), Mismatch::UnknownRules)?;
+    expect(is_outdated(state, is_behind), Mismatch::Unchanged)?;
+    let owner = state.spus.keys().min_by_key(|spu| !state.spu_state(**spu).is_live());
+    let alert = v1::Alert {
+        id: format!("{CODE}/{}", applying.index),
+        code: CODE.to_owned(),
+        subject: "the mirror".to_owned(),
+        spu_id: owner.map_or(0, |spu| spu.0),
+        index: applying.index,
+        since_ms: applying.time_ms,
+        ..v1::Alert::default()
+    };
+    changed(applying).alert = is_behind.then_some(alert);
+    let [from, to] = [!is_behind, is_behind].map(|it| if it { "behind" } else { "ok" }.to_owned());
+    applying.event(v1::ClusterEvent { kind: "mirror_state".to_owned(), from, to, ..Default::default() });
+    Ok(Effect::Done)
+}
+
+/// True if the alert must begin or end, or needs another node.
+fn is_outdated(state: &ClusterState, is_behind: bool) -> bool {
+    state
+        .mirrors
+        .alert
+        .as_ref()
+        .map_or(is_behind, |alert| !is_behind || state.spu(SpuId(alert.spu_id)).is_none())
+}
+
+/// The entry that raises or ends the alert, if one is due.
+pub fn next_note(state: &ClusterState, now_ms: u64) -> Option<v1::entry::Change> {
+    let since_ms =
+        |name| state.topic_by_name(name).and_then(|(_, it)| it.mirror.as_ref()).map_or(0, |it| it.since_ms);
+    let is_behind = progress(state).any(|(name, progress)| progress.danger(since_ms(name), now_ms).is_some());
+    is_outdated(state, is_behind).then_some(v1::entry::Change::IsMirrorBehind(is_behind))
+}
+
+pub(super) fn alert(state: &ClusterState, spu: SpuId) -> Option<v1::Alert> {
+    state.mirrors.alert.as_ref().filter(|alert| alert.spu_id == spu.0).cloned()
+}
+
+/// Each mirrored topic with its last report.
+pub fn progress(state: &ClusterState) -> impl Iterator<Item = (&str, &v1::MirrorProgress)> {
+    state.mirrors.progress.iter().map(|(name, progress)| (name.as_str(), progress))
+}
+
+/// `None` without mirrored topics.
+pub fn summary(state: &ClusterState) -> Option<v1::MirrorSummary> {
+    let all = || state.mirrors.progress.values();
+    Some(v1::MirrorSummary {
+        topics: u32::try_from(all().len()).unwrap_or(u32::MAX),
+        lag_records: all().map(|it| it.lag_records).fold(0, u64::saturating_add),
+        stopped_partitions: all().map(|it| it.stopped_partitions).fold(0, u32::saturating_add),
+        complete_ms: all().map(|it| it.complete_ms).min()?,
+        reported_ms: all().map(|it| it.reported_ms).min()?,
+        behind_ms: state.mirrors.alert.as_ref().map_or(0, |alert| alert.since_ms),
+    })
+}

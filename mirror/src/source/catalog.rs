@@ -1,0 +1,114 @@
+//! The settings, the sizes and the ACLs of the source.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::{DescribeAclsRequest, DescribeConfigsRequest, DescribeLogDirsRequest};
+use kafka_protocol::protocol::StrBytes;
+
+use super::{Layout, Source, check};
+use crate::MirrorError;
+
+const TOPIC: i8 = 2;
+/// In a filter for ACLs.
+const ANY: i8 = 1;
+/// The origin of a value that was given to the topic itself.
+const OF_TOPIC: i8 = 1;
+const TOPICS_AT_ONCE: usize = 200;
+
+pub(crate) struct SourceSetting {
+    pub(crate) name: String,
+    pub(crate) value: String,
+    /// False for a default of the source.
+    pub(crate) is_own: bool,
+}
+
+/// The values that act in each topic.
+pub(crate) async fn settings(
+    source: &Source,
+    layout: &Layout,
+    topics: &[String],
+) -> Result<BTreeMap<String, Result<Vec<SourceSetting>, MirrorError>>, MirrorError> {
+    let mut all = BTreeMap::new();
+    for some in topics.chunks(TOPICS_AT_ONCE) {
+        let resource =
+            DescribeConfigsResource::default().with_resource_type(TOPIC).with_configuration_keys(None);
+        let resources = some
+            .iter()
+            .map(|name| resource.clone().with_resource_name(StrBytes::from_string(name.clone())))
+            .collect();
+        for result in source
+            .call(&layout.brokers[0], |_| DescribeConfigsRequest::default().with_resources(resources))
+            .await?
+            .results
+        {
+            let values = result.configs.into_iter().filter_map(|it| {
+                Some(SourceSetting {
+                    name: it.name.to_string(),
+                    value: it.value?.to_string(),
+                    is_own: it.config_source == OF_TOPIC,
+                })
+            });
+            all.insert(
+                result.resource_name.to_string(),
+                check(result.error_code, "reading its settings").map(|()| values.collect()),
+            );
+        }
+    }
+    Ok(all)
+}
+
+/// Bytes of the largest replica, by topic and partition.
+pub(crate) async fn sizes(
+    source: &Source,
+    layout: &Layout,
+) -> Result<BTreeMap<String, BTreeMap<i32, u64>>, MirrorError> {
+    let mut all = BTreeMap::<String, BTreeMap<i32, u64>>::new();
+    for address in &layout.brokers {
+        let answer = source.call(address, |_| DescribeLogDirsRequest::default().with_topics(None)).await?;
+        if answer.results.is_empty() {
+            return Err(MirrorError::Settings("the source does not tell the sizes of its logs".to_owned()));
+        }
+        for topic in answer.results.into_iter().flat_map(|folder| folder.topics) {
+            for partition in topic.partitions {
+                let bytes = all
+                    .entry(topic.name.to_string())
+                    .or_default()
+                    .entry(partition.partition_index)
+                    .or_default();
+                *bytes = u64::try_from(partition.partition_size).unwrap_or(0).max(*bytes);
+            }
+        }
+    }
+    Ok(all)
+}
+
+pub(crate) async fn acls(source: &Source, layout: &Layout) -> Result<Vec<AclCreation>, MirrorError> {
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(ANY)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    let answer = source.call(&layout.brokers[0], |_| request).await?;
+    if answer.error_code != Code::SecurityDisabled.code() {
+        check(answer.error_code, "reading ACLs, which --without-acls leaves out")?;
+    }
+    let all = answer.resources.iter().flat_map(|resource| {
+        resource.acls.iter().map(|acl| {
+            AclCreation::default()
+                .with_resource_type(resource.resource_type)
+                .with_resource_name(resource.resource_name.clone())
+                .with_resource_pattern_type(resource.pattern_type)
+                .with_principal(acl.principal.clone())
+                .with_host(acl.host.clone())
+                .with_operation(acl.operation)
+                .with_permission_type(acl.permission_type)
+        })
+    });
+    Ok(all.collect())
+}

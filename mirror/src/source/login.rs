@@ -1,0 +1,68 @@
+//! The client's side of PLAIN (RFC 4616) and SCRAM (RFC 5802).
+
+use std::num::NonZeroU32;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use kafka_protocol::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use kafka_protocol::protocol::StrBytes;
+use plimsoll_proto::access::{Credential, Mechanism, secret_bytes};
+
+use super::Connection;
+use crate::MirrorError;
+use crate::security::Login;
+
+/// Fewer would help to guess the password, and more would keep the mirror busy.
+const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=100_000;
+
+pub(super) async fn log_in(connection: &mut Connection, login: &Login) -> Result<(), MirrorError> {
+    let name = login.scram.map_or("PLAIN", Mechanism::name);
+    if connection
+        .call(&SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str(name)))
+        .await?
+        .error_code
+        != 0
+    {
+        return Err(MirrorError::Settings(format!("the source does not offer {name} at this port")));
+    }
+    let Some(mechanism) = login.scram else {
+        return exchange(connection, format!("\0{}\0{}", login.user, login.password.expose()))
+            .await
+            .map(drop);
+    };
+    let nonce = BASE64.encode(secret_bytes::<18>().map_err(|error| MirrorError::Source(error.to_string()))?);
+    let first = format!("n={},r={nonce}", login.user.replace('=', "=3D").replace(',', "=2C"));
+    let challenge = exchange(connection, format!("n,,{first}")).await?;
+    let impostor =
+        || MirrorError::Settings("the source has not proved that it knows the password".to_owned());
+    let (last, signature) =
+        answer(mechanism, login.password.expose(), &first, &challenge).ok_or_else(impostor)?;
+    if field(&exchange(connection, last).await?, "v=") == Some(&signature) { Ok(()) } else { Err(impostor()) }
+}
+
+async fn exchange(connection: &mut Connection, message: String) -> Result<String, MirrorError> {
+    let answer = connection.call(&SaslAuthenticateRequest::default().with_auth_bytes(message.into())).await?;
+    if answer.error_code != 0 {
+        return Err(MirrorError::Settings("the source refuses the user or the password".to_owned()));
+    }
+    Ok(String::from_utf8_lossy(&answer.auth_bytes).into_owned())
+}
+
+fn field<'a>(message: &'a str, name: &str) -> Option<&'a str> {
+    message.split(',').find_map(|part| part.strip_prefix(name))
+}
+
+/// The last message of the client, and the signature that the server must answer with.
+fn answer(mechanism: Mechanism, password: &str, first: &str, challenge: &str) -> Option<(String, String)> {
+    let (own, salt) = (field(first, "r=")?, BASE64.decode(field(challenge, "s=")?).ok()?);
+    let iterations = field(challenge, "i=")?.parse().ok().filter(|count| ITERATIONS.contains(count))?;
+    let last = format!("c=biws,r={}", field(challenge, "r=").filter(|nonce| nonce.starts_with(own))?);
+    let (all, salted) = (
+        format!("{first},{challenge},{last}"),
+        mechanism.salted_password(password, &salt, NonZeroU32::new(iterations)?),
+    );
+    let proof = mechanism.client_proof(&salted, all.as_bytes());
+    let signature =
+        Credential::of_salted(mechanism, &salt, iterations, &salted).ok()?.verify(all.as_bytes(), &proof)?;
+    Some((format!("{last},p={}", BASE64.encode(proof)), BASE64.encode(signature)))
+}

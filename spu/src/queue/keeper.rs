@@ -1,0 +1,225 @@
+//! The task of one queue: loads and saves its state, ends late locks, and waits for new records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_proto::ids::{LeaderEpoch, Offset, SpuId};
+use plimsoll_proto::queue::{QueueState, WINDOW};
+use plimsoll_proto::settings::group::{SHARE_START, start_age_ms};
+use plimsoll_proto::v1::group_client::GroupClient;
+use plimsoll_proto::v1::queue_client::QueueClient;
+use plimsoll_proto::v1::{self, ErrorDetail, Reason};
+
+use super::queues::led_epoch;
+use super::state::{Queue, rules_of};
+use super::window::Window;
+use super::{letters, reading};
+use crate::calls::Peers;
+use crate::group::{Groups, ShareGroup, by_topic, partition_of};
+use crate::runtime::{FetchJob, ListOffsetsJob, NodeHandle};
+
+const TICK: Duration = Duration::from_millis(500);
+const AGAIN: Duration = Duration::from_millis(100);
+/// A queue without requests for this long leaves the memory.
+const IDLE_MAX: Duration = Duration::from_secs(90);
+/// An unchanged state is saved this often. So the queue learns of a reset, and of room for a larger window.
+const SAVE_EVERY: Duration = Duration::from_secs(30);
+const READ_WAIT: Duration = Duration::from_secs(5);
+
+pub(super) struct Keeper {
+    pub(super) node: NodeHandle,
+    pub(super) groups: Groups,
+    pub(super) peers: Peers,
+    pub(super) queue: Arc<Queue>,
+}
+
+impl Keeper {
+    /// Returns when the queue has ended.
+    pub(super) async fn run(&self) {
+        tokio::select! {
+            biased;
+            () = self.keep_saved() => {}
+            () = self.tick() => {}
+            () = self.await_records() => {}
+            () = letters::write_all(self) => {}
+        }
+    }
+
+    async fn tick(&self) {
+        let (clock, queue) = (self.node.clock(), &self.queue);
+        let mut save_at = clock.now() + SAVE_EVERY;
+        while led_epoch(&self.node, queue.partition) == Ok(queue.epoch) && !*self.node.stopping().borrow() {
+            let (now, rules) = (clock.now(), rules_of(&self.node.metadata().settings, &queue.group));
+            let is_idle = queue.change(|state| {
+                state.set_rules(rules);
+                state.window.release(|_, until| until <= now);
+                if state.window.has_locks() || state.signals.has_dead {
+                    state.used_at = now;
+                }
+                if now >= save_at {
+                    save_at = now + SAVE_EVERY;
+                    state.want_save();
+                }
+                now > state.used_at + IDLE_MAX
+            });
+            if is_idle {
+                return;
+            }
+            clock.sleep(TICK).await;
+        }
+    }
+
+    async fn await_records(&self) {
+        loop {
+            let Some(from) = self.queue.until(|it| it.awaited.is_some()).await.awaited else { continue };
+            let job =
+                FetchJob { wait_max: READ_WAIT, ..self.queue.read_at(from, &self.node.metadata().settings) };
+            let read = self.node.fetch(job).await;
+            if !self.queue.change(|state| reading::note(state, from, &job, &read)) {
+                self.node.clock().sleep(if read.is_err() { AGAIN } else { AGAIN / 20 }).await;
+            }
+        }
+    }
+
+    /// Returns when another leader, a reset or a deletion has taken the stored state.
+    async fn keep_saved(&self) {
+        let (clock, queue) = (self.node.clock(), &self.queue);
+        let (mut replaces, mut room) = loop {
+            match Box::pin(self.load()).await {
+                Ok((text, window)) => break (Some(text), window),
+                Err(_) => clock.sleep(AGAIN).await,
+            }
+        };
+        let (mut stored, mut grows_at) = (QueueState::new(self.node.host().random.next_u64()), clock.now());
+        loop {
+            queue.until(|it| it.wanted > it.saved).await;
+            let rules = rules_of(&self.node.metadata().settings, &queue.group);
+            let (number, (start, marks)) = queue.look(|state| (state.signals.wanted, state.window.stored()));
+            // The reserved room never shrinks, so the marks always fit.
+            let window = if clock.now() >= grows_at { room.max(rules.window) } else { room };
+            stored = QueueState { window, owner: stored.owner, sequence: stored.sequence + 1, marks };
+            match self.save(start, &stored, replaces.clone()).await {
+                Ok(()) => {
+                    (replaces, room) = (None, window);
+                    queue.change(|state| {
+                        (state.signals.saved, state.reserved) = (number, window);
+                        state.set_rules(rules);
+                    });
+                }
+                Err(detail) if detail.reason() == Reason::ExpectationFailed => {
+                    return clock.sleep(AGAIN).await;
+                }
+                Err(detail)
+                    if matches!(detail.reason(), Reason::OffsetsFull | Reason::MemoryPressure)
+                        && window > room =>
+                {
+                    grows_at = clock.now() + SAVE_EVERY;
+                }
+                Err(_) => clock.sleep(AGAIN).await,
+            }
+        }
+    }
+
+    /// Fills the window. Returns the stored text, and the window that it has room for.
+    async fn load(&self) -> Result<(String, u16), ErrorDetail> {
+        let Queue { group, partition, epoch, .. } = &*self.queue;
+        let (stored, image) = (self.stored().await?, self.node.metadata());
+        let reset = image.settings.of_group(group, SHARE_START).filter(|_| stored.is_none());
+        let since_ms = reset
+            .and_then(start_age_ms)
+            .map(|age| self.node.clock().wall_ms().saturating_sub(age).cast_signed());
+        let ends = self
+            .node
+            .list_offsets(ListOffsetsJob {
+                partition: *partition,
+                any_replica: false,
+                timestamp_ms: since_ms,
+            })
+            .await?;
+        if ends.leader_epoch != epoch.0 {
+            return Err(ErrorDetail::not_written(Reason::StaleLeaderEpoch, "the leader is changing"));
+        }
+        let first = if reset == Some("earliest") {
+            ends.log_start
+        } else {
+            ends.offset_at_timestamp.unwrap_or(ends.high_watermark)
+        };
+        let stored = stored.unwrap_or(v1::CommittedOffset { offset: first, ..Default::default() });
+        // Behind the records of the epoch that saved, an election may have replaced others.
+        let known_to = match stored.leader_epoch {
+            0 => None,
+            saved_in => self.node.offsets().epoch_end(*partition, LeaderEpoch(saved_in)).await?,
+        };
+        let state = QueueState::parse(&stored.metadata);
+        let (window, marks) =
+            state.map_or((*WINDOW.start(), Vec::new()), |state| (state.window, state.marks));
+        let restored = Window::restore(
+            stored.offset,
+            &marks,
+            known_to.map_or(ends.log_end, Offset::get),
+            rules_of(&image.settings, group),
+        );
+        self.queue.change(|state| {
+            (state.window, state.readable_to) = (restored, ends.high_watermark);
+            state.want_save();
+        });
+        Ok((stored.metadata, window))
+    }
+
+    /// `None` if this node is the coordinator.
+    fn coordinator(&self) -> Result<Option<SpuId>, ErrorDetail> {
+        let image = self.node.metadata();
+        let leader =
+            image.partition(&partition_of(&image, &self.queue.group)?).map(|info| SpuId(info.leader));
+        Ok(leader.filter(|leader| *leader != self.node.identity().0))
+    }
+
+    async fn stored(&self) -> Result<Option<v1::CommittedOffset>, ErrorDetail> {
+        let request = v1::FetchOffsetsRequest {
+            group: self.queue.group.clone(),
+            partitions: by_topic(&[self.queue.partition].into()),
+        };
+        let answer = match self.coordinator()? {
+            None => self.groups.fetch(request).await,
+            Some(spu) => {
+                self.peers
+                    .call(
+                        spu,
+                        |channel| async move { GroupClient::new(channel).fetch_offsets(request).await },
+                    )
+                    .await
+            }
+        };
+        Ok(answer?.offsets.pop())
+    }
+
+    async fn save(
+        &self,
+        start: u64,
+        stored: &QueueState,
+        replaces: Option<String>,
+    ) -> Result<(), ErrorDetail> {
+        let Queue { group, partition, epoch, .. } = &*self.queue;
+        let state = v1::CommittedOffset {
+            topic_id: partition.topic_id.to_bytes(),
+            partition: partition.index,
+            offset: start,
+            leader_epoch: epoch.0,
+            committed_ms: 0,
+            metadata: stored.to_string(),
+        };
+        let Some(spu) = self.coordinator()? else {
+            return ShareGroup::new(&self.groups, group).save(state, replaces).await;
+        };
+        let request = v1::SaveQueueRequest {
+            cluster_id: self.node.cluster_id().to_bytes(),
+            group: group.clone(),
+            state: Some(state),
+            replaces,
+        };
+        self.peers
+            .call(spu, |channel| async move { QueueClient::new(channel).save_queue(request).await })
+            .await
+            .map(drop)
+    }
+}

@@ -1,0 +1,1 @@
+"""`plimsoll mirror`, with Apache Kafka or another Plimsoll as its source."""
