@@ -31,6 +31,12 @@ impl Volume {
         self.partitions.view(partition)
     }
 
+    /// The end of each open partition. Much cheaper than [`Self::log`] for each.
+    pub fn log_ends(&self) -> impl Iterator<Item = (&PartitionId, Offset)> {
+        let stores = self.partitions.stores.iter().map(|(id, store)| (id, store.view().log_end));
+        self.partitions.logs.iter().map(|(id, entry)| (id, entry.log().offsets().log_end())).chain(stores)
+    }
+
     /// Size of the batches from the high watermark on. Within a sealed segment, that is an estimate. 0 for an offset store.
     pub fn uncommitted_bytes(&self, partition: &PartitionId) -> u64 {
         let log = self.partitions.logs.get(partition).map(|entry| entry.log());
@@ -43,7 +49,7 @@ impl Volume {
             self.retention.check_uploads_of(*partition);
         }
         self.partitions.configure(partition, settings);
-        self.retention.check_limits_of(self.partitions.logs.get(partition), &self.cx);
+        self.retention.check_limits_of(partition, &self.partitions.logs, &self.cx);
     }
 
     /// Returns the greatest leader epoch at or below `epoch`, and the offset behind its last record. This
@@ -70,7 +76,7 @@ impl Volume {
     /// Moves the high watermark forward, at most to the log end; never back.
     pub fn set_high_watermark(&mut self, partition: &PartitionId, high_watermark: Offset) {
         self.partitions.set_high_watermark(partition, high_watermark);
-        self.retention.check_limits_of(self.partitions.logs.get(partition), &self.cx);
+        self.retention.check_limits_of(partition, &self.partitions.logs, &self.cx);
     }
 
     /// Lets the present high watermark of a log survive a kill. Does not wait for the device, and reports no error.

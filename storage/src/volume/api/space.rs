@@ -1,5 +1,6 @@
 //! Calls about free space, reclaim and the page cache.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use plimsoll_proto::disk::WriteClass;
@@ -90,9 +91,9 @@ impl Volume {
 
 /// Retention and reclaim.
 impl Volume {
-    /// True if a tick at `now` deletes records. Only then does the tick need its guards.
-    pub fn reclaims_at(&self, now: Duration) -> bool {
-        self.retention.is_due(now)
+    /// The logs in which a tick at `now` may delete records. It needs only their guards. `None` stands for all logs.
+    pub fn reclaims_at(&self, now: Duration) -> Option<&BTreeSet<PartitionId>> {
+        self.retention.scope(now)
     }
 
     /// Questions about the records that retention keeps, or would delete.

@@ -109,11 +109,11 @@ impl Logs {
         self.watchlist.renew(&self.entries);
     }
 
-    /// Lets the next tick look at some logs of the watchlist again. Returns true if there are any.
-    pub(crate) fn keep_watching(&mut self, stays: impl Fn(&Entry) -> bool) -> bool {
+    /// Lets the next tick look at some logs of the watchlist again, and returns them.
+    pub(crate) fn keep_watching(&mut self, stays: impl Fn(&Entry) -> bool) -> Vec<PartitionId> {
         let staying: Vec<_> = self.watched().filter(|(_, entry)| stays(entry)).map(|(id, _)| id).collect();
         staying.iter().for_each(|partition| self.watchlist.watch(*partition));
-        !staying.is_empty()
+        staying
     }
 
     /// The logs of the watchlist. They include all that are written quickly.

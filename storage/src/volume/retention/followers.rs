@@ -61,7 +61,8 @@ pub(super) fn leave_to_leaders(
         deletion.reason == ReclaimReason::Pressure
             && guards.get(&deletion.partition).is_some_and(|guard| guard.asks_leader)
     };
-    let asks = pressed_by == Some(TrimmedBy::Operator) || is_worth_asking(plan.bytes, logs, cx);
+    let asks =
+        pressed_by.is_some_and(|by| by == TrimmedBy::Operator || is_worth_asking(plan.bytes, logs, cx));
     let mut ends = BTreeMap::new();
     let mut bytes = 0;
     for deletion in plan.deletions().filter(|deletion| is_of_leader(deletion)) {

@@ -62,10 +62,17 @@ impl Limits {
 }
 
 /// Begins the cuts that size limits ask for, in at most `most` logs, the largest first.
-pub(super) fn cut_heads(logs: &mut Logs, guards: &ReplicaGuards, most: usize, cx: &mut Context) {
+pub(super) fn cut_heads(
+    logs: &mut Logs,
+    scope: &[PartitionId],
+    guards: &ReplicaGuards,
+    most: usize,
+    cx: &mut Context,
+) {
     let Some(fit) = Limits::of(cx).fit else { return };
-    let mut due: Vec<(u64, PartitionId)> = logs
+    let mut due: Vec<(u64, PartitionId)> = scope
         .iter()
+        .filter_map(|id| Some((id, logs.get(id)?)))
         .filter(|(_, entry)| (entry.log().wants_cut(fit) || entry.log().must_free_cut()) && entry.may_trim())
         .map(|(partition, entry)| (entry.log().overrun().surplus_bytes(), *partition))
         .collect();

@@ -11,7 +11,7 @@ pub(crate) mod preview;
 pub(crate) mod view;
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
@@ -51,8 +51,8 @@ pub(crate) struct Retention {
     missing_bytes: u64,
     /// Time of the next run over all logs.
     next_run_at: Duration,
-    /// A log has passed a limit since the last run.
-    is_limit_passed: bool,
+    /// The logs that have passed a limit. Between the runs over all logs, retention looks at no others.
+    passed: BTreeSet<PartitionId>,
     /// Appends have waited since this time, and the volume's count of deletions has not changed.
     stuck_since: Option<(Duration, u64)>,
     evictions: Evictions,
@@ -64,7 +64,7 @@ impl Retention {
             wanted: None,
             missing_bytes: 0,
             next_run_at: now,
-            is_limit_passed: false,
+            passed: BTreeSet::new(),
             stuck_since: None,
             evictions: Evictions::default(),
         }
@@ -75,7 +75,12 @@ impl Retention {
     }
 
     pub(crate) fn is_due(&self, now: Duration) -> bool {
-        self.wanted.is_some() || self.is_limit_passed || now >= self.next_run_at
+        self.scope(now).is_none_or(|logs| !logs.is_empty())
+    }
+
+    /// The logs of a run at `now`. `None` stands for all.
+    pub(crate) fn scope(&self, now: Duration) -> Option<&BTreeSet<PartitionId>> {
+        (self.wanted.is_none() && now < self.next_run_at).then_some(&self.passed)
     }
 
     #[cfg(test)]
@@ -91,7 +96,7 @@ impl Retention {
     /// Takes the demand of the disk level. Producers then wait for the space that retention alone will free.
     pub(crate) fn press(&mut self, want: Want, logs: &Logs, cx: &mut Context) {
         self.wanted = Some(Wanted { want, by: TrimmedBy::Pressure });
-        let plan = reclaim::plan(&replica_facts(logs, &ReplicaGuards::new(), |_| true, cx), Want::default());
+        let plan = reclaim::plan(&replica_facts(logs.iter(), &ReplicaGuards::new(), cx), Want::default());
         cx.space.expect_reclaim(plan.bytes + coming_bytes(logs, cx) + evictable_bytes(logs, cx));
     }
 
@@ -118,15 +123,15 @@ impl Retention {
     }
 
     /// Makes retention due if this log has passed a limit.
-    pub(crate) fn check_limits_of(&mut self, entry: Option<&Entry>, cx: &Context) {
-        let entry = entry.filter(|entry| entry.log().overrun().surplus_bytes() > 0);
-        self.is_limit_passed |= entry.is_some_and(|entry| Limits::of(cx).are_passed_by(entry));
+    pub(crate) fn check_limits_of(&mut self, partition: &PartitionId, logs: &Logs, cx: &Context) {
+        let entry = logs.get(partition).filter(|entry| entry.log().overrun().surplus_bytes() > 0);
+        self.passed.extend(entry.filter(|entry| Limits::of(cx).are_passed_by(entry)).map(|_| partition));
     }
 
     /// Finds out if the next tick has records to delete.
     pub(crate) fn check_limits(&mut self, logs: &mut Logs, cx: &Context) {
         let limits = Limits::of(cx);
-        self.is_limit_passed = logs.keep_watching(|entry| limits.are_passed_by(entry));
+        self.passed = logs.keep_watching(|entry| limits.are_passed_by(entry)).into_iter().collect();
     }
 
     /// Delays an append of `bytes` that would take the volume below the mark of Throttle, while logs hold much more than their
@@ -142,7 +147,7 @@ impl Retention {
         let stuck = self.stuck_since.filter(|(_, deletions)| *deletions == space.deletions());
         self.stuck_since = is_behind.then(|| stuck.unwrap_or((now, space.deletions())));
         if self.stuck_since.is_some_and(|(since, _)| now.saturating_sub(since) < RECLAIM_WAIT_MAX) {
-            self.is_limit_passed = true;
+            logs.watched().for_each(|(partition, _)| self.check_limits_of(&partition, logs, cx));
             return Err(AppendError::Later { retry_after: LOOK_AGAIN });
         }
         Ok(())
@@ -156,20 +161,22 @@ impl Retention {
             wanted.want.less(coming_bytes(logs, cx) + evictable_bytes(logs, cx), 0)
         });
         let of_all = self.begin_interval(logs, cx) || pressed.is_some();
-        let now_ms = cx.time.ms();
-        let facts = replica_facts(
-            logs,
-            guards,
-            |entry| of_all || entry.log().overrun().has_segment_to_delete(now_ms),
-            cx,
-        );
+        let scope: Vec<_> = if of_all {
+            logs.iter().map(|(id, _)| *id).collect()
+        } else {
+            self.passed.iter().copied().collect()
+        };
+        let entries = scope.iter().filter_map(|id| Some((id, logs.get(id)?)));
+        let entries =
+            entries.filter(|(_, entry)| of_all || entry.log().overrun().has_segment_to_delete(cx.time.ms()));
+        let facts = replica_facts(entries, guards, cx);
         let plan = followers::leave_to_leaders(reclaim::plan(&facts, want), (logs, guards), pressed_by, cx);
         // A log that is being trimmed may have more to free, so the missing amount is not known yet.
         if pressed.is_some() && !logs.entries().any(Entry::is_being_trimmed) {
             self.missing_bytes = plan.missing_bytes;
         }
         let Progress { freed, segments, has_more } = carry_out(&plan, logs, pressed_by, cx);
-        limits::cut_heads(logs, guards, TRIMS_A_TICK, cx);
+        limits::cut_heads(logs, &scope, guards, TRIMS_A_TICK, cx);
         if has_more && of_all {
             // The next tick continues. Retention then goes on even if the pressure ends, and the rest of the
             // wanted space is freed.
@@ -177,7 +184,12 @@ impl Retention {
             self.wanted = pressed.map(|wanted| Wanted { want: wanted.want.less(freed, segments), ..wanted });
         }
         let left = if has_more { plan.bytes.saturating_sub(freed) } else { 0 };
-        cx.space.expect_reclaim(left + coming_bytes(logs, cx));
+        // The estimate looks at all logs, and no append waits for it while there is much room.
+        let has_room = !of_all
+            && cx.space.level() == DiskLevel::Normal
+            && cx.space.free_bytes() >= cx.space.marks().close_fit_bytes();
+        cx.space
+            .expect_reclaim(left + if has_room { cx.space.pending_bytes() } else { coming_bytes(logs, cx) });
         if freed > 0 && cx.space.pending_bytes() == 0 {
             cx.has_freed();
         }
@@ -198,7 +210,7 @@ impl Retention {
 pub(crate) fn plan(want: Want, logs: &Logs, guards: &ReplicaGuards, cx: &Context) -> ReclaimPlan {
     let want = want.less(Limits::of(cx).bytes_to_cut(logs) + schedule::freeable_bytes(logs, cx), 0);
     let want = want.less(evictable_bytes(logs, cx), 0);
-    reclaim::plan(&replica_facts(logs, guards, |_| true, cx), want)
+    reclaim::plan(&replica_facts(logs.iter(), guards, cx), want)
 }
 
 /// Bytes that will become free without a further deletion: by files that were removed before, by cuts, and by cleaning.
@@ -265,14 +277,12 @@ fn trims(plan: &ReclaimPlan) -> Vec<(PartitionId, Vec<Deletion>)> {
     trims
 }
 
-fn replica_facts(
-    logs: &Logs,
+fn replica_facts<'a>(
+    logs: impl Iterator<Item = (&'a PartitionId, &'a Entry)>,
     guards: &ReplicaGuards,
-    counts: impl Fn(&Entry) -> bool,
     cx: &Context,
 ) -> Vec<ReplicaFacts> {
-    let planned =
-        logs.iter().filter(|(_, entry)| counts(entry) && entry.is_configured() && !entry.is_being_trimmed());
+    let planned = logs.filter(|(_, entry)| entry.is_configured() && !entry.is_being_trimmed());
     planned.map(|(partition, entry)| facts_of(*partition, entry, guards, cx)).collect()
 }
 

@@ -144,7 +144,11 @@ fn a_cut_leaves_records_that_are_not_committed_or_not_replicated() {
             jobs.into_iter().for_each(|job| worker.volume.job_done(job.run().unwrap()));
         }
         assert_eq!(worker.log(0).log_start, offset(30));
-        assert!(!worker.volume.reclaims_at(TICK), "a search that found nothing is not repeated");
+        assert_eq!(
+            worker.volume.reclaims_at(TICK),
+            Some(&[].into()),
+            "a search that found nothing is not repeated"
+        );
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use plimsoll_host::memory::MemoryLevel;
 use plimsoll_storage::space::Observation;
 use plimsoll_storage::space::sensor::ANSWER_DEADLINE;
-use plimsoll_storage::volume::{ReplicaGuards, VolumeEvent};
+use plimsoll_storage::volume::VolumeEvent;
 use tokio::sync::watch;
 
 use super::levels::LevelLog;
@@ -17,7 +17,7 @@ use crate::runtime::shared::cluster_time::ClusterTime;
 use crate::runtime::worker::repair::Repairs;
 use crate::runtime::worker::replication::trims::{ask_for_trim, review_trim_requests};
 use crate::runtime::worker::state::State;
-use crate::runtime::worker::state::guards::guards;
+use crate::runtime::worker::state::guards::guards_of_tick;
 
 /// Pause between two times that the page cache is told to forget old records.
 const FORGET: Duration = Duration::from_secs(10);
@@ -77,7 +77,7 @@ impl DiskWatch {
             self.observed(state, repairs, events);
         }
         review_trim_requests(state, now);
-        let guards = if state.volume.reclaims_at(now) { guards(state) } else { ReplicaGuards::default() };
+        let guards = guards_of_tick(state, now);
         self.synchronise(state, now);
         let events = state.volume.tick(now, state.context.cluster_ms(), &guards);
         self.on_events(state, repairs, events);

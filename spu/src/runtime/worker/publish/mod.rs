@@ -222,8 +222,8 @@ fn stopped_replicas(state: &State, now: Duration) -> (Vec<v1::StoppedReplica>, u
 /// The controllers take a directory for an older copy of itself if this total is lower after a restart. So
 /// the reports are due whenever a log becomes shorter or is deleted.
 fn log_ends_total(state: &State) -> u64 {
-    let ends = state.replicas.keys().filter_map(|partition| state.volume.log(partition));
-    ends.fold(0, |total, log| total.wrapping_add(log.log_end.get()))
+    let ends = state.volume.log_ends().filter(|(partition, _)| state.replicas.contains_key(partition));
+    ends.fold(0, |total, (_, end)| total.wrapping_add(end.get()))
 }
 
 fn reports(state: &State) -> Vec<v1::ReplicaReport> {

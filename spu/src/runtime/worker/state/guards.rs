@@ -12,6 +12,13 @@ pub(crate) fn guards(state: &State) -> ReplicaGuards {
     state.replicas.iter().map(|(partition, replica)| (*partition, guard(partition, &replica.role))).collect()
 }
 
+/// The guards that the upkeep of the volume needs at `now`.
+pub(crate) fn guards_of_tick(state: &State, now: std::time::Duration) -> ReplicaGuards {
+    let Some(logs) = state.volume.reclaims_at(now) else { return guards(state) };
+    let guard = guard(state);
+    logs.iter().filter_map(|id| Some((*id, guard(id, &state.replicas.get(id)?.role)))).collect()
+}
+
 /// Returns the function that gives the guard of one replica.
 pub(crate) fn guard(state: &State) -> impl Fn(&PartitionId, &Role) -> ReplicaGuard {
     let (floors, now) = (state.context.shared.group_floors.borrow(), state.now());

@@ -57,7 +57,7 @@ fn mirrored_markers_go_except_the_last() {
         let batch = plimsoll_proto::batch::ForeignBatch::split(&mut bytes, usize::MAX).unwrap().unwrap();
         batch.write(header.base_offset, &mut batches).unwrap();
     }
-    copy.volume.append_as_follower(&LOG, &Bytes::from(batches), copy.now, source.wall_ms()).unwrap();
+    copy.volume.append_as_follower(&LOG, Bytes::from(batches), copy.now, source.wall_ms()).unwrap();
     copy.commit();
     assert_eq!(markers(&mut copy), all);
     copy.clean(Offset::MAX);
