@@ -89,6 +89,7 @@ pub(crate) async fn begin(
     call: &Call,
     mut body: Bytes,
 ) -> Result<Due, Broken> {
+    client.seat.before_request(call.api).await;
     let needs = client.enter(call)?;
     let connection = client.connection;
     let (version, body, broker) = (call.version, &mut body, broker.clone());
@@ -116,6 +117,7 @@ pub(crate) async fn begin(
         ApiKey::Produce => {
             let bytes = body.len();
             let mut request = add_names(&broker.image(), wire::produce(body, version)?);
+            client.seat.before_checks(&request).await;
             match guard::screen(client, needs, version, || View::of(&broker), &mut request) {
                 Err(refused) => Due::ready(refused),
                 Ok(change) => {

@@ -21,6 +21,7 @@ use crate::broker::Broker;
 use crate::records::sequences::Sequences;
 use crate::records::session::{Allowed, FetchSession};
 use crate::sasl::{Login, Step, Wrong, mechanisms};
+use crate::seat::Seat;
 use crate::throttle::Throttle;
 use crate::wire::{self, Broken, Call};
 
@@ -38,6 +39,7 @@ pub(crate) struct Client {
     pub(crate) address: String,
     pub(crate) connection: ConnectionNumber,
     pub(crate) sequences: Sequences,
+    pub(crate) seat: Seat,
     fetch_session: FetchSession,
     pub(crate) throttle: Throttle,
     peer: Peer,
@@ -59,6 +61,7 @@ impl Client {
             address: peer.address.map_or_else(|| "unknown".to_owned(), |address| address.ip().to_string()),
             connection: ConnectionNumber(0),
             sequences: Sequences::default(),
+            seat: Seat::default(),
             fetch_session: FetchSession::default(),
             throttle: Throttle::default(),
             peer: peer.clone(),

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes};
-use plimsoll_host::Clock;
 use plimsoll_host::net::Io;
+use plimsoll_host::{Clock, TaskGroup};
 use plimsoll_proto::buffer_pool::BufferPool;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::sync::{mpsc, watch};
@@ -22,6 +22,7 @@ use crate::broker::Broker;
 use crate::client::Client;
 use crate::limits::{Budget, Intake, Share, Taken};
 use crate::oversized;
+use crate::seat::Seat;
 use crate::wire::{self, Broken, Call};
 
 /// Time without a request after which a connection is closed. Clients open it again when they need it.
@@ -73,16 +74,21 @@ struct Waiting {
 type Memory = (Share, Taken);
 
 /// Serves one client until it goes, or until the listener or the node stops.
-pub(crate) async fn serve(broker: Arc<Broker>, io: Io, mut closed: watch::Receiver<bool>) {
+pub(crate) async fn serve(broker: Arc<Broker>, io: Io, closed: watch::Receiver<bool>) {
+    let group = TaskGroup::new(broker.host.clock.clone());
+    group.clone().run(Box::pin(converse(broker, Seat(group), io, closed))).await;
+}
+
+async fn converse(broker: Arc<Broker>, seat: Seat, io: Io, mut closed: watch::Receiver<bool>) {
     let peer = io.peer().map_or_else(|| "unknown".to_owned(), |peer| peer.ip().to_string());
     let mut client = Client::new(broker.node.gate(), io.identified());
-    client.connection = broker.next_connection();
+    (client.connection, client.seat) = (broker.next_connection(), seat.clone());
     let _sessions = crate::queues::SessionsOf { broker: &broker, connection: client.connection };
     let (read, write) = tokio::io::split(io);
     let (queue, waiting) = mpsc::channel(WAITING_MAX);
     let mut stopping = broker.node.stopping();
     let reader = Reader { broker: broker.clone(), client, own: Budget::new(WAITING_BYTES_MAX) };
-    let mut writing = pin!(write_answers(&broker, write, waiting));
+    let mut writing = pin!(write_answers(&broker, &seat, write, waiting));
     let ended = tokio::select! {
         ended = reader.run(BufReader::new(read), queue) => ended,
         ended = &mut writing => return tell(&broker, &peer, ended),
@@ -144,6 +150,7 @@ impl Reader {
         let bytes = u32::try_from(length).ok().filter(|bytes| *bytes <= self.client.request_bytes_max());
         let is_oversized = bytes.is_some_and(|bytes| bytes > wire::BYTES_MAX);
         let bytes = bytes.and_then(|bytes| usize::try_from(bytes).ok()).ok_or(Ended::Length(length))?;
+        self.client.seat.before_bytes(bytes).await;
         let own = self.own.take(bytes.saturating_mul(self.broker.node.memory_weight())).await;
         let broker = &self.broker;
         let (frame, taken) = if is_oversized {
@@ -191,6 +198,7 @@ async fn fill(read: &mut (impl AsyncRead + Unpin), frame: &mut Vec<u8>, bytes: u
 
 async fn write_answers(
     broker: &Broker,
+    seat: &Seat,
     mut write: impl AsyncWrite + Unpin,
     mut waiting: mpsc::Receiver<Waiting>,
 ) -> Result<(), Ended> {
@@ -198,6 +206,8 @@ async fn write_answers(
         let answer = due.await?;
         let Some(response) = answer.response else { continue };
         let pieces = wire::encode(&call, &response)?;
+        seat.answered(broker, &response);
+        seat.before_bytes(pieces.size()).await;
         let writing = async {
             pieces.write_to(&mut write).await?;
             // An encrypted connection may hold back the end of an answer.

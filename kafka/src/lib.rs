@@ -29,6 +29,7 @@ mod oversized;
 mod queues;
 mod records;
 mod sasl;
+mod seat;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]

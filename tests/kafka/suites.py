@@ -17,6 +17,7 @@ from pathlib import Path
 
 from builds import franz_go, kafka_python_source, librdkafka
 from oracle.apache import JAVA, class_path
+from oracle.session import Session, versions_of
 from testbed.cluster import Cluster
 from tools import CLASSES
 
@@ -257,6 +258,9 @@ def run_franz_go(
     text = "".join(file.read_text() for file in sorted(sources.glob("*_test.go")))
     tests = re.findall(r"^func (Test\w+)\((.*?)^}", text, re.MULTILINE | re.DOTALL)
     with Cluster(binary, folder / "cluster", nodes=3) as cluster:
+        # Some cases do not retry while the coordinators of a new cluster load.
+        Session(cluster.kafka, versions_of(cluster.kafka[0])).coordinator("first")
+        cluster.plimsoll("group", "list")
         environment = clean_environment() | FRANZ_GO_SIZES | {"KGO_SEEDS": cluster.servers}
 
         def run(case: str) -> list[Found]:

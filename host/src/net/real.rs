@@ -30,7 +30,7 @@ impl Real {
         if both {
             self.remember(host, peer.is_ipv6());
         }
-        Ok(Io::new(stream, Some(peer)))
+        Ok(Io::new(Socket::new(stream), Some(peer)))
     }
 
     /// IPv6 comes first until IPv4 was faster once (RFC 8305 section 4).

@@ -1,4 +1,4 @@
-//! An accepted socket. It wakes the thread on which its tasks run, also after they [have migrated](crate::TaskGroup).
+//! A socket. It wakes the thread on which its tasks run, also after they [have migrated](crate::TaskGroup).
 
 use std::io;
 use std::pin::Pin;

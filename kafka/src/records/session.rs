@@ -148,6 +148,9 @@ impl Session {
                 fetch::answer(broker, request.clone().with_topics(self.partitions.due()), version).await;
             let Some(ResponseKind::Fetch(response)) = &answer.response else { return answer };
             let supply = self.partitions.supply(response, bytes_min);
+            if supply != Supply::Enough && self.partitions.widen() {
+                continue;
+            }
             if supply == Supply::Enough || clock.now() >= deadline {
                 return answer;
             }

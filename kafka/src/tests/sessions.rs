@@ -186,3 +186,35 @@ async fn without_memory_for_sessions_a_consumer_gets_full_answers() {
     assert_eq!(grown.error_code, Code::FetchSessionIdNotFound.code());
     assert_ne!(Consumer::new(&broker).await.id, 0, "the first session has given its memory back");
 }
+
+#[tokio::test]
+async fn after_a_full_answer_a_session_reads_only_the_next_partitions_and_each_gets_its_turn() {
+    let broker = start().await;
+    let mut consumer = Consumer::new(&broker).await;
+    for turn in 0..PARTITIONS {
+        for index in (0..PARTITIONS).filter(|_| turn < 2) {
+            write(&broker, index).await;
+        }
+        let news = news(&consumer.fetch(request(&[]).with_max_bytes(1)).await);
+        assert_eq!(news[0], (turn, 0, 1));
+        assert!(turn == 0 || news.len() <= 17, "{news:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn small_requests_run_on_the_thread_of_their_volume_and_others_leave_it() {
+    let (broker, produce) = (start().await, sample(ApiKey::Produce, 9).unwrap());
+    let partition = plimsoll_proto::ids::PartitionId { topic_id: TOPIC_ID, index: 0 };
+    let (target, mut wire) = (broker.broker.node.migration_target_of(&partition).unwrap(), broker.connect());
+    let large_answer = request(&[(0, 0)]).into();
+    for (api, heavy) in
+        [(ApiKey::Metadata, sample(ApiKey::Metadata, 12).unwrap()), (ApiKey::Fetch, large_answer)]
+    {
+        for count in (0..).take_while(|count| *count < 200 || target.groups() == 0) {
+            assert!(count < 10_000, "the connection does not migrate");
+            wire.ask(ApiKey::Produce, 9, &produce).await;
+        }
+        wire.ask(api, 12, &heavy).await;
+        assert_eq!(target.groups(), 0);
+    }
+}

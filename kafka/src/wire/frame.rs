@@ -65,7 +65,13 @@ pub(crate) fn encode(call: &Call, answer: &ResponseKind) -> Result<Pieces, Broke
     let header_version = call.api.response_header_version(call.version);
     header.encode(&mut bytes, header_version).map_err(|error| wrong(&error))?;
     let mut pieces = if let ResponseKind::Fetch(answer) = answer {
-        let mut pieces = Pieces::for_records(bytes, answer);
+        let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+        let mut pieces = Pieces::for_records(bytes, partitions.flat_map(|it| &it.records));
+        answer.encode(&mut pieces, call.version).map_err(|error| wrong(&error))?;
+        pieces
+    } else if let ResponseKind::ShareFetch(answer) = answer {
+        let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+        let mut pieces = Pieces::for_records(bytes, partitions.flat_map(|it| &it.records));
         answer.encode(&mut pieces, call.version).map_err(|error| wrong(&error))?;
         pieces
     } else {

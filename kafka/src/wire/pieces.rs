@@ -6,7 +6,6 @@ use std::ops::Range;
 
 use bytes::buf::UninitSlice;
 use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::protocol::buf::ByteBufMut;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
@@ -31,20 +30,21 @@ impl From<BytesMut> for Pieces {
 }
 
 impl Pieces {
-    /// Prepares for the encoding of `answer` behind `start`.
-    pub(super) fn for_records(start: BytesMut, answer: &FetchResponse) -> Self {
-        let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
-        let records = partitions.filter_map(|partition| partition.records.as_ref());
+    /// Prepares for the encoding of an answer with these records behind `start`.
+    pub(super) fn for_records<'a>(start: BytesMut, records: impl Iterator<Item = &'a Bytes>) -> Self {
         let expected = records.filter(|records| records.len() >= SHARED_BYTES_MIN).cloned().collect();
         Self { expected, ..start.into() }
     }
 
     /// Writes the length of all other bytes into the first four. `None` if it is too large.
     pub(super) fn put_length(&mut self) -> Option<()> {
-        let all = self.own.len() + self.shared.iter().map(|(_, records)| records.len()).sum::<usize>();
-        let length = u32::try_from(all.checked_sub(4)?).ok()?;
+        let length = u32::try_from(self.size().checked_sub(4)?).ok()?;
         self.own.get_mut(..4)?.copy_from_slice(&length.to_be_bytes());
         Some(())
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        self.own.len() + self.shared.iter().map(|(_, records)| records.len()).sum::<usize>()
     }
 
     fn slices(&self) -> Vec<IoSlice<'_>> {
@@ -113,6 +113,7 @@ impl ByteBufMut for Pieces {
 
 #[cfg(test)]
 mod tests {
+    use kafka_protocol::messages::FetchResponse;
     use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
     use kafka_protocol::protocol::Encodable as _;
     use tokio::io::AsyncReadExt as _;
@@ -127,7 +128,8 @@ mod tests {
         let topic = FetchableTopicResponse::default().with_partitions(partitions.into());
         let answer = FetchResponse::default().with_responses(vec![topic.clone(), topic]);
         for version in 4..=12 {
-            let (mut expected, mut pieces) = (BytesMut::new(), Pieces::for_records(BytesMut::new(), &answer));
+            let records = answer.responses.iter().flat_map(|it| &it.partitions).flat_map(|it| &it.records);
+            let (mut expected, mut pieces) = (BytesMut::new(), Pieces::for_records(BytesMut::new(), records));
             answer.encode(&mut expected, version).unwrap();
             answer.encode(&mut pieces, version).unwrap();
             assert_eq!(expected.len() - pieces.own.len(), 2 * (5000 + SHARED_BYTES_MIN));

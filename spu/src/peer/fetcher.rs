@@ -7,7 +7,7 @@ use futures::TryStreamExt as _;
 use plimsoll_host::log_budget::{Key, LogBudget};
 use plimsoll_host::net::framed::Messages;
 use plimsoll_host::retry::Backoff;
-use plimsoll_host::{ChannelOptions, Host};
+use plimsoll_host::{ChannelOptions, Host, TaskGroup};
 use plimsoll_proto::methods;
 use plimsoll_proto::status::reason_name;
 use plimsoll_proto::v1;
@@ -16,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::runtime::{Following, NodeHandle, POSITIONS_MAX, Side, Transfer};
+use crate::session::migration;
 
 /// Longest time that a leader may hold a fetch without new records.
 const WAIT_MAX: Duration = Duration::from_millis(500);
@@ -37,6 +38,7 @@ pub(super) struct Fetcher {
     host: Host,
     node: NodeHandle,
     following: Following,
+    task_group: TaskGroup,
     log_budget: LogBudget,
     synced: watch::Receiver<()>,
     next_fetch: u64,
@@ -85,6 +87,7 @@ impl Fetcher {
     pub(super) fn new(host: Host, node: NodeHandle, following: Following, log_budget: LogBudget) -> Self {
         let synced = node.replication().followers_synced();
         Self {
+            task_group: TaskGroup::new(host.clock.clone()),
             host,
             node,
             following,
@@ -98,7 +101,11 @@ impl Fetcher {
     }
 
     /// Fetches until the task is dropped.
-    pub(super) async fn run(mut self) {
+    pub(super) async fn run(self) {
+        self.task_group.clone().run(self.follow()).await;
+    }
+
+    async fn follow(mut self) {
         let mut backoff = Backoff::new(PAUSE_FIRST, PAUSE_MAX, &self.host.random);
         loop {
             let Err(ended) = self.stream(&mut backoff).await;
@@ -190,7 +197,9 @@ impl Fetcher {
     ) -> Result<Messages<v1::ReplicateResponse>, Ended> {
         let (network, address) = (&self.host.network, &self.following.address);
         if let Some(call) = network.open_framed(address, methods::REPLICATE, &[]).await? {
-            return Ok(Box::pin(call.start(&self.host.tasks, requests, MESSAGE_BYTES_MAX).0));
+            return Ok(Box::pin(
+                call.start_in(self.task_group.clone(), &self.host.tasks, requests, MESSAGE_BYTES_MAX).0,
+            ));
         }
         let channel = network.channel(address, &ChannelOptions::default())?;
         let mut client = PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
@@ -262,6 +271,7 @@ impl Fetcher {
                     continue;
                 }
             };
+            migration::replicated(&self.task_group, &self.node, &answer).await;
             let asked = stream.under_way.pop_front().unwrap_or_default();
             if let Some(detail) = answer.error {
                 return Err(Ended::Refused(Box::new(detail)));

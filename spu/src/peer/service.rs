@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::TryStreamExt as _;
 use plimsoll_host::net::framed::Messages;
-use plimsoll_host::{ChannelOptions, Host, Probe, Task};
+use plimsoll_host::{ChannelOptions, Host, Probe, Task, TaskGroup};
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::peer_client::PeerClient;
 use plimsoll_proto::v1::{self, peer_server::Peer};
@@ -15,6 +15,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::fetchers::keep_fetchers;
 use super::repairer::repair_volume;
 use crate::runtime::{FollowerSession, NodeHandle, Side, Transfer};
+use crate::session::migration;
 
 /// Timeout for probing another node.
 const PROBE_MAX: Duration = Duration::from_secs(1);
@@ -42,10 +43,15 @@ impl PeerService {
     }
 
     /// Serves the stream of a follower, whichever kind of connection carries it.
-    pub(crate) fn open_replicate(&self, requests: Messages<v1::ReplicateRequest>) -> Responses {
+    pub(crate) fn open_replicate(
+        &self,
+        task_group: TaskGroup,
+        requests: Messages<v1::ReplicateRequest>,
+    ) -> Responses {
         let (responses, outbound) = mpsc::channel(READ_AHEAD);
-        let serve = serve_follower(self.host.clone(), self.node.clone(), requests, responses);
-        self.host.tasks.spawn("peer stream", serve).detach();
+        let serve =
+            serve_follower(self.host.clone(), self.node.clone(), task_group.clone(), requests, responses);
+        self.host.tasks.spawn("peer stream", task_group.run(serve)).detach();
         Box::pin(ReceiverStream::new(outbound))
     }
 }
@@ -60,7 +66,7 @@ impl Peer for PeerService {
         &self,
         request: Request<Streaming<v1::ReplicateRequest>>,
     ) -> Result<Response<Responses>, Status> {
-        Ok(Response::new(self.open_replicate(Box::pin(request.into_inner()))))
+        Ok(Response::new(self.open_replicate(TaskGroup::default(), Box::pin(request.into_inner()))))
     }
 
     async fn standing(
@@ -133,19 +139,23 @@ impl PeerService {
 async fn serve_follower(
     host: Host,
     node: NodeHandle,
+    task_group: TaskGroup,
     mut inbound: Messages<v1::ReplicateRequest>,
     responses: mpsc::Sender<Result<v1::ReplicateResponse, Status>>,
 ) {
     let (count, arrived) = watch::channel(0u64);
     let (queue, mut queued) = mpsc::channel(READ_AHEAD);
-    let reader = host.tasks.spawn("peer requests", async move {
-        while let Ok(Some(request)) = inbound.try_next().await {
-            count.send_modify(|count| *count += 1);
-            if queue.send(request).await.is_err() {
-                return;
+    let reader = host.tasks.spawn(
+        "peer requests",
+        task_group.clone().run(async move {
+            while let Ok(Some(request)) = inbound.try_next().await {
+                count.send_modify(|count| *count += 1);
+                if queue.send(request).await.is_err() {
+                    return;
+                }
             }
-        }
-    });
+        }),
+    );
     let mut stopping = node.stopping();
     let (mut taken, mut session) = (0, FollowerSession::default());
     let throttle = node.replication_throttle(Side::Leader);
@@ -164,6 +174,7 @@ async fn serve_follower(
             () = responses.closed() => break,
             _ = stopping.wait_for(|stopping| *stopping) => break,
         };
+        migration::replicated(&task_group, &node, &response).await;
         throttle.count(&Transfer::now(&node, follower), &response.partitions);
         if responses.send(Ok(response)).await.is_err() {
             break;

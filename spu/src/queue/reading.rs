@@ -61,6 +61,8 @@ pub(super) async fn lock(
             note(state, from, &job, &read);
             let Ok(fetched) = &read else { return };
             read_to = from;
+            // Neighbours stay one slice, so most answers need no copy.
+            let (mut begin, mut end) = (0, 0);
             for (header, batch) in iter_batches(&fetched.batches).map_while(Result::ok) {
                 let before = ranges.last().copied();
                 for run in records_in(&header, &batch, fetched) {
@@ -70,10 +72,14 @@ pub(super) async fn lock(
                 }
                 state.window.pass(read_to..header.end_offset().get());
                 read_to = header.end_offset().get();
-                if ranges.last().copied() != before {
+                end += batch.len();
+                if ranges.last().copied() == before {
+                    begin = end;
+                } else {
                     *record_bytes = batch.len().div_ceil(header.record_count as usize);
                     bytes += batch.len();
-                    batches.push(batch);
+                    batches.pop_if(|_| begin + batch.len() < end);
+                    batches.push(fetched.batches.slice(begin..end));
                 }
                 if grant.left() == 0 {
                     break;

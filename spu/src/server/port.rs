@@ -58,7 +58,9 @@ async fn answer(call: Call, task_group: TaskGroup, clients: SpuService, peers: A
         methods::FETCH => {
             call.answer(most, |permit, asks| clients.open_fetch(task_group, permit, asks.boxed())).await
         }
-        methods::REPLICATE => call.answer(most, move |_, asks| peers.open_replicate(asks.boxed())).await,
+        methods::REPLICATE => {
+            call.answer(most, move |_, asks| peers.open_replicate(task_group, asks.boxed())).await
+        }
         _ => {}
     }
 }

@@ -135,7 +135,7 @@ impl Session {
             }
             let event = self.event(&mut position).await;
             match &event {
-                Event::Fetched(Ok(fetched)) if migration::is_small(&fetched.batches) => {
+                Event::Fetched(Ok(fetched)) if migration::is_small(fetched.batches.len()) => {
                     migration::step(&self.task_group, &self.node, &position.opening.partition);
                 }
                 Event::Fetched(_) => self.task_group.migrate_back().await,

@@ -9,7 +9,7 @@ mod budget;
 mod credit;
 mod fetch;
 mod health;
-mod migration;
+pub mod migration;
 mod mirror;
 mod older;
 mod produce;

@@ -13,7 +13,7 @@ use super::outbound::{send_all, write};
 use super::pieces::Pieces;
 use crate::net::transport::split_authority;
 use crate::net::{Io, Network};
-use crate::{Shortcut, Tasks};
+use crate::{Shortcut, TaskGroup, Tasks};
 
 /// Time for connecting and for the answer to the opening. After that the caller tries gRPC.
 const OPEN_MAX: Duration = Duration::from_secs(1);
@@ -68,6 +68,17 @@ impl Opened {
         requests: impl Stream<Item = R> + Send + 'static,
         bytes_max: usize,
     ) -> (Inbound<A>, Shortcut) {
+        self.start_in(TaskGroup::default(), tasks, requests, bytes_max)
+    }
+
+    /// As [`Self::start`], for a caller that may migrate.
+    pub fn start_in<R: prost::Message, A>(
+        self,
+        group: TaskGroup,
+        tasks: &Tasks,
+        requests: impl Stream<Item = R> + Send + 'static,
+        bytes_max: usize,
+    ) -> (Inbound<A>, Shortcut) {
         let Self { frames, mut out } = self;
         let (answers, ended) = Inbound::new(frames, bytes_max);
         let (shortcut, sending) = Shortcut::to(async move {
@@ -78,7 +89,7 @@ impl Opened {
                 _ = send_all(&mut out, Pieces::default(), requests.map(Ok), || true) => {}
             }
         });
-        tasks.spawn("framed requests", sending).detach();
+        tasks.spawn("framed requests", group.run(sending)).detach();
         (answers, shortcut)
     }
 }

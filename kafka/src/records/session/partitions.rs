@@ -22,6 +22,9 @@ use crate::wire::text::{self, signed_long};
 /// Memory that a partition is counted with, beside the name of its topic.
 const PARTITION_BYTES: usize = 400;
 
+/// Partitions that a read asks for beyond those that have fitted into the last answer.
+const SPARE: usize = 16;
+
 /// A topic and an index. The name is a copy, so that the buffer of its request can go.
 type Key = (Arc<TopicRef>, i32);
 
@@ -63,6 +66,8 @@ pub(super) struct Partitions {
     keys: BTreeMap<PartitionId, Key>,
     /// The partitions that the next read asks for.
     due: BTreeSet<Key>,
+    /// Set after an answer that had no room for all. The next read then asks for only this many partitions.
+    fitting: Option<usize>,
     subscription: Subscription,
     turns: u64,
     reads_committed: bool,
@@ -92,11 +97,17 @@ impl Partitions {
                     }
                     added.extend(self.add(image, &key));
                 }
-                self.entries.entry(key.clone()).and_modify(|entry| {
-                    (entry.offset, entry.leader_epoch) = (asked.fetch_offset, asked.current_leader_epoch);
-                    entry.bytes_max = asked.partition_max_bytes;
-                });
-                self.due.insert(key);
+                let entry = self.entries.get_mut(&key).expect("it was there, or was just added");
+                // The client has all that it was told of, and the subscription reports each later change.
+                let is_at_end = entry.told.is_some_and(|(end, _)| end == asked.fetch_offset)
+                    && entry.leader_epoch == asked.current_leader_epoch;
+                (entry.offset, entry.leader_epoch) = (asked.fetch_offset, asked.current_leader_epoch);
+                entry.bytes_max = asked.partition_max_bytes;
+                if is_at_end {
+                    self.due.remove(&key)
+                } else {
+                    self.due.insert(key)
+                };
             }
         }
         // A full request has nothing to forget.
@@ -128,6 +139,7 @@ impl Partitions {
     /// Makes all partitions due, and finds them in new metadata. Returns false if they can't be watched.
     pub(super) fn look_up_all(&mut self, broker: &Broker, image: &MetadataImage) -> bool {
         self.keys.clear();
+        self.fitting = None;
         for (key, entry) in &mut self.entries {
             entry.id = look_up(image, key);
             self.keys.extend(entry.id.map(|id| (id, key.clone())));
@@ -147,6 +159,7 @@ impl Partitions {
         self.due.extend(changed.iter().filter_map(|id| self.keys.get(id)).cloned());
         let mut due: Vec<_> = self.due.iter().filter_map(|key| self.entries.get_key_value(key)).collect();
         due.sort_unstable_by_key(|(_, entry)| entry.turn);
+        due.truncate(self.fitting.map_or(usize::MAX, |count| count + SPARE));
         let asked = |((_, index), entry): &(&Key, &Entry)| {
             FetchPartition::default()
                 .with_partition(*index)
@@ -160,6 +173,11 @@ impl Partitions {
             topic.with_partitions(same.iter().map(asked).collect())
         };
         due.chunk_by(|(one, _), (next, _)| one.0 == next.0).map(topic).collect()
+    }
+
+    /// Lets the next read ask for all due partitions. Returns false if the last one did.
+    pub(super) fn widen(&mut self) -> bool {
+        self.fitting.take().is_some()
     }
 
     /// Judges the answer to [`Self::due`].
@@ -190,23 +208,27 @@ impl Partitions {
 
     /// Takes the answer to [`Self::due`] that the client will get, and removes the partitions without news from it.
     pub(super) fn keep_news(&mut self, response: &mut FetchResponse) {
+        let (mut seen, mut served, mut is_last_left_out) = (0, 0, false);
         for topic in &mut response.responses {
             let name = topic_key(&topic.topic, topic.topic_id);
             topic.partitions.retain(|data| {
                 let key = (name.clone(), data.partition_index);
                 let Some(entry) = self.entries.get_mut(&key) else { return true };
+                seen += 1;
+                is_last_left_out = size(data) == 0 && entry.offset < end(data, self.reads_committed);
                 if size(data) > 0 {
+                    served = seen;
                     self.turns += 1;
                     entry.turn = self.turns;
                 }
                 if !is_refused(data) && entry.offset >= end(data, self.reads_committed) {
                     self.due.remove(&key);
                 }
-                let ends =
-                    Some((data.high_watermark, data.log_start_offset)).filter(|_| data.error_code == 0);
+                let ends = Some((data.high_watermark, data.log_start_offset)).filter(|_| !is_refused(data));
                 std::mem::replace(&mut entry.told, ends) != ends || size(data) > 0 || is_refused(data)
             });
         }
+        self.fitting = is_last_left_out.then_some(served);
         response.responses.retain(|topic| !topic.partitions.is_empty());
     }
 }

@@ -347,7 +347,7 @@ impl NodeHandle {
     }
 
     /// The thread of that volume, as a target for sessions.
-    pub(crate) fn migration_target_of(&self, partition: &PartitionId) -> Option<&MigrationTarget> {
+    pub fn migration_target_of(&self, partition: &PartitionId) -> Option<&MigrationTarget> {
         Some(&self.volume_of(partition)?.migration_target)
     }
 

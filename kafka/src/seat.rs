@@ -1,0 +1,56 @@
+//! Lets a connection with small requests run on the thread of its volume (`docs/rfcs/0022-task-migration.md`).
+
+use kafka_protocol::messages::{ApiKey, ResponseKind};
+use plimsoll_host::TaskGroup;
+use plimsoll_spu::session::migration;
+
+use crate::broker::Broker;
+use crate::records;
+use crate::wire::Produce;
+
+/// The thread of one connection. The default never moves.
+#[derive(Clone, Default)]
+pub(crate) struct Seat(pub(crate) TaskGroup);
+
+impl Seat {
+    /// Call it before these bytes are read or written.
+    pub(crate) async fn before_bytes(&self, bytes: usize) {
+        self.leave_unless(migration::is_small(bytes)).await;
+    }
+
+    /// Other requests may compute for long, for example to check a password.
+    pub(crate) async fn before_request(&self, api: ApiKey) {
+        self.leave_unless(matches!(api, ApiKey::Produce | ApiKey::Fetch)).await;
+    }
+
+    pub(crate) async fn before_checks(&self, request: &Produce) {
+        let is_quick =
+            request.topics.iter().flat_map(|(_, all)| all).all(|it| migration::is_quick_to_check(&it.batch));
+        self.leave_unless(is_quick).await;
+    }
+
+    /// Counts an answer as a step towards the volume of its first partition.
+    pub(crate) fn answered(&self, broker: &Broker, response: &ResponseKind) {
+        if let Some((topic, index)) = first_partition(response)
+            && let Ok((partition, ..)) = records::find(&broker.image(), topic, index)
+        {
+            migration::step(&self.0, &broker.node, &partition);
+        }
+    }
+
+    async fn leave_unless(&self, is_light: bool) {
+        if !is_light {
+            self.0.migrate_back().await;
+        }
+    }
+}
+
+fn first_partition(response: &ResponseKind) -> Option<(&str, i32)> {
+    if let ResponseKind::Produce(answer) = response {
+        let topic = answer.responses.first()?;
+        return Some((&topic.name, topic.partition_responses.first()?.index));
+    }
+    let ResponseKind::Fetch(answer) = response else { return None };
+    let topic = answer.responses.first()?;
+    Some((&topic.topic, topic.partitions.first()?.partition_index))
+}
