@@ -12,13 +12,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, ShareConsumer
 from confluent_kafka.admin import AdminClient, NewTopic
 
 import registry
 from browser import ENTER, OTHER_NAME, TAB, until
 from rig import Rig
 from testbed import keycloak
+from testbed.cluster import Cluster
 from testbed.disks import fill, give_back
 
 TOPICS = 9000
@@ -212,6 +213,31 @@ def daily_work_needs_no_terminal(rig: Rig) -> None:
     page.follow("Delete")
     confirm("delete group billing")
     assert rig.json("group list")["groups"] == []
+
+
+@case
+def a_mirror_shows_its_lag_and_a_queue_its_backlog(rig: Rig) -> None:
+    page, source = rig.browser, rig.ends.enter_context(Cluster(rig.binary, rig.folder / "source", 1))
+    rig.start()
+    source.plimsoll("topic", "create", "jobs")
+    source.plimsoll("produce", "jobs", stdin="job\n" * 555)
+    rig.spawn(f"mirror run --from {source.servers} --interval 300ms")
+    rig.run("group set workers share.auto.offset.reset=earliest")
+    until("the topic", lambda: topics(rig))
+    worker = ShareConsumer(rig.kafka | {"group.id": "workers", "share.acknowledgement.mode": "explicit"})
+    rig.ends.callback(worker.close)
+    worker.subscribe(["jobs"])
+    until("the first jobs", lambda: list(worker.poll(1)))
+    page.open(f"{rig.url}/group?name=workers")
+    page.wait("h1", "Queue workers")
+    page.wait("#sizes", "555")
+    rig.shot("queue")
+    rig.run("disk drill --spu 1 --ttl 5min")
+    until("the full disk", lambda: "read-only" in rig.run("disk"))
+    source.plimsoll("produce", "jobs", stdin="job\n" * 777)
+    page.open(f"{rig.url}/cluster")
+    page.wait("#mirror-jobs td:nth-child(3)", "777")
+    rig.shot("mirror")
 
 
 @case

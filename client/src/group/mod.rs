@@ -81,7 +81,7 @@ impl Group {
     }
 
     /// Changes settings of the group by their Kafka names, such as `share.auto.offset.reset`. `None` restores the default.
-    /// The group need not exist yet. With `dry_run` the call only checks the values.
+    /// The group need not exist yet. With `dry_run` the call only checks the values. Returns the former values.
     /// If the settings name a topic for dead letters, the call also alters that topic so that it takes them.
     ///
     /// # Errors
@@ -90,7 +90,7 @@ impl Group {
         &self,
         settings: &[(&str, Option<&str>)],
         dry_run: bool,
-    ) -> Result<(), GroupError> {
+    ) -> Result<Vec<Option<String>>, GroupError> {
         let letters =
             settings.iter().filter(|(name, _)| *name == LETTER_TOPIC.name).find_map(|(_, value)| *value);
         if let Some(name) = letters.filter(|name| !name.is_empty()) {
@@ -118,7 +118,8 @@ impl Group {
             let request = v1::ChangeSettingsRequest { changes: changes.clone(), dry_run };
             async move { admin.change_settings(request).await }
         };
-        self.client.admin().call(&mut false, ask).await.map(drop).map_err(GroupError::Admin)
+        let answer = self.client.admin().call(&mut false, ask).await.map_err(GroupError::Admin)?;
+        Ok(answer.former.into_iter().map(|it| it.value).collect())
     }
 
     /// Returns the members and the committed offsets of the group.

@@ -58,7 +58,7 @@ async fn page(visit: &Visit) -> Answer<Page> {
 
 fn mirrors(topics: &[MirroredTopic]) -> Markup {
     let rows = topics.iter().map(
-        |it| html! { tr id={ "mirror-" (it.topic) } { @for cell in it.cells() { td { (line(&cell)) } } } },
+        |it| html! { tr id={ "mirror-" (it.topic) } { @for cell in it.cells() { td.name[cell == it.problem] { (line(&cell)) } } } },
     );
     first_rows("mirrors", &COLUMNS, rows, "You may see none of them.")
 }

@@ -16,7 +16,11 @@ pub(super) async fn change(
 ) -> Result<v1::ChangeSettingsResponse, ErrorDetail> {
     let (state, changes) = (&shared.current().await?.state, request.changes.unwrap_or_default());
     let changed = state.settings().changed(&changes).map_err(|error| answer::invalid(error.to_string()))?;
-    let unchanged = v1::ChangeSettingsResponse { version: state.version().0 };
+    let former = changes.groups.iter().map(|it| v1::GroupSettingChange {
+        value: state.settings().groups.get(&it.group).and_then(|own| own.values.get(&it.name)).cloned(),
+        ..it.clone()
+    });
+    let unchanged = v1::ChangeSettingsResponse { version: state.version().0, former: former.collect() };
     if changed == **state.settings() {
         return Ok(unchanged);
     }
@@ -29,7 +33,7 @@ pub(super) async fn change(
         return Ok(unchanged);
     }
     let (version, _) = shared.change(Change::ChangeSettings(changes)).await?;
-    Ok(v1::ChangeSettingsResponse { version })
+    Ok(v1::ChangeSettingsResponse { version, ..unchanged })
 }
 
 /// The settings of a new topic.

@@ -69,6 +69,8 @@ def trimming_spares_a_new_queue_and_a_new_group(it: Shop) -> None:
 
 def a_lock_expires(it: Shop) -> None:
     it.begin(1, {"share.record.lock.duration.ms": "1000"})
+    undo = shown(it.cluster, "group", "set", JOBS, "share.record.lock.duration.ms=", "--dry-run")["undo"]
+    assert "share.record.lock.duration.ms=1000" in undo, undo
     (slow := it.worker()).take()
     other = it.worker("other")
     until("the second delivery", lambda: deliveries(other.ask(FETCH)) == [(0, 2)])

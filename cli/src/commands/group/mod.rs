@@ -16,6 +16,7 @@ use crate::connect::{ConnectArgs, QueryArgs};
 use crate::exit::{Code, Failure, Outcome, code_of, remedy};
 use crate::output::{ShowArgs, print, table};
 use crate::place::{PLACES, Place};
+use crate::typed::Typed;
 
 /// Groups whose lag is computed at the same time.
 const AT_ONCE: usize = 32;
@@ -172,13 +173,17 @@ async fn set(args: SetArgs, host: &Host) -> Outcome {
         .iter()
         .map(|(name, value)| (name.as_str(), Some(value.as_str()).filter(|it| !it.is_empty())))
         .collect();
-    args.connect.connect(host).await?.group(&args.group).configure(&settings, args.change.dry_run).await?;
+    let group = args.connect.connect(host).await?.group(&args.group);
+    let former = group.configure(&settings, args.change.dry_run).await?.into_iter().zip(&settings);
+    let former: Vec<_> =
+        former.map(|(value, (name, _))| format!("{name}={}", value.unwrap_or_default())).collect();
+    let words: Vec<_> = [&args.group].into_iter().chain(&former).map(String::as_str).collect();
     let values: Vec<_> = settings
         .iter()
         .map(|(name, value)| format!("{name} to {}", value.unwrap_or("its default")))
         .collect();
     let what = format!("set {} for group {}", values.join(", "), args.group);
-    Change::new(args.change, what.clone(), what).print(args.change)
+    Change::new(args.change, what.clone(), what).undo(Typed::new("group set", &words)).print(args.change)
 }
 
 async fn delete(args: DeleteArgs, host: &Host) -> Outcome {

@@ -143,7 +143,10 @@ pub(crate) async fn run(command: MirrorCommand, host: &Host) -> Outcome {
             let topics = mirrors::list(&args.connect.connect(host).await?).await?;
             print(args.show, &MirrorStatus { topics }, |status| match &status.topics[..] {
                 [] => "no topic is mirrored\n".to_owned(),
-                all => table(&mirrors::COLUMNS, &all.iter().map(MirroredTopic::cells).collect::<Vec<_>>()),
+                all => table(
+                    &mirrors::COLUMNS.map(str::to_lowercase).each_ref().map(String::as_str),
+                    &all.iter().map(MirroredTopic::cells).collect::<Vec<_>>(),
+                ),
             })
         }
         MirrorCommand::Verify(args) => {

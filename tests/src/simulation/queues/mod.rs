@@ -47,11 +47,8 @@ async fn configure(observer: &Observer) -> Result<(), Problem> {
         ("share.delivery.count.limit", &DELIVERIES_MAX.to_string()),
         ("errors.deadletterqueue.topic.name", LETTERS),
     ];
-    Ok(observer
-        .client
-        .group(GROUP)
-        .configure(&settings.map(|(name, value)| (name, Some(value))), false)
-        .await?)
+    observer.client.group(GROUP).configure(&settings.map(|(name, value)| (name, Some(value))), false).await?;
+    Ok(())
 }
 
 impl Queues<'_> {
