@@ -2,7 +2,7 @@
 
 use kafka_protocol::messages::{ApiKey, ResponseKind};
 use plimsoll_host::TaskGroup;
-use plimsoll_spu::session::migration;
+use plimsoll_spu::migration;
 
 use crate::broker::Broker;
 use crate::records;

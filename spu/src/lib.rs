@@ -15,6 +15,7 @@ pub mod control;
 mod forecast;
 pub mod group;
 pub mod markers;
+pub mod migration;
 pub mod offline;
 pub mod peer;
 pub mod queue;

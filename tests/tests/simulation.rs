@@ -160,7 +160,10 @@ fn all_features_work_side_by_side() {
         "of the ledger hold",
         "the store has",
         "the recovered cluster has",
-        "fresh copies of 8 partitions agree",
+        "mirrored records of inbound/0",
+        "mirrored records of t/1",
+        "the queue is worked off",
+        "fresh copies of 10 partitions agree",
     ] {
         assert!(lines.iter().any(|line| line.contains(sign)), "no check has said {sign:?}");
     }

@@ -89,6 +89,7 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
         ("quota set --client-id importer --produce 1MiB".to_owned(), true),
         ("quota delete --user app".to_owned(), true),
         ("group reset g --to latest".to_owned(), true),
+        ("group set g share.delivery.count.limit=3".to_owned(), true),
         ("group delete g".to_owned(), false),
         (format!("produce t --file {records}"), false),
         ("bench produce t --records 5".to_owned(), false),
@@ -126,6 +127,8 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
     assert!(all.remove("transaction abort"));
     // They need an object store: `tests/tests/object_store` has one.
     assert!(all.remove("cluster object-store") && all.remove("cluster recover"));
+    // It needs a second cluster: `tests/kafka/moving` has one.
+    assert!(all.remove("mirror promote"));
     // It needs a receiver of alerts: `tests/tests/alerts` has some.
     assert!(all.remove("alert test"));
     // They need connections with TLS, also for a dry run.

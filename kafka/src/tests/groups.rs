@@ -46,9 +46,9 @@ async fn a_group_outlasts_a_restart_and_one_that_is_too_large_to_store_rebalance
 
 /// Their clients end with a clear error if the node does not list these requests.
 #[test]
-fn share_groups_and_streams_groups_are_not_offered() {
+fn streams_groups_are_not_offered() {
     let streams_group_heartbeat = 88;
     let offered = |key| crate::wire::versions().api_keys.iter().any(|api| api.api_key == key);
     assert!(offered(ApiKey::ConsumerGroupHeartbeat as i16));
-    assert!(!offered(ApiKey::ShareGroupHeartbeat as i16) && !offered(streams_group_heartbeat));
+    assert!(offered(ApiKey::ShareGroupHeartbeat as i16) && !offered(streams_group_heartbeat));
 }

@@ -124,7 +124,7 @@ async fn a_session_reads_and_tells_only_the_partitions_with_news() {
     };
     let id = ask(request(&[(1, 0), (2, 0), (3, 0)]).with_session_epoch(0)).await.session_id;
     broker.broker.node.shut_down().await;
-    let answer = ask(request(&[(2, 0)]).with_session_id(id).with_session_epoch(1)).await;
+    let answer = ask(request(&[(1, 0), (2, 1)]).with_session_id(id).with_session_epoch(1)).await;
     assert!(matches!(news(&answer)[..], [(2, 1.., 0)]), "{answer:?}");
 }
 

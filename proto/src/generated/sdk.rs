@@ -1678,6 +1678,10 @@ pub struct CommitOffsetsRequest {
     /// got it again since, the commit is refused (NOT_PARTITION_OWNER). With 0, this is not checked.
     #[prost(uint64, tag = "6")]
     pub member_epoch: u64,
+    /// For a mirror: a version of the metadata from before it read these offsets. They replace only older copies, in mirrored
+    /// topics, while the group has no members. All others are left out without an error.
+    #[prost(uint64, tag = "7")]
+    pub copied_at_version: u64,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1713,6 +1717,9 @@ pub struct GroupInfo {
     /// Time of the newest commit; 0 when there is none.
     #[prost(uint64, tag = "4")]
     pub committed_ms: u64,
+    /// True for a share group.
+    #[prost(bool, tag = "5")]
+    pub is_queue: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1759,6 +1766,9 @@ pub struct DescribeGroupResponse {
     pub offsets: ::prost::alloc::vec::Vec<CommittedOffset>,
     #[prost(uint32, tag = "5")]
     pub coordinator: u32,
+    /// True for a share group. All records before its offsets are done, and some behind them.
+    #[prost(bool, tag = "6")]
+    pub is_queue: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1828,6 +1838,17 @@ pub struct GroupFloorsResponse {
     #[prost(uint32, repeated, tag = "2")]
     pub partitions: ::prost::alloc::vec::Vec<u32>,
 }
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LowerFloorsRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster_id: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "2")]
+    pub floors: ::prost::alloc::vec::Vec<GroupFloor>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LowerFloorsResponse {}
 /// Generated client implementations.
 pub mod group_client {
     #![allow(
@@ -2123,6 +2144,306 @@ pub mod group_client {
                 .insert(GrpcMethod::new("plimsoll.v1.Group", "GroupCommits"));
             self.inner.unary(req, path, codec).await
         }
+        /// For coordinators: a group has begun to need these records.
+        pub async fn lower_floors(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LowerFloorsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LowerFloorsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Group/LowerFloors",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Group", "LowerFloors"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppendCopiesRequest {
+    /// At most 1,024.
+    #[prost(message, repeated, tag = "1")]
+    pub parts: ::prost::alloc::vec::Vec<CopyPart>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyPart {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The part is refused unless the node leads in this epoch.
+    #[prost(uint32, tag = "3")]
+    pub leader_epoch: u32,
+    /// The present leader epoch of the source. From now on, this leader refuses parts with a lower one.
+    #[prost(uint32, tag = "4")]
+    pub source_epoch: u32,
+    /// First, the node deletes the records before this offset.
+    #[prost(uint64, tag = "5")]
+    pub log_start: u64,
+    /// Batches without a producer. All or none are appended. They must begin at the end of the log.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub batches: ::prost::bytes::Bytes,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppendCopiesResponse {
+    /// In the order of the parts.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<CopyResult>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyResult {
+    /// INVALID_TOPIC if the topic is not mirrored any more.
+    #[prost(message, optional, tag = "1")]
+    pub error: ::core::option::Option<ErrorDetail>,
+    #[prost(uint64, tag = "2")]
+    pub log_start: u64,
+    /// All records before it are committed.
+    #[prost(uint64, tag = "3")]
+    pub log_end: u64,
+}
+/// The origin of a mirrored topic. All times in this file are cluster times, in milliseconds since 1970.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopicMirror {
+    #[prost(string, tag = "1")]
+    pub source_cluster: ::prost::alloc::string::String,
+    /// All zeros if the source has no ids for topics.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub source_topic_id: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub since_ms: u64,
+    /// 0 while only the mirror may append.
+    #[prost(uint64, tag = "4")]
+    pub promoted_ms: u64,
+}
+/// The last report about a mirrored topic.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MirrorProgress {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub reported_ms: u64,
+    /// The copy has all records that could be read at this time. 0 before that.
+    #[prost(uint64, tag = "3")]
+    pub caught_up_ms: u64,
+    /// The same for all topics of its mirror, and for the offsets of their groups.
+    #[prost(uint64, tag = "4")]
+    pub complete_ms: u64,
+    /// Offsets that are not copied yet.
+    #[prost(uint64, tag = "5")]
+    pub lag_records: u64,
+    /// The source keeps records and tombstones for this long; 0 for no limit.
+    #[prost(uint64, tag = "6")]
+    pub kept_ms: u64,
+    /// True if the source may soon delete records that are not copied yet.
+    #[prost(bool, tag = "7")]
+    pub is_at_risk: bool,
+    #[prost(uint32, tag = "8")]
+    pub stopped_partitions: u32,
+    /// The reason why a partition has stopped, or waits. At most 400 bytes.
+    #[prost(string, tag = "9")]
+    pub problem: ::prost::alloc::string::String,
+    /// For each partition: 1 plus the source's leader epoch of its last batch; 0 before the first one.
+    #[prost(uint32, repeated, tag = "10")]
+    pub source_epochs: ::prost::alloc::vec::Vec<u32>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SourceEpoch {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    #[prost(uint32, tag = "3")]
+    pub epoch: u32,
+}
+/// Topics that are not mirrored are ignored.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ChangeMirrorsRequest {
+    /// Their `source_epochs` are ignored.
+    #[prost(message, repeated, tag = "1")]
+    pub reports: ::prost::alloc::vec::Vec<MirrorProgress>,
+    /// An epoch never falls.
+    #[prost(message, repeated, tag = "2")]
+    pub epochs: ::prost::alloc::vec::Vec<SourceEpoch>,
+    /// Ids of the topics that producers may use from now on.
+    #[prost(bytes = "bytes", repeated, tag = "3")]
+    pub promoted: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChangeMirrorsResponse {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListMirrorsRequest {}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListMirrorsResponse {
+    /// One for each mirrored topic that the caller may see.
+    #[prost(message, repeated, tag = "1")]
+    pub topics: ::prost::alloc::vec::Vec<MirrorProgress>,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+    #[prost(uint64, tag = "3")]
+    pub now_ms: u64,
+}
+/// All mirrored topics together.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MirrorSummary {
+    #[prost(uint32, tag = "1")]
+    pub topics: u32,
+    #[prost(uint64, tag = "2")]
+    pub lag_records: u64,
+    #[prost(uint32, tag = "3")]
+    pub stopped_partitions: u32,
+    /// The lowest ones of all topics.
+    #[prost(uint64, tag = "4")]
+    pub complete_ms: u64,
+    #[prost(uint64, tag = "5")]
+    pub reported_ms: u64,
+    /// Start of the alert; 0 without one.
+    #[prost(uint64, tag = "6")]
+    pub behind_ms: u64,
+}
+/// Generated client implementations.
+pub mod mirror_log_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The service of a storage node for `plimsoll mirror`. Needs feature level 13.
+    #[derive(Debug, Clone)]
+    pub struct MirrorLogClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl MirrorLogClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> MirrorLogClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MirrorLogClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            MirrorLogClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Appends batches at their own offsets, and tells the ends of the logs. Each part has its own result.
+        pub async fn append_copies(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AppendCopiesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AppendCopiesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.MirrorLog/AppendCopies",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.MirrorLog", "AppendCopies"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// The limits of a user, of a client id, or of a client id of one user. At least one of the two names is set. The
@@ -2246,11 +2567,14 @@ pub struct ChangeSettingsRequest {
     pub dry_run: bool,
 }
 #[allow(clippy::all)]
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeSettingsResponse {
     /// Version of the metadata that has the changes.
     #[prost(uint64, tag = "1")]
     pub version: u64,
+    /// For each change of a group, the setting as it was before.
+    #[prost(message, repeated, tag = "2")]
+    pub former: ::prost::alloc::vec::Vec<GroupSettingChange>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2421,6 +2745,9 @@ pub struct TopicInfo {
     /// `kafka_settings` has `min.insync.replicas` whenever any client gave that number. From feature level 10 on.
     #[prost(message, optional, tag = "141")]
     pub inherited: ::core::option::Option<TopicDefaults>,
+    /// Present if a mirror has created the topic. From feature level 13 on.
+    #[prost(message, optional, boxed, tag = "142")]
+    pub mirror: ::core::option::Option<::prost::alloc::boxed::Box<TopicMirror>>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4294,6 +4621,9 @@ pub struct MetricsResponse {
     /// Replicas outside their in-sync sets, by volume. Volumes without such replicas are left out.
     #[prost(message, repeated, tag = "9")]
     pub out_of_sync: ::prost::alloc::vec::Vec<VolumeOutOfSync>,
+    /// Absent without mirrored topics.
+    #[prost(message, optional, tag = "10")]
+    pub mirror: ::core::option::Option<MirrorSummary>,
 }
 /// Replicas on one volume that are not in sync. Replicas that a move is still filling do not count.
 #[allow(clippy::all)]
@@ -4683,6 +5013,9 @@ pub struct CreateTopicRequest {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Makes the topic a mirrored one. Controllers below feature level 13 may ignore it.
+    #[prost(message, optional, boxed, tag = "142")]
+    pub mirror: ::core::option::Option<::prost::alloc::boxed::Box<TopicMirror>>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4849,6 +5182,9 @@ pub struct ClusterStatusResponse {
     /// Absent if the cluster has none.
     #[prost(message, optional, tag = "21")]
     pub object_store: ::core::option::Option<ObjectStoreInfo>,
+    /// Absent without mirrored topics.
+    #[prost(message, optional, tag = "22")]
+    pub mirror: ::core::option::Option<MirrorSummary>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4870,7 +5206,8 @@ pub struct ClusterEvent {
     /// One of a finite list: spu_registered, spu_state, spu_duty, volume_state, leader_changed, in_sync_changed,
     /// topic_created, topic_deleted, topic_altered, partitions_added, reassignment_started, reassignment_finished,
     /// reassignment_cancelled, controllers_changed, unclean_election, mark_lowered, mark_restored, spu_removed,
-    /// feature_level_raised, object_store_state, backup_state, topic_state, moves_state, replica_relocated,
+    /// feature_level_raised, object_store_state, backup_state, mirror_state, topic_promoted,
+    /// topic_state, moves_state, replica_relocated,
     /// access_changed, quotas_changed, settings_changed, maintenance_changed, partition_released, records_deleted,
     /// offsets_reset, offsets_deleted, group_deleted, transaction_aborted, volume_ordered, recovery_ordered,
     /// transfer_ordered, actions_dropped.
@@ -5812,6 +6149,452 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "RaiseFeatureLevel"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_mirrors(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListMirrorsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListMirrorsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Admin/ListMirrors",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Admin", "ListMirrors"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Stores the progress of a mirror, or promotes its topics. Needs feature level 13.
+        pub async fn change_mirrors(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ChangeMirrorsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ChangeMirrorsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Admin/ChangeMirrors",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Admin", "ChangeMirrors"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QueueHeartbeatRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub member_id: ::prost::alloc::string::String,
+    /// Empty to leave.
+    #[prost(string, repeated, tag = "3")]
+    pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Name of the worker, for people.
+    #[prost(string, tag = "4")]
+    pub client: ::prost::alloc::string::String,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct QueueHeartbeatResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub assigned: ::prost::alloc::vec::Vec<TopicPartitions>,
+    #[prost(uint32, tag = "2")]
+    pub interval_ms: u32,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TakeRecordsRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub member_id: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "3")]
+    pub partitions: ::prost::alloc::vec::Vec<TopicPartitions>,
+    /// With 0, the call only waits until there may be records.
+    #[prost(uint32, tag = "4")]
+    pub records_max: u32,
+    /// At most 5,000.
+    #[prost(uint32, tag = "5")]
+    pub wait_ms_max: u32,
+    /// Selects the quota.
+    #[prost(string, tag = "6")]
+    pub client_id: ::prost::alloc::string::String,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TakeRecordsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub partitions: ::prost::alloc::vec::Vec<LockedRecords>,
+    #[prost(uint32, tag = "2")]
+    pub lock_ms: u32,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LockedRecords {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Whole batches. Only the records in the ranges belong to the worker.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub batches: ::prost::bytes::Bytes,
+    #[prost(message, repeated, tag = "4")]
+    pub ranges: ::prost::alloc::vec::Vec<LockedRange>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LockedRange {
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    /// Exclusive.
+    #[prost(uint64, tag = "2")]
+    pub to: u64,
+    /// 1 for the first delivery.
+    #[prost(uint32, tag = "3")]
+    pub deliveries: u32,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettledRange {
+    #[prost(uint64, tag = "1")]
+    pub from: u64,
+    /// Exclusive.
+    #[prost(uint64, tag = "2")]
+    pub to: u64,
+    #[prost(enumeration = "Settlement", tag = "3")]
+    pub settlement: i32,
+}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SettleRecordsRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub member_id: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "4")]
+    pub partition: u32,
+    /// In ascending order. Without any, the worker releases all that it holds.
+    #[prost(message, repeated, tag = "5")]
+    pub ranges: ::prost::alloc::vec::Vec<SettledRange>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SettleRecordsResponse {}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SaveQueueRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster_id: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "3")]
+    pub state: ::core::option::Option<CommittedOffset>,
+    /// The `metadata` that a new owner has read; empty if there was none. Absent once it has saved.
+    #[prost(string, optional, tag = "4")]
+    pub replaces: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SaveQueueResponse {}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppendLettersRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster_id: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "3")]
+    pub partition: u32,
+    #[prost(uint32, tag = "4")]
+    pub leader_epoch: u32,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub batch: ::prost::bytes::Bytes,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AppendLettersResponse {}
+/// A worker's answer for a record.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Settlement {
+    Unspecified = 0,
+    /// The record is done.
+    Accept = 1,
+    /// The record is delivered again, up to the limit of the group.
+    Release = 2,
+    /// The record is not delivered again. It becomes a dead letter, if the group has a topic for them.
+    Reject = 3,
+    /// The lock begins anew.
+    Renew = 4,
+}
+impl Settlement {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SETTLEMENT_UNSPECIFIED",
+            Self::Accept => "SETTLEMENT_ACCEPT",
+            Self::Release => "SETTLEMENT_RELEASE",
+            Self::Reject => "SETTLEMENT_REJECT",
+            Self::Renew => "SETTLEMENT_RENEW",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SETTLEMENT_UNSPECIFIED" => Some(Self::Unspecified),
+            "SETTLEMENT_ACCEPT" => Some(Self::Accept),
+            "SETTLEMENT_RELEASE" => Some(Self::Release),
+            "SETTLEMENT_REJECT" => Some(Self::Reject),
+            "SETTLEMENT_RENEW" => Some(Self::Renew),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod queue_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Queues: groups whose members take single records and acknowledge each. Needs feature level 14.
+    #[derive(Debug, Clone)]
+    pub struct QueueClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl QueueClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> QueueClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> QueueClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            QueueClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// At the coordinator of the group: a worker joins, stays or leaves.
+        pub async fn queue_heartbeat(
+            &mut self,
+            request: impl tonic::IntoRequest<super::QueueHeartbeatRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::QueueHeartbeatResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Queue/QueueHeartbeat",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Queue", "QueueHeartbeat"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// At the leader of the partitions: locks records for a worker.
+        pub async fn take_records(
+            &mut self,
+            request: impl tonic::IntoRequest<super::TakeRecordsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TakeRecordsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Queue/TakeRecords",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Queue", "TakeRecords"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// At the leader of the partition. The answer comes when every in-sync copy of the group's state has the result on its disk.
+        /// NOT_PARTITION_OWNER if the worker does not hold one of the records; nothing has changed then.
+        pub async fn settle_records(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SettleRecordsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SettleRecordsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Queue/SettleRecords",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Queue", "SettleRecords"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// For storage nodes: replaces the stored state of a partition. EXPECTATION_FAILED if it has another owner.
+        pub async fn save_queue(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SaveQueueRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SaveQueueResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Queue/SaveQueue",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Queue", "SaveQueue"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// For storage nodes: appends dead letters.
+        pub async fn append_letters(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AppendLettersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AppendLettersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Queue/AppendLetters",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Queue", "AppendLetters"));
             self.inner.unary(req, path, codec).await
         }
     }

@@ -15,8 +15,8 @@ use plimsoll_proto::v1::peer_client::PeerClient;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
+use crate::migration;
 use crate::runtime::{Following, NodeHandle, POSITIONS_MAX, Side, Transfer};
-use crate::session::migration;
 
 /// Longest time that a leader may hold a fetch without new records.
 const WAIT_MAX: Duration = Duration::from_millis(500);

@@ -14,8 +14,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::fetchers::keep_fetchers;
 use super::repairer::repair_volume;
+use crate::migration;
 use crate::runtime::{FollowerSession, NodeHandle, Side, Transfer};
-use crate::session::migration;
 
 /// Timeout for probing another node.
 const PROBE_MAX: Duration = Duration::from_secs(1);

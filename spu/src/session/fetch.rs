@@ -16,8 +16,9 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::credit::Credit;
+use super::older;
 use super::request::{self, Opening};
-use super::{migration, older};
+use crate::migration;
 use crate::runtime::{Allowance, AllowedTopics, FetchFrom, FetchJob, Fetched, NodeHandle, aborted_to_wire};
 
 /// Timeout for the message with which a client opens its stream.

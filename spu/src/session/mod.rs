@@ -9,7 +9,6 @@ mod budget;
 mod credit;
 mod fetch;
 mod health;
-pub mod migration;
 mod mirror;
 mod older;
 mod produce;

@@ -23,9 +23,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
 
 use super::budget::{Budget, BudgetLimits, Share};
+use super::request;
 use super::slowed::{Slowed, named};
 use super::throttle::{PAUSE_MAX, Throttle};
-use super::{migration, request};
+use crate::migration;
 use crate::runtime::{Allowance, AllowedTopics, NodeHandle, ProduceResult};
 
 /// Pause after which a producer may retry a batch for which the node had no memory.

@@ -63,6 +63,7 @@ def an_emptied_partition_keeps_its_end_and_its_commit(it: Move) -> None:
     expect((plan["groups"], plan["fits"], it.here.partitions(it.topic)), ([it.topic], True, []))
     expect(plan["topics"][0]["settings"]["retention.ms"], str(DAY_MS))
     it.copy_once()
+    expect((it.ask("promote", "--dry-run")["undo"], it.status()["state"]), (None, "following"))
     it.ask("promote")
     it.here.write(it.topic, "a")
     with it.here.consumer(it.topic) as consumer:

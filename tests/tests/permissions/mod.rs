@@ -64,7 +64,7 @@ impl Caller {
 
     async fn ask(&self, path: &'static str, request: Vec<u8>) -> Option<Reason> {
         let service = path.split('/').next().unwrap_or_default();
-        let of_spu = ["Spu", "Peer", "Volumes", "Group", "Transaction"]
+        let of_spu = ["Spu", "Peer", "Volumes", "Group", "Transaction", "Queue", "MirrorLog"]
             .iter()
             .any(|name| service.ends_with(&format!(".{name}")));
         ask(&self.host, if of_spu { &self.spu } else { &self.controller }, path, request).await

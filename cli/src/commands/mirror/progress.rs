@@ -79,6 +79,6 @@ mod tests {
             )
         };
         assert_eq!(line(5, 900), "2 partitions, 5MiB copied, 1MiB/s, lag 900");
-        assert_eq!(line(10, 800), "2 partitions, 10MiB copied, 1MiB/s, lag 800, 40s left");
+        assert_eq!(line(10, 800), "2 partitions, 10MiB copied, 1MiB/s, lag 800, 40 s left");
     }
 }

@@ -179,7 +179,7 @@ fn a_segment_or_a_batch_may_have_more_keys_than_the_map() {
 }
 
 #[test]
-fn records_without_a_key_and_control_batches_stay_and_replace_nothing() {
+fn records_without_a_key_stay_and_control_batches_replace_nothing() {
     let (mut log, mut history) = (Replica::new(lazy()), History::default());
     for _ in 0..2 {
         log.append(&mut history, crate::volume::tests::world::batch(&[b"no key"], None)).unwrap();
@@ -195,7 +195,8 @@ fn records_without_a_key_and_control_batches_stay_and_replace_nothing() {
         log.write(&mut history, is_last.then_some((2, Some(5))));
     }
     log.clean(Offset::MAX);
-    assert_eq!((log.records().len(), log.batches().len(), log.view().passes), (4, 6, 1));
+    // They have no producer, like mirrored markers. So they become one gap.
+    assert_eq!((log.records().len(), log.batches().len(), log.view().passes), (4, 5, 1));
 }
 
 /// KAFKA-5316 and KAFKA-6834.
