@@ -105,7 +105,11 @@ impl TestBroker {
             Box::pin(std::future::ready(Ok(ProducerId(random.below(1 << 40).cast_signed()))))
         });
         let transactions = TransactionService::new(host.clone(), node.clone(), groups.groups(), producer_ids);
-        let queues = plimsoll_spu::queue::Queues::new(node.clone(), groups.groups());
+        let queues = plimsoll_spu::queue::Queues::new(
+            node.clone(),
+            groups.groups(),
+            Arc::new(|| Box::pin(async { Some(0) })),
+        );
         let mut broker = Broker::new(host, node, groups.groups(), transactions.transactions(), queues);
         broker.default_partitions = DEFAULT_PARTITIONS;
         let broker = Arc::new(broker);

@@ -15,6 +15,7 @@ use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::control_client::ControlClient;
 use plimsoll_proto::v1::{
     ChangeBackupRequest, ChangeBackupResponse, ChangeRemoteRequest, ChangeRemoteResponse,
+    ChangeSettingsRequest,
 };
 use plimsoll_proto::v1::{ErrorDetail, InitProducerRequest, Reason};
 use tonic::transport::Channel;
@@ -28,6 +29,7 @@ const HEDGE_AFTER: Duration = Duration::from_millis(300);
 const PRODUCER_ID_MAX: Duration = Duration::from_secs(3);
 
 const CHANGE_REMOTE_MAX: Duration = Duration::from_secs(3);
+const VERSION_MAX: Duration = Duration::from_secs(3);
 /// Shorter problems are not logged: an election among the controllers takes less time.
 const LASTING: Duration = Duration::from_secs(3);
 /// Subject of problems that do not concern a single controller.
@@ -142,6 +144,14 @@ impl Controllers {
             Err(CallError::Refused(detail)) => Err(*detail),
             Err(error) => Err(ErrorDetail::not_written(Reason::NoQuorum, error.to_string())),
         }
+    }
+
+    /// The version of the metadata at the leading controller. An empty change of the settings tells it.
+    pub(crate) async fn newest_version(self) -> Option<u64> {
+        let ask = |channel| async {
+            AdminClient::new(channel).change_settings(ChangeSettingsRequest::default()).await
+        };
+        self.call_on(VERSION_MAX, ask).await.ok().map(|answer| answer.version)
     }
 
     /// Sends a step of the back-up or of a recovery once. After `NO_QUORUM` it may have had its effect.

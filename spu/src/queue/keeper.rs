@@ -10,7 +10,7 @@ use plimsoll_proto::v1::group_client::GroupClient;
 use plimsoll_proto::v1::queue_client::QueueClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 
-use super::queues::led_epoch;
+use super::queues::{NewestVersion, led_epoch};
 use super::state::{Queue, rules_of};
 use super::window::Window;
 use super::{letters, reading};
@@ -30,6 +30,7 @@ pub(super) struct Keeper {
     pub(super) node: NodeHandle,
     pub(super) groups: Groups,
     pub(super) peers: Peers,
+    pub(super) newest_version: NewestVersion,
     pub(super) queue: Arc<Queue>,
 }
 
@@ -123,28 +124,14 @@ impl Keeper {
     /// Fills the window. Returns the stored text, and the window that it has room for.
     async fn load(&self) -> Result<(String, u16), ErrorDetail> {
         let Queue { group, partition, epoch, .. } = &*self.queue;
-        let (stored, image) = (self.stored().await?, self.node.metadata());
-        let reset = image.settings.of_group(group, SHARE_START).filter(|_| stored.is_none());
-        let since_ms = reset
-            .and_then(start_age_ms)
-            .map(|age| self.node.clock().wall_ms().saturating_sub(age).cast_signed());
-        let ends = self
-            .node
-            .list_offsets(ListOffsetsJob {
-                partition: *partition,
-                any_replica: false,
-                timestamp_ms: since_ms,
-            })
-            .await?;
+        let (stored, ends) = (self.stored().await?, self.ends(None).await?);
         if ends.leader_epoch != epoch.0 {
             return Err(ErrorDetail::not_written(Reason::StaleLeaderEpoch, "the leader is changing"));
         }
-        let first = if reset == Some("earliest") {
-            ends.log_start
-        } else {
-            ends.offset_at_timestamp.unwrap_or(ends.high_watermark)
+        let stored = match stored {
+            Some(stored) => stored,
+            None => v1::CommittedOffset { offset: self.first_offset(&ends).await?, ..Default::default() },
         };
-        let stored = stored.unwrap_or(v1::CommittedOffset { offset: first, ..Default::default() });
         // Behind the records of the epoch that saved, an election may have replaced others.
         let known_to = match stored.leader_epoch {
             0 => None,
@@ -157,13 +144,40 @@ impl Keeper {
             stored.offset,
             &marks,
             known_to.map_or(ends.log_end, Offset::get),
-            rules_of(&image.settings, group),
+            rules_of(&self.node.metadata().settings, group),
         );
         self.queue.change(|state| {
             (state.window, state.readable_to) = (restored, ends.high_watermark);
             state.want_save();
         });
         Ok((stored.metadata, window))
+    }
+
+    async fn ends(&self, timestamp_ms: Option<i64>) -> Result<v1::ListOffsetsResponse, ErrorDetail> {
+        self.node
+            .list_offsets(ListOffsetsJob {
+                partition: self.queue.partition,
+                any_replica: false,
+                timestamp_ms,
+            })
+            .await
+    }
+
+    /// The start of a new queue. It is final, so a setting that is still on its way to this node must count.
+    async fn first_offset(&self, ends: &v1::ListOffsetsResponse) -> Result<u64, ErrorDetail> {
+        loop {
+            match (self.newest_version)().await {
+                Some(version) => break self.node.control().await_version(version).await,
+                None => self.node.clock().sleep(AGAIN).await,
+            }
+        }
+        let image = self.node.metadata();
+        let reset = image.settings.of_group(&self.queue.group, SHARE_START);
+        let Some(age_ms) = reset.and_then(start_age_ms) else {
+            return Ok(if reset == Some("earliest") { ends.log_start } else { ends.high_watermark });
+        };
+        let found = self.ends(Some(self.node.clock().wall_ms().saturating_sub(age_ms).cast_signed())).await?;
+        Ok(found.offset_at_timestamp.unwrap_or(ends.high_watermark))
     }
 
     /// `None` if this node is the coordinator.

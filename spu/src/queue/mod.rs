@@ -19,6 +19,6 @@ mod window;
 #[cfg(test)]
 mod window_tests;
 
-pub use queues::Queues;
+pub use queues::{NewestVersion, Queues};
 pub(crate) use service::QueueService;
 pub use turn::{Demand, Turn};

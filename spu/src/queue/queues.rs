@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use futures::future::BoxFuture;
 use plimsoll_host::Task;
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::{check_name, is_internal};
@@ -22,12 +23,16 @@ const QUEUES_MAX: usize = 10_000;
 /// By partition and group. Dropping an entry ends its keeper.
 type Table = BTreeMap<(PartitionId, String), (Arc<Queue>, Task)>;
 
+/// Asks the controllers for the version of their metadata. `None` if they do not answer.
+pub type NewestVersion = Arc<dyn Fn() -> BoxFuture<'static, Option<u64>> + Send + Sync>;
+
 /// The share groups in the partitions that this node leads. Cheap to clone.
 #[derive(Clone)]
 pub struct Queues {
     pub(super) node: NodeHandle,
     pub(super) groups: Groups,
     peers: Peers,
+    newest_version: NewestVersion,
     table: Arc<Mutex<Table>>,
 }
 
@@ -37,8 +42,14 @@ fn locked(table: &Mutex<Table>) -> MutexGuard<'_, Table> {
 
 impl Queues {
     /// Nothing runs until a worker comes.
-    pub fn new(node: NodeHandle, groups: Groups) -> Self {
-        Self { peers: Peers::new(node.host().clone(), node.clone()), node, groups, table: Arc::default() }
+    pub fn new(node: NodeHandle, groups: Groups, newest_version: NewestVersion) -> Self {
+        Self {
+            peers: Peers::new(node.host().clone(), node.clone()),
+            node,
+            groups,
+            newest_version,
+            table: Arc::default(),
+        }
     }
 
     /// Finds a queue, or begins to load it.
@@ -62,6 +73,7 @@ impl Queues {
             node: self.node.clone(),
             groups: self.groups.clone(),
             peers: self.peers.clone(),
+            newest_version: self.newest_version.clone(),
             queue: queue.clone(),
         };
         let (weak, own_key) = (Arc::downgrade(&self.table), key.clone());

@@ -26,7 +26,7 @@ use super::settings::SpuSettings;
 use crate::control::{ControlLink, ControlSettings, Controllers};
 use crate::group::{GroupService, Groups};
 use crate::peer::PeerService;
-use crate::queue::{QueueService, Queues};
+use crate::queue::{NewestVersion, QueueService, Queues};
 use crate::runtime::{Node, NodeHandle, NodeSettings, OpenReport};
 use crate::session::{SpuService, VolumesService, report_health};
 use crate::tiering::{Prepared, Tiering};
@@ -148,7 +148,7 @@ impl Spu {
             producer_ids(controllers.clone()),
         );
         let transactions = transaction_service.transactions();
-        let queues = Queues::new(node.clone(), groups.clone());
+        let queues = Queues::new(node.clone(), groups.clone(), newest_version(controllers.clone()));
         let routes = Routes::new(health_service)
             .add_service(
                 v1::queue_server::QueueServer::new(QueueService(queues.clone()))
@@ -355,4 +355,8 @@ fn tell_recovery(report: &OpenReport) {
             );
         }
     }
+}
+
+fn newest_version(controllers: Controllers) -> NewestVersion {
+    Arc::new(move || Box::pin(controllers.clone().newest_version()))
 }

@@ -1,6 +1,7 @@
 """Full disks, kills, new leaders, and logs with holes."""
 
 import os
+import signal
 
 from cases import expect
 from oracle.groups import commit
@@ -65,6 +66,18 @@ def trimming_spares_a_new_queue_and_a_new_group(it: Shop) -> None:
     until("the trimming", lambda: it.side.ends("unread")[0])
     expect((it.side.ends(JOBS)[0], it.side.ends("read")[0]), (0, 0))
     assert "group" in it.cluster.plimsoll("disk", "plan", "--spu=1")
+
+
+def a_new_queue_starts_by_the_newest_setting(it: Shop) -> None:
+    it.begin(3)
+    it.side.write(JOBS, "ab")
+    it.side.configure("group", JOBS, {"share.auto.offset.reset": "by_duration:PT1H"})
+    worker, controller = it.worker(), it.cluster.running["controller-1"]
+    controller.send_signal(signal.SIGSTOP)
+    early = peek(worker)
+    controller.send_signal(signal.SIGCONT)
+    expect(early, [])
+    expect(worker.take(), [3, 4])
 
 
 def a_lock_expires(it: Shop) -> None:
@@ -154,6 +167,7 @@ CASES = [
     a_full_offset_store_takes_the_worst_pattern,
     trimming_spares_a_new_queue_and_a_new_group,
     a_dead_letter_waits_for_room,
+    a_new_queue_starts_by_the_newest_setting,
     a_lock_expires,
     a_closed_connection_frees_its_records,
     the_start_passes_what_cleaning_removes,
