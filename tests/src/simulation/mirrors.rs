@@ -9,13 +9,13 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use plimsoll_client::{Client, ConsumedRecord, FlushPolicy, Record, StartAt, TopicConfig};
+use plimsoll_client::{AlterTopicRequest, Client, ConsumedRecord, FlushPolicy, Record, StartAt, TopicConfig};
 use plimsoll_mirror::{Mirror, Progress, RunOptions, Selection, SourceSettings};
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::copies;
 use super::faults::{FIRST, LAST, Node};
-use super::observer::{BATCH_BYTES_MAX, Observer, PARTITIONS, Problem, TOPIC};
+use super::observer::{BATCH_BYTES_MAX, MIN_IN_SYNC, Observer, PARTITIONS, Problem, TOPIC};
 use super::second_cluster::SecondCluster;
 use super::told::Phase;
 use super::transactions::OUTPUT;
@@ -133,6 +133,16 @@ impl Mirrors<'_> {
                 host.clock.sleep(3 * PACE).await;
             }
             self.promote(new, client, INBOUND).await?;
+            // Later checks add a fourth replica. The default would then rise to three.
+            let min_in_sync = Some(MIN_IN_SYNC.try_into()?);
+            client
+                .admin()
+                .alter_topic(AlterTopicRequest {
+                    name: INBOUND.to_owned(),
+                    min_in_sync,
+                    ..Default::default()
+                })
+                .await?;
             client.producer(INBOUND).build().await?.send(Record::new("after")).await?.await?;
             self.compare(INBOUND, 0, 1).await?;
             let (here, there) =
