@@ -233,7 +233,7 @@ def a_mirror_shows_its_lag_and_a_queue_its_backlog(rig: Rig) -> None:
     page.wait("#sizes", "555")
     rig.shot("queue")
     rig.run("disk drill --spu 1 --ttl 5min")
-    until("the full disk", lambda: "read-only" in rig.run("disk"))
+    until("the full disk", lambda: rig.json("disk")["volumes"][0]["level"] == "read-only")
     source.plimsoll("produce", "jobs", stdin="job\n" * 777)
     page.open(f"{rig.url}/cluster")
     page.wait("#mirror-jobs td:nth-child(3)", "777")

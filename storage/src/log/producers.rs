@@ -363,10 +363,11 @@ impl Producers {
     }
 
     /// Marks lost producers as forgotten if reading the log did not find them again. The log's head is
-    /// trimmed, and they may have written there.
+    /// trimmed, and they may have written there. The leader may still know them.
     pub(crate) fn forget(&mut self, lost: &[ProducerId]) {
         let gone = lost.iter().filter(|id| !self.known.contains_key(id)).max().copied();
         self.forgotten_to = self.forgotten_to.max(gone);
+        self.has_gap |= gone.is_some();
     }
 }
 
@@ -510,6 +511,16 @@ mod tests {
             let counted = producers.state_bytes;
             producers.count_bytes();
             assert_eq!(producers.state_bytes, counted);
+        }
+    }
+
+    #[test]
+    fn a_producer_that_a_truncation_has_lost_is_asked_of_the_leader() {
+        let mut producers = Producers::new(10);
+        producers.insert(ProducerId(1), Producer::new(ProducerEpoch(0)));
+        for (lost, asks) in [(1, false), (2, true)] {
+            producers.forget(&[ProducerId(lost)]);
+            assert_eq!(producers.has_gap(), asks);
         }
     }
 }
