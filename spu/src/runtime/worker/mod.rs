@@ -378,9 +378,6 @@ impl Worker {
     fn on_changed(&mut self, partition: &PartitionId, result: Result<(), AppendError>) {
         let state = &mut self.state;
         state.due.report();
-        if let Some(replica) = state.replicas.get_mut(partition) {
-            replica.is_end_unknown &= state.volume.is_lent(partition);
-        }
         if self.repairs.is_repairing(partition) {
             self.repairs.on_repaired(state, result);
             self.reads.serve(state, partition);
@@ -395,6 +392,10 @@ impl Worker {
 
     /// Goes on with a log that a job has given back.
     fn go_on_with(&mut self, partition: PartitionId) {
+        // Another job may have borrowed the log before the worker saw the end of a change.
+        if let Some(replica) = self.state.replicas.get_mut(&partition) {
+            replica.is_end_unknown &= self.state.volume.is_lent(&partition);
+        }
         self.flushed(&partition);
         find_oldest_of(&mut self.state, partition);
         if self.state.replicas.get(&partition).is_some_and(|replica| !matches!(replica.role, Role::Leads(_)))

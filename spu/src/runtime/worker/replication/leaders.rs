@@ -357,7 +357,10 @@ fn compare(
     let completeness = state.doubts.of(partition);
     answer.complete_since = completeness.complete_since().0;
     let level = position.level().known().unwrap_or(DiskLevel::Normal);
-    leader.on_room(spu, position.room());
+    // An old stream of the follower may still be open, and must not undo what the new one has told.
+    if !is_kept && image.spus.get(&spu).is_none_or(|node| node.incarnation <= incarnation.0) {
+        leader.on_room(spu, position.room());
+    }
     let log_end = offset(position.log_end);
     let last_epoch = (position.last_epoch > 0).then_some(LeaderEpoch(position.last_epoch));
     let ends = (log.log_start, log.log_end);
