@@ -68,9 +68,11 @@ async fn near_the_mark(run: &mut Run) -> anyhow::Result<()> {
     const RECORDS: u64 = 140;
     run.flowing(1, 300, 512).await?;
     run.load_of(LoadSpec::new(TOPIC, 60, LARGE)).await?;
+    // On a slow machine, the producer is far ahead of its acknowledgements.
+    run.until(Duration::from_secs(40), |run| run.loads[1].sent() >= RECORDS).await;
+    run.loads[1].stop();
     let enough = |run: &Run| run.loads[1].acked() >= RECORDS;
     run.until(Duration::from_secs(40), enough).await.context("35 MiB are not written within 40 s")?;
-    run.loads[1].stop();
     let before = on(run);
     let target =
         run.cluster.spu_ids().find(|spu| !before.contains(spu)).context("every node has a replica")?;

@@ -154,6 +154,7 @@ impl Completeness {
 
     /// The log begins empty, although the controllers may count it as complete.
     pub fn on_emptied(&mut self) {
+        self.history.catches_up_at = None;
         if self.lead == Lead::Free {
             self.lead = Lead::Yields(None);
         }
@@ -401,5 +402,13 @@ mod tests {
         replica.before_registration(former);
         assert_eq!(replica.may_lead(ME, former, &info, now), MayLead::No);
         assert_eq!(replica.may_lead(ME, next, &info, now), MayLead::Yes);
+    }
+
+    #[test]
+    fn an_emptied_follower_waits_for_no_sync_of_its_former_records() {
+        let mut own = Completeness::default();
+        own.history.catches_up_at = Some(at(5));
+        own.on_emptied();
+        assert!(!own.awaits_sync());
     }
 }
