@@ -77,7 +77,9 @@ fn is_denied(path: &str, reason: Option<Reason>) -> bool {
     match reason {
         Some(Reason::NotLoggedIn | Reason::PermissionDenied) => true,
         Some(Reason::UnknownTopic) => {
-            path.starts_with("plimsoll.v1.Spu/") || path.ends_with("/PlanRetention")
+            path.starts_with("plimsoll.v1.Spu/")
+                || path.contains(".Queue/")
+                || path.ends_with("/PlanRetention")
         }
         _ => false,
     }
