@@ -28,6 +28,15 @@ const ASK_MAX: Duration = Duration::from_secs(3);
 /// A group without a commit and without members for this long holds nothing back.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The reason why the floors of some groups are missing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Incomplete {
+    /// Their coordinator is gone or refuses. It takes no commits either, so the old floors hold.
+    NoCoordinator,
+    /// Their coordinator is silent, and its announcements may be lost. That ends when the controllers replace it.
+    CutOff,
+}
+
 /// Keeps the floors of this node up to date while it has topics that disk pressure may trim.
 pub(super) async fn keep(host: Host, node: NodeHandle) {
     let mut stopping = node.stopping();
@@ -44,14 +53,17 @@ pub(super) async fn keep(host: Host, node: NodeHandle) {
             continue;
         }
         node.offsets().expect_group_floors();
-        // Unless every coordinator answers, the floors stay as they were.
-        if let Some(floors) = ask_all(&host, &node, &topics, &mut channels).await {
-            node.offsets().set_group_floors(GroupFloors {
-                floors,
-                topics: topics.iter().copied().collect(),
-                ..GroupFloors::default()
-            });
-            (answered, due) = (topics, host.clock.now() + INTERVAL);
+        match ask_all(&host, &node, &topics, &mut channels).await {
+            Ok(floors) => {
+                let asked = topics.iter().copied().collect();
+                node.offsets().set_group_floors(GroupFloors {
+                    floors,
+                    topics: asked,
+                    ..GroupFloors::default()
+                });
+                (answered, due) = (topics, host.clock.now() + INTERVAL);
+            }
+            Err(why) => node.offsets().doubt_group_floors(why == Incomplete::CutOff),
         }
     }
 }
@@ -97,7 +109,8 @@ fn is_trimmed(image: &MetadataImage, partition: &PartitionId) -> bool {
     config.is_some_and(|config| config.on_pressure() == v1::OnPressure::Trim)
 }
 
-/// Tells the replicas of floors that are stored. A node that does not answer learns them when it next asks.
+/// Tells the replicas of floors that are stored. A node that does not answer learns them when it next asks, or
+/// finds itself cut off then.
 pub(super) async fn announce(node: &NodeHandle, floors: &[(PartitionId, Offset)]) {
     let (image, mut by_node) = (node.metadata(), BTreeMap::<SpuId, Vec<v1::GroupFloor>>::new());
     for (partition, offset) in floors.iter().filter(|(partition, _)| is_trimmed(&image, partition)) {
@@ -128,6 +141,7 @@ pub(crate) async fn floors_of(node: &NodeHandle, topic: TopicId) -> Option<BTree
         .timeout(DRY_RUN_ASK_MAX, Box::pin(ask_all(host, node, &[topic], &mut BTreeMap::new())))
         .await
         .ok()?
+        .ok()
 }
 
 async fn ask_all(
@@ -135,34 +149,39 @@ async fn ask_all(
     node: &NodeHandle,
     topics: &[TopicId],
     channels: &mut BTreeMap<String, GroupClient<Channel>>,
-) -> Option<BTreeMap<PartitionId, Offset>> {
+) -> Result<BTreeMap<PartitionId, Offset>, Incomplete> {
     let image = node.metadata();
-    let offsets = image.topic_by_name(OFFSETS_TOPIC)?;
+    let offsets = image.topic_by_name(OFFSETS_TOPIC).ok_or(Incomplete::NoCoordinator)?;
     let mut missing: BTreeSet<u32> = offsets.partitions.iter().map(|info| info.index).collect();
     let leaders: BTreeSet<u32> = offsets.partitions.iter().map(|info| info.leader).collect();
     let mut floors = BTreeMap::new();
     for leader in leaders {
-        let address = image.address(SpuId(leader))?.to_owned();
+        let Some(address) = image.address(SpuId(leader)).map(str::to_owned) else { continue };
         if !channels.contains_key(&address) {
-            let channel = host.network.channel(&address, &ChannelOptions::default()).ok()?;
+            let channel =
+                host.network.channel(&address, &ChannelOptions::default()).or(Err(Incomplete::CutOff))?;
             channels.insert(address.clone(), GroupClient::new(channel));
         }
-        let client = channels.get_mut(&address)?;
+        let client = channels.get_mut(&address).expect("it was just added");
         let request = v1::GroupFloorsRequest {
             cluster_id: node.cluster_id().to_bytes(),
             active_within_ms: u64::try_from(ACTIVE_WITHIN.as_millis()).unwrap_or(u64::MAX),
             topic_ids: topics.iter().map(|id| id.to_bytes()).collect(),
         };
-        let answer = host.clock.timeout(ASK_MAX, client.group_floors(request)).await.ok()?.ok()?.into_inner();
+        let answer = match host.clock.timeout(ASK_MAX, client.group_floors(request)).await {
+            Ok(Ok(answer)) => answer.into_inner(),
+            Ok(Err(status)) if ErrorDetail::from_status(&status).is_some() => continue,
+            Ok(Err(_)) | Err(_) => return Err(Incomplete::CutOff),
+        };
         for index in &answer.partitions {
             missing.remove(index);
         }
         for floor in answer.floors {
-            let topic_id = TopicId::from_slice(&floor.topic_id).ok()?;
-            let offset = Offset::new(floor.offset).ok()?;
+            let topic_id = TopicId::from_slice(&floor.topic_id).or(Err(Incomplete::CutOff))?;
+            let offset = Offset::new(floor.offset).or(Err(Incomplete::CutOff))?;
             let lowest = floors.entry(PartitionId { topic_id, index: floor.partition }).or_insert(offset);
             *lowest = offset.min(*lowest);
         }
     }
-    missing.is_empty().then_some(floors)
+    missing.is_empty().then_some(floors).ok_or(Incomplete::NoCoordinator)
 }

@@ -11,6 +11,7 @@ use plimsoll_storage::offsets::{Change, GroupOffsets, OffsetValue};
 use tokio::sync::{mpsc, oneshot};
 
 use super::classic::{JoinRequest, Joined, Refusal, SyncRequest};
+use super::commit_line::CommitLine;
 use super::consumer::{self, ConsumerBeat, ConsumerTold};
 use super::coordinator::CommitOrder;
 use super::description::KafkaGroup;
@@ -66,11 +67,12 @@ pub struct Groups {
     pub(super) node: NodeHandle,
     /// The thread ends with the service of the groups, however many others hold this.
     thread: mpsc::WeakSender<Job>,
+    commits: CommitLine,
 }
 
 impl Groups {
     pub(super) fn new(node: NodeHandle, thread: &mpsc::Sender<Job>) -> Self {
-        Self { node, thread: thread.downgrade() }
+        Self { node, thread: thread.downgrade(), commits: CommitLine::default() }
     }
 
     pub(super) async fn ask<T>(&self, job: Job, answer: oneshot::Receiver<T>) -> Result<T, ErrorDetail> {
@@ -190,11 +192,12 @@ impl Groups {
         request::commit_size(group, offsets.len() + cleared.len())?;
         let only_clears = offsets.is_empty() && !cleared.is_empty();
         let commits = if only_clears { BTreeMap::new() } else { request::commits(offsets)? };
+        let partitions: BTreeSet<PartitionId> = commits.keys().chain(cleared).copied().collect();
+        let _turn = self.commits.turn(group, partitions.clone()).await;
         let clearing = match cleared {
             [] => Vec::new(),
             _ => self.kept(group).await?.1.unwrap_or_default().pending.deletion(group, cleared),
         };
-        let partitions = commits.keys().chain(cleared).copied().collect();
         let may = self.ask_kafka(group, |reply| KafkaJob::MayCommit(member, partitions, reply));
         let (led, epochs) = may.await?;
         let mut changes =
@@ -265,6 +268,7 @@ impl Groups {
             return Box::pin(queue.reset(&asked.offsets)).await.map_err(ErrorDetail::from);
         }
         let commits = request::commits(&asked.offsets)?;
+        let _turn = self.commits.turn(&asked.group, commits.keys().copied().collect()).await;
         let (reply, answer) = oneshot::channel();
         let job = Job::MayCommit {
             group: asked.group.clone(),

@@ -14,6 +14,7 @@
 
 mod assign;
 mod classic;
+mod commit_line;
 mod consumer;
 mod coordinator;
 mod copies;

@@ -210,6 +210,11 @@ impl<'a> OffsetsHandle<'a> {
         self.node.shared().group_floors.send_modify(|kept| kept.replace(floors));
     }
 
+    /// Sets [`GroupFloors::is_cut_off`].
+    pub(crate) fn doubt_group_floors(self, is_cut_off: bool) {
+        self.node.shared().group_floors.send_modify(|kept| kept.is_cut_off = is_cut_off);
+    }
+
     /// Protects the records from this offset on at once.
     pub(crate) fn lower_group_floor(self, partition: PartitionId, offset: Offset) {
         self.node.shared().group_floors.send_modify(|kept| kept.lower(partition, offset));

@@ -15,6 +15,8 @@ pub struct GroupFloors {
     pub topics: BTreeSet<TopicId>,
     /// Floors that have fallen since the node last asked. The answers may lack them.
     pub lowered: BTreeMap<PartitionId, Offset>,
+    /// A coordinator that counts as alive does not answer. It may have new groups, so no floor is known.
+    pub is_cut_off: bool,
 }
 
 impl GroupFloors {
@@ -38,10 +40,7 @@ impl GroupFloors {
         groups: bool,
         log: Option<LogView>,
     ) -> Option<Offset> {
-        if !groups {
-            return None;
-        }
-        if !self.topics.contains(&partition.topic_id) {
+        if groups && (self.is_cut_off || !self.topics.contains(&partition.topic_id)) {
             return log.map(|log| log.log_start);
         }
         self.floors.get(partition).copied()
@@ -81,5 +80,12 @@ mod tests {
         assert_eq!(floors.floor(&partition, true, Some(log)), None, "nobody reads it");
         floors.floors.insert(partition, at(7));
         assert_eq!(floors.floor(&partition, true, Some(log)), Some(at(7)));
+        assert_eq!(
+            floors.floor(&partition, false, Some(log)),
+            Some(at(7)),
+            "the first group came before the metadata"
+        );
+        floors.is_cut_off = true;
+        assert_eq!(floors.floor(&partition, true, Some(log)), Some(at(5)));
     }
 }
