@@ -167,3 +167,25 @@ async fn no_topic_is_blamed_for_the_files_of_another_program() {
     })
     .await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_former_run_of_a_follower_stops_no_topic() {
+    simulate(config(2, 2), async |mut world| {
+        world.followers_fetch = false;
+        let follower = world.cluster.node(2).handle.replication();
+        let mut positions = follower.positions(&follower.following()[0]).await.unwrap();
+        positions.iter_mut().for_each(|position| position.set_room(v1::ReplicaRoom::Stopped));
+        for (incarnation, takes_records) in [(19, true), (20, false)] {
+            let request = v1::ReplicateRequest {
+                cluster_id: world.cluster.node(2).handle.cluster_id().to_bytes(),
+                spu_id: 2,
+                incarnation,
+                positions: positions.clone(),
+                ..Default::default()
+            };
+            world.cluster.node(1).handle.replication().replicate(request).await;
+            assert_eq!(world.write(PARTITION, 1).await.is_ok(), takes_records, "incarnation {incarnation}");
+        }
+    })
+    .await;
+}

@@ -12,6 +12,7 @@
 
 mod busy_poll;
 mod disk;
+mod image_changes;
 mod inbox;
 mod jobs;
 mod postponed;
@@ -29,7 +30,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::ids::{Incarnation, PartitionId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_storage::log::AppendError;
@@ -39,6 +40,7 @@ use tokio::sync::oneshot;
 use self::disk::orders::on_order;
 use self::disk::rebuild::{Rebuilding, Rebuilt};
 use self::disk::watch::DiskWatch;
+use self::image_changes::changed_partitions;
 use self::inbox::{Inbox, Wake};
 use self::jobs::BackgroundJobs;
 use self::postponed::Postponed;
@@ -102,6 +104,8 @@ struct Worker {
     // The cluster.
     /// The metadata that was applied last.
     image: Arc<MetadataImage>,
+    /// The incarnation of the node at the last pass over all replicas.
+    reconciled_as: Option<Incarnation>,
     shares: Shares,
     retry: Retry,
     publisher: Publisher,
@@ -145,20 +149,23 @@ impl Worker {
 
     /// Handles the event and the queued requests. Returns the reply of an order to stop.
     fn turn(&mut self, wake: Wake) -> Option<oneshot::Sender<()>> {
-        self.follow_routes();
-        let mut stop = self.on_wake(wake);
-        for _ in 0..WORKS_A_TURN {
-            let Ok(work) = self.inbox.work.try_recv() else { break };
+        // The sender of a request may know new metadata, so that comes first. Later requests wait for the next turn: with
+        // many replicas, the metadata may change faster than the worker can apply it.
+        let (works, produces) = (self.inbox.work.len(), self.inbox.produce.len());
+        if matches!(wake, Wake::Routes) || self.inbox.routes.has_changed().unwrap_or(false) {
             self.follow_routes();
+        }
+        let mut stop = self.on_wake(wake);
+        for _ in 0..works.min(WORKS_A_TURN) {
+            let Ok(work) = self.inbox.work.try_recv() else { break };
             stop = stop.or(self.take_work(work));
         }
         self.appends.release_held(&mut self.state, &mut self.acks);
-        for _ in 0..PRODUCES_A_TURN {
+        for _ in 0..produces.min(PRODUCES_A_TURN) {
             if !self.appends.takes_more(&self.state, self.state.now()) {
                 break;
             }
             let Ok(queued) = self.inbox.produce.try_recv() else { break };
-            self.follow_routes();
             self.appends.on_produce(&mut self.state, &mut self.acks, queued);
         }
         self.end_turn();
@@ -169,11 +176,10 @@ impl Worker {
         match wake {
             Wake::Produce(queued) => self.appends.on_produce(&mut self.state, &mut self.acks, queued),
             Wake::Work(work) => return self.take_work(work),
-            Wake::Routes => self.reconcile(),
             Wake::Sample => self.take_sample(),
             Wake::Proposal(answer) => on_proposal(&mut self.state, answer),
             Wake::Verified(answer) => self.appends.on_verified(&self.state, *answer),
-            Wake::Time | Wake::Abandoned => {}
+            Wake::Routes | Wake::Time | Wake::Abandoned => {}
         }
         None
     }
@@ -315,7 +321,7 @@ impl Worker {
             self.begin_again(&rebuilt);
         }
         self.rebuilding.register_again(&self.state.context, now);
-        if self.retry.is_due(now) {
+        if self.retry.is_due(self.state.replicas.len(), now) {
             self.reconcile();
         }
         let watched: Vec<PartitionId> = self.state.volume.watchlist().partitions().collect();
@@ -350,7 +356,6 @@ impl Worker {
                     find_oldest_of(&mut self.state, partition);
                 }
                 Finished::Created => {
-                    self.follow_routes();
                     let created = self.state.due.take_creations();
                     self.reconcile_with(|reconcile, image| reconcile.create_more(image, created));
                     self.appends.release_held(&mut self.state, &mut self.acks);
@@ -404,21 +409,27 @@ impl Worker {
             self.state.context.shared.wake_fetchers();
         }
         if self.retry.is_unfinished() {
-            self.follow_routes();
             self.reconcile_with(|reconcile, image| reconcile.go_on_with(image, &partition));
         }
     }
 
-    /// Applies new metadata before a request, because the sender of the request may know it already.
+    /// Applies new metadata, if possible only to the replicas that it changes.
     fn follow_routes(&mut self) {
-        if self.inbox.routes.has_changed().unwrap_or(false) {
-            self.reconcile();
+        let image = self.inbox.routes.borrow_and_update().image.clone();
+        let is_same_run = self.reconciled_as == self.state.context.incarnation();
+        match changed_partitions(&self.image, &image).filter(|_| is_same_run) {
+            Some(changed) => {
+                self.image = image;
+                self.reconcile_with(|reconcile, image| reconcile.run_for(image, &changed));
+            }
+            None => self.reconcile(),
         }
     }
 
-    /// Applies the latest metadata.
+    /// Applies the latest metadata to all replicas.
     fn reconcile(&mut self) {
         self.image = self.inbox.routes.borrow_and_update().image.clone();
+        self.reconciled_as = self.state.context.incarnation();
         // A running job still creates its log, even if this metadata no longer wants it.
         for partition in self.state.due.take_creations() {
             if self.state.volume.is_being_created(&partition) {

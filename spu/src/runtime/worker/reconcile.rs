@@ -8,7 +8,7 @@ use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, SpuId, TopicId}
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 use plimsoll_storage::log::{AppendError, FlushPolicy, LogSettings};
-use plimsoll_storage::volume::{OpenReport, Progress};
+use plimsoll_storage::volume::{OpenReport, Progress, pause_between_walks};
 
 use super::records::acks::{committed, step_down};
 use super::records::reads::Reads;
@@ -37,13 +37,13 @@ const CREATING_MAX: Duration = Duration::from_millis(250);
 /// Number of replicas that the worker offers to the jobs when these have created the last ones.
 const CREATED_AT_ONCE: usize = 16;
 
-/// Pause before the worker tries again to create or delete replicas.
+/// Shortest pause before the worker tries again to create or delete replicas.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Decides when the worker applies the same metadata again.
 #[derive(Debug)]
 pub(crate) struct Retry {
-    /// True if a replica could not be created or deleted, or waits before it leads.
+    /// True if a replica could not be created or deleted, if it waits before it leads, or if a pass has left it out.
     unfinished: bool,
     retried_at: Duration,
     /// Replicas that wait for a job to create them.
@@ -60,8 +60,9 @@ impl Retry {
     }
 
     /// Returns whether to try again now.
-    pub(crate) fn is_due(&mut self, now: Duration) -> bool {
-        let is_due = self.unfinished && now.saturating_sub(self.retried_at) >= RETRY;
+    pub(crate) fn is_due(&mut self, replicas: usize, now: Duration) -> bool {
+        let is_due =
+            self.unfinished && now.saturating_sub(self.retried_at) >= pause_between_walks(replicas, RETRY);
         if is_due {
             self.retried_at = now;
         }
@@ -144,7 +145,18 @@ impl Reconcile<'_> {
         context.shared.wake_fetchers();
     }
 
-    /// Goes on after jobs have `created` replicas. `image` must be that of the last [`Self::run`].
+    /// Applies metadata in which only these partitions have changed. A pass over all follows with the next retry.
+    pub(crate) fn run_for(mut self, image: &MetadataImage, changed: &[PartitionId]) {
+        for partition in changed {
+            if let Some(wanted) = Desired::find(&self.state.context, image, partition) {
+                self.apply(image, &wanted);
+            }
+        }
+        self.retry.unfinished = true;
+        self.state.context.shared.wake_fetchers();
+    }
+
+    /// Goes on after jobs have `created` replicas. `image` must be the one that was applied last.
     pub(crate) fn create_more(
         mut self,
         image: &MetadataImage,
@@ -168,7 +180,7 @@ impl Reconcile<'_> {
         self.state.context.shared.wake_fetchers();
     }
 
-    /// Goes on with a replica that a job has given back. `image` must be that of the last [`Self::run`].
+    /// Goes on with a replica that a job has given back. `image` must be the one that was applied last.
     pub(crate) fn go_on_with(mut self, image: &MetadataImage, partition: &PartitionId) {
         match Desired::find(&self.state.context, image, partition) {
             Some(wanted) => self.apply(image, &wanted),

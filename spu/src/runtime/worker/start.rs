@@ -165,6 +165,7 @@ impl Start {
             image: state.context.image(),
             shares: Shares::default(),
             retry: Retry::new(now),
+            reconciled_as: None,
             publisher: Publisher::new(&state.volume.facts(), now),
             tick_at: Duration::ZERO,
             state,

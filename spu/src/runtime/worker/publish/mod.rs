@@ -28,6 +28,8 @@ use crate::runtime::refusal;
 const FACTS: Duration = Duration::from_millis(50);
 /// Shortest pause between two updates of the replicas' reports. They look at every log.
 const REPORTS: Duration = Duration::from_millis(500);
+/// While the volume has room, the walks pause as if there were this many times as many logs.
+const CALM_FACTOR: usize = 5;
 
 /// Publishes the [`VolumeView`].
 pub(crate) struct Publisher {
@@ -129,7 +131,8 @@ impl Publisher {
         shown: &mut v1::VolumeFacts,
         now: Duration,
     ) -> Arc<Vec<v1::ReplicaReport>> {
-        let (before, logs) = (self.view.borrow().clone(), state.replicas.len());
+        let before = self.view.borrow().clone();
+        let logs = state.replicas.len() * if before.level == DiskLevel::Normal { CALM_FACTOR } else { 1 };
         let is_urgent = state.due.take_report() || self.reported_at.is_none();
         let begins = |last: &mut Option<Duration>, pause| {
             let is_due = is_urgent || last.is_none_or(|at| now.saturating_sub(at) >= pause);

@@ -8,6 +8,7 @@ use std::time::Duration;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1;
 use plimsoll_storage::log::LogView;
+use plimsoll_storage::volume::pause_between_walks;
 
 use super::ages::{OldRecords, timestamp_at};
 use super::forecast::Forecasting;
@@ -16,8 +17,10 @@ use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::remote::start_of;
 use crate::runtime::worker::state::replica::{Replica, Role};
 
-/// Pause between two surveys.
+/// Shortest pause between two surveys.
 const PAUSE: Duration = Duration::from_secs(5);
+/// A survey costs about as much as this many plain walks over all logs.
+const WALKS: usize = 8;
 /// Time that one survey may spend on reading. A slow disk then answers for a few logs at a time.
 const READING_MAX: Duration = Duration::from_millis(5);
 /// Younger transactions are not reported. There are many, and each has other labels.
@@ -38,7 +41,7 @@ impl Surveyor {
     /// The latest survey. Makes a new one if it is due.
     pub(crate) fn survey(&mut self, state: &mut State, now: Duration) -> Arc<Survey> {
         let since = self.at.map(|at| now.saturating_sub(at));
-        if since.is_none_or(|since| since >= PAUSE) {
+        if since.is_none_or(|since| since >= pause_between_walks(state.replicas.len() * WALKS, PAUSE)) {
             self.at = Some(now);
             self.learn_commits(state);
             find_oldest(state);
