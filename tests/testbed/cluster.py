@@ -88,9 +88,12 @@ class Cluster:
         self.stop_all()
 
     def start_controllers(self) -> None:
-        for number, address in enumerate(self.controllers, 1):
-            args = ["controller", "run", "--id", str(number), "--listen", address, "--bootstrap"]
-            self._start(f"controller-{number}", args)
+        for index in range(len(self.controllers)):
+            self.start_controller(index)
+
+    def start_controller(self, index: int) -> None:
+        args = ["controller", "run", "--id", str(index + 1), "--listen", self.controllers[index], "--bootstrap"]
+        self._start(f"controller-{index + 1}", args)
 
     def start_all(self) -> None:
         self.start_controllers()

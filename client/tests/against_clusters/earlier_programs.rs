@@ -6,6 +6,9 @@ use super::{TOPIC, cluster};
 #[path = "../../../tests/compat/programs/consumer_group.rs"]
 #[allow(dead_code, reason = "its main is for people")]
 mod consumer_group;
+#[path = "../../../tests/compat/programs/exactly_once.rs"]
+#[allow(dead_code, reason = "that it compiles is enough; the example of today runs")]
+mod exactly_once;
 #[path = "../../../tests/compat/programs/first_steps.rs"]
 #[allow(dead_code, reason = "its main is for people")]
 mod first_steps;

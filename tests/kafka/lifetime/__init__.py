@@ -1,0 +1,1 @@
+"""A cluster with all kinds of topics over its lifetime: through an upgrade, and for hours."""

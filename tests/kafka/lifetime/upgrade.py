@@ -1,0 +1,88 @@
+"""A rolling upgrade with all kinds of topics, the way back, and the earlier command line.
+
+Usage: python -m lifetime.upgrade EARLIER PRESENT. tests/compat/upgrade starts it.
+"""
+
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+from cases import expect
+from side import Side, shown
+from testbed.cluster import Cluster
+
+from .load import KEYS, Load, three_machines
+
+LISTINGS = (
+    "cluster status", "controller list", "spu list", "topic list", "topic describe compacted", "topic describe tiered",
+    "partition list", "group list", "group describe readers", "transaction list", "disk", "events", "alert list",
+    "user list", "acl list", "quota list",
+)
+
+
+def may_restart(cluster: Cluster) -> None:
+    cluster.plimsoll("cluster", "upgrade", "--check", "--wait", "120s", limit_s=130)
+
+
+def roll(cluster: Cluster, load: Load, binary: Path, kinds: tuple[str, str]) -> None:
+    cluster.binary = binary
+    for kind in kinds:
+        for index in range(3):
+            may_restart(cluster)
+            cluster.stop(f"{kind}-{index + 1}")
+            load.advance()
+            (cluster.start_node if kind == "spu" else cluster.start_controller)(index)
+    may_restart(cluster)
+    load.advance(KEYS)
+
+
+def use_command_line(cluster: Cluster, binary: Path) -> None:
+    cluster.binary = binary
+    cluster.plimsoll("topic", "create", "by-hand")
+    cluster.plimsoll("topic", "alter", "by-hand", "--retention-bytes", "64MiB")
+    for line in "one\n", "two\n":
+        cluster.plimsoll("produce", "by-hand", stdin=line)
+        expect(cluster.plimsoll("consume", "by-hand", "--group=readers", "--from=earliest", "--until-end"), line)
+    for listing in LISTINGS:
+        cluster.plimsoll(*listing.split())
+    expect(shown(cluster, "topic", "describe", "by-hand")["topic"]["retention_bytes"], 64 << 20)
+    cluster.plimsoll("group", "delete", "readers")
+    cluster.plimsoll("topic", "delete", "by-hand", "--yes")
+
+
+def main() -> None:
+    earlier, present = map(Path, sys.argv[1:])
+    folder = Path(tempfile.mkdtemp(prefix="plimsoll-upgrade-"))
+    print(f"upgrade: after a failure, the logs stay in {folder}", flush=True)
+    with three_machines(earlier, folder) as cluster:
+        load = Load(Side(cluster.servers), limits={})
+        with load.flowing():
+            load.advance(3 * KEYS)
+        for step, binary, kinds in (
+            ("up", present, ("spu", "controller")),
+            ("back", earlier, ("controller", "spu")),
+            ("up again", present, ("spu", "controller")),
+        ):
+            with load.flowing():
+                roll(cluster, load, binary, kinds)
+            check(cluster, load, step, (earlier, present))
+        with load.flowing():
+            cluster.plimsoll("cluster", "finalize")
+            load.advance(3 * KEYS)
+        check(cluster, load, "finalized", (earlier, present))
+    shutil.rmtree(folder)
+
+
+def check(cluster: Cluster, load: Load, step: str, command_lines: tuple[Path, Path]) -> None:
+    uploaded = sum(file.stat().st_size for file in (cluster.folder / "bucket").rglob("*") if file.is_file())
+    assert uploaded > 100_000, "no records are in the object store"
+    for stream in load.streams:
+        stream.check_whole()
+    for binary in command_lines:
+        use_command_line(cluster, binary)
+    print(f"upgrade: {step}:", *(f"{it.topic}={it.confirmed}" for it in load.streams), flush=True)
+
+
+if __name__ == "__main__":
+    main()
