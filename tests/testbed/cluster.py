@@ -92,7 +92,15 @@ class Cluster:
             self.start_controller(index)
 
     def start_controller(self, index: int) -> None:
-        args = ["controller", "run", "--id", str(index + 1), "--listen", self.controllers[index], "--bootstrap"]
+        args = [
+            "controller",
+            "run",
+            "--id",
+            str(index + 1),
+            "--listen",
+            self.controllers[index],
+            "--bootstrap",
+        ]
         self._start(f"controller-{index + 1}", args)
 
     def start_all(self) -> None:

@@ -19,10 +19,11 @@ def main() -> None:
     parser.add_argument("--warm-rounds", type=int, default=4, help="least rounds that warm Kafka")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=3, help="length of each workload")
+    parser.add_argument("--against", type=Path, help="absolute path of another plimsoll, in place of Kafka")
     given = parser.parse_args()
     if given.rounds < 1 or given.warm_rounds < 1 or not 0 < given.seconds <= 50:
         parser.error("a run needs at least one round, and a workload takes up to 50 seconds")
-    plan = speed.Plan(given.workloads, given.warm_rounds, given.rounds, given.seconds)
+    plan = speed.Plan(given.workloads, given.warm_rounds, given.rounds, given.seconds, given.against)
     for nodes in [drill.NODES] if given.drill else given.nodes:
         with tempfile.TemporaryDirectory(prefix="plimsoll-beside-") as folder:
             if given.drill:

@@ -4,7 +4,8 @@ import itertools
 import os
 import time
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -21,6 +22,9 @@ QUIET_SHARE, QUIET_MAX_S = 0.15, 5
 # Kafka is warm when its last two rounds are at most this much better than its best earlier one.
 STILL = 1.05
 WARM_ROUNDS_MAX = 20
+# The goals for our value divided by that of the rival.
+AT_LEAST = {"kafka": {"mib_s": 1.0}, "other": {"mib_s": 0.95}}
+AT_MOST = {"kafka": {"cpu_s_per_gib": 0.5}, "other": {"cpu_s_per_gib": 1.05, "cpu_s": 1.05, "p50_us": 1.05}}
 
 
 @dataclass(frozen=True)
@@ -58,6 +62,8 @@ class Plan:
     warm_rounds: int
     rounds: int
     seconds: float
+    # Another build of Plimsoll that takes the place of Kafka.
+    against: Path | None = None
 
 
 def until_quiet(servers: Servers) -> None:
@@ -111,33 +117,48 @@ def warm(kafka: Sequence[Servers], nodes: int, plan: Plan) -> None:
     figure(f"{nodes}_nodes_kafka_warm_rounds", [len(done) for done in rounds.values()])
 
 
-def compare(row: str, ours: Sequence[Result], theirs: Sequence[Result]) -> None:
+def compare(row: str, ours: Sequence[Result], theirs: Sequence[Result], rival: str) -> None:
     def values(results: Sequence[Result], key: str) -> list[float]:
         return [it["cpu_s"] / it["bytes"] * 2**30 if key == "cpu_s_per_gib" else it[key] for it in results]
 
     for key in ("p50_us", "p99_us", "cpu_s") if "p50_us" in ours[0] else ("mib_s", "cpu_s_per_gib"):
         figure(f"{row}_{key}", values(ours, key))
-        figure(f"{row}_kafka_{key}", values(theirs, key))
+        figure(f"{row}_{rival}_{key}", values(theirs, key))
         ratio = ratios(values(ours, key), values(theirs, key))
-        at_least, at_most = {"mib_s": 1.0}.get(key), {"cpu_s_per_gib": 0.5}.get(key)
-        figure(f"{row}_{key}_to_kafka", ratio, at_least=at_least, at_most=at_most)
+        at_least, at_most = AT_LEAST[rival].get(key), AT_MOST[rival].get(key)
+        figure(f"{row}_{key}_to_{rival}", ratio, at_least=at_least, at_most=at_most)
+
+
+@contextmanager
+def plain_and_secured(
+    clients: Clients, binary: Path, folder: Path, nodes: int
+) -> Iterator[tuple[Servers, Servers]]:
+    folder.mkdir()
+    with (
+        Cluster(binary, folder / "plain", nodes, auto_create=False) as plain,
+        SecuredCluster(binary, folder / "secured", nodes, auto_create=False) as secured,
+    ):
+        yield of_plimsoll(clients, plain), of_plimsoll(clients, secured, secured.certs)
 
 
 def measure(binary: Path, builds: Path, folder: Path, nodes: int, plan: Plan) -> None:
-    clients = Clients(builds)
+    clients, rival = Clients(builds), "other" if plan.against else "kafka"
     results: dict[str, tuple[list[Result], list[Result]]] = defaultdict(lambda: ([], []))
     with (
-        Cluster(binary, folder / "plimsoll", nodes, auto_create=False) as plain,
-        SecuredCluster(binary, folder / "secured", nodes, auto_create=False) as secured,
-        of_kafka(clients, builds, folder / "kafka", nodes, secured.certs) as kafka,
+        plain_and_secured(clients, binary, folder / "plimsoll", nodes) as ours,
+        plain_and_secured(clients, plan.against, folder / rival, nodes)
+        if plan.against
+        else of_kafka(clients, builds, folder / rival, nodes, ours[1].certs) as theirs,
     ):
-        sides = (of_plimsoll(clients, plain), of_plimsoll(clients, secured, secured.certs)), kafka
-        warm(kafka, nodes, plan)
+        if not plan.against:
+            warm(theirs, nodes, plan)
         for number, name in itertools.product(range(plan.rounds), plan.workloads):
             for side in (number % 2, 1 - number % 2):
-                for row, result in turn(sides[side][ALL[name].has_tls], name, nodes, plan.seconds).items():
+                for row, result in turn(
+                    (ours, theirs)[side][ALL[name].has_tls], name, nodes, plan.seconds
+                ).items():
                     results[row][side].append(result)
-        figure(f"{nodes}_nodes_resident_mib", [sides[0][0].resident_mib()])
-        figure(f"{nodes}_nodes_kafka_resident_mib", [kafka[0].resident_mib()])
-    for row, (ours, theirs) in results.items():
-        compare(f"{nodes}_nodes_{row}", ours, theirs)
+        figure(f"{nodes}_nodes_resident_mib", [ours[0].resident_mib()])
+        figure(f"{nodes}_nodes_{rival}_resident_mib", [theirs[0].resident_mib()])
+    for row, both in results.items():
+        compare(f"{nodes}_nodes_{row}", *both, rival)

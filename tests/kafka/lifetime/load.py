@@ -59,7 +59,10 @@ class Stream:
         errors = set()
         for number in numbers:
             producer.produce(
-                self.topic, f"{number:1000}", str(number % KEYS), on_delivery=lambda error, _: errors.add(error and error.name())
+                self.topic,
+                f"{number:1000}",
+                str(number % KEYS),
+                on_delivery=lambda error, _: errors.add(error and error.name()),
             )
         expect((self.topic, producer.flush(WAIT_S), errors), (self.topic, 0, {None}))
 

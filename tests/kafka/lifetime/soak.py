@@ -20,19 +20,27 @@ from .visits import visit
 
 # From the middle third of a run to the last one. In two hours, 2 MiB are 0.05 MiB a minute.
 GROWTH_MAX = {"memory_mib": 2, "descriptors": 5, "threads": 1, "files": 20, "disk_mib": 4}
-REPORT_EVERY_S = 300
+VISITS_A_SAMPLE, REPORT_EVERY_S = 7, 300
+
+
+def sizes_of_process(name: str, pid: int) -> Iterator[tuple[str, str, float]]:
+    status = dict(line.split(":", 1) for line in Path(f"/proc/{pid}/status").read_text().splitlines())
+    yield name, "memory_mib", int(status["RssAnon"].split()[0]) / 1024
+    yield name, "threads", int(status["Threads"])
+    yield name, "descriptors", len(list(Path(f"/proc/{pid}/fd").iterdir()))
 
 
 def sizes(cluster: Cluster) -> Iterator[tuple[str, str, float]]:
     for server, process in cluster.running.items():
         assert process.poll() is None, f"{server} has ended"
-        proc = Path(f"/proc/{process.pid}")
-        status = dict(line.split(":", 1) for line in (proc / "status").read_text().splitlines())
-        yield server, "memory_mib", int(status["RssAnon"].split()[0]) / 1024
-        yield server, "threads", int(status["Threads"])
-        yield server, "descriptors", len(list((proc / "fd").iterdir()))
+        yield from sizes_of_process(server, process.pid)
+        # A controller runs its metadata store in a process of its own.
+        for child in subprocess.run(["pgrep", "-P", str(process.pid)], capture_output=True).stdout.split():
+            yield from sizes_of_process(server.replace("controller", "store"), int(child))
         # Files vanish meanwhile, so the exit code of du tells nothing.
-        listed = subprocess.run(["du", "-ab", cluster.folder / server], capture_output=True).stdout.splitlines()
+        listed = subprocess.run(
+            ["du", "-ab", cluster.folder / server], capture_output=True
+        ).stdout.splitlines()
         yield server, "files", len(listed)
         yield server, "disk_mib", int(listed[-1].split()[0]) / 2**20
 
@@ -48,11 +56,17 @@ def soak(cluster: Cluster, seconds: int) -> dict[tuple[str, str], list[float]]:
         for number in itertools.takewhile(lambda _: time.monotonic() < began + seconds, itertools.count()):
             visit(cluster, side, number)
             load.advance(1)
+            if number % VISITS_A_SAMPLE:
+                continue
             for server, what, size in sizes(cluster):
                 seen[server, what].append(size)
             if time.monotonic() >= began + reports * REPORT_EVERY_S:
                 memory = (f"{server}={seen[server, 'memory_mib'][-1]:.1f}" for server in cluster.running)
-                print(f"soak: minute {reports * REPORT_EVERY_S // 60}, {number + 1} visits, MiB:", *memory, flush=True)
+                print(
+                    f"soak: minute {reports * REPORT_EVERY_S // 60}, {number + 1} visits, MiB:",
+                    *memory,
+                    flush=True,
+                )
                 reports += 1
     return seen
 

@@ -15,9 +15,22 @@ from testbed.cluster import Cluster
 from .load import KEYS, Load, three_machines
 
 LISTINGS = (
-    "cluster status", "controller list", "spu list", "topic list", "topic describe compacted", "topic describe tiered",
-    "partition list", "group list", "group describe readers", "transaction list", "disk", "events", "alert list",
-    "user list", "acl list", "quota list",
+    "cluster status",
+    "controller list",
+    "spu list",
+    "topic list",
+    "topic describe compacted",
+    "topic describe tiered",
+    "partition list",
+    "group list",
+    "group describe readers",
+    "transaction list",
+    "disk",
+    "events",
+    "alert list",
+    "user list",
+    "acl list",
+    "quota list",
 )
 
 
@@ -43,12 +56,14 @@ def use_command_line(cluster: Cluster, binary: Path) -> None:
     cluster.plimsoll("topic", "alter", "by-hand", "--retention-bytes", "64MiB")
     for line in "one\n", "two\n":
         cluster.plimsoll("produce", "by-hand", stdin=line)
-        expect(cluster.plimsoll("consume", "by-hand", "--group=readers", "--from=earliest", "--until-end"), line)
+        expect(
+            cluster.plimsoll("consume", "by-hand", "--group=readers", "--from=earliest", "--until-end"), line
+        )
     for listing in LISTINGS:
         cluster.plimsoll(*listing.split())
     expect(shown(cluster, "topic", "describe", "by-hand")["topic"]["retention_bytes"], 64 << 20)
     cluster.plimsoll("group", "delete", "readers")
-    cluster.plimsoll("topic", "delete", "by-hand", "--yes")
+    cluster.plimsoll("topic", "delete", "by-hand")
 
 
 def main() -> None:

@@ -43,7 +43,12 @@ def visit(cluster: Cluster, side: Side, number: int) -> None:
 
 
 def consume(side: Side, name: str, protocol: str) -> None:
-    settings = {"group.id": name, "client.id": name, "group.protocol": protocol, "auto.offset.reset": "earliest"}
+    settings = {
+        "group.id": name,
+        "client.id": name,
+        "group.protocol": protocol,
+        "auto.offset.reset": "earliest",
+    }
     with closing(Consumer(side.settings | settings)) as consumer:
         consumer.subscribe([name])
         expect([record.error() for record in consumer.consume(RECORDS, WAIT_S)], [None] * RECORDS)
