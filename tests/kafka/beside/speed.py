@@ -98,7 +98,9 @@ def turn(servers: Servers, name: str, nodes: int, seconds: float) -> dict[str, R
 def is_still(rounds: Sequence[Mapping[str, Result]]) -> bool:
     """Looks at the rate and at the processor time of each row."""
     for results in ([one[row] for one in rounds] for row in rounds[0]):
-        for merits in [it.get("mib_s", 0) for it in results], [it["records"] / it["cpu_s"] for it in results]:
+        # A paced load has neither a rate nor bytes.
+        rates = [it.get("mib_s", 0) for it in results]
+        for merits in rates, [it.get("bytes", 1) / it["cpu_s"] for it in results]:
             if max(merits[-2:]) > STILL * max(merits[:-2], default=0):
                 return False
     return True
