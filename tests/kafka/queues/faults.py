@@ -2,8 +2,10 @@
 
 import os
 import signal
+import time
 
 from cases import expect
+from client import Unsupported
 from oracle.groups import commit
 from oracle.queues import FETCH, REJECT, RELEASE, deliveries
 from oracle.session import until
@@ -66,6 +68,26 @@ def trimming_spares_a_new_queue_and_a_new_group(it: Shop) -> None:
     until("the trimming", lambda: it.side.ends("unread")[0])
     expect((it.side.ends(JOBS)[0], it.side.ends("read")[0]), (0, 0))
     assert "group" in it.cluster.plimsoll("disk", "plan", "--spu=1")
+
+
+def a_node_that_reaches_no_coordinator_trims_nothing(it: Shop) -> None:
+    if not (it.cluster.folder / "spu-1").is_mount():
+        raise Unsupported("a drill would need the controller")
+    it.begin(1)
+    it.cluster.plimsoll("topic", "create", "alone", "--replicas=1", "--on-pressure=trim")
+    it.side.write("alone", range(10), value=bytes(100_000))
+    leader = shown(it.cluster, "topic", "describe", "alone")["topic"]["partitions"][0]["leader"]
+    # Nothing shows when a node asks for the groups: within 1 s, and then every 10 s.
+    time.sleep(2)
+    for name in "controller-1", f"spu-{3 - leader}":
+        it.cluster.kill(name)
+    time.sleep(13)
+    disks.fill(it.cluster.folder / f"spu-{leader}")
+    time.sleep(2)
+    expect(it.side.ends("alone"), (0, 10))
+    it.cluster.start_controllers()
+    it.cluster.start_node(2 - leader)
+    until("the trimming", lambda: it.side.ends("alone")[0])
 
 
 def a_new_queue_starts_by_the_newest_setting(it: Shop) -> None:
@@ -163,6 +185,7 @@ def a_dead_letter_waits_for_room(it: Shop) -> None:
 
 
 CASES = [
+    a_node_that_reaches_no_coordinator_trims_nothing,
     acknowledgements_survive_full_disks_and_a_kill,
     a_full_offset_store_takes_the_worst_pattern,
     trimming_spares_a_new_queue_and_a_new_group,
