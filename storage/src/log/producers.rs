@@ -22,7 +22,7 @@ const PRODUCER_BYTES: usize = 12;
 const BATCH_BYTES: usize = 16;
 const MARKER_BYTES: usize = 14;
 
-/// A batch that was appended.
+/// A batch that was appended. One without records only tells the next sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeptBatch {
     pub(crate) base_sequence: Sequence,
@@ -321,7 +321,16 @@ impl Producers {
     pub(crate) fn before(&self, start: Offset) -> Self {
         let mut before = Self { ends: VecDeque::new(), ..self.clone() };
         for producer in before.known.values_mut() {
+            let oldest = producer.batches.front().copied().filter(|_| producer.has_older);
             producer.truncate_tail(start);
+            if producer.batches.is_empty() {
+                // The copy may lead before it gets these batches. The producer then sends them again.
+                producer.batches.extend(oldest.map(|it| KeptBatch {
+                    records: 0,
+                    base_offset: Offset::ZERO,
+                    ..it
+                }));
+            }
             producer.is_in_transaction = false;
         }
         before.count_bytes();

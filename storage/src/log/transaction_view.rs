@@ -160,7 +160,7 @@ impl<'a> TransactionView<'a> {
     pub fn producers(self) -> impl Iterator<Item = KnownProducer> + 'a {
         self.0.producers.iter().map(move |(id, producer)| {
             let epoch = producer.latest_epoch();
-            let last = producer.batches.back().filter(|_| producer.epoch == epoch);
+            let last = producer.batches.back().filter(|last| producer.epoch == epoch && last.records > 0);
             KnownProducer {
                 id,
                 epoch,

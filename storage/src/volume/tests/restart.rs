@@ -46,8 +46,11 @@ fn a_restarted_log_recognises_retries_of_the_batches_that_it_has_skipped() {
         assert_eq!(send(&mut copy, 5, 0), Ok((0, true)));
         assert_eq!(send(&mut copy, 6, 0), Ok((2, true)));
         assert_eq!(send(&mut copy, 6, 1), Ok((START, false)), "the copy never got this batch");
-        assert_eq!(send(&mut copy, 7, 1), Err(AppendError::UnknownProducer));
         assert_eq!(send(&mut copy, 5, 2), Ok((START + 1, false)));
+        for sequence in [0, 2] {
+            assert!(matches!(send(&mut copy, 7, sequence), Err(AppendError::OutOfOrderSequence { .. })));
+        }
+        assert_eq!(send(&mut copy, 7, 1), Ok((START + 2, false)), "five batches were in flight");
         let never_wrote = send(&mut copy, 1, 3);
         assert!(matches!(never_wrote, Err(AppendError::OutOfOrderSequence { .. })), "{never_wrote:?}");
     }
