@@ -87,7 +87,7 @@ def main() -> int:
         grows = last - middle > GROWTH_MAX[what]
         failed += grows
         print(f"  {server:13}{what:12}{first:8.1f}{middle:8.1f}{last:8.1f}{'  grows' * grows}")
-    print(f"PROOF soak cases={len(seen)} failed={failed} skipped=0 seconds={given.minutes * 60}")
+    print(f"SOAK checks={len(seen)} failed={failed} seconds={given.minutes * 60}")
     if not failed:
         shutil.rmtree(folder)
     return int(failed > 0)
