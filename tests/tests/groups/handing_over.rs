@@ -1,4 +1,4 @@
-//! Partitions that move from member to member: the commits before a move, and the time that a move takes.
+//! Partitions that move from member to member, and the commits before a move.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -118,8 +118,9 @@ async fn a_listener_says_what_is_dealt_with_before_partitions_go() -> anyhow::Re
     Ok(())
 }
 
+/// `scripts/bench group-rebalance` measures how long that takes.
 #[tokio::test]
-async fn ten_members_share_a_hundred_partitions_within_a_second() -> anyhow::Result<()> {
+async fn a_hundred_partitions_stay_evenly_shared_while_a_member_comes_and_goes() -> anyhow::Result<()> {
     let (_cluster, client) = cluster(1, None).await?;
     topic(&client, "t", 100, 1).await?;
     let member = || client.group("g").topics(["t"]).build();
@@ -128,20 +129,11 @@ async fn ten_members_share_a_hundred_partitions_within_a_second() -> anyhow::Res
         members.push(member().await?);
     }
     spread(&mut members, 100).await?;
-    let clock = Host::real().clock;
-    let (mut joins, mut leaves) = (Vec::new(), Vec::new());
     for _ in 0..5 {
-        let joined = clock.now();
         members.push(member().await?);
-        spread(&mut members, 100).await?;
-        joins.push(clock.now().saturating_sub(joined));
-        let tenth = members.pop().context("ten")?;
-        let leaves_at = clock.now();
-        tenth.close().await?;
-        spread(&mut members, 100).await?;
-        leaves.push(clock.now().saturating_sub(leaves_at));
+        spread(&mut members, 100).await.context("a tenth member has joined")?;
+        members.pop().context("ten")?.close().await?;
+        spread(&mut members, 100).await.context("it has left")?;
     }
-    println!("FIGURE a tenth member over 100 partitions: joins {joins:?}, leaves {leaves:?}");
-    assert!(joins.iter().chain(&leaves).all(|took| *took <= Duration::from_secs(1)), "{joins:?} {leaves:?}");
     Ok(())
 }
