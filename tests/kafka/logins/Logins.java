@@ -39,6 +39,8 @@ public class Logins {
         settings.put("sasl.oauthbearer.client.credentials.client.id", "app");
         settings.put("sasl.oauthbearer.client.credentials.client.secret", secret);
         settings.put("transactional.id", "java");
+        // With more, the client can stall while it renews its login. It does so with Apache Kafka, too.
+        settings.put("max.in.flight.requests.per.connection", "1");
         try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
             producer.initTransactions();
             producer.beginTransaction();
