@@ -73,6 +73,23 @@ fn rocks_conforms() {
     suite(|| Box::new(rocks(dir.path(), small())));
 }
 
+/// RocksDB notes the last key of each file, so a long key stands for many flushes.
+#[test]
+fn rocks_does_not_grow_with_the_number_of_writes() {
+    let dir = crate::raft_runtime::testing::TempDir::new("rocks-size");
+    let (mut store, key) = (rocks(dir.path(), small()), "k".repeat(32 << 10));
+    for index in 1..=40 {
+        store.write(&batch(index, &[(&key, Some("1"))], false)).expect("there is room");
+    }
+    let disk = RealDisk::open(dir.path()).expect("a directory");
+    let files = disk.list("metadata").expect("made").into_iter();
+    let opened = files.map(|entry| disk.open(&format!("metadata/{}", entry.name), OpenMode::Read));
+    let bytes: u64 = opened.filter_map(|file| file.ok()?.len().ok()).sum();
+    assert!((32 << 10..1 << 20).contains(&bytes), "{bytes} bytes");
+    drop(store);
+    assert_eq!(rocks(dir.path(), small()).load(), Ok(stored(40, &[(&key, "1")])));
+}
+
 /// RocksDB starts another write-ahead log at a flush, but only if the former one has data.
 #[test]
 fn rocks_keeps_no_log_of_its_own() {

@@ -52,6 +52,8 @@ const RECORD_PREFIX: u8 = b'r';
 const VERSION: u8 = 1;
 const INODES_MIN: u64 = 32;
 const BALLAST: &str = "metadata.ballast";
+/// RocksDB notes each flush in its manifest. By default, it begins a new one only at 1 GiB.
+const MANIFEST_BYTES_MAX: usize = 256 * 1024;
 
 /// Metadata store on RocksDB, see the module.
 pub struct RocksStore {
@@ -228,6 +230,7 @@ fn options() -> Options {
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
     options.set_keep_log_file_num(2);
+    options.set_max_manifest_file_size(MANIFEST_BYTES_MAX);
     options.set_log_level(LogLevel::Error);
     options
 }
