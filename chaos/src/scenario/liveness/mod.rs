@@ -49,8 +49,8 @@ pub fn parts() -> Vec<Part> {
         frozen::parts(),
         cut_off::parts(),
         write_offline::parts(),
-        killed::parts(),
         scale_out::parts(),
+        killed::parts(),
     ]
     .concat()
 }
