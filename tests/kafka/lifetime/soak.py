@@ -16,7 +16,7 @@ from side import Side
 from testbed.cluster import Cluster
 
 from .load import Load, three_machines
-from .visits import visit
+from .visits import commit_texts, fill_history, visit
 
 # From the middle third of a run to the last one. In two hours, 2 MiB are 0.05 MiB a minute.
 GROWTH_MAX = {"memory_mib": 2, "descriptors": 5, "threads": 1, "files": 20, "disk_mib": 4}
@@ -51,23 +51,26 @@ def thirds(values: Sequence[float]) -> list[float]:
 
 def soak(cluster: Cluster, seconds: int) -> dict[tuple[str, str], list[float]]:
     side, seen = Side(cluster.servers), defaultdict(list)
-    load, began, reports = Load(side, {"retention.bytes": str(8 << 20)}), time.monotonic(), 0
+    load = Load(side, {"retention.bytes": str(8 << 20)})
     with load.flowing():
+        fill_history(side)
+        began, report_at_s = time.monotonic(), 0.0
         for number in itertools.takewhile(lambda _: time.monotonic() < began + seconds, itertools.count()):
             visit(cluster, side, number)
+            commit_texts(side, number)
             load.advance(1)
             if number % VISITS_A_SAMPLE:
                 continue
             for server, what, size in sizes(cluster):
                 seen[server, what].append(size)
-            if time.monotonic() >= began + reports * REPORT_EVERY_S:
+            if (elapsed_s := time.monotonic() - began) >= report_at_s:
                 memory = (f"{server}={seen[server, 'memory_mib'][-1]:.1f}" for server in cluster.running)
                 print(
-                    f"soak: minute {reports * REPORT_EVERY_S // 60}, {number + 1} visits, MiB:",
+                    f"soak: minute {elapsed_s // 60:.0f}, {number + 1} visits, MiB:",
                     *memory,
                     flush=True,
                 )
-                reports += 1
+                report_at_s = elapsed_s + REPORT_EVERY_S
     return seen
 
 

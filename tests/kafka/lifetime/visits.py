@@ -4,7 +4,8 @@ import socket
 import time
 from contextlib import closing
 
-from confluent_kafka import Consumer, KafkaException, ShareConsumer
+from confluent_kafka import Consumer, KafkaException, ShareConsumer, TopicPartition
+from confluent_kafka.cimpl import NewTopic
 
 from cases import WAIT_S, expect, until
 from side import Side
@@ -15,6 +16,29 @@ from .load import KINDS
 RECORDS = 30
 # The cluster remembers each for seven days, so new ones would never level off here.
 TRANSACTIONAL_IDS = 20
+# The controllers keep as many events and names of deleted topics.
+HISTORY = 10_000
+
+
+def fill_history(side: Side) -> None:
+    """Visits alone would take hours for this, and lists that still fill look like a leak.
+
+    Only few topics exist at a time, because a leak could hide in the memory that a burst has freed.
+    """
+    for first in range(0, HISTORY, 10):
+        names = [f"past-{number}" for number in range(first, first + 10)]
+        for created in side.admin.create_topics([NewTopic(name, 1, 1) for name in names]).values():
+            created.result()
+        for deleted in side.admin.delete_topics(names).values():
+            deleted.result()
+
+
+def commit_texts(side: Side, number: int) -> None:
+    """Commits so many bytes that the ring of each offset store turns several times in a run."""
+    offsets = [TopicPartition(topic, 0, number, metadata=f"{number:4000}") for topic in KINDS]
+    with side.consumer(f"texts-{number % 8}") as consumer:
+        for _ in range(8):
+            consumer.commit(offsets=offsets, asynchronous=False)
 
 
 def visit(cluster: Cluster, side: Side, number: int) -> None:
