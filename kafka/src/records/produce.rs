@@ -214,13 +214,13 @@ fn refused_batch(error: &BatchError, batch: &Bytes) -> Refused {
     Refused::ByNode(Box::new(ErrorDetail::not_written(reason, error.to_string())))
 }
 
-/// True if the log does not know the producer, and the batch before this one was refused.
+/// True if the log misses a sequence because the batch before this one was refused.
+///
+/// The client must not get the code for a gap then. librdkafka would take a new epoch for all its partitions, and a log would
+/// no longer recognise the retry of a batch that it has. If another node has the batch before by now, the producer would end.
 fn came_too_early(detail: &ErrorDetail, place: Option<Place>) -> bool {
-    let is_unknown = match detail.reason() {
-        Reason::OutOfOrderSequence => detail.expected_sequence == 0,
-        reason => reason == Reason::UnknownProducer,
-    };
-    is_unknown && place.is_some_and(|place| place.if_unknown != IfUnknown::AcceptAny)
+    matches!(detail.reason(), Reason::OutOfOrderSequence | Reason::UnknownProducer)
+        && place.is_some_and(|place| place.if_unknown != IfUnknown::AcceptAny)
 }
 
 async fn outcome(begun: Begun, sequences: &Sequences) -> Outcome {
@@ -231,7 +231,6 @@ async fn outcome(begun: Begun, sequences: &Sequences) -> Outcome {
                 place.into_iter().for_each(|place| sequences.acknowledged(place));
                 Ok(ack)
             }
-            // The batch before may be written at another node by now. Then the code for a gap would end the producer.
             Ok(ProduceResult::Error(detail)) if came_too_early(&detail, place) => {
                 Err(Refused::ByDoor(RETRY, "the batch before this one was refused; send both again in order"))
             }

@@ -65,6 +65,23 @@ async fn an_unknown_producer_may_begin_anywhere_but_overtakes_no_refused_batch()
 }
 
 #[tokio::test]
+async fn batches_behind_a_refused_one_are_told_to_retry_and_not_of_a_gap() {
+    let node = TestBroker::start().await;
+    let mut wire = node.connect();
+    let (good, too_large) = (|base| sequenced(7, base, 1), |base| sequenced(7, base, 2 << 20));
+    for (batches, expected) in [
+        (vec![good(0), too_large(1), good(2)], vec![(0, 0), (10, -1), (6, -1)]),
+        (vec![good(3)], vec![(6, -1)]),
+        (vec![good(1), good(2), good(3)], vec![(0, 1), (0, 2), (0, 3)]),
+        (vec![too_large(4), good(5)], vec![(10, -1), (6, -1)]),
+        // The client has given up the refused batch, so the gap is real.
+        (vec![good(5)], vec![(45, -1)]),
+    ] {
+        assert_eq!(results(&produce(&mut wire, 9, batches).await), expected);
+    }
+}
+
+#[tokio::test]
 async fn a_request_far_above_the_limit_gets_an_answer_for_each_batch() {
     let node = TestBroker::start().await;
     let mut wire = node.connect();
