@@ -88,9 +88,14 @@ fn foreign_files(run: &Run) -> anyhow::Result<Vec<Filler>> {
 
 /// Fills each disk until `percent` of it are left.
 fn leave(run: &Run, fillers: &mut [Filler], percent: u64) -> anyhow::Result<()> {
+    // A trim for the first disk frees room on the others. A later look at them would take that room, too.
+    let mut amounts = Vec::new();
     for (spu, filler) in (1..).zip(fillers) {
         let disk = run.cluster.disk(spu);
-        filler.take(disk.space()?.free_bytes.saturating_sub(disk.bytes() / 100 * percent))?;
+        amounts.push((filler, disk.space()?.free_bytes.saturating_sub(disk.bytes() / 100 * percent)));
+    }
+    for (filler, bytes) in amounts {
+        filler.take(bytes)?;
     }
     run.say(&format!("{percent} % of every disk is left"));
     Ok(())
