@@ -301,7 +301,11 @@ mod tests {
     }
 
     /// Required arguments of each command, so that a test can add a single wrong value.
-    const NEEDED: [(&str, &[&str]); 67] = [
+    const NEEDED: [(&str, &[&str]); 71] = [
+        ("plimsoll auth certificates", &["--name=subject"]),
+        ("plimsoll auth set-issuer", &["https://h", "--audience=a"]),
+        ("plimsoll auth remove-issuer", &["https://h"]),
+        ("plimsoll auth proxies", &["10.0.0.5"]),
         ("plimsoll group set", &["g", "share.delivery.count.limit=3"]),
         ("plimsoll mirror plan", &["--from=h:9092"]),
         ("plimsoll mirror run", &["--from=h:9092"]),
@@ -372,9 +376,10 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 53] = [
+    const FREE_TEXT: [&str; 67] = [
         "advertise",
         "allow-host",
+        "audience",
         "bundle",
         "ca",
         "cert",
@@ -388,14 +393,18 @@ mod tests {
         "exclude",
         "file",
         "group",
+        "groups-claim",
         "http-listen",
         "join-token",
         "kafka-advertise",
         "kafka-listen",
         "key",
         "key-separator",
+        "keys-file",
+        "keys-url",
         "listen",
         "log",
+        "mapping-rules",
         "moved-from",
         "notify-ca",
         "object-store",
@@ -407,6 +416,7 @@ mod tests {
         "object-store-region",
         "password-file",
         "peer-token",
+        "prefix",
         "profile",
         "rack",
         "reason",
@@ -417,14 +427,22 @@ mod tests {
         "separator",
         "spu-advertise",
         "spu-listen",
+        "sso-ca",
+        "sso-client-id",
+        "sso-scope",
+        "sso-secret-file",
         "tls-ca",
         "tls-cert",
+        "tls-crl",
         "tls-key",
         "tls-server-name",
+        "token-file",
         "topic",
         "topics",
         "transactional-id",
         "user",
+        "user-claim",
+        "user-group",
         "volume",
     ];
 
@@ -445,6 +463,15 @@ mod tests {
     }
 
     #[test]
+    fn each_command_parses_with_its_needed_arguments() {
+        let mut all = Vec::new();
+        commands(&Arguments::command(), "", &mut all);
+        for words in all.iter().filter(|words| words.as_str() != "plimsoll") {
+            assert_eq!(parsed(words, "", ""), Ok(()), "{words}");
+        }
+    }
+
+    #[test]
     fn nonsense_in_any_flag_is_an_error_and_never_a_panic() {
         use clap::error::ErrorKind::{InvalidValue, TooManyValues, ValueValidation};
         let mut all = Vec::new();
@@ -452,7 +479,6 @@ mod tests {
         let root = Arguments::command();
         let mut taken = Vec::new();
         for words in all.iter().filter(|words| words.as_str() != "plimsoll") {
-            assert_eq!(parsed(words, "", ""), Ok(()), "{words}");
             let path = words.split(' ').skip(1);
             let command = path.fold(&root, |at, word| at.find_subcommand(word).expect("listed"));
             for flag in command.get_arguments().filter_map(|argument| argument.get_long()) {
