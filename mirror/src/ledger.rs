@@ -103,6 +103,11 @@ impl Ledger {
         self.partitions.entry(id).or_default()
     }
 
+    /// Keeps up the alert of an earlier run until this partition has caught up. A restart alone repairs nothing.
+    pub(crate) fn inherit(&mut self, id: PartitionId, of_its_topic: &MirrorProgress) {
+        self.of(id).is_at_risk = of_its_topic.is_at_risk || of_its_topic.stopped_partitions > 0;
+    }
+
     pub(crate) fn retain(&mut self, keeps: impl Fn(PartitionId) -> bool) {
         self.partitions.retain(|id, _| keeps(*id));
     }
@@ -152,6 +157,24 @@ mod tests {
         assert!(progress.is_at_risk && !progress.may_skip(KEEPS));
         progress.advance(200);
         assert_eq!((progress.is_at_risk, progress.caught_up_ms), (false, 1));
+    }
+
+    #[test]
+    fn a_new_run_ends_an_alert_only_when_it_has_caught_up() {
+        let id = PartitionId { topic_id: plimsoll_proto::ids::TopicId([1; 16]), index: 0 };
+        for (is_at_risk, stopped_partitions, expected) in
+            [(true, 0, true), (false, 1, true), (false, 0, false)]
+        {
+            let mut ledger = Ledger::default();
+            ledger
+                .inherit(id, &MirrorProgress { is_at_risk, stopped_partitions, ..MirrorProgress::default() });
+            let progress = ledger.of(id);
+            progress.advance(10);
+            progress.observe(Ends { start: 50, stable: 100, end: 100 }, KEEPS, 1);
+            assert_eq!(progress.is_at_risk, expected);
+            progress.advance(100);
+            assert!(!progress.is_at_risk);
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use crate::acls::AclCopier;
 use crate::commits::{self, Commits};
 use crate::lane::{Lane, Lanes};
+use crate::ledger::Ledger;
 use crate::source::{Layout, groups, locked, logs};
 use crate::topics::{self, Comparison, Pair, TAKEN};
 use crate::{Mirror, MirrorError};
@@ -118,10 +119,17 @@ impl Run {
         if let Some(acls) = &mut acls {
             acls.copy(mirror, &layout).await?;
         }
+        let (listed, mut ledger) = (MirrorCalls(&mirror.client).list().await?, Ledger::default());
+        let reports: BTreeMap<_, _> = listed.topics.iter().map(|it| (&it.topic_id[..], it)).collect();
+        for pair in topics::compare(mirror, &layout).mirrored {
+            if let Some(report) = reports.get(&pair.id.topic_id.0[..]) {
+                ledger.inherit(pair.id, report);
+            }
+        }
         let shared = Lanes {
             mirror: mirror.clone(),
             options,
-            ledger: Default::default(),
+            ledger: ledger.into(),
             outdated: Default::default(),
             paced_until: Default::default(),
         };

@@ -91,8 +91,9 @@ def on_full_disks_an_alert_comes_before_the_loss(shared: Move) -> None:
             until("the metric", lambda: "mirror_lag_records 90" in it.cluster.plimsoll("cluster", "metrics"))
             it.source.delete_records(it.topic, 50)
             it.await_stop("the offsets 10 to 49")
-        drill(it.cluster, ends=True)
         with it.running("--skip-deleted"):
+            until("a report of the new run", lambda: it.status()["stopped_partitions"] == 0)
+            drill(it.cluster, ends=True)
             it.await_copy()
             until("the end of the alert", lambda: alerts() == 0)
         it.expect_equal()
