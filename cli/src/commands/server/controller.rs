@@ -489,6 +489,7 @@ fn member(text: &str, only: bool, own: ControllerId) -> Result<(ControllerId, St
 
 pub(crate) async fn run(args: ControllerRunArgs, host: &Host) -> Outcome {
     args.log.init()?;
+    let _trimming = super::heap::keep_trimming(host);
     let mut signals = Signals::install()?;
     let file: ControllerFile = args.keys.settings()?;
     let plan = file.plan()?;

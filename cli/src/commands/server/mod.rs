@@ -2,6 +2,7 @@
 
 mod console;
 mod controller;
+mod heap;
 mod http;
 mod keys;
 mod libraries;
