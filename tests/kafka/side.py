@@ -100,18 +100,19 @@ def shown(cluster: Cluster, *words: str) -> Any:  # noqa: ANN401
     return json.loads(cluster.plimsoll(*words, "-o", "json"))
 
 
-def drill(cluster: Cluster, *, ends: bool = False) -> None:
-    """Makes all disks full, or ends that."""
-    for spu in range(1, len(cluster.kafka) + 1):
+def drill(cluster: Cluster, nodes: Iterable[int] = (), *, ends: bool = False) -> None:
+    """Makes the disks of these nodes full, one after the other, or ends that. The default is all nodes."""
+    for spu in nodes or range(1, len(cluster.kafka) + 1):
         cluster.plimsoll("disk", "drill", "--spu", str(spu), "--end" if ends else "--ttl=10min")
-    await_disks(cluster, are_full=not ends)
+        await_disk(cluster, spu, is_full=not ends)
 
 
-def await_disks(cluster: Cluster, *, are_full: bool) -> None:
-    until(
-        "the disks",
-        lambda: all((it["level"] == "read-only") == are_full for it in shown(cluster, "disk")["volumes"]),
-    )
+def await_disk(cluster: Cluster, spu: int, *, is_full: bool) -> None:
+    def is_there() -> bool:
+        [volume] = shown(cluster, "disk", "--spu", str(spu))["volumes"]
+        return bool(volume["level"] == "read-only") == is_full
+
+    until(f"the disk of node {spu}", is_there)
 
 
 def move_leader(cluster: Cluster, topic: str) -> None:

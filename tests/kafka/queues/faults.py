@@ -9,7 +9,7 @@ from client import Unsupported
 from oracle.groups import commit
 from oracle.queues import FETCH, REJECT, RELEASE, deliveries
 from oracle.session import until
-from side import CLEANED, await_disks, drill, move_leader, shown
+from side import CLEANED, await_disk, drill, move_leader, shown
 from testbed import disks
 
 from .shop import JOBS, Shop, peek, settle
@@ -17,14 +17,19 @@ from .shop import JOBS, Shop, peek, settle
 NOT_LEADER, NOT_HELD, NO_SESSION = 6, 121, 122
 
 
+def leader_last(it: Shop) -> list[int]:
+    """A full leader hands over to a follower that has room, and these workers would not follow."""
+    return [3 - it.queue.leader, it.queue.leader]
+
+
 def fill(it: Shop) -> None:
     """Takes the last byte of each disk, or begins a drill if the test could mount none."""
-    folders = [it.cluster.folder / f"spu-{spu}" for spu in (1, 2)]
-    if not folders[0].is_mount():
-        return drill(it.cluster)
-    for folder in folders:
-        disks.fill(folder)
-    return await_disks(it.cluster, are_full=True)
+    for spu in leader_last(it):
+        if (folder := it.cluster.folder / f"spu-{spu}").is_mount():
+            disks.fill(folder)
+            await_disk(it.cluster, spu, is_full=True)
+        else:
+            drill(it.cluster, [spu])
 
 
 def acknowledgements_survive_full_disks_and_a_kill(it: Shop) -> None:
@@ -172,15 +177,27 @@ def no_old_state_returns(it: Shop) -> None:
     expect(it.worker().take(), [0, 1])
 
 
-def a_dead_letter_waits_for_room(it: Shop) -> None:
+def reject_on_full_disks(it: Shop) -> None:
     it.begin(1)
     it.cluster.plimsoll("topic", "create", "letters")
     it.cluster.plimsoll("group", "set", JOBS, "errors.deadletterqueue.topic.name=letters")
-    drill(it.cluster)
+    drill(it.cluster, leader_last(it))
     worker = it.worker()
     expect((settle(worker, worker.take(), REJECT), peek(worker)), (0, []))
     expect((shown(it.cluster, "group", "describe", JOBS)["letters_waiting"], it.start()), (1, 0))
-    drill(it.cluster, ends=True)
+
+
+def a_dead_letter_waits_for_room(it: Shop) -> None:
+    reject_on_full_disks(it)
+    drill(it.cluster, reversed(leader_last(it)), ends=True)
+    expect((it.work_off(it.worker(), 1), it.side.offsets("letters")), ([], [0]))
+
+
+def a_new_leader_writes_the_letter_that_waits(it: Shop) -> None:
+    reject_on_full_disks(it)
+    follower, _ = leader_last(it)
+    drill(it.cluster, [follower], ends=True)
+    until("the new leader", lambda: it.worker().queue.leader == follower)
     expect((it.work_off(it.worker(), 1), it.side.offsets("letters")), ([], [0]))
 
 
@@ -190,6 +207,7 @@ CASES = [
     a_full_offset_store_takes_the_worst_pattern,
     trimming_spares_a_new_queue_and_a_new_group,
     a_dead_letter_waits_for_room,
+    a_new_leader_writes_the_letter_that_waits,
     a_new_queue_starts_by_the_newest_setting,
     a_lock_expires,
     a_closed_connection_frees_its_records,
