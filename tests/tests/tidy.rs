@@ -127,6 +127,29 @@ fn each_name_in_the_list_of_long_tests_is_a_test_or_a_module() {
     }
 }
 
+#[test]
+fn each_promise_names_tests_that_exist() {
+    let read = |path: &str| std::fs::read_to_string(root().join(path)).expect("a text file");
+    let (contract, proofs) = (read("docs/disk-full.md"), read("docs/proofs.md"));
+    let sources: String = texts().filter(|(path, _)| path.ends_with(".rs")).map(|(_, text)| text).collect();
+    let promises = contract.split("\n## ").find(|part| part.starts_with("Promises")).expect("the promises");
+    let numbers: Vec<u8> =
+        promises.lines().filter_map(|line| line.split_once(". ")?.0.parse().ok()).collect();
+    assert!(!numbers.is_empty());
+    for number in numbers {
+        let row = proofs.lines().find(|line| line.starts_with(&format!("| {number}. ")));
+        for named in row.and_then(|row| row.split('|').nth(2)).unwrap_or_default().split(',') {
+            let exists = match named.trim().trim_end_matches('`').split_once(" `") {
+                Some(("proof", name)) => proofs.contains(&format!("\n| `{name}` |")),
+                Some(("scenario", name)) => sources.contains(&format!("\"{name}\"")),
+                Some(("test", name)) => sources.contains(&format!("fn {name}(")),
+                _ => false,
+            };
+            assert!(exists, "docs/proofs.md, promise {number}: '{named}' is no proof, scenario or test");
+        }
+    }
+}
+
 /// Cargo does not search this folder, so it would leave such a file out without a word.
 #[test]
 fn each_file_of_tests_belongs_to_a_binary() {
