@@ -41,6 +41,10 @@ FRANZ_GO_SIZES = {"KGO_TEST_RECORDS": "5000", "KGO_TEST_MAX_TOPIC_PARTS": "11"}
 FRANZ_GO_CASE_MAX_S = 150
 # This case skips the new group protocol, unless an earlier case has asked the cluster for its versions.
 FRANZ_GO_AFTER = {"TestGroupSimple": "TestClient_Produce"}
+# This case waits 30 s for two topics, but stops at once if __consumer_offsets comes before the second one.
+# It does so with Apache Kafka, too. Such a run has tested nothing, so it is repeated.
+FRANZ_GO_STOPS_EARLY = re.compile(r"(?s)did not consume from.*FAIL: Test848RegexBrokerResolves \(\d\.\d+s")
+FRANZ_GO_TRIES = 3
 # Begins the reason of a case that is not even started.
 NEVER = "never run: "
 # Stands for a module of kafka-python's tests that its source package lacks.
@@ -273,11 +277,14 @@ def run_franz_go(
                 f"-test.timeout={FRANZ_GO_CASE_MAX_S}s",
             ]
             log = folder / f"{case}.log"
-            with log.open("wb") as output:
-                subprocess.run(
-                    command, cwd=folder, env=environment, stdout=output, stderr=output, check=False
-                )
-            return read_go_test(case, log.read_text(errors="replace"))
+            for _ in range(FRANZ_GO_TRIES):
+                with log.open("wb") as output:
+                    subprocess.run(
+                        command, cwd=folder, env=environment, stdout=output, stderr=output, check=False
+                    )
+                if not FRANZ_GO_STOPS_EARLY.search(printed := log.read_text(errors="replace")):
+                    break
+            return read_go_test(case, printed)
 
         with ThreadPoolExecutor(AT_ONCE) as pool:
             cases = [case for case, body in tests if "newTestClient(" in body and (not only or case in only)]
