@@ -56,7 +56,7 @@ impl<'a> ShareGroup<'a> {
     /// Makes the name that of a share group, unless consumers use it.
     pub(super) async fn declare(self) -> Result<(), GroupError> {
         request::name(self.name)?;
-        if self.exists().await? {
+        if self.ask(|coordinator, name| coordinator.queues.note_change(name)).await?.1 {
             return Ok(());
         }
         self.groups.node.metadata().feature_level.require(Feature::Queues).map_err(GroupError::Node)?;

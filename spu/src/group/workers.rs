@@ -14,6 +14,9 @@ use plimsoll_storage::offsets::GroupOffsets;
 use super::coordinator::{GROUPS_MAX, MEMBERS_MAX};
 use super::{Assignor, ConsumerGroup, ConsumerGroupMember, ConsumerTold, Refusal, by_topic};
 
+/// Longer than a write to the offset store and a read of it may take together.
+const STORE_LAG_MAX: Duration = Duration::from_secs(30);
+
 /// A heartbeat of a worker.
 #[derive(Clone, Debug, Default)]
 pub struct WorkerBeat {
@@ -52,15 +55,28 @@ struct Worker {
 #[derive(Debug, Default)]
 pub(super) struct Workers {
     groups: BTreeMap<String, BTreeMap<String, Worker>>,
+    /// Groups whose last change a read of the store may still lack, and the time of that change.
+    changed_at: BTreeMap<String, Duration>,
+    ticked_at: Duration,
 }
 
 impl Workers {
-    /// Keeps the groups that have members or a stored state.
+    /// Keeps the groups that have members or a stored state. `kept` was read earlier, so it does not count for a group that
+    /// has just changed.
     pub(super) fn follow(&mut self, kept: &BTreeMap<String, GroupOffsets>) {
-        self.groups.retain(|_, members| !members.is_empty());
-        for (name, _) in kept.iter().filter(|(_, kept)| kept.is_queue()) {
+        let has_changed = |name: &String| self.changed_at.contains_key(name);
+        self.groups.retain(|name, members| !members.is_empty() || has_changed(name));
+        for (name, _) in kept.iter().filter(|(name, kept)| kept.is_queue() && !has_changed(name)) {
             self.groups.entry(name.clone()).or_default();
         }
+    }
+
+    /// Notes that the members or the stored state of a group change now. Returns false if there is no such group.
+    pub(super) fn note_change(&mut self, group: &str) -> bool {
+        if self.has(group) {
+            self.changed_at.insert(group.to_owned(), self.ticked_at);
+        }
+        self.has(group)
     }
 
     pub(super) fn has(&self, group: &str) -> bool {
@@ -78,10 +94,12 @@ impl Workers {
             return Err(Refusal::Full);
         }
         self.groups.entry(group.to_owned()).or_default();
+        self.note_change(group);
         Ok(())
     }
 
     pub(super) fn remove(&mut self, group: &str) {
+        self.note_change(group);
         self.groups.remove(group);
     }
 
@@ -109,6 +127,7 @@ impl Workers {
         }
         let known = members.remove(&beat.member_id).unwrap_or_default();
         if beat.epoch == WorkerBeat::LEAVES {
+            self.note_change(group);
             return Ok(ConsumerTold { epoch: beat.epoch, assigned: BTreeSet::new() });
         }
         let topics = beat.topics.unwrap_or(known.topics);
@@ -130,6 +149,11 @@ impl Workers {
 
     /// Removes silent workers. `paused` is the time for which the coordinator itself did not run.
     pub(super) fn tick(&mut self, now: Duration, paused: Duration) {
+        self.ticked_at = now;
+        self.changed_at.retain(|_, at| {
+            *at = now.min(*at + paused);
+            now < *at + STORE_LAG_MAX
+        });
         for members in self.groups.values_mut() {
             members.retain(|_, worker| {
                 worker.heard_at = now.min(worker.heard_at + paused);
@@ -188,7 +212,36 @@ fn share_of(id: &str, others: &BTreeMap<String, Worker>, topic: &v1::TopicInfo) 
 
 #[cfg(test)]
 mod tests {
+    use plimsoll_proto::ids::{LeaderEpoch, Offset};
+    use plimsoll_proto::queue::QueueState;
+    use plimsoll_storage::offsets::OffsetValue;
+
     use super::*;
+
+    #[test]
+    fn a_late_read_of_the_store_undoes_no_change_of_a_group() {
+        let state = OffsetValue {
+            offset: Offset::ZERO,
+            leader_epoch: LeaderEpoch(1),
+            owner_epoch: 0,
+            committed_ms: 0,
+            metadata: QueueState::new(1).to_string(),
+        };
+        let offsets = [(PartitionId { topic_id: TopicId([1; 16]), index: 0 }, state)].into();
+        let read = [("deleted".to_owned(), GroupOffsets { offsets, ..Default::default() })].into();
+        let mut workers = Workers::default();
+        workers.follow(&read);
+        assert!(workers.has("deleted"));
+
+        workers.add("new").unwrap();
+        workers.remove("deleted");
+        workers.follow(&read);
+        assert!(workers.has("new") && !workers.has("deleted"));
+
+        workers.tick(STORE_LAG_MAX, Duration::ZERO);
+        workers.follow(&BTreeMap::new());
+        assert!(workers.groups.is_empty() && workers.changed_at.is_empty(), "nothing stays for ever");
+    }
 
     #[test]
     fn each_worker_has_a_partition_and_each_partition_a_worker() {
