@@ -89,6 +89,10 @@ async fn fill_all(run: &mut Run) -> anyhow::Result<(Duration, Vec<Filler>)> {
     let (from, mut fillers) = (run.now(), Vec::new());
     for spu in 1..=3 {
         fillers.push(run.fill(&run.cluster.disk(spu).clone()).await?.0);
+        if spu == 1 {
+            // The replicas of this node then lack records that they can never fetch.
+            run.expect_flow("with one full disk").await;
+        }
     }
     run.pause(4.0).await;
     let acked = run.acked_in(1.0).await;

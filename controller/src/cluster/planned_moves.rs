@@ -18,7 +18,7 @@ pub struct PlannedMove {
     pub epoch: LeaderEpoch,
     /// The present leader.
     pub from: SpuId,
-    /// The next leader, or the [twin](SpuId::twin) of the present one if its future replica takes over.
+    /// The next leader, or its [twin](SpuId::twin) if its future replica takes over.
     pub to: SpuId,
 }
 
@@ -47,11 +47,9 @@ impl ClusterState {
         let before = self.partition(id)?;
         let ((from, run), to) = (before.leader?, next.leader_spu()?);
         let replica = before.replica(from)?;
-        let to = if from != to {
-            to
-        } else {
-            next.replica(to).filter(|new| new.volume != replica.volume)?.spu.twin()
-        };
+        // The successor's old log may lie on a full volume, and never get the last records.
+        let has_new_log = before.future_volume(to) == Some(next.replica(to)?.volume);
+        let to = if has_new_log { to.twin() } else { to };
         let volume = after.volume(from, replica.volume).map(|volume| &volume.state);
         // A node that an operator takes offline still runs.
         let runs = self.spu_state(from).is_live()
@@ -59,7 +57,7 @@ impl ClusterState {
             && after.incarnation(from) == Some(run);
         let reads = matches!(volume, Some(VolumeState::Writable | VolumeState::WriteOffline { .. }));
         let planned = PlannedMove { partition: id, epoch: before.leader_epoch, from, to };
-        (runs && reads && next.lossy_epoch == before.lossy_epoch).then_some(planned)
+        (from != to && runs && reads && next.lossy_epoch == before.lossy_epoch).then_some(planned)
     }
 }
 

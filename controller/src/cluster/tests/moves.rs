@@ -242,6 +242,19 @@ fn a_future_replica_takes_over_in_one_entry_and_the_set_stays_whole() {
 }
 
 #[test]
+fn a_full_leader_hands_over_to_the_new_log_of_its_successor() {
+    let mut cluster = relocating(2);
+    for spu in [3, 2, 1] {
+        cluster.fill(spu);
+    }
+    let mut change = with_future(&cluster, 2);
+    change.in_sync.retain(|member| member.spu_id != 3);
+    let entry = v1::Entry { change: Some(Change::SetInSync(change)), ..Default::default() };
+    let handovers: Vec<_> = cluster.state.planned_moves(&entry).iter().map(|it| (it.from, it.to)).collect();
+    assert_eq!(handovers, [(SpuId(1), SpuId(2).twin())]);
+}
+
+#[test]
 fn a_future_replica_of_a_former_run_or_of_a_cancelled_move_takes_nothing_over() {
     let mut cluster = relocating(2);
     let mut stale = with_future(&cluster, 2);
