@@ -39,6 +39,16 @@ pub(super) fn scenarios() -> Vec<Scenario> {
         .on(|| nodes(3, &[disk(96), disk(128)]))
         .without(SEE_OTHERS),
         Scenario::new(
+            "added-volume-of-a-laggard",
+            "all disks are full, and only a node that lacks records gets room on a second one",
+            |run| Box::pin(added_volume_of_a_laggard(run)),
+        )
+        .on(|| Topology {
+            spus: vec![vec![disk(96), disk(128)], vec![disk(96)], vec![disk(96)]],
+            ..nodes(0, &[])
+        })
+        .without(SEE_OTHERS),
+        Scenario::new(
             "harmless-relief-ext4",
             "one disk is full, and only a part of its replicas fits elsewhere",
             |run| Box::pin(harmless_relief(run)),
@@ -89,20 +99,24 @@ async fn fill_all(run: &mut Run) -> anyhow::Result<(Duration, Vec<Filler>)> {
     let (from, mut fillers) = (run.now(), Vec::new());
     for spu in 1..=3 {
         fillers.push(run.fill(&run.cluster.disk(spu).clone()).await?.0);
-        if spu == 1 {
-            // The replicas of this node then lack records that they can never fetch.
-            run.expect_flow("with one full disk").await;
-        }
     }
-    run.pause(4.0).await;
-    let acked = run.acked_in(1.0).await;
-    run.expect(acked == 0, || format!("full disks take {acked} records"));
+    expect_standstill(run).await;
     Ok((from, fillers))
 }
 
-async fn expect_healing(run: &mut Run, added: Duration) {
+async fn expect_standstill(run: &mut Run) {
+    run.pause(4.0).await;
+    let acked = run.acked_in(1.0).await;
+    run.expect(acked == 0, || format!("full disks take {acked} records"));
+}
+
+async fn expect_first_ack(run: &mut Run, added: Duration) {
     let first = run.until(Duration::from_secs(30), |run| run.first_ack(added, |_| true).is_some()).await;
     run.figure("first_ack_ms", first.map(|at| millis(at.saturating_sub(added))), Some(FIRST_ACK_MS));
+}
+
+async fn expect_healing(run: &mut Run, added: Duration) {
+    expect_first_ack(run, added).await;
     let all_flow =
         |run: &Run| (0..PARTITIONS).all(|index| run.first_ack(added, |ack| ack.partition == index).is_some());
     let all = run.until(Duration::from_secs(30), all_flow).await;
@@ -144,6 +158,26 @@ async fn added_volumes(run: &mut Run) -> anyhow::Result<()> {
     let added = run.now();
     second.into_iter().try_for_each(Filler::remove)?;
     expect_healing(run, added).await;
+    end(run, fillers).await?;
+    run.end_episode(1, from).await
+}
+
+/// The new log of node 1 must lead, although its old one can never catch up.
+async fn added_volume_of_a_laggard(run: &mut Run) -> anyhow::Result<()> {
+    let (second, _) = run.fill(&run.cluster.disks(1)[1].clone()).await?;
+    run.pause(3.0).await;
+    run.topic_of(TopicConfig { partitions: 1, min_in_sync: 1, ..TopicConfig::default() }).await?;
+    run.load_of(LoadSpec::new(TOPIC, 100, 200)).await?;
+    run.flows().await?;
+    let (from, mut fillers) = (run.now(), Vec::new());
+    for spu in 1..=3 {
+        write_mib(run, 6).await?;
+        fillers.push(run.fill(&run.cluster.disk(spu).clone()).await?.0);
+    }
+    expect_standstill(run).await;
+    let added = run.now();
+    second.remove()?;
+    expect_first_ack(run, added).await;
     end(run, fillers).await?;
     run.end_episode(1, from).await
 }

@@ -40,7 +40,8 @@ impl Run {
             OnPressure::Unspecified => OnPressure::Refuse,
             chosen => chosen,
         };
-        let config = TopicConfig { replicas: 3, min_in_sync: 2, on_pressure: on_pressure.into(), ..config };
+        let min_in_sync = if config.min_in_sync == 0 { 2 } else { config.min_in_sync };
+        let config = TopicConfig { replicas: 3, min_in_sync, on_pressure: on_pressure.into(), ..config };
         self.client.admin().create_topic(name, config).await.with_context(|| format!("create {name}"))?;
         let led = |image: &MetadataImage| {
             image
