@@ -133,10 +133,8 @@ impl Keeper {
             None => v1::CommittedOffset { offset: self.first_offset(&ends).await?, ..Default::default() },
         };
         // Behind the records of the epoch that saved, an election may have replaced others.
-        let known_to = match stored.leader_epoch {
-            0 => None,
-            saved_in => self.node.offsets().epoch_end(*partition, LeaderEpoch(saved_in)).await?,
-        };
+        let epoch_end = self.node.offsets().epoch_end(*partition, LeaderEpoch(stored.leader_epoch)).await?;
+        let known_to = epoch_end.filter(|_| stored.leader_epoch > 0);
         let state = QueueState::parse(&stored.metadata);
         let (window, marks) =
             state.map_or((*WINDOW.start(), Vec::new()), |state| (state.window, state.marks));

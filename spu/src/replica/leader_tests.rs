@@ -474,3 +474,18 @@ fn a_resting_follower_has_its_whole_time_to_catch_up_and_a_silent_one_has_not() 
         assert_eq!(proposed(&mut leader, 100, 110), Some(expected));
     }
 }
+
+#[test]
+fn a_restarted_leader_may_lack_records_until_each_member_has_fetched_or_left() {
+    let now = Duration::ZERO;
+    assert!(!leader(&[1, 2, 3], 2).may_lack_records());
+    let mut leader = leader(&[1, 2, 3], 2).unproven(true);
+    fetch(&mut leader, 2, 10, DiskLevel::Normal, now);
+    leader.on_diverging(SpuId(3), now);
+    assert!(leader.may_lack_records());
+
+    let mut without_it = leader.clone();
+    without_it.on_term(term(2, &[1, 2], 2), now);
+    fetch(&mut leader, 3, 10, DiskLevel::Normal, now);
+    assert!(!leader.may_lack_records() && !without_it.may_lack_records());
+}

@@ -21,6 +21,13 @@ impl Leader {
         self.is_unproven && self.high_watermark <= self.epoch_start
     }
 
+    /// True while a member of the in-sync set may still show committed records that this log lacks.
+    pub fn may_lack_records(&self) -> bool {
+        let is_unheard =
+            |(spu, it): (&SpuId, &Progress)| it.fetched.is_none() && self.term.in_sync.contains(spu);
+        self.is_in_doubt() && self.followers.iter().any(is_unheard)
+    }
+
     /// Notes that a follower was told to truncate its log.
     pub fn on_diverging(&mut self, spu: SpuId, now: Duration) {
         if let Some(progress) = self.followers.get_mut(&spu) {

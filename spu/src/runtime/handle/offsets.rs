@@ -229,6 +229,7 @@ impl<'a> OffsetsHandle<'a> {
     }
 
     /// End of the records of a leader epoch in this node's replica. `None` if the log does not remember it.
+    /// A restarted leader refuses until its followers have confirmed its log.
     pub(crate) async fn epoch_end(
         self,
         partition: PartitionId,
@@ -242,7 +243,7 @@ impl<'a> OffsetsHandle<'a> {
                 answer,
                 Duration::ZERO,
             )
-            .await
+            .await?
     }
 
     /// Topics that disk pressure may trim and that have a replica on this node.

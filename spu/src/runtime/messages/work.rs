@@ -59,7 +59,7 @@ pub(crate) enum Work {
     EpochEnd {
         partition: PartitionId,
         epoch: LeaderEpoch,
-        reply: oneshot::Sender<Option<Offset>>,
+        reply: oneshot::Sender<Result<Option<Offset>, ErrorDetail>>,
     },
     /// Deletes the records before `to`, or all committed ones.
     DeleteRecords {

@@ -9,7 +9,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{Change, OffsetValue, TransactionSerial};
 use tokio::task::LocalSet;
 
-use crate::runtime::testing::{LIMIT, PARTITION, TestCluster, config, partition, simulated};
+use crate::runtime::testing::{LIMIT, PARTITION, TestCluster, config, partition, restart, simulated};
 use crate::runtime::{LedOffsets, VolumeTuning};
 
 const PAUSE: Duration = Duration::from_millis(10);
@@ -179,4 +179,22 @@ async fn deleted_pending_offsets_do_not_return_at_the_next_coordinator() {
         assert!(fetching(&cluster, &[1, 2], committing).await.expect("it commits").is_empty());
     };
     LocalSet::new().run_until(Box::pin(test)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_leader_tells_nothing_before_its_followers_have_compared_their_logs() {
+    let test = async {
+        let mut cluster = cluster().await;
+        commit(&cluster, &[2, 3], 0, 1).await.expect("all are in sync");
+        restart(&mut cluster, 1, |_| {}).await;
+        cluster.change(|it| (it.leader_incarnation, it.leader_epoch) = (11, 2));
+        let (node, led) = leader(&cluster);
+        for (followers, refusal) in [(&[2][..], Some(Reason::NoLeader)), (&[2, 3], None)] {
+            replicate_for(&cluster, followers, Duration::from_secs(1)).await;
+            let read = node.offsets().read_offsets(led, None, LIMIT).await.err();
+            let end = node.offsets().epoch_end(PARTITION, LeaderEpoch(1)).await.err();
+            assert_eq!([read, end].map(|it| it.map(|detail| detail.reason())), [refusal; 2]);
+        }
+    };
+    LocalSet::new().run_until(test).await;
 }

@@ -203,7 +203,8 @@ impl Worker {
             }
             Work::ListOffsets { job, reply } => drop(reply.send(list_offsets(state, &job))),
             Work::EpochEnd { partition, epoch, reply } => {
-                let _ = reply.send(state.volume.epoch_end(&partition, epoch).map(|(_, end)| end));
+                let end = state.volume.epoch_end(&partition, epoch).map(|(_, end)| end);
+                drop(reply.send(doubts::check_end(state, &partition).map(|()| end)));
             }
             Work::DeleteRecords { partition, to, reply } => {
                 drop(reply.send(delete_records(state, &partition, to)))

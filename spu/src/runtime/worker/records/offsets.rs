@@ -16,8 +16,8 @@ use crate::runtime::messages::work::{ReadOffsets, StoreOffsets, Wanted};
 use crate::runtime::refusal;
 use crate::runtime::request::LedOffsets;
 use crate::runtime::shared::Shared;
-use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::replica::{AckToken, Role};
+use crate::runtime::worker::state::{State, doubts};
 
 /// Largest number of changes that wait for the in-sync set.
 const WAITING_MAX: usize = 16_384;
@@ -182,7 +182,7 @@ impl Offsets {
 
 pub(crate) fn on_read_offsets(state: &mut State, acks: &mut Acknowledger, work: ReadOffsets) {
     let ReadOffsets { led, wanted, deadline, committed } = work;
-    if let Err(detail) = leads_offsets(state, &led) {
+    if let Err(detail) = leads_offsets(state, &led).and_then(|()| doubts::check_end(state, &led.partition)) {
         return drop(committed.send(produce_response::Result::Error(detail)));
     }
     let (Some(table), Some(log)) = (state.volume.offsets(&led.partition), state.volume.log(&led.partition))
