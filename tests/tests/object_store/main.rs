@@ -12,6 +12,7 @@ mod recovery;
 mod rig;
 mod spill;
 mod store;
+mod writes;
 
 /// Makes a test of each case.
 macro_rules! cases {
@@ -36,6 +37,8 @@ mod directory {
         faults::full_disks_name_the_store_and_recover_with_it,
         kafka::a_mixed_fetch_keeps_its_byte_limit,
         kafka::a_fetch_session_waits_for_downloads,
+        writes::a_write_under_way_does_not_create_the_directory_again,
+        writes::a_write_passes_the_remains_of_a_crash_and_leaves_none,
         metrics::they_follow_the_records_into_the_store_and_back,
         faults::a_lost_object_costs_only_its_own_records,
         spill::ten_times_the_disks_fit_without_any_setting_of_a_topic,

@@ -105,13 +105,17 @@ impl Store {
             Some(minio) => minio.start()?,
             None if away.exists() => {
                 let store = self.scratch.root().join("store");
-                remove_late_markers(&store)?;
+                anyhow::ensure!(!store.exists(), "a write has created the directory again");
                 std::fs::rename(away, store)?;
             }
             None => {}
         }
         let answers = eventually(PATIENCE, "the store answers", || self.objects("nothing")).await;
         answers.map(drop).with_context(|| self.minio.as_ref().map(|it| it.last_lines(10)).unwrap_or_default())
+    }
+
+    pub(crate) fn direct(&self) -> plimsoll_tier::Store {
+        self.direct.clone()
     }
 
     pub(crate) async fn delete(&self, names: &[String]) -> anyhow::Result<()> {
@@ -136,19 +140,6 @@ impl Store {
         }
         Ok(names)
     }
-}
-
-/// Each starting node writes a marker. One that is under way when the directory goes creates the path again. Nothing else may.
-fn remove_late_markers(store: &std::path::Path) -> anyhow::Result<()> {
-    for cluster in std::fs::read_dir(store).into_iter().flatten() {
-        let cluster = cluster?.path();
-        for entry in std::fs::read_dir(&cluster)? {
-            let name = entry?.file_name().to_string_lossy().into_owned();
-            anyhow::ensure!(name.starts_with("marker-"), "a node wrote {name} while the store was away");
-        }
-        std::fs::remove_dir_all(cluster)?;
-    }
-    Ok(())
 }
 
 fn write_keys(scratch: &Scratch, secret: &str) -> anyhow::Result<PathBuf> {

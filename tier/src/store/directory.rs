@@ -1,7 +1,7 @@
 //! A mounted directory as a store.
 //!
-//! The library writes an object under a temporary name, and renames it. It hides such names, so a crash would leave a file
-//! that nobody deletes. For that reason this module lists and deletes by itself.
+//! The library only reads. For a write it would create a missing directory again, perhaps on the disk below a mount
+//! point. It also hides temporary files, so a crash would leave one that nobody deletes.
 
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use object_store::local::LocalFileSystem;
 
-use super::library::Library;
-use super::{Objects, StoreError};
+use super::library::{self, Library};
+use super::{Objects, StoreError, object_file};
 
 pub(super) struct Directory {
     root: PathBuf,
@@ -21,9 +21,7 @@ pub(super) struct Directory {
 impl Directory {
     /// Touches no disk, so a node starts while the directory is not mounted.
     pub(super) fn new(root: &str) -> Result<Self, String> {
-        // By default the library syncs nothing. With this it syncs each file, and each directory that it changes.
-        let files = LocalFileSystem::new().with_fsync(true);
-        Ok(Self { root: root.into(), files: Library::new(Ok(files), root)? })
+        Ok(Self { root: root.into(), files: Library::new(Ok(LocalFileSystem::new()), root)? })
     }
 
     fn failed(&self, name: &str, error: &std::io::Error) -> StoreError {
@@ -41,10 +39,11 @@ impl Directory {
 
 #[async_trait::async_trait]
 impl Objects for Directory {
+    #[expect(clippy::disallowed_methods, reason = "one step, so a cancelled write leaves no temporary file")]
     async fn put(&self, name: &str, parts: Vec<Bytes>) -> Result<(), StoreError> {
-        // The library would create a missing directory, perhaps on the disk below a mount point.
-        tokio::fs::metadata(&self.root).await.map_err(|error| self.failed("", &error))?;
-        self.files.put(name, parts).await
+        let (root, relative) = (self.root.clone(), PathBuf::from(library::path(name)?.as_ref()));
+        let written = tokio::task::spawn_blocking(move || object_file::write(&root, &relative, &parts));
+        written.await.map_err(StoreError::failed)?.map_err(|error| self.failed("", &error))
     }
 
     async fn get(&self, name: &str, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {

@@ -20,7 +20,7 @@ impl Library {
     }
 }
 
-fn path(name: &str) -> Result<Path, StoreError> {
+pub(super) fn path(name: &str) -> Result<Path, StoreError> {
     Path::parse(name).map_err(StoreError::failed)
 }
 

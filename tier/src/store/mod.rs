@@ -8,6 +8,7 @@ mod google;
 mod http;
 mod keys;
 mod library;
+mod object_file;
 mod pace;
 mod s3;
 mod settings;
