@@ -431,8 +431,10 @@ async fn leaders_and_followers_take_no_more_than_the_page_cache_may_hold() {
         for _ in 0..48 {
             drop(cluster.node(1).handle.produce(half_mib.clone()).await);
         }
-        let (until, mut batches) = (clock.now() + LIMIT, 0);
-        while batches < 28 {
+        let (until, mut before, mut batches) = (clock.now() + LIMIT, 0, 0);
+        // A log without a limit also passes through these sizes, so it must have stopped growing.
+        while batches < 28 || batches > before {
+            before = batches;
             assert!(clock.now() < until, "node {slow_node} has only {batches}");
             clock.timeout(Duration::from_secs(1), cluster.replicate_until(|| false)).await.unwrap_err();
             batches =
