@@ -219,10 +219,12 @@ async fn a_long_turn_of_the_worker_does_not_make_the_free_space_unknown() {
     let slow = node.handle.produce(job(1, Acks::Leader, batch(b"b"))).await;
     cluster.host.clock.sleep(ANSWER_DEADLINE + Duration::from_millis(200)).await;
     let mut views = node.handle.workers().values().next().expect("one volume").view.clone();
-    views.mark_unchanged();
+    let released_at = cluster.host.clock.now();
     held.set(()).expect("set once");
-    views.changed().await.expect("the worker runs");
-    let facts = views.borrow().facts.clone();
+    let sampled = cluster.host.clock.timeout(LIMIT, views.wait_for(|view| view.sampled_at >= released_at));
+    let facts = sampled.await.expect("a sample").expect("the worker runs").facts.clone();
     assert_eq!((facts.unknown, facts.level()), (false, v1::DiskLevel::Normal));
+    // Unknown space would last only one turn, but the age of the level would still show it.
+    assert!(Duration::from_millis(facts.since_ms) >= ANSWER_DEADLINE, "the level has changed: {facts:?}");
     slow.await.expect("an answer");
 }
