@@ -1,15 +1,17 @@
 //! Appends go on while more work waits for the disk than the queues of a volume hold.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{self, Reason};
 use plimsoll_storage::fs::Disk as _;
+use tokio::task::unconstrained;
 
-use super::jobs::{NEW, OTHER, add_topic, goes_on, two_topics};
+use super::jobs::{NEW, OTHER, add_topic, begin_topic, goes_on, two_topics};
 use crate::runtime::ListOffsetsJob;
 use crate::runtime::testing::{LIMIT, PARTITION, TestCluster, config};
 
@@ -69,8 +71,12 @@ async fn a_log_that_is_deleted_while_a_job_creates_it_leaves_no_files() {
     let clock = cluster.host.clock.clone();
     goes_on(&cluster, OTHER).await;
     let held = cluster.node(1).disk.hold_syncs();
-    add_topic(&mut cluster, NEW);
-    clock.timeout(LIMIT, until_logs(&cluster, 3)).await.unwrap();
+    // The job may wait behind the sync of a metadata file, and then has no directory yet. This request waits for its end.
+    begin_topic(&mut cluster, NEW).await;
+    let handle = cluster.node(1).handle.clone();
+    let job = ListOffsetsJob { partition: NEW, timestamp_ms: None, any_replica: false };
+    let mut listed = pin!(unconstrained(handle.list_offsets(job)));
+    assert!((&mut listed).now_or_never().is_none());
     for gone in [NEW, OTHER] {
         cluster.image.topics.remove(&gone.topic_id);
     }
@@ -80,6 +86,7 @@ async fn a_log_that_is_deleted_while_a_job_creates_it_leaves_no_files() {
         async { while cluster.node(1).handle.replication().replica_state(&OTHER).await.unwrap().held {} };
     clock.timeout(LIMIT, applied).await.unwrap();
     held.set(()).unwrap();
+    clock.timeout(LIMIT, listed).await.unwrap().unwrap_err();
     clock.timeout(LIMIT, until_logs(&cluster, 1)).await.unwrap();
 }
 
