@@ -178,13 +178,18 @@ impl PartitionLog {
         if !self.is_roll_due(bytes, segment_bytes, env.now, env.wall_ms) {
             return Ok(());
         }
-        match self.roll(env) {
+        match self.roll_for_append(env) {
             Err(DiskError::OutOfSpace { .. }) if !self.segments.must_roll() => {
                 self.pace.found_no_space(env.now);
                 Ok(())
             }
             other => other,
         }
+    }
+
+    /// Only these rolls count for the pace. The cleaner may roll far more often, but takes no segment from the pool.
+    pub(crate) fn roll_for_append(&mut self, env: &mut Env<'_>) -> Result<(), DiskError> {
+        self.roll(env).inspect(|()| self.pace.rolled(env.now))
     }
 
     /// Seals the active segment and starts a new one. On an error the active segment stays in use.
@@ -199,7 +204,6 @@ impl PartitionLog {
                 self.segments.release_room();
             }
             self.unwritten.keep_tail(base, size);
-            self.pace.rolled(env.now);
             self.checkpoint.outdate();
         }
         Ok(())

@@ -10,7 +10,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RollPace {
     rolled_at: Duration,
-    /// Time for which the last sealed segment was in use.
+    /// Time between the last two rolls that appends have needed.
     lasted: Duration,
     /// Number of segments in a row that were filled quickly.
     filled_quickly: u32,

@@ -67,6 +67,13 @@ impl SegmentPool {
         }
     }
 
+    /// Frees a ready segment that has none of these sizes. It would keep the place of one that a log needs.
+    fn remove_misfit(&mut self, sizes: &[u64], jobs: &mut JobQueue) {
+        if let Some(at) = self.segments.ready.iter().position(|ready| !sizes.contains(&ready.bytes)) {
+            jobs.push(Remove(self.segments.ready.remove(at)));
+        }
+    }
+
     fn make(&mut self, bytes: u64, cx: &mut Context) {
         (self.is_making, self.made) = (true, self.made + 1);
         cx.space.account(Usage::NONE, Usage::unwritten(bytes));
@@ -79,9 +86,9 @@ impl SegmentPool {
 pub(crate) fn keep_filled(logs: &mut Logs, is_disk_busy: bool, cx: &mut Context) {
     logs.pool.unnamed.drain(..).for_each(|segment| cx.jobs.push(Rename(segment)));
     match demand(logs, is_disk_busy, cx) {
-        Some((wanted, bytes)) if cx.space.extra_max() >= 2 * bytes => {
-            remove_misfit(logs, bytes, cx);
-            if !logs.pool.is_making && logs.pool.segments.ready.len() < wanted {
+        Some(Demand { count, bytes, sizes }) if cx.space.extra_max() >= 2 * bytes => {
+            logs.pool.remove_misfit(&sizes, &mut cx.jobs);
+            if !logs.pool.is_making && logs.pool.segments.ready.len() < count {
                 logs.pool.make(bytes, cx);
             }
         }
@@ -89,22 +96,31 @@ pub(crate) fn keep_filled(logs: &mut Logs, is_disk_busy: bool, cx: &mut Context)
     }
 }
 
-/// Returns the number of segments to keep ready, and their size.
-fn demand(logs: &Logs, is_disk_busy: bool, cx: &Context) -> Option<(usize, u64)> {
+struct Demand {
+    /// Number of segments to keep ready.
+    count: usize,
+    /// Size of the next segment to create.
+    bytes: u64,
+    /// Segment sizes of the logs that will soon take one.
+    sizes: Vec<u64>,
+}
+
+fn demand(logs: &Logs, is_disk_busy: bool, cx: &Context) -> Option<Demand> {
     let (capacity_bytes, now) = (cx.space.capacity_bytes(), cx.time.now());
     let watched = || logs.watched().map(|(_, entry)| entry);
-    let fast = watched().filter_map(|entry| Some((entry.log().pace().if_quick(now)?, entry)));
+    let fast = || watched().filter_map(|entry| Some((entry.log().pace().if_quick(now)?, entry)));
     let bytes = |entry: &Entry| entry.log().settings().effective_segment_bytes(capacity_bytes);
-    if let Some(((every, filled), entry)) = fast.min_by_key(|((every, _), _)| *every) {
-        return Some((wanted(every, filled), bytes(entry)));
+    if let Some(((every, filled), entry)) = fast().min_by_key(|((every, _), _)| *every) {
+        let sizes = fast().map(|(_, entry)| bytes(entry)).collect();
+        return Some(Demand { count: wanted(every, filled), bytes: bytes(entry), sizes });
     }
     if !is_disk_busy {
         return None;
     }
     let is_next =
         |entry: &&Entry| entry.idle_for(now) < LASTS && entry.log().is_about_to_roll(capacity_bytes);
-    let next: Vec<u64> = watched().filter(is_next).map(bytes).take(POOLED_MAX as usize).collect();
-    next.first().map(|bytes| (next.len(), *bytes))
+    let sizes: Vec<u64> = watched().filter(is_next).map(bytes).take(POOLED_MAX as usize).collect();
+    Some(Demand { count: sizes.len(), bytes: *sizes.first()?, sizes })
 }
 
 /// Returns the number of segments to keep ready for a log that fills one in the time `every` and has filled
@@ -114,17 +130,6 @@ fn wanted(every: Duration, filled: u32) -> usize {
         LASTS.as_millis().checked_div(every.as_millis()).and_then(|count| u32::try_from(count).ok());
     let count = lasting.unwrap_or(POOLED_MAX).min(filled).clamp(1, POOLED_MAX);
     usize::try_from(count).unwrap_or(usize::MAX)
-}
-
-/// Frees a ready segment whose size no log has any more, because a limit has changed.
-fn remove_misfit(logs: &mut Logs, wanted_bytes: u64, cx: &mut Context) {
-    let capacity_bytes = cx.space.capacity_bytes();
-    let sizes = || logs.entries().map(|entry| entry.log().settings().effective_segment_bytes(capacity_bytes));
-    let fits =
-        |ready: &PooledSegment| ready.bytes == wanted_bytes || sizes().any(|bytes| bytes == ready.bytes);
-    if let Some(at) = logs.pool.segments.ready.iter().position(|ready| !fits(ready)) {
-        cx.jobs.push(Remove(logs.pool.segments.ready.remove(at)));
-    }
 }
 
 struct Make(PooledSegment);

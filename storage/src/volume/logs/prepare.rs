@@ -30,7 +30,7 @@ pub(super) enum Preparation {
 impl LogTask for Preparation {
     fn run(&mut self, log: &mut PartitionLog, env: &mut Env<'_>) -> Result<(), DiskError> {
         match self {
-            Self::Roll => return only_failure(log.roll(env)),
+            Self::Roll => return only_failure(log.roll_for_append(env)),
             Self::ReadEnd | Self::ReadIndexes => log.segments().warm(env.disk, *self == Self::ReadIndexes),
         }
         Ok(())
@@ -58,9 +58,10 @@ pub(crate) fn begin(
 
 /// Begins a new segment although no append needs one. A job does it if the log can be lent.
 pub(crate) fn roll(logs: &mut Logs, partition: &PartitionId, cx: &mut Context) {
+    let roll = |log: &mut PartitionLog, env: &mut Env<'_>| only_failure(log.roll(env));
     if may_lend(logs, partition, cx) {
-        lend(logs, partition, Effect::Prepares, Preparation::Roll, cx);
-    } else if let Some(rolled) = logs.with(partition, cx, |log, env| Preparation::Roll.run(log, env)) {
+        lend(logs, partition, Effect::Prepares, roll, cx);
+    } else if let Some(rolled) = logs.with(partition, cx, roll) {
         cx.upkeep_done(rolled);
     }
 }

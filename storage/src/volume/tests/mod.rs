@@ -20,6 +20,7 @@ mod limits;
 mod model;
 mod page_cache;
 mod passing;
+mod pool;
 mod prepare;
 mod rebuild;
 mod recovery;
