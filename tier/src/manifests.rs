@@ -72,6 +72,11 @@ impl Manifests {
         self.cache.begin(name, (1, 0), || async { Ok(manifest) });
         self.cache.spend(name);
     }
+
+    /// Frees the memory of the pages among objects that no log lists any more.
+    pub(crate) fn forget(&self, unlisted: &[String]) {
+        unlisted.iter().for_each(|name| self.cache.forget(name));
+    }
 }
 
 async fn load(store: Store, name: String, is_own: bool) -> Result<Manifest, StoreError> {

@@ -9,7 +9,7 @@ use plimsoll_proto::ids::PartitionId;
 use super::rig::{PARTITION, World};
 use super::{OBJECT, SETTLED, keeping, log_of};
 use crate::manifest::Manifest;
-use crate::{Wanted, size};
+use crate::{Wanted, names, size};
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Two records make a block of 1 MiB.
@@ -93,4 +93,19 @@ async fn pages_of_pages_keep_the_manifest_small() {
     world.state().retention = keeping(200 * OBJECT);
     assert_eq!(node.report_after(SETTLED, node.elected()).await, None);
     assert_eq!((node.read_all(&log_of(&world)).await, world.names()), (Ok(Vec::new()), world.needed()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_expired_page_leaves_the_memory() {
+    let world = World::new();
+    world.state().end = 300 * OBJECT;
+    let node = world.node(1).await;
+    node.lead_for(SETTLED).await;
+    assert_eq!(node.read_all(&log_of(&world)).await, Ok(Vec::new()));
+    let pages = Vec::from_iter(world.names().into_iter().filter(|name| name.ends_with(names::PAGE)));
+    let in_memory = || pages.iter().filter_map(|name| node.tier.uploader.manifests.remembered(name)).count();
+    assert_eq!(in_memory(), 3);
+    world.state().retention = keeping(150 * OBJECT);
+    node.lead_for(SETTLED).await;
+    assert_eq!(in_memory(), 1);
 }

@@ -46,7 +46,7 @@ const DELETIONS_QUEUED: usize = 256;
 pub struct Uploader {
     store: Store,
     cluster: ClusterId,
-    manifests: Arc<Manifests>,
+    pub(crate) manifests: Arc<Manifests>,
     sweeper: Sweeper,
     claims: Arc<Claims>,
     memory: Semaphore,
@@ -274,7 +274,11 @@ impl Uploader {
         if !is_empty {
             self.manifests.replace(&before.manifest, &next.manifest, edit.manifest);
         }
-        Ok(led.commit(next).await.then_some(edit.unlisted))
+        Ok(led
+            .commit(next)
+            .await
+            .then_some(edit.unlisted)
+            .inspect(|unlisted| self.manifests.forget(unlisted)))
     }
 
     /// Expires records while a round is stuck. It writes no manifest, so it also frees a store that is full. The manifest
