@@ -41,6 +41,8 @@ def sizes(cluster: Cluster) -> Iterator[tuple[str, str, float]]:
         listed = subprocess.run(
             ["du", "-ab", cluster.folder / server], capture_output=True
         ).stdout.splitlines()
+        # A server removes some files when the load ends, so its directory is no evidence.
+        (cluster.folder / f"{server}.files").write_bytes(b"\n".join(listed))
         yield server, "files", len(listed)
         yield server, "disk_mib", int(listed[-1].split()[0]) / 2**20
 
@@ -82,7 +84,7 @@ def main() -> int:
     if given.minutes < 1:
         parser.error("a soak takes at least a minute")
     folder, failed = Path(tempfile.mkdtemp(prefix="plimsoll-soak-")), 0
-    print(f"soak: after a failure, the logs stay in {folder}", flush=True)
+    print(f"soak: after a failure, the logs and the last lists of files stay in {folder}", flush=True)
     with three_machines(given.binary, folder) as cluster:
         seen = soak(cluster, given.minutes * 60)
     for (server, what), values in seen.items():
