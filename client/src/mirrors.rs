@@ -76,8 +76,20 @@ impl MirrorCalls<'_> {
         Ok(answer.map_err(|status| LastCause::of_status(spu, &address, &status))?.into_inner().results)
     }
 
+    /// The coordinator skips each partition that has a newer commit, but refuses all if one arrives after it has looked.
+    /// It skips that partition in the next attempt, so one more attempt for each partition is enough.
     #[doc(hidden)]
     pub async fn commit(self, request: v1::CommitOffsetsRequest) -> Result<(), GroupError> {
+        let mut repeats = request.offsets.len();
+        loop {
+            match self.commit_once(&request).await {
+                Err(GroupError::Lost(_)) if repeats > 0 => repeats -= 1,
+                result => return result,
+            }
+        }
+    }
+
+    async fn commit_once(self, request: &v1::CommitOffsetsRequest) -> Result<(), GroupError> {
         let committed = calls::call_service(self.0, &request.group, Connections::group, |mut groups| {
             let request = request.clone();
             async move { groups.commit_offsets(request).await }

@@ -1,6 +1,7 @@
 //! Consumer groups with real processes: shared partitions, committed offsets, a killed coordinator, full
 //! disks.
 
+mod copied;
 mod handing_over;
 mod many;
 mod quiet;
