@@ -88,6 +88,11 @@ async fn started() -> (LocalCluster, Client, u32, u32) {
 #[tokio::test]
 async fn a_clean_election_names_the_command_that_takes_it_back() {
     let (cluster, client, leader, follower) = started().await;
+    // Otherwise the controllers would give the leadership back by themselves, within half a second.
+    for spu in [follower, leader] {
+        let ended = cluster.command(&["spu", "cordon", &spu.to_string()]).await.expect("it ends");
+        assert_eq!(ended.code, Some(0), "{ended:?}");
+    }
     let to = follower.to_string();
     let planned = json(&elect(&cluster, &["--to", &to, "--dry-run", "-o", "json"]).await);
     assert_eq!((&planned["elected"], &planned["unclean"]), (&Value::from(false), &Value::from(false)));
@@ -101,7 +106,7 @@ async fn a_clean_election_names_the_command_that_takes_it_back() {
     let words: Vec<&str> =
         undo.split_whitespace().skip(2).take_while(|word| *word != "--controller").collect();
     let ended = cluster.command(&words).await.expect("it ends");
-    assert_eq!(ended.code, Some(0), "{ended:?}");
+    assert!(ended.code == Some(0) && ended.stdout.contains(&format!("elected SPU {leader}")), "{ended:?}");
     led_by(&client, leader).await;
     assert_eq!(consume(&client).await, ["0", "1", "2", "3", "4"]);
 }
