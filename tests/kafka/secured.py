@@ -229,8 +229,8 @@ CASES = (
 )
 
 
-def until_users_are_known(client: Kcat | Confluent, cluster: SecuredCluster) -> None:
-    """Waits until the node has heard of the users, which takes about a second."""
+def until_node_is_current(client: Kcat | Confluent, cluster: SecuredCluster) -> None:
+    """Waits until the node has heard of all users and topics. It gets the changes in their order."""
     cluster.plimsoll("topic", "create", f"{TOPICS}.first", "--replicas", "1")
     ends = time.monotonic() + WAIT_S
     while True:
@@ -245,7 +245,6 @@ def until_users_are_known(client: Kcat | Confluent, cluster: SecuredCluster) -> 
 def run_case(case: Callable[[Given], None], given: Given) -> tuple[str, str]:
     """Returns the outcome, and what there is to say about it."""
     try:
-        given.cluster.plimsoll("topic", "create", given.topic, "--replicas", "1")
         case(given)
     except Exception as error:
         return "failed", f"{type(error).__name__}: {error}"
@@ -261,15 +260,15 @@ def run_secured(binary: Path, folder: Path, clients: Sequence[str], only: Sequen
         return outcomes
     with SecuredCluster(binary, folder) as cluster:
         cluster.add_users()
-        until_users_are_known(CLIENTS[names[0]], cluster)
-        for name in names:
-            for case in cases:
-                began = time.monotonic()
-                topic = f"{TOPICS}.{name}.{case.__name__}"
-                outcome, why = run_case(case, Given(CLIENTS[name], cluster, topic))
-                outcomes[outcome] += 1
-                took = time.monotonic() - began
-                print(f"{outcome:8}{took:6.1f} s  {name} {case.__name__}  {why}".rstrip(), flush=True)
+        topics = {f"{TOPICS}.{name}.{case.__name__}": (name, case) for name in names for case in cases}
+        cluster.plimsoll("topic", "create", *topics, "--replicas", "1")
+        until_node_is_current(CLIENTS[names[0]], cluster)
+        for topic, (name, case) in topics.items():
+            began = time.monotonic()
+            outcome, why = run_case(case, Given(CLIENTS[name], cluster, topic))
+            outcomes[outcome] += 1
+            took = time.monotonic() - began
+            print(f"{outcome:8}{took:6.1f} s  {name} {case.__name__}  {why}".rstrip(), flush=True)
     return outcomes
 
 

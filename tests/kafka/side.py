@@ -1,11 +1,12 @@
 """A cluster of either kind, as the tests of mirrors and queues change and read it."""
 
 import json
+import time
 from collections.abc import Iterable
 from contextlib import closing
 from typing import Any
 
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AlterConfigOpType, ConfigEntry, ConfigResource
 
 from applications.observer import Observer
@@ -18,6 +19,7 @@ CLEANED = {
     "max.compaction.lag.ms": "100",
     "min.cleanable.dirty.ratio": "0",
 }
+STALE_METADATA = {"_UNKNOWN_PARTITION", "UNKNOWN_TOPIC_OR_PART", "NOT_LEADER_FOR_PARTITION"}
 
 
 class Side(Observer):
@@ -55,11 +57,18 @@ class Side(Observer):
         return closing(Consumer(self.settings | {"group.id": group, "auto.offset.reset": "earliest"}))
 
     def ends(self, topic: str) -> tuple[int, int]:
-        if not self.partitions(topic):
-            return -1, -1
-        with self.consumer("observer") as consumer:
-            start, end = consumer.get_watermark_offsets(TopicPartition(topic, 0), WAIT_S)
-        return start, end
+        """Asks again if the topic or its leader changes during the call."""
+        deadline = time.monotonic() + WAIT_S
+        while self.partitions(topic):
+            try:
+                with self.consumer("observer") as consumer:
+                    start, end = consumer.get_watermark_offsets(TopicPartition(topic, 0), WAIT_S)
+            except KafkaException as error:
+                if error.args[0].name() not in STALE_METADATA or time.monotonic() > deadline:
+                    raise
+            else:
+                return start, end
+        return -1, -1
 
     def commit(self, topic: str, offset: int, **more: Any) -> None:  # noqa: ANN401
         """The group has the name of the topic."""
