@@ -7,6 +7,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
+import tempfile
 import zlib
 from collections.abc import Mapping
 from pathlib import Path
@@ -16,6 +17,9 @@ from client import Missing
 HERE = Path(__file__).parent
 LIBRDKAFKA = "4.11.1"
 FRANZ_GO = "github.com/twmb/franz-go@v1.22.4"
+# TestShareGroupETL can release a record five times, and still waits for it. So franz-go's own CI gives Apache
+# Kafka this limit of deliveries. Plimsoll has no such default for a cluster, so the test's groups get it.
+FRANZ_GO_DELIVERIES = 10
 SOURCES = f"""
 [package]
 name = "sources"
@@ -133,10 +137,21 @@ def franz_go(builds: Path) -> tuple[Path, Path]:
         raise Missing("go is not here")
     builds.mkdir(parents=True, exist_ok=True)
     module = json.loads(run(["go", "mod", "download", "-json", FRANZ_GO], builds, "the module franz-go"))
-    sources, program = Path(module["Dir"]) / "pkg/kgo", builds.absolute() / f"{Path(FRANZ_GO).name}.test"
+    program = builds.absolute() / f"{Path(FRANZ_GO).name}-{FRANZ_GO_DELIVERIES}.test"
     if not program.exists():
-        run(["go", "test", "-c", "-vet=off", "-o", str(program), "."], sources, "the tests of franz-go")
-    return program, sources
+        with tempfile.TemporaryDirectory() as folder:
+            shutil.copytree(module["Dir"], folder, copy_function=shutil.copyfile, dirs_exist_ok=True)
+            sources = Path(folder) / "pkg/kgo"
+            set_deliveries(sources / "share_test.go")
+            run(["go", "test", "-c", "-vet=off", "-o", str(program), "."], sources, "the tests of franz-go")
+    return program, Path(module["Dir"]) / "pkg/kgo"
+
+
+def set_deliveries(test: Path) -> None:
+    """Adds the limit to the settings that the test gives its groups."""
+    text, other = test.read_text(), '"share.record.lock.duration.ms",'
+    assert text.count(other) == 1, f"{test.name} has changed: where does it configure its groups?"
+    test.write_text(text.replace(other, f'"share.delivery.count.limit", "{FRANZ_GO_DELIVERIES}", {other}'))
 
 
 def go_program(builds: Path, sources: Path) -> Path:
