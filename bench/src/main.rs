@@ -1,4 +1,4 @@
-//! `figures NAME...` runs benchmarks. For the echo, the program starts itself again as a server.
+//! `figures NAME...` runs benchmarks.
 
 #![allow(clippy::cast_precision_loss, clippy::cast_possible_truncation, reason = "figures for people")]
 
@@ -9,9 +9,6 @@ use plimsoll_bench::volume;
 fn main() -> cluster::Result<()> {
     // Cargo adds flags of its own, such as `--bench`.
     let wanted: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
-    if let Some(served) = cluster::serve_echo(&wanted) {
-        return served;
-    }
     for name in &wanted {
         match volume::BENCHMARKS.iter().find(|(known, _)| known == name) {
             Some((_, run)) => run(&mut volume::criterion()),

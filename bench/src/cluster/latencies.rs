@@ -1,15 +1,14 @@
-//! Compares the latencies of a node and of the echo for single records: until the acknowledgement, and from a producer to a consumer.
+//! Measures the latencies of single records: until the acknowledgement, and from a producer to a consumer.
 
-use plimsoll_bench::figure::{Bar, figure, median, percentile, ratios};
+use plimsoll_bench::figure::{Bar, figure, median, percentile};
 use plimsoll_client::TopicConfig;
 
-use super::echo::Process;
 use super::ours::{Ours, Result};
 use super::paced::through_ours;
 use super::round::{FEW_ROUNDS, ROUNDS, VOLUME_BYTES};
 use super::turns::{Entrant, Times, WARM_UP, in_turns, of_rounds};
 
-const SERVERS: [&str; 3] = ["ours", "grpc", "echo"];
+const SERVERS: [&str; 2] = ["ours", "grpc"];
 /// Number and size of the records in a turn of [`Load::OneInFlight`].
 const CALLS: u32 = WARM_UP + 2000;
 const CALL_BYTES: usize = 100;
@@ -45,18 +44,16 @@ async fn measure(load: Load, name: &str, rows: &[Row]) -> Result<()> {
         rounds.push(round(load, number < FEW_ROUNDS).await?);
     }
     for (row, value) in rows {
-        let values = [0, 1, 2].map(|server| of_rounds(&rounds, server, *value));
+        let values = [0, 1].map(|server| of_rounds(&rounds, server, *value));
         for (server, values) in SERVERS.iter().zip(&values) {
             figure(&format!("{server}_{name}_{row}"), values, Bar::None);
         }
-        let [ours, _, echo] = &values;
-        figure(&format!("{name}_{row}_to_echo"), &ratios(ours, echo), Bar::None);
     }
     Ok(())
 }
 
 /// Returns the results in the order of [`SERVERS`].
-async fn round(load: Load, with_grpc: bool) -> Result<[Times; 3]> {
+async fn round(load: Load, with_grpc: bool) -> Result<[Times; 2]> {
     let node = async |framed| -> Result<_> {
         let mut ours = Ours::start_polling(VOLUME_BYTES).await?.framed(framed).await?;
         ours.topic("load", TopicConfig { partitions: 1, ..Default::default() }).await?;
@@ -64,17 +61,12 @@ async fn round(load: Load, with_grpc: bool) -> Result<[Times; 3]> {
         Ok((ours.pid(), ours, producer))
     };
     let (ours, grpc) = (node(true).await?, if with_grpc { Some(node(false).await?) } else { None });
-    let echo = Process::start(&[]).await?;
-    let [ours, grpc] = [Some(&ours), grpc.as_ref()].map(|node| {
+    let entrants = [Some(&ours), grpc.as_ref()].map(|node| {
         let Some((pid, ours, producer)) = node else { return Entrant::ABSENT };
         match load {
             Load::OneInFlight => Entrant::new(*pid, |_| ours.one_by_one(producer, CALLS, CALL_BYTES)),
             Load::EndToEnd => Entrant::new(*pid, |turn| through_ours(ours, producer, turn)),
         }
     });
-    let of_echo = match load {
-        Load::OneInFlight => Entrant::new(echo.pid(), |_| echo.written(CALLS, CALL_BYTES)),
-        Load::EndToEnd => Entrant::new(echo.pid(), |_| echo.paced()),
-    };
-    in_turns([ours, grpc, of_echo]).await
+    in_turns(entrants).await
 }

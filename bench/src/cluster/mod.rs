@@ -2,7 +2,6 @@
 
 mod costs;
 mod device;
-mod echo;
 mod growth;
 mod kafka;
 mod latencies;
@@ -23,8 +22,6 @@ mod sdk;
 mod stalls;
 mod synced;
 mod turns;
-
-use std::path::Path;
 
 pub(crate) use ours::Result;
 use tokio::runtime::{Builder, Runtime};
@@ -53,13 +50,6 @@ pub(crate) fn run(name: &str) -> Result<()> {
         "group-rebalance" => Ok(one_thread()?.block_on(operations::group_rebalance())?),
         _ => Err(format!("no benchmark is called {name}; scripts/bench --help lists the names").into()),
     }
-}
-
-/// Runs the server of the echo, if the arguments of the program ask for it.
-pub(crate) fn serve_echo(arguments: &[String]) -> Option<Result<()>> {
-    let [first, address, folder, followers @ ..] = arguments else { return None };
-    (first == echo::SERVER)
-        .then(|| with_workers(2)?.block_on(echo::serve(address, Path::new(folder), followers)))
 }
 
 fn with_workers(threads: usize) -> std::io::Result<Runtime> {

@@ -104,8 +104,6 @@ pub(crate) async fn run() -> Result<()> {
     }
     let rate = f64::from(u32::try_from(sent)?) * RECORD_BYTES as f64 / elapsed / f64::from(1 << 20);
     figure("paused_load_mib_s", &[rate], Bar::None);
-    drop(ours);
-    figure("echo_longest_pause_ms", &[super::echo::longest_pause_ms(LOAD).await?], Bar::None);
     Ok(())
 }
 

@@ -1,6 +1,6 @@
 //! Measures three nodes that all have a record before it is acknowledged.
 
-use plimsoll_bench::figure::{Bar, figure, ratios};
+use plimsoll_bench::figure::{Bar, figure};
 use plimsoll_client::TopicConfig;
 
 use super::ours::{Ours, Result};
@@ -13,20 +13,18 @@ const WARM_UP: u32 = 1024;
 
 pub(crate) async fn run() -> Result<()> {
     let mut ours = Vec::new();
-    let (mut files, mut busy, mut echo) = (Vec::new(), Vec::new(), Vec::new());
+    let mut files = Vec::new();
+    let mut busy = Vec::new();
     for _ in 0..ROUNDS {
         let (rate, share) = of_ours().await?;
         ours.push(rate);
         busy.push(share);
-        echo.push(super::echo::replicated_mib_s(NODES, RECORDS >> 10).await?);
         warm_memory();
         files.push(super::plain::write_mib_s(NODES, RECORDS >> 10).await?);
     }
     figure("ours_replicated_mib_s", &ours, Bar::None);
     figure("ours_replicated_busy_share", &busy, Bar::None);
-    figure("echo_replicated_mib_s", &echo, Bar::None);
     figure("three_plain_files_mib_s", &files, Bar::None);
-    figure("replicated_to_echo", &ratios(&ours, &echo), Bar::None);
     Ok(())
 }
 
