@@ -18,7 +18,6 @@ mod controllers;
 pub mod fuzz;
 mod groups;
 mod guard;
-pub mod import;
 mod limits;
 mod listener;
 mod metadata;

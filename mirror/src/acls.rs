@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use plimsoll_client::mirrors::MirrorCalls;
-use plimsoll_kafka::import;
+use plimsoll_kafka_terms::import;
 use plimsoll_proto::access::split_rules;
 use plimsoll_proto::v1::{AccessEdits, Acl, Enforcement};
 

@@ -1,7 +1,7 @@
 //! `mirror plan`: what would come, what can't, and whether it fits.
 
 use plimsoll_client::mirrors::MirrorCalls;
-use plimsoll_kafka::import;
+use plimsoll_kafka_terms::import;
 use plimsoll_proto::topic::{BATCH_BYTES, KafkaSettings};
 use plimsoll_proto::v1::{self, SpuState};
 use plimsoll_proto::{copies, group};

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_client::mirrors::MirrorCalls;
-use plimsoll_kafka::import;
+use plimsoll_kafka_terms::import;
 use plimsoll_proto::compaction::{CleaningSettings, is_cleaned};
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, TopicId};

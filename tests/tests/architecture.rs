@@ -8,13 +8,14 @@ use std::process::Command;
 use serde_json::Value;
 
 /// Crates of the workspace that each crate may use. `tests` may use all of them.
-const ARROWS: [(&str, &[&str]); 16] = [
+const ARROWS: [(&str, &[&str]); 17] = [
     ("proto", &[]),
     ("host", &["proto"]),
     ("storage", &["proto"]),
     ("tier", &["proto", "host"]),
     ("spu", &["proto", "host", "storage", "tier"]),
-    ("kafka", &["proto", "host", "spu"]),
+    ("kafka-terms", &["proto"]),
+    ("kafka", &["proto", "host", "spu", "kafka-terms"]),
     ("controller", &["proto", "host", "storage"]),
     ("client", &["proto", "host"]),
     ("advice", &["proto", "host", "client"]),
@@ -24,7 +25,7 @@ const ARROWS: [(&str, &[&str]); 16] = [
         "cli",
         &["proto", "host", "spu", "kafka", "controller", "client", "advice", "schema", "console", "mirror"],
     ),
-    ("mirror", &["proto", "host", "client", "kafka"]),
+    ("mirror", &["proto", "host", "client", "kafka-terms"]),
     ("history", &["proto"]),
     ("chaos", &["proto", "host", "client", "history"]),
     ("bench", &["proto", "host", "storage", "tier", "client"]),

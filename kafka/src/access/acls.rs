@@ -13,10 +13,10 @@ use kafka_protocol::messages::{
     DescribeAclsResponse,
 };
 use plimsoll_host::Permit;
+use plimsoll_kafka_terms::binding::{Binding, DENY, Filter, check_subject};
 use plimsoll_proto::access::{Access, Resource, Scope, split_rules};
 use plimsoll_proto::v1::{AccessEdits, CertificateName, Operation};
 
-use super::binding::{Binding, DENY, Filter};
 use super::{Editor, outcome, security_disabled};
 use crate::admin::Refused;
 use crate::broker::Broker;
@@ -112,24 +112,6 @@ pub(super) fn checked(creations: &[AclCreation], part: CertificateName) -> Vec<R
         if lacks_denial { Err(Refused::new(Code::InvalidRequest, why)) } else { Ok(binding) }
     };
     creations.iter().map(check).collect()
-}
-
-pub(crate) fn rule_of(acl: &AclCreation, part: CertificateName) -> Result<plimsoll_proto::v1::Acl, Refused> {
-    check_subject(acl, part)?;
-    Ok(Binding::of_creation(acl)?.rule())
-}
-
-/// Refuses a subject that would name nobody. With several common names, the user is always the whole subject.
-fn check_subject(acl: &AclCreation, part: CertificateName) -> Result<(), Refused> {
-    let parts = acl.principal.strip_prefix("User:").unwrap_or_default().split([',', '+']);
-    if part == CertificateName::CommonName
-        && parts.filter(|it| it.trim_start().starts_with("CN=")).count() == 1
-    {
-        let why = "this cluster names users by the common name: write 'User:app' for 'User:CN=app', or run \
-                   `plimsoll auth certificates --name subject`";
-        return Err(Refused::new(Code::InvalidRequest, why));
-    }
-    Ok(())
 }
 
 pub(crate) fn created(results: Vec<Result<(), Refused>>) -> CreateAclsResponse {

@@ -4,7 +4,6 @@
 //! never turns permissions on or off.
 
 pub(crate) mod acls;
-mod binding;
 pub(crate) mod credentials;
 #[cfg(test)]
 pub(crate) mod tests;

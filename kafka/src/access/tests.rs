@@ -8,9 +8,11 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{self as m, ApiKey, RequestKind};
 use plimsoll_proto::v1::{AccessRule, Operation};
 
-use super::binding::{ALLOW, ANY, Binding, CLUSTER, DENY, Filter, GROUP, LITERAL, MATCH, PREFIXED, TOPIC};
 use super::*;
 use crate::wire::text::text;
+use plimsoll_kafka_terms::binding::{
+    ALLOW, ANY, Binding, CLUSTER, DENY, Filter, GROUP, LITERAL, MATCH, PREFIXED, TOPIC,
+};
 
 const READ: i8 = 3;
 

@@ -10,7 +10,6 @@ mod node_settings;
 pub(crate) mod partitions;
 pub(crate) mod producers;
 pub(crate) mod quotas;
-pub(crate) mod settings;
 pub(crate) mod topic_pages;
 pub(crate) mod topics;
 
@@ -18,33 +17,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::protocol::StrBytes;
-use plimsoll_proto::v1::ErrorDetail;
-
-use crate::wire::codes;
-use crate::wire::text::text;
-
-/// A change that was refused: the code and a sentence for people.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Refused {
-    pub(crate) code: i16,
-    pub(crate) message: String,
-}
-
-impl Refused {
-    pub(crate) fn new(code: Code, message: impl Into<String>) -> Self {
-        Self { code: code.code(), message: message.into() }
-    }
-
-    pub(crate) fn text(self) -> Option<StrBytes> {
-        Some(text(self.message))
-    }
-}
-
-impl From<ErrorDetail> for Refused {
-    fn from(detail: ErrorDetail) -> Self {
-        Self { code: codes::admin(&detail), message: detail.message }
-    }
-}
+pub(crate) use plimsoll_kafka_terms::{Refused, settings};
 
 /// The code and the message of an answer. Some clients take any message, even an empty one, for an error.
 fn code_and_message(result: Result<(), Refused>) -> (i16, Option<StrBytes>) {

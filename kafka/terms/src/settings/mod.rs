@@ -4,7 +4,7 @@
 //!  TopicInfo --of--> Settings --set, remove--> Settings --change--> AlterTopicRequest
 //! ```
 
-pub(crate) mod catalog;
+pub mod catalog;
 #[cfg(test)]
 mod tests;
 
@@ -25,12 +25,11 @@ use plimsoll_proto::v1::{
 };
 
 use self::catalog::Kind;
-use super::Refused;
-use crate::wire::text::signed_long;
+use crate::Refused;
 
 /// Origin of a value, as the protocol numbers it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub enum Source {
     Topic = 1,
     RunningNode = 2,
     Cluster = 3,
@@ -41,22 +40,22 @@ pub(crate) enum Source {
 
 /// A setting as it is reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Setting {
-    pub(crate) name: &'static str,
-    pub(crate) value: String,
-    pub(crate) source: Source,
-    pub(crate) kind: Kind,
+pub struct Setting {
+    pub name: &'static str,
+    pub value: String,
+    pub source: Source,
+    pub kind: Kind,
 }
 
 const POLICY: &str = "cleanup.policy";
 
 /// True if the topic has `cleanup.policy=compact`, without `delete`.
-pub(crate) fn is_compacted(config: &TopicConfig) -> bool {
+pub fn is_compacted(config: &TopicConfig) -> bool {
     compaction::policy(config) == CleanupPolicy::Compact
 }
 
 /// All settings of a topic.
-pub(crate) fn describe(topic: &TopicInfo) -> Vec<Setting> {
+pub fn describe(topic: &TopicInfo) -> Vec<Setting> {
     let mut own = Settings::of(topic);
     if topic.name == OFFSETS_TOPIC {
         own.given.insert(POLICY.to_owned(), "compact".to_owned());
@@ -78,7 +77,7 @@ pub(crate) fn describe(topic: &TopicInfo) -> Vec<Setting> {
 
 /// The settings that a topic has of its own. All others have their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Settings {
+pub struct Settings {
     given: KafkaSettings,
     /// The defaults of the cluster when the topic was created. They act where `given` has no value.
     inherited: KafkaSettings,
@@ -89,7 +88,7 @@ pub(crate) struct Settings {
 
 impl Settings {
     /// The settings that Kafka clients gave, and those that stand for what other clients configured.
-    pub(crate) fn of(topic: &TopicInfo) -> Self {
+    pub fn of(topic: &TopicInfo) -> Self {
         let mut own = Self { given: topic.kafka_settings.clone(), ..Self::default() };
         topic.inherited.iter().for_each(|defaults| own.inherit(defaults));
         let (explained, acting) = (translated(&own.effect()), translated(&topic.config.unwrap_or_default()));
@@ -117,7 +116,7 @@ impl Settings {
     }
 
     /// Those of the values that a new topic would not have anyway.
-    pub(crate) fn differing_from(defaults: &TopicDefaults, values: &KafkaSettings) -> Result<Self, Refused> {
+    pub fn differing_from(defaults: &TopicDefaults, values: &KafkaSettings) -> Result<Self, Refused> {
         let mut own = Self::default();
         own.inherit(defaults);
         own.adopt(values)?;
@@ -126,7 +125,7 @@ impl Settings {
     }
 
     /// Sets those of the values that do not act yet. Returns true if there were any.
-    pub(crate) fn adopt(&mut self, values: &KafkaSettings) -> Result<bool, Refused> {
+    pub fn adopt(&mut self, values: &KafkaSettings) -> Result<bool, Refused> {
         let mut differ = false;
         for (name, value) in values {
             let known = catalog::find(name)?;
@@ -139,12 +138,12 @@ impl Settings {
     }
 
     /// Gives every setting its default.
-    pub(crate) fn without_own(self) -> Self {
+    pub fn without_own(self) -> Self {
         Self { inherited: self.inherited, ..Self::default() }
     }
 
     /// The configuration with which a new topic gets these settings, and the defaults of the cluster for all others.
-    pub(crate) fn for_creation(
+    pub fn for_creation(
         &mut self,
         defaults: &TopicDefaults,
         level: FeatureLevel,
@@ -181,7 +180,7 @@ impl Settings {
 
     /// # Errors
     /// INVALID_CONFIG if there is no such setting, or if the value is not valid.
-    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<(), Refused> {
+    pub fn set(&mut self, name: &str, value: &str) -> Result<(), Refused> {
         let value = catalog::check(catalog::find(name)?.values, name, value)?;
         self.given.insert(name.to_owned(), value);
         self.is_policy_set |= name == POLICY;
@@ -189,7 +188,7 @@ impl Settings {
     }
 
     /// Gives a setting its default. An unknown name has no value either, so it is no error.
-    pub(crate) fn remove(&mut self, name: &str) {
+    pub fn remove(&mut self, name: &str) {
         self.given.remove(name);
     }
 
@@ -197,7 +196,7 @@ impl Settings {
     ///
     /// # Errors
     /// As [`Settings::set`], and if the setting is not a list.
-    pub(crate) fn edit_list(&mut self, name: &str, values: &str, adds: bool) -> Result<(), Refused> {
+    pub fn edit_list(&mut self, name: &str, values: &str, adds: bool) -> Result<(), Refused> {
         let known = catalog::find(name)?;
         if Kind::from(known.values) != Kind::List {
             return Err(Refused::new(Code::InvalidConfig, format!("{name} is not a list")));
@@ -218,7 +217,7 @@ impl Settings {
     ///
     /// # Errors
     /// The refusal that the controllers would give.
-    pub(crate) fn new_topic(
+    pub fn new_topic(
         self,
         partitions: u32,
         replicas: u32,
@@ -235,7 +234,7 @@ impl Settings {
     ///
     /// # Errors
     /// The refusal that the controllers would give.
-    pub(crate) fn change(self, topic: &TopicInfo, level: FeatureLevel) -> Result<AlterTopicRequest, Refused> {
+    pub fn change(self, topic: &TopicInfo, level: FeatureLevel) -> Result<AlterTopicRequest, Refused> {
         let config = topic.config.unwrap_or_default();
         let (mut before, after) = (Self::of(topic).effect(), self.effect_with(config.replicas, level)?);
         before.min_in_sync = before.min_in_sync.min(config.replicas);
@@ -266,7 +265,7 @@ impl Settings {
     }
 
     /// Checks the settings against each other and against the feature level, and returns their effect.
-    pub(super) fn checked_effect(&self, level: FeatureLevel) -> Result<TopicConfig, Refused> {
+    fn checked_effect(&self, level: FeatureLevel) -> Result<TopicConfig, Refused> {
         let wrong = |why| Err(Refused::new(Code::InvalidConfig, why));
         if self.number("min.compaction.lag.ms") > self.number("max.compaction.lag.ms").or(Some(i64::MAX)) {
             return wrong("min.compaction.lag.ms must not exceed max.compaction.lag.ms");
@@ -370,7 +369,8 @@ fn translated(config: &TopicConfig) -> Vec<(&'static str, String)> {
         translated.push(("flush.messages", "1".to_owned()));
     }
     if config.flush_interval_ms > 0 {
-        translated.push(("flush.ms", signed_long(config.flush_interval_ms).to_string()));
+        translated
+            .push(("flush.ms", i64::try_from(config.flush_interval_ms).unwrap_or(i64::MAX).to_string()));
     }
     translated
 }

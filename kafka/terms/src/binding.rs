@@ -6,24 +6,24 @@ use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::protocol::StrBytes;
 use plimsoll_proto::access::{Resource, check_rule, spelled_out};
-use plimsoll_proto::v1::{Acl, Operation};
+use plimsoll_proto::v1::{Acl, CertificateName, Operation};
 
-use crate::admin::Refused;
+use crate::Refused;
 
 /// In a filter, this number stands for every resource type, pattern type, operation or permission type.
-pub(super) const ANY: i8 = 1;
+pub const ANY: i8 = 1;
 // Resource types.
-pub(super) const TOPIC: i8 = 2;
-pub(super) const GROUP: i8 = 3;
-pub(super) const CLUSTER: i8 = 4;
-pub(super) const TRANSACTIONAL_ID: i8 = 5;
+pub const TOPIC: i8 = 2;
+pub const GROUP: i8 = 3;
+pub const CLUSTER: i8 = 4;
+pub const TRANSACTIONAL_ID: i8 = 5;
 // Pattern types. `MATCH` is for filters: it finds the patterns that cover a name.
-pub(super) const MATCH: i8 = 2;
-pub(super) const LITERAL: i8 = 3;
-pub(super) const PREFIXED: i8 = 4;
+pub const MATCH: i8 = 2;
+pub const LITERAL: i8 = 3;
+pub const PREFIXED: i8 = 4;
 // Permission types.
-pub(super) const DENY: i8 = 2;
-pub(super) const ALLOW: i8 = 3;
+pub const DENY: i8 = 2;
+pub const ALLOW: i8 = 3;
 const ALL_HOSTS: &str = "*";
 const CLUSTER_NAME: &str = "kafka-cluster";
 
@@ -58,22 +58,38 @@ fn operations(resource_type: i8) -> impl Iterator<Item = (i8, Operation)> {
 
 /// The topics, groups or transactional ids, or the cluster, of an ACL.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Pattern {
-    pub(super) resource_type: i8,
-    pub(super) name: String,
-    pub(super) pattern_type: i8,
+pub struct Pattern {
+    pub resource_type: i8,
+    pub name: String,
+    pub pattern_type: i8,
 }
 
 /// An ACL that allows or denies one operation.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Binding {
-    pub(super) pattern: Pattern,
+pub struct Binding {
+    pub pattern: Pattern,
     /// `User:NAME` or `Group:NAME`.
-    pub(super) principal: String,
-    pub(super) host: String,
-    pub(super) permission_type: i8,
-    pub(super) operation: i8,
+    pub principal: String,
+    pub host: String,
+    pub permission_type: i8,
+    pub operation: i8,
     ours: Operation,
+}
+
+/// Refuses a subject that would name nobody. With several common names, the user is always the whole subject.
+///
+/// # Errors
+/// The subject has one common name, and the cluster names users by that alone.
+pub fn check_subject(acl: &AclCreation, part: CertificateName) -> Result<(), Refused> {
+    let parts = acl.principal.strip_prefix("User:").unwrap_or_default().split([',', '+']);
+    if part == CertificateName::CommonName
+        && parts.filter(|part| part.trim_start().starts_with("CN=")).count() == 1
+    {
+        let why = "this cluster names users by the common name: write 'User:app' for 'User:CN=app', or run \
+                   `plimsoll auth certificates --name subject`";
+        return Err(Refused::new(Code::InvalidRequest, why));
+    }
+    Ok(())
 }
 
 fn invalid(why: impl Into<String>) -> Refused {
@@ -85,7 +101,7 @@ impl Binding {
     ///
     /// # Errors
     /// The ACL is not valid, or no rule has its meaning.
-    pub(super) fn of_creation(acl: &AclCreation) -> Result<Self, Refused> {
+    pub fn of_creation(acl: &AclCreation) -> Result<Self, Refused> {
         if ![ALLOW, DENY].contains(&acl.permission_type) || acl.host.is_empty() {
             return Err(invalid("an ACL must allow or deny, and have a host or '*'"));
         }
@@ -109,7 +125,7 @@ impl Binding {
     }
 
     /// The ACLs of these rules, in order. `admin` has none.
-    pub(super) fn of_rules<'a>(rules: impl IntoIterator<Item = &'a Acl>) -> Vec<Self> {
+    pub fn of_rules<'a>(rules: impl IntoIterator<Item = &'a Acl>) -> Vec<Self> {
         let mut all = Vec::new();
         for rule in rules {
             let (pattern, held) = (Pattern::of_rule(rule), spelled_out(rule));
@@ -134,7 +150,7 @@ impl Binding {
     }
 
     /// The rule with the same meaning.
-    pub(super) fn rule(&self) -> Acl {
+    pub fn rule(&self) -> Acl {
         let Pattern { resource_type, name, pattern_type } = &self.pattern;
         let names = if *pattern_type == PREFIXED { format!("{name}*") } else { name.clone() };
         let resource = match *resource_type {
@@ -204,14 +220,14 @@ impl Pattern {
 }
 
 /// Chooses ACLs to describe or to delete. `None` and [`ANY`] match everything.
-pub(super) struct Filter<'a> {
-    pub(super) resource_type: i8,
-    pub(super) name: Option<&'a StrBytes>,
-    pub(super) pattern_type: i8,
-    pub(super) principal: Option<&'a StrBytes>,
-    pub(super) host: Option<&'a StrBytes>,
-    pub(super) operation: i8,
-    pub(super) permission_type: i8,
+pub struct Filter<'a> {
+    pub resource_type: i8,
+    pub name: Option<&'a StrBytes>,
+    pub pattern_type: i8,
+    pub principal: Option<&'a StrBytes>,
+    pub host: Option<&'a StrBytes>,
+    pub operation: i8,
+    pub permission_type: i8,
 }
 
 impl Filter<'_> {
@@ -219,7 +235,7 @@ impl Filter<'_> {
     ///
     /// # Errors
     /// The filter has a number that Kafka does not define.
-    pub(super) fn choose(&self, all: &[Binding]) -> Result<Vec<Binding>, Refused> {
+    pub fn choose(&self, all: &[Binding]) -> Result<Vec<Binding>, Refused> {
         let ranges = [
             (self.resource_type, 7),
             (self.pattern_type, PREFIXED),

@@ -6,11 +6,11 @@ use kafka_protocol::ResponseError as Code;
 use plimsoll_proto::settings;
 use plimsoll_proto::settings::kafka::{INT_MAX, KafkaSetting, NEVER, Values};
 
-use crate::admin::Refused;
+use crate::Refused;
 
 /// Kind of a value, as the protocol numbers it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub enum Kind {
     Boolean = 1,
     Text = 2,
     Int = 3,
@@ -86,7 +86,7 @@ pub(super) fn find(name: &str) -> Result<&'static KafkaSetting, Refused> {
 }
 
 /// The beginning of a client's text. An answer has no room for a long one.
-pub(crate) fn shown(text: &str) -> &str {
+pub fn shown(text: &str) -> &str {
     text.char_indices().nth(100).map_or(text, |(end, _)| &text[..end])
 }
 
@@ -94,7 +94,7 @@ pub(crate) fn shown(text: &str) -> &str {
 ///
 /// # Errors
 /// INVALID_CONFIG, with the valid values.
-pub(crate) fn check(values: Values, name: &str, value: &str) -> Result<String, Refused> {
+pub fn check(values: Values, name: &str, value: &str) -> Result<String, Refused> {
     let why = || format!("{name}={} is not valid; give {}", shown(value), values.in_words());
     values.normal(value).ok_or_else(|| Refused::new(Code::InvalidConfig, why()))
 }

@@ -7,8 +7,8 @@ use plimsoll_proto::v1::{
     Acl, AlterTopicRequest, CertificateName, CreateTopicRequest, TopicConfig, TopicDefaults, TopicInfo,
 };
 
-use crate::access::acls;
-use crate::admin::settings::Settings;
+use crate::binding::{Binding, check_subject};
+use crate::settings::Settings;
 
 /// Checks the value of a topic setting.
 ///
@@ -58,5 +58,6 @@ pub fn change(
 /// # Errors
 /// The reason, for people.
 pub fn rule(acl: &AclCreation, names: CertificateName) -> Result<Acl, String> {
-    acls::rule_of(acl, names).map_err(|refused| refused.message)
+    let binding = check_subject(acl, names).and_then(|()| Binding::of_creation(acl));
+    binding.map(|binding| binding.rule()).map_err(|refused| refused.message)
 }
