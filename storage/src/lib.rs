@@ -3,7 +3,7 @@
 //! This crate has no network, no cluster, no async and no clock (time is an argument).
 
 pub mod fs;
-#[cfg(any(test, feature = "memory-disk"))]
+#[cfg(any(test, feature = "fuzz"))]
 pub mod fuzz;
 pub mod inspect;
 pub mod log;

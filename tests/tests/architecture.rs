@@ -5,6 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use plimsoll_client::testkit::TestCluster;
+use plimsoll_controller::raft_runtime::MemoryIdentity;
+use plimsoll_controller::raft_runtime::journal::MemoryJournal;
+use plimsoll_controller::raft_runtime::metadata::{MemoryStore, RocksStore};
+use plimsoll_storage::fs::faulty::FaultyDisk;
+use plimsoll_storage::fs::memory::MemoryDisk;
 use serde_json::Value;
 
 /// Crates of the workspace that each crate may use. `tests` may use all of them.
@@ -198,27 +204,52 @@ fn some_external_crates_have_one_user() {
     }
 }
 
+/// The libraries have these types in every build, so that tests compile no library again. The linker keeps a function only
+/// if the program can call it.
 #[test]
 fn the_binary_cannot_reach_anything_in_memory() {
-    // `{f}` prints the active features. With `-p`, only the features that this package requests are active.
-    let tree = cargo(&[
-        "tree",
-        "-p",
-        "plimsoll-cli",
-        "-e",
-        "normal",
-        "-f",
-        "{p} [{f}]",
-        "--prefix",
-        "none",
-        "--offline",
-    ]);
-    let ours: Vec<&str> = tree.lines().filter(|line| line.starts_with("plimsoll-")).collect();
-    for name in ["plimsoll-storage", "plimsoll-controller"] {
-        assert!(ours.iter().any(|line| line.starts_with(name)), "{name} is part of the binary");
+    let program = symbols_of(&plimsoll_host::process::find_binary().expect("the program is built"));
+    assert!(program.contains(&in_symbols::<RocksStore>()), "the program has no symbols");
+    for name in [
+        in_symbols::<MemoryDisk>(),
+        in_symbols::<FaultyDisk>(),
+        in_symbols::<MemoryIdentity>(),
+        in_symbols::<MemoryJournal>(),
+        in_symbols::<MemoryStore>(),
+        in_symbols::<TestCluster>(),
+    ] {
+        assert!(!program.contains(&name), "the program can reach {name}");
     }
-    let memory: Vec<_> = ours.iter().filter(|line| line.contains("memory-")).collect();
-    assert!(memory.is_empty(), "{memory:?}");
+    let simulation = symbols_of(Path::new(env!("CARGO_BIN_EXE_simulate")));
+    assert!(simulation.contains(&in_symbols::<MemoryDisk>()), "the symbols do not show the use of a type");
+}
+
+fn symbols_of(program: &Path) -> String {
+    let listed = Command::new("nm").arg("--no-sort").arg(program).output().expect("nm comes with the linker");
+    String::from_utf8(listed.stdout).expect("symbols are ASCII")
+}
+
+/// The name of a type as it stands in the symbols of its trait methods, and of generic code for it.
+fn in_symbols<T>() -> String {
+    std::any::type_name::<T>().replace("::", "..")
+}
+
+/// Cargo compiles a crate again if it, or any crate below it, gets another feature.
+#[test]
+fn the_tests_compile_no_library_of_the_program_again() {
+    let features = |selection: &str| -> BTreeSet<String> {
+        let arguments = format!("tree {selection},no-proc-macro -f {{p}}:{{f}} --prefix none --offline");
+        let tree = cargo(&arguments.split(' ').collect::<Vec<_>>());
+        tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    };
+    let of_program = features("-p plimsoll-cli -e normal");
+    let of_tests = features("--workspace -e normal,dev");
+    assert!(of_program.iter().any(|line| line.starts_with("plimsoll-storage")), "{of_program:?}");
+    let again: Vec<_> = of_program.difference(&of_tests).collect();
+    assert!(
+        again.is_empty(),
+        "the tests give these further features; add them in cli/Cargo.toml: {again:#?}"
+    );
 }
 
 #[test]
@@ -237,7 +268,7 @@ fn shared_code_of_the_cli_uses_no_command() {
     for file in files_of(&shared).iter().filter(|file| file.parent() == Some(&shared)) {
         let source = std::fs::read_to_string(file).expect("a source file");
         assert!(
-            file.ends_with("main.rs") || !source.contains("commands::"),
+            file.ends_with("lib.rs") || !source.contains("commands::"),
             "{} uses a command",
             file.display()
         );

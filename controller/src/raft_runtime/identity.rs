@@ -147,7 +147,6 @@ pub trait Identity: Send {
 }
 
 /// An identity in memory, for simulations. It is lost with the process.
-#[cfg(any(test, feature = "memory-metadata"))]
 #[derive(Clone, Debug, Default)]
 pub struct MemoryIdentity {
     /// See [`Identity::cluster_id`].
@@ -160,7 +159,6 @@ pub struct MemoryIdentity {
     pub standing: Standing,
 }
 
-#[cfg(any(test, feature = "memory-metadata"))]
 impl Identity for MemoryIdentity {
     fn cluster_id(&self) -> Option<ClusterId> {
         self.cluster_id

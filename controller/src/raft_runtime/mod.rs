@@ -56,7 +56,6 @@ mod wire;
 pub use budget::JournalBudget;
 pub use disk_room::DiskRoom;
 pub use handle::{JournalState, PeerStatus, ProposeError, Proposed, RaftHandle, View};
-#[cfg(any(test, feature = "memory-metadata"))]
 pub use identity::MemoryIdentity;
 pub use identity::{DataDir, DataDirError, Identity, StoppedController};
 pub use recall::Standing;

@@ -2,7 +2,9 @@
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
-use bytes::{Bytes, BytesMut};
+use std::io::{Read as _, Write as _};
+
+use bytes::{BufMut as _, Bytes, BytesMut};
 use kafka_protocol::indexmap::IndexMap;
 use kafka_protocol::protocol::StrBytes;
 use kafka_protocol::records as oracle;
@@ -90,8 +92,29 @@ fn theirs(plain: &[Plain], codec: oracle::Compression, base_offset: i64) -> Byte
         .collect();
     let mut out = BytesMut::new();
     let options = oracle::RecordEncodeOptions { version: 2, compression: codec };
-    oracle::RecordBatchEncoder::encode(&mut out, &records, &options).unwrap();
+    let compress = |plain: &mut BytesMut, out: &mut BytesMut, _| {
+        let mut frame = lz4::EncoderBuilder::new();
+        let mut encoder = frame.level(4).block_mode(lz4::BlockMode::Independent).build(out.writer())?;
+        encoder.write_all(plain)?;
+        Ok(encoder.finish().1?)
+    };
+    let own_codec = (codec == oracle::Compression::Lz4).then_some(compress);
+    oracle::RecordBatchEncoder::encode_with_custom_compression(&mut out, &records, &options, own_codec)
+        .unwrap();
     out.freeze()
+}
+
+/// Decodes the one batch in `bytes` with the oracle.
+fn read_by_them(mut bytes: Bytes, codec: Compression) -> Vec<oracle::Record> {
+    let decompress = |packed: &mut Bytes, _| {
+        let mut plain = Vec::new();
+        lz4::Decoder::new(&packed[..])?.read_to_end(&mut plain)?;
+        Ok(Bytes::from(plain))
+    };
+    let own_codec = (codec == Compression::Lz4).then_some(decompress);
+    let batch = oracle::RecordBatchDecoder::decode_with_custom_compression(&mut bytes, own_codec).unwrap();
+    assert!(bytes.is_empty());
+    batch.records
 }
 
 proptest! {
@@ -100,9 +123,7 @@ proptest! {
     #[test]
     fn the_oracle_reads_what_we_write(plain in plain_records(), base_offset in 0u64..1 << 40) {
         for (codec, _) in CODECS {
-            let mut bytes = ours(&plain, codec, base_offset).freeze();
-            let found = oracle::RecordBatchDecoder::decode_all(&mut bytes).unwrap();
-            let found: Vec<oracle::Record> = found.into_iter().flat_map(|set| set.records).collect();
+            let found = read_by_them(ours(&plain, codec, base_offset).freeze(), codec);
             prop_assert_eq!(found.len(), plain.len());
             for ((record, want), i) in found.iter().zip(&plain).zip(0i64..) {
                 prop_assert_eq!(record.offset, i64::try_from(base_offset).unwrap() + i);

@@ -18,10 +18,8 @@ mod bad_blocks;
 pub mod classify;
 #[cfg(test)]
 mod conformance;
-#[cfg(any(test, feature = "memory-disk"))]
 pub mod faulty;
 mod late_renames;
-#[cfg(any(test, feature = "memory-disk"))]
 pub mod memory;
 mod mount;
 mod page_cache;

@@ -88,6 +88,19 @@ fn change(disk: &MemoryDisk, path: &str, at: u64, to: &[u8]) {
 
 /// Any tool that reads Kafka's segments can read these files: an independent decoder finds the same records
 /// as the dump.
+fn next_batch_by_the_oracle(bytes: &mut Bytes) -> Vec<oracle::Record> {
+    /// Position of the byte of a batch whose lowest three bits name the codec.
+    const CODEC_AT: usize = 22;
+    let decompress = |packed: &mut Bytes, _| {
+        let mut plain = Vec::new();
+        std::io::copy(&mut lz4::Decoder::new(&packed[..])?, &mut plain)?;
+        Ok(Bytes::from(plain))
+    };
+    let is_lz4 = bytes[CODEC_AT] & 0b111 == oracle::Compression::Lz4 as u8;
+    let own_codec = is_lz4.then_some(decompress);
+    oracle::RecordBatchDecoder::decode_with_custom_compression(bytes, own_codec).unwrap().records
+}
+
 #[test]
 fn an_independent_decoder_reads_the_same_from_the_files() {
     let disk = written();
@@ -97,7 +110,7 @@ fn an_independent_decoder_reads_the_same_from_the_files() {
     for base in &log.base_offsets {
         let mut bytes = content(&disk, &path_of(&log.dir, *base, FileKind::Log));
         while !bytes.is_empty() {
-            expected.extend(oracle::RecordBatchDecoder::decode(&mut bytes).unwrap().records);
+            expected.extend(next_batch_by_the_oracle(&mut bytes));
         }
     }
     let mut found = Vec::new();

@@ -6,7 +6,6 @@
 mod conformance;
 mod file;
 mod header;
-#[cfg(any(test, feature = "memory-metadata"))]
 mod memory;
 #[cfg(test)]
 pub(super) mod proofs;
@@ -17,7 +16,6 @@ use plimsoll_storage::fs::DiskError;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 
 pub use file::{FileJournal, JournalSettings};
-#[cfg(any(test, feature = "memory-metadata"))]
 pub use memory::MemoryJournal;
 
 /// Remedy when votes and entries are lost that the other controllers rely on.

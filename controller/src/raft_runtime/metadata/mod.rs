@@ -10,7 +10,6 @@ mod child;
 mod conformance;
 pub(super) mod feed;
 mod frames;
-#[cfg(any(test, feature = "memory-metadata"))]
 mod memory;
 mod rocks;
 mod serve;
@@ -18,7 +17,6 @@ mod serve;
 use std::collections::BTreeMap;
 
 pub use child::{ChildStore, StoreProgram};
-#[cfg(any(test, feature = "memory-metadata"))]
 pub use memory::MemoryStore;
 pub use rocks::{RocksSettings, RocksStore};
 pub use serve::{ServeError, serve};
