@@ -102,10 +102,8 @@ impl Tasks {
     }
 
     /// Runs `future` on the current runtime. It must not block.
-    #[expect(clippy::disallowed_methods, reason = "this is the seam")]
     pub fn spawn(&self, _name: &'static str, future: impl Future<Output = ()> + Send + 'static) -> Task {
-        let handle = tokio::spawn(future);
-        Task { handle: Some(handle) }
+        spawn_boxed(Box::pin(future))
     }
 
     /// Runs a future on its own thread: a thread with its own runtime, where the future may block. Other work
@@ -190,6 +188,12 @@ impl Tasks {
         }
         Thread { done }
     }
+}
+
+/// Takes a box, because the compiler makes a copy of tokio's code for each type of future.
+#[expect(clippy::disallowed_methods, reason = "this is the seam")]
+fn spawn_boxed(future: Pin<Box<dyn Future<Output = ()> + Send>>) -> Task {
+    Task { handle: Some(tokio::spawn(future)) }
 }
 
 #[cfg(test)]
