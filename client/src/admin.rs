@@ -231,6 +231,19 @@ impl Admin {
         .await
     }
 
+    /// Waits until each online storage node knows all changes so far, for at most 2 s. Returns the nodes that did not
+    /// confirm in that time.
+    ///
+    /// Changes of topics, users, quotas and settings wait like this by themselves. Use this call after the cluster has
+    /// changed something by itself, such as a leader.
+    ///
+    /// # Errors
+    /// [`AdminError`]; nothing was changed. Controllers of version 0.2 or earlier do not have this call.
+    pub async fn await_nodes(&self) -> Result<Vec<SpuId>, AdminError> {
+        let ask = |mut admin: AdminService| async move { admin.await_nodes(v1::AwaitNodesRequest {}).await };
+        Ok(self.call(&mut false, ask).await?.spus_behind.into_iter().map(SpuId).collect())
+    }
+
     /// Returns the cluster state as one controller knows it, whether or not it leads. A controller that runs
     /// but no longer takes part in consensus also answers; the `failure` of its own entry gives the reason.
     ///

@@ -35,6 +35,7 @@ service!(AdminService(v1::admin_client::AdminClient<Channel>) {
     list_topics(ListTopicsRequest) -> ListTopicsResponse;
     describe_topic(DescribeTopicRequest) -> DescribeTopicResponse;
     cluster_status(ClusterStatusRequest) -> ClusterStatusResponse;
+    await_nodes(AwaitNodesRequest) -> AwaitNodesResponse;
     list_events(ListEventsRequest) -> ListEventsResponse;
     metrics(MetricsRequest) -> MetricsResponse;
     init_producer(InitProducerRequest) -> InitProducerResponse;

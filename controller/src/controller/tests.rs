@@ -29,6 +29,7 @@ mod fake_node;
 mod full_disks;
 mod latest_heartbeat;
 mod named_nodes;
+mod propagation;
 mod relief;
 mod sizes;
 mod vantage;

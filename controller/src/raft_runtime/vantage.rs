@@ -66,8 +66,11 @@ impl Vantage {
         limit: Duration,
     ) -> Option<v1::PingResponse> {
         let channel = self.host.network.channel(address, &ChannelOptions::default()).ok()?;
-        let request =
-            v1::PingRequest { cluster_id: bytes(cluster_id), probe_address: probe_address.to_owned() };
+        let request = v1::PingRequest {
+            cluster_id: bytes(cluster_id),
+            probe_address: probe_address.to_owned(),
+            ..Default::default()
+        };
         let mut client = PeerClient::new(channel);
         let answer = self.host.clock.timeout(limit, client.ping(request)).await;
         answer.ok()?.ok().map(tonic::Response::into_inner)

@@ -132,6 +132,17 @@ impl Admin for AdminService {
         Ok(Response::new(answer))
     }
 
+    async fn await_nodes(
+        &self,
+        _request: Request<v1::AwaitNodesRequest>,
+    ) -> Result<Response<v1::AwaitNodesResponse>, Status> {
+        let view = self.shared.read().await?;
+        let behind = self.shared.propagation.nodes_behind(&view, view.state.version().0).await;
+        Ok(Response::new(v1::AwaitNodesResponse {
+            spus_behind: behind.into_iter().map(|spu| spu.0).collect(),
+        }))
+    }
+
     async fn list_events(
         &self,
         request: Request<v1::ListEventsRequest>,

@@ -44,6 +44,7 @@ mod notify;
 mod offsets_topic;
 mod probe;
 mod producer_ids;
+mod propagation;
 mod quotas;
 mod reach;
 mod recovery;

@@ -18,6 +18,7 @@ use super::facts::FactsTable;
 use super::handover::{self, Urgency};
 use super::notify::SharedBoard;
 use super::producer_ids::ProducerIds;
+use super::propagation::{Audience, Propagation};
 use crate::cluster::{ClusterState, Effect, Outcome, rules_of};
 use crate::liveness::{Event, LivenessSettings};
 use crate::notify::NotifySettings;
@@ -131,6 +132,7 @@ pub struct Shared {
     pub(super) settings: SessionSettings,
     pub(super) raft: RaftHandle,
     pub(super) vantage: Vantage,
+    pub(super) propagation: Propagation,
     pub(super) facts: FactsTable,
     /// Cluster time; kept up to date while this controller leads.
     pub(super) time: watch::Sender<ClusterTime>,
@@ -172,6 +174,7 @@ impl Shared {
         let moves_held_until = watch::Sender::new(Duration::ZERO);
         (
             Self {
+                propagation: Propagation::new(host.clone()),
                 host,
                 id,
                 settings,
@@ -280,7 +283,7 @@ impl Shared {
     }
 
     /// Proposes a change and waits until this controller has applied it. Leaders that the change replaces on purpose
-    /// hand over their logs first.
+    /// hand over their logs first. If a client asked for the change, this also waits for the servers that it may use next.
     pub(super) async fn propose(&self, change: Change) -> Result<Proposed, ErrorDetail> {
         self.propose_as(Urgency::of(&change), change).await
     }
@@ -294,13 +297,17 @@ impl Shared {
         };
         let requester = self.requester.as_ref().filter(|_| level.has(Feature::Actors));
         let origin = requester.map(|requester| Box::new(requester.origin(&change)));
+        let audience = self.requester.as_ref().and(Audience::of(&change));
         let mut entry =
             v1::Entry { rules: rules_of(level), origin, change: Some(change), ..Default::default() };
         handover::prepare(self, &entry, urgency).await?;
         entry.time_ms = cluster_time::date_ms(self);
         let proposed = self.raft.propose(entry, self.settings.propose_timeout).await;
         let proposed = proposed.map_err(answer::from_propose)?;
-        self.applied(proposed.index).await;
+        let view = self.applied(proposed.index).await;
+        if let (Some(audience), Outcome::Changed(_)) = (audience, &proposed.applied) {
+            Box::pin(self.propagation.wait(&view, proposed.index, audience)).await;
+        }
         Ok(proposed)
     }
 

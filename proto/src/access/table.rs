@@ -40,6 +40,7 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Admin/ListTopics", Needs::Login),
     ("plimsoll.v1.Admin/DescribeTopic", Needs::On(Describe)),
     ("plimsoll.v1.Admin/ClusterStatus", Needs::Cluster(Describe)),
+    ("plimsoll.v1.Admin/AwaitNodes", Needs::Cluster(Describe)),
     ("plimsoll.v1.Admin/ListEvents", Needs::Cluster(Describe)),
     ("plimsoll.v1.Admin/Metrics", Needs::Cluster(Describe)),
     ("plimsoll.v1.Admin/InitProducer", Needs::Login),

@@ -5075,6 +5075,16 @@ pub struct DescribeTopicResponse {
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitNodesRequest {}
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AwaitNodesResponse {
+    /// Online storage nodes that did not confirm in time. Nodes of version 0.2 or earlier never confirm.
+    #[prost(uint32, repeated, tag = "1")]
+    pub spus_behind: ::prost::alloc::vec::Vec<u32>,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClusterStatusRequest {
     /// Let any controller answer with the state that it knows, even if it does not lead or has no quorum.
     #[prost(bool, tag = "1")]
@@ -5477,6 +5487,31 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "ClusterStatus"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Waits until each online storage node knows all changes so far, for at most 2 s.
+        pub async fn await_nodes(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AwaitNodesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::AwaitNodesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Admin/AwaitNodes",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Admin", "AwaitNodes"));
             self.inner.unary(req, path, codec).await
         }
         /// Events of applied entries, oldest first.

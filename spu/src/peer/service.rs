@@ -19,6 +19,8 @@ use crate::runtime::{FollowerSession, NodeHandle, Side, Transfer};
 
 /// Timeout for probing another node.
 const PROBE_MAX: Duration = Duration::from_secs(1);
+/// Longest time for which a ping waits for metadata. The controller that asks waits no longer.
+const METADATA_WAIT_MAX: Duration = Duration::from_secs(2);
 /// Largest answer to a damaged copy, in bytes, even if it asks for more.
 const COPY_BYTES_MAX: usize = 16 << 20;
 /// Number of fetches that are read ahead on one stream, and of answers that wait to be sent.
@@ -112,6 +114,10 @@ impl Peer for PeerService {
         let (spu, incarnation) = self.node.identity();
         let mut response =
             v1::PingResponse { spu_id: spu.0, incarnation: incarnation.0, ..v1::PingResponse::default() };
+        let known = self.node.control().await_version(request.metadata_version);
+        if self.host.clock.timeout(METADATA_WAIT_MAX, known).await.is_ok() {
+            response.metadata_version = request.metadata_version;
+        }
         if !request.probe_address.is_empty() {
             let probed = self.host.network.probe(&request.probe_address, PROBE_MAX).await;
             response.probe_refused = probed == Probe::Refused;
@@ -129,7 +135,7 @@ impl PeerService {
             return false;
         };
         let mut client = PeerClient::new(channel);
-        let asked = client.ping(v1::PingRequest { cluster_id, probe_address: String::new() });
+        let asked = client.ping(v1::PingRequest { cluster_id, ..Default::default() });
         matches!(self.host.clock.timeout(PROBE_MAX, asked).await, Ok(Ok(_)))
     }
 }

@@ -1,6 +1,8 @@
 //! Two nodes over real connections. Fetchers copy records, and with acks=all an acknowledged one is in both
 //! logs.
 
+use std::time::Duration;
+
 use plimsoll_host::{ChannelOptions, ServerOptions, Task};
 use plimsoll_proto::v1::peer_client::PeerClient;
 use plimsoll_proto::v1::peer_server::PeerServer;
@@ -79,6 +81,7 @@ async fn strangers_are_refused_and_pings_ask_on() {
     let ping = |cluster_id: bytes::Bytes, probe_address: &str| v1::PingRequest {
         cluster_id,
         probe_address: probe_address.to_owned(),
+        ..Default::default()
     };
     let refused = client.ping(ping(vec![1; 16].into(), "")).await.expect_err("another cluster");
     let detail = v1::ErrorDetail::from_status(&refused).expect("typed");
@@ -103,4 +106,26 @@ async fn strangers_are_refused_and_pings_ask_on() {
     let response = cluster.node(1).handle.replication().replicate(stale).await;
     let detail = response.error.expect("refused");
     assert_eq!((detail.reason(), detail.current_incarnation), (Reason::StaleIncarnation, 20));
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_ping_confirms_a_version_only_when_the_node_has_it() {
+    use plimsoll_proto::v1::peer_server::Peer as _;
+
+    let cluster = TestCluster::paused(1, 64 << 20, config(1, 1)).await;
+    let node = cluster.node(1).handle.clone();
+    let service = PeerService::new(cluster.host.clone(), node.clone());
+    let ping = async |metadata_version| {
+        let request =
+            v1::PingRequest { cluster_id: CLUSTER.to_bytes(), metadata_version, ..Default::default() };
+        service.ping(tonic::Request::new(request)).await.expect("it answers").into_inner().metadata_version
+    };
+    node.control().hear_version(5000);
+    assert_eq!(ping(5000).await, 5000);
+    assert_eq!(ping(5001).await, 0, "the wait has a bound");
+    let arrives = async {
+        cluster.host.clock.sleep(Duration::from_secs(1)).await;
+        node.control().hear_version(5002);
+    };
+    assert_eq!(futures::future::join(ping(5001), arrives).await.0, 5001);
 }

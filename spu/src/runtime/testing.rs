@@ -47,6 +47,11 @@ impl TestCluster {
         Self::on(Host::real(), count, capacity_bytes, config, VolumeTuning::default()).await
     }
 
+    /// As [`Self::new`], on one thread and the paused clock. The test needs `flavor = "local", start_paused = true`.
+    pub(crate) async fn paused(count: u32, capacity_bytes: u64, config: v1::TopicConfig) -> Self {
+        Self::on(simulated(), count, capacity_bytes, config, VolumeTuning::default()).await
+    }
+
     /// As [`Self::new`], with another host and other settings of the volumes.
     pub(crate) async fn on(
         host: Host,

@@ -64,6 +64,7 @@ pub(crate) const CALLS: &[Call] = &[
         v1::DescribeTopicRequest { name: "t".to_owned() }.encode_to_vec()
     }),
     call("plimsoll.v1.Admin/ClusterStatus", WATCHERS, nothing),
+    call("plimsoll.v1.Admin/AwaitNodes", WATCHERS, nothing),
     call("plimsoll.v1.Admin/ListEvents", WATCHERS, nothing),
     call("plimsoll.v1.Admin/Metrics", WATCHERS, nothing),
     call("plimsoll.v1.Admin/InitProducer", USERS, nothing),

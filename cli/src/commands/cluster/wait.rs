@@ -22,6 +22,9 @@ pub(crate) struct WaitArgs {
     /// Number of storage nodes that must be online
     #[arg(long, value_name = "COUNT", default_value_t = 1)]
     spus: u16,
+    /// Also waits until each online storage node knows all changes so far
+    #[arg(long)]
+    up_to_date: bool,
     /// Longest wait; after it the exit code is 124
     #[arg(long = "for", value_name = "TIME", default_value = "10min", value_parser = given::time)]
     limit: Span,
@@ -59,12 +62,19 @@ pub(crate) async fn run(args: WaitArgs, host: &Host) -> Outcome {
 }
 
 async fn look(args: &WaitArgs, host: &Host) -> Result<Formed, Failure> {
-    let status = status_of(&args.connect.connect(host).await?).await?;
+    let client = args.connect.connect(host).await?;
+    let status = status_of(&client).await?;
     let nodes = status.spus.iter().flat_map(|spu| &spu.info);
     let spus_online = nodes.filter(|info| info.state() == SpuState::Online).count();
     let mut missing = missing_controllers(&status);
     if spus_online < args.spus.into() {
         missing.push(format!("{spus_online} of {} storage nodes are online", args.spus));
+    }
+    if args.up_to_date && missing.is_empty() {
+        let behind = client.admin().await_nodes().await?;
+        missing.extend(
+            behind.iter().map(|spu| format!("storage node {spu} has not confirmed the latest changes")),
+        );
     }
     if !missing.is_empty() {
         return Err(Failure::new(Code::Failed, missing.join("; ")));

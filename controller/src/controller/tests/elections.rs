@@ -32,7 +32,8 @@ impl World {
         let (mut nodes, mut standings, mut servers) = (Vec::new(), Vec::new(), Vec::new());
         for id in 1..=2 {
             let (standing, told) = watch::channel(None);
-            let (address, server) = FakeNode { id, standing: told, asked: asked.clone() }.serve(&host).await;
+            let (address, server) =
+                FakeNode { standing: told, asked: asked.clone(), ..FakeNode::of(id) }.serve(&host).await;
             servers.push(server);
             standings.push(standing);
             let registration = v1::RegisterRequest { address, ..registration(id) };

@@ -14,12 +14,19 @@ pub(super) struct FakeNode {
     /// While this channel is open, the node sends its id and a handle for each question. It answers when the
     /// handle is dropped.
     pub(super) asked: mpsc::Sender<(u32, oneshot::Sender<()>)>,
+    /// The version of its metadata. A ping waits for a later one while this channel is open.
+    pub(super) version: watch::Receiver<u64>,
 }
 
 impl FakeNode {
     /// A node without a replica.
     pub(super) fn of(id: u32) -> Self {
-        Self { id, standing: watch::channel(None).1, asked: mpsc::channel(1).0 }
+        Self {
+            id,
+            standing: watch::channel(None).1,
+            asked: mpsc::channel(1).0,
+            version: watch::channel(u64::MAX).1,
+        }
     }
 
     /// Serves on a free port. Returns the address, and a task that ends the node when it is dropped.
@@ -58,8 +65,11 @@ impl Peer for FakeNode {
         Ok(Response::new(v1::PrepareMovesResponse::default()))
     }
 
-    async fn ping(&self, _: Request<v1::PingRequest>) -> Result<Response<v1::PingResponse>, Status> {
-        Ok(Response::new(v1::PingResponse { spu_id: self.id, ..Default::default() }))
+    async fn ping(&self, request: Request<v1::PingRequest>) -> Result<Response<v1::PingResponse>, Status> {
+        let wanted = request.get_ref().metadata_version;
+        let is_reached = self.version.clone().wait_for(|version| *version >= wanted).await.is_ok();
+        let metadata_version = if is_reached { wanted } else { 0 };
+        Ok(Response::new(v1::PingResponse { spu_id: self.id, metadata_version, ..Default::default() }))
     }
 
     async fn standing(
