@@ -159,7 +159,7 @@ impl Cluster {
         let controllers =
             (1..=CONTROLLERS).map(|id| machines.add_controller(id)).collect::<anyhow::Result<_>>()?;
         let plan = ClusterPlan::new(&binary, machines.rig.root(), controllers, spus);
-        let mut plan = ClusterPlan { logs, certificates, ..plan };
+        let mut plan = ClusterPlan { logs, certificates, rebalances: true, ..plan };
         plan.controllers
             .iter_mut()
             .chain(&mut plan.spus)

@@ -46,7 +46,7 @@ fn start_counting() -> usize {
 }
 
 async fn cluster() -> Option<TestCluster> {
-    match TestCluster::builder().byte_limit(1 << 30).start().await {
+    match TestCluster::builder().no_rebalance().byte_limit(1 << 30).start().await {
         Ok(cluster) => Some(cluster),
         Err(error @ TestkitError::NoBinary) => {
             println!("SKIPPED {}: {error}", std::thread::current().name().unwrap_or_default());

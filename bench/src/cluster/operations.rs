@@ -47,7 +47,8 @@ struct Cluster {
 async fn start(controllers: u32, spus: u32) -> anyhow::Result<(Cluster, Client)> {
     let (lab, controllers) = (Lab::on_disk(), ServerPlan::default().times(controllers));
     let spus = ServerPlan::with(["--byte-limit", "256MiB", "--busy-poll"]).times(spus);
-    let mut servers = ClusterPlan::new(&process::find_binary()?, lab.path(), controllers, spus).start()?;
+    let plan = ClusterPlan::new(&process::find_binary()?, lab.path(), controllers, spus);
+    let mut servers = ClusterPlan { rebalances: true, ..plan }.start()?;
     let client = Client::builder().build_for(&mut servers, FORM_MAX).await?;
     Ok((Cluster { servers, _lab: lab }, client))
 }

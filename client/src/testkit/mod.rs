@@ -68,6 +68,7 @@ pub struct TestClusterBuilder {
     binary: Option<PathBuf>,
     name: String,
     tls: bool,
+    rebalances: bool,
 }
 
 /// A running cluster; see [the module](self). Ids of servers count from 1.
@@ -129,6 +130,13 @@ impl TestClusterBuilder {
         self
     }
 
+    /// Leaves leaders and replicas in place unless a fault or the test needs a move. Otherwise a leadership returns to a
+    /// restarted node at a moment that the test can't know.
+    pub fn no_rebalance(mut self) -> Self {
+        self.rebalances = false;
+        self
+    }
+
     /// The `plimsoll` binary to run, in place of the one that is found.
     pub fn binary(mut self, path: impl Into<PathBuf>) -> Self {
         self.binary = Some(path.into());
@@ -165,6 +173,7 @@ impl TestClusterBuilder {
         let plan = ClusterPlan {
             name: Some(self.name.clone()),
             certificates: certificates.clone(),
+            rebalances: self.rebalances,
             ..ClusterPlan::new(binary, folder.path(), controllers, spus)
         };
         let mut servers = plan.start().map_err(|error| match error.kind() {
@@ -211,6 +220,7 @@ impl TestCluster {
             binary: None,
             name: "127.0.0.1".to_owned(),
             tls: false,
+            rebalances: true,
         }
     }
 

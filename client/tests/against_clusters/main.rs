@@ -35,14 +35,15 @@ async fn cluster(spus: u32, partitions: u32) -> Option<(TestCluster, Client)> {
 
 /// The same with this configuration of the topic.
 async fn cluster_with(controllers: u32, spus: u32, config: TopicConfig) -> Option<(TestCluster, Client)> {
-    let cluster = match TestCluster::builder().controllers(controllers).spus(spus).start().await {
-        Ok(cluster) => cluster,
-        Err(error @ TestkitError::NoBinary) => {
-            println!("SKIPPED {}: {error}", std::thread::current().name().unwrap_or_default());
-            return None;
-        }
-        Err(error) => panic!("{error}"),
-    };
+    let cluster =
+        match TestCluster::builder().no_rebalance().controllers(controllers).spus(spus).start().await {
+            Ok(cluster) => cluster,
+            Err(error @ TestkitError::NoBinary) => {
+                println!("SKIPPED {}: {error}", std::thread::current().name().unwrap_or_default());
+                return None;
+            }
+            Err(error) => panic!("{error}"),
+        };
     let client = cluster.client().clone();
     client.admin().create_topic(TOPIC, config).await.expect("a topic");
     assert!(all_led(&client).await, "every partition has a leader");

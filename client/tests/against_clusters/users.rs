@@ -28,7 +28,7 @@ async fn write(client: &Client) -> Result<(), Box<dyn Error>> {
 
 #[tokio::test]
 async fn a_user_logs_in_with_a_password_and_does_what_is_permitted() {
-    let cluster = match TestCluster::builder().tls().start().await {
+    let cluster = match TestCluster::builder().no_rebalance().tls().start().await {
         Ok(cluster) => cluster,
         Err(error @ TestkitError::NoBinary) => {
             println!("SKIPPED users: {error}");

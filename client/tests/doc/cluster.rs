@@ -27,7 +27,7 @@ fn with_cluster<E: Future<Output = Result<(), Box<dyn std::error::Error>>>>(
         std::path::Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(1).ok_or("a workspace")?;
     let target = std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into());
     let built = workspace.join(target).join("debug/plimsoll");
-    let settings = plimsoll_client::testkit::TestCluster::builder().spus(spus);
+    let settings = plimsoll_client::testkit::TestCluster::builder().no_rebalance().spus(spus);
     let named = std::env::var_os("PLIMSOLL_BINARY").is_some();
     let settings = if !named && built.is_file() { settings.binary(built) } else { settings };
 

@@ -11,6 +11,9 @@ use crate::cluster::{ClusterState, Duty, Partition, Replica, SpuState};
 /// With one move at a time, a large cluster would need an hour after the restart of a node.
 const PARTITIONS_A_MOVE: usize = 500;
 
+/// Reason of a move back to the first replica.
+const RETURN: &str = "preferred replica is back";
+
 /// Latest known levels of volumes. A volume without a recent report is missing.
 pub type VolumeLevels = BTreeMap<(SpuId, VolumeId), DiskLevel>;
 
@@ -25,6 +28,13 @@ pub struct LeaderMove {
     pub reason: &'static str,
     /// True if the former leader lacks committed records and must leave the in-sync set.
     pub former_leaves: bool,
+}
+
+impl LeaderMove {
+    /// True if the move only gives the leadership back to the first replica.
+    pub fn is_return(&self) -> bool {
+        self.reason == RETURN
+    }
 }
 
 /// Returns the next leaderships to move: one, and one more for each 500 partitions of the cluster. Filling volumes are relieved before leaderships return to preferred
@@ -64,7 +74,7 @@ pub fn next_leader_moves(
             preferred.extend(partition.replicas.first().filter(fits).map(|first| LeaderMove {
                 partition: id,
                 to: first.spu,
-                reason: "preferred replica is back",
+                reason: RETURN,
                 former_leaves: false,
             }));
         }

@@ -248,7 +248,8 @@ impl Turn {
         let mut levels = self.shared.facts.levels(since);
         // A volume without a level gets no leadership.
         levels.retain(|(spu, _), _| self.reaching.may_lead(&view.state, *spu));
-        let next = next_leader_moves(&view.state, &levels, &self.shared.facts.damaged(since));
+        let mut next = next_leader_moves(&view.state, &levels, &self.shared.facts.damaged(since));
+        next.retain(|next| self.shared.settings.returns_leaders || !next.is_return());
         let changes = next.into_iter().filter_map(|next| move_leader(view, next));
         let moves: Vec<_> = changes.map(|change| propose(self.shared.clone(), change)).collect();
         if !moves.is_empty() {

@@ -48,6 +48,8 @@ pub struct SessionSettings {
     pub tick: Duration,
     /// Pause between two moves of leaderships to preferred replicas or off filling volumes. Default 500 ms.
     pub leader_move_interval: Duration,
+    /// True if a leadership returns to the first replica of its partition. Default true.
+    pub returns_leaders: bool,
     /// Reports of nodes are ignored when they are older than this. Default 3 s.
     pub facts_fresh: Duration,
     /// Time limit of one probe. Default 1 s.
@@ -78,6 +80,7 @@ impl Default for SessionSettings {
             digest_interval: Duration::from_secs(30),
             tick: Duration::from_millis(100),
             leader_move_interval: Duration::from_millis(500),
+            returns_leaders: true,
             facts_fresh: Duration::from_secs(3),
             probe_timeout: Duration::from_secs(1),
             moves: PlannerSettings {

@@ -25,6 +25,9 @@ pub struct ClusterPlan {
     pub name: Option<String>,
     /// Certificates for encrypted connections, if wanted.
     pub certificates: Option<Certificates>,
+    /// True if the controllers move leaders and replicas for balance, as in production. Default false, so that a test
+    /// finds them where it left them.
+    pub rebalances: bool,
     /// In order of id, from 1 on.
     pub controllers: Vec<ServerPlan>,
     /// In order of id, from 1 on.
@@ -64,7 +67,16 @@ impl ClusterPlan {
     /// Servers that keep their data and their logs in `folder`.
     pub fn new(binary: &Path, folder: &Path, controllers: Vec<ServerPlan>, spus: Vec<ServerPlan>) -> Self {
         let (binary, folder) = (binary.to_owned(), folder.to_owned());
-        Self { binary, logs: folder.clone(), folder, name: None, certificates: None, controllers, spus }
+        Self {
+            binary,
+            logs: folder.clone(),
+            folder,
+            name: None,
+            certificates: None,
+            rebalances: false,
+            controllers,
+            spus,
+        }
     }
 
     /// Starts all servers. They serve a moment later; the SDK's `ClientBuilder::build_for` waits for that.
@@ -72,9 +84,9 @@ impl ClusterPlan {
     /// # Errors
     /// No port is free (`AddrInUse`), a directory can't be created, or a binary can't be run. Nothing is left running.
     pub fn start(self) -> io::Result<Servers> {
-        let Self { binary, folder, logs, name, certificates, controllers, spus } = self;
+        let Self { binary, folder, logs, name, certificates, rebalances, controllers, spus } = self;
         let template = ServerTemplate { binary, logs, controllers: Vec::new(), certificates };
-        let mut maker = ServerMaker { template, folder, name, placed: Vec::new() };
+        let mut maker = ServerMaker { template, folder, name, rebalances, placed: Vec::new() };
         let mut place = |role, plans: Vec<ServerPlan>| {
             plans.into_iter().map(|plan| maker.place(role, plan)).collect::<io::Result<Vec<_>>>()
         };
@@ -107,6 +119,7 @@ pub(super) struct ServerMaker {
     pub(super) template: ServerTemplate,
     folder: PathBuf,
     name: Option<String>,
+    rebalances: bool,
     placed: Vec<Place>,
 }
 
@@ -149,6 +162,7 @@ impl ServerMaker {
         let data_dirs: Vec<&Path> = place.data_dirs.iter().map(PathBuf::as_path).collect();
         let advertise = (place.address != place.listen).then_some(["--advertise", place.address.as_str()]);
         let server = template.server(place.role, place.id, &place.listen, &data_dirs);
-        server.with(advertise.into_iter().flatten()).with(plan.flags).behind(plan.wrapper)
+        let no_rebalance = (place.role == Role::Controller && !self.rebalances).then_some("--no-rebalance");
+        server.with(advertise.into_iter().flatten()).with(no_rebalance).with(plan.flags).behind(plan.wrapper)
     }
 }

@@ -145,8 +145,8 @@ mod tests {
         assert!(servers.all().all(|server| server.pid().is_some()) && servers.check_alive().is_ok());
         let members = servers.template().controllers.clone();
         for (server, how, known) in [
-            (&servers.controllers[0], "--more --bootstrap", 2),
-            (&servers.controllers[2], "--more --join", 3),
+            (&servers.controllers[0], "--no-rebalance --more --bootstrap", 2),
+            (&servers.controllers[2], "--no-rebalance --more --join", 3),
             (&servers.spus[0], "--more", 2),
         ] {
             let named =

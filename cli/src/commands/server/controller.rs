@@ -65,6 +65,7 @@ pub(crate) struct ControllerFile {
     pub(super) rebuild_after: Span,
     pub(super) move_bytes_per_second: ByteSize,
     pub(super) balance_replicas: Option<bool>,
+    pub(super) no_rebalance: bool,
     pub(super) suspect_after: Span,
     pub(super) confirm: Span,
     pub(super) mass_hold: Span,
@@ -191,6 +192,12 @@ const KEYS: &[Key] = &[
         "Moves replicas, one at a time, to volumes that are used less, such as those of a new node; false in the file turns that off",
     )
     .absent("true from feature level 9 on"),
+    key(
+        "no_rebalance",
+        Kind::Switch,
+        "",
+        "Leaves leaders and replicas in place unless a fault or a command needs a move: no leadership returns to the first replica, and `balance_replicas` is off",
+    ),
     key("suspect_after", Kind::Span, "6s", "Time without heartbeats after which a storage node is suspect"),
     key("confirm", Kind::Span, "3s", "How long the controllers probe a suspect node before it is offline"),
     key(
@@ -278,6 +285,7 @@ impl Default for ControllerFile {
             rebuild_after: Span(session.moves.rebuild_after),
             move_bytes_per_second: ByteSize(session.moves.bytes_per_second),
             balance_replicas: session.moves.balances,
+            no_rebalance: !session.returns_leaders,
             suspect_after: Span(liveness.suspect_after),
             confirm: Span(liveness.confirm),
             mass_hold: Span(liveness.mass_hold),
@@ -450,7 +458,8 @@ impl ControllerFile {
         session.moves.relief_after = self.relief_after.0;
         session.moves.rebuild_after = self.rebuild_after.0;
         session.moves.bytes_per_second = self.move_bytes_per_second.0;
-        session.moves.balances = self.balance_replicas;
+        session.moves.balances = if self.no_rebalance { Some(false) } else { self.balance_replicas };
+        session.returns_leaders = !self.no_rebalance;
         let liveness = &mut session.liveness;
         liveness.suspect_after = self.suspect_after.0;
         liveness.confirm = self.confirm.0;
