@@ -1,9 +1,12 @@
 //! Free ports for servers of tests.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::TcpListener;
 use std::ops::Range;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::os::linux::net::SocketAddrExt as _;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::sync::{Mutex, PoisonError};
 
 /// Number of ports that are used below the ports of connections.
 const COUNT: u32 = 20_000;
@@ -11,6 +14,10 @@ const COUNT: u32 = 20_000;
 const CONNECTIONS_DEFAULT: u32 = 32_768;
 /// Ports below belong to the system (RFC 6335, section 6).
 const SYSTEM_END: u32 = 1024;
+/// A lease costs a descriptor, so it covers many ports.
+const BLOCK_PORTS: u32 = 64;
+/// A process that starts thousands of servers gives its oldest blocks back, so that other processes find some.
+const LEASES_MAX: usize = 64;
 
 /// Ports that the kernel gives to no connection (ip(7), `ip_local_port_range`). Another port could belong to some
 /// client before the server listens there.
@@ -25,8 +32,8 @@ fn below(connections: u32) -> Range<u32> {
     if end <= SYSTEM_END { SYSTEM_END..65_536 } else { end.saturating_sub(COUNT).max(SYSTEM_END)..end }
 }
 
-/// Returns a port of the loopback interface that was free a moment ago. In this process it does not come again
-/// before all other ports had their turn.
+/// Returns a port of the loopback interface at which nothing listens. No other test gets it while this process lives,
+/// so a server can stop and start there again.
 ///
 /// # Errors
 /// No port is free.
@@ -42,28 +49,63 @@ pub fn free_address() -> io::Result<String> {
     Ok(format!("127.0.0.1:{}", free_port()?))
 }
 
-/// Returns the first of `count` free ports in a row. As [`free_port`].
+/// Returns the first of `count` free ports in a row, at most 64. As [`free_port`].
 ///
 /// # Errors
 /// There are not so many free ports in a row.
 pub fn free_ports(count: u16) -> io::Result<u16> {
-    /// Distance between the first ports of two processes that were started one after the other.
-    const APART: u32 = 7_919;
-    static TAKEN: AtomicU32 = AtomicU32::new(0);
-    let ports = beyond_connections();
-    let size = u32::from(count).max(1);
-    let all = ports.end - ports.start;
-    for _ in 0..all.div_ceil(size) {
-        let taken = TAKEN.fetch_add(size, Ordering::Relaxed);
-        let first = ports.start + std::process::id().wrapping_mul(APART).wrapping_add(taken) % all;
-        if first + size <= ports.end
-            && are_free(first..first + size)
-            && let Ok(port) = u16::try_from(first)
-        {
-            return Ok(port);
-        }
+    static LEASES: Mutex<Leases> = Mutex::new(Leases::new());
+    let first = LEASES.lock().unwrap_or_else(PoisonError::into_inner).take(u32::from(count).max(1));
+    first.and_then(|port| u16::try_from(port).ok()).ok_or_else(|| io::ErrorKind::AddrInUse.into())
+}
+
+/// Blocks of ports that no other process hands out.
+///
+/// The lease of a block is an abstract socket with the number of the block (unix(7)). The kernel gives that name to
+/// one process of the machine, and frees it when the process ends. `tests/testbed/ports.py` uses the same names.
+#[derive(Debug)]
+struct Leases {
+    held: VecDeque<UnixDatagram>,
+    /// The ports of the newest block that are not handed out yet.
+    unused: Range<u32>,
+    /// Number of blocks that were tried.
+    tried: u32,
+}
+
+impl Leases {
+    const fn new() -> Self {
+        Self { held: VecDeque::new(), unused: 0..0, tried: 0 }
     }
-    Err(io::Error::from(io::ErrorKind::AddrInUse))
+
+    fn take(&mut self, count: u32) -> Option<u32> {
+        let ports = beyond_connections();
+        let blocks = ports.start.div_ceil(BLOCK_PORTS)..ports.end / BLOCK_PORTS;
+        let block_count = blocks.end.saturating_sub(blocks.start);
+        for _ in 0..=block_count {
+            while self.unused.start + count <= self.unused.end {
+                let first = self.unused.start;
+                self.unused.start += count;
+                if are_free(first..first + count) {
+                    return Some(first);
+                }
+            }
+            // Processes begin at different blocks, so that a port rests for a while after its test has ended.
+            self.tried += 1;
+            self.lease(blocks.start + std::process::id().wrapping_add(self.tried).checked_rem(block_count)?);
+        }
+        None
+    }
+
+    /// Does nothing if the block is taken.
+    fn lease(&mut self, block: u32) {
+        let name = SocketAddr::from_abstract_name(format!("plimsoll-test-ports-{block}"));
+        let Ok(lease) = name.and_then(|name| UnixDatagram::bind_addr(&name)) else { return };
+        self.held.push_back(lease);
+        if self.held.len() > LEASES_MAX {
+            self.held.pop_front();
+        }
+        self.unused = block * BLOCK_PORTS..(block + 1) * BLOCK_PORTS;
+    }
 }
 
 /// Returns whether nothing listens at any of these ports.
@@ -89,6 +131,19 @@ mod tests {
             let first = u32::from(free_ports(count).expect("some are free"));
             for port in first..first + u32::from(count) {
                 assert!(ours(port), "{port} is a connection's: {connections:?}");
+                assert!(given.insert(port), "{port} came twice");
+            }
+        }
+    }
+
+    #[test]
+    fn no_port_is_given_to_two_processes() {
+        // These begin at the same block, as two processes may.
+        let mut processes = [Leases::new(), Leases::new()];
+        let mut given = std::collections::BTreeSet::new();
+        for _ in 0..2 * BLOCK_PORTS {
+            for leases in &mut processes {
+                let port = leases.take(1).expect("some are free");
                 assert!(given.insert(port), "{port} came twice");
             }
         }
