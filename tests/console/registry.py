@@ -21,7 +21,7 @@ from confluent_kafka.serialization import MessageField, SerializationContext
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format, timestamp_pb2
 
 from browser import until
-from testbed.cluster import free_ports
+from testbed.ports import free_ports
 
 VERSION = "2.3.1.Final"
 API = "/apis/ccompat/v6"

@@ -75,7 +75,7 @@ class Result:
 
 @contextlib.contextmanager
 def plimsoll(binary: Path, folder: Path) -> Iterator[Server]:
-    with Cluster(binary, folder, nodes=1, auto_create=False) as cluster:
+    with Cluster(binary, folder, nodes=1, auto_create=False, byte_limit=None) as cluster:
         yield Server(cluster.servers, cluster.running["spu-1"].pid, folder / "spu-1")
 
 

@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from testbed.cluster import ADMIN, Cluster
+from testbed.cluster import ADMIN, NODE_BYTES, Cluster
 
 WAIT_S = 60
 # Clients that may not log in try again until their record has waited for this long.
@@ -31,8 +31,16 @@ Settings = dict[str, str]
 class SecuredCluster(Cluster):
     """A cluster with certificates, whose administrator logs in with one."""
 
-    def __init__(self, binary: Path, folder: Path, nodes: int = 1, *, auto_create: bool = True) -> None:
-        super().__init__(binary, folder, nodes, tls=True, auto_create=auto_create)
+    def __init__(
+        self,
+        binary: Path,
+        folder: Path,
+        nodes: int = 1,
+        *,
+        auto_create: bool = True,
+        byte_limit: int | None = NODE_BYTES,
+    ) -> None:
+        super().__init__(binary, folder, nodes, tls=True, auto_create=auto_create, byte_limit=byte_limit)
 
     def add_users(self) -> None:
         """Turns permissions on. The user `reader` may only read, and the others may write, too."""
@@ -229,19 +237,6 @@ CASES = (
 )
 
 
-def until_node_is_current(client: Kcat | Confluent, cluster: SecuredCluster) -> None:
-    """Waits until the node has heard of all users and topics. It gets the changes in their order."""
-    cluster.plimsoll("topic", "create", f"{TOPICS}.first", "--replicas", "1")
-    ends = time.monotonic() + WAIT_S
-    while True:
-        try:
-            return client.write(cluster.login("writer"), f"{TOPICS}.first", "is anybody there")
-        except Refused as why:
-            if time.monotonic() > ends:
-                raise RuntimeError(f"no user can log in: {why}") from why
-            time.sleep(0.5)
-
-
 def run_case(case: Callable[[Given], None], given: Given) -> tuple[str, str]:
     """Returns the outcome, and what there is to say about it."""
     try:
@@ -262,7 +257,7 @@ def run_secured(binary: Path, folder: Path, clients: Sequence[str], only: Sequen
         cluster.add_users()
         topics = {f"{TOPICS}.{name}.{case.__name__}": (name, case) for name in names for case in cases}
         cluster.plimsoll("topic", "create", *topics, "--replicas", "1")
-        until_node_is_current(CLIENTS[names[0]], cluster)
+        cluster.until_nodes_know()
         for topic, (name, case) in topics.items():
             began = time.monotonic()
             outcome, why = run_case(case, Given(CLIENTS[name], cluster, topic))

@@ -18,7 +18,7 @@ from pathlib import Path
 from builds import franz_go, kafka_python_source, librdkafka
 from oracle.apache import JAVA, class_path
 from oracle.session import Session, versions_of
-from testbed.cluster import Cluster
+from testbed.cluster import LOADED_NODE_BYTES, Cluster
 from tools import CLASSES
 
 HERE = Path(__file__).parent
@@ -122,7 +122,12 @@ def run_librdkafka(
     for scenario in ("default", "noautocreate"):
         creates = scenario == "default"
         with Cluster(
-            binary, folder / scenario, nodes=3, auto_create=creates, partitions=PARTITIONS
+            binary,
+            folder / scenario,
+            nodes=3,
+            auto_create=creates,
+            partitions=PARTITIONS,
+            byte_limit=LOADED_NODE_BYTES,
         ) as cluster:
             settings = folder / f"{scenario}.conf"
             settings.write_text(f"bootstrap.servers={cluster.servers}\n")
@@ -261,7 +266,7 @@ def run_franz_go(
     program, sources = franz_go(builds)
     text = "".join(file.read_text() for file in sorted(sources.glob("*_test.go")))
     tests = re.findall(r"^func (Test\w+)\((.*?)^}", text, re.MULTILINE | re.DOTALL)
-    with Cluster(binary, folder / "cluster", nodes=3) as cluster:
+    with Cluster(binary, folder / "cluster", nodes=3, byte_limit=LOADED_NODE_BYTES) as cluster:
         # Some cases do not retry while the coordinators of a new cluster load.
         Session(cluster.kafka, versions_of(cluster.kafka[0])).coordinator("first")
         cluster.plimsoll("group", "list")

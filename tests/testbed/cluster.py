@@ -3,7 +3,6 @@
 import contextlib
 import json
 import os
-import socket
 import subprocess
 import time
 from collections.abc import Sequence
@@ -11,24 +10,24 @@ from pathlib import Path
 from types import TracebackType
 from typing import Self
 
+from .ports import free_ports
+
 START_MAX_S = 60
 STOP_MAX_S = 20
 COMMAND_MAX_S = 60
 # The user of the certificate with which commands log in to a cluster with TLS.
 ADMIN = "admin"
-
-
-def free_ports(count: int) -> list[int]:
-    """Finds free ports. Another process could take them before they are used, which is rare."""
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.socket()) for _ in range(count)]
-        for one in sockets:
-            one.bind(("127.0.0.1", 0))
-        return [one.getsockname()[1] for one in sockets]
+# With a size of its own, a node does not depend on the share of this machine's disk that is free.
+NODE_BYTES = 1 << 30
+# For a cluster that takes a load for minutes.
+LOADED_NODE_BYTES = 8 << 30
 
 
 class Cluster:
-    """Controllers and storage nodes. They run inside `with`, and keep their data for the next start."""
+    """Controllers and storage nodes. They run inside `with`, and keep their data for the next start.
+
+    Leaders and replicas stay in place unless a fault or the test needs a move, or `rebalances` is set.
+    """
 
     def __init__(
         self,
@@ -40,13 +39,15 @@ class Cluster:
         tls: bool = False,
         auto_create: bool = True,
         partitions: int = 1,
-        byte_limit: int | None = None,
+        byte_limit: int | None = NODE_BYTES,
+        rebalances: bool = False,
         node_flags: Sequence[str] = (),
     ) -> None:
         self.binary, self.folder, self.auto_create = binary, folder, auto_create
         # Those of a topic for which the client gives no number.
         self.partitions = partitions
         self.byte_limit, self.node_flags = byte_limit, node_flags
+        self._controller_flags = [] if rebalances else ["--no-rebalance"]
         folder.mkdir(exist_ok=True)
         ports = free_ports(controllers + 2 * nodes)
         self.controllers = [f"127.0.0.1:{ports.pop()}" for _ in range(controllers)]
@@ -100,6 +101,7 @@ class Cluster:
             "--listen",
             self.controllers[index],
             "--bootstrap",
+            *self._controller_flags,
         ]
         self._start(f"controller-{index + 1}", args)
 
@@ -170,7 +172,7 @@ class Cluster:
         """Lets the first of these replicas lead for good."""
         self.plimsoll("partition", "reassign", f"{topic}/{index}", "--to", ",".join(map(str, replicas)))
         ends = time.monotonic() + COMMAND_MAX_S
-        # Until the new order counts, the controllers would give the lead back.
+        # Until the new order counts, controllers that rebalance would give the lead back.
         while (
             json.loads(self.plimsoll("topic", "describe", topic, "-o", "json"))["topic"]["partitions"][index][
                 "replicas"
@@ -179,6 +181,11 @@ class Cluster:
         ):
             assert time.monotonic() < ends, "the reassignment does not end"
         self.plimsoll("partition", "elect", f"{topic}/{index}", "--to", str(replicas[0]))
+        self.until_nodes_know()
+
+    def until_nodes_know(self) -> None:
+        """Waits until each online node knows all changes so far, such as a new leader."""
+        self.plimsoll("cluster", "wait", "--up-to-date", "--for", f"{START_MAX_S}s", limit_s=2 * START_MAX_S)
 
     def wait_until_online(self) -> None:
         ends = time.monotonic() + START_MAX_S

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from urllib.parse import urlsplit
 
-from .cluster import free_ports
+from .ports import free_ports
 
 VERSION = "26.7.3"
 START_MAX_S = 300

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any
 
 from cases import expect
-from testbed.cluster import free_ports
+from testbed.ports import free_ports
 
 from .downloads import connect_class
 from .faults import start_again

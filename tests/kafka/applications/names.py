@@ -9,7 +9,7 @@ from functools import partial
 from pathlib import Path
 
 from client import Missing
-from testbed.cluster import Cluster
+from testbed.cluster import LOADED_NODE_BYTES, Cluster
 
 from .compaction import DISK_BYTES, lost_state
 from .connect import connect, offset_reset
@@ -70,9 +70,13 @@ def run_application(name: str, binary: Path, builds: Path, folder: Path, only: S
             continue
         began, outcome, why = time.monotonic(), "passed", ""
         try:
-            limit = DISK_BYTES if case is lost_state else None
-            cluster = Cluster(binary, folder / title, nodes=3, auto_create=False, byte_limit=limit)
-            disks = own_disks(cluster) if title == disks_full_for_20_s.__name__ else contextlib.nullcontext()
+            has_own_disks = title == disks_full_for_20_s.__name__
+            size = DISK_BYTES if case is lost_state else LOADED_NODE_BYTES
+            limit = None if has_own_disks else size
+            cluster = Cluster(
+                binary, folder / title, nodes=3, auto_create=False, byte_limit=limit, rebalances=True
+            )
+            disks = own_disks(cluster) if has_own_disks else contextlib.nullcontext()
             with disks, cluster:
                 case(Place(cluster, Observer(cluster.servers), builds, cluster.folder))
             # The nodes have allocated some hundred megabytes.

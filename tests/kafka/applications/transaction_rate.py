@@ -38,7 +38,7 @@ def rates(builds: Path, servers: str, seconds: int) -> dict[int, list[float]]:
 
 def main(binary: Path, builds: Path, seconds: int) -> None:
     with tempfile.TemporaryDirectory(prefix="plimsoll-transactions-") as folder:
-        with Cluster(binary, Path(folder, "plimsoll"), NODES) as cluster:
+        with Cluster(binary, Path(folder, "plimsoll"), NODES, byte_limit=None) as cluster:
             ours = rates(builds, cluster.servers, seconds)
         with apache_kafka(builds, Path(folder, "kafka"), NODES, THREE_COPIES, FAST_JAVA) as addresses:
             theirs = rates(builds, ",".join(addresses), seconds)

@@ -50,7 +50,9 @@ def measure(binary: Path, builds: Path, folder: Path) -> None:
     clients = Clients(builds)
     with (
         small_disks(folder / "plimsoll", "spu") as disks,
-        Cluster(binary, folder / "plimsoll", NODES, auto_create=False) as cluster,
+        Cluster(
+            binary, folder / "plimsoll", NODES, auto_create=False, byte_limit=None, rebalances=True
+        ) as cluster,
     ):
         ours = drill(of_plimsoll(clients, cluster), disks)
     with (

@@ -91,7 +91,7 @@ def measure(binary: Path, builds: Path, folder: Path) -> None:
         for number in range(2 * ROUNDS):
             with (
                 tempfile.TemporaryDirectory() as own,
-                Cluster(binary, Path(own), 1) as cluster,
+                Cluster(binary, Path(own), 1, byte_limit=None) as cluster,
                 running(ours(cluster, "few") if number % 2 else theirs(cluster, "few"), Path(own)) as program,
             ):
                 rates.append(mib_s(program, cluster, "few", records))
@@ -100,7 +100,7 @@ def measure(binary: Path, builds: Path, folder: Path) -> None:
         kafka.load("delete", topic="few")
         records = fill("many", 1000)
         with (
-            Cluster(binary, folder / "many", 1) as cluster,
+            Cluster(binary, folder / "many", 1, byte_limit=None) as cluster,
             running(ours(cluster, "many"), folder) as program,
         ):
             figure("mirror_1000_partitions_mib_s", [mib_s(program, cluster, "many", records)])

@@ -12,7 +12,8 @@ from pathlib import Path
 from applications.downloads import java
 from builds import go_program
 from oracle import apache
-from testbed.cluster import Cluster, free_ports
+from testbed.cluster import Cluster
+from testbed.ports import free_ports
 
 CLIENT_MAX_S = 200
 

@@ -137,8 +137,8 @@ def plain_and_secured(
 ) -> Iterator[tuple[Servers, Servers]]:
     folder.mkdir()
     with (
-        Cluster(binary, folder / "plain", nodes, auto_create=False) as plain,
-        SecuredCluster(binary, folder / "secured", nodes, auto_create=False) as secured,
+        Cluster(binary, folder / "plain", nodes, auto_create=False, byte_limit=None) as plain,
+        SecuredCluster(binary, folder / "secured", nodes, auto_create=False, byte_limit=None) as secured,
     ):
         yield of_plimsoll(clients, plain), of_plimsoll(clients, secured, secured.certs)
 

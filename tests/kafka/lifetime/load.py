@@ -27,7 +27,7 @@ KEYS, CHUNK, PAUSE_S = 200, 20, 0.25
 def three_machines(binary: Path, folder: Path) -> Cluster:
     (folder / "bucket").mkdir(parents=True)
     flags = ["--object-store", (folder / "bucket").as_uri()]
-    return Cluster(binary, folder, 3, controllers=3, auto_create=False, node_flags=flags)
+    return Cluster(binary, folder, 3, controllers=3, auto_create=False, rebalances=True, node_flags=flags)
 
 
 class Stream:

@@ -8,7 +8,8 @@ from pathlib import Path
 from cases import WAIT_S
 from oracle import apache
 from side import Side
-from testbed.cluster import Cluster, free_ports
+from testbed.cluster import Cluster
+from testbed.ports import free_ports
 
 PASSWORD = "horse"
 ONE_COPY = {f"{name}.replication.factor": 1 for name in ("default", "offsets.topic", "transaction.state.log")}

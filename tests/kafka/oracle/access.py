@@ -19,7 +19,8 @@ from pathlib import Path
 from kafka.protocol import sasl
 
 from secured import SecuredCluster
-from testbed.cluster import ADMIN, free_ports
+from testbed.cluster import ADMIN
+from testbed.ports import free_ports
 
 from . import apache
 from .answers import Answers

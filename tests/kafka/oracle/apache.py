@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from builds import jars
-from testbed.cluster import free_ports
+from testbed.ports import free_ports
 
 VERSION = "4.4.0"
 START_MAX_S = 180

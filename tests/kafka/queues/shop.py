@@ -20,9 +20,9 @@ class Shop:
         return Session(self.cluster.kafka, versions_of(self.cluster.kafka[0]))
 
     def begin(self, records: int, settings: dict[str, str] | None = None) -> None:
-        self.queue = Queue(
-            self.session(), JOBS, records, {"share.record.lock.duration.ms": "60000"} | (settings or {})
-        )
+        """No lock expires while a case runs, unless its settings say so."""
+        longest_lock = {"share.record.lock.duration.ms": "3600000"}
+        self.queue = Queue(self.session(), JOBS, records, longest_lock | (settings or {}))
 
     def worker(self, name: str = "") -> Worker:
         """Also finds the present leader and coordinator. Earlier workers use them, too."""
