@@ -53,6 +53,8 @@ pub(crate) async fn run(args: TopArgs, host: &Host) -> Outcome {
         (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?);
     let mut terminal = ratatui::try_init()?;
     let every = args.every.0.max(EVERY_MIN);
+    let mut size = ratatui::crossterm::terminal::size()?;
+    let asked = || asked(&mut size);
     // Restore the terminal, however the command ends.
     let ended = tokio::select! {
         ended = show(&mut terminal, host, every, asked, async || look(&client, host).await) => ended,
@@ -123,8 +125,10 @@ async fn look(client: &Client, host: &Host) -> Result<Look, String> {
     }
 }
 
-fn asked() -> Result<Asked, Failure> {
-    let mut asked = Asked::default();
+/// `size` is that of the terminal at the last call. A resize does not always give an event, so this compares the sizes.
+fn asked(size: &mut (u16, u16)) -> Result<Asked, Failure> {
+    let former_size = std::mem::replace(size, ratatui::crossterm::terminal::size()?);
+    let mut asked = Asked { draw: *size != former_size, ..Asked::default() };
     while event::poll(Duration::ZERO)? {
         match event::read()? {
             Event::Key(key) if key.kind == KeyEventKind::Press => match key.code {
@@ -146,7 +150,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn keys_are_heard_while_the_cluster_does_not_answer() {
         let host = Host::real();
         let mut terminal = Terminal::new(TestBackend::new(80, 24)).expect("memory");
