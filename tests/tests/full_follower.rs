@@ -37,56 +37,65 @@ fn set_changes(report: &Report) -> Vec<(u64, u32, String)> {
     changes
 }
 
-#[test]
-fn a_full_follower_alone_costs_the_others_nothing() {
-    for seed in [1, 2, 3] {
-        let report = run_with_full_follower(seed);
-        assert!(report.violations.is_empty(), "{:#?}\n{}", report.violations, report.lines.join("\n"));
-        assert!(report.situations.is_empty(), "conditions that hold too easily: {:?}", report.situations);
-        let line = |wanted: &dyn Fn(&str) -> bool| {
-            report.lines.iter().find(|line| wanted(line)).unwrap_or_else(|| panic!("{:#?}", report.lines))
-        };
-        let full_line = line(&|line| line.ends_with(" is full"));
-        let full = time(full_line);
-        let node = full_line.split_whitespace().nth(2).expect("who is full").trim_start_matches('s');
-        let members: Vec<&str> = ["1", "2", "3"].into_iter().filter(|spu| *spu != node).collect();
-        let without = format!("in sync [{}]", members.join(", "));
-        let left_line = line(&|line| line.matches(&without).count() == PARTITIONS && time(line) >= full);
-        let left = time(left_line);
-        assert!(left - full < LEAVES_WITHIN, "seed {seed}: it left after {:?}", left - full);
+mod long {
+    use super::*;
 
-        // The node leaves the sets of all partitions with one entry. Later it returns to each set once.
-        let changes = set_changes(&report);
-        let set = members.join(",");
-        let leaving: Vec<_> =
-            changes.iter().filter(|(_, _, to)| to.replace(['[', ']', ' '], "") == set).collect();
-        assert_eq!(leaving.len(), ALL_PARTITIONS, "seed {seed}: {changes:?}");
-        assert!(leaving.iter().all(|(index, ..)| *index == leaving[0].0), "seed {seed}: {leaving:?}");
-        assert_eq!(changes.len(), 2 * ALL_PARTITIONS, "seed {seed}: {changes:?}");
+    #[test]
+    fn a_full_follower_alone_costs_the_others_nothing() {
+        for seed in [1, 2, 3] {
+            let report = run_with_full_follower(seed);
+            assert!(report.violations.is_empty(), "{:#?}\n{}", report.violations, report.lines.join("\n"));
+            assert!(report.situations.is_empty(), "conditions that hold too easily: {:?}", report.situations);
+            let line = |wanted: &dyn Fn(&str) -> bool| {
+                report.lines.iter().find(|line| wanted(line)).unwrap_or_else(|| panic!("{:#?}", report.lines))
+            };
+            let full_line = line(&|line| line.ends_with(" is full"));
+            let full = time(full_line);
+            let node = full_line.split_whitespace().nth(2).expect("who is full").trim_start_matches('s');
+            let members: Vec<&str> = ["1", "2", "3"].into_iter().filter(|spu| *spu != node).collect();
+            let without = format!("in sync [{}]", members.join(", "));
+            let left_line = line(&|line| line.matches(&without).count() == PARTITIONS && time(line) >= full);
+            let left = time(left_line);
+            assert!(left - full < LEAVES_WITHIN, "seed {seed}: it left after {:?}", left - full);
 
-        // No record is refused, so no client retries.
-        assert!(report.refused.is_empty() && report.unknown == 0, "seed {seed}: {:?}", report.refused);
-        assert_eq!(report.judged.get("Refused"), None, "seed {seed}");
+            // The node leaves the sets of all partitions with one entry. Later it returns to each set once.
+            let changes = set_changes(&report);
+            let set = members.join(",");
+            let leaving: Vec<_> =
+                changes.iter().filter(|(_, _, to)| to.replace(['[', ']', ' '], "") == set).collect();
+            assert_eq!(leaving.len(), ALL_PARTITIONS, "seed {seed}: {changes:?}");
+            assert!(leaving.iter().all(|(index, ..)| *index == leaving[0].0), "seed {seed}: {leaving:?}");
+            assert_eq!(changes.len(), 2 * ALL_PARTITIONS, "seed {seed}: {changes:?}");
 
-        // The producers must be as fast as before, and send as many records.
-        let span = |from: Duration, to: Duration| -> Vec<Duration> {
-            report.took.iter().filter(|(at, _)| (from..to).contains(at)).map(|(_, took)| *took).collect()
-        };
-        let long = Duration::from_secs(8);
-        let (before, after) = (span(full - long, full), span(left + SETTLED, left + SETTLED + long));
-        assert!(before.len().min(after.len()) > 100, "seed {seed}: too few acknowledgements");
-        assert!(after.len() * 100 >= before.len() * 97, "seed {seed}: {} then {}", before.len(), after.len());
-        for hundredths in [50, 99] {
-            let [before, after] =
-                [&before, &after].map(|took| percentile(took, hundredths).expect("many").as_micros());
-            let left_ms = (left - full).as_millis();
-            println!(
-                "FULL FOLLOWER seed={seed} left_ms={left_ms} p{hundredths}_us before={before} after={after}"
-            );
+            // No record is refused, so no client retries.
+            assert!(report.refused.is_empty() && report.unknown == 0, "seed {seed}: {:?}", report.refused);
+            assert_eq!(report.judged.get("Refused"), None, "seed {seed}");
+
+            // The producers must be as fast as before, and send as many records.
+            let span = |from: Duration, to: Duration| -> Vec<Duration> {
+                report.took.iter().filter(|(at, _)| (from..to).contains(at)).map(|(_, took)| *took).collect()
+            };
+            let long = Duration::from_secs(8);
+            let (before, after) = (span(full - long, full), span(left + SETTLED, left + SETTLED + long));
+            assert!(before.len().min(after.len()) > 100, "seed {seed}: too few acknowledgements");
             assert!(
-                after * 2 <= before * 3,
-                "seed {seed}: p{hundredths} {before} us before, {after} us after"
+                after.len() * 100 >= before.len() * 97,
+                "seed {seed}: {} then {}",
+                before.len(),
+                after.len()
             );
+            for hundredths in [50, 99] {
+                let [before, after] =
+                    [&before, &after].map(|took| percentile(took, hundredths).expect("many").as_micros());
+                let left_ms = (left - full).as_millis();
+                println!(
+                    "FULL FOLLOWER seed={seed} left_ms={left_ms} p{hundredths}_us before={before} after={after}"
+                );
+                assert!(
+                    after * 2 <= before * 3,
+                    "seed {seed}: p{hundredths} {before} us before, {after} us after"
+                );
+            }
         }
     }
 }

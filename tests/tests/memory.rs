@@ -131,9 +131,12 @@ async fn prove(case: &str, run: impl AsyncFnOnce(Host) -> anyhow::Result<String>
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_with_little_memory_appends_nearly_as_fast() {
-    prove("small-limit", async |host| {
+mod long_proof {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_with_little_memory_appends_nearly_as_fast() {
+        prove("small-limit", async |host| {
         let bytes = number("PLIMSOLL_MEMORY_MIB", 512, 10 << 10) * MIB;
         // Needs the right to limit memory, so ask before the long part.
         drop(MemoryGroup::create("probe", SPARE_BYTES)?);
@@ -161,45 +164,52 @@ async fn a_node_with_little_memory_appends_nearly_as_fast() {
         Ok(figures)
     })
     .await;
-}
+    }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_on_a_machine_out_of_memory_stays_online() {
-    prove("starved", async |host| {
-        const LIMIT: u64 = 1 << 30;
-        let seconds = number("PLIMSOLL_MEMORY_SECONDS", 60, 300);
-        if !Command::new("stress-ng").arg("--version").output().is_ok_and(|found| found.status.success()) {
-            return Err(Missing::because("no stress-ng"));
-        }
-        let group = MemoryGroup::create("starved", LIMIT)?;
-        let mut pair = Pair::start(Some(&group)).await?;
-        pair.append(&host, 64 * MIB, || {}).await?;
-        let run = pair.client.metadata().spus.values().next().map(|spu| spu.incarnation);
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_on_a_machine_out_of_memory_stays_online() {
+        prove("starved", async |host| {
+            const LIMIT: u64 = 1 << 30;
+            let seconds = number("PLIMSOLL_MEMORY_SECONDS", 60, 300);
+            if !Command::new("stress-ng").arg("--version").output().is_ok_and(|found| found.status.success())
+            {
+                return Err(Missing::because("no stress-ng"));
+            }
+            let group = MemoryGroup::create("starved", LIMIT)?;
+            let mut pair = Pair::start(Some(&group)).await?;
+            pair.append(&host, 64 * MIB, || {}).await?;
+            let run = pair.client.metadata().spus.values().next().map(|spu| spu.incarnation);
 
-        // Everything together takes 95 % of the limit. Page cache is not counted: it gives way.
-        let eaten = LIMIT / 100 * 95 - pair.resident_bytes()?;
-        let mut words = group.wrapper().to_vec();
-        words.extend(["stress-ng", "--vm", "1", "--vm-keep", "--vm-bytes"].map(Into::into));
-        words.extend([eaten.to_string().into(), "--timeout".into(), seconds.to_string().into()]);
-        let mut eater =
-            Command::new(&words[0]).args(&words[1..]).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-        let (mut level, until) = (0.0, host.clock.now() + Duration::from_secs(seconds + 30));
-        while eater.try_wait()?.is_none() && host.clock.now() < until {
-            level =
-                pair.metrics("plimsoll_memory_level{")?.iter().fold(level, |level, found| found.1.max(level));
-            host.clock.sleep(Duration::from_millis(500)).await;
-        }
-        // An error means that it has ended.
-        drop(eater.kill());
-        eater.wait()?;
+            // Everything together takes 95 % of the limit. Page cache is not counted: it gives way.
+            let eaten = LIMIT / 100 * 95 - pair.resident_bytes()?;
+            let mut words = group.wrapper().to_vec();
+            words.extend(["stress-ng", "--vm", "1", "--vm-keep", "--vm-bytes"].map(Into::into));
+            words.extend([eaten.to_string().into(), "--timeout".into(), seconds.to_string().into()]);
+            let mut eater = Command::new(&words[0])
+                .args(&words[1..])
+                .stdout(Stdio::null())
+                .stderr(Stdio::null())
+                .spawn()?;
+            let (mut level, until) = (0.0, host.clock.now() + Duration::from_secs(seconds + 30));
+            while eater.try_wait()?.is_none() && host.clock.now() < until {
+                level = pair
+                    .metrics("plimsoll_memory_level{")?
+                    .iter()
+                    .fold(level, |level, found| found.1.max(level));
+                host.clock.sleep(Duration::from_millis(500)).await;
+            }
+            // An error means that it has ended.
+            drop(eater.kill());
+            eater.wait()?;
 
-        let (gap_max, gap) = pair.heartbeat_gaps()?;
-        let now = pair.client.metadata().spus.values().next().map(|spu| spu.incarnation);
-        let figures = format!("seconds={seconds} level_max={level} gap_max_s={gap_max} gap_p999_s={gap}");
-        pair.servers.check_alive()?;
-        ensure!(run == now, "the node had to register again: {figures}");
-        ensure!(gap <= 1.0 && level >= 1.0, "{figures}");
-        Ok(figures)
-    })
-    .await;
+            let (gap_max, gap) = pair.heartbeat_gaps()?;
+            let now = pair.client.metadata().spus.values().next().map(|spu| spu.incarnation);
+            let figures = format!("seconds={seconds} level_max={level} gap_max_s={gap_max} gap_p999_s={gap}");
+            pair.servers.check_alive()?;
+            ensure!(run == now, "the node had to register again: {figures}");
+            ensure!(gap <= 1.0 && level >= 1.0, "{figures}");
+            Ok(figures)
+        })
+        .await;
+    }
 }

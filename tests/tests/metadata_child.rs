@@ -143,32 +143,6 @@ async fn ended(cluster: &mut LocalCluster) {
 }
 
 #[tokio::test]
-async fn a_hung_process_of_the_store_holds_up_neither_changes_nor_the_end() {
-    let (mut cluster, client) = started(1).await;
-    let controller = cluster.controller(1).pid().expect("it runs");
-    let there = eventually(limit(), "a process of the store", || async { store_of(controller) });
-    let store = there.await.expect("by itself");
-    signal(store, Signal::STOP);
-    let begun = Clock::real();
-    let mut rounds = 0;
-    // Three times as long as a change may wait before it is written.
-    while begun.now() < Duration::from_secs(6) {
-        create(&client, "again").await;
-        client.admin().delete_topic("again").await.expect("deleted");
-        rounds += 1;
-    }
-    assert!(rounds >= 5, "{rounds} in six seconds");
-    create(&client, "kept").await;
-    assert_eq!(state_and_parent(store).map(|(state, _)| state).as_deref(), Some("T"), "it hung all the time");
-    cluster.controller(1).terminate();
-    ended(&mut cluster).await;
-    gone(store).await;
-    cluster.controller(1).start().expect("started again");
-    let listed = eventually(limit(), "it answers", || async { Ok(client.admin().list_topics().await?) });
-    assert!(listed.await.expect("it answers").iter().any(|topic| topic.name == "kept"));
-}
-
-#[tokio::test]
 async fn the_command_is_for_controllers_only_and_nobody_is_told_of_it() {
     for arguments in [&["controller-store"][..], &["controller-store", "/tmp", "metadata", "0", "0", "16"]] {
         let ended = plimsoll_tests::run_to_end(arguments, "hello").await.expect("it ends");
@@ -179,5 +153,39 @@ async fn the_command_is_for_controllers_only_and_nobody_is_told_of_it() {
         let ended = plimsoll_tests::run_to_end(arguments, "").await.expect("it ends");
         assert_eq!(ended.code, Some(0), "{}", ended.stderr);
         assert!(!ended.stdout.contains("controller-store"), "{arguments:?}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_hung_process_of_the_store_holds_up_neither_changes_nor_the_end() {
+        let (mut cluster, client) = started(1).await;
+        let controller = cluster.controller(1).pid().expect("it runs");
+        let there = eventually(limit(), "a process of the store", || async { store_of(controller) });
+        let store = there.await.expect("by itself");
+        signal(store, Signal::STOP);
+        let begun = Clock::real();
+        let mut rounds = 0;
+        // Three times as long as a change may wait before it is written.
+        while begun.now() < Duration::from_secs(6) {
+            create(&client, "again").await;
+            client.admin().delete_topic("again").await.expect("deleted");
+            rounds += 1;
+        }
+        assert!(rounds >= 5, "{rounds} in six seconds");
+        create(&client, "kept").await;
+        assert_eq!(
+            state_and_parent(store).map(|(state, _)| state).as_deref(),
+            Some("T"),
+            "it hung all the time"
+        );
+        cluster.controller(1).terminate();
+        ended(&mut cluster).await;
+        gone(store).await;
+        cluster.controller(1).start().expect("started again");
+        let listed = eventually(limit(), "it answers", || async { Ok(client.admin().list_topics().await?) });
+        assert!(listed.await.expect("it answers").iter().any(|topic| topic.name == "kept"));
     }
 }

@@ -51,29 +51,6 @@ fn twice(seed: u64) -> Report {
     first
 }
 
-/// Compares a run with operators, relief and a consumer group in this process and in another one.
-#[test]
-fn one_seed_twice_is_the_same_run() {
-    let here = twice(1);
-    assert!(here.lines.iter().any(|line| line.contains("the group has read up to")), "no group is at work");
-    let elsewhere = simulate(&["--seeds", "1", "--seed", "1", "--plain"]);
-    let told = String::from_utf8_lossy(&elsewhere.stdout);
-    let digests = format!(
-        "events {:016x}, disks {:016x}, network {:016x}",
-        here.events_digest, here.disks_digest, here.network_digest
-    );
-    assert!(told.contains(&digests), "{digests} here, and elsewhere\n{told}");
-}
-
-#[test]
-fn other_seeds_twice_are_the_same_runs() {
-    for (seed, flush) in [(QUIET_ACK, "Ack"), (QUIET_OS, "Os")] {
-        let run = twice(seed);
-        let plan = &run.lines[0];
-        assert!(plan.contains(&format!("flush: {flush}")) && plan.contains("operated: false"), "{plan}");
-    }
-}
-
 /// A rule can't find anything without events of its kind.
 #[test]
 fn every_rule_of_the_checker_is_fed() {
@@ -93,14 +70,6 @@ fn every_rule_of_the_checker_is_fed() {
     ] {
         assert!(judged.contains_key(kind), "no {kind} in {judged:?}");
     }
-}
-
-/// Different runs must have different digests.
-#[test]
-fn other_seeds_have_other_digests() {
-    let (one, other) = (whole(QUIET_ACK), whole(QUIET_OS));
-    assert_ne!(one.events_digest, other.events_digest);
-    assert_ne!(one.disks_digest, other.disks_digest);
 }
 
 #[test]
@@ -143,16 +112,6 @@ fn pinned(half: u64) {
 }
 
 #[test]
-fn pinned_seeds_reach_their_situations_first_half() {
-    pinned(0);
-}
-
-#[test]
-fn pinned_seeds_reach_their_situations_second_half() {
-    pinned(1);
-}
-
-#[test]
 fn all_features_work_side_by_side() {
     let lines = whole_with(QUIET_OS, &Features::all()).lines;
     for sign in [
@@ -179,14 +138,62 @@ fn a_fresh_copy_of_a_repaired_ledger_has_every_commit() {
     assert!(whole_with(108, &Features::of([Feature::Ledger])).damaged > 0);
 }
 
-/// Each plan is a dead end for servers that lack one of the ways out in `docs/rfcs/0049-holds.md`.
-#[test]
-fn the_aftermath_of_each_hold_ends_in_progress() {
-    for (seed, hold) in
-        [(5, "AbandonedTransaction"), (9, "Fleeting"), (11, "Purged"), (13, "AbsentFollowers")]
-    {
-        let lines = whole_with(seed, &Features::of([Feature::Aftermath])).lines;
-        let has = |text: &str| lines.iter().any(|line| line.contains(text));
-        assert!(has(hold) && has("every partition with room takes records"), "seed {seed}: {lines:#?}");
+mod long_seeds {
+    use super::*;
+
+    /// Compares a run with operators, relief and a consumer group in this process and in another one.
+    #[test]
+    fn one_seed_twice_is_the_same_run() {
+        let here = twice(1);
+        assert!(
+            here.lines.iter().any(|line| line.contains("the group has read up to")),
+            "no group is at work"
+        );
+        let elsewhere = simulate(&["--seeds", "1", "--seed", "1", "--plain"]);
+        let told = String::from_utf8_lossy(&elsewhere.stdout);
+        let digests = format!(
+            "events {:016x}, disks {:016x}, network {:016x}",
+            here.events_digest, here.disks_digest, here.network_digest
+        );
+        assert!(told.contains(&digests), "{digests} here, and elsewhere\n{told}");
+    }
+
+    #[test]
+    fn other_seeds_twice_are_the_same_runs() {
+        for (seed, flush) in [(QUIET_ACK, "Ack"), (QUIET_OS, "Os")] {
+            let run = twice(seed);
+            let plan = &run.lines[0];
+            assert!(plan.contains(&format!("flush: {flush}")) && plan.contains("operated: false"), "{plan}");
+        }
+    }
+
+    /// Different runs must have different digests.
+    #[test]
+    fn other_seeds_have_other_digests() {
+        let (one, other) = (whole(QUIET_ACK), whole(QUIET_OS));
+        assert_ne!(one.events_digest, other.events_digest);
+        assert_ne!(one.disks_digest, other.disks_digest);
+    }
+
+    #[test]
+    fn pinned_seeds_reach_their_situations_first_half() {
+        pinned(0);
+    }
+
+    #[test]
+    fn pinned_seeds_reach_their_situations_second_half() {
+        pinned(1);
+    }
+
+    /// Each plan is a dead end for servers that lack one of the ways out in `docs/rfcs/0049-holds.md`.
+    #[test]
+    fn the_aftermath_of_each_hold_ends_in_progress() {
+        for (seed, hold) in
+            [(5, "AbandonedTransaction"), (9, "Fleeting"), (11, "Purged"), (13, "AbsentFollowers")]
+        {
+            let lines = whole_with(seed, &Features::of([Feature::Aftermath])).lines;
+            let has = |text: &str| lines.iter().any(|line| line.contains(text));
+            assert!(has(hold) && has("every partition with room takes records"), "seed {seed}: {lines:#?}");
+        }
     }
 }

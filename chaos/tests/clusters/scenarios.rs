@@ -3,11 +3,6 @@
 use std::process::{Command, Stdio};
 
 #[test]
-fn the_quick_scenarios_hold() {
-    hold("the_quick_scenarios_hold", "--smoke");
-}
-
-#[test]
 fn a_full_leader_loses_nothing() {
     hold("a_full_leader_loses_nothing", "leader-full");
 }
@@ -43,4 +38,13 @@ fn an_unknown_scenario_is_named() {
         .expect("it starts");
     assert_eq!(output.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&output.stderr).contains("no-such-scenario"), "{output:?}");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn the_quick_scenarios_hold() {
+        hold("the_quick_scenarios_hold", "--smoke");
+    }
 }

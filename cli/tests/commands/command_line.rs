@@ -79,61 +79,6 @@ fn configuration_is_code_7_and_names_the_key() {
 }
 
 #[test]
-fn a_port_in_use_is_code_6() {
-    let folder = Folder::new("port");
-    let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = taken.local_addr().expect("bound").to_string();
-    let data = folder.path("data");
-    for arguments in [
-        &["controller", "run", "--id", "1", "--bootstrap", "--data-dir", &data, "--listen", &address][..],
-        &[
-            "spu",
-            "run",
-            "--id",
-            "1",
-            "--data-dir",
-            &data,
-            "--controller",
-            "127.0.0.1:1",
-            "--listen",
-            &address,
-        ],
-        &["standalone", "--data-dir", &data, "--listen", &address],
-    ] {
-        let (code, _, err) = plimsoll(arguments);
-        assert_eq!(code, 6, "{arguments:?}: {err}");
-        assert!(err.contains(&address) && err.contains("--listen"), "{arguments:?}: {err}");
-    }
-}
-
-/// A process that ends while its metadata store is open may crash instead: each end must be in order.
-#[test]
-fn a_port_in_use_is_code_6_also_on_a_ready_directory() {
-    let folder = Folder::new("ready");
-    let [controller, spu] = free_addresses();
-    let data = folder.path("data");
-    let serve = ["standalone", "--data-dir", &data, "--listen", &controller, "--spu-listen", &spu];
-    let mut server = folder.serve(&serve);
-    let listed = || plimsoll(&["topic", "list", "--controller", &controller]).0 == 0;
-    assert!((0..20).any(|_| listed()), "it serves");
-    terminate(&mut server);
-
-    let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let taken = taken.local_addr().map(|address| (address.to_string(), taken)).expect("bound");
-    let inside = folder.path("data/controller");
-    for round in 0..10 {
-        for arguments in [
-            &["standalone", "--data-dir", &data, "--listen", &taken.0, "--spu-listen", &spu][..],
-            &["standalone", "--data-dir", &data, "--listen", &controller, "--spu-listen", &taken.0],
-            &["controller", "run", "--id", "1", "--data-dir", &inside, "--listen", &taken.0],
-        ] {
-            let (code, _, err) = plimsoll(arguments);
-            assert_eq!(code, 6, "round {round}: {arguments:?}: {err}");
-        }
-    }
-}
-
-#[test]
 fn a_local_cluster_that_never_was_is_code_4() {
     let folder = Folder::new("never");
     let dir = folder.path("nothing");
@@ -251,4 +196,63 @@ fn a_dry_start_makes_nothing() {
     assert_eq!((code, err.as_str()), (0, ""));
     assert!(out.contains("would start") && out.contains("undo: plimsoll cluster stop"), "{out}");
     assert!(!folder.0.join("cluster").exists());
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn a_port_in_use_is_code_6() {
+        let folder = Folder::new("port");
+        let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = taken.local_addr().expect("bound").to_string();
+        let data = folder.path("data");
+        for arguments in [
+            &["controller", "run", "--id", "1", "--bootstrap", "--data-dir", &data, "--listen", &address][..],
+            &[
+                "spu",
+                "run",
+                "--id",
+                "1",
+                "--data-dir",
+                &data,
+                "--controller",
+                "127.0.0.1:1",
+                "--listen",
+                &address,
+            ],
+            &["standalone", "--data-dir", &data, "--listen", &address],
+        ] {
+            let (code, _, err) = plimsoll(arguments);
+            assert_eq!(code, 6, "{arguments:?}: {err}");
+            assert!(err.contains(&address) && err.contains("--listen"), "{arguments:?}: {err}");
+        }
+    }
+
+    /// A process that ends while its metadata store is open may crash instead: each end must be in order.
+    #[test]
+    fn a_port_in_use_is_code_6_also_on_a_ready_directory() {
+        let folder = Folder::new("ready");
+        let [controller, spu] = free_addresses();
+        let data = folder.path("data");
+        let serve = ["standalone", "--data-dir", &data, "--listen", &controller, "--spu-listen", &spu];
+        let mut server = folder.serve(&serve);
+        let listed = || plimsoll(&["topic", "list", "--controller", &controller]).0 == 0;
+        assert!((0..20).any(|_| listed()), "it serves");
+        terminate(&mut server);
+
+        let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let taken = taken.local_addr().map(|address| (address.to_string(), taken)).expect("bound");
+        let inside = folder.path("data/controller");
+        for round in 0..10 {
+            for arguments in [
+                &["standalone", "--data-dir", &data, "--listen", &taken.0, "--spu-listen", &spu][..],
+                &["standalone", "--data-dir", &data, "--listen", &controller, "--spu-listen", &taken.0],
+                &["controller", "run", "--id", "1", "--data-dir", &inside, "--listen", &taken.0],
+            ] {
+                let (code, _, err) = plimsoll(arguments);
+                assert_eq!(code, 6, "round {round}: {arguments:?}: {err}");
+            }
+        }
+    }
 }

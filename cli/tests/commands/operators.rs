@@ -158,36 +158,6 @@ fn what_is_typed_wrong_ends_with_a_sentence_and_nothing_half_done() {
 }
 
 #[test]
-fn a_million_lines_come_back_and_a_reader_that_has_seen_enough_is_no_error() {
-    let mut cluster = Cluster::start("million");
-    assert_eq!(cluster.ask(&["topic", "create", "t", "--partitions", "2"]).0, 0);
-    let mut lines = String::new();
-    for number in 0..1_000_000 {
-        lines.push_str(&format!("{number}\n"));
-    }
-    let file = cluster.folder.file("lines", &lines);
-    let summary = cluster.json(&["produce", "t", "--file", &file]);
-    assert_eq!((&summary["acked"], &summary["failed"]), (&1_000_000.into(), &0.into()));
-    assert!(summary["latency_p99_us"].as_u64() >= summary["latency_p50_us"].as_u64(), "{summary}");
-    let (code, out, err) = cluster.ask(&["consume", "t", "--until-end", "-f", "%p %o\\n"]);
-    assert_eq!((code, out.lines().count()), (0, 1_000_000), "{err}");
-    // Records without a key may all be in one of the two partitions.
-    let last = cluster.ask(&["consume", "t", "--from", "-3", "--until-end"]).1.lines().count();
-    assert!((3..=6).contains(&last), "{last}");
-
-    let mut child = cluster
-        .command(&["consume", "t", "--until-end"])
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("the binary runs");
-    drop(child.stdout.take());
-    let ended = child.wait_with_output().expect("it ends");
-    assert_eq!((ended.status.code(), String::from_utf8_lossy(&ended.stderr).as_ref()), (Some(0), ""));
-    terminate(&mut cluster.server);
-}
-
-#[test]
 fn health_says_the_verdict_first_and_mutes_for_one_person() {
     let mut cluster = Cluster::start("health");
     assert_eq!(cluster.ask(&["topic", "create", "t"]).0, 0);
@@ -364,5 +334,39 @@ fn config_check_reads_the_keys_of_the_object_store() {
         ];
         let (code, _, err) = plimsoll(&[&["config", "check", "standalone"], &store[..]].concat());
         assert!(code == wanted && (code == 0 || err.contains(&file)), "{file}: {code} {err}");
+    }
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn a_million_lines_come_back_and_a_reader_that_has_seen_enough_is_no_error() {
+        let mut cluster = Cluster::start("million");
+        assert_eq!(cluster.ask(&["topic", "create", "t", "--partitions", "2"]).0, 0);
+        let mut lines = String::new();
+        for number in 0..1_000_000 {
+            lines.push_str(&format!("{number}\n"));
+        }
+        let file = cluster.folder.file("lines", &lines);
+        let summary = cluster.json(&["produce", "t", "--file", &file]);
+        assert_eq!((&summary["acked"], &summary["failed"]), (&1_000_000.into(), &0.into()));
+        assert!(summary["latency_p99_us"].as_u64() >= summary["latency_p50_us"].as_u64(), "{summary}");
+        let (code, out, err) = cluster.ask(&["consume", "t", "--until-end", "-f", "%p %o\\n"]);
+        assert_eq!((code, out.lines().count()), (0, 1_000_000), "{err}");
+        // Records without a key may all be in one of the two partitions.
+        let last = cluster.ask(&["consume", "t", "--from", "-3", "--until-end"]).1.lines().count();
+        assert!((3..=6).contains(&last), "{last}");
+
+        let mut child = cluster
+            .command(&["consume", "t", "--until-end"])
+            .stdout(Stdio::piped())
+            .stderr(Stdio::piped())
+            .spawn()
+            .expect("the binary runs");
+        drop(child.stdout.take());
+        let ended = child.wait_with_output().expect("it ends");
+        assert_eq!((ended.status.code(), String::from_utf8_lossy(&ended.stderr).as_ref()), (Some(0), ""));
+        terminate(&mut cluster.server);
     }
 }

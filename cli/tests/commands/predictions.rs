@@ -24,7 +24,8 @@ fn number(value: &Value) -> u64 {
 
 impl World {
     async fn start(nodes: u64, flags: &[&str]) -> Self {
-        let builder = TestCluster::builder().binary(env!("CARGO_BIN_EXE_plimsoll")).controllers(1);
+        let builder =
+            TestCluster::builder().no_rebalance().binary(env!("CARGO_BIN_EXE_plimsoll")).controllers(1);
         let builder = builder.spus(nodes.try_into().unwrap()).byte_limit(128 * MIB);
         Self(flags.iter().fold(builder, |builder, flag| builder.spu_flag(*flag)).start().await.unwrap())
     }
@@ -171,20 +172,6 @@ async fn dry_runs_and_advice_come_true() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dry_runs_and_advice_hold_on_many_clusters() {
-    for seed in 3..8 {
-        run(seed).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn dry_runs_and_advice_hold_on_many_clusters_second_half() {
-    for seed in 8..13 {
-        run(seed).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_restart_does_not_make_unread_records_young() {
     let mut world = World::start(1, &[]).await;
     world.json("topic create t --retention 2h");
@@ -219,4 +206,22 @@ async fn a_partition_that_is_down_is_named_and_fails_no_listing() {
     browser.until("/groups", "are not listed").has(200, &[]);
     assert!(world.json("group list")["missing"].is_string());
     world.json("transaction list");
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn dry_runs_and_advice_hold_on_many_clusters() {
+        for seed in 3..8 {
+            run(seed).await;
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn dry_runs_and_advice_hold_on_many_clusters_second_half() {
+        for seed in 8..13 {
+            run(seed).await;
+        }
+    }
 }

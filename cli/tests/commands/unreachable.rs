@@ -76,71 +76,75 @@ impl Cluster {
     }
 }
 
-#[test]
-fn commands_for_records_end_typed_and_say_what_they_waited_for() {
-    let mut cluster = Cluster::start("unreachable");
-    let records = cluster.folder.file("records", "one\ntwo\n");
-    let produce = ["produce", "orders", "--file", &records];
-    let created = || cluster.ask(&["topic", "create", "orders"]).0 == 0;
-    assert!((0..100).any(|_| created()), "it serves");
-    cluster.ends(&produce, 0, &["2 records acknowledged"]);
-    cluster.ends(&["consume", "orders", "--group", "g", "--count", "2"], 0, &[]);
-    let (_, nodes, _) = cluster.ask(&["spu", "list", "-o", "json"]);
-    let nodes: serde_json::Value = serde_json::from_str(&nodes).unwrap();
-    let address = nodes["spus"][0]["address"].as_str().unwrap_or_else(|| panic!("{nodes:#}"));
+mod long {
+    use super::*;
 
-    // Without a quorum: what needs no controller goes on, and what does says so. One that did not lead is left: a
-    // leader gives what it has of producer ids also when it is alone.
-    let (_, status, err) = cluster.ask(&["cluster", "status", "-o", "json"]);
-    let status: serde_json::Value = serde_json::from_str(&status).unwrap();
-    let leader = status["leader"].as_u64().unwrap_or_else(|| panic!("{status:#}{err}"));
-    let survivor = cluster.servers.controllers.swap_remove(usize::try_from(leader % 3).unwrap());
-    cluster.servers.controllers = vec![survivor];
-    let leaderless = || cluster.ask(&["topic", "list"]).0 == NO_CONNECTION;
-    assert!((0..100).any(|_| leaderless()), "the one that is left does not lead");
-    let brief = ["--timeout", "3s"];
-    let said = ["no producer id, so nothing was sent", "NO_QUORUM", "start those that are down"];
-    cluster.ends(&[&produce[..], &brief].concat(), NO_CONNECTION, &said);
-    let bench = ["bench", "produce", "orders", "--records", "1"];
-    cluster.ends(&[&bench[..], &brief].concat(), NO_CONNECTION, &said);
-    cluster.ends(&[&produce[..], &["--no-idempotence"]].concat(), 0, &["2 records acknowledged"]);
-    let (code, out, err) = cluster.ask(&["consume", "orders", "--until-end"]);
-    assert_eq!((code, out.as_str()), (0, "one\ntwo\none\ntwo\n"), "{err}");
-    cluster.ends(&["bench", "consume", "orders"], 0, &[]);
+    #[test]
+    fn commands_for_records_end_typed_and_say_what_they_waited_for() {
+        let mut cluster = Cluster::start("unreachable");
+        let records = cluster.folder.file("records", "one\ntwo\n");
+        let produce = ["produce", "orders", "--file", &records];
+        let created = || cluster.ask(&["topic", "create", "orders"]).0 == 0;
+        assert!((0..100).any(|_| created()), "it serves");
+        cluster.ends(&produce, 0, &["2 records acknowledged"]);
+        cluster.ends(&["consume", "orders", "--group", "g", "--count", "2"], 0, &[]);
+        let (_, nodes, _) = cluster.ask(&["spu", "list", "-o", "json"]);
+        let nodes: serde_json::Value = serde_json::from_str(&nodes).unwrap();
+        let address = nodes["spus"][0]["address"].as_str().unwrap_or_else(|| panic!("{nodes:#}"));
 
-    // Without the only storage node either: a leader may come back, so it is waited for, and said who is missing.
-    cluster.servers.spus.clear();
-    let lost = [&*format!("no connection to spu 1: {address}: nothing listens there")];
-    for read in [
-        &["consume", "orders", "--until-end"][..],
-        &["bench", "consume", "orders"],
-        &["consume", "orders", "--group", "g", "--count", "1"],
-    ] {
-        cluster.ends(&[read, &brief].concat(), TIMED_OUT, &lost);
-    }
-    // One that follows a topic waits as long as it is let, and says for what.
-    let mut follows = command(&cluster.arguments(&["consume", "orders"]));
-    let mut follows = Running(follows.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
-    let line = BufReader::new(follows.0.stderr.take().unwrap()).lines().next();
-    let line = line.expect("it says something").unwrap();
-    assert_eq!(line, format!("partition 0: waiting; {}", lost[0]));
-    drop(follows);
+        // Without a quorum: what needs no controller goes on, and what does says so. One that did not lead is left: a
+        // leader gives what it has of producer ids also when it is alone.
+        let (_, status, err) = cluster.ask(&["cluster", "status", "-o", "json"]);
+        let status: serde_json::Value = serde_json::from_str(&status).unwrap();
+        let leader = status["leader"].as_u64().unwrap_or_else(|| panic!("{status:#}{err}"));
+        let survivor = cluster.servers.controllers.swap_remove(usize::try_from(leader % 3).unwrap());
+        cluster.servers.controllers = vec![survivor];
+        let leaderless = || cluster.ask(&["topic", "list"]).0 == NO_CONNECTION;
+        assert!((0..100).any(|_| leaderless()), "the one that is left does not lead");
+        let brief = ["--timeout", "3s"];
+        let said = ["no producer id, so nothing was sent", "NO_QUORUM", "start those that are down"];
+        cluster.ends(&[&produce[..], &brief].concat(), NO_CONNECTION, &said);
+        let bench = ["bench", "produce", "orders", "--records", "1"];
+        cluster.ends(&[&bench[..], &brief].concat(), NO_CONNECTION, &said);
+        cluster.ends(&[&produce[..], &["--no-idempotence"]].concat(), 0, &["2 records acknowledged"]);
+        let (code, out, err) = cluster.ask(&["consume", "orders", "--until-end"]);
+        assert_eq!((code, out.as_str()), (0, "one\ntwo\none\ntwo\n"), "{err}");
+        cluster.ends(&["bench", "consume", "orders"], 0, &[]);
 
-    // The host is there, but takes no connection: the kernel drops it silently, as a firewall does.
-    let deaf = Deaf::at(address);
-    let silent = ["consume", "orders", "--until-end", "--timeout", "7s"];
-    cluster.ends(&silent, TIMED_OUT, &[address, "no address answered"]);
-    drop(deaf);
+        // Without the only storage node either: a leader may come back, so it is waited for, and said who is missing.
+        cluster.servers.spus.clear();
+        let lost = [&*format!("no connection to spu 1: {address}: nothing listens there")];
+        for read in [
+            &["consume", "orders", "--until-end"][..],
+            &["bench", "consume", "orders"],
+            &["consume", "orders", "--group", "g", "--count", "1"],
+        ] {
+            cluster.ends(&[read, &brief].concat(), TIMED_OUT, &lost);
+        }
+        // One that follows a topic waits as long as it is let, and says for what.
+        let mut follows = command(&cluster.arguments(&["consume", "orders"]));
+        let mut follows = Running(follows.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
+        let line = BufReader::new(follows.0.stderr.take().unwrap()).lines().next();
+        let line = line.expect("it says something").unwrap();
+        assert_eq!(line, format!("partition 0: waiting; {}", lost[0]));
+        drop(follows);
 
-    // Nothing listens at all.
-    cluster.servers.controllers.clear();
-    for arguments in [
-        &produce[..],
-        &bench,
-        &["bench", "consume", "orders"],
-        &["consume", "orders"],
-        &["consume", "orders", "--group", "g"],
-    ] {
-        cluster.ends(arguments, NO_CONNECTION, &["nothing listens there", "start a controller there"]);
+        // The host is there, but takes no connection: the kernel drops it silently, as a firewall does.
+        let deaf = Deaf::at(address);
+        let silent = ["consume", "orders", "--until-end", "--timeout", "7s"];
+        cluster.ends(&silent, TIMED_OUT, &[address, "no address answered"]);
+        drop(deaf);
+
+        // Nothing listens at all.
+        cluster.servers.controllers.clear();
+        for arguments in [
+            &produce[..],
+            &bench,
+            &["bench", "consume", "orders"],
+            &["consume", "orders"],
+            &["consume", "orders", "--group", "g"],
+        ] {
+            cluster.ends(arguments, NO_CONNECTION, &["nothing listens there", "start a controller there"]);
+        }
     }
 }

@@ -143,27 +143,6 @@ impl World {
     }
 }
 
-#[test]
-fn receivers_agree_with_the_state_whatever_fails() {
-    for seed in 0..60 {
-        let mut world = World::new(seed);
-        let random = Random::seeded(seed);
-        for _ in 0..120 {
-            match random.below(10) {
-                0..5 => world.toggle(1 + u32::try_from(random.below(4)).unwrap()),
-                5 => world.fail_over(),
-                6 => world.inboxes[usize::try_from(random.below(2)).unwrap()].down ^= true,
-                _ => world.pass(random.below(400)),
-            }
-        }
-        world.inboxes.iter_mut().for_each(|inbox| inbox.down = false);
-        world.pass(2 * HOUR_MS / 1000);
-        let firing: BTreeSet<String> = world.current().into_iter().map(|alert| alert.id).collect();
-        assert_eq!(world.active(ALERTMANAGER), firing, "seed {seed}");
-        check_log(&world.inboxes[WEBHOOK].log, &firing, seed);
-    }
-}
-
 /// Each change comes once and in order, and no subject has too many of them in an hour.
 fn check_log(log: &[(u64, v1::Alert, bool)], firing: &BTreeSet<String>, seed: u64) {
     let mut open = BTreeSet::new();
@@ -318,4 +297,29 @@ fn what_does_not_fit_is_counted_and_never_critical() {
     let batch = world.board.next(ALERTMANAGER, now).unwrap();
     assert_eq!(batch.items.len(), 256);
     assert!(batch.items.iter().all(|item| item.alert.code == "DISK_FULL"), "critical ones come first");
+}
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn receivers_agree_with_the_state_whatever_fails() {
+        for seed in 0..60 {
+            let mut world = World::new(seed);
+            let random = Random::seeded(seed);
+            for _ in 0..120 {
+                match random.below(10) {
+                    0..5 => world.toggle(1 + u32::try_from(random.below(4)).unwrap()),
+                    5 => world.fail_over(),
+                    6 => world.inboxes[usize::try_from(random.below(2)).unwrap()].down ^= true,
+                    _ => world.pass(random.below(400)),
+                }
+            }
+            world.inboxes.iter_mut().for_each(|inbox| inbox.down = false);
+            world.pass(2 * HOUR_MS / 1000);
+            let firing: BTreeSet<String> = world.current().into_iter().map(|alert| alert.id).collect();
+            assert_eq!(world.active(ALERTMANAGER), firing, "seed {seed}");
+            check_log(&world.inboxes[WEBHOOK].log, &firing, seed);
+        }
+    }
 }

@@ -272,29 +272,6 @@ fn a_process_or_a_machine_that_dies_at_any_call_loses_no_commit() {
 }
 
 #[test]
-fn no_failing_call_loses_a_commit_or_shows_a_refused_one() {
-    let mut cases = 0;
-    for call in calls_to_try() {
-        for kind in FaultKind::ALL {
-            let (memory, disk, faults, mut volume) = prepared();
-            faults.arm(Fault { kind, call, then: Then::Works });
-            let promises = live(&mut volume, ROUNDS);
-            let fired = faults.fired();
-            faults.disarm();
-            let what = format!("{kind:?} at call {call}: {fired:?}");
-            drop(volume);
-            memory.power_loss(PowerLoss::LosesAllUnsynced);
-            let (volume, report) = open(disk);
-            assert!(report.failed.is_empty(), "{what}: {report:?}");
-            promises.check(&volume, &what);
-            cases += u64::from(!fired.is_empty());
-        }
-    }
-    println!("CASES offsets full-disk cases={cases}");
-    assert!(cases > 300);
-}
-
-#[test]
 fn making_it_may_be_cut_off_at_any_call_and_works_later() {
     for kind in [FaultKind::NoSpace, FaultKind::SyncIo, FaultKind::Dead] {
         for call in 1..40 {
@@ -478,5 +455,32 @@ fn copy(leader: &mut Driver, follower: &mut Driver) {
         }
         let batches = leader.read(&AREA, from, view.log_end, 4096).unwrap();
         follower.append_as_follower(&AREA, batches, Duration::ZERO, 1).unwrap();
+    }
+}
+
+mod long_proof {
+    use super::*;
+
+    #[test]
+    fn no_failing_call_loses_a_commit_or_shows_a_refused_one() {
+        let mut cases = 0;
+        for call in calls_to_try() {
+            for kind in FaultKind::ALL {
+                let (memory, disk, faults, mut volume) = prepared();
+                faults.arm(Fault { kind, call, then: Then::Works });
+                let promises = live(&mut volume, ROUNDS);
+                let fired = faults.fired();
+                faults.disarm();
+                let what = format!("{kind:?} at call {call}: {fired:?}");
+                drop(volume);
+                memory.power_loss(PowerLoss::LosesAllUnsynced);
+                let (volume, report) = open(disk);
+                assert!(report.failed.is_empty(), "{what}: {report:?}");
+                promises.check(&volume, &what);
+                cases += u64::from(!fired.is_empty());
+            }
+        }
+        println!("CASES offsets full-disk cases={cases}");
+        assert!(cases > 300);
     }
 }

@@ -60,42 +60,50 @@ async fn cost(clock: &Clock, address: SocketAddr) -> anyhow::Result<f64> {
     Ok((after - idle - background).max(0.0) / f64::from(SCRAPES))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn scrapes_of_ten_thousand_partitions_are_cheap() {
-    const PARTITIONS: u32 = 10_000;
-    const TOPICS: u32 = 4;
-    /// One hundredth of a core, if there is a scrape in each second.
-    const COST_MAX: f64 = 0.01;
-    if !proves() {
-        return skip("alerts-scrapes", &"it takes much memory, only in scripts/prove alerts");
-    }
-    // It is judged by processor time, which other cases do not change much.
-    prove("scrapes", async |host: Host, scratch: Scratch| {
-        // In memory 10,000 logs are made in seconds.
-        let mounts = Scratch::new()?.tmpfs("probe", 1 << 20).is_ok();
-        let layout = Layout { controllers: 1, spus: 1, disk_bytes: mounts.then_some(512 << 20) };
-        let mut cluster = LocalCluster::start_in(scratch, layout, &ANY_PORT, &ANY_PORT)?;
-        let client = cluster.online().await?;
-        let config = plimsoll_client::TopicConfig { partitions: PARTITIONS / TOPICS, ..Default::default() };
-        for topic in 0..TOPICS {
-            client.admin().create_topic(&format!("many-{topic}"), config).await?;
+mod long_proof {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn scrapes_of_ten_thousand_partitions_are_cheap() {
+        const PARTITIONS: u32 = 10_000;
+        const TOPICS: u32 = 4;
+        /// One hundredth of a core, if there is a scrape in each second.
+        const COST_MAX: f64 = 0.01;
+        if !proves() {
+            return skip("alerts-scrapes", &"it takes much memory, only in scripts/prove alerts");
         }
-        let addresses = addresses(&mut cluster, layout).await?;
-        eventually(PATIENCE, "all replicas", || async {
-            let led = sample(&scrape(addresses[0]).await?, "plimsoll_led_partitions{in_sync=\"1\"}")?;
-            ensure!(led >= f64::from(PARTITIONS), "{led} partitions are led");
-            Ok(())
+        // It is judged by processor time, which other cases do not change much.
+        prove("scrapes", async |host: Host, scratch: Scratch| {
+            // In memory 10,000 logs are made in seconds.
+            let mounts = Scratch::new()?.tmpfs("probe", 1 << 20).is_ok();
+            let layout = Layout { controllers: 1, spus: 1, disk_bytes: mounts.then_some(512 << 20) };
+            let mut cluster = LocalCluster::start_in(scratch, layout, &ANY_PORT, &ANY_PORT)?;
+            let client = cluster.online().await?;
+            let config =
+                plimsoll_client::TopicConfig { partitions: PARTITIONS / TOPICS, ..Default::default() };
+            for topic in 0..TOPICS {
+                client.admin().create_topic(&format!("many-{topic}"), config).await?;
+            }
+            let addresses = addresses(&mut cluster, layout).await?;
+            eventually(PATIENCE, "all replicas", || async {
+                let led = sample(&scrape(addresses[0]).await?, "plimsoll_led_partitions{in_sync=\"1\"}")?;
+                ensure!(led >= f64::from(PARTITIONS), "{led} partitions are led");
+                Ok(())
+            })
+            .await?;
+            let events = client.admin().list_events(0, 10_000).await?;
+            let stalled = events.iter().find(|event| event.to == "stalled");
+            ensure!(stalled.is_none(), "so many new replicas look like a fault: {stalled:?}");
+            let (spu, controller) =
+                (cost(&host.clock, addresses[0]).await?, cost(&host.clock, addresses[1]).await?);
+            let figures = format!(
+                "partitions={PARTITIONS} spu_ms={:.2} controller_ms={:.2}",
+                spu * 1e3,
+                controller * 1e3
+            );
+            ensure!(spu < COST_MAX && controller < COST_MAX, "a scrape costs more than 10 ms: {figures}");
+            Ok(figures)
         })
-        .await?;
-        let events = client.admin().list_events(0, 10_000).await?;
-        let stalled = events.iter().find(|event| event.to == "stalled");
-        ensure!(stalled.is_none(), "so many new replicas look like a fault: {stalled:?}");
-        let (spu, controller) =
-            (cost(&host.clock, addresses[0]).await?, cost(&host.clock, addresses[1]).await?);
-        let figures =
-            format!("partitions={PARTITIONS} spu_ms={:.2} controller_ms={:.2}", spu * 1e3, controller * 1e3);
-        ensure!(spu < COST_MAX && controller < COST_MAX, "a scrape costs more than 10 ms: {figures}");
-        Ok(figures)
-    })
-    .await;
+        .await;
+    }
 }

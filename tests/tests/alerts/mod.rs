@@ -127,46 +127,6 @@ fn once(code: &str) -> Vec<(String, String)> {
     ["firing", "resolved"].map(|state| (code.to_owned(), state.to_owned())).to_vec()
 }
 
-/// A node stands still, clients retry, and the leading controller is killed three times.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lasting_fault_is_one_notification_and_one_end() {
-    prove("lasting-fault", async |host: Host, scratch: Scratch| {
-        let (mails, hook) = (
-            Recorder::start(&host, Duration::ZERO, None).await,
-            Recorder::start(&host, Duration::ZERO, None).await,
-        );
-        let manager = Alertmanager::start(&scratch.folder("am")?, Some(&mails.url)).await?;
-        let flags = ["--alertmanager", &manager.url, "--webhook", &hook.url, "--pending-for", "2s"];
-        let (mut cluster, client) = started(scratch, (3, 3), &flags).await?;
-        let _clients = busy_clients(&host, &client, 20).await?;
-        cluster.spu(3).pause();
-        let count = |recorder: &Recorder, wanted: usize| {
-            let told = recorder.told();
-            if told.len() >= wanted { Ok(()) } else { Err(anyhow::anyhow!("{told:?}")) }
-        };
-        eventually(PATIENCE, "a notification", || async { count(&hook, 1).and(count(&mails, 1)) }).await?;
-        for _ in 0..3 {
-            host.clock.sleep(seconds(if whole() { 60 } else { 3 })).await;
-            let led = leader(&client).await?;
-            cluster.controller(led).kill();
-            leader(&client).await?;
-            cluster.controller(led).start()?;
-        }
-        host.clock.sleep(seconds(5)).await;
-        cluster.spu(3).go_on();
-        eventually(PATIENCE, "its end", || async { count(&hook, 2).and(count(&mails, 2)) }).await?;
-        host.clock.sleep(seconds(5)).await;
-        ensure!(hook.told() == once("SPU_OFFLINE"), "webhook: {:?}", hook.told());
-        ensure!(mails.told() == once("SPU_OFFLINE"), "Alertmanager: {:?}", mails.told());
-        let events = client.admin().list_events(0, 10_000).await?;
-        let offline =
-            events.iter().filter(|event| event.kind == "spu_state" && event.to == "offline").count();
-        ensure!(offline == 1, "{offline} transitions");
-        Ok(format!("firing=1 resolved=1 transitions={offline} leaders_killed=3 clients=20"))
-    })
-    .await;
-}
-
 /// Raises faults that a maintenance window holds back, so that all become due at the same moment.
 async fn raise_together(nodes: &FakeNodes, client: &Client, count: u32) -> anyhow::Result<()> {
     let admin = client.admin();
@@ -190,121 +150,11 @@ fn pause_ms(arrivals: &BTreeMap<String, Vec<u64>>) -> Option<u64> {
     arrivals.values().flat_map(|of_one| of_one.windows(2).map(|pair| pair[1].saturating_sub(pair[0]))).max()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_alerts_reach_a_slow_receiver_in_time() {
-    const COUNT: u32 = 10_000;
-    prove_alone("backlog", async |host: Host, scratch: Scratch| {
-        let manager = Alertmanager::start(&scratch.folder("am")?, None).await?;
-        let behind = format!("{}/api/v2/alerts", manager.url).parse().map_err(anyhow::Error::msg)?;
-        let slow = Recorder::start(&host, Duration::from_millis(500), Some(behind)).await;
-        // The other settings are the defaults, because the pauses follow from them.
-        let flags = [&PATIENT[..], &["--pending-for", "0s", "--alertmanager", &slow.url]].concat();
-        let (_cluster, client) = started(scratch, (1, 0), &flags).await?;
-        let nodes = FakeNodes::register(&host, &client, COUNT.div_ceil(VOLUMES)).await?;
-        raise_together(&nodes, &client, COUNT).await?;
-        let (began_ms, wanted) = (host.clock.wall_ms(), usize::try_from(COUNT)?);
-        // After a minute, each alert is repeated.
-        host.clock.sleep(seconds(if whole() { 300 } else { 100 })).await;
-        let arrivals = slow.arrivals();
-        let repeated = arrivals.values().filter(|of_one| of_one.len() > 1).count();
-        ensure!(repeated == wanted, "{} arrived, {repeated} of them again", arrivals.len());
-        let last_ms = arrivals.values().filter_map(|of_one| of_one.first()).copied().max();
-        let took_ms = last_ms.unwrap_or(0).saturating_sub(began_ms);
-        let pause_ms = pause_ms(&arrivals).context("no alert was repeated")?;
-        let (active, left_out) =
-            (manager.active().await?.len(), client.admin().list_alerts().await?.left_out);
-        let figures =
-            format!("active={active} all_active_ms={took_ms} pause_ms={pause_ms} left_out={left_out}");
-        ensure!(took_ms <= 25_000 && pause_ms <= 90_000, "{figures}");
-        ensure!(active == wanted && left_out == 0, "{figures}");
-        ensure!(slow.told().iter().all(|(_, state)| state == "firing"), "resolved while it fires: {figures}");
-        Ok(figures)
-    })
-    .await;
-}
-
-/// One receiver accepts connections and never answers. The other one goes away for a while.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_receiver_delays_no_other_and_one_that_comes_back_learns_the_present() {
-    const COUNT: u32 = 1_000;
-    if !proves() {
-        return skip("alerts-dead-receiver", &"judged by the clock, only in scripts/prove alerts");
-    }
-    // Its limits leave room for other cases.
-    prove("dead-receiver", async |host: Host, scratch: Scratch| {
-        let mut manager = Alertmanager::start(&scratch.folder("am")?, None).await?;
-        let hole = host.network.bind("127.0.0.1:0").await?;
-        let dead = format!("http://{}", hole.local_addr()?);
-        let receivers = ["--alertmanager", &dead, "--alertmanager", &manager.url, "--pending-for", "0s"];
-        let flags = [&PATIENT[..], &receivers].concat();
-        let (_cluster, client) = started(scratch, (1, 0), &flags).await?;
-        let nodes = FakeNodes::register(&host, &client, 18).await?;
-        raise_together(&nodes, &client, COUNT).await?;
-        let began = host.clock.now();
-        all_active(&manager, COUNT).await?;
-        let beside_dead = host.clock.now().saturating_sub(began);
-        ensure!(beside_dead <= seconds(5), "{beside_dead:?} beside a dead receiver");
-
-        let starts = starts(&manager).await?;
-        manager.kill();
-        nodes.set_full(0..100, false).await?;
-        nodes.set_full(COUNT..COUNT + 100, true).await?;
-        host.clock.sleep(seconds(if whole() { 600 } else { 10 })).await;
-        manager.start_again().await?;
-        let began = host.clock.now();
-        all_active(&manager, COUNT).await?;
-        let back = host.clock.now().saturating_sub(began);
-        let after = self::starts(&manager).await?;
-        let same = after.iter().filter(|(id, start)| starts.get(*id) == Some(start)).count();
-        ensure!(back <= seconds(35) && same == 900, "{back:?}, {same} have their start");
-        let (beside_ms, back_ms) = (beside_dead.as_millis(), back.as_millis());
-        Ok(format!("beside_dead_ms={beside_ms} back_ms={back_ms} same_start={same} left_firing=0"))
-    })
-    .await;
-}
-
 /// Begin of each active alert.
 async fn starts(manager: &Alertmanager) -> anyhow::Result<BTreeMap<String, String>> {
     let text = |value: &serde_json::Value| value.as_str().unwrap_or_default().to_owned();
     let active = manager.active().await?;
     Ok(active.iter().map(|alert| (text(&alert["labels"]["id"]), text(&alert["startsAt"]))).collect())
-}
-
-/// The leading controller stands still while another one tells the end of a fault. When it goes on, it still
-/// believes in the fault.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_controller_that_lost_the_lead_sends_nothing() {
-    prove("woken-leader", async |host: Host, scratch: Scratch| {
-        let manager = Alertmanager::start(&scratch.folder("am")?, None).await?;
-        let timings = ["--pending-for", "0s", "--resend-every", "10s", "--notify-timeout", "700ms"];
-        let flags = [&PATIENT[..], &timings, &["--alertmanager", &manager.url]].concat();
-        let (mut cluster, client) = started(scratch, (3, 0), &flags).await?;
-        let mut nodes = FakeNodes::register(&host, &client, 1).await?;
-        nodes.set_full(0..1, true).await?;
-        all_active(&manager, 1).await?;
-        let led = leader(&client).await?;
-        cluster.controller(led).pause();
-        // The others name the former leader until their election begins.
-        let another = || async {
-            ensure!(leader(&client).await? != led, "controller {led} still counts as the leader");
-            Ok(())
-        };
-        eventually(PATIENCE, "another leading controller", another).await?;
-        nodes.follow(&host, &client).await?;
-        nodes.set_full(0..1, false).await?;
-        all_active(&manager, 0).await?;
-        host.clock.sleep(seconds(12)).await;
-        cluster.controller(led).go_on();
-        let until = host.clock.now() + seconds(12);
-        let mut looks = 0;
-        while host.clock.now() < until {
-            ensure!(manager.active().await?.is_empty(), "the former leader sent an old state");
-            looks += 1;
-            host.clock.sleep(Duration::from_millis(100)).await;
-        }
-        Ok(format!("looks={looks} old_states=0"))
-    })
-    .await;
 }
 
 /// A volume that fills and recovers all the time, ten times as fast as in life.
@@ -334,4 +184,162 @@ async fn a_fault_that_comes_and_goes_is_hardly_sent() {
         Ok(format!("changes={changes} notifications={told}"))
     })
     .await;
+}
+
+mod long_proof {
+    use super::*;
+
+    /// A node stands still, clients retry, and the leading controller is killed three times.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_lasting_fault_is_one_notification_and_one_end() {
+        prove("lasting-fault", async |host: Host, scratch: Scratch| {
+            let (mails, hook) = (
+                Recorder::start(&host, Duration::ZERO, None).await,
+                Recorder::start(&host, Duration::ZERO, None).await,
+            );
+            let manager = Alertmanager::start(&scratch.folder("am")?, Some(&mails.url)).await?;
+            let flags = ["--alertmanager", &manager.url, "--webhook", &hook.url, "--pending-for", "2s"];
+            let (mut cluster, client) = started(scratch, (3, 3), &flags).await?;
+            let _clients = busy_clients(&host, &client, 20).await?;
+            cluster.spu(3).pause();
+            let count = |recorder: &Recorder, wanted: usize| {
+                let told = recorder.told();
+                if told.len() >= wanted { Ok(()) } else { Err(anyhow::anyhow!("{told:?}")) }
+            };
+            eventually(PATIENCE, "a notification", || async { count(&hook, 1).and(count(&mails, 1)) })
+                .await?;
+            for _ in 0..3 {
+                host.clock.sleep(seconds(if whole() { 60 } else { 3 })).await;
+                let led = leader(&client).await?;
+                cluster.controller(led).kill();
+                leader(&client).await?;
+                cluster.controller(led).start()?;
+            }
+            host.clock.sleep(seconds(5)).await;
+            cluster.spu(3).go_on();
+            eventually(PATIENCE, "its end", || async { count(&hook, 2).and(count(&mails, 2)) }).await?;
+            host.clock.sleep(seconds(5)).await;
+            ensure!(hook.told() == once("SPU_OFFLINE"), "webhook: {:?}", hook.told());
+            ensure!(mails.told() == once("SPU_OFFLINE"), "Alertmanager: {:?}", mails.told());
+            let events = client.admin().list_events(0, 10_000).await?;
+            let offline =
+                events.iter().filter(|event| event.kind == "spu_state" && event.to == "offline").count();
+            ensure!(offline == 1, "{offline} transitions");
+            Ok(format!("firing=1 resolved=1 transitions={offline} leaders_killed=3 clients=20"))
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn ten_thousand_alerts_reach_a_slow_receiver_in_time() {
+        const COUNT: u32 = 10_000;
+        prove_alone("backlog", async |host: Host, scratch: Scratch| {
+            let manager = Alertmanager::start(&scratch.folder("am")?, None).await?;
+            let behind = format!("{}/api/v2/alerts", manager.url).parse().map_err(anyhow::Error::msg)?;
+            let slow = Recorder::start(&host, Duration::from_millis(500), Some(behind)).await;
+            // The other settings are the defaults, because the pauses follow from them.
+            let flags = [&PATIENT[..], &["--pending-for", "0s", "--alertmanager", &slow.url]].concat();
+            let (_cluster, client) = started(scratch, (1, 0), &flags).await?;
+            let nodes = FakeNodes::register(&host, &client, COUNT.div_ceil(VOLUMES)).await?;
+            raise_together(&nodes, &client, COUNT).await?;
+            let (began_ms, wanted) = (host.clock.wall_ms(), usize::try_from(COUNT)?);
+            // After a minute, each alert is repeated.
+            host.clock.sleep(seconds(if whole() { 300 } else { 100 })).await;
+            let arrivals = slow.arrivals();
+            let repeated = arrivals.values().filter(|of_one| of_one.len() > 1).count();
+            ensure!(repeated == wanted, "{} arrived, {repeated} of them again", arrivals.len());
+            let last_ms = arrivals.values().filter_map(|of_one| of_one.first()).copied().max();
+            let took_ms = last_ms.unwrap_or(0).saturating_sub(began_ms);
+            let pause_ms = pause_ms(&arrivals).context("no alert was repeated")?;
+            let (active, left_out) =
+                (manager.active().await?.len(), client.admin().list_alerts().await?.left_out);
+            let figures =
+                format!("active={active} all_active_ms={took_ms} pause_ms={pause_ms} left_out={left_out}");
+            ensure!(took_ms <= 25_000 && pause_ms <= 90_000, "{figures}");
+            ensure!(active == wanted && left_out == 0, "{figures}");
+            ensure!(
+                slow.told().iter().all(|(_, state)| state == "firing"),
+                "resolved while it fires: {figures}"
+            );
+            Ok(figures)
+        })
+        .await;
+    }
+
+    /// One receiver accepts connections and never answers. The other one goes away for a while.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_dead_receiver_delays_no_other_and_one_that_comes_back_learns_the_present() {
+        const COUNT: u32 = 1_000;
+        if !proves() {
+            return skip("alerts-dead-receiver", &"judged by the clock, only in scripts/prove alerts");
+        }
+        // Its limits leave room for other cases.
+        prove("dead-receiver", async |host: Host, scratch: Scratch| {
+            let mut manager = Alertmanager::start(&scratch.folder("am")?, None).await?;
+            let hole = host.network.bind("127.0.0.1:0").await?;
+            let dead = format!("http://{}", hole.local_addr()?);
+            let receivers = ["--alertmanager", &dead, "--alertmanager", &manager.url, "--pending-for", "0s"];
+            let flags = [&PATIENT[..], &receivers].concat();
+            let (_cluster, client) = started(scratch, (1, 0), &flags).await?;
+            let nodes = FakeNodes::register(&host, &client, 18).await?;
+            raise_together(&nodes, &client, COUNT).await?;
+            let began = host.clock.now();
+            all_active(&manager, COUNT).await?;
+            let beside_dead = host.clock.now().saturating_sub(began);
+            ensure!(beside_dead <= seconds(5), "{beside_dead:?} beside a dead receiver");
+
+            let starts = starts(&manager).await?;
+            manager.kill();
+            nodes.set_full(0..100, false).await?;
+            nodes.set_full(COUNT..COUNT + 100, true).await?;
+            host.clock.sleep(seconds(if whole() { 600 } else { 10 })).await;
+            manager.start_again().await?;
+            let began = host.clock.now();
+            all_active(&manager, COUNT).await?;
+            let back = host.clock.now().saturating_sub(began);
+            let after = self::starts(&manager).await?;
+            let same = after.iter().filter(|(id, start)| starts.get(*id) == Some(start)).count();
+            ensure!(back <= seconds(35) && same == 900, "{back:?}, {same} have their start");
+            let (beside_ms, back_ms) = (beside_dead.as_millis(), back.as_millis());
+            Ok(format!("beside_dead_ms={beside_ms} back_ms={back_ms} same_start={same} left_firing=0"))
+        })
+        .await;
+    }
+
+    /// The leading controller stands still while another one tells the end of a fault. When it goes on, it still
+    /// believes in the fault.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_controller_that_lost_the_lead_sends_nothing() {
+        prove("woken-leader", async |host: Host, scratch: Scratch| {
+            let manager = Alertmanager::start(&scratch.folder("am")?, None).await?;
+            let timings = ["--pending-for", "0s", "--resend-every", "10s", "--notify-timeout", "700ms"];
+            let flags = [&PATIENT[..], &timings, &["--alertmanager", &manager.url]].concat();
+            let (mut cluster, client) = started(scratch, (3, 0), &flags).await?;
+            let mut nodes = FakeNodes::register(&host, &client, 1).await?;
+            nodes.set_full(0..1, true).await?;
+            all_active(&manager, 1).await?;
+            let led = leader(&client).await?;
+            cluster.controller(led).pause();
+            // The others name the former leader until their election begins.
+            let another = || async {
+                ensure!(leader(&client).await? != led, "controller {led} still counts as the leader");
+                Ok(())
+            };
+            eventually(PATIENCE, "another leading controller", another).await?;
+            nodes.follow(&host, &client).await?;
+            nodes.set_full(0..1, false).await?;
+            all_active(&manager, 0).await?;
+            host.clock.sleep(seconds(12)).await;
+            cluster.controller(led).go_on();
+            let until = host.clock.now() + seconds(12);
+            let mut looks = 0;
+            while host.clock.now() < until {
+                ensure!(manager.active().await?.is_empty(), "the former leader sent an old state");
+                looks += 1;
+                host.clock.sleep(Duration::from_millis(100)).await;
+            }
+            Ok(format!("looks={looks} old_states=0"))
+        })
+        .await;
+    }
 }

@@ -17,7 +17,7 @@ use super::{PATIENCE, leader, prove, seconds};
 const NAME: &str = "plimsoll-alerts.test";
 /// Set in the child process, which has its own `/etc/hosts`.
 const INSIDE: &str = "PLIMSOLL_TEST_NEW_ADDRESS";
-const TEST: &str = "alerts::new_address::an_address_that_leads_nowhere_is_no_news";
+const TEST: &str = "alerts::new_address::long_proof::an_address_that_leads_nowhere_is_no_news";
 
 /// An IPv6 port with a full accept queue: the kernel drops further connections.
 struct BlackHole {
@@ -64,26 +64,6 @@ fn again_with_own_hosts() -> Option<std::process::Output> {
     Some(command.output().expect("unshare runs"))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_address_that_leads_nowhere_is_no_news() {
-    if std::env::var_os(INSIDE).is_some() {
-        name_is_at(&["127.0.0.1"]).expect("a private file");
-        return prove("new-address", run).await;
-    }
-    if BlackHole::at(0).await.is_err() {
-        return skip("alerts-new-address", &"no IPv6 on the loopback interface");
-    }
-    let _beside = super::MACHINE.read().await;
-    let Some(output) = again_with_own_hosts() else {
-        return skip("alerts-new-address", &"no mount namespace (needs root)");
-    };
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
-    assert!(said.contains(" 1 passed;"), "no test has the name {TEST}: {said}");
-    let figures = |line: &&str| line.contains("CASES ") || line.contains("SKIPPED ");
-    said.lines().filter(figures).for_each(|line| println!("{line}"));
-}
-
 async fn run(host: Host, scratch: Scratch) -> anyhow::Result<String> {
     let hook = Recorder::start(&host, Duration::ZERO, None).await;
     let url = hook.url.replace("127.0.0.1", NAME);
@@ -126,4 +106,28 @@ async fn run(host: Host, scratch: Scratch) -> anyhow::Result<String> {
     ensure!(hook.told().is_empty(), "{:?}", hook.told());
     drop(holes);
     Ok(format!("clients=20 slowest_ms={} transitions=0 notifications=0", slowest.as_millis()))
+}
+
+mod long_proof {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_address_that_leads_nowhere_is_no_news() {
+        if std::env::var_os(INSIDE).is_some() {
+            name_is_at(&["127.0.0.1"]).expect("a private file");
+            return prove("new-address", run).await;
+        }
+        if BlackHole::at(0).await.is_err() {
+            return skip("alerts-new-address", &"no IPv6 on the loopback interface");
+        }
+        let _beside = crate::alerts::MACHINE.read().await;
+        let Some(output) = again_with_own_hosts() else {
+            return skip("alerts-new-address", &"no mount namespace (needs root)");
+        };
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{said}\n{}", String::from_utf8_lossy(&output.stderr));
+        assert!(said.contains(" 1 passed;"), "no test has the name {TEST}: {said}");
+        let figures = |line: &&str| line.contains("CASES ") || line.contains("SKIPPED ");
+        said.lines().filter(figures).for_each(|line| println!("{line}"));
+    }
 }

@@ -78,40 +78,6 @@ async fn judged(monitoring: &Monitoring, pages: &[&str], tickets: &[&str]) -> an
     Ok(format!("pages={} tickets={}", pages.len(), tickets.len()))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_a_dead_node_and_lost_records_each_page_once() {
-    with_prometheus("one-page-nodes", async |host: Host, scratch: Scratch| {
-        let layout = Layout { controllers: 1, spus: 3, disk_bytes: None };
-        let (monitoring, mut cluster, client) = watched(&host, scratch, layout).await?;
-        // A fault of one node leaves partitions with too few in-sync replicas, and some without a leader.
-        let admin = client.admin().timeout(seconds(60));
-        let many = TopicConfig { partitions: 120, replicas: 3, min_in_sync: 3, ..Default::default() };
-        admin.create_topic("many", many).await?;
-        admin
-            .create_topic("single", TopicConfig { partitions: 3, replicas: 1, ..Default::default() })
-            .await?;
-
-        run(&cluster, &["disk", "drill", "--spu", "1", "--level", "read-only", "--ttl", "10min"]).await?;
-        monitoring.settles_at(&[DISK_FULL]).await?;
-        monitoring.outlast().await;
-        run(&cluster, &["disk", "drill", "--spu", "1", "--end"]).await?;
-        monitoring.settles_at(&[]).await?;
-
-        cluster.spu(2).kill();
-        monitoring.settles_at(&[SPU_OFFLINE]).await?;
-        monitoring.outlast().await;
-        cluster.spu(2).start()?;
-        monitoring.settles_at(&[]).await?;
-
-        lose_records(&cluster, &client).await?;
-        monitoring.settles_at(&[RECORDS_LOST]).await?;
-        admin.delete_topic("lossy").await?;
-        monitoring.settles_at(&[]).await?;
-        judged(&monitoring, &[DISK_FULL, SPU_OFFLINE, RECORDS_LOST], &[]).await
-    })
-    .await;
-}
-
 /// Removes a segment of the topic `lossy`, which has one copy, and lets a consumer find that out.
 #[expect(clippy::disallowed_methods, reason = "a file that fsck takes away")]
 async fn lose_records(cluster: &LocalCluster, client: &Client) -> anyhow::Result<()> {
@@ -132,102 +98,141 @@ async fn lose_records(cluster: &LocalCluster, client: &Client) -> anyhow::Result
     cluster.command(&["consume", "lossy", "--until-end", "--format", "%o"]).await.map(drop)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_controller_its_disk_and_lost_quorum_each_notify_once() {
-    with_prometheus("one-page-controllers", async |host: Host, scratch: Scratch| {
-        let layout = Layout { controllers: 3, spus: 1, disk_bytes: None };
-        let (monitoring, mut cluster, client) = watched(&host, scratch, layout).await?;
-        let led = leader(&client).await?;
-        cluster.controller(led).kill();
-        monitoring.settles_at(&[CONTROLLER_DOWN]).await?;
-        monitoring.outlast().await;
-        // It returns with a disk that counts as full.
-        behind(cluster.controller(led), &["env", "PLIMSOLL_DISK_FULL_BYTES=1000TiB"]);
-        cluster.controller(led).start()?;
-        monitoring.settles_at(&[CONTROLLER_DISK]).await?;
+mod long_proof {
+    use super::*;
 
-        let other = led % 3 + 1;
-        [led, other].into_iter().for_each(|id| cluster.controller(id).kill());
-        monitoring.settles_at(&[CONTROLLER_DISK, NO_QUORUM]).await?;
-        monitoring.outlast().await;
-        behind(cluster.controller(led), &["env", "-u", "PLIMSOLL_DISK_FULL_BYTES"]);
-        [led, other].into_iter().try_for_each(|id| cluster.controller(id).start())?;
-        monitoring.settles_at(&[]).await?;
-        judged(&monitoring, &[CONTROLLER_DOWN, NO_QUORUM], &[CONTROLLER_DISK]).await
-    })
-    .await;
-}
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_full_disk_a_dead_node_and_lost_records_each_page_once() {
+        with_prometheus("one-page-nodes", async |host: Host, scratch: Scratch| {
+            let layout = Layout { controllers: 1, spus: 3, disk_bytes: None };
+            let (monitoring, mut cluster, client) = watched(&host, scratch, layout).await?;
+            // A fault of one node leaves partitions with too few in-sync replicas, and some without a leader.
+            let admin = client.admin().timeout(seconds(60));
+            let many = TopicConfig { partitions: 120, replicas: 3, min_in_sync: 3, ..Default::default() };
+            admin.create_topic("many", many).await?;
+            admin
+                .create_topic("single", TopicConfig { partitions: 3, replicas: 1, ..Default::default() })
+                .await?;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dead_controllers_page_once_and_resolve_nothing() {
-    with_prometheus("one-page-silence", async |host: Host, scratch: Scratch| {
-        let layout = Layout { controllers: 1, spus: 2, disk_bytes: None };
-        let (monitoring, mut cluster, _client) = watched(&host, scratch, layout).await?;
-        cluster.spu(2).kill();
-        monitoring.settles_at(&[SPU_OFFLINE]).await?;
-        cluster.controller(1).kill();
-        monitoring.settles_at(&[NO_QUORUM, SPU_OFFLINE]).await?;
-        monitoring.outlast().await;
-        monitoring.settles_at(&[NO_QUORUM, SPU_OFFLINE]).await?;
-        cluster.controller(1).start()?;
-        monitoring.settles_at(&[SPU_OFFLINE]).await?;
-        cluster.spu(2).start()?;
-        monitoring.settles_at(&[]).await?;
-        judged(&monitoring, &[SPU_OFFLINE, NO_QUORUM], &[]).await
-    })
-    .await;
-}
+            run(&cluster, &["disk", "drill", "--spu", "1", "--level", "read-only", "--ttl", "10min"]).await?;
+            monitoring.settles_at(&[DISK_FULL]).await?;
+            monitoring.outlast().await;
+            run(&cluster, &["disk", "drill", "--spu", "1", "--end"]).await?;
+            monitoring.settles_at(&[]).await?;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_prometheus_the_controllers_page_once_and_their_death_resolves_nothing() {
-    prove("one-page-direct", async |host: Host, scratch: Scratch| {
-        let monitoring = Monitoring::start(&host, &scratch).await?;
-        let timings = ["--pending-for", "2s", "--resend-every", "4s", "--notify-timeout", "280ms"];
-        let flags = [&timings[..], &["--alertmanager", &monitoring.manager.url]].concat();
-        let (mut cluster, _client) = started(scratch, (1, 1), &flags).await?;
-        let told = async |count: usize| {
-            eventually(PATIENCE, "a notification", || async {
-                ensure!(monitoring.pager.told().len() == count, "{:?}", monitoring.pager.told());
-                ensure!(monitoring.watchdog.beats() > 0, "the watchdog does not arrive");
-                Ok(())
-            })
-            .await
-        };
-        cluster.spu(1).kill();
-        told(1).await?;
-        cluster.controller(1).kill();
-        // The watchdog expires in this time.
-        monitoring.outlast().await;
-        told(1).await?;
-        cluster.controller(1).start()?;
-        cluster.spu(1).start()?;
-        told(2).await?;
-        judged(&monitoring, &["SPU_OFFLINE"], &[]).await
-    })
-    .await;
-}
+            cluster.spu(2).kill();
+            monitoring.settles_at(&[SPU_OFFLINE]).await?;
+            monitoring.outlast().await;
+            cluster.spu(2).start()?;
+            monitoring.settles_at(&[]).await?;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_example_of_prometheus_scrapes_a_server_with_tls() {
-    with_prometheus("scrape-tls", async |host: Host, scratch: Scratch| {
-        let (binary, data) = (find_binary()?, scratch.folder("data")?);
-        let files = Certificates::make(&binary, &scratch.folder("certs")?, &[])?.server();
-        let tls = [
-            ("--tls-ca", Some(&files.ca)),
-            ("--tls-cert", files.cert.as_ref()),
-            ("--tls-key", files.key.as_ref()),
-        ];
-        let paths = tls.into_iter().chain([("--data-dir", Some(&data))]);
-        let paths = paths.filter_map(|(flag, path)| Some(format!("{flag}={}", path?.display())));
-        let mut server =
-            Server::new("standalone", &binary, ["standalone"], scratch.root().join("server.log")).with(paths);
-        for flag in ["--listen", "--spu-listen", "--kafka-listen", "--http-listen"] {
-            server = server.with([flag, &plimsoll_host::process::free_address()?]);
-        }
-        server.start()?;
-        let mut monitoring = Monitoring::start(&host, &scratch).await?;
-        monitoring.scrape(&[endpoint(server.log()).await?], Some(&files.ca)).await?;
-        Ok("targets=1".to_owned())
-    })
-    .await;
+            lose_records(&cluster, &client).await?;
+            monitoring.settles_at(&[RECORDS_LOST]).await?;
+            admin.delete_topic("lossy").await?;
+            monitoring.settles_at(&[]).await?;
+            judged(&monitoring, &[DISK_FULL, SPU_OFFLINE, RECORDS_LOST], &[]).await
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_dead_controller_its_disk_and_lost_quorum_each_notify_once() {
+        with_prometheus("one-page-controllers", async |host: Host, scratch: Scratch| {
+            let layout = Layout { controllers: 3, spus: 1, disk_bytes: None };
+            let (monitoring, mut cluster, client) = watched(&host, scratch, layout).await?;
+            let led = leader(&client).await?;
+            cluster.controller(led).kill();
+            monitoring.settles_at(&[CONTROLLER_DOWN]).await?;
+            monitoring.outlast().await;
+            // It returns with a disk that counts as full.
+            behind(cluster.controller(led), &["env", "PLIMSOLL_DISK_FULL_BYTES=1000TiB"]);
+            cluster.controller(led).start()?;
+            monitoring.settles_at(&[CONTROLLER_DISK]).await?;
+
+            let other = led % 3 + 1;
+            [led, other].into_iter().for_each(|id| cluster.controller(id).kill());
+            monitoring.settles_at(&[CONTROLLER_DISK, NO_QUORUM]).await?;
+            monitoring.outlast().await;
+            behind(cluster.controller(led), &["env", "-u", "PLIMSOLL_DISK_FULL_BYTES"]);
+            [led, other].into_iter().try_for_each(|id| cluster.controller(id).start())?;
+            monitoring.settles_at(&[]).await?;
+            judged(&monitoring, &[CONTROLLER_DOWN, NO_QUORUM], &[CONTROLLER_DISK]).await
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn dead_controllers_page_once_and_resolve_nothing() {
+        with_prometheus("one-page-silence", async |host: Host, scratch: Scratch| {
+            let layout = Layout { controllers: 1, spus: 2, disk_bytes: None };
+            let (monitoring, mut cluster, _client) = watched(&host, scratch, layout).await?;
+            cluster.spu(2).kill();
+            monitoring.settles_at(&[SPU_OFFLINE]).await?;
+            cluster.controller(1).kill();
+            monitoring.settles_at(&[NO_QUORUM, SPU_OFFLINE]).await?;
+            monitoring.outlast().await;
+            monitoring.settles_at(&[NO_QUORUM, SPU_OFFLINE]).await?;
+            cluster.controller(1).start()?;
+            monitoring.settles_at(&[SPU_OFFLINE]).await?;
+            cluster.spu(2).start()?;
+            monitoring.settles_at(&[]).await?;
+            judged(&monitoring, &[SPU_OFFLINE, NO_QUORUM], &[]).await
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn without_prometheus_the_controllers_page_once_and_their_death_resolves_nothing() {
+        prove("one-page-direct", async |host: Host, scratch: Scratch| {
+            let monitoring = Monitoring::start(&host, &scratch).await?;
+            let timings = ["--pending-for", "2s", "--resend-every", "4s", "--notify-timeout", "280ms"];
+            let flags = [&timings[..], &["--alertmanager", &monitoring.manager.url]].concat();
+            let (mut cluster, _client) = started(scratch, (1, 1), &flags).await?;
+            let told = async |count: usize| {
+                eventually(PATIENCE, "a notification", || async {
+                    ensure!(monitoring.pager.told().len() == count, "{:?}", monitoring.pager.told());
+                    ensure!(monitoring.watchdog.beats() > 0, "the watchdog does not arrive");
+                    Ok(())
+                })
+                .await
+            };
+            cluster.spu(1).kill();
+            told(1).await?;
+            cluster.controller(1).kill();
+            // The watchdog expires in this time.
+            monitoring.outlast().await;
+            told(1).await?;
+            cluster.controller(1).start()?;
+            cluster.spu(1).start()?;
+            told(2).await?;
+            judged(&monitoring, &["SPU_OFFLINE"], &[]).await
+        })
+        .await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_example_of_prometheus_scrapes_a_server_with_tls() {
+        with_prometheus("scrape-tls", async |host: Host, scratch: Scratch| {
+            let (binary, data) = (find_binary()?, scratch.folder("data")?);
+            let files = Certificates::make(&binary, &scratch.folder("certs")?, &[])?.server();
+            let tls = [
+                ("--tls-ca", Some(&files.ca)),
+                ("--tls-cert", files.cert.as_ref()),
+                ("--tls-key", files.key.as_ref()),
+            ];
+            let paths = tls.into_iter().chain([("--data-dir", Some(&data))]);
+            let paths = paths.filter_map(|(flag, path)| Some(format!("{flag}={}", path?.display())));
+            let mut server =
+                Server::new("standalone", &binary, ["standalone"], scratch.root().join("server.log"))
+                    .with(paths);
+            for flag in ["--listen", "--spu-listen", "--kafka-listen", "--http-listen"] {
+                server = server.with([flag, &plimsoll_host::process::free_address()?]);
+            }
+            server.start()?;
+            let mut monitoring = Monitoring::start(&host, &scratch).await?;
+            monitoring.scrape(&[endpoint(server.log()).await?], Some(&files.ca)).await?;
+            Ok("targets=1".to_owned())
+        })
+        .await;
+    }
 }

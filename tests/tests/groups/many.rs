@@ -23,51 +23,6 @@ async fn has_groups(client: &Client, count: usize) -> anyhow::Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn ten_thousand_groups_fit_a_gibibyte_after_the_level_is_raised() -> anyhow::Result<()> {
-    let layout = Layout { controllers: 1, spus: 1, disk_bytes: Some(1 << 30) };
-    let mut cluster = match LocalCluster::start_with(layout, &["--feature-level", "1"], &[]) {
-        Err(error) if may_not(&error) => {
-            skip("ten_thousand_groups_fit_a_gibibyte_after_the_level_is_raised", &format!("{error:#}"));
-            return Ok(());
-        }
-        started => started?,
-    };
-    let client = cluster.online().await?;
-    topic(&client, "t", 50, 1).await?;
-    let offsets = at_start(&client, "t").await;
-    let commit = |n: u32| {
-        let (group, offsets) = (client.group(format!("{n:036}")), offsets.clone());
-        async move { group.reset(offsets).await }
-    };
-    let mut groups = 0;
-    let full = loop {
-        match commit(groups).await {
-            Ok(()) => groups += 1,
-            Err(error) => break error,
-        }
-        ensure!(groups < 1000, "at the first level nothing grows");
-    };
-    assert_eq!(full.reason(), Some(Reason::OffsetsFull), "{full}");
-    let warns = async |expected: bool| {
-        let health = cluster.command(&["cluster", "health"]).await?;
-        ensure!(health.stdout.contains("OFFSETS_NEARFULL") == expected, "{health:?}");
-        Ok(())
-    };
-    eventually(LIMIT, "health warns", || warns(true)).await?;
-    let raised = cluster.command(&["cluster", "finalize"]).await?;
-    assert_eq!(raised.code, Some(0), "{raised:?}");
-    eventually(LIMIT, "the warning ends", || warns(false)).await?;
-
-    let commits = futures::stream::iter(groups..10_000).map(commit).buffer_unordered(16);
-    commits.try_collect::<()>().await.with_context(|| cluster.logs())?;
-    warns(false).await?;
-    cluster.spu(1).kill();
-    cluster.spu(1).start()?;
-    has_groups(&client, 10_000).await?;
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offsets_go_with_their_topic() -> anyhow::Result<()> {
     let (_cluster, client) = super::cluster(1, None).await?;
     topic(&client, "goes", 40, 1).await?;
@@ -104,4 +59,53 @@ async fn a_live_group_loses_only_the_offsets_of_a_topic_that_it_no_longer_reads(
         Ok(())
     };
     eventually(LIMIT, "the offset of the former topic expires", only_read).await
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn ten_thousand_groups_fit_a_gibibyte_after_the_level_is_raised() -> anyhow::Result<()> {
+        let layout = Layout { controllers: 1, spus: 1, disk_bytes: Some(1 << 30) };
+        let mut cluster = match LocalCluster::start_with(layout, &["--feature-level", "1"], &[]) {
+            Err(error) if may_not(&error) => {
+                skip("ten_thousand_groups_fit_a_gibibyte_after_the_level_is_raised", &format!("{error:#}"));
+                return Ok(());
+            }
+            started => started?,
+        };
+        let client = cluster.online().await?;
+        topic(&client, "t", 50, 1).await?;
+        let offsets = at_start(&client, "t").await;
+        let commit = |n: u32| {
+            let (group, offsets) = (client.group(format!("{n:036}")), offsets.clone());
+            async move { group.reset(offsets).await }
+        };
+        let mut groups = 0;
+        let full = loop {
+            match commit(groups).await {
+                Ok(()) => groups += 1,
+                Err(error) => break error,
+            }
+            ensure!(groups < 1000, "at the first level nothing grows");
+        };
+        assert_eq!(full.reason(), Some(Reason::OffsetsFull), "{full}");
+        let warns = async |expected: bool| {
+            let health = cluster.command(&["cluster", "health"]).await?;
+            ensure!(health.stdout.contains("OFFSETS_NEARFULL") == expected, "{health:?}");
+            Ok(())
+        };
+        eventually(LIMIT, "health warns", || warns(true)).await?;
+        let raised = cluster.command(&["cluster", "finalize"]).await?;
+        assert_eq!(raised.code, Some(0), "{raised:?}");
+        eventually(LIMIT, "the warning ends", || warns(false)).await?;
+
+        let commits = futures::stream::iter(groups..10_000).map(commit).buffer_unordered(16);
+        commits.try_collect::<()>().await.with_context(|| cluster.logs())?;
+        warns(false).await?;
+        cluster.spu(1).kill();
+        cluster.spu(1).start()?;
+        has_groups(&client, 10_000).await?;
+        Ok(())
+    }
 }

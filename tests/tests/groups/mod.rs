@@ -230,98 +230,6 @@ async fn a_coordinator_that_is_killed_costs_no_commit_and_no_partition() -> anyh
 }
 
 #[tokio::test]
-async fn a_thousand_commits_a_second_go_on_for_a_minute_on_full_disks() -> anyhow::Result<()> {
-    let started = on_small_disks("a_thousand_commits_a_second_go_on_for_a_minute_on_full_disks").await?;
-    let Some((mut cluster, client)) = started else { return Ok(()) };
-    topic(&client, "t", 3, 3).await?;
-    produce(&client, "t", 0, 300).await?;
-    let mut member = client.group("members").topics(["t"]).auto_commit(None).build().await?;
-    let mut seen = BTreeMap::new();
-    while seen.len() < 300 {
-        drain(&mut member, &mut seen, Duration::from_millis(300)).await?;
-    }
-    member.commit().await?;
-    let partitions = partitions_of(&client, "t").await;
-    let partition = *partitions.first().context("some")?;
-    for group in 0..20 {
-        client.group(format!("group-{group}")).reset([(partition, Offset::ZERO)].into()).await?;
-    }
-
-    let mut foreign = Vec::new();
-    for id in 1..=3 {
-        foreign.push(Filler::of_whole_tmpfs(cluster.data(id))?);
-    }
-    eventually(LIMIT, "produce is refused", || async {
-        let producer = client.producer("t").deadline(Duration::from_millis(500)).build().await?;
-        let delivered = match producer.send(Record::new("x")).await {
-            Ok(delivery) => delivery.await.map(drop),
-            Err(error) => Err(error),
-        };
-        if delivered.is_ok() { bail!("it was accepted") } else { Ok(()) }
-    })
-    .await?;
-
-    let clock = Host::real().clock;
-    // One minute, or by default one hour if `scripts/prove` requests the full test.
-    let is_full = std::env::var_os("PLIMSOLL_PROVE_FULL").is_some();
-    let minutes = std::env::var("PLIMSOLL_PROVE_MINUTES").map_or(Ok(60), |minutes| minutes.parse::<u64>());
-    let minutes =
-        minutes.ok().filter(|minutes| *minutes > 0).context("PLIMSOLL_PROVE_MINUTES is 1 or more")?;
-    let (seconds, begun) = (if is_full { 60 * minutes } else { 60 }, clock.now());
-    let commits = (0..20u32).map(|group| {
-        let (client, clock) = (client.clone(), clock.clone());
-        async move {
-            let group = client.group(format!("group-{group}"));
-            let (mut count, mut slowest) = (0u64, Duration::ZERO);
-            while count < 50 * seconds {
-                let at = clock.now();
-                count += 1;
-                group.reset([(partition, Offset::new(count)?)].into()).await?;
-                slowest = slowest.max(clock.now().saturating_sub(at));
-                // 50 commits per second for each group.
-                clock.sleep_until(begun + Duration::from_millis(20) * u32::try_from(count)?).await;
-            }
-            let committed = group.committed().await?;
-            ensure!(committed[&partition].get() == count, "{committed:?} after {count}");
-            Ok((count, slowest))
-        }
-    });
-    let done: Vec<(u64, Duration)> =
-        futures::future::try_join_all(commits).await.with_context(|| cluster.logs())?;
-    let total: u64 = done.iter().map(|(count, _)| count).sum();
-    let slowest = done.iter().map(|(_, slowest)| *slowest).max().unwrap_or_default();
-    let took = clock.now().saturating_sub(begun).as_secs();
-    println!("FIGURE commits on full disks: {total} in {took} s, slowest {slowest:?}");
-    println!("CASES offsets-commits real cases={total}");
-    // The quick test shares the machine with other tests, so only the full one judges the rate.
-    assert!(!is_full || total >= 990 * took, "{total} commits in {took} s");
-    cluster.check_alive()?;
-
-    // A member can still commit. New keys are accepted until the area is full, and are then refused with a
-    // typed error.
-    member.commit().await?;
-    let many = (0..3000).map(|index| (PartitionId { index, ..partition }, Offset::ZERO)).collect();
-    let full = client.group("group-0").reset(many).await.expect_err("beyond the area");
-    assert_eq!(full.reason(), Some(Reason::OffsetsFull), "{full}");
-    assert!(matches!(full, GroupError::TimedOut { .. } | GroupError::Refused(_)));
-    client.group("group-0").reset([(partition, Offset::new(7)?)].into()).await?;
-    assert_eq!(client.group("group-0").committed().await?[&partition].get(), 7);
-
-    // All commits survive when every node is killed.
-    for id in 1..=3 {
-        cluster.spu(id).kill();
-    }
-    for id in 1..=3 {
-        cluster.spu(id).start()?;
-    }
-    let found =
-        eventually(LIMIT, "offsets are read", || async { Ok(client.group("group-1").committed().await?) });
-    assert_eq!(found.await.with_context(|| cluster.logs())?[&partition].get(), done[1].0);
-    drop(foreign);
-    Ok(())
-}
-
-#[tokio::test]
 async fn a_first_group_is_used_when_every_disk_is_full_already() -> anyhow::Result<()> {
     let started = on_small_disks("a_first_group_is_used_when_every_disk_is_full_already").await?;
     let Some((cluster, client)) = started else { return Ok(()) };
@@ -398,4 +306,102 @@ async fn offsets_of_a_group_that_nobody_uses_are_forgotten() -> anyhow::Result<(
         Ok(())
     });
     gone.await.with_context(|| cluster.logs())
+}
+
+mod long_proof {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_thousand_commits_a_second_go_on_for_a_minute_on_full_disks() -> anyhow::Result<()> {
+        let started = on_small_disks("a_thousand_commits_a_second_go_on_for_a_minute_on_full_disks").await?;
+        let Some((mut cluster, client)) = started else { return Ok(()) };
+        topic(&client, "t", 3, 3).await?;
+        produce(&client, "t", 0, 300).await?;
+        let mut member = client.group("members").topics(["t"]).auto_commit(None).build().await?;
+        let mut seen = BTreeMap::new();
+        while seen.len() < 300 {
+            drain(&mut member, &mut seen, Duration::from_millis(300)).await?;
+        }
+        member.commit().await?;
+        let partitions = partitions_of(&client, "t").await;
+        let partition = *partitions.first().context("some")?;
+        for group in 0..20 {
+            client.group(format!("group-{group}")).reset([(partition, Offset::ZERO)].into()).await?;
+        }
+
+        let mut foreign = Vec::new();
+        for id in 1..=3 {
+            foreign.push(Filler::of_whole_tmpfs(cluster.data(id))?);
+        }
+        eventually(LIMIT, "produce is refused", || async {
+            let producer = client.producer("t").deadline(Duration::from_millis(500)).build().await?;
+            let delivered = match producer.send(Record::new("x")).await {
+                Ok(delivery) => delivery.await.map(drop),
+                Err(error) => Err(error),
+            };
+            if delivered.is_ok() { bail!("it was accepted") } else { Ok(()) }
+        })
+        .await?;
+
+        let clock = Host::real().clock;
+        // One minute, or by default one hour if `scripts/prove` requests the full test.
+        let is_full = std::env::var_os("PLIMSOLL_PROVE_FULL").is_some();
+        let minutes =
+            std::env::var("PLIMSOLL_PROVE_MINUTES").map_or(Ok(60), |minutes| minutes.parse::<u64>());
+        let minutes =
+            minutes.ok().filter(|minutes| *minutes > 0).context("PLIMSOLL_PROVE_MINUTES is 1 or more")?;
+        let (seconds, begun) = (if is_full { 60 * minutes } else { 60 }, clock.now());
+        let commits = (0..20u32).map(|group| {
+            let (client, clock) = (client.clone(), clock.clone());
+            async move {
+                let group = client.group(format!("group-{group}"));
+                let (mut count, mut slowest) = (0u64, Duration::ZERO);
+                while count < 50 * seconds {
+                    let at = clock.now();
+                    count += 1;
+                    group.reset([(partition, Offset::new(count)?)].into()).await?;
+                    slowest = slowest.max(clock.now().saturating_sub(at));
+                    // 50 commits per second for each group.
+                    clock.sleep_until(begun + Duration::from_millis(20) * u32::try_from(count)?).await;
+                }
+                let committed = group.committed().await?;
+                ensure!(committed[&partition].get() == count, "{committed:?} after {count}");
+                Ok((count, slowest))
+            }
+        });
+        let done: Vec<(u64, Duration)> =
+            futures::future::try_join_all(commits).await.with_context(|| cluster.logs())?;
+        let total: u64 = done.iter().map(|(count, _)| count).sum();
+        let slowest = done.iter().map(|(_, slowest)| *slowest).max().unwrap_or_default();
+        let took = clock.now().saturating_sub(begun).as_secs();
+        println!("FIGURE commits on full disks: {total} in {took} s, slowest {slowest:?}");
+        println!("CASES offsets-commits real cases={total}");
+        // The quick test shares the machine with other tests, so only the full one judges the rate.
+        assert!(!is_full || total >= 990 * took, "{total} commits in {took} s");
+        cluster.check_alive()?;
+
+        // A member can still commit. New keys are accepted until the area is full, and are then refused with a
+        // typed error.
+        member.commit().await?;
+        let many = (0..3000).map(|index| (PartitionId { index, ..partition }, Offset::ZERO)).collect();
+        let full = client.group("group-0").reset(many).await.expect_err("beyond the area");
+        assert_eq!(full.reason(), Some(Reason::OffsetsFull), "{full}");
+        assert!(matches!(full, GroupError::TimedOut { .. } | GroupError::Refused(_)));
+        client.group("group-0").reset([(partition, Offset::new(7)?)].into()).await?;
+        assert_eq!(client.group("group-0").committed().await?[&partition].get(), 7);
+
+        // All commits survive when every node is killed.
+        for id in 1..=3 {
+            cluster.spu(id).kill();
+        }
+        for id in 1..=3 {
+            cluster.spu(id).start()?;
+        }
+        let found = eventually(LIMIT, "offsets are read", || async {
+            Ok(client.group("group-1").committed().await?)
+        });
+        assert_eq!(found.await.with_context(|| cluster.logs())?[&partition].get(), done[1].0);
+        drop(foreign);
+        Ok(())
+    }
 }

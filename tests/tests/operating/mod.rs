@@ -241,55 +241,6 @@ fn walk(folder: &std::path::Path) -> Vec<std::path::PathBuf> {
         .collect()
 }
 
-#[tokio::test]
-async fn a_partition_goes_where_it_is_sent_and_a_node_out_of_service_stays_away() {
-    let (cluster, client) = started(1, 4).await;
-    create(&client, "t", 1, 2).await;
-    let t = Recorded::of(&client, "t").await;
-    t.produce(0, 300).await;
-    let before = replicas(&client, "t", 0);
-    let others: Vec<u32> = (1..=4).filter(|spu| !before.contains(spu)).collect();
-    let to = others.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
-    let planned = json(&cluster, &["partition", "reassign", "t/0", "--to", &to, "--dry-run"]).await;
-    assert_eq!(planned["moves"][0]["to"], serde_json::json!(others));
-    assert_eq!(replicas(&client, "t", 0), before, "a dry run changes nothing");
-    json(&cluster, &["partition", "reassign", "t/0", "--to", &to]).await;
-    let moved = client.wait_metadata(PATIENCE, |image| {
-        let partition = &image.topic_by_name("t").expect("there").partitions[0];
-        partition.reassignment.is_none()
-            && partition.replicas.iter().map(|r| r.spu_id).eq(others.iter().copied())
-            && others.contains(&partition.leader)
-    });
-    assert!(moved.await, "{}", cluster.logs());
-    t.produce(300, 100).await;
-    assert_eq!(t.consume().await, (0..400).collect::<Vec<u32>>());
-    t.judge().await;
-    let wrong = cluster.command(&["partition", "reassign", "t/0", "--to", "9,1"]).await.expect("it runs");
-    refused(&wrong, 1, "NO_PLACEMENT");
-    let none = cluster.command(&["partition", "reassign", "t/0", "--cancel"]).await.expect("it runs");
-    refused(&none, 1, "not being moved");
-    assert_eq!(json(&cluster, &["partition", "relief", "--dry-run"]).await["moves"], serde_json::json!([]));
-
-    // A node that is out of service registers again only after an operator puts it back into service.
-    let id = others[0].to_string();
-    json(&cluster, &["spu", "offline", &id]).await;
-    let offline = |state| {
-        let client = client.clone();
-        let spu = SpuId(others[0]);
-        async move { client.wait_metadata(PATIENCE, |image| image.spus[&spu].state() == state).await }
-    };
-    assert!(offline(plimsoll_proto::v1::SpuState::Offline).await);
-    let last = others[1].to_string();
-    refused(
-        &cluster.command(&["spu", "offline", &last]).await.expect("it runs"),
-        1,
-        "only live in-sync replica",
-    );
-    cluster.spu_says(others[0], "out of service").await.expect("it is told why");
-    json(&cluster, &["spu", "online", &id]).await;
-    assert!(offline(plimsoll_proto::v1::SpuState::Online).await, "{}", cluster.logs());
-}
-
 /// Sets the byte limit of a volume while its node runs.
 fn limit_volume(cluster: &LocalCluster, spu: u32, bytes: u64) {
     let folder = cluster.data(spu).display().to_string();
@@ -298,36 +249,92 @@ fn limit_volume(cluster: &LocalCluster, spu: u32, bytes: u64) {
     assert!(status.expect("a shell").success());
 }
 
-#[tokio::test]
-async fn a_volume_short_of_room_gives_replicas_to_others() {
-    let layout = Layout { controllers: 1, spus: 4, disk_bytes: None };
-    let mut cluster =
-        LocalCluster::start_with(layout, &["--relief-after", "1s"], &[]).expect("a cluster starts");
-    let client = cluster.online().await.expect("online");
-    create(&client, "t", 1, 2).await;
-    let t = Recorded::of(&client, "t").await;
-    t.produce_of(0, 60, 500_000).await;
-    let short = replicas(&client, "t", 0)[1];
-    // The last report of the node may be older than the records.
-    let told = eventually(limit(), "the records count as used", || async {
-        let disks = json(&cluster, &["disk", "--spu", &short.to_string()]).await;
-        let used = disks["volumes"][0]["used_bytes"].as_u64().expect("a number");
-        ensure!(used > 60 * 500_000, "{used} bytes");
-        Ok(used)
-    });
-    let used = told.await.expect("told");
-    // The free space is between throttle (10 %) and read-only (5 %).
-    limit_volume(&cluster, short, used * 1000 / 925);
-    let relieved = client.wait_metadata(PATIENCE, |image| {
-        let partition = &image.topic_by_name("t").expect("there").partitions[0];
-        partition.replicas.iter().all(|replica| replica.spu_id != short)
-            && partition.reassignment.is_none()
-            && partition.in_sync.len() == 2
-    });
-    assert!(relieved.await, "{}", cluster.logs());
-    let events = client.admin().list_events(0, 1000).await.expect("listed");
-    let begun = events.iter().find(|event| event.kind == "reassignment_started").expect("an event");
-    assert_eq!(begun.reason, "its volume is short of room");
-    assert_eq!(t.consume().await, (0..60).collect::<Vec<u32>>());
-    t.judge().await;
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_partition_goes_where_it_is_sent_and_a_node_out_of_service_stays_away() {
+        let (cluster, client) = started(1, 4).await;
+        create(&client, "t", 1, 2).await;
+        let t = Recorded::of(&client, "t").await;
+        t.produce(0, 300).await;
+        let before = replicas(&client, "t", 0);
+        let others: Vec<u32> = (1..=4).filter(|spu| !before.contains(spu)).collect();
+        let to = others.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+        let planned = json(&cluster, &["partition", "reassign", "t/0", "--to", &to, "--dry-run"]).await;
+        assert_eq!(planned["moves"][0]["to"], serde_json::json!(others));
+        assert_eq!(replicas(&client, "t", 0), before, "a dry run changes nothing");
+        json(&cluster, &["partition", "reassign", "t/0", "--to", &to]).await;
+        let moved = client.wait_metadata(PATIENCE, |image| {
+            let partition = &image.topic_by_name("t").expect("there").partitions[0];
+            partition.reassignment.is_none()
+                && partition.replicas.iter().map(|r| r.spu_id).eq(others.iter().copied())
+                && others.contains(&partition.leader)
+        });
+        assert!(moved.await, "{}", cluster.logs());
+        t.produce(300, 100).await;
+        assert_eq!(t.consume().await, (0..400).collect::<Vec<u32>>());
+        t.judge().await;
+        let wrong = cluster.command(&["partition", "reassign", "t/0", "--to", "9,1"]).await.expect("it runs");
+        refused(&wrong, 1, "NO_PLACEMENT");
+        let none = cluster.command(&["partition", "reassign", "t/0", "--cancel"]).await.expect("it runs");
+        refused(&none, 1, "not being moved");
+        assert_eq!(
+            json(&cluster, &["partition", "relief", "--dry-run"]).await["moves"],
+            serde_json::json!([])
+        );
+
+        // A node that is out of service registers again only after an operator puts it back into service.
+        let id = others[0].to_string();
+        json(&cluster, &["spu", "offline", &id]).await;
+        let offline = |state| {
+            let client = client.clone();
+            let spu = SpuId(others[0]);
+            async move { client.wait_metadata(PATIENCE, |image| image.spus[&spu].state() == state).await }
+        };
+        assert!(offline(plimsoll_proto::v1::SpuState::Offline).await);
+        let last = others[1].to_string();
+        refused(
+            &cluster.command(&["spu", "offline", &last]).await.expect("it runs"),
+            1,
+            "only live in-sync replica",
+        );
+        cluster.spu_says(others[0], "out of service").await.expect("it is told why");
+        json(&cluster, &["spu", "online", &id]).await;
+        assert!(offline(plimsoll_proto::v1::SpuState::Online).await, "{}", cluster.logs());
+    }
+
+    #[tokio::test]
+    async fn a_volume_short_of_room_gives_replicas_to_others() {
+        let layout = Layout { controllers: 1, spus: 4, disk_bytes: None };
+        let mut cluster =
+            LocalCluster::start_with(layout, &["--relief-after", "1s"], &[]).expect("a cluster starts");
+        let client = cluster.online().await.expect("online");
+        create(&client, "t", 1, 2).await;
+        let t = Recorded::of(&client, "t").await;
+        t.produce_of(0, 60, 500_000).await;
+        let short = replicas(&client, "t", 0)[1];
+        // The last report of the node may be older than the records.
+        let told = eventually(limit(), "the records count as used", || async {
+            let disks = json(&cluster, &["disk", "--spu", &short.to_string()]).await;
+            let used = disks["volumes"][0]["used_bytes"].as_u64().expect("a number");
+            ensure!(used > 60 * 500_000, "{used} bytes");
+            Ok(used)
+        });
+        let used = told.await.expect("told");
+        // The free space is between throttle (10 %) and read-only (5 %).
+        limit_volume(&cluster, short, used * 1000 / 925);
+        let relieved = client.wait_metadata(PATIENCE, |image| {
+            let partition = &image.topic_by_name("t").expect("there").partitions[0];
+            partition.replicas.iter().all(|replica| replica.spu_id != short)
+                && partition.reassignment.is_none()
+                && partition.in_sync.len() == 2
+        });
+        assert!(relieved.await, "{}", cluster.logs());
+        let events = client.admin().list_events(0, 1000).await.expect("listed");
+        let begun = events.iter().find(|event| event.kind == "reassignment_started").expect("an event");
+        assert_eq!(begun.reason, "its volume is short of room");
+        assert_eq!(t.consume().await, (0..60).collect::<Vec<u32>>());
+        t.judge().await;
+    }
 }

@@ -135,66 +135,72 @@ async fn offset_of(producer: &Producer, value: &str) -> u64 {
     delivery.await.expect("acknowledged").offset.expect("acks=all tells the offset").get()
 }
 
-/// The controller is stopped while the last records are written, so no report counts them. The followers lose their
-/// latest high watermarks, as if they were killed before their next answer.
-#[tokio::test]
-async fn records_that_an_old_copy_has_overwritten_are_set_aside_and_told() {
-    let (mut cluster, client) = started(1, 3).await;
-    let config = TopicConfig { partitions: 1, replicas: 3, min_in_sync: 1, ..TopicConfig::default() };
-    client.admin().create_topic("orders", config).await.expect("created");
-    let partition =
-        |image: &MetadataImage| image.topic_by_name("orders").expect("there").partitions[0].clone();
-    let producer = client.producer("orders").build().await.expect("a producer");
-    assert_eq!(offset_of(&producer, "first").await, 0);
-    all_replicas_exist(&client).await;
-    assert!(client.wait_metadata(PATIENCE, |image| partition(image).in_sync.len() == 3).await);
-    let leader = partition(&client.metadata()).leader;
-    let followers: Vec<u32> = (1..=3).filter(|spu| *spu != leader).collect();
-    let backup = |cluster: &LocalCluster, spu| cluster.data(spu).with_extension("backup");
-    cluster.controller(1).kill();
-    for spu in 1..=3 {
-        cluster.spu(spu).pause();
-        copy(cluster.data(spu), &backup(&cluster, spu));
-        cluster.spu(spu).go_on();
-    }
-    assert_eq!(offset_of(&producer, "precious").await, 1);
-    (1..=3).for_each(|spu| cluster.spu(spu).kill());
-    producer.close().await;
-    for spu in 1..=3 {
-        let (folder, backup) = (cluster.data(spu).to_owned(), backup(&cluster, spu));
-        // A follower keeps only its segments.
-        for log in std::fs::read_dir(folder.join("partitions")).expect("a folder").filter(|_| spu != leader) {
-            for file in std::fs::read_dir(log.expect("an entry").path()).expect("a folder") {
-                let file = file.expect("an entry").path();
-                if file.extension().is_some() {
-                    std::fs::copy(&file, backup.join(file.strip_prefix(&folder).expect("within")))
-                        .expect("copied");
+mod long {
+    use super::*;
+
+    /// The controller is stopped while the last records are written, so no report counts them. The followers lose their
+    /// latest high watermarks, as if they were killed before their next answer.
+    #[tokio::test]
+    async fn records_that_an_old_copy_has_overwritten_are_set_aside_and_told() {
+        let (mut cluster, client) = started(1, 3).await;
+        let config = TopicConfig { partitions: 1, replicas: 3, min_in_sync: 1, ..TopicConfig::default() };
+        client.admin().create_topic("orders", config).await.expect("created");
+        let partition =
+            |image: &MetadataImage| image.topic_by_name("orders").expect("there").partitions[0].clone();
+        let producer = client.producer("orders").build().await.expect("a producer");
+        assert_eq!(offset_of(&producer, "first").await, 0);
+        all_replicas_exist(&client).await;
+        assert!(client.wait_metadata(PATIENCE, |image| partition(image).in_sync.len() == 3).await);
+        let leader = partition(&client.metadata()).leader;
+        let followers: Vec<u32> = (1..=3).filter(|spu| *spu != leader).collect();
+        let backup = |cluster: &LocalCluster, spu| cluster.data(spu).with_extension("backup");
+        cluster.controller(1).kill();
+        for spu in 1..=3 {
+            cluster.spu(spu).pause();
+            copy(cluster.data(spu), &backup(&cluster, spu));
+            cluster.spu(spu).go_on();
+        }
+        assert_eq!(offset_of(&producer, "precious").await, 1);
+        (1..=3).for_each(|spu| cluster.spu(spu).kill());
+        producer.close().await;
+        for spu in 1..=3 {
+            let (folder, backup) = (cluster.data(spu).to_owned(), backup(&cluster, spu));
+            // A follower keeps only its segments.
+            for log in
+                std::fs::read_dir(folder.join("partitions")).expect("a folder").filter(|_| spu != leader)
+            {
+                for file in std::fs::read_dir(log.expect("an entry").path()).expect("a folder") {
+                    let file = file.expect("an entry").path();
+                    if file.extension().is_some() {
+                        std::fs::copy(&file, backup.join(file.strip_prefix(&folder).expect("within")))
+                            .expect("copied");
+                    }
                 }
             }
+            std::fs::remove_dir_all(&folder).expect("removed");
+            copy(&backup, &folder);
         }
-        std::fs::remove_dir_all(&folder).expect("removed");
-        copy(&backup, &folder);
-    }
 
-    cluster.controller(1).start().expect("starts");
-    cluster.spu(leader).start().expect("starts");
-    let is_alone = client.wait_metadata(PATIENCE, |image| partition(image).in_sync == [leader]).await;
-    assert!(is_alone, "{}", cluster.logs());
-    let producer = client.producer("orders").build().await.expect("a producer");
-    assert_eq!(offset_of(&producer, "another history").await, 1);
-    followers.iter().for_each(|spu| cluster.spu(*spu).start().expect("starts"));
-    assert!(client.wait_metadata(PATIENCE, |image| partition(image).in_sync.len() == 3).await);
+        cluster.controller(1).start().expect("starts");
+        cluster.spu(leader).start().expect("starts");
+        let is_alone = client.wait_metadata(PATIENCE, |image| partition(image).in_sync == [leader]).await;
+        assert!(is_alone, "{}", cluster.logs());
+        let producer = client.producer("orders").build().await.expect("a producer");
+        assert_eq!(offset_of(&producer, "another history").await, 1);
+        followers.iter().for_each(|spu| cluster.spu(*spu).start().expect("starts"));
+        assert!(client.wait_metadata(PATIENCE, |image| partition(image).in_sync.len() == 3).await);
 
-    for spu in followers {
-        health(&cluster, 10, &["RECORDS_SET_ASIDE", &format!("orders/0 on spu {spu}"), "offsets 1 to 2"])
-            .await;
-        let mut kept = std::fs::read_dir(cluster.data(spu).join("set-aside")).expect("a folder");
-        let kept = kept.next().expect("a directory").expect("an entry").path();
-        let dump = run_to_end(&["log", "dump", kept.to_str().expect("text"), "--records"], "")
-            .await
-            .expect("it runs");
-        assert!(dump.code == Some(0) && dump.stdout.contains("value \"precious\""), "{dump:?}");
-        std::fs::remove_dir_all(kept).expect("removed");
+        for spu in followers {
+            health(&cluster, 10, &["RECORDS_SET_ASIDE", &format!("orders/0 on spu {spu}"), "offsets 1 to 2"])
+                .await;
+            let mut kept = std::fs::read_dir(cluster.data(spu).join("set-aside")).expect("a folder");
+            let kept = kept.next().expect("a directory").expect("an entry").path();
+            let dump = run_to_end(&["log", "dump", kept.to_str().expect("text"), "--records"], "")
+                .await
+                .expect("it runs");
+            assert!(dump.code == Some(0) && dump.stdout.contains("value \"precious\""), "{dump:?}");
+            std::fs::remove_dir_all(kept).expect("removed");
+        }
+        health(&cluster, 0, &[]).await;
     }
-    health(&cluster, 0, &[]).await;
 }

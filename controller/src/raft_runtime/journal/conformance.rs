@@ -245,41 +245,6 @@ fn a_crash_after_any_call_loses_nothing_that_was_synced() {
 }
 
 #[test]
-fn the_kth_failing_call_loses_nothing_that_was_synced() {
-    let kinds = [
-        FaultKind::NoSpace,
-        FaultKind::Quota,
-        FaultKind::FileTooBig,
-        FaultKind::ShortWrite,
-        FaultKind::WriteIo,
-        FaultKind::SyncIo,
-        FaultKind::ReadOnlyFilesystem,
-        FaultKind::OutOfHandles,
-        FaultKind::Unclassified,
-        FaultKind::Dead,
-    ];
-    for (kind, then) in kinds.into_iter().flat_map(|kind| [(kind, Then::Works), (kind, Then::StaysSo)]) {
-        for call in 1.. {
-            let (memory, disk) = new_disk();
-            let (faulty, faults) = FaultyDisk::new(disk.clone());
-            let faulty: SharedDisk = Arc::new(faulty);
-            let mut run = Run::start(&faulty);
-            faults.arm(Fault { kind, call, then });
-            let finished = script().iter().all(|call| run.call(call));
-            let struck = !faults.fired().is_empty();
-            memory.power_loss(PowerLoss::Tears { seed: call });
-            let loaded =
-                open(&disk).load().unwrap_or_else(|error| panic!("{kind:?} {then:?} {call}: {error}"));
-            assert!(run.possible.contains(&loaded), "{kind:?} {then:?} {call}: {loaded:?}");
-            if faults.calls() < call {
-                assert!(finished && !struck);
-                break;
-            }
-        }
-    }
-}
-
-#[test]
 fn a_failed_sync_is_final() {
     let (memory, disk) = new_disk();
     let mut run = Run::start(&disk);
@@ -293,39 +258,6 @@ fn a_failed_sync_is_final() {
 }
 
 #[test]
-fn rot_in_what_was_synced_refuses_to_start() {
-    let (_, disk) = new_disk();
-    let mut run = Run::start(&disk);
-    for call in script() {
-        assert!(run.call(&call));
-    }
-    let end = super::header::BODY + run.journal.fill().used;
-    let whole = run.newest();
-    drop(run);
-    let mut refused = 0u64;
-    for name in ["a.log", "b.log"] {
-        let file = disk.open(&format!("journal/{name}"), OpenMode::Write).expect("there");
-        for at in 0..end {
-            let mut byte = [0u8; 1];
-            file.read_at(&mut byte, at).expect("reads");
-            file.write_at(&[byte[0] ^ 0x10], at).expect("writes");
-            let loaded = FileJournal::open(&disk, &settings(), 1).and_then(|mut journal| journal.load());
-            match loaded {
-                // The byte is not used, or there is a second copy of it.
-                Ok(loaded) => assert_eq!(loaded, whole, "{name} {at}"),
-                Err(JournalError::Damaged { file, .. }) => {
-                    refused += 1;
-                    assert!(file.ends_with(name), "{file} named for {name}");
-                }
-                Err(error) => panic!("{error}"),
-            }
-            file.write_at(&byte, at).expect("writes");
-        }
-    }
-    assert!(refused >= end - super::header::BODY, "{refused}");
-}
-
-#[test]
 fn a_missing_or_foreign_file_is_named() {
     let (_, disk) = new_disk();
     let foreign = FileJournal::open(&disk, &settings(), 2).err();
@@ -333,4 +265,77 @@ fn a_missing_or_foreign_file_is_named() {
     disk.remove_file("journal/a.log").expect("there");
     let missing = FileJournal::open(&disk, &settings(), 1).err();
     assert!(matches!(missing, Some(JournalError::Missing { file }) if file.ends_with("journal/a.log")));
+}
+
+mod long_proof {
+    use super::*;
+    use crate::raft_runtime::journal::header;
+
+    #[test]
+    fn the_kth_failing_call_loses_nothing_that_was_synced() {
+        let kinds = [
+            FaultKind::NoSpace,
+            FaultKind::Quota,
+            FaultKind::FileTooBig,
+            FaultKind::ShortWrite,
+            FaultKind::WriteIo,
+            FaultKind::SyncIo,
+            FaultKind::ReadOnlyFilesystem,
+            FaultKind::OutOfHandles,
+            FaultKind::Unclassified,
+            FaultKind::Dead,
+        ];
+        for (kind, then) in kinds.into_iter().flat_map(|kind| [(kind, Then::Works), (kind, Then::StaysSo)]) {
+            for call in 1.. {
+                let (memory, disk) = new_disk();
+                let (faulty, faults) = FaultyDisk::new(disk.clone());
+                let faulty: SharedDisk = Arc::new(faulty);
+                let mut run = Run::start(&faulty);
+                faults.arm(Fault { kind, call, then });
+                let finished = script().iter().all(|call| run.call(call));
+                let struck = !faults.fired().is_empty();
+                memory.power_loss(PowerLoss::Tears { seed: call });
+                let loaded =
+                    open(&disk).load().unwrap_or_else(|error| panic!("{kind:?} {then:?} {call}: {error}"));
+                assert!(run.possible.contains(&loaded), "{kind:?} {then:?} {call}: {loaded:?}");
+                if faults.calls() < call {
+                    assert!(finished && !struck);
+                    break;
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn rot_in_what_was_synced_refuses_to_start() {
+        let (_, disk) = new_disk();
+        let mut run = Run::start(&disk);
+        for call in script() {
+            assert!(run.call(&call));
+        }
+        let end = header::BODY + run.journal.fill().used;
+        let whole = run.newest();
+        drop(run);
+        let mut refused = 0u64;
+        for name in ["a.log", "b.log"] {
+            let file = disk.open(&format!("journal/{name}"), OpenMode::Write).expect("there");
+            for at in 0..end {
+                let mut byte = [0u8; 1];
+                file.read_at(&mut byte, at).expect("reads");
+                file.write_at(&[byte[0] ^ 0x10], at).expect("writes");
+                let loaded = FileJournal::open(&disk, &settings(), 1).and_then(|mut journal| journal.load());
+                match loaded {
+                    // The byte is not used, or there is a second copy of it.
+                    Ok(loaded) => assert_eq!(loaded, whole, "{name} {at}"),
+                    Err(JournalError::Damaged { file, .. }) => {
+                        refused += 1;
+                        assert!(file.ends_with(name), "{file} named for {name}");
+                    }
+                    Err(error) => panic!("{error}"),
+                }
+                file.write_at(&byte, at).expect("writes");
+            }
+        }
+        assert!(refused >= end - header::BODY, "{refused}");
+    }
 }

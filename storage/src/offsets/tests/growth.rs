@@ -287,40 +287,6 @@ fn check_after(copy: Replica, loss: Option<PowerLoss>, mut allowed: Allowed, wha
 }
 
 #[test]
-fn a_process_or_a_machine_that_dies_at_any_call_of_a_growth_loses_no_commit() {
-    let mut cases = 0;
-    for (by_jobs, call) in growth_calls() {
-        for loss in [None, Some(PowerLoss::LosesAllUnsynced), Some(PowerLoss::Tears { seed: call })] {
-            let (mut copy, faults) = with_faults(by_jobs);
-            faults.arm(Fault { kind: FaultKind::Dead, call, then: Then::StaysSo });
-            let allowed = grow(&mut copy);
-            check_after(copy, loss, allowed, &format!("dead from call {call}, {loss:?}, jobs {by_jobs}"));
-            cases += 1;
-        }
-    }
-    println!("CASES offsets growth-crash cases={cases}");
-}
-
-#[test]
-fn no_failing_call_of_a_growth_loses_a_commit() {
-    let mut cases = 0;
-    for (by_jobs, call) in growth_calls() {
-        for kind in FaultKind::ALL {
-            let (mut copy, faults) = with_faults(by_jobs);
-            faults.arm(Fault { kind, call, then: Then::Works });
-            let allowed = grow(&mut copy);
-            if !faults.fired().is_empty() {
-                let what = format!("{kind:?} at call {call}, jobs {by_jobs}: {:?}", faults.fired());
-                check_after(copy, Some(PowerLoss::LosesAllUnsynced), allowed, &what);
-                cases += 1;
-            }
-        }
-    }
-    println!("CASES offsets growth-full-disk cases={cases}");
-    assert!(cases > 50);
-}
-
-#[test]
 fn a_grown_area_is_found_without_its_checkpoint() {
     let mut copy = Replica::new(8 << 20);
     grow(&mut copy);
@@ -330,4 +296,42 @@ fn a_grown_area_is_found_without_its_checkpoint() {
     let (volume, _) = open(Arc::new(copy.memory));
     assert_eq!(volume.offsets(&AREA), table.as_ref());
     assert_eq!(volume.offsets_room(&AREA).unwrap().needed_bytes, needed_bytes);
+}
+
+mod long_proof {
+    use super::*;
+
+    #[test]
+    fn a_process_or_a_machine_that_dies_at_any_call_of_a_growth_loses_no_commit() {
+        let mut cases = 0;
+        for (by_jobs, call) in growth_calls() {
+            for loss in [None, Some(PowerLoss::LosesAllUnsynced), Some(PowerLoss::Tears { seed: call })] {
+                let (mut copy, faults) = with_faults(by_jobs);
+                faults.arm(Fault { kind: FaultKind::Dead, call, then: Then::StaysSo });
+                let allowed = grow(&mut copy);
+                check_after(copy, loss, allowed, &format!("dead from call {call}, {loss:?}, jobs {by_jobs}"));
+                cases += 1;
+            }
+        }
+        println!("CASES offsets growth-crash cases={cases}");
+    }
+
+    #[test]
+    fn no_failing_call_of_a_growth_loses_a_commit() {
+        let mut cases = 0;
+        for (by_jobs, call) in growth_calls() {
+            for kind in FaultKind::ALL {
+                let (mut copy, faults) = with_faults(by_jobs);
+                faults.arm(Fault { kind, call, then: Then::Works });
+                let allowed = grow(&mut copy);
+                if !faults.fired().is_empty() {
+                    let what = format!("{kind:?} at call {call}, jobs {by_jobs}: {:?}", faults.fired());
+                    check_after(copy, Some(PowerLoss::LosesAllUnsynced), allowed, &what);
+                    cases += 1;
+                }
+            }
+        }
+        println!("CASES offsets growth-full-disk cases={cases}");
+        assert!(cases > 50);
+    }
 }

@@ -151,17 +151,21 @@ fn a_power_loss_loses_nothing_synced() {
     println!("CASES crash power-loss cases={}", prove(live, |_| vec![Some(PowerLoss::LosesAllUnsynced)]));
 }
 
-#[test]
-fn a_power_loss_that_tears_loses_nothing_synced() {
-    let seeds = if in_full() { 20 } else { 2 };
-    let cases = prove(live, |call| {
-        (0..seeds).map(|seed| Some(PowerLoss::Tears { seed: call * 31 + seed })).collect()
-    });
-    println!("CASES crash torn cases={cases}");
-}
+mod long_proof {
+    use super::*;
 
-#[test]
-fn no_crash_changes_the_outcome_of_a_transaction() {
-    let losses = |seed| vec![None, Some(PowerLoss::LosesAllUnsynced), Some(PowerLoss::Tears { seed })];
-    println!("CASES crash transactions cases={}", prove(live_with_transactions, losses));
+    #[test]
+    fn a_power_loss_that_tears_loses_nothing_synced() {
+        let seeds = if in_full() { 20 } else { 2 };
+        let cases = prove(live, |call| {
+            (0..seeds).map(|seed| Some(PowerLoss::Tears { seed: call * 31 + seed })).collect()
+        });
+        println!("CASES crash torn cases={cases}");
+    }
+
+    #[test]
+    fn no_crash_changes_the_outcome_of_a_transaction() {
+        let losses = |seed| vec![None, Some(PowerLoss::LosesAllUnsynced), Some(PowerLoss::Tears { seed })];
+        println!("CASES crash transactions cases={}", prove(live_with_transactions, losses));
+    }
 }

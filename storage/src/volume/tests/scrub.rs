@@ -188,45 +188,6 @@ fn a_bad_byte_of_a_batch_an_index_or_a_checkpoint_is_found() {
     }
 }
 
-/// If a scrub does not find a bad byte of an offset store, the byte does no harm: the next start finds the
-/// same content.
-#[test]
-fn a_bad_byte_of_an_offsets_area_is_found_wherever_it_matters() {
-    let (disk, whole) = world();
-    let path = format!("{}/offsets-area", dir(AREA));
-    let view = |volume: &Driver| {
-        let log = volume.log(&partition(AREA)).unwrap();
-        (log.log_start, log.log_end, log.damaged)
-    };
-    let (mut volume, _) = open(shared(&disk), NOW);
-    let expected = view(&volume);
-    disk.remove_file(&path).unwrap();
-    assert_eq!(scrub(&mut volume, &disk), [Found::NoOffsets]);
-    assert_eq!(scrub(&mut volume, &disk), []);
-    drop(volume);
-    let (volume, _) = open(shared(&disk), NOW);
-    assert_eq!(view(&volume), expected, "it is there again, with all that it held");
-    drop(volume);
-    let (mut found, size) = (0, bytes_of(&disk, &path).len());
-    // Frames begin at multiples of 8. With this step, each of their bytes gets its turn.
-    const STEP: usize = 11;
-    for at in (0..size).step_by(STEP) {
-        disk.put_back(&whole);
-        let (mut volume, _) = open(shared(&disk), NOW);
-        flip(&disk, &path, at);
-        match scrub(&mut volume, &disk)[..] {
-            [] => {
-                drop(volume);
-                let (volume, _) = open(shared(&disk), NOW);
-                assert_eq!(view(&volume), expected, "byte {at} of {size} is bad, and was not found");
-            }
-            [Found::Offsets] => found += 1,
-            ref other => panic!("byte {at} of {size}: {other:?}"),
-        }
-    }
-    assert!(found > size / STEP / 2, "{found} of {size} bytes: most of the area is in use");
-}
-
 #[test]
 fn a_file_that_goes_under_a_running_node_is_found_and_one_that_the_log_drops_is_not() {
     let (disk, whole) = world();
@@ -285,4 +246,47 @@ fn every_bad_spot_of_a_segment_is_found_and_those_that_nobody_needs_are_not() {
     assert_eq!(scrub(&mut volume, &disk), spots);
     volume.trim_head(&partition(0), offset(10)).unwrap();
     assert_eq!(scrub(&mut volume, &disk), spots[1..], "what lies before the log start is nobody's");
+}
+
+mod long {
+    use super::*;
+
+    /// If a scrub does not find a bad byte of an offset store, the byte does no harm: the next start finds the
+    /// same content.
+    #[test]
+    fn a_bad_byte_of_an_offsets_area_is_found_wherever_it_matters() {
+        let (disk, whole) = world();
+        let path = format!("{}/offsets-area", dir(AREA));
+        let view = |volume: &Driver| {
+            let log = volume.log(&partition(AREA)).unwrap();
+            (log.log_start, log.log_end, log.damaged)
+        };
+        let (mut volume, _) = open(shared(&disk), NOW);
+        let expected = view(&volume);
+        disk.remove_file(&path).unwrap();
+        assert_eq!(scrub(&mut volume, &disk), [Found::NoOffsets]);
+        assert_eq!(scrub(&mut volume, &disk), []);
+        drop(volume);
+        let (volume, _) = open(shared(&disk), NOW);
+        assert_eq!(view(&volume), expected, "it is there again, with all that it held");
+        drop(volume);
+        let (mut found, size) = (0, bytes_of(&disk, &path).len());
+        // Frames begin at multiples of 8. With this step, each of their bytes gets its turn.
+        const STEP: usize = 11;
+        for at in (0..size).step_by(STEP) {
+            disk.put_back(&whole);
+            let (mut volume, _) = open(shared(&disk), NOW);
+            flip(&disk, &path, at);
+            match scrub(&mut volume, &disk)[..] {
+                [] => {
+                    drop(volume);
+                    let (volume, _) = open(shared(&disk), NOW);
+                    assert_eq!(view(&volume), expected, "byte {at} of {size} is bad, and was not found");
+                }
+                [Found::Offsets] => found += 1,
+                ref other => panic!("byte {at} of {size}: {other:?}"),
+            }
+        }
+        assert!(found > size / STEP / 2, "{found} of {size} bytes: most of the area is in use");
+    }
 }

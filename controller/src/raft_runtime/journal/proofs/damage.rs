@@ -164,143 +164,151 @@ fn usable(disk: &SharedDisk, mut journal: FileJournal, mut contents: Recovered, 
     assert_eq!(start(disk).map(|(_, found)| found), Ok(contents), "{what}, compacted");
 }
 
-#[test]
-fn mutated_files_are_refused_or_read_as_what_was_written() {
-    let (rounds, seed) = (if in_full() { 60_000 } else { 1500 }, seed());
-    let mut random = Random(seed | 1);
-    let images = images();
-    let (_, disk) = new_disk();
-    let (mut refused, mut read_on) = (0, 0);
-    for round in 0..rounds {
-        let what = format!("PLIMSOLL_SEED={seed} scripts/prove controller-journal: files, round {round}");
-        let image = &images[random.below(images.len())];
-        let mut files = image.files.clone();
-        let chosen = random.below(2);
-        files[chosen] = random.mutate_file(&image.files[chosen]);
-        if random.below(4) == 0 {
-            files[1 - chosen] = random.mutate_file(&image.files[1 - chosen]);
-        }
-        restore(&disk, &files);
-        if random.below(20) == 0 {
-            let len = random.below(usize::try_from(FILE_BYTES).expect("small")) as u64;
-            open(&disk, FILES[chosen]).set_len(len + FILE_BYTES * (round % 2)).expect("room");
-        }
-        let before = read(&disk);
-        match start(&disk) {
-            Ok((journal, found)) => {
-                let known = image.may_show(&files).contains(&found);
-                assert!(known, "{what}: lost or made up {}", told::short(&found));
-                usable(&disk, journal, found, &what);
-                read_on += 1;
-            }
-            Err(JournalError::Damaged { file, at, .. }) => {
-                assert!(
-                    FILES.iter().any(|path| file.ends_with(path)) && at <= FILE_BYTES,
-                    "{what}: {file} {at}"
-                );
-                assert!(before == read(&disk), "{what}: a refusal changes nothing");
-                refused += 1;
-            }
-            Err(error) => panic!("{what}: {error}"),
-        }
-    }
-    assert!(refused > rounds / 10 && read_on > rounds / 10, "{refused} refused, {read_on} read");
-    println!("CASES controller-journal files cases={rounds} refused={refused} read={read_on} seed={seed}");
-}
+mod long_proof {
+    use super::*;
 
-/// Records with correct checksums but invalid contents. The reader must not rely on the checksum alone.
-#[test]
-fn records_of_any_content_are_read_or_refused() {
-    let (rounds, seed) = (if in_full() { 400_000 } else { 20_000 }, seed());
-    let mut random = Random(seed | 1);
-    let mut payloads = vec![(Kind::Base, replay::encode_base(&fresh())), (Kind::HardState, Vec::new())];
-    for call in calls() {
-        match call {
-            Call::Append(entries) => {
-                payloads.extend(entries.iter().map(|entry| (Kind::Entry, entry.encode_to_vec())));
+    #[test]
+    fn mutated_files_are_refused_or_read_as_what_was_written() {
+        let (rounds, seed) = (if in_full() { 60_000 } else { 1500 }, seed());
+        let mut random = Random(seed | 1);
+        let images = images();
+        let (_, disk) = new_disk();
+        let (mut refused, mut read_on) = (0, 0);
+        for round in 0..rounds {
+            let what = format!("PLIMSOLL_SEED={seed} scripts/prove controller-journal: files, round {round}");
+            let image = &images[random.below(images.len())];
+            let mut files = image.files.clone();
+            let chosen = random.below(2);
+            files[chosen] = random.mutate_file(&image.files[chosen]);
+            if random.below(4) == 0 {
+                files[1 - chosen] = random.mutate_file(&image.files[1 - chosen]);
             }
-            Call::Vote(vote) => payloads.push((Kind::HardState, vote.encode_to_vec())),
-            Call::Replace(contents) => payloads.push((Kind::Base, replay::encode_base(&contents))),
-            Call::Sync => {}
+            restore(&disk, &files);
+            if random.below(20) == 0 {
+                let len = random.below(usize::try_from(FILE_BYTES).expect("small")) as u64;
+                open(&disk, FILES[chosen]).set_len(len + FILE_BYTES * (round % 2)).expect("room");
+            }
+            let before = read(&disk);
+            match start(&disk) {
+                Ok((journal, found)) => {
+                    let known = image.may_show(&files).contains(&found);
+                    assert!(known, "{what}: lost or made up {}", told::short(&found));
+                    usable(&disk, journal, found, &what);
+                    read_on += 1;
+                }
+                Err(JournalError::Damaged { file, at, .. }) => {
+                    assert!(
+                        FILES.iter().any(|path| file.ends_with(path)) && at <= FILE_BYTES,
+                        "{what}: {file} {at}"
+                    );
+                    assert!(before == read(&disk), "{what}: a refusal changes nothing");
+                    refused += 1;
+                }
+                Err(error) => panic!("{what}: {error}"),
+            }
         }
+        assert!(refused > rounds / 10 && read_on > rounds / 10, "{refused} refused, {read_on} read");
+        println!(
+            "CASES controller-journal files cases={rounds} refused={refused} read={read_on} seed={seed}"
+        );
     }
-    let mut read = 0;
-    for _ in 0..rounds {
-        let mut bytes = vec![0; usize::try_from(header::BODY).expect("small")];
-        let mut chain = Chain::new(1);
-        let (mut kind, mut payload) = payloads[0].clone();
-        for _ in 0..1 + random.below(6) {
-            if random.below(3) == 0 {
-                payload = random.mutate(&payload, true);
-            }
-            let more = [0, 0, 1, 2, u32::MAX][random.below(5)];
-            record::encode(&mut bytes, &mut chain, kind, &payload, more).expect("small");
-            if random.below(3) == 0 {
-                chain.synced_end = bytes.len() as u64;
-            }
-            (kind, payload) = payloads[random.below(payloads.len())].clone();
-        }
-        if random.below(3) == 0 {
-            let records = usize::try_from(header::BODY).expect("small");
-            let changed = random.mutate(&bytes[records..], true);
-            bytes.splice(records.., changed);
-        }
-        if let Ok(replayed) = replay::replay(&bytes, 1, 0) {
-            let contents = replayed.contents;
-            let indexes = contents.entries.iter().map(|entry| entry.index);
-            assert!(indexes.eq((1..).take(contents.entries.len()).map(|n| contents.truncated.0 + n)));
-            assert!(contents.hard_state.commit <= contents.last_index());
-            assert!(replayed.end <= bytes.len() as u64);
-            let synced_end = random.below(2 * bytes.len()) as u64;
-            let vouched = replay::replay(&bytes, 1, synced_end).is_ok();
-            assert_eq!(vouched, synced_end <= replayed.end);
-            drop(ClusterState::decode_snapshot(&contents.snapshot.data));
-            read += 1;
-        }
-    }
-    assert!(read > rounds / 10, "{read} were read");
-    println!("CASES controller-journal records cases={rounds} read={read} seed={seed}");
-}
 
-#[test]
-fn a_mutated_identity_is_refused_or_read_as_what_was_written() {
-    let (rounds, seed) = (if in_full() { 60_000 } else { 1500 }, seed());
-    let mut random = Random(seed | 1);
-    let memory = MemoryDisk::new(MemoryDiskSettings::plain(4 << 20));
-    let disk: SharedDisk = Arc::new(memory);
-    let open_dir = || DataDir::open(&disk, ControllerId(CONTROLLER), true, [ControllerId(1)], &settings());
-    let cluster = ClusterId([7; 16]);
-    let (mut dir, mut journal) = open_dir().expect("empty");
-    dir.set_cluster_id(cluster).expect("room");
-    journal.load().expect("just made");
-    journal.set_hard_state(&vote(5, 0)).expect("room");
-    journal.sync().expect("works");
-    drop((dir, journal));
-    let file = open(&disk, "controller.id");
-    let mut good = vec![0; 8192];
-    file.read_at(&mut good, 0).expect("reads");
-    let mut refused = 0;
-    for round in 0..rounds {
-        let what = format!("PLIMSOLL_SEED={seed} scripts/prove controller-journal: identity, round {round}");
-        let mut bytes = good.clone();
-        let part = [0..64, 4096..4160, 0..8192][random.below(3)].clone();
-        bytes.splice(part.clone(), random.mutate(&good[part], true));
-        file.set_len(0).expect("cuts");
-        file.write_at(&bytes, 0).expect("room");
-        match open_dir() {
-            // The reader may have used the older slot, which does not name the cluster. The next leader names
-            // it again.
-            Ok((dir, mut journal)) => {
-                assert!([None, Some(cluster)].contains(&dir.cluster_id()), "{what}");
-                assert_eq!(journal.load().map(|found| found.hard_state), Ok(vote(5, 0)), "{what}");
+    /// Records with correct checksums but invalid contents. The reader must not rely on the checksum alone.
+    #[test]
+    fn records_of_any_content_are_read_or_refused() {
+        let (rounds, seed) = (if in_full() { 400_000 } else { 20_000 }, seed());
+        let mut random = Random(seed | 1);
+        let mut payloads = vec![(Kind::Base, replay::encode_base(&fresh())), (Kind::HardState, Vec::new())];
+        for call in calls() {
+            match call {
+                Call::Append(entries) => {
+                    payloads.extend(entries.iter().map(|entry| (Kind::Entry, entry.encode_to_vec())));
+                }
+                Call::Vote(vote) => payloads.push((Kind::HardState, vote.encode_to_vec())),
+                Call::Replace(contents) => payloads.push((Kind::Base, replay::encode_base(&contents))),
+                Call::Sync => {}
             }
-            Err(DataDirError::Damaged { dir, why }) => {
-                refused += 1;
-                assert!(!dir.is_empty() && why.contains("controller.id"), "{what}: {why}");
-            }
-            Err(error) => panic!("{what}: {error}"),
         }
+        let mut read = 0;
+        for _ in 0..rounds {
+            let mut bytes = vec![0; usize::try_from(header::BODY).expect("small")];
+            let mut chain = Chain::new(1);
+            let (mut kind, mut payload) = payloads[0].clone();
+            for _ in 0..1 + random.below(6) {
+                if random.below(3) == 0 {
+                    payload = random.mutate(&payload, true);
+                }
+                let more = [0, 0, 1, 2, u32::MAX][random.below(5)];
+                record::encode(&mut bytes, &mut chain, kind, &payload, more).expect("small");
+                if random.below(3) == 0 {
+                    chain.synced_end = bytes.len() as u64;
+                }
+                (kind, payload) = payloads[random.below(payloads.len())].clone();
+            }
+            if random.below(3) == 0 {
+                let records = usize::try_from(header::BODY).expect("small");
+                let changed = random.mutate(&bytes[records..], true);
+                bytes.splice(records.., changed);
+            }
+            if let Ok(replayed) = replay::replay(&bytes, 1, 0) {
+                let contents = replayed.contents;
+                let indexes = contents.entries.iter().map(|entry| entry.index);
+                assert!(indexes.eq((1..).take(contents.entries.len()).map(|n| contents.truncated.0 + n)));
+                assert!(contents.hard_state.commit <= contents.last_index());
+                assert!(replayed.end <= bytes.len() as u64);
+                let synced_end = random.below(2 * bytes.len()) as u64;
+                let vouched = replay::replay(&bytes, 1, synced_end).is_ok();
+                assert_eq!(vouched, synced_end <= replayed.end);
+                drop(ClusterState::decode_snapshot(&contents.snapshot.data));
+                read += 1;
+            }
+        }
+        assert!(read > rounds / 10, "{read} were read");
+        println!("CASES controller-journal records cases={rounds} read={read} seed={seed}");
     }
-    assert!(refused > 0, "none was refused");
-    println!("CASES controller-journal identity cases={rounds} refused={refused} seed={seed}");
+
+    #[test]
+    fn a_mutated_identity_is_refused_or_read_as_what_was_written() {
+        let (rounds, seed) = (if in_full() { 60_000 } else { 1500 }, seed());
+        let mut random = Random(seed | 1);
+        let memory = MemoryDisk::new(MemoryDiskSettings::plain(4 << 20));
+        let disk: SharedDisk = Arc::new(memory);
+        let open_dir =
+            || DataDir::open(&disk, ControllerId(CONTROLLER), true, [ControllerId(1)], &settings());
+        let cluster = ClusterId([7; 16]);
+        let (mut dir, mut journal) = open_dir().expect("empty");
+        dir.set_cluster_id(cluster).expect("room");
+        journal.load().expect("just made");
+        journal.set_hard_state(&vote(5, 0)).expect("room");
+        journal.sync().expect("works");
+        drop((dir, journal));
+        let file = open(&disk, "controller.id");
+        let mut good = vec![0; 8192];
+        file.read_at(&mut good, 0).expect("reads");
+        let mut refused = 0;
+        for round in 0..rounds {
+            let what =
+                format!("PLIMSOLL_SEED={seed} scripts/prove controller-journal: identity, round {round}");
+            let mut bytes = good.clone();
+            let part = [0..64, 4096..4160, 0..8192][random.below(3)].clone();
+            bytes.splice(part.clone(), random.mutate(&good[part], true));
+            file.set_len(0).expect("cuts");
+            file.write_at(&bytes, 0).expect("room");
+            match open_dir() {
+                // The reader may have used the older slot, which does not name the cluster. The next leader names
+                // it again.
+                Ok((dir, mut journal)) => {
+                    assert!([None, Some(cluster)].contains(&dir.cluster_id()), "{what}");
+                    assert_eq!(journal.load().map(|found| found.hard_state), Ok(vote(5, 0)), "{what}");
+                }
+                Err(DataDirError::Damaged { dir, why }) => {
+                    refused += 1;
+                    assert!(!dir.is_empty() && why.contains("controller.id"), "{what}: {why}");
+                }
+                Err(error) => panic!("{what}: {error}"),
+            }
+        }
+        assert!(refused > 0, "none was refused");
+        println!("CASES controller-journal identity cases={rounds} refused={refused} seed={seed}");
+    }
 }

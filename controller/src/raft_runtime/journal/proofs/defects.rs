@@ -224,28 +224,6 @@ fn rot_in_one_slot_forgets_no_vote() {
     }
 }
 
-/// A sync fails during a compaction, and the process restarts with the data in the page cache. Then the next
-/// head is written only in part, and the power fails. One slot of each file must still be readable.
-#[test]
-fn a_failed_sync_half_a_head_and_a_power_loss_leave_a_readable_slot() {
-    for failing in 1..=14 {
-        for half in 1..=20 {
-            let (memory, disk) = new_disk();
-            let (faulty, faults) = FaultyDisk::new(disk.clone());
-            let faulty: SharedDisk = Arc::new(faulty);
-            let (mut journal, contents) = start(&faulty).expect("made");
-            faults.arm(Fault { kind: FaultKind::SyncIo, call: failing, then: Then::Works });
-            drop(journal.replace(&contents));
-            faults.arm(Fault { kind: FaultKind::ShortWrite, call: half, then: Then::StaysSo });
-            drop(start(&faulty));
-            faults.reset();
-            memory.power_loss(PowerLoss::LosesAllUnsynced);
-            let found = start(&disk).map(|(_, found)| found);
-            assert_eq!(found, Ok(contents), "sync {failing}, write {half}");
-        }
-    }
-}
-
 /// Heads with correct checksums but the largest possible numbers, after which no further head could be
 /// written.
 #[test]
@@ -306,4 +284,30 @@ fn an_entry_behind_the_greatest_index_is_damage() {
     let payload = entry(1, 1, Vec::new()).encode_to_vec();
     record::encode(&mut bytes, &mut chain, Kind::Entry, &payload, 0).expect("small");
     assert!(replay::replay(&bytes, 1, 0).is_err());
+}
+
+mod long_proof {
+    use super::*;
+
+    /// A sync fails during a compaction, and the process restarts with the data in the page cache. Then the next
+    /// head is written only in part, and the power fails. One slot of each file must still be readable.
+    #[test]
+    fn a_failed_sync_half_a_head_and_a_power_loss_leave_a_readable_slot() {
+        for failing in 1..=14 {
+            for half in 1..=20 {
+                let (memory, disk) = new_disk();
+                let (faulty, faults) = FaultyDisk::new(disk.clone());
+                let faulty: SharedDisk = Arc::new(faulty);
+                let (mut journal, contents) = start(&faulty).expect("made");
+                faults.arm(Fault { kind: FaultKind::SyncIo, call: failing, then: Then::Works });
+                drop(journal.replace(&contents));
+                faults.arm(Fault { kind: FaultKind::ShortWrite, call: half, then: Then::StaysSo });
+                drop(start(&faulty));
+                faults.reset();
+                memory.power_loss(PowerLoss::LosesAllUnsynced);
+                let found = start(&disk).map(|(_, found)| found);
+                assert_eq!(found, Ok(contents), "sync {failing}, write {half}");
+            }
+        }
+    }
 }

@@ -192,159 +192,166 @@ fn attempt(
     done
 }
 
-#[test]
-fn append() {
-    scenario(
-        "append",
-        &[
-            Call::Append(entries(5..=7, 1)),
-            Call::Vote(vote(1, 4)),
-            Call::Sync,
-            Call::Append(entries(8..=8, 1)),
-            Call::Sync,
-        ],
-    );
-}
-
-#[test]
-fn truncate() {
-    scenario(
-        "truncate",
-        &[
-            Call::Vote(vote(2, 2)),
-            Call::Append(entries(3..=6, 2)),
-            Call::Sync,
-            Call::Vote(vote(3, 2)),
-            Call::Append(entries(4..=4, 3)),
-            Call::Sync,
-        ],
-    );
-}
-
-#[test]
-fn compact() {
-    scenario(
-        "compact",
-        &[
-            Call::Vote(vote(2, 3)),
-            Call::Append(entries(5..=6, 2)),
-            compaction(3, 1, [entries(4..=4, 1), entries(5..=6, 2)].concat()),
-            Call::Append(entries(7..=7, 2)),
-            Call::Sync,
-            compaction(6, 2, entries(7..=7, 2)),
-            Call::Append(entries(8..=9, 2)),
-            Call::Sync,
-        ],
-    );
-}
-
-#[test]
-fn install() {
-    scenario("install", &[compaction(50, 2, Vec::new()), Call::Append(entries(51..=52, 2)), Call::Sync]);
-}
-
-/// A shorter record overwrites the beginning of a refused append. The rest of that append follows it
-/// directly.
-#[test]
-fn leftovers_do_not_continue_what_was_written_over_them() {
-    let (_, disk) = new_disk();
-    let (faulty, faults) = FaultyDisk::new(disk.clone());
-    let (mut journal, loaded) = start(&(Arc::new(faulty) as SharedDisk)).expect("no fault yet");
-    let mut told = Told::new(loaded);
-    faults.arm(Fault { kind: FaultKind::ShortWrite, call: 1, then: Then::Works });
-    let refused = told.call(&mut journal, &Call::Append(entries(1..=4, 1)));
-    assert!(refused.is_err_and(|error| error.is_retryable()));
-    told.call(&mut journal, &Call::Append(entries(1..=1, 2))).expect("once");
-    drop(journal);
-    let (_, found) = start(&disk).expect("whole");
-    told.check(&found, End::Killed, "leftovers");
-}
-
-/// The start reads two generations and unsynced writes of the last run.
-#[test]
-fn start_again() {
-    strike("start", |fault, end, sites| {
-        let what = format!("start, {fault:?}");
-        let (memory, disk) = new_disk();
-        let (mut journal, loaded) = start(&disk).expect("just made");
-        let mut told = Told::new(loaded);
-        let rest =
-            [compaction(3, 1, entries(4..=4, 1)), Call::Append(entries(5..=6, 2)), Call::Vote(vote(3, 4))];
-        for call in before().iter().chain(&rest) {
-            told.call(&mut journal, call).expect("no fault yet");
-        }
-        drop(journal);
-        let (faulty, faults) = FaultyDisk::new(disk.clone());
-        let faulty: SharedDisk = Arc::new(faulty);
-        if let Some(fault) = fault {
-            faults.arm(fault);
-        }
-        let started = start(&faulty);
-        sites.note(&faults);
-        let calls = faults.calls();
-        let told = match started {
-            Ok((_, found)) => {
-                told.check(&found, End::Killed, &what);
-                // Contents that a start has returned must be there from then on.
-                Told::new(found)
-            }
-            Err(error) => {
-                let struck = fault.is_some_and(|fault| fits(fault.kind, &error));
-                assert!(struck, "{what}: a fault is not damage: {error:?}");
-                told
-            }
-        };
-        let ended = lose(&memory, end);
-        let (_, found) = start(&disk).unwrap_or_else(|error| panic!("{what}: {ended:?}: {error}"));
-        told.check(&found, ended, &what);
-        calls
-    });
-}
-
 fn open_dir(disk: &SharedDisk, bootstrap: bool) -> Result<(DataDir, FileJournal), DataDirError> {
     let voters = [1, 2, 3].map(ControllerId);
     DataDir::open(disk, ControllerId(CONTROLLER), bootstrap, voters, &settings())
 }
 
-/// Creates a data directory, opens it and writes the id of the cluster.
-#[test]
-fn bootstrap() {
-    let cluster = ClusterId([7; 16]);
-    strike("bootstrap", |fault, end, sites| {
-        let what = format!("bootstrap, {fault:?}");
-        let memory = MemoryDisk::new(MemoryDiskSettings::plain(4 << 20));
-        let disk: SharedDisk = Arc::new(memory.clone());
+mod long_proof {
+    use super::*;
+
+    #[test]
+    fn append() {
+        scenario(
+            "append",
+            &[
+                Call::Append(entries(5..=7, 1)),
+                Call::Vote(vote(1, 4)),
+                Call::Sync,
+                Call::Append(entries(8..=8, 1)),
+                Call::Sync,
+            ],
+        );
+    }
+
+    #[test]
+    fn truncate() {
+        scenario(
+            "truncate",
+            &[
+                Call::Vote(vote(2, 2)),
+                Call::Append(entries(3..=6, 2)),
+                Call::Sync,
+                Call::Vote(vote(3, 2)),
+                Call::Append(entries(4..=4, 3)),
+                Call::Sync,
+            ],
+        );
+    }
+
+    #[test]
+    fn compact() {
+        scenario(
+            "compact",
+            &[
+                Call::Vote(vote(2, 3)),
+                Call::Append(entries(5..=6, 2)),
+                compaction(3, 1, [entries(4..=4, 1), entries(5..=6, 2)].concat()),
+                Call::Append(entries(7..=7, 2)),
+                Call::Sync,
+                compaction(6, 2, entries(7..=7, 2)),
+                Call::Append(entries(8..=9, 2)),
+                Call::Sync,
+            ],
+        );
+    }
+
+    #[test]
+    fn install() {
+        scenario("install", &[compaction(50, 2, Vec::new()), Call::Append(entries(51..=52, 2)), Call::Sync]);
+    }
+
+    /// A shorter record overwrites the beginning of a refused append. The rest of that append follows it
+    /// directly.
+    #[test]
+    fn leftovers_do_not_continue_what_was_written_over_them() {
+        let (_, disk) = new_disk();
         let (faulty, faults) = FaultyDisk::new(disk.clone());
-        let faulty: SharedDisk = Arc::new(faulty);
-        if let Some(fault) = fault {
-            faults.arm(fault);
-        }
-        let (mut ready, mut named) = (false, false);
-        let error = match open_dir(&faulty, true) {
-            Ok((mut dir, _)) => {
-                ready = true;
-                let noted = dir.set_cluster_id(cluster);
-                named = noted.is_ok();
-                noted.err()
+        let (mut journal, loaded) = start(&(Arc::new(faulty) as SharedDisk)).expect("no fault yet");
+        let mut told = Told::new(loaded);
+        faults.arm(Fault { kind: FaultKind::ShortWrite, call: 1, then: Then::Works });
+        let refused = told.call(&mut journal, &Call::Append(entries(1..=4, 1)));
+        assert!(refused.is_err_and(|error| error.is_retryable()));
+        told.call(&mut journal, &Call::Append(entries(1..=1, 2))).expect("once");
+        drop(journal);
+        let (_, found) = start(&disk).expect("whole");
+        told.check(&found, End::Killed, "leftovers");
+    }
+
+    /// The start reads two generations and unsynced writes of the last run.
+    #[test]
+    fn start_again() {
+        strike("start", |fault, end, sites| {
+            let what = format!("start, {fault:?}");
+            let (memory, disk) = new_disk();
+            let (mut journal, loaded) = start(&disk).expect("just made");
+            let mut told = Told::new(loaded);
+            let rest = [
+                compaction(3, 1, entries(4..=4, 1)),
+                Call::Append(entries(5..=6, 2)),
+                Call::Vote(vote(3, 4)),
+            ];
+            for call in before().iter().chain(&rest) {
+                told.call(&mut journal, call).expect("no fault yet");
             }
-            Err(error) => Some(error),
-        };
-        if let Some(error) = error {
-            let of_disk = match &error {
-                DataDirError::Disk { error, .. } => !matches!(error, DiskError::AlreadyExists { .. }),
-                DataDirError::Journal(error) => fault.is_some_and(|fault| fits(fault.kind, error)),
-                _ => false,
+            drop(journal);
+            let (faulty, faults) = FaultyDisk::new(disk.clone());
+            let faulty: SharedDisk = Arc::new(faulty);
+            if let Some(fault) = fault {
+                faults.arm(fault);
+            }
+            let started = start(&faulty);
+            sites.note(&faults);
+            let calls = faults.calls();
+            let told = match started {
+                Ok((_, found)) => {
+                    told.check(&found, End::Killed, &what);
+                    // Contents that a start has returned must be there from then on.
+                    Told::new(found)
+                }
+                Err(error) => {
+                    let struck = fault.is_some_and(|fault| fits(fault.kind, &error));
+                    assert!(struck, "{what}: a fault is not damage: {error:?}");
+                    told
+                }
             };
-            assert!(of_disk && !faults.fired().is_empty(), "{what}: {error:?}");
-        }
-        sites.note(&faults);
-        let calls = faults.calls();
-        lose(&memory, end);
-        // A directory that was ready opens without bootstrap. An unfinished one is created again.
-        let opened = open_dir(&disk, !ready);
-        let (dir, mut journal) = opened.unwrap_or_else(|error| panic!("{what}: {end:?}: {error}"));
-        assert_eq!(journal.load(), Ok(fresh()), "{what}");
-        assert!(dir.cluster_id() == Some(cluster) || !named && dir.cluster_id().is_none(), "{what}");
-        calls
-    });
+            let ended = lose(&memory, end);
+            let (_, found) = start(&disk).unwrap_or_else(|error| panic!("{what}: {ended:?}: {error}"));
+            told.check(&found, ended, &what);
+            calls
+        });
+    }
+
+    /// Creates a data directory, opens it and writes the id of the cluster.
+    #[test]
+    fn bootstrap() {
+        let cluster = ClusterId([7; 16]);
+        strike("bootstrap", |fault, end, sites| {
+            let what = format!("bootstrap, {fault:?}");
+            let memory = MemoryDisk::new(MemoryDiskSettings::plain(4 << 20));
+            let disk: SharedDisk = Arc::new(memory.clone());
+            let (faulty, faults) = FaultyDisk::new(disk.clone());
+            let faulty: SharedDisk = Arc::new(faulty);
+            if let Some(fault) = fault {
+                faults.arm(fault);
+            }
+            let (mut ready, mut named) = (false, false);
+            let error = match open_dir(&faulty, true) {
+                Ok((mut dir, _)) => {
+                    ready = true;
+                    let noted = dir.set_cluster_id(cluster);
+                    named = noted.is_ok();
+                    noted.err()
+                }
+                Err(error) => Some(error),
+            };
+            if let Some(error) = error {
+                let of_disk = match &error {
+                    DataDirError::Disk { error, .. } => !matches!(error, DiskError::AlreadyExists { .. }),
+                    DataDirError::Journal(error) => fault.is_some_and(|fault| fits(fault.kind, error)),
+                    _ => false,
+                };
+                assert!(of_disk && !faults.fired().is_empty(), "{what}: {error:?}");
+            }
+            sites.note(&faults);
+            let calls = faults.calls();
+            lose(&memory, end);
+            // A directory that was ready opens without bootstrap. An unfinished one is created again.
+            let opened = open_dir(&disk, !ready);
+            let (dir, mut journal) = opened.unwrap_or_else(|error| panic!("{what}: {end:?}: {error}"));
+            assert_eq!(journal.load(), Ok(fresh()), "{what}");
+            assert!(dir.cluster_id() == Some(cluster) || !named && dir.cluster_id().is_none(), "{what}");
+            calls
+        });
+    }
 }

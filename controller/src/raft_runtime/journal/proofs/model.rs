@@ -314,23 +314,27 @@ fn play(ops: &[Op]) {
     world.step(&Op::PowerLoss(Some(world.made)));
 }
 
-#[test]
-fn random_operations_agree_with_the_model() {
-    let cases = if in_full() { 6000 } else { 150 };
-    let seed = seed();
-    let config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
-    let mut bytes = [0; 32];
-    bytes[..8].copy_from_slice(&seed.to_le_bytes());
-    let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &bytes));
-    let outcome = runner.run(&ops(), |ops| {
-        play(&ops);
-        Ok(())
-    });
-    // The message contains the shortest list of operations that fails.
-    assert!(
-        outcome.is_ok(),
-        "PLIMSOLL_SEED={seed} scripts/prove controller-journal\n{}",
-        outcome.unwrap_err()
-    );
-    println!("CASES controller-journal model cases={cases} seed={seed}");
+mod long_proof {
+    use super::*;
+
+    #[test]
+    fn random_operations_agree_with_the_model() {
+        let cases = if in_full() { 6000 } else { 150 };
+        let seed = seed();
+        let config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
+        let mut bytes = [0; 32];
+        bytes[..8].copy_from_slice(&seed.to_le_bytes());
+        let mut runner = TestRunner::new_with_rng(config, TestRng::from_seed(RngAlgorithm::ChaCha, &bytes));
+        let outcome = runner.run(&ops(), |ops| {
+            play(&ops);
+            Ok(())
+        });
+        // The message contains the shortest list of operations that fails.
+        assert!(
+            outcome.is_ok(),
+            "PLIMSOLL_SEED={seed} scripts/prove controller-journal\n{}",
+            outcome.unwrap_err()
+        );
+        println!("CASES controller-journal model cases={cases} seed={seed}");
+    }
 }

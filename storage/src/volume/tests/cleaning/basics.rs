@@ -265,63 +265,70 @@ fn a_size_limit_and_cleaning_work_on_one_log() {
     log.check_files("cut");
 }
 
-/// KAFKA-3330, KAFKA-1819 and KAFKA-7322. Appends and reads go on between any two jobs of the pass.
-#[test]
-fn a_log_may_change_at_any_moment_of_a_pass() {
-    type Change = fn(&mut Replica, &mut History);
-    let changes: [(&str, Change); 5] = [
-        ("truncate", |log, history| {
-            log.volume.truncate_tail(&LOG, offset(200)).unwrap();
-            history.truncate(log.end());
-        }),
-        ("trim", |log, _| assert!(log.volume.trim_head(&LOG, offset(250)).is_ok())),
-        ("afresh", |log, history| {
-            log.volume.start_afresh(&LOG, offset(9), offset(5)).unwrap();
-            *history = History::default();
-        }),
-        ("recreate", |log, history| {
-            log.volume.delete_partition(&LOG).unwrap();
-            log.volume.create_partition(LOG, lazy(), log.now).unwrap();
-            *history = History::default();
-        }),
-        ("no policy", |log, _| log.configure(LogSettings { cleaning: None, ..lazy() })),
-    ];
-    for ((name, change), has_run) in changes.into_iter().flat_map(|change| [(change, false), (change, true)])
-    {
-        for jobs in 0.. {
-            let what = format!("{name} at job {jobs}, {has_run}");
-            let (mut log, mut history) = (Replica::new(lazy()), History::default());
-            log.write(&mut history, half_live(260));
-            log.volume.set_order(JobOrder::ByOwner);
-            log.ask(Offset::MAX);
-            log.wait(SECOND);
-            let (mut waiting, mut left) = (std::collections::VecDeque::from(log.volume.take_jobs()), jobs);
-            while let Some(job) = waiting.pop_front_if(|job| left > 0 || job.kind() != JobKind::Clean) {
-                left -= usize::from(job.kind() == JobKind::Clean);
-                log.volume.job_done(job.run().unwrap());
-                waiting.extend(log.volume.take_jobs());
+mod long_proof {
+    use super::*;
+
+    /// KAFKA-3330, KAFKA-1819 and KAFKA-7322. Appends and reads go on between any two jobs of the pass.
+    #[test]
+    fn a_log_may_change_at_any_moment_of_a_pass() {
+        type Change = fn(&mut Replica, &mut History);
+        let changes: [(&str, Change); 5] = [
+            ("truncate", |log, history| {
+                log.volume.truncate_tail(&LOG, offset(200)).unwrap();
+                history.truncate(log.end());
+            }),
+            ("trim", |log, _| assert!(log.volume.trim_head(&LOG, offset(250)).is_ok())),
+            ("afresh", |log, history| {
+                log.volume.start_afresh(&LOG, offset(9), offset(5)).unwrap();
+                *history = History::default();
+            }),
+            ("recreate", |log, history| {
+                log.volume.delete_partition(&LOG).unwrap();
+                log.volume.create_partition(LOG, lazy(), log.now).unwrap();
+                *history = History::default();
+            }),
+            ("no policy", |log, _| log.configure(LogSettings { cleaning: None, ..lazy() })),
+        ];
+        for ((name, change), has_run) in
+            changes.into_iter().flat_map(|change| [(change, false), (change, true)])
+        {
+            for jobs in 0.. {
+                let what = format!("{name} at job {jobs}, {has_run}");
+                let (mut log, mut history) = (Replica::new(lazy()), History::default());
+                log.write(&mut history, half_live(260));
+                log.volume.set_order(JobOrder::ByOwner);
+                log.ask(Offset::MAX);
+                log.wait(SECOND);
+                let (mut waiting, mut left) =
+                    (std::collections::VecDeque::from(log.volume.take_jobs()), jobs);
+                while let Some(job) = waiting.pop_front_if(|job| left > 0 || job.kind() != JobKind::Clean) {
+                    left -= usize::from(job.kind() == JobKind::Clean);
+                    log.volume.job_done(job.run().unwrap());
+                    waiting.extend(log.volume.take_jobs());
+                }
+                let Some(job) = waiting.pop_front() else {
+                    assert!(jobs > 6, "{what}");
+                    break;
+                };
+                assert!(!log.volume.is_lent(&LOG), "{what}");
+                history.check(&mut log, &what);
+                log.write(&mut history, [(1, Some(3))]);
+                let (done, job) = if has_run { (job.run(), None) } else { (None, Some(job)) };
+                change(&mut log, &mut history);
+                let (bytes, is_plain) = (log.bytes(), log.volume.cleaning(&LOG).is_none());
+                for done in done.into_iter().chain(job.into_iter().chain(waiting).filter_map(|job| job.run()))
+                {
+                    log.volume.job_done(done);
+                }
+                log.volume.set_order(JobOrder::AtOnce);
+                log.volume.run_jobs();
+                assert!(!is_plain || log.bytes() == bytes, "{what}: nothing is cleaned without the policy");
+                log.write(&mut history, half_live(150));
+                log.clean(Offset::MAX);
+                history.check(&mut log, &what);
+                log.check_files(&what);
+                history.check(&mut log.restart(None, &what), &what);
             }
-            let Some(job) = waiting.pop_front() else {
-                assert!(jobs > 6, "{what}");
-                break;
-            };
-            assert!(!log.volume.is_lent(&LOG), "{what}");
-            history.check(&mut log, &what);
-            log.write(&mut history, [(1, Some(3))]);
-            let (done, job) = if has_run { (job.run(), None) } else { (None, Some(job)) };
-            change(&mut log, &mut history);
-            let (bytes, is_plain) = (log.bytes(), log.volume.cleaning(&LOG).is_none());
-            for done in done.into_iter().chain(job.into_iter().chain(waiting).filter_map(|job| job.run())) {
-                log.volume.job_done(done);
-            }
-            log.volume.set_order(JobOrder::AtOnce);
-            log.volume.run_jobs();
-            assert!(!is_plain || log.bytes() == bytes, "{what}: nothing is cleaned without the policy");
-            log.write(&mut history, half_live(150));
-            log.clean(Offset::MAX);
-            history.check(&mut log, &what);
-            log.check_files(&what);
-            history.check(&mut log.restart(None, &what), &what);
         }
     }
 }

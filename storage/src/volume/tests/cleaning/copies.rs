@@ -121,46 +121,6 @@ pub(super) fn pair() -> (Replica, Replica, History) {
 }
 
 #[test]
-fn copies_that_are_cleaned_differently_repair_each_other() {
-    type Damage = fn(&MemoryDisk, &str);
-    let damages: [(&str, Damage); 5] = [
-        ("gone", |disk, path| disk.remove_file(path).unwrap()),
-        ("first byte", |disk, path| spoil(disk, path, 0)),
-        ("middle", |disk, path| spoil(disk, path, 50)),
-        ("last batch", |disk, path| spoil(disk, path, 99)),
-        ("twice", |disk, path| [70, 20].into_iter().for_each(|percent| spoil(disk, path, percent))),
-    ];
-    for ((name, damage), is_cleaned) in
-        damages.into_iter().flat_map(|damage| [(damage, true), (damage, false)])
-    {
-        for (file, bytes) in [(0, 1), (2, 1 << 20), (4, 5000), (9, 5000)] {
-            let what = format!("{name} in file {file} of a copy that is cleaned: {is_cleaned}");
-            let (mut cleaned, whole, history) = pair();
-            cleaned.clean(Offset::ZERO);
-            let (mut hurt, mut other) = if is_cleaned { (cleaned, whole) } else { (whole, cleaned) };
-            hurt.volume.sync(&LOG).unwrap();
-            hurt.volume.set_cleaning_bounds(&LOG, CleaningBounds::default());
-            hurt.wait(11 * SECOND);
-            let files = log_files(&hurt.memory);
-            let path = &files[file.min(files.len() - 1 - usize::from(is_cleaned))];
-            let (mut hurt, _) = hurt.reopen(None, |disk| damage(disk, path));
-            hurt.find_damage();
-            let from = hurt.volume.damaged(&LOG).next().expect("it is not taken for cleaning").from;
-            hurt.repair(&mut other, bytes).expect(&what);
-            assert!(hurt.volume.cleaned(&LOG).cleaned_to <= from, "{what}");
-            history.check(&mut hurt, &what);
-            let mut hurt = hurt.restart(Some(PowerLoss::LosesAllUnsynced), &what);
-            hurt.wait(RETENTION);
-            hurt.clean(Offset::MAX);
-            hurt.wait(RETENTION);
-            history.check(&mut hurt, &what);
-            assert!(!hurt.has_key(100), "{what}: {:?}", hurt.view());
-            hurt.check_files(&what);
-        }
-    }
-}
-
-#[test]
 fn cleaning_goes_on_around_damage_but_drops_no_tombstone_behind_it() {
     let (mut log, mut other, mut history) = pair();
     log.volume.sync(&LOG).unwrap();
@@ -181,4 +141,48 @@ fn cleaning_goes_on_around_damage_but_drops_no_tombstone_behind_it() {
     log.clean(Offset::MAX);
     log.wait(RETENTION);
     assert!(!log.has_key(100) && log.view().only_live_keys);
+}
+
+mod long_proof {
+    use super::*;
+
+    #[test]
+    fn copies_that_are_cleaned_differently_repair_each_other() {
+        type Damage = fn(&MemoryDisk, &str);
+        let damages: [(&str, Damage); 5] = [
+            ("gone", |disk, path| disk.remove_file(path).unwrap()),
+            ("first byte", |disk, path| spoil(disk, path, 0)),
+            ("middle", |disk, path| spoil(disk, path, 50)),
+            ("last batch", |disk, path| spoil(disk, path, 99)),
+            ("twice", |disk, path| [70, 20].into_iter().for_each(|percent| spoil(disk, path, percent))),
+        ];
+        for ((name, damage), is_cleaned) in
+            damages.into_iter().flat_map(|damage| [(damage, true), (damage, false)])
+        {
+            for (file, bytes) in [(0, 1), (2, 1 << 20), (4, 5000), (9, 5000)] {
+                let what = format!("{name} in file {file} of a copy that is cleaned: {is_cleaned}");
+                let (mut cleaned, whole, history) = pair();
+                cleaned.clean(Offset::ZERO);
+                let (mut hurt, mut other) = if is_cleaned { (cleaned, whole) } else { (whole, cleaned) };
+                hurt.volume.sync(&LOG).unwrap();
+                hurt.volume.set_cleaning_bounds(&LOG, CleaningBounds::default());
+                hurt.wait(11 * SECOND);
+                let files = log_files(&hurt.memory);
+                let path = &files[file.min(files.len() - 1 - usize::from(is_cleaned))];
+                let (mut hurt, _) = hurt.reopen(None, |disk| damage(disk, path));
+                hurt.find_damage();
+                let from = hurt.volume.damaged(&LOG).next().expect("it is not taken for cleaning").from;
+                hurt.repair(&mut other, bytes).expect(&what);
+                assert!(hurt.volume.cleaned(&LOG).cleaned_to <= from, "{what}");
+                history.check(&mut hurt, &what);
+                let mut hurt = hurt.restart(Some(PowerLoss::LosesAllUnsynced), &what);
+                hurt.wait(RETENTION);
+                hurt.clean(Offset::MAX);
+                hurt.wait(RETENTION);
+                history.check(&mut hurt, &what);
+                assert!(!hurt.has_key(100), "{what}: {:?}", hurt.view());
+                hurt.check_files(&what);
+            }
+        }
+    }
 }

@@ -133,69 +133,73 @@ fn prove_pass(name: &str, prepare: fn() -> (Replica, History)) {
     );
 }
 
-#[test]
-fn an_empty_file_of_an_undone_roll_shortens_no_segment() {
-    let (mut log, mut history) = with_room();
-    log.clean(Offset::ZERO);
-    log.write(&mut history, few_keys(1));
-    let within = log.end();
-    log.write(&mut history, few_keys(2));
-    log.volume.sync(&LOG).unwrap();
-    let (end, path) = (log.end(), path_of(&crate::recovery::dir_of(LOG), within, FileKind::Log));
-    let (mut log, report) = log.reopen(None, |disk| drop(disk.open(&path, OpenMode::CreateNew).unwrap()));
-    assert_eq!((log.end(), report.damaged), (end, Vec::new()));
-    history.check(&mut log, "after the restart");
-}
+mod long_proof {
+    use super::*;
 
-/// Redpanda 15143.
-#[test]
-fn every_call_of_a_pass_may_fail() {
-    prove_pass("pass", with_room);
-}
-
-#[test]
-fn every_call_of_a_pass_on_a_full_disk_may_fail() {
-    prove_pass("pass-without-room", without_room);
-}
-
-#[test]
-fn every_call_of_a_pass_over_a_cut_may_fail() {
-    prove_pass("pass-over-a-cut", with_cut);
-}
-
-#[test]
-fn every_call_of_a_repair_from_a_different_copy_may_fail() {
-    let prepare = || {
-        let (mut log, mut other, mut history) =
-            (Replica::new(lazy()), Replica::new(lazy()), History::default());
-        log.write(&mut history, half_live(100).chain([(150, None)]));
-        other.catch_up(&mut log);
+    #[test]
+    fn an_empty_file_of_an_undone_roll_shortens_no_segment() {
+        let (mut log, mut history) = with_room();
         log.clean(Offset::ZERO);
-        spoil(&log.memory, &log_files(&log.memory)[0], 50);
-        (log, history, other)
-    };
-    prove(
-        "repair",
-        prepare,
-        |log, other| drop(log.repair(other, 1000)),
-        |log, other| {
-            (0..3).for_each(|_| drop(log.wait(SECOND)));
-            log.repair(other, 1000).unwrap();
-            log.wait(RETENTION);
-            log.clean(Offset::MAX);
-        },
-    );
-}
+        log.write(&mut history, few_keys(1));
+        let within = log.end();
+        log.write(&mut history, few_keys(2));
+        log.volume.sync(&LOG).unwrap();
+        let (end, path) = (log.end(), path_of(&crate::recovery::dir_of(LOG), within, FileKind::Log));
+        let (mut log, report) = log.reopen(None, |disk| drop(disk.open(&path, OpenMode::CreateNew).unwrap()));
+        assert_eq!((log.end(), report.damaged), (end, Vec::new()));
+        history.check(&mut log, "after the restart");
+    }
 
-#[test]
-fn a_restart_brings_back_no_index_entry_of_truncated_batches() {
-    let (mut log, mut history) = (Replica::new(lazy()), History::default());
-    log.write(&mut history, few_keys(100));
-    log.wait(RETENTION);
-    log.volume.truncate_tail(&LOG, offset(4)).unwrap();
-    log.write(&mut history, (0..80).map(|key| (key, Some(600))));
-    let mut log = log.restart(None, "truncated");
-    log.write(&mut history, few_keys(100));
-    log.wait(RETENTION);
-    log.check_files("sealed");
+    /// Redpanda 15143.
+    #[test]
+    fn every_call_of_a_pass_may_fail() {
+        prove_pass("pass", with_room);
+    }
+
+    #[test]
+    fn every_call_of_a_pass_on_a_full_disk_may_fail() {
+        prove_pass("pass-without-room", without_room);
+    }
+
+    #[test]
+    fn every_call_of_a_pass_over_a_cut_may_fail() {
+        prove_pass("pass-over-a-cut", with_cut);
+    }
+
+    #[test]
+    fn every_call_of_a_repair_from_a_different_copy_may_fail() {
+        let prepare = || {
+            let (mut log, mut other, mut history) =
+                (Replica::new(lazy()), Replica::new(lazy()), History::default());
+            log.write(&mut history, half_live(100).chain([(150, None)]));
+            other.catch_up(&mut log);
+            log.clean(Offset::ZERO);
+            spoil(&log.memory, &log_files(&log.memory)[0], 50);
+            (log, history, other)
+        };
+        prove(
+            "repair",
+            prepare,
+            |log, other| drop(log.repair(other, 1000)),
+            |log, other| {
+                (0..3).for_each(|_| drop(log.wait(SECOND)));
+                log.repair(other, 1000).unwrap();
+                log.wait(RETENTION);
+                log.clean(Offset::MAX);
+            },
+        );
+    }
+
+    #[test]
+    fn a_restart_brings_back_no_index_entry_of_truncated_batches() {
+        let (mut log, mut history) = (Replica::new(lazy()), History::default());
+        log.write(&mut history, few_keys(100));
+        log.wait(RETENTION);
+        log.volume.truncate_tail(&LOG, offset(4)).unwrap();
+        log.write(&mut history, (0..80).map(|key| (key, Some(600))));
+        let mut log = log.restart(None, "truncated");
+        log.write(&mut history, few_keys(100));
+        log.wait(RETENTION);
+        log.check_files("sealed");
+    }
 }

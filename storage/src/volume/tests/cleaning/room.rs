@@ -67,28 +67,6 @@ fn without_any_room_the_cleaner_says_so_and_goes_on_by_itself() {
 }
 
 #[test]
-fn ten_times_the_volume_is_written_without_a_refusal() {
-    for live_keys in [10, 10_000] {
-        let of_log = LogSettings { cleaning: Some(policy()), ..LogSettings::default() };
-        let mut log = Replica::on(MemoryDiskSettings::plain(16 * MIB), settings(), of_log);
-        let (mut history, mut writes) = (History::default(), (0..).map(|n| (n % live_keys, Some(1000))));
-        // The second run has too many live keys for the dirty ratio to be reached.
-        for round in 0..if live_keys == 10 { 1600 } else { 300 } {
-            let batch =
-                batch_of(&writes.by_ref().take(105).collect::<Vec<_>>(), round, Compression::None, None);
-            log.append(&mut history, batch).unwrap();
-            log.commit();
-            log.wait(SECOND);
-            assert!(log.volume.level().level < DiskLevel::ReadOnly);
-            while history.0.len() > 12_000.min(1000 * usize::try_from(live_keys).unwrap()) {
-                history.0.pop_first();
-            }
-        }
-        history.check(&mut log, "ten times");
-    }
-}
-
-#[test]
 fn cleaning_comes_before_a_trim() {
     for (is_live, trims) in [(false, false), (true, true)] {
         let mut log = Replica::on(MemoryDiskSettings::plain(32 * MIB), settings(), lazy());
@@ -147,4 +125,30 @@ fn an_operator_can_order_a_pass() {
     log.volume.reclaim_now(Want::default());
     log.wait(SECOND);
     assert_eq!(log.records().len(), 10);
+}
+
+mod long_proof {
+    use super::*;
+
+    #[test]
+    fn ten_times_the_volume_is_written_without_a_refusal() {
+        for live_keys in [10, 10_000] {
+            let of_log = LogSettings { cleaning: Some(policy()), ..LogSettings::default() };
+            let mut log = Replica::on(MemoryDiskSettings::plain(16 * MIB), settings(), of_log);
+            let (mut history, mut writes) = (History::default(), (0..).map(|n| (n % live_keys, Some(1000))));
+            // The second run has too many live keys for the dirty ratio to be reached.
+            for round in 0..if live_keys == 10 { 1600 } else { 300 } {
+                let batch =
+                    batch_of(&writes.by_ref().take(105).collect::<Vec<_>>(), round, Compression::None, None);
+                log.append(&mut history, batch).unwrap();
+                log.commit();
+                log.wait(SECOND);
+                assert!(log.volume.level().level < DiskLevel::ReadOnly);
+                while history.0.len() > 12_000.min(1000 * usize::try_from(live_keys).unwrap()) {
+                    history.0.pop_first();
+                }
+            }
+            history.check(&mut log, "ten times");
+        }
+    }
 }
