@@ -7,9 +7,9 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from full import ROOT
+from results import ROOT
 
-SCRIPTS = ("scripts/test", *(f"tests/suite/{name}" for name in ("full.py", "mutants.py", "part", "runner")))
+SCRIPTS = ("tests/suite/mutants.py",)
 
 
 class CloneTest(unittest.TestCase):

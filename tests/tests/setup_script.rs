@@ -1,5 +1,5 @@
 //! `scripts/setup` on machines without some tools. Before anything compiles, it must name the missing tools
-//! and the commands that install them. Also the functions with which `scripts/test` counts results and skips.
+//! and the commands that install them.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -104,53 +104,42 @@ fn libclang_is_told_from_its_neighbours() {
     }
 }
 
-/// Runs bash with the functions of `tests/suite/runner`.
-fn with_runner(commands: &str, log: &Path) -> (Option<i32>, String) {
-    let runner = Path::new(env!("CARGO_MANIFEST_DIR")).join("suite/runner");
-    let script = format!(r#"set -uo pipefail; . "$1"; {commands}"#);
-    let output = Command::new("bash").args(["-c", &script, "-"]).arg(runner).arg(log).output().unwrap();
-    (output.status.code(), String::from_utf8_lossy(&output.stdout).into_owned())
-}
-
-/// The word is in two parts, so that the output of a failed test does not count as a skip.
-fn skip_line(name: &str) -> String {
-    format!("    {}PED {name}: no root\n", "SKIP")
+/// Runs `commands` with one function of `scripts/setup`, and the two with which it reports.
+fn with_functions(function: &str, commands: &str) -> (Option<i32>, String) {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join("scripts/setup");
+    let pick = format!("/^{function}()/,/^}}/p; /^setup_die()/p; /^setup_say()/p");
+    let line = format!(r#"eval "$(sed -n '{pick}' "$1")"; {commands}"#);
+    let output = Command::new("bash").args(["-c", &line, "-"]).arg(script).output().unwrap();
+    (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
 #[test]
-fn a_skip_is_allowed_only_if_the_list_names_it() {
-    let scratch = Scratch::new().unwrap();
-    let log = scratch.root().join("tests.log");
-    let list =
-        std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("suite/skips.txt")).unwrap();
-    let mut entries =
-        list.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.split_once(": "));
-    let (listed, _reason) = entries.next().unwrap();
-    for (text, status) in [
-        ("test a ... ok\n".to_owned(), 0),
-        (skip_line(listed), 0),
-        (skip_line(listed) + &skip_line("another"), 1),
-        (skip_line(&format!("{listed}-too")), 1),
+fn a_lack_of_room_is_named_with_its_numbers() {
+    // Block size, free blocks, all inodes, free inodes.
+    for (disk, objection) in [
+        ("4096 262144 9000 500", None),
+        ("4096 262144 0 0", None),
+        (
+            "4096 25600 9000 500",
+            Some("/no/target needs 1024 MiB, and its disk has 100 MiB free; make room, or set DIR"),
+        ),
+        ("4096 262144 9000 499", Some("/no/target needs 500 inodes, and its disk has 499 free")),
     ] {
-        std::fs::write(&log, text).unwrap();
-        let (code, said) = with_runner(r#"skips_are_listed "$2""#, &log);
-        assert_eq!((code, said.contains("does not allow")), (Some(status), status == 1), "{said}");
+        let commands = format!("stat() {{ echo {disk}; }}; setup_needs_free /no/target 1024 500 DIR");
+        let (code, said) = with_functions("setup_needs_free", &commands);
+        assert_eq!(code, Some(i32::from(objection.is_some())), "{disk}: {said}");
+        assert!(said.contains(objection.unwrap_or_default()), "{disk}: {said}");
     }
 }
 
 #[test]
-fn both_runners_are_counted_alike_and_a_crash_counts_as_a_failure() {
+fn prometheus_is_fetched_once_without_root() {
     let scratch = Scratch::new().unwrap();
-    let log = scratch.root().join("tests.log");
-    let nextest = "     Summary [ 1.0s] 7 tests run: 5 passed (1 slow), 1 failed, 1 timed out, 9 skipped\n";
-    let libtest = "test result: ok. 4 passed; 0 failed; 0 ignored\ntest result: FAILED. 1 passed; 2 failed; 0 ignored\n";
-    for (counter, text, counted) in [
-        ("count_nextest", nextest.to_owned() + &skip_line("a"), "4 2"),
-        ("count_libtest", libtest.to_owned() + &skip_line("a"), "4 2"),
-        ("count_nextest", String::new(), "0 1"),
-    ] {
-        std::fs::write(&log, text).unwrap();
-        let commands = format!(r#"passed=0 failed=0; {counter} "$2" 101; echo "$passed $failed""#);
-        assert_eq!(with_runner(&commands, &log).1.trim(), counted, "{counter}");
-    }
+    let commands = format!(
+        r##"setup_programs={}; id() {{ echo 1000; }}; command() {{ false; }}
+        setup_unpack() {{ echo fetched >&2; mkdir "$1"; }}
+        setup_monitoring && setup_monitoring && test -L "$setup_programs/promtool""##,
+        scratch.root().display()
+    );
+    assert_eq!(with_functions("setup_monitoring", &commands), (Some(0), "fetched\n".to_owned()));
 }

@@ -110,23 +110,6 @@ fn what_documents_point_at_exists() {
     assert!(missing.is_empty(), "{missing:#?}");
 }
 
-/// After a test was renamed, its old name would take nothing out of the quick suite, and give nothing to the full one.
-#[test]
-fn each_name_in_the_list_of_long_tests_is_a_test_or_a_module() {
-    let list = std::fs::read_to_string(root().join("tests/suite/long.txt")).expect("the list");
-    let sources: String = texts().filter(|(path, _)| path.ends_with(".rs")).map(|(_, text)| text).collect();
-    for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        let (part, name) = line.split_once(' ').expect("a part and a name");
-        assert!(
-            ["long", "seeds", "monitoring", "object-store", "proofs"].contains(&part),
-            "{line}: no such part"
-        );
-        let last = name.trim_end_matches(':').rsplit("::").next().unwrap_or_default();
-        let declares = |code: &str| code.contains(last) && (code.contains("fn ") || code.contains("mod "));
-        assert!(sources.lines().any(declares), "{line}: no such test");
-    }
-}
-
 #[test]
 fn each_promise_names_tests_that_exist() {
     let read = |path: &str| std::fs::read_to_string(root().join(path)).expect("a text file");

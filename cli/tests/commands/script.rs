@@ -15,8 +15,11 @@ fn the_first_run_says_that_it_builds_and_later_ones_do_not() {
         "#!/bin/sh\nmkdir -p '{target}/debug'\nprintf '#!/bin/sh\\necho ran \"$@\"\\n' >'{target}/debug/plimsoll'\n\
          chmod +x '{target}/debug/plimsoll'\n"
     );
-    let cargo = folder.file("cargo", &cargo);
-    std::fs::set_permissions(&cargo, std::fs::Permissions::from_mode(0o755)).expect("our own file");
+    // Tells of a disk with 4 TiB free.
+    let stat = "#!/bin/sh\necho 4096 1073741824 0 0\n";
+    for program in [folder.file("cargo", &cargo), folder.file("stat", stat)] {
+        std::fs::set_permissions(program, std::fs::Permissions::from_mode(0o755)).expect("our own file");
+    }
     let path = format!("{}:{}", folder.0.display(), std::env::var("PATH").unwrap_or_default());
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/plimsoll");
     for first in [true, false] {
