@@ -161,6 +161,12 @@ impl TestCluster {
         for following in node.handle.replication().following() {
             self.fetch_once(node, &following).await;
         }
+        self.let_time_pass().await;
+    }
+
+    /// Call this in a loop that polls. The paused clock moves only while every task waits.
+    pub(crate) async fn let_time_pass(&self) {
+        self.host.clock.sleep(Duration::from_millis(1)).await;
     }
 
     async fn fetch_once(&self, node: &TestNode, following: &Following) {

@@ -21,9 +21,9 @@ fn refusal(answer: ProduceResult) -> v1::ErrorDetail {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn one_node_appends_acknowledges_and_serves() {
-    let cluster = TestCluster::new(1, 64 << 20, config(1, 1)).await;
+    let cluster = TestCluster::paused(1, 64 << 20, config(1, 1)).await;
     let node = cluster.node(1);
     let first = produce_when_led(node, job(1, Acks::All, batch(b"a"))).await;
     assert_eq!((ack(&first).base_offset, ack(&first).copies), (0, 1));
@@ -60,9 +60,9 @@ async fn one_node_appends_acknowledges_and_serves() {
     assert_eq!(stopped.reason(), Reason::ShuttingDown);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn all_means_every_member_and_consumers_see_nothing_before() {
-    let cluster = TestCluster::new(3, 64 << 20, config(3, 2)).await;
+    let cluster = TestCluster::paused(3, 64 << 20, config(3, 2)).await;
     let node = cluster.node(1);
     assert_eq!(
         ack(&produce_when_led(node, job(1, Acks::Leader, batch(b"a"))).await).meaning(),
@@ -92,9 +92,9 @@ async fn all_means_every_member_and_consumers_see_nothing_before() {
     assert_eq!(elsewhere.leader.map(|leader| leader.spu_id), Some(1));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_new_leader_takes_over_and_the_old_tail_is_cut() {
-    let mut cluster = TestCluster::new(3, 64 << 20, config(3, 2)).await;
+    let mut cluster = TestCluster::paused(3, 64 << 20, config(3, 2)).await;
     drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await);
     let mut first = cluster.node(1).handle.produce(job(1, Acks::All, batch(b"b"))).await;
     let mut done = None;
@@ -141,9 +141,9 @@ async fn a_new_leader_takes_over_and_the_old_tail_is_cut() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_full_disk_refuses_reads_on_and_comes_back_by_itself() {
-    let mut cluster = TestCluster::new(1, 64 << 20, config(1, 1)).await;
+    let mut cluster = TestCluster::paused(1, 64 << 20, config(1, 1)).await;
     assert_eq!(ack(&produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await).base_offset, 0);
     cluster.node(1).disk.take_all_bytes();
     let full = loop {
@@ -204,7 +204,7 @@ async fn a_full_disk_refuses_reads_on_and_comes_back_by_itself() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_failed_sync_is_unknown_and_final() {
     let mut cluster = super::repeated::failed_after(batch(b"b")).await;
     cluster.node(1).disk.set_sync_fails(false);
@@ -218,9 +218,9 @@ async fn a_failed_sync_is_unknown_and_final() {
     assert_eq!(values(&committed), ["a"]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn below_the_minimum_a_refusal_appends_nothing_and_consumes_no_sequence() {
-    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 2)).await;
+    let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 2)).await;
     let first = produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await;
     assert_eq!(ack(&first).base_offset, 0);
     cluster.change(|partition| partition.in_sync = vec![1]);
@@ -256,9 +256,9 @@ async fn below_the_minimum_a_refusal_appends_nothing_and_consumes_no_sequence() 
     assert_eq!((ack(&answered).base_offset, ack(&answered).duplicate), (before, false));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_batch_sent_again_to_the_next_leader_is_there_once_at_its_old_offset() {
-    let mut cluster = TestCluster::new(3, 64 << 20, config(3, 2)).await;
+    let mut cluster = TestCluster::paused(3, 64 << 20, config(3, 2)).await;
     drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await);
     // The first leader appends the batch and the others copy it, but the producer does not get the answer.
     drop(cluster.node(1).handle.produce(job(1, Acks::All, sequenced(0, b"b"))).await);
@@ -292,9 +292,9 @@ async fn a_batch_sent_again_to_the_next_leader_is_there_once_at_its_old_offset()
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_lagging_follower_is_proposed_for_removal_and_back() {
-    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 1)).await;
+    let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 1)).await;
     let first = produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await;
     assert_eq!(ack(&first).base_offset, 0);
     let waiting = cluster.node(1).handle.produce(job(1, Acks::All, batch(b"b"))).await;
@@ -322,9 +322,9 @@ async fn a_lagging_follower_is_proposed_for_removal_and_back() {
         .expect("who has caught up is proposed");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_restarted_node_serves_reads_and_leads_only_in_a_new_epoch() {
-    let cluster = TestCluster::new(1, 64 << 20, config(1, 1)).await;
+    let cluster = TestCluster::paused(1, 64 << 20, config(1, 1)).await;
     let first = produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await;
     assert_eq!(ack(&first).base_offset, 0);
     cluster.node(1).handle.shut_down().await;
@@ -347,9 +347,9 @@ async fn a_restarted_node_serves_reads_and_leads_only_in_a_new_epoch() {
     again.handle.shut_down().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn acks_none_promises_nothing_and_hides_no_refusal() {
-    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 2)).await;
+    let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 2)).await;
     let node = cluster.node(1);
     let first = produce_when_led(node, job(1, Acks::None, batch(b"a"))).await;
     // The follower has never fetched. So the answer counts no copies, and it does not wait for the follower.
@@ -411,9 +411,9 @@ async fn acks_none_promises_nothing_and_hides_no_refusal() {
 }
 
 /// The followers may fill before their leader, and the node that can't upload may be another one.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_lack_of_replicas_names_the_failure_of_the_object_store() {
-    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 2)).await;
+    let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 2)).await;
     let fault = v1::ObjectStoreFault { spu_ids: vec![2], reason: "403".to_owned(), ..Default::default() };
     cluster.image.object_store = Some(v1::ObjectStoreInfo { fault: Some(fault), ..Default::default() });
     cluster.change(|partition| partition.in_sync = vec![1]);

@@ -28,7 +28,7 @@ fn live() -> PartitionId {
 async fn two_partitions() -> TestCluster {
     // One segment holds all records. A follower pauses a partition while it creates the next one.
     let mut cluster =
-        TestCluster::new(2, 256 << 20, v1::TopicConfig { segment_bytes: 8 << 20, ..config(2, 1) }).await;
+        TestCluster::paused(2, 256 << 20, v1::TopicConfig { segment_bytes: 8 << 20, ..config(2, 1) }).await;
     let topic = cluster.image.topics.get_mut(&PARTITION.topic_id).expect("the topic is there");
     let second = v1::PartitionInfo { index: 1, ..topic.partitions[0].clone() };
     topic.partitions.push(second);
@@ -110,7 +110,7 @@ fn whole(batches: &Bytes) -> usize {
     sum
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_backlog_is_throttled_and_never_holds_up_live_records() {
     let cluster = two_partitions().await;
     for _ in 0..200 {
@@ -134,7 +134,7 @@ async fn a_backlog_is_throttled_and_never_holds_up_live_records() {
     assert!(fetches > 5, "it was a long way: {fetches}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn live_records_without_end_leave_a_backlog_its_share() {
     let cluster = two_partitions().await;
     for _ in 0..120 {
@@ -151,7 +151,7 @@ async fn live_records_without_end_leave_a_backlog_its_share() {
 }
 
 /// Node 2 has no record, and the leader has deleted one in each partition.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_follower_that_skips_a_batch_recognises_its_retry_as_leader() {
     let mut cluster = two_partitions().await;
     let second = &mut cluster.image.topics.get_mut(&PARTITION.topic_id).expect("it is there").partitions[1];

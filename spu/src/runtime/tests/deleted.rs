@@ -34,9 +34,9 @@ async fn until_all_have(cluster: &TestCluster, records: &[&str]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_follower_deletes_what_its_leader_was_told_to_delete_and_nothing_else() {
-    let cluster = TestCluster::new(3, 64 << 20, config(3, 2)).await;
+    let cluster = TestCluster::paused(3, 64 << 20, config(3, 2)).await;
     for value in [&b"a"[..], b"b", b"c"] {
         drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(value))).await);
     }
@@ -62,9 +62,9 @@ async fn a_follower_deletes_what_its_leader_was_told_to_delete_and_nothing_else(
     until_all_have(&cluster, &[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn without_a_lease_nothing_is_deleted() {
-    let mut cluster = TestCluster::new(1, 64 << 20, config(1, 1)).await;
+    let mut cluster = TestCluster::paused(1, 64 << 20, config(1, 1)).await;
     drop(produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await);
     // A new run leads without a lease, because no controller has answered its heartbeats yet.
     let disk = cluster.node(1).disk.clone();
@@ -87,10 +87,10 @@ async fn without_a_lease_nothing_is_deleted() {
 
 /// Node 1 has led, and has two records that were never committed. Its successor has deleted all records of that epoch, and
 /// starts within these two, or at their end.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_former_leader_drops_records_and_producers_that_no_one_can_compare() {
     for start in [2, 3] {
-        let mut cluster = TestCluster::new(2, 64 << 20, config(2, 1)).await;
+        let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 1)).await;
         let until = cluster.host.clock.now() + LIMIT;
         drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await);
         while all(&cluster, 1).await != ["a"] {

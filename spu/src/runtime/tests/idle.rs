@@ -54,6 +54,7 @@ impl Stream {
     async fn until(&mut self, cluster: &TestCluster, mut done: impl AsyncFnMut(&Fetch) -> bool) -> Vec<u32> {
         let (deadline, mut all) = (cluster.host.clock.now() + LIMIT, std::collections::BTreeSet::new());
         loop {
+            cluster.let_time_pass().await;
             let fetch = self.fetch(cluster).await;
             all.extend(fetch.0.iter().copied().chain(fetch.1.iter().map(|answer| answer.partition)));
             if done(&fetch).await {
@@ -87,7 +88,7 @@ async fn ends_of_follower(cluster: &TestCluster, index: u32) -> (u64, u64) {
     (ends.log_start, ends.high_watermark)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn only_the_partition_with_a_record_is_fetched_and_its_acknowledgement_needs_a_named_position() {
     let (cluster, mut stream) = at_rest().await;
     let job = ProduceJob { partition: partition(7), ..job(1, Acks::All, batch(b"a")) };
@@ -107,7 +108,7 @@ async fn only_the_partition_with_a_record_is_fetched_and_its_acknowledgement_nee
     assert_eq!(ends_of_follower(&cluster, 7).await, (0, 1));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_resting_follower_learns_of_deleted_records_and_returns_to_its_in_sync_set() {
     let (mut cluster, mut stream) = at_rest().await;
     append(&cluster, 9, b"a").await;
@@ -128,7 +129,7 @@ async fn a_resting_follower_learns_of_deleted_records_and_returns_to_its_in_sync
     assert_eq!(stream.until(&cluster, is_proposed).await, [0]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_new_stream_names_everything_and_so_does_each_fetch_without_a_session() {
     let (cluster, _) = at_rest().await;
     // An older follower does not allow it, and an older leader does not know the field.
@@ -140,7 +141,7 @@ async fn a_new_stream_names_everything_and_so_does_each_fetch_without_a_session(
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_resting_follower_reports_that_its_disk_is_full() {
     let (cluster, mut stream) = at_rest().await;
     cluster.node(2).disk.take_all_bytes();
@@ -148,7 +149,7 @@ async fn a_resting_follower_reports_that_its_disk_is_full() {
     assert_eq!(all.len(), 300);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_follower_gets_fresh_batches_without_a_read_and_large_ones_from_the_file() {
     let (cluster, mut stream) = (partitions(2).await, Stream::new());
     for (index, bytes) in [(0, 100), (0, 100), (1, 100_000)] {

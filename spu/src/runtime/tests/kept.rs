@@ -13,7 +13,7 @@ use crate::runtime::{FetchFrom, ProduceResult};
 
 /// Node 1 with a record in its only replica.
 async fn with_a_record() -> TestCluster {
-    let cluster = TestCluster::new(1, 64 << 20, config(1, 1)).await;
+    let cluster = TestCluster::paused(1, 64 << 20, config(1, 1)).await;
     let answer = produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await;
     assert!(matches!(answer, ProduceResult::Ack(_)), "{answer:?}");
     cluster
@@ -57,7 +57,7 @@ fn partition_of(image: &mut MetadataImage) -> &mut v1::PartitionInfo {
     &mut image.topics.get_mut(&PARTITION.topic_id).expect("there").partitions[0]
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn what_the_metadata_does_not_know_stays_on_disk() {
     let ignorant: [(&str, Change); 5] = [
         ("nothing at all", |image| image.topics.clear()),
@@ -107,7 +107,7 @@ async fn what_the_metadata_does_not_know_stays_on_disk() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn what_an_applied_entry_took_away_is_deleted_also_when_it_is_heard_of_after_a_restart() {
     let taken: [(&str, Change); 2] = [
         ("the topic is deleted", |image| {

@@ -86,7 +86,7 @@ impl Disk for ShortOfFiles {
 /// returned flag is true.
 async fn with_an_unopened_log(count: u32) -> (TestCluster, Arc<AtomicBool>) {
     let config = v1::TopicConfig { flush: v1::FlushPolicy::Os.into(), ..config(count, 1) };
-    let mut cluster = TestCluster::new(count, 64 << 20, config).await;
+    let mut cluster = TestCluster::paused(count, 64 << 20, config).await;
     let first = produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await;
     assert!(matches!(first, ProduceResult::Ack(_)), "{first:?}");
     let holds =
@@ -126,7 +126,7 @@ async fn register(cluster: &mut TestCluster, incarnation: u8) -> Vec<v1::Replica
     reports
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_replica_that_was_not_opened_leads_only_after_it_was_compared() {
     let (mut cluster, is_short) = with_an_unopened_log(2).await;
     let reports = register(&mut cluster, 21).await;
@@ -150,7 +150,7 @@ async fn a_replica_that_was_not_opened_leads_only_after_it_was_compared() {
     assert!(matches!(next, ProduceResult::Ack(ref ack) if ack.base_offset == 1), "{next:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_replica_that_is_opened_late_catches_up_with_its_leader() {
     let (mut cluster, is_short) = with_an_unopened_log(2).await;
     register(&mut cluster, 21).await;
@@ -164,7 +164,7 @@ async fn a_replica_that_is_opened_late_catches_up_with_its_leader() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn the_files_of_a_deleted_topic_go_when_they_can_be_opened() {
     let (mut cluster, is_short) = with_an_unopened_log(1).await;
     register(&mut cluster, 11).await;
@@ -175,6 +175,6 @@ async fn the_files_of_a_deleted_topic_go_when_they_can_be_opened() {
     let until = cluster.host.clock.now() + LIMIT;
     while !cluster.node(1).disk.list("partitions").expect("a directory").is_empty() {
         assert!(cluster.host.clock.now() < until, "the files are still there");
-        tokio::task::yield_now().await;
+        cluster.let_time_pass().await;
     }
 }

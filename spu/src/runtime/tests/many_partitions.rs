@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use plimsoll_host::Host;
 use plimsoll_proto::v1::{self, Acks, replica_batches};
 use tokio::sync::oneshot;
 
 use crate::runtime::messages::watcher::Watcher;
 use crate::runtime::messages::work::{FollowerPosition, ReplicateAnswer, ReplicateWork, Work};
-use crate::runtime::testing::{CLUSTER, LIMIT, PARTITION, TestCluster, batch, config, job, partition};
+use crate::runtime::testing::{
+    CLUSTER, LIMIT, PARTITION, TestCluster, batch, config, job, partition, simulated,
+};
 use crate::runtime::{ProduceJob, ProduceResult, VolumeTuning};
 
 /// Largest answer in bytes, even if a follower asks for more.
@@ -21,7 +22,7 @@ pub(super) async fn partitions(count: u32) -> TestCluster {
 }
 
 async fn partitions_with(count: u32, tuning: VolumeTuning) -> TestCluster {
-    let mut cluster = TestCluster::on(Host::real(), 2, 8 << 30, config(2, 1), tuning).await;
+    let mut cluster = TestCluster::on(simulated(), 2, 8 << 30, config(2, 1), tuning).await;
     let topic = cluster.image.topics.get_mut(&PARTITION.topic_id).expect("the topic is there");
     let one = topic.partitions[0].clone();
     topic.partitions = (0..count).map(|index| v1::PartitionInfo { index, ..one.clone() }).collect();
@@ -63,7 +64,7 @@ fn request(bytes_max: u32, ends: &[u64]) -> v1::ReplicateRequest {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn logs_keep_their_files_open_as_far_as_the_process_can_afford() {
     for (free_files, open) in [(100, 200..300), (2000, 400..450)] {
         let cluster = partitions_with(400, VolumeTuning::default().with_free_files(free_files)).await;
@@ -76,7 +77,7 @@ async fn logs_keep_their_files_open_as_far_as_the_process_can_afford() {
     assert_eq!(VolumeTuning::default().with_free_files(u64::MAX).open_logs_max, 4096);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn an_answer_is_bounded_whatever_the_number_of_partitions_and_serves_all_in_turn() {
     const PARTITIONS: u32 = 1_000;
     let cluster = partitions(PARTITIONS).await;
@@ -129,7 +130,7 @@ async fn ask(cluster: &TestCluster, count: u32, watcher: &Arc<Watcher>) -> Repli
     answer.await.expect("answered")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn waiting_for_data_keeps_one_waiter_for_each_replica_however_often_nothing_comes() {
     const PARTITIONS: u32 = 20;
     let cluster = partitions(PARTITIONS).await;

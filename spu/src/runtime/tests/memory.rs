@@ -7,7 +7,7 @@ use plimsoll_host::metrics::{Format, Page};
 use plimsoll_host::{Host, Memory};
 use plimsoll_proto::v1::{Acks, MemoryLevel, Outcome, ProcessFacts, Reason};
 
-use crate::runtime::testing::{LIMIT, TestCluster, batch, config, job};
+use crate::runtime::testing::{LIMIT, TestCluster, batch, config, job, simulated};
 use crate::runtime::{NodeMetrics, ProduceResult, VolumeTuning};
 
 /// A machine with a group whose limit is 1000 MiB.
@@ -26,10 +26,10 @@ async fn produce(cluster: &TestCluster, epoch: u32) -> ProduceResult {
     cluster.node(1).handle.produce(job).await.await.expect("every produce is answered")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn only_new_records_are_refused_and_only_while_memory_is_out() {
     let memory = SimulatedMemory::default();
-    let host = Host { memory: Memory::simulated(&memory), ..Host::real() };
+    let host = Host { memory: Memory::simulated(&memory), ..simulated() };
     let clock = host.clock.clone();
     let mut cluster = TestCluster::on(host, 1, 1 << 30, config(1, 1), VolumeTuning::default()).await;
     let handle = cluster.node(1).handle.clone();

@@ -38,7 +38,7 @@ fn repeated(answer: &ProduceResult, meaning: v1::AckMeaning) {
 /// Two nodes, both in sync, with "a" at offset 0. At offset 1 is a producer's batch that was not
 /// acknowledged, because node 2 has not fetched it.
 async fn appended_without_an_answer(min_in_sync: u32) -> TestCluster {
-    let cluster = TestCluster::new(2, 64 << 20, config(2, min_in_sync)).await;
+    let cluster = TestCluster::paused(2, 64 << 20, config(2, min_in_sync)).await;
     drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await);
     let answer = produce(cluster.node(1), short(Acks::All, sequenced(0, b"b"))).await;
     refused(answer, Reason::TimedOut, Outcome::Unknown);
@@ -77,7 +77,7 @@ async fn answered(cluster: &TestCluster, job: ProduceJob) -> ProduceResult {
     done.expect("answered")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn below_the_minimum_it_is_neither_acknowledged_by_all_nor_called_unwritten() {
     let mut cluster = appended_without_an_answer(2).await;
     cluster.change(|partition| partition.in_sync = vec![1]);
@@ -106,7 +106,7 @@ async fn below_the_minimum_it_is_neither_acknowledged_by_all_nor_called_unwritte
     repeated(&again, v1::AckMeaning::Replicated);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn on_a_full_disk_it_is_acknowledged_once_every_member_has_it() {
     let mut cluster = appended_without_an_answer(1).await;
     fill(&cluster).await;
@@ -132,7 +132,7 @@ async fn on_a_full_disk_it_is_acknowledged_once_every_member_has_it() {
     assert!(CheckedBatch::new(damaged.freeze(), 1 << 20).is_err());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn whoever_does_not_lead_in_that_epoch_says_unknown() {
     let cluster = appended_without_an_answer(1).await;
     let stale = |base| ProduceJob {
@@ -155,7 +155,7 @@ async fn whoever_does_not_lead_in_that_epoch_says_unknown() {
     refused(produce(cluster.node(2), to_follower(1)).await, Reason::NotLeader, Outcome::NotWritten);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn without_a_lease_it_is_not_acknowledged_however_well_it_is_kept() {
     let mut cluster = appended_without_an_answer(1).await;
     let until = cluster.host.clock.now() + LIMIT;
@@ -196,7 +196,7 @@ async fn without_a_lease_it_is_not_acknowledged_however_well_it_is_kept() {
     }
     while cluster.node(1).handle.level_of(&PARTITION) != Some(DiskLevel::ReadOnly) {
         assert!(cluster.host.clock.now() < until + LIMIT, "the worker shows it");
-        tokio::task::yield_now().await;
+        cluster.let_time_pass().await;
     }
     for acks in [Acks::All, Acks::Leader] {
         let again = produce(cluster.node(1), job(2, acks, sequenced(0, b"b"))).await;
@@ -213,7 +213,7 @@ async fn without_a_lease_it_is_not_acknowledged_however_well_it_is_kept() {
 pub(super) async fn failed_after(appended: Bytes) -> TestCluster {
     for _ in 0..10 {
         let flush = v1::TopicConfig { flush: v1::FlushPolicy::Ack.into(), ..config(1, 1) };
-        let cluster = TestCluster::new(1, 64 << 20, flush).await;
+        let cluster = TestCluster::paused(1, 64 << 20, flush).await;
         let first = produce_when_led(cluster.node(1), job(1, Acks::All, batch(b"a"))).await;
         assert!(
             matches!(&first, ProduceResult::Ack(ack) if ack.meaning() == v1::AckMeaning::Synced),
@@ -238,7 +238,7 @@ pub(super) async fn failed_after(appended: Bytes) -> TestCluster {
     panic!("the batch was never appended");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn on_a_failed_device_it_is_unknown() {
     let cluster = failed_after(sequenced(0, b"b")).await;
     cluster.node(1).disk.set_sync_fails(false);
@@ -252,7 +252,7 @@ async fn on_a_failed_device_it_is_unknown() {
 
 /// The leader had the batch before it was elected again. Its disk damaged the batch before a follower copied it,
 /// so all replicas skip its offset.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_batch_that_no_replica_has_any_more_is_not_acknowledged() {
     let mut cluster = appended_without_an_answer(1).await;
     drop(produce(cluster.node(1), job(1, Acks::Leader, sequenced(1, b"c"))).await);

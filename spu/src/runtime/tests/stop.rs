@@ -34,7 +34,7 @@ async fn held(node: &TestNode) -> Vec<String> {
 
 /// Node 2 has a committed record. Node 3 leads without that record, so node 2 stops.
 async fn stopped_cluster() -> TestCluster {
-    let mut cluster = TestCluster::new(3, 64 << 20, config(3, 1)).await;
+    let mut cluster = TestCluster::paused(3, 64 << 20, config(3, 1)).await;
     cluster.change(|partition| partition.in_sync = vec![1, 2]);
     drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await);
     let until = cluster.host.clock.now() + LIMIT;
@@ -64,7 +64,7 @@ async fn stopped_cluster() -> TestCluster {
     cluster
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_cut_below_the_high_watermark_stops_the_replica_until_the_next_epoch() {
     let mut cluster = stopped_cluster().await;
     let until = cluster.host.clock.now() + LIMIT;
@@ -82,7 +82,7 @@ async fn a_cut_below_the_high_watermark_stops_the_replica_until_the_next_epoch()
     assert_eq!(named, [expected]);
     while stopped(cluster.node(2)).first().is_some_and(|now| now.stopped_ms == stopped_ms) {
         assert!(cluster.host.clock.now() < until, "since when is known");
-        tokio::task::yield_now().await;
+        cluster.let_time_pass().await;
     }
     // The replica no longer fetches, and it keeps all committed records.
     assert_eq!(positions(cluster.node(2)).await, []);
@@ -95,6 +95,7 @@ async fn a_cut_below_the_high_watermark_stops_the_replica_until_the_next_epoch()
     cluster.lead(1);
     while positions(cluster.node(2)).await.is_empty() {
         assert!(cluster.host.clock.now() < until, "it follows in the next epoch");
+        cluster.let_time_pass().await;
     }
     drop(produce_when_led(cluster.node(1), job(3, Acks::Leader, batch(b"b"))).await);
     while held(cluster.node(2)).await != ["a", "b"] {
@@ -104,11 +105,11 @@ async fn a_cut_below_the_high_watermark_stops_the_replica_until_the_next_epoch()
     assert_eq!(stops(cluster.node(2)), 1);
     while !stopped(cluster.node(2)).is_empty() {
         assert!(cluster.host.clock.now() < until, "it is no longer told as stopped");
-        tokio::task::yield_now().await;
+        cluster.let_time_pass().await;
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_stopped_replica_that_is_moved_away_or_deleted_is_not_told_any_more() {
     type Change = fn(&mut TestCluster);
     let away: Change = |cluster| {
@@ -128,7 +129,7 @@ async fn a_stopped_replica_that_is_moved_away_or_deleted_is_not_told_any_more() 
         let until = cluster.host.clock.now() + LIMIT;
         while !stopped(cluster.node(2)).is_empty() {
             assert!(cluster.host.clock.now() < until, "{what}, and still told");
-            tokio::task::yield_now().await;
+            cluster.let_time_pass().await;
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::runtime::{ControlRequest, FetchFrom, ProduceResult};
 
 /// Node 2 has two records, but does not know that the second one is committed. Node 1 leads again with only the first.
 async fn led_by_an_old_copy(change: fn(&mut v1::PartitionInfo)) -> TestCluster {
-    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 2)).await;
+    let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 2)).await;
     produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await;
     let old = cluster.node(1).disk.copy();
     produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"b"))).await;
@@ -43,7 +43,7 @@ fn stay_eligible(partition: &mut v1::PartitionInfo) {
     (partition.in_sync, partition.eligible) = (vec![1], vec![2]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_complete_follower_keeps_its_records_while_it_may_take_over() {
     for change in [|_: &mut v1::PartitionInfo| {}, stay_eligible] {
         let mut cluster = led_by_an_old_copy(change).await;
@@ -56,7 +56,7 @@ async fn a_complete_follower_keeps_its_records_while_it_may_take_over() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_follower_outside_of_the_set_joins_it_and_keeps_its_records() {
     let lose_records = |partition: &mut v1::PartitionInfo| {
         stay_eligible(partition);
@@ -81,7 +81,7 @@ async fn a_follower_outside_of_the_set_joins_it_and_keeps_its_records() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_copy_that_has_more_than_its_leader_no_longer_calls_itself_damaged() {
     let cluster = led_by_an_old_copy(|_| {}).await;
     let facts = || cluster.node(2).handle.volume_facts().remove(0);
@@ -92,10 +92,10 @@ async fn a_copy_that_has_more_than_its_leader_no_longer_calls_itself_damaged() {
     assert_eq!(facts().damaged_replicas, [], "the controllers would move its lead to a shorter log");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_copy_of_an_old_copy_makes_way_for_a_longer_log_too() {
     for has_restarted in [true, false] {
-        let mut cluster = TestCluster::new(3, 64 << 20, config(3, 2)).await;
+        let mut cluster = TestCluster::paused(3, 64 << 20, config(3, 2)).await;
         write(&cluster, 1, 1, "a").await;
         let old = cluster.node(1).disk.copy();
         write(&cluster, 1, 1, "b").await;
@@ -124,7 +124,7 @@ async fn commit_without_node_2(cluster: &mut TestCluster) {
     write(cluster, 1, 2, "c").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_follower_does_not_wait_for_a_leader_that_has_committed_without_it() {
     let mut cluster = led_by_an_old_copy(leave).await;
     commit_without_node_2(&mut cluster).await;
@@ -138,9 +138,9 @@ fn set_aside(cluster: &TestCluster, id: usize) -> Vec<(u64, u64)> {
     facts.set_aside.iter().map(|kept| (kept.from, kept.to)).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn records_are_set_aside_for_a_leader_that_has_only_caught_up_with_an_old_copy() {
-    let mut cluster = TestCluster::new(3, 64 << 20, config(3, 1)).await;
+    let mut cluster = TestCluster::paused(3, 64 << 20, config(3, 1)).await;
     write(&cluster, 1, 1, "a").await;
     let old = cluster.node(1).disk.copy();
     write(&cluster, 1, 1, "b").await;
@@ -154,7 +154,7 @@ async fn records_are_set_aside_for_a_leader_that_has_only_caught_up_with_an_old_
     cluster.replicate_until(|| set_aside(&cluster, 2) == [(1, 2)]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_full_follower_keeps_its_records_and_still_follows_the_high_watermark() {
     let mut cluster = led_by_an_old_copy(leave).await;
     cluster.node(2).disk.take_all_bytes();
@@ -202,9 +202,9 @@ async fn kept_by_node_2(cluster: &TestCluster) -> Vec<String> {
     values(&read(cluster.node(2), FetchFrom::Earliest, true).await.unwrap())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_killed_follower_keeps_committed_records_although_the_set_went_on_without_it() {
-    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 1)).await;
+    let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 1)).await;
     write(&cluster, 1, 1, "a").await;
     let old = cluster.node(1).disk.copy();
     write(&cluster, 1, 1, "b").await;
@@ -218,9 +218,9 @@ async fn a_killed_follower_keeps_committed_records_although_the_set_went_on_with
     assert_eq!(kept_by_node_2(&cluster).await, ["a", "b"]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_killed_leader_keeps_what_it_acknowledged_although_an_old_copy_has_other_records() {
-    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 2)).await;
+    let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 2)).await;
     write(&cluster, 1, 1, "a").await;
     fetch_until(&cluster, 2, |now| now.log_end == 1).await;
     write(&cluster, 1, 1, "never committed").await;
@@ -236,10 +236,10 @@ async fn a_killed_leader_keeps_what_it_acknowledged_although_an_old_copy_has_oth
     assert_eq!(kept_by_node_2(&cluster).await, ["a", "b"]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn an_old_copy_is_not_proven_by_the_low_high_watermark_of_a_new_leader() {
     // The disks are large enough for four uncommitted batches.
-    let mut cluster = TestCluster::new(3, 256 << 20, config(3, 2)).await;
+    let mut cluster = TestCluster::paused(3, 256 << 20, config(3, 2)).await;
     let large = "v".repeat(700_000);
     for _ in 0..4 {
         write(&cluster, 1, 1, &large).await;
@@ -256,7 +256,7 @@ async fn an_old_copy_is_not_proven_by_the_low_high_watermark_of_a_new_leader() {
     assert_eq!(cluster.node(2).handle.replication().replica_state(&PARTITION).await.unwrap().log_end, 4);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_log_that_needs_two_truncations_takes_no_high_watermark_after_the_first() {
     // A job truncates the log, except on a full volume.
     for is_full in [false, true] {
@@ -265,7 +265,7 @@ async fn a_log_that_needs_two_truncations_takes_no_high_watermark_after_the_firs
 }
 
 async fn truncates_twice(is_full: bool) {
-    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 1)).await;
+    let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 1)).await;
     write(&cluster, 1, 1, "a").await;
     fetch_until(&cluster, 2, |now| now.log_end == 1).await;
     for (leader, epoch, value) in [(1, 1, "lost"), (2, 2, "b"), (1, 3, "lost"), (2, 4, "c")] {

@@ -94,9 +94,9 @@ async fn a_failed_sync_is_of_its_volume_only() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_follower_on_a_failed_device_counts_for_nothing_and_starts_again_as_after_a_lost_cache() {
-    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 1)).await;
+    let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 1)).await;
     let first =
         crate::runtime::testing::produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await;
     assert!(matches!(first, ProduceResult::Ack(_)));
@@ -154,9 +154,9 @@ async fn a_node_starts_without_the_volume_that_does_not_open() {
     assert!(matches!(open_on(&host, &[&good, &bad]).await, Err(NodeError::Volume(_))), "none opens");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_failed_volume_comes_back_in_the_same_process_when_the_cluster_has_let_go_of_it() {
-    let mut cluster = TestCluster::new(2, 64 << 20, config(2, 1)).await;
+    let mut cluster = TestCluster::paused(2, 64 << 20, config(2, 1)).await;
     let first =
         crate::runtime::testing::produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await;
     assert!(matches!(first, ProduceResult::Ack(_)));

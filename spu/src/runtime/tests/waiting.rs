@@ -10,10 +10,10 @@ use crate::runtime::testing::{
 use crate::runtime::worker::records::appends::WAITING_ACKS_MAX;
 use crate::runtime::{POSITIONS_MAX, ProduceJob, ProduceResult};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn appends_that_wait_for_followers_are_bounded_and_go_on_when_these_catch_up() {
     // The disks are so large that the number of the batches is reached before the bound on their bytes.
-    let cluster = TestCluster::new(2, 1 << 30, config(2, 2)).await;
+    let cluster = TestCluster::paused(2, 1 << 30, config(2, 2)).await;
     drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"first"))).await);
     let waits = || ProduceJob { timeout: Duration::from_secs(600), ..job(1, Acks::All, batch(b"x")) };
     let mut waiting = Vec::with_capacity(WAITING_ACKS_MAX);
@@ -52,9 +52,9 @@ async fn appends_that_wait_for_followers_are_bounded_and_go_on_when_these_catch_
     assert!(matches!(again, ProduceResult::Ack(_)), "{again:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_fetch_of_more_positions_than_allowed_is_refused_as_a_whole() {
-    let cluster = TestCluster::new(2, 64 << 20, config(2, 1)).await;
+    let cluster = TestCluster::paused(2, 64 << 20, config(2, 1)).await;
     drop(produce_when_led(cluster.node(1), job(1, Acks::Leader, batch(b"a"))).await);
     let position = v1::ReplicaPosition {
         topic_id: PARTITION.topic_id.to_bytes(),
