@@ -4,6 +4,8 @@
 //! writes into the folder `sdk`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
+    // Without this line, a change of any file of the crate, even of a test, would compile all crates again.
+    println!("cargo:rerun-if-changed=proto");
     #[cfg(feature = "server")]
     generate::all()?;
     Ok(())
