@@ -88,11 +88,6 @@ async fn started() -> (LocalCluster, Client, u32, u32) {
 #[tokio::test]
 async fn a_clean_election_names_the_command_that_takes_it_back() {
     let (cluster, client, leader, follower) = started().await;
-    // Otherwise the controllers would give the leadership back by themselves, within half a second.
-    for spu in [follower, leader] {
-        let ended = cluster.command(&["spu", "cordon", &spu.to_string()]).await.expect("it ends");
-        assert_eq!(ended.code, Some(0), "{ended:?}");
-    }
     let to = follower.to_string();
     let planned = json(&elect(&cluster, &["--to", &to, "--dry-run", "-o", "json"]).await);
     assert_eq!((&planned["elected"], &planned["unclean"]), (&Value::from(false), &Value::from(false)));
@@ -102,6 +97,11 @@ async fn a_clean_election_names_the_command_that_takes_it_back() {
     let undo = format!("undo: plimsoll partition elect t/0 --to {leader} --controller ");
     assert!(ended.code == Some(0) && ended.stdout.contains(&undo), "{ended:?}");
     led_by(&client, follower).await;
+    // Without `no_rebalance`, the controllers would give the leadership back within half a second.
+    let returned = client.wait_metadata(Duration::from_secs(2), |image| {
+        image.topic_by_name("t").is_some_and(|topic| topic.partitions[0].leader == leader)
+    });
+    assert!(!returned.await, "the leader has moved by itself");
     // `LocalCluster::command` adds the addresses of the controllers itself, so they are cut off here.
     let words: Vec<&str> =
         undo.split_whitespace().skip(2).take_while(|word| *word != "--controller").collect();

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use plimsoll_client::testkit::{TestCluster, TestkitError};
 use plimsoll_client::{AccessRule, Client, Operation, Record, StartAt, TlsFiles, TopicConfig};
-use plimsoll_host::Host;
 
-use super::{LIMIT, TOPIC, all_led, next};
+use super::{TOPIC, all_led, next};
 
 const PASSWORD: &str = "correct horse";
 
@@ -54,13 +53,7 @@ async fn a_user_logs_in_with_a_password_and_does_what_is_permitted() {
         settings.connect_timeout(Duration::from_secs(5)).tls(TlsFiles::new(&ca)).credentials("app", password)
     };
     let app = user(PASSWORD).build().await.expect("the right password");
-    // The node hears of the user a moment later.
-    let clock = Host::real().clock;
-    let until = clock.now() + LIMIT;
-    while let Err(error) = write(&app).await {
-        assert!(clock.now() < until, "{error}");
-        clock.sleep(Duration::from_millis(50)).await;
-    }
+    write(&app).await.expect("the node knows the user as soon as it is created");
     let mut consumer = app.consumer(TOPIC).start(StartAt::Earliest).build().await.expect("a consumer");
     assert_eq!(next(&mut consumer).await, "hello");
     let refused = app.admin().delete_topic(TOPIC).await.expect_err("no permission");

@@ -16,6 +16,7 @@ mod recorded;
 mod restores;
 mod shared_disks;
 mod turns;
+mod up_to_date;
 
 use std::time::Duration;
 

@@ -113,7 +113,7 @@ async fn every_caller_may_do_exactly_what_is_permitted() {
         .map(|name| Caller::new(&cluster, name))
         .collect();
 
-    // The node hears of topics and rules a moment later.
+    // The node leads only when it has created the log.
     let known = || async {
         for (name, expected) in [("server", None), ("watcher", Some(Reason::UnknownTopic))] {
             let caller = callers.iter().find(|caller| caller.name == name).expect("listed");
@@ -123,7 +123,7 @@ async fn every_caller_may_do_exactly_what_is_permitted() {
         }
         Ok(())
     };
-    eventually(PATIENCE, "the node knows the rules", known).await.expect("in time");
+    eventually(PATIENCE, "the node leads", known).await.expect("in time");
 
     let mut wrong = Vec::new();
     for call in CALLS {
