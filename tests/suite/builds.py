@@ -7,7 +7,7 @@ import os
 import subprocess
 from collections.abc import Sequence
 from dataclasses import dataclass
-from enum import Enum
+from enum import Enum, auto
 from pathlib import Path
 
 from results import ROOT
@@ -20,9 +20,9 @@ PROGRAM = TARGET / "debug/plimsoll"
 class Build(Enum):
     """The two ways in which tests build the workspace. They share all outside crates."""
 
-    PLAIN = ()
+    PLAIN = auto()
     # For tests that compute for minutes, or judge speed.
-    OPTIMISED = ("--config", str(ROOT / ".cargo/optimised.toml"))
+    OPTIMISED = auto()
 
 
 class SuiteError(Exception):
@@ -49,8 +49,9 @@ class Test:
 
 def build(how: Build, targets: Sequence[str] = ("--tests",)) -> list[Test]:
     """Returns the tests in these targets of cargo. An integration test brings the programs of its crate."""
-    command = ["cargo", "build", *how.value, "--workspace", *targets]
-    command.append("--message-format=json-render-diagnostics")
+    command = ["cargo", "build", "--workspace", *targets, "--message-format=json-render-diagnostics"]
+    if how == Build.OPTIMISED:
+        command += ["--config", str(ROOT / ".cargo/optimised.toml")]
     done = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
     if done.returncode:
         raise SuiteError("the build has failed")
