@@ -32,6 +32,11 @@ def fill(it: Shop) -> None:
             drill(it.cluster, [spu])
 
 
+def needs_real_disks(it: Shop, why: str) -> None:
+    if not (it.cluster.folder / "spu-1").is_mount():
+        raise Unsupported(f"SKIPPED {it.cluster.folder.name}: mounting needs root, and {why}")
+
+
 def acknowledgements_survive_full_disks_and_a_kill(it: Shop) -> None:
     it.begin(1000)
     fill(it)
@@ -62,6 +67,7 @@ def a_full_offset_store_takes_the_worst_pattern(it: Shop) -> None:
 
 
 def trimming_spares_a_new_queue_and_a_new_group(it: Shop) -> None:
+    needs_real_disks(it, "a drill trims nothing")
     it.begin(1)
     it.cluster.plimsoll("topic", "create", "read", "unread")
     for topic in (JOBS, "read", "unread"):
@@ -76,8 +82,7 @@ def trimming_spares_a_new_queue_and_a_new_group(it: Shop) -> None:
 
 
 def a_node_that_reaches_no_coordinator_trims_nothing(it: Shop) -> None:
-    if not (it.cluster.folder / "spu-1").is_mount():
-        raise Unsupported("a drill would need the controller")
+    needs_real_disks(it, "a drill would need the controller")
     it.begin(1)
     it.cluster.plimsoll("topic", "create", "alone", "--replicas=1", "--on-pressure=trim")
     it.side.write("alone", range(10), value=bytes(100_000))

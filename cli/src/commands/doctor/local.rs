@@ -137,7 +137,8 @@ mod tests {
     fn directories_are_told_from_what_is_none() {
         let dir = Path::new(env!("CARGO_MANIFEST_DIR"));
         let of = |path: &Path| data_dir(path).into_iter().map(|check| check.result).max();
-        assert!(of(dir) <= Some(Result::Warn), "{:?}", data_dir(dir));
+        let writable = std::env::temp_dir();
+        assert!(of(&writable) <= Some(Result::Warn), "{:?}", data_dir(&writable));
         assert_eq!(of(&dir.join("Cargo.toml")), Some(Result::Fail));
         assert_eq!(of(&dir.join("absent")), Some(Result::Fail));
     }
