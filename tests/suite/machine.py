@@ -21,10 +21,8 @@ SLOTS_MAX = 24
 CONTROL_GROUP = Path("/sys/fs/cgroup")
 
 # Programs that only some tests need, and these tests.
+DISK_TOOLS = {"mkfs.ext4": "tests on ext4", "mkfs.xfs": "tests on XFS", "mkfs.btrfs": "tests on btrfs"}
 TOOLS = {
-    "mkfs.ext4": "tests on ext4",
-    "mkfs.xfs": "tests on XFS",
-    "mkfs.btrfs": "tests on btrfs",
     "systemd-analyze": "the check of the units for systemd",
     "promtool": "the checks of the rules for Prometheus",
     "prometheus-alertmanager": "tests with Alertmanager",
@@ -82,10 +80,13 @@ def has_new_python() -> bool:
 def foreseen_skips() -> list[str]:
     """The tests that this machine can't run, each with the reason."""
     skips = []
-    if not works("unshare", "--mount", "true"):
+    tools = TOOLS
+    if works("unshare", "--mount", "true"):
+        tools = DISK_TOOLS | TOOLS
+    else:
         why = "this user may not mount" if os.geteuid() else "this container may not mount"
         skips.append(f"tests on real disks, in namespaces, and the production steps: {why}")
-    skips += [f"{tests}: {tool} is missing" for tool, tests in TOOLS.items() if not shutil.which(tool)]
+    skips += [f"{tests}: {tool} is missing" for tool, tests in tools.items() if not shutil.which(tool)]
     if not has_ipv6():
         skips.append("tests with IPv6: the loopback interface has none")
     if not has_new_python():
