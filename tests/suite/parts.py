@@ -143,22 +143,22 @@ KAFKA = ("kafka/", "tests/kafka/", "tests/testbed/")
 CONSOLE = ("console/", "tests/console/")
 
 PARTS: Sequence[Part] = (
-    Part("quick", 13, "the quick suite", quick_suite, EVERY_CHANGE),
+    Part("quick", 15, "the quick suite", quick_suite, EVERY_CHANGE),
     Part(
         "long",
-        6,
+        3,
         "tests that are too slow for the quick suite",
         of_kind(kinds.LONG, Build.PLAIN, "--tests"),
         EVERY_CHANGE,
     ),
     Part(
         "seeds-pinned",
-        10,
+        8,
         "the simulation with fixed seeds",
         of_kind(kinds.LONG_SEEDS, Build.OPTIMISED, "--test", "simulation"),
         EVERY_CHANGE,
     ),
-    Part("seeds-new", 19, f"the mixed simulation with {NEW_SEEDS} new seeds", new_seeds, EVERY_CHANGE),
+    Part("seeds-new", 24, f"the mixed simulation with {NEW_SEEDS} new seeds", new_seeds, EVERY_CHANGE),
     Part(
         "object-store",
         4,
