@@ -2,6 +2,7 @@
 //! so all of them must still be there. This is checked when all copies are read back. A second topic keeps
 //! records only for a moment, so all of them must be gone at the end.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use plimsoll_client::{Record, StartAt};
@@ -37,16 +38,16 @@ pub(super) fn brief(config: &TopicConfig) -> TopicConfig {
 
 /// Writes to the topic with short retention until the faults are over. Refused records do not matter. Never
 /// returns.
-pub(super) async fn produce(observer: &Observer) {
+pub(super) async fn produce(observer: &Observer, written: &Cell<u64>) {
     let is_over = || observer.told.borrow().phase >= Phase::Drain;
-    if observer.told.borrow().clocked
+    if observer.told.borrow().plan.clocked
         && let Ok(producer) = observer.client.producer(BRIEF).deadline(PACE).build().await
     {
         while !is_over() {
             if let Ok(delivery) = producer.send(Record::new("brief")).await
                 && delivery.await.is_ok()
             {
-                observer.told.borrow_mut().brief += 1;
+                written.set(written.get() + 1);
             }
             observer.host.clock.sleep(PACE).await;
         }
@@ -55,11 +56,10 @@ pub(super) async fn produce(observer: &Observer) {
 }
 
 /// Checks that the topic with short retention becomes empty. Runs after all copies were read back.
-pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
-    if !observer.told.borrow().clocked {
+pub(super) async fn judge(observer: &Observer, written: u64) -> Result<(), Problem> {
+    if !observer.told.borrow().plan.clocked {
         return Ok(());
     }
-    let written = observer.told.borrow().brief;
     if written == 0 {
         return Err("no record was written that retention could delete".into());
     }

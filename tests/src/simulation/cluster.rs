@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use plimsoll_controller::cluster::MoveCause;
 use plimsoll_history::transactions as history_of_transactions;
-use plimsoll_history::{Event, History, LIVE_WITHIN, Regained, check};
+use plimsoll_history::{Event, History, Regained, check};
 use plimsoll_host::{Random, WallSteps};
 use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1::ReplicaAssignment;
@@ -108,7 +108,7 @@ pub struct Report {
     /// Time from the end of the last fault until all copies were in sync and every partition acknowledged
     /// records again.
     pub healed_after: Duration,
-    /// True if the recovery took longer than [`LIVE_WITHIN`], but a volume or a node was held back by design
+    /// True if the recovery took longer than [`plimsoll_history::LIVE_WITHIN`], but a volume or a node was held back by design
     /// because it came back too often.
     pub excused: bool,
     /// Number of events that the history checker judged, by kind.
@@ -175,18 +175,13 @@ fn run_here(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Rep
     let mut steps = 0;
     {
         let mut told = told.borrow_mut();
-        told.aloud = aloud;
-        told.operated = plan.operated;
-        told.relieved = plan.relieved;
-        told.grouped = plan.grouped;
-        told.clocked = plan.clocked;
-        (told.seed, told.features) = (seed, plan.features.clone());
+        told.transcript.aloud = aloud;
+        told.seed = seed;
+        told.plan = plan.clone();
         let has_store = plan.features.has(Feature::ObjectStore) || plan.features.has(Feature::Recovery);
         told.object_store = has_store.then(|| ObjectStore::new(seed));
-        told.transacted = plan.transacted;
-        told.wall_clocks = Node::SERVERS.map(|node| (node, WallSteps::default())).into();
-        told.copy_on_write = plan.copy_on_write;
-        told.plant_panic = plant_panic;
+        told.machines.wall_clocks = Node::SERVERS.map(|node| (node, WallSteps::default())).into();
+        told.machines.plant_panic = plant_panic;
         told.line(Duration::ZERO, format!("seed {seed}: {plan:?}"));
     }
     let logged = LogLines::default();
@@ -200,14 +195,14 @@ fn run_here(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Rep
     // The digest is computed before the counted log lines are added. If logs are printed, lines are not
     // counted, but the run is the same.
     let (events_digest, disks_digest) =
-        (digest::of_events(&told.events), digest::of_disks(told.truth.disks()));
-    told.events.extend(bounds(&told, &plan, &logged));
-    let late = told.whole_at.zip(told.healed_at).is_some_and(|(whole, healed)| whole > healed + LIVE_WITHIN);
-    let excused = late && told.held_until.is_some();
+        (digest::of_events(&told.main.events), digest::of_disks(told.truth.disks()));
+    let bounds = bounds(&told, &plan, &logged);
+    told.main.events.extend(bounds);
+    let excused = told.healing.is_excused();
     told.line(Duration::from_millis(steps), format!("lines logged: {:?}", logged.by_host()));
-    let judged = digest::by_kind(&told.events);
-    let mut lines = told.lines;
-    let history: History = told.events.into_iter().collect();
+    let judged = digest::by_kind(&told.main.events);
+    let mut lines = told.transcript.lines;
+    let history: History = told.main.events.into_iter().collect();
     let told_of =
         |kind, reason| lines.iter().filter(|line| line.contains(kind) && line.contains(reason)).count();
     let (relieved, called_off) = (told_of(MOVED, SHORT), told_of(CANCELLED, CALLED_OFF));
@@ -216,7 +211,7 @@ fn run_here(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Rep
     moves.into_iter().filter(|(times, _)| *times > 0).for_each(|(_, sign)| told.seen.sign(LAST, sign));
     let transacted = &told.transactions.events;
     let is_commit = |event: &&_| matches!(event, history_of_transactions::Event::Committed(_));
-    let mut violations = told.broken;
+    let mut violations = told.transcript.broken;
     violations.extend(history_of_transactions::check(transacted).iter().map(ToString::to_string));
     // The history is complete only if the run reached its end.
     match hang {
@@ -229,10 +224,10 @@ fn run_here(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Rep
         features: plan.features.clone(),
         lines,
         violations,
-        acked: told.acked,
-        took: told.took,
-        unknown: told.unknown,
-        refused: told.refused,
+        acked: told.answers.acked,
+        took: told.answers.took,
+        unknown: told.answers.unknown,
+        refused: told.answers.refused,
         relieved,
         called_off,
         damaged,
@@ -240,7 +235,7 @@ fn run_here(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Rep
         commits: transacted.iter().filter(is_commit).count(),
         faults: u64::try_from(plan.faults.len()).unwrap_or(u64::MAX),
         steps,
-        healed_after: told.healed_after,
+        healed_after: told.healing.took,
         excused,
         judged,
         events_digest,
@@ -251,13 +246,17 @@ fn run_here(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Rep
 
 /// Returns events with totals of the whole run, for the history checker.
 fn bounds(told: &RunFacts, plan: &Plan, logged: &LogLines) -> Vec<Event> {
-    let held = told.held_until.into_iter().flat_map(|until| {
-        told.partitions().map(move |partition| Event::HeldBack { partition, from: Regained::FullSet, until })
+    let held = told.healing.held_until.into_iter().flat_map(|until| {
+        told.main.partitions().map(move |partition| Event::HeldBack {
+            partition,
+            from: Regained::FullSet,
+            until,
+        })
     });
     let budget = LOG_LINES
         + LOG_LINES_PER_FAULT * u64::try_from(plan.faults.len()).unwrap_or(u64::MAX)
         + if plan.features.has(Feature::Aftermath) { AFTERMATH_LOG_LINES } else { 0 }
-        + LOG_LINES_PER_RESTART * told.restarts
+        + LOG_LINES_PER_RESTART * told.wanted.restarts
         + automatic_moves(told);
     let servers = Node::SERVERS.map(|node| node.to_string());
     let lines = logged.by_host().into_iter().filter(|(host, _)| servers.contains(host));
@@ -280,7 +279,7 @@ async fn beside_a_member(
     seed: u64,
     told: Shared,
 ) -> Result<(), Problem> {
-    if !told.borrow().grouped {
+    if !told.borrow().plan.grouped {
         return work.await;
     }
     tokio::try_join!(work, groups::take_part(servers::host(seed), told)).map(drop)
@@ -293,7 +292,7 @@ async fn beside_a_copier(
     told: Shared,
     number: u64,
 ) -> Result<(), Problem> {
-    if told.borrow().transacted == Transacted::No {
+    if told.borrow().plan.transacted == Transacted::No {
         return work.await;
     }
     tokio::try_join!(work, Box::pin(transactions::take_part(servers::host(seed), told, number))).map(drop)
@@ -359,11 +358,11 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
             told.phase = Phase::Liveness;
             told.healed(sim.elapsed());
         }
-        let wanted_node = told.borrow_mut().wanted_node.take();
+        let wanted_node = told.borrow_mut().wanted.node.take();
         if let Some(node) = wanted_node.map(Node::Spu) {
             injector.disks.insert(node, add_server(&mut sim, plan, node, random, told));
         }
-        let wanted = std::mem::take(&mut told.borrow_mut().wanted_faults);
+        let wanted = std::mem::take(&mut told.borrow_mut().wanted.faults);
         for fault in wanted {
             injector.inject(&mut sim, fault);
         }
@@ -405,23 +404,25 @@ fn watch(told: &Shared, record: impl FnOnce(&mut Seen, &mut Truth)) {
 
 /// Records after the faults until when volumes are held back because they were short of space too often.
 fn look_at_holds(told: &mut RunFacts, now: Duration) {
-    if told.phase < Phase::Liveness || told.whole_at.is_some() {
+    if told.phase < Phase::Liveness || told.healing.whole_at.is_some() {
         return;
     }
     let mut held = BTreeMap::new();
-    for node in told.nodes.values() {
+    for node in told.machines.nodes.values() {
         let hold_ms = node.volume_facts().iter().map(|facts| facts.hold_ms).max().unwrap_or_default();
         if hold_ms > 0 {
             held.insert(node.identity().0, now + Duration::from_millis(hold_ms));
         }
     }
     let Some(last) = held.values().max() else { return };
-    told.held_back(*last);
+    told.healing.held_back(*last);
     // Operators may have left a partition so few replicas that it accepts nothing without those on such a volume.
-    let Some(image) = told.nodes.values().map(NodeHandle::metadata).max_by_key(|image| image.version) else {
+    let Some(image) =
+        told.machines.nodes.values().map(NodeHandle::metadata).max_by_key(|image| image.version)
+    else {
         return;
     };
-    for partition in told.partitions() {
+    for partition in told.main.partitions() {
         let Some(info) = image.partition(&partition) else { continue };
         let free_at = |replica: &ReplicaAssignment| held.get(&SpuId(replica.spu_id)).copied();
         let mut free_at: Vec<Option<Duration>> = info.replicas.iter().map(free_at).collect();
@@ -431,7 +432,7 @@ fn look_at_holds(told: &mut RunFacts, now: Duration) {
                 told.seen.sign(now, Sign::PairHeldBack);
             }
             let from = Regained::Acknowledges;
-            told.events.push(Event::HeldBack { partition, from, until: *until });
+            told.main.events.push(Event::HeldBack { partition, from, until: *until });
         }
     }
 }

@@ -59,9 +59,12 @@ async fn settled_ends(
     info: &PartitionInfo,
 ) -> Result<Vec<ListOffsetsResponse>, Problem> {
     if info.reassignment.is_some() || info.in_sync.len() < info.replicas.len() {
-        return Err(
-            format!("only {:?} are in sync; {}", info.in_sync, observer.told.borrow().lacking()).into()
-        );
+        return Err(format!(
+            "only {:?} are in sync; {}",
+            info.in_sync,
+            observer.told.borrow().machines.lacking()
+        )
+        .into());
     }
     let ask = async |spu: &u32| observer.client.node(SpuId(*spu)).offsets(partition).await;
     let all = try_join_all(info.in_sync.iter().map(ask)).await?;
@@ -112,7 +115,7 @@ pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
 
 fn source(observer: &Observer, topic: &str) -> SpuId {
     let told = observer.told.borrow();
-    match told.flipped.filter(|_| topic == ledger::TOPIC).or(told.spoiled) {
+    match told.harm.flipped.filter(|_| topic == ledger::TOPIC).or(told.harm.spoiled) {
         Some(Node::Spu(n)) => SpuId(n.into()),
         _ => SpuId(1 + u32::try_from(told.seed % 3).expect("small")),
     }

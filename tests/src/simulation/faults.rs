@@ -215,7 +215,7 @@ impl Fault {
 }
 
 /// The plan of a run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Plan {
     /// Faults with their times, in order.
     pub(super) faults: Vec<(Duration, Fault)>,
@@ -242,19 +242,7 @@ pub(super) struct Plan {
 /// Returns a plan in which the only fault is a full disk of one follower. The disk fills at [`FULL_FROM`],
 /// and stays full until all faults are undone at [`LAST`].
 pub(super) fn full_follower() -> Plan {
-    Plan {
-        faults: vec![(FULL_FROM, Fault::FillFollower)],
-        flush: FlushPolicy::Os,
-        segment_bytes: 0,
-        entries_need_block: false,
-        copy_on_write: false,
-        operated: false,
-        relieved: false,
-        grouped: false,
-        clocked: false,
-        features: Features::default(),
-        transacted: Transacted::No,
-    }
+    Plan { faults: vec![(FULL_FROM, Fault::FillFollower)], flush: FlushPolicy::Os, ..Plan::default() }
 }
 
 /// Returns a plan with transactions, in which the disks of all storage nodes are full from [`FULL_FROM`] on.

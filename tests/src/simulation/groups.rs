@@ -16,7 +16,7 @@ use super::servers::controllers;
 use super::timeline::Sign;
 use super::told::{Phase, Shared};
 
-pub(super) use progress::Progress;
+use progress::Progress;
 
 pub(super) const GROUP: &str = "g";
 /// Number of members. Each runs on its own host.
@@ -43,15 +43,23 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// everything.
 const END_MAX: Duration = Duration::from_secs(30);
 
+/// The facts about the consumer group.
+#[derive(Default)]
+pub(super) struct GroupFacts {
+    progress: Progress,
+    /// Number of hosts whose members have left for good.
+    members_left: usize,
+}
+
 /// Runs members of the group, one after the other, until the producers are done. Each member joins, reads,
 /// commits, sometimes stops working for a while, and leaves.
 pub(super) async fn take_part(host: Host, told: Shared) -> Result<(), Problem> {
-    while !told.borrow().topic_exists {
+    while told.borrow().main.id.is_none() {
         host.clock.sleep(Duration::from_millis(10)).await;
     }
     let client = connect(&host, &told).await;
     while let (Some(client), false) = (&client, is_over(&told)) {
-        let before = told.borrow().group.acknowledged().clone();
+        let before = told.borrow().group.progress.acknowledged().clone();
         let joined = host.clock.now();
         told.borrow_mut().seen.sign(joined, Sign::Joining);
         match join(client, IDLE_MAX).await {
@@ -62,7 +70,7 @@ pub(super) async fn take_part(host: Host, told: Shared) -> Result<(), Problem> {
             }
         }
     }
-    told.borrow_mut().members_left += 1;
+    told.borrow_mut().group.members_left += 1;
     Ok(())
 }
 
@@ -148,7 +156,7 @@ impl Member<'_> {
 
     fn note_delivered(&self, partition: u32, offset: u64) {
         let mut told = self.told.borrow_mut();
-        if let Some(broken) = told.group.delivered(partition, offset, &self.before) {
+        if let Some(broken) = told.group.progress.delivered(partition, offset, &self.before) {
             told.broken(self.host.clock.now(), broken);
         }
     }
@@ -160,12 +168,14 @@ impl Member<'_> {
         match result {
             Ok(()) => {
                 told.line(at, format!("committed {delivered:?}"));
-                delivered.iter().for_each(|(partition, offset)| told.group.acked(*partition, *offset));
+                delivered
+                    .iter()
+                    .for_each(|(partition, offset)| told.group.progress.acked(*partition, *offset));
             }
             // Offsets have their own allocated blocks on every disk, so a full disk must not stop a commit.
             // Only a copy-on-write disk needs new blocks.
             Err(error)
-                if !told.copy_on_write
+                if !told.plan.copy_on_write
                     && matches!(error.reason(), Some(Reason::DiskFull | Reason::OffsetsFull)) =>
             {
                 told.broken(at, format!("a commit met a full disk: {error}"));
@@ -188,7 +198,7 @@ fn forget_given_up(event: GroupEvent, delivered: &mut BTreeMap<u32, u64>) {
 
 /// Checks the committed offsets during the whole run. Never returns.
 pub(super) async fn watch(observer: &Observer) {
-    if !observer.told.borrow().grouped {
+    if !observer.told.borrow().plan.grouped {
         return std::future::pending().await;
     }
     loop {
@@ -202,7 +212,7 @@ pub(super) async fn watch(observer: &Observer) {
 /// Reads the committed offsets. Each must be at least as high as the offset that was acknowledged before the
 /// question.
 async fn look(observer: &Observer) -> Result<BTreeMap<u32, u64>, GroupError> {
-    let before = observer.told.borrow().group.acknowledged().clone();
+    let before = observer.told.borrow().group.progress.acknowledged().clone();
     let found = observer.client.group(GROUP).committed().await?;
     let found = found.into_iter().map(|(partition, offset)| (partition.index, offset.get())).collect();
     for broken in progress::missing(&before, &found) {
@@ -214,19 +224,19 @@ async fn look(observer: &Observer) -> Result<BTreeMap<u32, u64>, GroupError> {
 /// Judges the group after the faults. A last member reads to the end and commits, and no record may have been
 /// left out.
 pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
-    if !observer.told.borrow().grouped {
+    if !observer.told.borrow().plan.grouped {
         return Ok(());
     }
     let clock = &observer.host.clock;
     let until = clock.now() + END_MAX;
-    while observer.told.borrow().members_left < MEMBERS {
+    while observer.told.borrow().group.members_left < MEMBERS {
         if clock.now() > until {
             return Err("members of the group do not leave although nothing is in the way".into());
         }
         clock.sleep(AGAIN).await;
     }
     let found = look(observer).await.map_err(|error| format!("offsets after the faults: {error}"))?;
-    if let Some(broken) = observer.told.borrow().group.left_out(&found).into_iter().next() {
+    if let Some(broken) = observer.told.borrow().group.progress.left_out(&found).into_iter().next() {
         return Err(broken.into());
     }
     let last = async {
@@ -237,7 +247,7 @@ pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
         Err(_) => return Err("a member does not reach the end after the faults".into()),
     }
     let found = look(observer).await.map_err(|error| format!("offsets in the end: {error}"))?;
-    let ends = observer.told.borrow().ends.clone();
+    let ends = observer.told.borrow().main.ends.clone();
     let all = ends.iter().all(|(partition, end)| found.get(partition).copied().unwrap_or(0) == end.get());
     if !all {
         return Err(format!("{found:?} is committed in the end, not {ends:?}").into());
@@ -247,8 +257,8 @@ pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
 }
 
 async fn read_to_the_end(observer: &Observer) -> Result<(), Problem> {
-    let before = observer.told.borrow().group.acknowledged().clone();
-    let ends = observer.told.borrow().ends.clone();
+    let before = observer.told.borrow().group.progress.acknowledged().clone();
+    let ends = observer.told.borrow().main.ends.clone();
     let mut missing: BTreeSet<u32> = (0..PARTITIONS).collect();
     // A question for the lag can wait for a connection that a fault has left dead. The member must not count as idle then.
     let consumer = join(&observer.client, END_MAX).await?;

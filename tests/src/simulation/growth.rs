@@ -14,7 +14,7 @@ const ONLINE_MAX: Duration = Duration::from_secs(150);
 
 /// Starts a node with one empty disk, and waits until it is online.
 pub(super) async fn add_node(observer: &Observer, node: u8) -> Result<(), Problem> {
-    observer.told.borrow_mut().wanted_node = Some(node);
+    observer.told.borrow_mut().wanted.node = Some(node);
     await_online(observer, node, 1).await
 }
 
@@ -24,9 +24,9 @@ pub(super) async fn add_volumes(observer: &Observer, nodes: &[u8]) -> Result<(),
         let node = Node::Spu(*number);
         {
             let mut told = observer.told.borrow_mut();
-            told.second_disks.insert(node, MemoryDisk::new(MemoryDiskSettings::plain(disk_bytes())));
-            told.restarts += 1;
-            told.wanted_faults.extend([Fault::Kill(node), Fault::Start(node)]);
+            told.machines.second_disks.insert(node, MemoryDisk::new(MemoryDiskSettings::plain(disk_bytes())));
+            told.wanted.restarts += 1;
+            told.wanted.faults.extend([Fault::Kill(node), Fault::Start(node)]);
         }
         await_online(observer, *number, 2).await?;
     }

@@ -17,6 +17,28 @@ pub(super) const LATENCY_MAX: Duration = Duration::from_millis(5);
 /// Prefix of a line about damage that was done.
 pub(super) const DAMAGED: &str = "  damaged: ";
 
+/// After a fault of a process or a link, it takes this long until connections are open again and leaders are known.
+const SETTLED: Duration = Duration::from_secs(1);
+
+/// The effects of the faults so far that checks must allow for.
+#[derive(Default)]
+pub(super) struct Harm {
+    /// Current disturbances other than full disks, and the time at which the last one changed.
+    disturbed: BTreeSet<Disturbed>,
+    disturbed_at: Duration,
+    /// The storage node in whose ledger bits have flipped.
+    pub(super) flipped: Option<Node>,
+    /// The storage node whose disk was damaged last. Without `flush = ack`, all other disks keep their data from then on.
+    pub(super) spoiled: Option<Node>,
+}
+
+impl Harm {
+    /// True if there was no disturbance since then and shortly before. Full disks do not count as disturbances.
+    pub(super) fn undisturbed_since(&self, since: Duration) -> bool {
+        self.disturbed.is_empty() && since >= self.disturbed_at + SETTLED
+    }
+}
+
 /// Result of injecting a fault.
 #[derive(Clone, Debug)]
 pub(super) enum Effect {
@@ -55,16 +77,16 @@ impl Injector {
             let mut told = self.told.borrow_mut();
             told.line(sim.elapsed(), format!("fault {fault:?}"));
             // Records that a power loss destroys may have been committed before it.
-            told.partitions().for_each(|partition| told.look_at_committed(partition));
+            told.main.partitions().for_each(|partition| told.look_at_committed(partition));
             if let Fault::PowerLoss(node, _) | Fault::Kill(node) | Fault::Damage(node, _) = fault {
                 told.loses_power(node);
             }
             if let Some((what, begins)) = fault.disturbs() {
-                told.disturbed_at = sim.elapsed();
+                told.harm.disturbed_at = sim.elapsed();
                 if begins {
-                    told.disturbed.insert(what)
+                    told.harm.disturbed.insert(what)
                 } else {
-                    told.disturbed.remove(&what)
+                    told.harm.disturbed.remove(&what)
                 };
             }
         }
@@ -76,7 +98,7 @@ impl Injector {
                 }
             }
             Fault::FillFollower => {
-                let leads = |node: &&Node| self.told.borrow().leaders.contains(*node);
+                let leads = |node: &&Node| self.told.borrow().observed.leaders.contains(*node);
                 let follower =
                     *Node::SPUS.iter().find(|node| !leads(node)).expect("more nodes than partitions");
                 self.told.borrow_mut().line(sim.elapsed(), format!("{follower} is full"));
@@ -88,14 +110,14 @@ impl Injector {
             Fault::Free(node) => self.free(node),
             Fault::SyncFails(node) => {
                 if self.may_lose(node) {
-                    self.told.borrow_mut().damaged.insert(node);
+                    self.told.borrow_mut().machines.damaged.insert(node);
                     self.disks[&node].set_sync_fails(true);
                 } else {
                     return self.skipped(sim);
                 }
             }
             Fault::SyncWorks(node) => {
-                self.told.borrow_mut().damaged.remove(&node);
+                self.told.borrow_mut().machines.damaged.remove(&node);
                 self.disks[&node].set_sync_fails(false);
             }
             Fault::SpaceLies(node, lie) => {
@@ -135,20 +157,22 @@ impl Injector {
             Fault::Lossless(node) => lossless(sim, node),
             Fault::Slow(most_ms) => between_servers(sim, Duration::from_millis(most_ms)),
             Fault::Quick => between_servers(sim, LATENCY_MAX),
-            Fault::DeleteTopic => self.told.borrow_mut().delete_topic = true,
+            Fault::DeleteTopic => self.told.borrow_mut().orders.delete_topic = true,
             Fault::Reassign { .. }
             | Fault::Drain(_)
             | Fault::Serve(_)
             | Fault::Relieve
             | Fault::CallOffRelief => {
-                self.told.borrow_mut().asked.push_back(fault);
+                self.told.borrow_mut().orders.asked.push_back(fault);
             }
             Fault::CopyDisk(node) => {
                 self.copies.insert(node, self.disks[&node].copy());
             }
             Fault::Damage(node, what) => return self.damage(sim, node, what),
             Fault::FlipInLedger(node, number) => return self.flip(sim, node, number),
-            Fault::SetClock(node, seconds) => self.told.borrow().wall_clock(node).set(seconds * 1000),
+            Fault::SetClock(node, seconds) => {
+                self.told.borrow().machines.wall_clock(node).set(seconds * 1000)
+            }
         }
         Effect::Done
     }
@@ -158,8 +182,8 @@ impl Injector {
         {
             let mut told = self.told.borrow_mut();
             told.line(sim.elapsed(), "heal");
-            told.disturbed.clear();
-            told.disturbed_at = sim.elapsed();
+            told.harm.disturbed.clear();
+            told.harm.disturbed_at = sim.elapsed();
         }
         between_servers(sim, LATENCY_MAX);
         for node in Node::ALL {
@@ -170,12 +194,12 @@ impl Injector {
             }
         }
         for node in Node::SERVERS {
-            self.told.borrow().wall_clock(node).set(0);
+            self.told.borrow().machines.wall_clock(node).set(0);
             self.free(node);
             self.disks[&node].set_statvfs(StatvfsFault::Honest);
             let restart = {
                 let told = self.told.borrow();
-                told.damaged.contains(&node) || told.ended.contains(&node)
+                told.machines.damaged.contains(&node) || told.machines.ended.contains(&node)
             };
             if restart {
                 self.kill(sim, node);
@@ -199,7 +223,7 @@ impl Injector {
 
     fn kill(&mut self, sim: &mut turmoil::Sim<'_>, node: Node) {
         if self.down.insert(node) {
-            self.told.borrow_mut().nodes.remove(&node);
+            self.told.borrow_mut().machines.nodes.remove(&node);
             sim.crash(node.to_string());
         }
     }
@@ -211,8 +235,8 @@ impl Injector {
         self.disks[&node].set_sync_fails(false);
         {
             let mut told = self.told.borrow_mut();
-            told.damaged.remove(&node);
-            told.ended.remove(&node);
+            told.machines.damaged.remove(&node);
+            told.machines.ended.remove(&node);
         }
         sim.bounce(node.to_string());
     }
@@ -227,15 +251,15 @@ impl Injector {
         if self.flush == FlushPolicy::Ack || Node::CONTROLLERS.contains(&node) {
             return true;
         }
-        if self.told.borrow().spoiled.is_some_and(|spoiled| spoiled != node) {
+        if self.told.borrow().harm.spoiled.is_some_and(|spoiled| spoiled != node) {
             return false;
         }
         let told = self.told.borrow();
-        let known = told.incarnations.get(&node).copied().unwrap_or(0);
+        let known = told.observed.incarnations.get(&node).copied().unwrap_or(0);
         let recovered = self.lost.is_none_or(|(last, incarnation)| {
-            told.incarnations.get(&last).is_some_and(|now| *now > incarnation)
+            told.observed.incarnations.get(&last).is_some_and(|now| *now > incarnation)
         });
-        let allowed = told.whole && recovered && told.damaged.is_empty();
+        let allowed = told.observed.whole && recovered && told.machines.damaged.is_empty();
         if allowed {
             self.lost = Some((node, known));
         }
@@ -252,13 +276,13 @@ impl Injector {
             if forgets_votes && !self.others_answer(node) {
                 return self.skipped(sim);
             }
-            self.told.borrow_mut().may_refuse.insert(node);
+            self.told.borrow_mut().machines.may_refuse.insert(node);
             self.kill(sim, node);
         } else {
             if !self.is_whole() || !self.may_lose(node) {
                 return self.skipped(sim);
             }
-            self.told.borrow_mut().spoiled = Some(node);
+            self.told.borrow_mut().harm.spoiled = Some(node);
             if matches!(what, Damage::LosesFile(_) | Damage::LosesLogs | Damage::IsOld) {
                 self.kill(sim, node);
             }
@@ -272,14 +296,14 @@ impl Injector {
 
     /// Transactions are synced. So the other replicas keep the ledger whatever the flush policy of the run is.
     fn flip(&self, sim: &turmoil::Sim<'_>, node: Node, number: u64) -> Effect {
-        let ledger = self.told.borrow().ledger.filter(|_| self.is_whole());
+        let ledger = self.told.borrow().observed.ledger.filter(|_| self.is_whole());
         let Some(ledger) = ledger else { return self.skipped(sim) };
-        self.told.borrow_mut().flipped = Some(node);
+        self.told.borrow_mut().harm.flipped = Some(node);
         self.damaged(sim, flip(&self.disks[&node], ledger, number))
     }
 
     fn is_whole(&self) -> bool {
-        self.told.borrow().whole && self.told.borrow().damaged.is_empty()
+        self.told.borrow().observed.whole && self.told.borrow().machines.damaged.is_empty()
     }
 
     fn damaged(&self, sim: &turmoil::Sim<'_>, result: Result<String, String>) -> Effect {
@@ -294,8 +318,8 @@ impl Injector {
     fn others_answer(&self, node: Node) -> bool {
         let told = self.told.borrow();
         let mut others = Node::CONTROLLERS.iter().filter(|other| **other != node);
-        told.disturbed.iter().all(|what| *what == Disturbed::Process(node))
-            && others.all(|other| !self.down.contains(other) && !told.ended.contains(other))
+        told.harm.disturbed.iter().all(|what| *what == Disturbed::Process(node))
+            && others.all(|other| !self.down.contains(other) && !told.machines.ended.contains(other))
     }
 
     fn skipped(&self, sim: &turmoil::Sim<'_>) -> Effect {

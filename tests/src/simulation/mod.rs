@@ -39,6 +39,7 @@ mod faults;
 mod features;
 mod groups;
 mod growth;
+mod healing;
 mod injector;
 mod ledger;
 mod log_lines;

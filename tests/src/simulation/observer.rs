@@ -2,6 +2,7 @@
 //! copies back.
 
 use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::{FutureExt as _, OptionFuture, try_join_all};
@@ -70,6 +71,18 @@ const DELETE_MAX: Duration = Duration::from_secs(30);
 
 pub(super) type Problem = Box<dyn std::error::Error>;
 
+/// The state of the cluster as far as the observer knows it. The injector decides by it which data a node may lose.
+#[derive(Default)]
+pub(super) struct Observed {
+    /// True if every partition has its full in-sync set.
+    pub(super) whole: bool,
+    /// Storage nodes that lead a partition of the main topic.
+    pub(super) leaders: BTreeSet<Node>,
+    pub(super) incarnations: BTreeMap<Node, u64>,
+    /// The topic of the [ledger](super::ledger), if this run has one.
+    pub(super) ledger: Option<TopicId>,
+}
+
 /// Connects to the cluster. Retries until the cluster answers.
 pub(super) async fn connect(host: &Host) -> Result<Client, Problem> {
     loop {
@@ -107,10 +120,11 @@ pub(super) async fn observe(
         batch_bytes_max: BATCH_BYTES_MAX,
         // Longer than any run. If retention deletes a record by mistake, the record is missing when the
         // copies are read back.
-        retention_ms: if told.borrow().clocked { clocks::LONG_MS } else { 0 },
+        retention_ms: if told.borrow().plan.clocked { clocks::LONG_MS } else { 0 },
         ..TopicConfig::default()
     };
-    let config = if told.borrow().features.has(Feature::ObjectStore) { tiered::config(plain) } else { plain };
+    let config =
+        if told.borrow().plan.features.has(Feature::ObjectStore) { tiered::config(plain) } else { plain };
     let admin = client.admin().timeout(FORM_MAX);
     let topic = admin.create_topic(TOPIC, config).await?;
     let doomed = admin.create_topic(DOOMED, tiered::doomed(config)).await?;
@@ -118,13 +132,12 @@ pub(super) async fn observe(
     for (name, config) in further {
         let id = admin.create_topic(name, config).await?;
         if name == ledger::TOPIC {
-            told.borrow_mut().ledger = Some(id);
+            told.borrow_mut().observed.ledger = Some(id);
         }
     }
     {
         let mut told = told.borrow_mut();
-        told.topic_exists = true;
-        told.topic = Some(topic);
+        told.main.id = Some(topic);
         told.line(host.clock.now(), format!("topic created, {flush:?}"));
     }
     let observer = Observer { host, client, topic, told };
@@ -132,13 +145,14 @@ pub(super) async fn observe(
     let recovery = Recovery::of(&observer);
     let (ledger, side_topics) = (Ledger::of(&observer), SideTopic::all(&observer));
     let is_still = Cell::new(false);
+    let brief_records = Cell::new(0);
     let writers = async {
         observer.wait_until_healed().await?;
         observer.drain().await?;
         observer.read_back().await?;
         groups::judge(&observer).await?;
         Box::pin(transactions::judge(&observer)).await?;
-        clocks::judge(&observer).await?;
+        clocks::judge(&observer, brief_records.get()).await?;
         if let Some(compacted) = &compacted {
             compacted.judge().await?;
         }
@@ -168,7 +182,7 @@ pub(super) async fn observe(
         () = operators::operate(&observer) => Ok(()),
         () = observer.watch() => Ok(()),
         () = groups::watch(&observer) => Ok(()),
-        () = clocks::produce(&observer) => Ok(()),
+        () = clocks::produce(&observer, &brief_records) => Ok(()),
         Some(result) = OptionFuture::from(compacted.as_ref().map(Compacted::work)) => result,
         Some(Err(problem)) = OptionFuture::from(recovery.as_ref().map(|it| Box::pin(it.work()))) => Err(problem),
         Some(()) = OptionFuture::from(ledger.as_ref().map(Ledger::work)) => Ok(()),
@@ -184,12 +198,12 @@ fn further_topics(
     plain: &TopicConfig,
     main: &TopicConfig,
 ) -> Vec<(&'static str, TopicConfig)> {
-    let has = |feature| told.features.has(feature);
+    let has = |feature| told.plan.features.has(feature);
     let flush = if has(Feature::Blackout) { FlushPolicy::Os.into() } else { main.flush };
     let topics = [
         (has(Feature::Compacted), compacted::TOPIC, compacted::config(plain)),
-        (told.transacted != Transacted::No, OUTPUT, TopicConfig { flush, ..*main }),
-        (told.clocked, clocks::BRIEF, clocks::brief(plain)),
+        (told.plan.transacted != Transacted::No, OUTPUT, TopicConfig { flush, ..*main }),
+        (told.plan.clocked, clocks::BRIEF, clocks::brief(plain)),
         (has(Feature::Ledger), ledger::TOPIC, ledger::config(plain)),
         (has(Feature::Queues), queues::LETTERS, TopicConfig { partitions: 1, ..*plain }),
     ];
@@ -204,7 +218,7 @@ fn further_topics(
 
 impl Observer {
     pub(super) fn has(&self, feature: Feature) -> bool {
-        self.told.borrow().features.has(feature)
+        self.told.borrow().plan.features.has(feature)
     }
 
     /// A partition as the observer's metadata has it.
@@ -238,7 +252,7 @@ impl Observer {
     }
 
     fn event(&self, event: Event) {
-        self.told.borrow_mut().events.push(event);
+        self.told.borrow_mut().main.events.push(event);
     }
 
     fn partition(&self, index: u32) -> PartitionId {
@@ -267,21 +281,21 @@ impl Observer {
         let mut told = self.told.borrow_mut();
         for (spu, info) in &image.spus {
             if let Ok(n) = u8::try_from(spu.0) {
-                told.incarnations.insert(Node::Spu(n), info.incarnation);
+                told.observed.incarnations.insert(Node::Spu(n), info.incarnation);
             }
             shown.push_str(&format!("{spu}:{:?}/{} ", info.state(), info.incarnation));
         }
-        told.whole = whole(image);
+        told.observed.whole = whole(image);
         let Some(topic) = image.topic_by_name(TOPIC) else { return shown };
         let leaders = topic.partitions.iter().filter_map(|info| u8::try_from(info.leader).ok());
-        told.leaders = leaders.map(Node::Spu).collect();
+        told.observed.leaders = leaders.map(Node::Spu).collect();
         for info in &topic.partitions {
             shown.push_str(&format!(
                 "p{} leader {} epoch {} in sync {:?} ",
                 info.index, info.leader, info.leader_epoch, info.in_sync
             ));
             if info.leader != 0 {
-                told.events.push(Event::Led {
+                told.main.events.push(Event::Led {
                     partition: self.partition(info.index),
                     epoch: LeaderEpoch(info.leader_epoch),
                     spu: SpuId(info.leader),
@@ -307,15 +321,15 @@ impl Observer {
         operators::restore(self).await?;
         if !self.client.wait_metadata(HEAL_MAX, whole).await {
             let image = self.client.metadata();
-            let (state, lacking) = (self.note(&image), self.told.borrow().lacking());
+            let (state, lacking) = (self.note(&image), self.told.borrow().machines.lacking());
             return Err(format!("not whole again after the faults: {state}{lacking}").into());
         }
         self.line("whole again");
         {
             let at = self.host.clock.now();
             let mut told = self.told.borrow_mut();
-            told.whole_at = Some(at);
-            told.partitions().for_each(|partition| told.regained(partition, Regained::FullSet, at, at));
+            told.healing.whole_at = Some(at);
+            told.main.partitions().for_each(|partition| told.regained(partition, Regained::FullSet, at, at));
         }
         let producer = self.client.producer(TOPIC).deadline(HEAL_MAX).build().await?;
         for index in 0..PARTITIONS {
@@ -331,7 +345,7 @@ impl Observer {
         }
         producer.close().await;
         let mut told = self.told.borrow_mut();
-        told.healed_after = self.host.clock.now().saturating_sub(LAST);
+        told.healing.took = self.host.clock.now().saturating_sub(LAST);
         let at = self.host.clock.now();
         told.line(at, "acknowledged again");
         Ok(())
@@ -341,7 +355,7 @@ impl Observer {
     async fn drain(&self) -> Result<(), Problem> {
         self.told.borrow_mut().phase = Phase::Drain;
         let until = self.host.clock.now() + DRAIN_MAX;
-        while self.told.borrow().drained < PRODUCERS {
+        while self.told.borrow().answers.drained < PRODUCERS {
             if self.host.clock.now() > until {
                 return Err("producers still wait for answers although nothing is in the way".into());
             }
@@ -383,7 +397,7 @@ impl Observer {
                     all.push(self.held(info.index, spu, spu == info.leader).await?);
                 }
                 let end = all.last().map_or(Offset::ZERO, |leader| leader.high_watermark);
-                self.told.borrow_mut().ends.insert(info.index, end);
+                self.told.borrow_mut().main.ends.insert(info.index, end);
                 for held in all {
                     let held = self.held_up_to(end, held, info.index).await?;
                     self.event(Event::Held(held));
@@ -437,7 +451,7 @@ impl Observer {
     /// Deletes the second topic when a fault asks for it. The deletion needs a majority of controllers, but
     /// no disk space.
     async fn delete_when_asked(&self) -> Result<(), Problem> {
-        while !self.told.borrow().delete_topic {
+        while !self.told.borrow().orders.delete_topic {
             self.host.clock.sleep(Duration::from_millis(20)).await;
         }
         let limit = LAST.saturating_sub(self.host.clock.now()) + DELETE_MAX;
@@ -457,6 +471,7 @@ impl Observer {
             if event.kind == "spu_state" && event.reason == HELD_NODE {
                 self.told
                     .borrow_mut()
+                    .healing
                     .held_back(Duration::from_millis(event.time_ms.saturating_sub(EPOCH_MS)));
             }
             self.line(format!(

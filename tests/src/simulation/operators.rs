@@ -1,6 +1,7 @@
 //! Operators that change the cluster during the faults. Their requests may be refused or take effect late. At
 //! the end, everything is as it was at the beginning.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use plimsoll_client::AdminError;
@@ -20,16 +21,27 @@ const AGAIN: Duration = Duration::from_millis(250);
 /// before it gets replicas again.
 const RESTORE_MAX: Duration = Duration::from_secs(100);
 
+/// The requests that the faults of the plan ask operators for.
+#[derive(Default)]
+pub(super) struct Orders {
+    /// The requests that are still to be sent, in order.
+    pub(super) asked: VecDeque<Fault>,
+    /// True while an operator waits for an answer.
+    operating: bool,
+    /// True if the second topic should be deleted.
+    pub(super) delete_topic: bool,
+}
+
 /// Sends the requests that the faults ask for, each once. A request may fail. Never returns.
 pub(super) async fn operate(observer: &Observer) {
-    if !observer.told.borrow().operated {
+    if !observer.told.borrow().plan.operated {
         return std::future::pending().await;
     }
     loop {
         let next = {
             let mut told = observer.told.borrow_mut();
-            let next = told.asked.pop_front();
-            told.operating = next.is_some();
+            let next = told.orders.asked.pop_front();
+            told.orders.operating = next.is_some();
             next
         };
         match next {
@@ -47,7 +59,7 @@ pub(super) async fn operate(observer: &Observer) {
 
 /// In runs with relief, the controllers may move the partitions that the operators have placed.
 async fn release(observer: &Observer) {
-    if !observer.told.borrow().relieved || observer.told.borrow().phase != Phase::Safety {
+    if !observer.told.borrow().plan.relieved || observer.told.borrow().phase != Phase::Safety {
         return;
     }
     let image = observer.client.metadata();
@@ -61,12 +73,12 @@ async fn release(observer: &Observer) {
 /// Restores the original state after the faults: every node serves, and every partition has its replicas on
 /// all nodes.
 pub(super) async fn restore(observer: &Observer) -> Result<(), Problem> {
-    if !observer.told.borrow().operated {
+    if !observer.told.borrow().plan.operated {
         return Ok(());
     }
-    observer.told.borrow_mut().asked.clear();
+    observer.told.borrow_mut().orders.asked.clear();
     let until = observer.host.clock.now() + RESTORE_MAX;
-    while observer.told.borrow().operating {
+    while observer.told.borrow().orders.operating {
         observer.host.clock.sleep(AGAIN).await;
     }
     let serve = Node::SPUS.map(Fault::Serve);

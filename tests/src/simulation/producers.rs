@@ -1,6 +1,7 @@
 //! The three producers of a run. The first chooses the partition of each record. The second uses keys. The
 //! third uses neither and gives up early.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -32,6 +33,18 @@ const LATE_MAX: Duration = Duration::from_secs(2);
 /// at most one second before it refuses. With faults of processes or links, the deadline of the producer is
 /// the limit.
 const REFUSED_WITHIN: Duration = Duration::from_millis(1_100);
+
+/// The answers that the producers of the main topic got.
+#[derive(Default)]
+pub(super) struct Answers {
+    pub(super) acked: u64,
+    /// For each acknowledged record: the time of the answer, and the time since the record was sent.
+    pub(super) took: Vec<(Duration, Duration)>,
+    pub(super) unknown: u64,
+    pub(super) refused: BTreeMap<&'static str, u64>,
+    /// Number of producers that have all their answers.
+    pub(super) drained: usize,
+}
 
 #[derive(Clone, Copy, Debug)]
 enum Habit {
@@ -88,7 +101,7 @@ impl Habit {
 
 /// Runs all producers on one host.
 pub(super) async fn produce(host: Host, told: Shared) -> Result<(), Problem> {
-    while !told.borrow().topic_exists {
+    while told.borrow().main.id.is_none() {
         host.clock.sleep(Duration::from_millis(10)).await;
     }
     let client = connect(&host).await?;
@@ -140,7 +153,7 @@ impl Producing<'_> {
             match producer.send(record).await {
                 Ok(delivery) => {
                     let partition = PartitionId { topic_id: self.topic, index: delivery.partition() };
-                    self.told.borrow_mut().events.push(Event::Sent {
+                    self.told.borrow_mut().main.events.push(Event::Sent {
                         producer: self.habit.number(),
                         partition,
                         payload,
@@ -170,7 +183,7 @@ impl Producing<'_> {
         }
         let at = self.host.clock.now();
         self.told.borrow_mut().line(at, format!("{:?} sent {number} records", self.habit));
-        self.told.borrow_mut().drained += 1;
+        self.told.borrow_mut().answers.drained += 1;
         producer.close().await;
         Ok(())
     }
@@ -196,14 +209,14 @@ impl Producing<'_> {
         while let Ok(event) = heard.events.try_recv() {
             match event {
                 ProducerEvent::Acked { partition: index, spu, leader_epoch, .. } => {
-                    told.acknowledged_by(partition(index), leader_epoch, spu);
+                    told.main.acknowledged_by(partition(index), leader_epoch, spu);
                 }
                 ProducerEvent::Refused { partition: index, refusal, after, .. } => {
                     // A batch that already has an offset is refused only after its time limit, because its
                     // outcome is unknown before. So the short limit does not apply to it.
                     let at_once = refusal.outcome() == Outcome::NotWritten
-                        && told.undisturbed_since(since.saturating_sub(after));
-                    told.events.push(Event::Refused {
+                        && told.harm.undisturbed_since(since.saturating_sub(after));
+                    told.main.events.push(Event::Refused {
                         client: self.habit.number(),
                         partition: partition(index),
                         typed: refusal.reason() != Reason::Unspecified,
@@ -231,7 +244,7 @@ impl Producing<'_> {
             Ok(delivered) => {
                 acked(self.told, partition, payload, delivered.offset);
                 self.told.borrow_mut().regained(partition, Regained::Acknowledges, sent_at, at);
-                self.told.borrow_mut().took.push((at, took));
+                self.told.borrow_mut().answers.took.push((at, took));
                 let again = if delivered.duplicate { " (a repetition)" } else { "" };
                 let offset = delivered.offset.unwrap_or(Offset::ZERO);
                 self.told
@@ -254,11 +267,11 @@ impl Producing<'_> {
         let reason = error.reason().map_or("NO_ANSWER", reason_name);
         let answer = match error.outcome() {
             Outcome::NotWritten => {
-                *told.refused.entry(reason).or_default() += 1;
+                *told.answers.refused.entry(reason).or_default() += 1;
                 Answer::Refused
             }
             Outcome::Unknown => {
-                told.unknown += 1;
+                told.answers.unknown += 1;
                 told.seen.sign(at, Sign::GaveUp(partition.index));
                 Answer::Unknown
             }
@@ -271,7 +284,7 @@ impl Producing<'_> {
         if !matches!(self.habit, Habit::Hasty) {
             told.broken(at, format!("{who}: given up although faults end: {error}"));
         }
-        told.events.push(Event::Answered { partition, payload, answer });
+        told.main.events.push(Event::Answered { partition, payload, answer });
     }
 }
 
@@ -282,7 +295,7 @@ fn record_key(habit: Habit, number: u64) -> Option<String> {
 /// Records an acknowledgement.
 pub(super) fn acked(told: &Shared, partition: PartitionId, payload: Payload, offset: Option<Offset>) {
     let mut told = told.borrow_mut();
-    told.acked += 1;
+    told.answers.acked += 1;
     let answer = Answer::Acked { offset: offset.unwrap_or(Offset::ZERO), promise: Promise::Replicated };
-    told.events.push(Event::Answered { partition, payload, answer });
+    told.main.events.push(Event::Answered { partition, payload, answer });
 }

@@ -17,7 +17,7 @@ const BEHIND_MAX: Duration = Duration::from_secs(20);
 
 /// Reads from the first record to the last one, whatever faults happen.
 pub(super) async fn read(host: Host, told: Shared) -> Result<(), Problem> {
-    while !told.borrow().topic_exists {
+    while told.borrow().main.id.is_none() {
         host.clock.sleep(Duration::from_millis(10)).await;
     }
     let client = connect(&host).await?;
@@ -26,7 +26,7 @@ pub(super) async fn read(host: Host, told: Shared) -> Result<(), Problem> {
     let topic_id = client.topic_id(TOPIC).ok_or("the topic is unknown")?;
     for index in 0..PARTITIONS {
         let partition = PartitionId { topic_id, index };
-        told.borrow_mut().events.push(Event::Seek { consumer: CONSUMER, partition, to: Offset::ZERO });
+        told.borrow_mut().main.events.push(Event::Seek { consumer: CONSUMER, partition, to: Offset::ZERO });
     }
     let mut next = BTreeMap::<u32, Offset>::new();
     let mut done_at = None;
@@ -39,7 +39,7 @@ pub(super) async fn read(host: Host, told: Shared) -> Result<(), Problem> {
                 if told.truth.known(partition).is_none_or(|committed| record.offset >= committed) {
                     told.look_at_committed(partition);
                 }
-                told.events.push(Event::Read {
+                told.main.events.push(Event::Read {
                     consumer: CONSUMER,
                     partition,
                     offset: record.offset,
@@ -55,7 +55,7 @@ pub(super) async fn read(host: Host, told: Shared) -> Result<(), Problem> {
                 }
                 let now = host.clock.now();
                 let since = *done_at.get_or_insert(now);
-                let ends = told.borrow().ends.clone();
+                let ends = told.borrow().main.ends.clone();
                 if ends.iter().all(|(index, end)| next.get(index).copied().unwrap_or_default() >= *end) {
                     told.borrow_mut().line(now, format!("the consumer read up to {next:?}"));
                     return Ok(());

@@ -73,7 +73,8 @@ impl<'a> Recovery<'a> {
             has_records && self.store.bucket().names().any(|name| *name == manifest)
         };
         self.observer.wait_for("the lost objects are replaced", WHOLE_MAX, is_repaired).await?;
-        let now_ms = self.observer.told.borrow().nodes.values().filter_map(|node| node.cluster_ms()).max();
+        let now_ms =
+            self.observer.told.borrow().machines.nodes.values().filter_map(|node| node.cluster_ms()).max();
         let complete_ms = || Some(client.metadata().object_store.as_ref()?.backup?.complete_ms);
         self.observer.wait_for("the back-up is complete", WHOLE_MAX, || complete_ms() > now_ms).await?;
 

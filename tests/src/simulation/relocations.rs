@@ -142,17 +142,17 @@ async fn relocate(observer: &Observer, topic: &str, volume: VolumeId) -> Result<
 
 async fn crash(observer: &Observer, random: &Random) {
     let node = Node::Spu(NEW_SPU);
-    observer.told.borrow_mut().wanted_faults.push_back(Fault::Kill(node));
+    observer.told.borrow_mut().wanted.faults.push_back(Fault::Kill(node));
     observer.host.clock.sleep(INJECTED).await;
     let mut told = observer.told.borrow_mut();
     if random.below(3) > 0 {
         told.line(observer.host.clock.now(), format!("{node} loses its power"));
-        [&told.truth.disks()[&node], &told.second_disks[&node]].into_iter().for_each(|disk| {
+        [&told.truth.disks()[&node], &told.machines.second_disks[&node]].into_iter().for_each(|disk| {
             disk.power_loss(PowerLoss::LosesAllUnsynced);
         });
     }
-    told.restarts += 1;
-    told.wanted_faults.push_back(Fault::Start(node));
+    told.wanted.restarts += 1;
+    told.wanted.faults.push_back(Fault::Start(node));
 }
 
 /// The replica of the node must have every acknowledged record, and the node must have no second log.
@@ -181,8 +181,13 @@ async fn check(
         }
         let (topic_id, told) =
             (observer.partition_of(topic, 0)?.0.topic_id.to_bytes(), observer.told.borrow());
-        let reports =
-            told.nodes.get(&Node::Spu(NEW_SPU)).ok_or("the node is down")?.control().replica_reports();
+        let reports = told
+            .machines
+            .nodes
+            .get(&Node::Spu(NEW_SPU))
+            .ok_or("the node is down")?
+            .control()
+            .replica_reports();
         match reports.iter().filter(|report| report.topic_id == topic_id).count() {
             1 => Ok(()),
             logs => Err(format!("the node has {logs} logs").into()),

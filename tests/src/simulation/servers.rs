@@ -1,6 +1,6 @@
 //! The servers of a simulated run. Their real code uses simulated time, network and disks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,8 @@ use plimsoll_host::config::Span;
 use plimsoll_host::{Clock, Host, Memory, Random, Tasks, WallSteps};
 use plimsoll_kafka::KafkaListeners;
 use plimsoll_proto::ids::ControllerId;
+use plimsoll_proto::v1::VolumeFacts;
+use plimsoll_spu::runtime::NodeHandle;
 use plimsoll_spu::{Spu, SpuSettings};
 use plimsoll_storage::fs::SharedDisk;
 use plimsoll_storage::fs::memory::{MemoryDisk, MemoryDiskSettings};
@@ -34,6 +36,45 @@ const RELIEF_AFTER: Duration = Duration::from_secs(1);
 const RETENTION_CHECKS: Span = Span(Duration::from_millis(100));
 /// Time after which a process notices that its disk answers again.
 const HANG_POLL: Duration = Duration::from_millis(10);
+
+/// The machines of the servers, and their processes.
+#[derive(Default)]
+pub(super) struct Machines {
+    /// Running storage nodes, to read the state of their volumes.
+    pub(super) nodes: BTreeMap<Node, NodeHandle>,
+    /// The wall clock of a machine survives a restart of its process.
+    pub(super) wall_clocks: BTreeMap<Node, WallSteps>,
+    /// The disks that storage nodes got in addition. They use them from their next start on.
+    pub(super) second_disks: BTreeMap<Node, MemoryDisk>,
+    /// Servers that ended by themselves and were not started again.
+    pub(super) ended: BTreeSet<Node>,
+    /// Servers with failed syncs since the start of their process.
+    pub(super) damaged: BTreeSet<Node>,
+    /// Controllers with damaged disks. They may refuse to start.
+    pub(super) may_refuse: BTreeSet<Node>,
+    /// True if a task of a server should panic.
+    pub(super) plant_panic: bool,
+}
+
+impl Machines {
+    pub(super) fn wall_clock(&self, node: Node) -> WallSteps {
+        self.wall_clocks.get(&node).cloned().unwrap_or_default()
+    }
+
+    /// Lists the replicas that storage nodes report as damaged or stopped.
+    pub(super) fn lacking(&self) -> String {
+        let facts = self
+            .nodes
+            .iter()
+            .flat_map(|(node, handle)| handle.volume_facts().into_iter().map(move |facts| (node, facts)));
+        let named = |(node, facts): (&Node, VolumeFacts)| {
+            let damaged = facts.damaged_replicas.iter().map(|replica| format!("{node} {replica:?} "));
+            let stopped = facts.stopped_replicas.iter().map(|replica| format!("{node} {replica:?} "));
+            damaged.chain(stopped).collect::<String>()
+        };
+        facts.map(named).collect()
+    }
+}
 
 /// Size of every disk in bytes.
 pub(super) fn disk_bytes() -> u64 {
@@ -77,7 +118,7 @@ pub(super) async fn run(node: Node, seed: u64, disk: MemoryDisk, told: Shared) -
     while disk.hangs() {
         host(seed).clock.sleep(HANG_POLL).await;
     }
-    if told.borrow_mut().plant_panic.then_some(node) == Some(Node::Spu(1)) {
+    if told.borrow_mut().machines.plant_panic.then_some(node) == Some(Node::Spu(1)) {
         host(seed).tasks.spawn("planted", async { panic!("planted") }).detach();
     }
     let session = session(&told);
@@ -90,9 +131,9 @@ pub(super) async fn run(node: Node, seed: u64, disk: MemoryDisk, told: Shared) -
         let at = turmoil::sim_elapsed().unwrap_or_default();
         let why = ended.err().map_or_else(|| "without a reason".to_owned(), |error| error.to_string());
         let mut told = told.borrow_mut();
-        told.ended.insert(node);
-        told.nodes.remove(&node);
-        if told.damaged.contains(&node) || told.may_refuse.contains(&node) {
+        told.machines.ended.insert(node);
+        told.machines.nodes.remove(&node);
+        if told.machines.damaged.contains(&node) || told.machines.may_refuse.contains(&node) {
             told.line(at, format!("{node} ended on a broken disk: {why}"));
         } else {
             told.broken(at, format!("{node} ended: {why}"));
@@ -105,11 +146,13 @@ pub(super) async fn run(node: Node, seed: u64, disk: MemoryDisk, told: Shared) -
 /// create the internal topic early.
 fn session(told: &Shared) -> SessionSettings {
     let told = told.borrow();
-    let offsets_topic_early = told.grouped
-        || told.transacted != Transacted::No
-        || [Feature::Ledger, Feature::Mirrors, Feature::Queues].into_iter().any(|it| told.features.has(it));
+    let offsets_topic_early = told.plan.grouped
+        || told.plan.transacted != Transacted::No
+        || [Feature::Ledger, Feature::Mirrors, Feature::Queues]
+            .into_iter()
+            .any(|it| told.plan.features.has(it));
     let mut session = SessionSettings { offsets_topic_early, ..SessionSettings::default() };
-    if told.relieved {
+    if told.plan.relieved {
         session.moves.relief_after = RELIEF_AFTER;
     }
     session
@@ -122,7 +165,7 @@ async fn run_controller(
     session: SessionSettings,
     told: &Shared,
 ) -> turmoil::Result {
-    let host = host_with(seed, &told.borrow().wall_clock(Node::Controller(n)));
+    let host = host_with(seed, &told.borrow().machines.wall_clock(Node::Controller(n)));
     let id = ControllerId(n.into());
     let peers: BTreeMap<_, _> = (1..=3u64).map(ControllerId).zip(controllers()).collect();
     let running = start_controller(host, RaftSettings::new(id, peers), session, disk, 7001).await?;
@@ -154,7 +197,7 @@ pub(super) async fn start_controller(
 }
 
 async fn run_spu(n: u8, seed: u64, disk: MemoryDisk, told: &Shared) -> turmoil::Result {
-    let second = told.borrow().second_disks.get(&Node::Spu(n)).cloned();
+    let second = told.borrow().machines.second_disks.get(&Node::Spu(n)).cloned();
     let disks: Vec<SharedDisk> =
         [disk].into_iter().chain(second).map(|disk| Arc::new(disk) as SharedDisk).collect();
     let mut settings = SpuSettings {
@@ -165,16 +208,17 @@ async fn run_spu(n: u8, seed: u64, disk: MemoryDisk, told: &Shared) -> turmoil::
         controllers: controllers(),
         ..SpuSettings::default()
     };
-    if told.borrow().clocked {
+    if told.borrow().plan.clocked {
         settings.retention_check_interval = RETENTION_CHECKS;
     }
-    let host = host_with(seed, &told.borrow().wall_clock(Node::Spu(n)));
+    let host = host_with(seed, &told.borrow().machines.wall_clock(Node::Spu(n)));
     let store = told.borrow().object_store.as_ref().map(|store| store.seen_by(n, &host));
-    settings.kafka_listen = told.borrow().features.has(Feature::Mirrors).then(|| "0.0.0.0:9092".to_owned());
+    settings.kafka_listen =
+        told.borrow().plan.features.has(Feature::Mirrors).then(|| "0.0.0.0:9092".to_owned());
     settings.kafka_advertise = Some(format!("s{n}:9092"));
     let kafka = KafkaListeners::bind(&host, &mut settings).await?;
     let running = Box::pin(Spu::start_with_store(host.clone(), settings, disks, store)).await?;
     let _serving = kafka.serve(&host, &running);
-    told.borrow_mut().nodes.insert(Node::Spu(n), running.node().clone());
+    told.borrow_mut().machines.nodes.insert(Node::Spu(n), running.node().clone());
     Err(running.failed().await.into())
 }

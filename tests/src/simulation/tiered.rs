@@ -35,7 +35,7 @@ pub(super) fn doomed(config: TopicConfig) -> TopicConfig {
 pub(super) async fn work(observer: &Observer) -> Result<(), Problem> {
     let is_running = || {
         let told = observer.told.borrow();
-        told.features.has(Feature::ObjectStore) && told.phase < Phase::Drain
+        told.plan.features.has(Feature::ObjectStore) && told.phase < Phase::Drain
     };
     let writing = async {
         if is_running()
@@ -63,21 +63,21 @@ pub(super) async fn work(observer: &Observer) -> Result<(), Problem> {
 /// Reads across the end of the uploaded records, or somewhere before it. The history checker judges what it gets.
 async fn read_old(observer: &Observer) -> Result<(), Problem> {
     const RECORDS: u64 = 60;
-    let (random, topic_id) = (&observer.host.random, observer.told.borrow().topic.ok_or("no topic")?);
+    let (random, topic_id) = (&observer.host.random, observer.told.borrow().main.id.ok_or("no topic")?);
     let partition = PartitionId { topic_id, index: u32::try_from(random.below(PARTITIONS.into()))? };
     let end = log_of(&observer.client.metadata(), &partition).map_or(0, |log| log.end);
     let from = if random.below(2) == 0 { end.saturating_sub(RECORDS / 2) } else { random.below(end + 1) };
     let to = Offset::new(from)?;
     let settings = observer.client.consumer(TOPIC).partitions([partition.index]).start(StartAt::Offset(to));
     let Ok(mut consumer) = settings.on_trimmed(OnTrimmed::Fail).build().await else { return Ok(()) };
-    observer.told.borrow_mut().events.push(Event::Seek { consumer: CONSUMER, partition, to });
+    observer.told.borrow_mut().main.events.push(Event::Seek { consumer: CONSUMER, partition, to });
     for _ in 0..RECORDS {
         let record = consumer.next().await.ok_or("the consumer of old records ended")?;
         let record = record.map_err(|error| format!("the consumer of old records ended: {error}"))?;
         let payload = Payload::of(record.key.as_deref(), record.value.as_deref());
         let mut told = observer.told.borrow_mut();
         told.look_at_committed(partition);
-        told.events.push(Event::Read { consumer: CONSUMER, partition, offset: record.offset, payload });
+        told.main.events.push(Event::Read { consumer: CONSUMER, partition, offset: record.offset, payload });
     }
     Ok(())
 }
@@ -86,13 +86,13 @@ async fn read_old(observer: &Observer) -> Result<(), Problem> {
 pub(super) async fn judge(observer: &Observer, doomed: TopicId) -> Result<(), Problem> {
     let store = observer.told.borrow().object_store.clone();
     let Some(store) = store.filter(|_| observer.has(Feature::ObjectStore)) else { return Ok(()) };
-    if !observer.told.borrow().delete_topic {
+    if !observer.told.borrow().orders.delete_topic {
         // Its first offset must be readable, wherever expiry and elections have left it.
         let settings = observer.client.consumer(DOOMED).partitions([0]).start(StartAt::Earliest).until_end();
         let mut consumer = settings.build().await?;
         let first = observer.host.clock.timeout(20 * PACE, consumer.next()).await;
         first.map_err(|_| "the first record of the second topic can't be read")?.transpose()?;
-        observer.told.borrow_mut().delete_topic = true;
+        observer.told.borrow_mut().orders.delete_topic = true;
     }
     let until = observer.host.clock.now() + TIDY_MAX;
     while let Err(untidy) = is_tidy(observer, &store, doomed).await {
@@ -115,11 +115,11 @@ async fn is_tidy(observer: &Observer, store: &ObjectStore, doomed: TopicId) -> R
     if let Some(name) = names.iter().find(|name| name.contains(&doomed.to_string())) {
         return Err(format!("{name} outlives its topic").into());
     }
-    let topic_id = observer.told.borrow().topic.ok_or("no topic")?;
+    let topic_id = observer.told.borrow().main.id.ok_or("no topic")?;
     for partition in (0..PARTITIONS).map(|index| PartitionId { topic_id, index }) {
         let (log, folder) =
             (log_of(&image, &partition).ok_or("no log")?, format!("{topic_id}/{}/", partition.index));
-        let end = observer.told.borrow().ends.get(&partition.index).map_or(0, |end| end.get());
+        let end = observer.told.borrow().main.ends.get(&partition.index).map_or(0, |end| end.get());
         let mut next = 0;
         let mut objects: Vec<_> = names.iter().filter(|name| name.contains(&folder)).collect();
         objects.retain(|name| **name != log.manifest && !name.ends_with("page"));

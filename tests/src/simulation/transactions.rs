@@ -49,7 +49,7 @@ pub(super) struct Recorded {
 
 /// Runs the program of a host again and again, until the producers are done. Host 0 also reads the outputs.
 pub(super) async fn take_part(host: Host, told: Shared, number: u64) -> Result<(), Problem> {
-    while !told.borrow().topic_exists {
+    while told.borrow().main.id.is_none() {
         host.clock.sleep(Duration::from_millis(10)).await;
     }
     let client = connect(&host).await;
@@ -256,7 +256,7 @@ async fn read(host: &Host, told: &Shared, client: &Client, copy: Option<SpuId>) 
 
 /// In a run whose only fault is that every disk is full: checks that all transactions end meanwhile. Never returns.
 pub(super) async fn watch_full_disks(observer: &Observer) -> Result<(), Problem> {
-    if observer.told.borrow().transacted == Transacted::OnFullDisks {
+    if observer.told.borrow().plan.transacted == Transacted::OnFullDisks {
         observer.host.clock.sleep_until(LAST.saturating_sub(Duration::from_secs(1))).await;
         let ends = stable_ends(observer).await?.ok_or("a transaction does not end on full disks")?;
         observer.line(format!("on full disks, no transaction is open before {ends:?}"));
@@ -292,7 +292,7 @@ async fn stable_ends(observer: &Observer) -> Result<Option<BTreeMap<u32, Offset>
 /// time out. Then every copy of the outputs is read.
 pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
     let Observer { host, client, told, .. } = observer;
-    if told.borrow().transacted == Transacted::No {
+    if told.borrow().plan.transacted == Transacted::No {
         return Ok(());
     }
     let ending = async {
@@ -319,7 +319,7 @@ pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
 
 async fn copy_the_rest(observer: &Observer) -> Result<(), Problem> {
     let Observer { host, client, told, .. } = observer;
-    let ends = told.borrow().ends.clone();
+    let ends = told.borrow().main.ends.clone();
     let mut copier = Copier::start(host, told, client, "last").await?;
     loop {
         copier.transaction(Whim::Commits).await?;

@@ -184,7 +184,7 @@ impl Aftermath<'_> {
     }
 
     fn inject(&self, fault: Fault) {
-        self.observer.told.borrow_mut().wanted_faults.push_back(fault);
+        self.observer.told.borrow_mut().wanted.faults.push_back(fault);
     }
 
     fn set_store_stopped(&self, is_stopped: bool) {
@@ -221,14 +221,14 @@ impl Aftermath<'_> {
         let listed = self.observer.client.admin().moves().list().await.unwrap_or_default();
         let plan = MovePlan::of(&self.observer.client.metadata(), listed);
         let told = self.observer.told.borrow();
-        let volumes = told.nodes.iter().flat_map(|(node, handle)| {
+        let volumes = told.machines.nodes.iter().flat_map(|(node, handle)| {
             handle.volume_facts().into_iter().map(move |facts| {
                 let (level, free, mark) = (facts.level(), facts.free_bytes, facts.throttle_enter_bytes);
                 let stopped = facts.runaways.len();
                 format!("{node:?}: {level:?}, {free} free, throttle at {mark}, {stopped} topics stopped")
             })
         });
-        format!("{}; {:?}; {plan:?}", told.lacking(), volumes.collect::<Vec<_>>())
+        format!("{}; {:?}; {plan:?}", told.machines.lacking(), volumes.collect::<Vec<_>>())
     }
 
     /// The reason why the state of this partition is not as good as its room allows.
@@ -327,7 +327,7 @@ impl Aftermath<'_> {
     /// True if the time is over. It begins anew while a volume is held back because it was full too often.
     fn is_over(&self, until: &mut Duration) -> bool {
         let told = self.observer.told.borrow();
-        if told.nodes.values().flat_map(|node| node.volume_facts()).any(|facts| facts.hold_ms > 0) {
+        if told.machines.nodes.values().flat_map(|node| node.volume_facts()).any(|facts| facts.hold_ms > 0) {
             *until = self.now() + PROGRESS_MAX;
         }
         self.now() > *until

@@ -4,26 +4,26 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The progress of a group by partition. A committed offset is the offset of the next record to read.
 #[derive(Debug, Default)]
-pub(in crate::simulation) struct Progress {
+pub(super) struct Progress {
     acked: BTreeMap<u32, u64>,
     delivered: BTreeMap<u32, BTreeSet<u64>>,
 }
 
 impl Progress {
     /// Records an acknowledged commit.
-    pub(in crate::simulation) fn acked(&mut self, partition: u32, offset: u64) {
+    pub(super) fn acked(&mut self, partition: u32, offset: u64) {
         let known = self.acked.entry(partition).or_default();
         *known = offset.max(*known);
     }
 
     /// Returns the highest acknowledged offsets.
-    pub(in crate::simulation) fn acknowledged(&self) -> &BTreeMap<u32, u64> {
+    pub(super) fn acknowledged(&self) -> &BTreeMap<u32, u64> {
         &self.acked
     }
 
     /// Records that a member received a record. `before` are the offsets that were acknowledged before the
     /// member joined. Returns a description of the problem if the record is below them.
-    pub(in crate::simulation) fn delivered(
+    pub(super) fn delivered(
         &mut self,
         partition: u32,
         offset: u64,
@@ -37,7 +37,7 @@ impl Progress {
     }
 
     /// Returns the partitions in which no member received some record below the committed offset.
-    pub(in crate::simulation) fn left_out(&self, committed: &BTreeMap<u32, u64>) -> Vec<String> {
+    pub(super) fn left_out(&self, committed: &BTreeMap<u32, u64>) -> Vec<String> {
         let none = BTreeSet::new();
         committed
             .iter()
