@@ -163,13 +163,12 @@ impl PartitionLog {
     pub(crate) fn is_roll_due(&self, bytes: u64, segment_bytes: u64, now: Duration, wall_ms: u64) -> bool {
         let full = self.segments.active().size + bytes > segment_bytes;
         let age_max = u64::try_from(self.settings.segment_age_max.as_millis()).unwrap_or(u64::MAX);
-        let old = self.segments.active().first_append_ms.is_some_and(|at| since(at, wall_ms) > age_max)
-            || is_later_window(
-                &self.settings,
-                self.segments.id(),
-                self.segments.active().last_append_ms,
-                wall_ms,
-            );
+        let active = self.segments.active();
+        // A crash may move the last append to a later window. Repeated crashes would then keep the old records for ever.
+        let oldest_ms =
+            active.first_append_ms.map_or(active.last_append_ms, |at| at.min(active.last_append_ms));
+        let old = active.first_append_ms.is_some_and(|at| since(at, wall_ms) > age_max)
+            || is_later_window(&self.settings, self.segments.id(), oldest_ms, wall_ms);
         self.segments.must_roll()
             || (self.segments.active().size > 0 && (full || old) && self.pace.may_roll(now))
     }

@@ -72,7 +72,7 @@ pub use set_aside::SetAside;
 pub(crate) use set_aside::copy_tail;
 pub use settings::{FlushPolicy, LogSettings, OnPressure, Tiering};
 pub use times::Copied;
-pub(crate) use times::{UNKNOWN as TIME_UNKNOWN, last_append_after_crash};
+pub(crate) use times::UNKNOWN as TIME_UNKNOWN;
 pub use transaction_view::{CommittedRead, KnownProducer, TransactionView};
 pub(crate) use transactions::Transactions;
 pub use transactions::{AbortedTransaction, OpenTransaction};

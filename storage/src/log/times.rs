@@ -6,7 +6,8 @@
 //!
 //! A node knows the time only when the controllers have agreed on it, but it takes records before that. These
 //! records carry [`UNKNOWN`], on disk too. They count as appended when the time becomes known. So they are
-//! kept slightly longer, never shorter.
+//! kept slightly longer, never shorter. The same holds after a crash for a segment that has records behind its checkpoint.
+//! Timestamps tell nothing about it, because producers choose them.
 
 use bytes::Bytes;
 use plimsoll_proto::ids::PartitionId;
@@ -19,16 +20,6 @@ pub(crate) const UNKNOWN: u64 = u64::MAX;
 /// Milliseconds from `at_ms` to `now_ms`. Returns 0 while the time is not known.
 pub(super) fn since(at_ms: u64, now_ms: u64) -> u64 {
     if now_ms == UNKNOWN { 0 } else { now_ms.saturating_sub(at_ms) }
-}
-
-/// A log that takes records gets a checkpoint far more often than this.
-const CHECKPOINT_LAG_MS: u64 = 60_000;
-
-/// Estimates the last append to a segment that has records behind its checkpoint, which has the time `noted_ms`.
-/// Producers choose timestamps freely, so the newest one counts only if it lies shortly after that time.
-pub(crate) fn last_append_after_crash(noted_ms: u64, newest_timestamp_ms: i64) -> Option<u64> {
-    let plausible = noted_ms..=noted_ms.saturating_add(CHECKPOINT_LAG_MS);
-    u64::try_from(newest_timestamp_ms).ok().filter(|at_ms| plausible.contains(at_ms))
 }
 
 /// Batches from one segment of another copy of a log.

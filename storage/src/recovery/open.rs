@@ -10,8 +10,7 @@ use crate::fs::{DirEntry, DiskError, DiskFile, FailureCause, OpenMode};
 use crate::log::cleaning::swap::Overlaps;
 use crate::log::{
     CHECKPOINT_MAGIC, Checkpoint, Env, Epochs, Hole, Holes, LogSettings, Offsets, PartitionLog, Producers,
-    REST_NAME, RecoveredLog, TIME_UNKNOWN, Transactions, last_append_after_crash, load_indexes,
-    remove_partition_files,
+    REST_NAME, RecoveredLog, TIME_UNKNOWN, Transactions, load_indexes, remove_partition_files,
 };
 use crate::segment::trace;
 use crate::segment::{
@@ -367,10 +366,6 @@ impl Opening {
             self.take_active(env, base, end)?;
             if let Some(active) = &mut self.active {
                 active.max_timestamp_ms = active.max_timestamp_ms.max(max_timestamp_ms);
-                let noted = self.known.as_ref().filter(|known| known.written_end < end.offset);
-                let last =
-                    noted.and_then(|c| last_append_after_crash(c.active.last_append_ms, max_timestamp_ms));
-                active.last_append_ms = last.map_or(active.last_append_ms, |at_ms| at_ms.min(env.wall_ms));
             }
             return Ok(());
         }
@@ -397,8 +392,12 @@ impl Opening {
         load_indexes(env, &self.dir, &mut active)?;
         active.max_timestamp_ms =
             active.times.last_key().and_then(|t| i64::try_from(t).ok()).unwrap_or(i64::MIN);
-        if let Some(times) = self.known.as_ref().map(|c| c.active).filter(|times| times.base_offset == base) {
-            active.last_append_ms = times.last_append_ms.min(env.wall_ms);
+        if let Some(known) = self.known.as_ref().filter(|known| known.active.base_offset == base) {
+            let times = known.active;
+            // Nothing tells when the records behind the checkpoint were appended, so they count as new.
+            if end.offset <= known.written_end {
+                active.last_append_ms = times.last_append_ms.min(env.wall_ms);
+            }
             if times.first_append_ms > 0 && end.position > 0 {
                 active.first_append_ms = Some(times.first_append_ms);
             }

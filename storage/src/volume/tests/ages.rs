@@ -113,8 +113,25 @@ fn a_repair_makes_no_record_younger() {
     assert_all_go_on_time(&mut repaired, &times, age);
 }
 
+/// A record whose producer has given it this time.
+fn stamped(at: Duration, bytes: usize) -> CheckedBatch {
+    let mut builder = BatchBuilder::new(Compression::None);
+    let timestamp_ms = ms_at(at).cast_signed();
+    builder.push(&NewRecord { value: Some(&vec![0; bytes]), timestamp_ms, ..NewRecord::default() }).unwrap();
+    CheckedBatch::new(builder.build().unwrap().freeze(), usize::MAX).unwrap()
+}
+
+/// Kills the worker, and starts it again at `now`.
+fn crash(worker: Worker, now: Duration, age: Duration) -> Worker {
+    let end = worker.log(0).log_end;
+    drop(worker.volume);
+    let mut worker = Worker::start(&worker.disk, now, 1, &kept_for(age));
+    worker.volume.set_high_watermark(&partition(0), end);
+    worker
+}
+
 #[test]
-fn a_crash_behind_a_roll_makes_no_record_younger() {
+fn a_crash_behind_a_roll_makes_only_the_last_segment_younger() {
     let age = 60 * MINUTE;
     let mut worker = Worker::start(
         &MemoryDisk::new(MemoryDiskSettings::plain(32 * MIB)),
@@ -123,15 +140,43 @@ fn a_crash_behind_a_roll_makes_no_record_younger() {
         &LogSettings { segment_bytes_max: 0, ..kept_for(age) },
     );
     worker.tick_after(20 * S);
-    let mut builder = BatchBuilder::new(Compression::None);
-    let timestamp_ms = ms_at(worker.now).cast_signed();
-    builder.push(&NewRecord { value: Some(&[0; 40_000]), timestamp_ms, ..NewRecord::default() }).unwrap();
-    let batch = CheckedBatch::new(builder.build().unwrap().freeze(), usize::MAX).unwrap();
-    let times = [worker.now; 2];
-    times.iter().for_each(|_| worker.produce(0, &batch).unwrap());
+    let times = [worker.now, 30 * MINUTE];
+    for _ in times {
+        worker.produce(0, &stamped(worker.now, 40_000)).unwrap();
+    }
     assert_eq!(worker.log(0).segments, 2);
-    drop(worker.volume);
-    let mut worker = Worker::start(&worker.disk, 30 * MINUTE, 1, &kept_for(age));
-    worker.volume.set_high_watermark(&partition(0), offset(2));
-    assert_all_go_on_time(&mut worker, &times, age);
+    assert_all_go_on_time(&mut crash(worker, 30 * MINUTE, age), &times, age);
+}
+
+#[test]
+fn a_crash_never_makes_a_record_expire_early() {
+    let age = 10 * MINUTE;
+    for (pause, is_stamped_old) in [(50 * S, true), (5 * MINUTE, true), (5 * MINUTE, false)] {
+        let mut worker = start(S, 1000 * age);
+        let first = trickle(&mut worker, 1, S)[0];
+        worker.tick_after(pause);
+        worker.ticks(2);
+        let now = worker.now;
+        worker.produce(0, &stamped(if is_stamped_old { first } else { now }, 50)).unwrap();
+        assert_eq!(worker.log(0).segments, 1);
+        assert_all_go_on_time(&mut crash(worker, now, age), &[now; 2], age);
+    }
+}
+
+#[test]
+fn repeated_crashes_keep_no_record_for_ever() {
+    let age = 10 * MINUTE;
+    let mut worker = start(S, age);
+    trickle(&mut worker, 1, S);
+    for _ in 0..40 {
+        worker.tick_after(20 * S);
+        worker.ticks(2);
+        worker.produce(0, &batch_of(1, 50)).unwrap();
+        worker.tick_after(Duration::ZERO);
+        worker.produce(0, &batch_of(1, 50)).unwrap();
+        let later = worker.now + 2 * MINUTE;
+        worker = crash(worker, later, age);
+    }
+    worker.ticks(2);
+    assert!(worker.log(0).log_start > offset(40), "{:?}", worker.log(0));
 }
