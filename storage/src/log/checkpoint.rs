@@ -7,9 +7,10 @@
 //!   active base 8, first append 8, last append 8
 //!   [ cut: segment base 8, offset 8, position 8 ]
 //!   count 4, { leader epoch 4, start 8 }*
-//!   forgotten to 8 (-1 = none), count 4, { producer id 8, epoch 2, flags 1 (1 = has older, 2 = is in a transaction,
+//!   forgotten to 8 (-1 = none, the greatest = any),
+//!                            count 4, { producer id 8, epoch 2, flags 1 (1 = has older, 2 = is in a transaction,
 //!                                          4 = a marker follows), count 1, [ marker: end 8, epoch 2, number 4 ],
-//!                                          { sequence 4, records 4, offset 8 }* }*
+//!                                          { sequence 4, records 4 (0 = only the next sequence is known), offset 8 }* }*
 //!   { tag 1 (1 = transactions, 2 = cleaning), section }*
 //! ```
 //!
@@ -22,7 +23,9 @@ use plimsoll_proto::batch::Sequence;
 use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId, TopicId};
 
 use super::epochs::Epochs;
-use super::producers::{BATCHES_KEPT, KeptBatch, KeptMarker, Producer, Producers};
+use super::producers::{
+    BATCHES_KEPT, Earlier, KeptBatch, KeptMarker, Producer, ProducerKnowledge, Producers,
+};
 use super::{Progress, Transactions, TrimmedBy};
 use crate::segment::Cut;
 use crate::slots::PAYLOAD_BYTES_MAX;
@@ -105,9 +108,7 @@ impl Checkpoint {
     /// Encodes the part that fits into a slot without new disk space: the latest epochs and no producers.
     pub(crate) fn encode_short(&self) -> Vec<u8> {
         let starts = self.epochs.starts();
-        // If the log still has its first record, reading it finds every producer again. Otherwise a producer
-        // may have written only records that are trimmed by now.
-        let producers = self.producers.to_be_read(self.log_start > Offset::ZERO);
+        let producers = self.producers.left_out(self.log_start > Offset::ZERO);
         let starts = &starts[starts.len().saturating_sub(EPOCHS_SHORT)..];
         self.encode_parts(starts, (&producers, &Transactions::unknown()), true)
     }
@@ -213,19 +214,29 @@ impl Checkpoint {
 }
 
 pub(super) fn encode_producers(out: &mut Vec<u8>, producers: &Producers) {
-    out.put_i64(producers.forgotten_to().map_or(-1, |id| id.0));
+    out.put_i64(producers.knowledge().to_stored());
     out.put_u32(count(producers.iter().count()));
     for (id, producer) in producers.iter() {
         out.put_i64(id.0);
         out.put_i16(producer.epoch.0);
-        let has_older = if producer.has_older { HAS_OLDER } else { 0 };
+        let has_older = if producer.earlier == Earlier::None { 0 } else { HAS_OLDER };
+        let told = match producer.earlier {
+            Earlier::EndAt(next) => Some(next),
+            Earlier::None | Earlier::Unknown => None,
+        };
         let is_in_transaction = if producer.is_in_transaction { IS_IN_TRANSACTION } else { 0 };
         out.put_u8(has_older | is_in_transaction | producer.marker.map_or(0, |_| HAS_MARKER));
-        out.put_u8(u8::try_from(producer.batches.len()).expect("five batches at most"));
+        let entries = producer.batches.len() + usize::from(told.is_some());
+        out.put_u8(u8::try_from(entries).expect("five batches at most"));
         if let Some(marker) = producer.marker {
             out.put_u64(marker.end_offset.get());
             out.put_i16(marker.epoch.0);
             out.put_u32(marker.number);
+        }
+        if let Some(next) = told {
+            out.put_i32(next.to_i32());
+            out.put_u32(0);
+            out.put_u64(0);
         }
         for batch in &producer.batches {
             out.put_i32(batch.base_sequence.to_i32());
@@ -236,9 +247,8 @@ pub(super) fn encode_producers(out: &mut Vec<u8>, producers: &Producers) {
 }
 
 pub(super) fn decode_producers(from: &mut &[u8], producers_max: usize) -> Option<Producers> {
-    let mut producers = Producers::new(producers_max);
-    let forgotten_to = from.try_get_i64().ok()?;
-    producers.set_forgotten_to((forgotten_to >= 0).then_some(ProducerId(forgotten_to)));
+    let knowledge = ProducerKnowledge::from_stored(from.try_get_i64().ok()?);
+    let mut producers = Producers::knowing(producers_max, knowledge);
     for _ in 0..from.try_get_u32().ok()? {
         let id = ProducerId(from.try_get_i64().ok()?);
         let epoch = ProducerEpoch(from.try_get_i16().ok()?);
@@ -256,15 +266,19 @@ pub(super) fn decode_producers(from: &mut &[u8], producers_max: usize) -> Option
             }),
         };
         let mut batches = VecDeque::with_capacity(kept);
+        let mut earlier = if flags & HAS_OLDER == 0 { Earlier::None } else { Earlier::Unknown };
         for _ in 0..kept {
-            batches.push_back(KeptBatch {
-                base_sequence: Sequence::from_i32(from.try_get_i32().ok()?)?,
-                records: from.try_get_u32().ok()?,
-                base_offset: offset(from)?,
-            });
+            let base_sequence = Sequence::from_i32(from.try_get_i32().ok()?)?;
+            let records = from.try_get_u32().ok()?;
+            let base_offset = offset(from)?;
+            if records > 0 {
+                batches.push_back(KeptBatch { base_sequence, records, base_offset });
+            } else if kept == 1 {
+                earlier = Earlier::EndAt(base_sequence);
+            }
         }
-        let (has_older, is_in_transaction) = (flags & HAS_OLDER != 0, flags & IS_IN_TRANSACTION != 0);
-        producers.insert(id, Producer { epoch, has_older, batches, marker, is_in_transaction });
+        let is_in_transaction = flags & IS_IN_TRANSACTION != 0;
+        producers.insert(id, Producer { epoch, earlier, batches, marker, is_in_transaction });
     }
     Some(producers)
 }
@@ -291,8 +305,10 @@ mod tests {
             records: 3,
             base_offset: Offset::new(5).unwrap(),
         }]);
-        producers
-            .insert(ProducerId(7), Producer { has_older: true, batches, ..Producer::new(ProducerEpoch(1)) });
+        producers.insert(
+            ProducerId(7),
+            Producer { earlier: Earlier::Unknown, batches, ..Producer::new(ProducerEpoch(1)) },
+        );
         let checkpoint = Checkpoint {
             partition: PartitionId { topic_id: TopicId([9; 16]), index: 2 },
             deleted: false,
@@ -316,14 +332,14 @@ mod tests {
             assert_eq!(Checkpoint::decode(&bytes[..end], 10), None, "{end}");
         }
         let checkpoint = Checkpoint::decode(&bytes, 10).unwrap();
-        let forgotten_to = |checkpoint: &Checkpoint| {
+        let asks_leader = |checkpoint: &Checkpoint| {
             let short = Checkpoint::decode(&checkpoint.encode_short(), 10).unwrap();
             assert!(short.read_log && short.producers.iter().count() == 0);
-            short.producers.forgotten_to()
+            short.producers.knowledge().asks_leader()
         };
-        assert_eq!(forgotten_to(&checkpoint), None);
+        assert!(!asks_leader(&checkpoint));
         let trimmed = Checkpoint { log_start: Offset::new(1).unwrap(), ..checkpoint };
-        assert_eq!(forgotten_to(&trimmed), Some(ProducerId(7)));
+        assert!(asks_leader(&trimmed));
     }
 
     /// Checkpoints of earlier builds hold no such decision. Earlier builds can read everything else that this

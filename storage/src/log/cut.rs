@@ -74,7 +74,7 @@ impl PartitionLog {
     /// Restarts the log, empty, at or beyond its end. At lower offsets it only trims.
     ///
     /// Each producer may have written to the offsets that the log skips. So the log takes the state of the `producers` from
-    /// another copy. If that is empty or invalid, and it skips offsets, all count as forgotten.
+    /// another copy. If that is empty or invalid, and it skips offsets, it asks its leader.
     pub(crate) fn restart_at(
         &mut self,
         env: &mut Env<'_>,
@@ -92,7 +92,7 @@ impl PartitionLog {
         let freed = self.trim_head(env, self.log_end(), by)?;
         match told {
             Some(told) => self.producers = told,
-            None => self.producers.distrust(),
+            None => self.producers.miss_all(),
         }
         self.segments.move_end(to);
         self.move_start(to);
@@ -173,9 +173,9 @@ impl PartitionLog {
         env: &mut Env<'_>,
         lost: &[ProducerId],
     ) -> Result<(), DiskError> {
-        let mut producers = replay::producers(&mut self.segments, env, self.producers_max, &self.producers)?;
+        let mut producers = replay::producers(&mut self.segments, env, &self.producers)?;
         if self.log_start > Offset::ZERO {
-            producers.forget(lost);
+            producers.miss_unless_found(lost);
         }
         self.producers = producers;
         self.checkpoint.outdate();
@@ -185,7 +185,7 @@ impl PartitionLog {
     /// Completes the state of the producers with that of another copy. Ignores bytes that are no such state.
     pub(crate) fn complete_producers(&mut self, mut encoded: &[u8]) {
         if let Some(other) = decode_producers(&mut encoded, self.producers_max) {
-            self.producers.fill_gap(other);
+            self.producers.complete(other);
             self.checkpoint.outdate();
         }
     }

@@ -139,7 +139,7 @@ impl PartitionLog {
         if self.log_start > Offset::ZERO {
             // Below the log start there may have been records of producers that the log no longer knows.
             // Their state can't be found again.
-            checkpoint.producers.forget(&lost);
+            checkpoint.producers.miss_unless_found(&lost);
         }
         self.put_checkpoint(env, &checkpoint)
     }

@@ -28,6 +28,7 @@ impl PartitionLog {
         if to > self.log_end() {
             let start = self.start();
             refill::skip(&mut self.segments, env, to, start)?;
+            self.producers.miss_before(to);
             self.checkpoint.outdate();
             if self.transactions.is_used() {
                 self.transactions.has_missed();

@@ -14,14 +14,12 @@ use crate::segment::{Expect, WalkEnd};
 pub(super) fn producers(
     segments: &mut Segments,
     env: &mut Env<'_>,
-    most: usize,
     known: &Producers,
 ) -> Result<Producers, DiskError> {
-    let mut producers = Producers::new(most);
-    producers.set_forgotten_to(known.forgotten_to());
+    let mut producers = known.emptied();
     for segment in segments.sealed() {
         if segment.missing {
-            producers.distrust();
+            producers.miss_all();
             continue;
         }
         let reader = env.handles.get(env.disk, segments.id(), segments.dir(), segment.base_offset)?;
@@ -55,7 +53,7 @@ fn read_producers(
     let mut next = begin.offset;
     let end = walk_over(holes, file, begin, size_bytes, |found| {
         if found.header.base_offset != next {
-            producers.distrust();
+            producers.miss_all();
         }
         next = found.header.end_offset();
         producers.record(&found.header);
@@ -63,7 +61,7 @@ fn read_producers(
     })?;
     let (WalkEnd::Good(at) | WalkEnd::Bad(at)) = end;
     if at.offset < end_offset {
-        producers.distrust();
+        producers.miss_all();
     }
     Ok(())
 }

@@ -160,7 +160,7 @@ impl<'a> TransactionView<'a> {
     pub fn producers(self) -> impl Iterator<Item = KnownProducer> + 'a {
         self.0.producers.iter().map(move |(id, producer)| {
             let epoch = producer.latest_epoch();
-            let last = producer.batches.back().filter(|last| producer.epoch == epoch && last.records > 0);
+            let last = producer.batches.back().filter(|_| producer.epoch == epoch);
             KnownProducer {
                 id,
                 epoch,
@@ -176,9 +176,9 @@ impl<'a> TransactionView<'a> {
         self.producers_at(self.0.log_start)
     }
 
-    /// True if the log has missed batches, so that it may not recognize their retries.
+    /// True if the log has missed batches, and should ask its leader for their producers.
     pub fn lacks_producers(self) -> bool {
-        self.0.producers.has_gap()
+        self.0.producers.knowledge().asks_leader()
     }
 
     /// The state of the producers for a copy that ends at `end`.

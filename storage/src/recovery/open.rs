@@ -233,7 +233,7 @@ impl Opening {
             self.has_traces = true;
             if end > self.known_end {
                 // The checkpoint has not seen the removed batches.
-                self.producers.distrust();
+                self.producers.miss_all();
                 if self.transactions.is_used() {
                     self.transactions.has_missed();
                 }
@@ -505,8 +505,8 @@ impl Opening {
             transactions.has_missed();
         }
         let mut producers = self.producers;
-        if self.holes.iter().any(|hole| hole.to > self.known_end) {
-            producers.note_gap();
+        if let Some(end) = self.holes.iter().map(|hole| hole.to).max().filter(|end| *end > self.known_end) {
+            producers.miss_before(end);
         }
         let mut log = PartitionLog::from_recovery(RecoveredLog {
             id: partition,

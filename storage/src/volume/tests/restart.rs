@@ -90,6 +90,8 @@ fn a_log_that_deleted_batches_without_room_for_a_checkpoint_learns_their_produce
     disk.release();
     let (mut copy, _) = open(shared(&disk), S);
     assert_eq!(send(&mut copy, 5, 1), Err(AppendError::UnknownProducer), "a retry must not be written twice");
+    copy.close(WALL_MS).unwrap();
+    let (mut copy, _) = open(shared(&disk), S);
 
     let (_disk, mut leader) = write_around_a_checkpoint();
     send(&mut leader, 6, 2).unwrap();

@@ -1,18 +1,23 @@
 //! Idempotence: the state of each producer that wrote to a log.
 
+mod knowledge;
+#[cfg(test)]
+mod model_tests;
+
 use std::collections::BTreeMap;
 use std::collections::VecDeque;
 
 use plimsoll_proto::batch::{BatchHeader, IfUnknown, Marker, ProducerSequence, Sequence};
 use plimsoll_proto::ids::{Offset, ProducerEpoch, ProducerId};
 
+pub(super) use self::knowledge::ProducerKnowledge;
+use self::knowledge::REMEMBERED_MS;
 use super::AppendError;
 use super::times::{UNKNOWN, since};
 
 /// Number of batches remembered for each producer, to detect duplicates.
 pub(crate) const BATCHES_KEPT: usize = 5;
-/// Time after its last batch for which a producer is remembered. It may stay up to two steps longer.
-const REMEMBERED_MS: u64 = 24 * STEP_MS;
+/// A producer may stay up to two steps longer than [`REMEMBERED_MS`].
 const STEP_MS: u64 = 3_600_000;
 /// Size to which the state shrinks when it is too large, in bytes of a checkpoint. That is 2,500 producers with five
 /// batches each. A sixteenth more still fits into the largest checkpoint, beside all leader epochs.
@@ -22,7 +27,7 @@ const PRODUCER_BYTES: usize = 12;
 const BATCH_BYTES: usize = 16;
 const MARKER_BYTES: usize = 14;
 
-/// A batch that was appended. One without records only tells the next sequence.
+/// A batch that was appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct KeptBatch {
     pub(crate) base_sequence: Sequence,
@@ -49,13 +54,22 @@ pub(crate) struct KeptMarker {
     pub(crate) number: u32,
 }
 
+/// The batches of a producer's epoch that came before its kept ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Earlier {
+    None,
+    /// There may be some. Without a kept batch, the next sequence is unknown.
+    Unknown,
+    /// No batch is kept, but another copy has told the next sequence.
+    EndAt(Sequence),
+}
+
 /// State of one producer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Producer {
     /// Epoch of its batches.
     pub(crate) epoch: ProducerEpoch,
-    /// Earlier batches of this epoch were written but are not in `batches`. Without `batches`, its sequence is unknown.
-    pub(crate) has_older: bool,
+    pub(crate) earlier: Earlier,
     /// Oldest first.
     pub(crate) batches: VecDeque<KeptBatch>,
     pub(crate) marker: Option<KeptMarker>,
@@ -65,12 +79,27 @@ pub(crate) struct Producer {
 
 impl Producer {
     pub(crate) fn new(epoch: ProducerEpoch) -> Self {
-        Self { epoch, has_older: false, batches: VecDeque::new(), marker: None, is_in_transaction: false }
+        Self {
+            epoch,
+            earlier: Earlier::None,
+            batches: VecDeque::new(),
+            marker: None,
+            is_in_transaction: false,
+        }
     }
 
     /// The log refuses lower epochs.
     pub(crate) fn latest_epoch(&self) -> ProducerEpoch {
         self.marker.map_or(self.epoch, |marker| marker.epoch.max(self.epoch))
+    }
+
+    /// The sequence that continues its batches. `None` if the log has seen none, or does not know the last one.
+    fn next_sequence(&self) -> Option<Sequence> {
+        match (self.batches.back(), self.earlier) {
+            (Some(last), _) => Some(last.next_sequence()),
+            (None, Earlier::EndAt(next)) => Some(next),
+            (None, Earlier::None | Earlier::Unknown) => None,
+        }
     }
 
     fn take_batch(&mut self, batch: ProducerSequence, header: &BatchHeader) {
@@ -79,7 +108,9 @@ impl Producer {
         }
         if self.batches.len() == BATCHES_KEPT {
             self.batches.pop_front();
-            self.has_older = true;
+            self.earlier = Earlier::Unknown;
+        } else if self.batches.is_empty() {
+            self.earlier = if batch.base == Sequence::ZERO { Earlier::None } else { Earlier::Unknown };
         }
         self.batches.push_back(KeptBatch {
             base_sequence: batch.base,
@@ -99,7 +130,8 @@ impl Producer {
     }
 
     fn state_bytes(&self) -> usize {
-        PRODUCER_BYTES + self.batches.len() * BATCH_BYTES + self.marker.map_or(0, |_| MARKER_BYTES)
+        let entries = self.batches.len() + usize::from(matches!(self.earlier, Earlier::EndAt(_)));
+        PRODUCER_BYTES + entries * BATCH_BYTES + self.marker.map_or(0, |_| MARKER_BYTES)
     }
 
     /// End of its last batch or marker.
@@ -129,22 +161,22 @@ pub(crate) struct Producers {
     /// Cluster times, a step apart, each with the end of the log at that time. They tell the age of a batch. They are not
     /// stored, so the day begins again when the log is opened.
     ends: VecDeque<(u64, Offset)>,
-    /// Highest id of a forgotten producer. Ids are assigned in ascending blocks. So a producer with a higher
-    /// id and without state has never written here.
-    forgotten_to: Option<ProducerId>,
-    /// The state has missed batches, and another copy may know more. Not stored.
-    has_gap: bool,
+    knowledge: ProducerKnowledge,
 }
 
 impl Producers {
     pub(crate) fn new(producers_max: usize) -> Self {
+        Self::knowing(producers_max, ProducerKnowledge::default())
+    }
+
+    /// A state without producers, to which those of a checkpoint are added.
+    pub(super) fn knowing(producers_max: usize, knowledge: ProducerKnowledge) -> Self {
         Self {
             known: BTreeMap::new(),
             producers_max: producers_max.max(1),
             state_bytes: 0,
             ends: VecDeque::new(),
-            forgotten_to: None,
-            has_gap: false,
+            knowledge,
         }
     }
 
@@ -170,34 +202,13 @@ impl Producers {
         self.known.values().filter(|it| it.is_in_transaction && it.end_offset() <= log_start).count()
     }
 
-    pub(crate) fn forgotten_to(&self) -> Option<ProducerId> {
-        self.forgotten_to
+    pub(super) fn knowledge(&self) -> ProducerKnowledge {
+        self.knowledge
     }
 
     pub(crate) fn insert(&mut self, id: ProducerId, producer: Producer) {
         self.state_bytes += producer.state_bytes();
         self.state_bytes -= self.known.insert(id, producer).map_or(0, |replaced| replaced.state_bytes());
-        self.bound();
-    }
-
-    pub(crate) fn set_forgotten_to(&mut self, to: Option<ProducerId>) {
-        self.forgotten_to = self.forgotten_to.max(to);
-    }
-
-    /// Returns an empty state for reading the log again. It keeps only the mark of forgotten producers. With
-    /// `trimmed`, all known producers count as forgotten, because their records may be gone from the log.
-    pub(crate) fn to_be_read(&self, trimmed: bool) -> Self {
-        let last = self.known.last_key_value().map(|(id, _)| *id).filter(|_| trimmed);
-        Self { forgotten_to: self.forgotten_to.max(last), ..Self::new(self.producers_max) }
-    }
-
-    /// Copies the producers of `other` that are unknown here.
-    pub(crate) fn adopt_missing(&mut self, other: &Self) {
-        for (id, producer) in &other.known {
-            self.known.entry(*id).or_insert_with(|| producer.clone());
-        }
-        self.has_gap |= other.has_gap;
-        self.count_bytes();
         self.bound();
     }
 
@@ -219,9 +230,9 @@ impl Producers {
             return Err(AppendError::ProducerFenced);
         }
         // A marker tells nothing about sequences.
-        let Some(known) = known.filter(|known| !known.batches.is_empty()) else {
-            let may_be_forgotten = self.forgotten_to.is_some_and(|to| batch.id <= to)
-                || known.is_some_and(|known| known.has_older);
+        let Some((known, next)) = known.and_then(|known| Some((known, known.next_sequence()?))) else {
+            let may_be_forgotten = self.knowledge.may_have_written(batch.id)
+                || known.is_some_and(|known| known.earlier != Earlier::None);
             return match (if_unknown, batch.base) {
                 (IfUnknown::AcceptAny, _) | (IfUnknown::AcceptFirst, Sequence::ZERO) => {
                     Ok(SequenceCheck::Next)
@@ -231,10 +242,7 @@ impl Producers {
                 _ => Err(AppendError::OutOfOrderSequence { expected: Sequence::ZERO }),
             };
         };
-        let expected = match known.batches.back() {
-            Some(last) if batch.epoch == known.epoch => last.next_sequence(),
-            _ => Sequence::ZERO,
-        };
+        let expected = if batch.epoch == known.epoch { next } else { Sequence::ZERO };
         if batch.base == expected {
             Ok(SequenceCheck::Next)
         } else {
@@ -264,11 +272,14 @@ impl Producers {
             return;
         }
         self.ends.push_back((now_ms, log_end));
+        self.knowledge.on_append(now_ms, self.known.last_key_value().map(|(id, _)| *id));
         while let Some(&(_, end)) = self.ends.front().filter(|(at, _)| since(*at, now_ms) >= REMEMBERED_MS) {
             self.ends.pop_front();
             self.known.retain(|id, producer| {
                 let stays = producer.end_offset() > end || producer.is_in_transaction;
-                self.forgotten_to = self.forgotten_to.max((!stays).then_some(*id));
+                if !stays {
+                    self.knowledge.on_forgotten(*id);
+                }
                 stays
             });
             self.count_bytes();
@@ -291,7 +302,7 @@ impl Producers {
                 break;
             }
             self.state_bytes -= self.known.remove(&id).map_or(0, |forgotten| forgotten.state_bytes());
-            self.forgotten_to = self.forgotten_to.max(Some(id));
+            self.knowledge.on_forgotten(id);
         }
     }
 
@@ -321,62 +332,91 @@ impl Producers {
     pub(crate) fn before(&self, start: Offset) -> Self {
         let mut before = Self { ends: VecDeque::new(), ..self.clone() };
         for producer in before.known.values_mut() {
-            let oldest = producer.batches.front().copied().filter(|_| producer.has_older);
+            let oldest = producer.batches.front().copied().filter(|_| producer.earlier != Earlier::None);
             producer.truncate_tail(start);
-            if producer.batches.is_empty() {
+            if let Some(oldest) = oldest.filter(|_| producer.batches.is_empty()) {
                 // The copy may lead before it gets these batches. The producer then sends them again.
-                producer.batches.extend(oldest.map(|it| KeptBatch {
-                    records: 0,
-                    base_offset: Offset::ZERO,
-                    ..it
-                }));
+                producer.earlier = Earlier::EndAt(oldest.base_sequence);
             }
             producer.is_in_transaction = false;
         }
         before.count_bytes();
         before
     }
+}
 
-    /// Drops all state, because it may be older than the producers' latest batches.
-    pub(crate) fn distrust(&mut self) {
-        *self = self.to_be_read(true);
-        self.note_gap();
+/// The ways in which a log misses batches, and learns of them. [`knowledge`] has the drawing.
+impl Producers {
+    /// Drops all producers, because each may have later batches than the log has seen.
+    pub(crate) fn miss_all(&mut self) {
+        *self = self.emptied();
+        self.knowledge.on_missed();
     }
 
-    pub(crate) fn note_gap(&mut self) {
-        self.has_gap = true;
+    /// The log has a hole that ends at `end`. Only a batch behind the hole proves the sequence of its producer.
+    pub(crate) fn miss_before(&mut self, end: Offset) {
+        for producer in self.known.values_mut() {
+            if producer.batches.back().is_none_or(|last| last.base_offset < end) {
+                producer.batches.clear();
+                producer.earlier = Earlier::Unknown;
+            }
+        }
+        self.count_bytes();
+        self.knowledge.on_missed();
     }
 
-    pub(crate) fn has_gap(&self) -> bool {
-        self.has_gap
+    /// The log's head is deleted, and a truncation has taken the kept batches of these producers.
+    pub(crate) fn miss_unless_found(&mut self, lost: &[ProducerId]) {
+        if lost.iter().any(|id| self.known.get(id).is_none_or(|found| found.next_sequence().is_none())) {
+            self.knowledge.on_missed();
+        }
     }
 
-    /// Takes each producer of which another copy knows later batches, or more. That copy's state must end where this one ends.
-    pub(crate) fn fill_gap(&mut self, other: Self) {
-        let knowledge = |it: &Producer| (it.batches.back().map(KeptBatch::end_offset), it.batches.len());
-        for (id, mut theirs) in other.known {
+    /// The state for a checkpoint that has no room for producers. Reading finds all again, unless the head is deleted.
+    pub(crate) fn left_out(&self, is_trimmed: bool) -> Self {
+        let mut empty = self.emptied();
+        if is_trimmed && !self.known.is_empty() {
+            empty.knowledge.on_missed();
+        }
+        empty
+    }
+
+    /// The state with which reading the log begins.
+    pub(crate) fn emptied(&self) -> Self {
+        Self::knowing(self.producers_max, self.knowledge)
+    }
+
+    /// Ends the reading: copies the producers of the former state that it has not found.
+    pub(crate) fn adopt_missing(&mut self, former: &Self) {
+        for (id, producer) in &former.known {
+            self.known.entry(*id).or_insert_with(|| producer.clone());
+        }
+        self.count_bytes();
+        self.bound();
+    }
+
+    /// Takes each producer of which the leader knows later batches, or more. The leader's state must end where this one ends.
+    pub(crate) fn complete(&mut self, leader: Self) {
+        let extent = |producer: &Producer| {
+            let last_end = producer.batches.back().map(KeptBatch::end_offset);
+            (last_end, producer.batches.len(), producer.next_sequence().is_some())
+        };
+        // This comes first, because the insertions may make the log forget producers.
+        self.knowledge.on_told(leader.knowledge);
+        for (id, mut theirs) in leader.known {
             if let Some(own) = self.known.get(&id) {
-                if knowledge(own) >= knowledge(&theirs) {
+                if extent(own) >= extent(&theirs) {
                     continue;
                 }
                 theirs.is_in_transaction = own.is_in_transaction;
-                theirs.marker = theirs.marker.into_iter().chain(own.marker).max_by_key(|it| it.end_offset);
-            } else if theirs.end_offset() == Offset::ZERO && !theirs.has_older {
+                theirs.marker =
+                    theirs.marker.into_iter().chain(own.marker).max_by_key(|marker| marker.end_offset);
+            } else if theirs.end_offset() == Offset::ZERO && theirs.earlier == Earlier::None {
                 // The producer begins behind the end of this log.
                 continue;
             }
             self.insert(id, theirs);
         }
-        self.set_forgotten_to(other.forgotten_to);
-        self.has_gap = false;
-    }
-
-    /// Marks lost producers as forgotten if reading the log did not find them again. The log's head is
-    /// trimmed, and they may have written there. The leader may still know them.
-    pub(crate) fn forget(&mut self, lost: &[ProducerId]) {
-        let gone = lost.iter().filter(|id| !self.known.contains_key(id)).max().copied();
-        self.forgotten_to = self.forgotten_to.max(gone);
-        self.has_gap |= gone.is_some();
     }
 }
 
@@ -386,7 +426,7 @@ mod tests {
 
     const FIRST: IfUnknown = IfUnknown::AcceptFirst;
 
-    fn batch(id: i64, epoch: i16, base: i32) -> ProducerSequence {
+    pub(super) fn batch(id: i64, epoch: i16, base: i32) -> ProducerSequence {
         ProducerSequence {
             id: ProducerId(id),
             epoch: ProducerEpoch(epoch),
@@ -394,7 +434,7 @@ mod tests {
         }
     }
 
-    fn header(sequence: ProducerSequence, base_offset: u64, records: u32) -> BatchHeader {
+    pub(super) fn header(sequence: ProducerSequence, base_offset: u64, records: u32) -> BatchHeader {
         BatchHeader {
             base_offset: Offset::new(base_offset).unwrap(),
             size_bytes: 100,
@@ -466,7 +506,7 @@ mod tests {
         assert!(producers.truncate_tail(Offset::new(2).unwrap()).is_empty());
         assert_eq!(producers.check(&batch(1, 0, 2), 1, FIRST), Ok(SequenceCheck::Next));
         assert_eq!(producers.truncate_tail(Offset::ZERO), [ProducerId(1)]);
-        producers.forget(&[ProducerId(1)]);
+        producers.miss_unless_found(&[ProducerId(1)]);
         assert_eq!(producers.check(&batch(1, 0, 1), 1, FIRST), Err(AppendError::UnknownProducer));
     }
 
@@ -526,10 +566,10 @@ mod tests {
     #[test]
     fn a_producer_that_a_truncation_has_lost_is_asked_of_the_leader() {
         let mut producers = Producers::new(10);
-        producers.insert(ProducerId(1), Producer::new(ProducerEpoch(0)));
+        producers.record(&header(batch(1, 0, 0), 0, 1));
         for (lost, asks) in [(1, false), (2, true)] {
-            producers.forget(&[ProducerId(lost)]);
-            assert_eq!(producers.has_gap(), asks);
+            producers.miss_unless_found(&[ProducerId(lost)]);
+            assert_eq!(producers.knowledge().asks_leader(), asks);
         }
     }
 }
