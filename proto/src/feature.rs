@@ -18,7 +18,9 @@ impl FeatureLevel {
     /// The level of clusters whose servers know no levels.
     pub const FIRST: Self = Self(1);
     /// The highest level that this build supports. It supports all lower ones, too.
-    pub const NEWEST: Self = Self(14);
+    pub const NEWEST: Self = Self(15);
+    /// The highest level of the last release. The features of a level above it may still change.
+    pub const RELEASED: Self = Self(14);
 
     /// Reads a level from a message or a file. Servers that know no levels leave the field at 0.
     pub const fn from_wire(level: u32) -> Self {
@@ -89,6 +91,9 @@ impl FeatureLevel {
         Feature::ALL.iter().copied().filter(move |feature| !self.has(*feature) && higher.has(*feature))
     }
 }
+
+const _: () =
+    assert!(FeatureLevel::NEWEST.0 <= FeatureLevel::RELEASED.0 + 1, "a release adds at most one level");
 
 impl Default for FeatureLevel {
     fn default() -> Self {
@@ -167,6 +172,7 @@ features! {
     Actors = 12, "naming the user of each change";
     Mirrors = 13, "a mirror of another cluster";
     Queues = 14, "a share group";
+    DistinctProducerIds = 15, "producer ids that no other cluster gives out";
 }
 
 #[cfg(test)]

@@ -13,11 +13,9 @@ use super::expectation::Mismatch;
 use super::feature_level::{RULES_VERSION, level_of};
 use super::node::{Spu, SpuState, VolumeState};
 use super::partition::{Partition, Topic};
+use super::producer_ids::ProducerIdBlock;
 use super::state::{ClusterState, EVENTS_MAX};
 use crate::election;
-
-/// Most producer ids that one entry allocates.
-const PRODUCER_IDS_MAX: u32 = 1_000_000;
 
 /// Result of applying an entry.
 #[derive(Clone, PartialEq, Debug)]
@@ -52,12 +50,7 @@ pub enum Effect {
         new: bool,
     },
     /// Producer ids were allocated; no other producer has them.
-    ProducerIds {
-        /// First id of the range.
-        first: u64,
-        /// Length of the range.
-        count: u32,
-    },
+    ProducerIds(ProducerIdBlock),
     /// A node handed its leaderships over.
     HandedOver {
         /// Leaderships that another node took.
@@ -179,7 +172,7 @@ impl Applying<'_> {
             Change::SetInSync(change) => self.set_in_sync(change),
             Change::MoveLeader(change) => self.move_leader(change),
             Change::ForceLeader(change) => self.force_leader(change),
-            Change::AllocateProducerIds(change) => self.allocate_producer_ids(change),
+            Change::AllocateProducerIds(change) => super::producer_ids::allocate(self, change),
             Change::HandOver(change) => self.hand_over(change),
             Change::AlterTopic(change) => self.alter_topic(change),
             Change::AddPartitions(change) => self.add_partitions(change),
@@ -297,14 +290,6 @@ impl Applying<'_> {
         expect(next.leader_spu() == Some(to), Mismatch::IneligibleLeader)?;
         self.store_partition(id, next, &change.reason);
         Ok(Effect::Done)
-    }
-
-    fn allocate_producer_ids(&mut self, change: &v1::AllocateProducerIds) -> Result<Effect, Mismatch> {
-        expect((1..=PRODUCER_IDS_MAX).contains(&change.count), Mismatch::Malformed)?;
-        let first = self.state.next_producer_id;
-        let next = first.checked_add(u64::from(change.count)).filter(|next| i64::try_from(*next).is_ok());
-        self.state.next_producer_id = next.ok_or(Mismatch::Malformed)?;
-        Ok(Effect::ProducerIds { first, count: change.count })
     }
 
     fn hand_over(&mut self, change: &v1::HandOverLeaders) -> Result<Effect, Mismatch> {

@@ -319,7 +319,7 @@ async fn a_full_leader_makes_way_and_everybody_hears_of_it() {
     let mut admin = AdminClient::new(channel(&host, &rest[next]));
     let first = admin.init_producer(v1::InitProducerRequest {}).await.unwrap().into_inner();
     let second = admin.init_producer(v1::InitProducerRequest {}).await.unwrap().into_inner();
-    assert_eq!(second.producer_id, first.producer_id + 1);
+    assert!(second.producer_id > first.producer_id);
     admin.delete_topic(v1::DeleteTopicRequest { name: "flights".to_owned() }).await.unwrap();
     for controller in rest {
         controller.stop(Duration::from_secs(1)).await;

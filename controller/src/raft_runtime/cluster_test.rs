@@ -59,9 +59,9 @@ fn ids(count: u32) -> v1::Entry {
     v1::Entry { rules: RULES_VERSION, change: Some(change), ..v1::Entry::default() }
 }
 
-fn first_id(proposed: &Proposed) -> u64 {
+fn first_id(proposed: &Proposed) -> i64 {
     match proposed.applied {
-        Outcome::Changed(Effect::ProducerIds { first, .. }) => first,
+        Outcome::Changed(Effect::ProducerIds(mut block)) => block.take().expect("a block has ids"),
         ref other => panic!("{other:?}"),
     }
 }

@@ -82,7 +82,7 @@ impl ControlService {
                     old_volumes: doubts.old_volumes.iter().map(|id| id.to_bytes()).collect(),
                 })
             }
-            (_, Effect::Done | Effect::ProducerIds { .. } | Effect::HandedOver { .. }) => {
+            (_, Effect::Done | Effect::ProducerIds(_) | Effect::HandedOver { .. }) => {
                 Err(answer::no_quorum("the registration failed; try again"))
             }
         }
@@ -260,7 +260,7 @@ impl ControlService {
         let change = v1::HandOverLeaders { spu_id: spu.0, incarnation: incarnation.0 };
         match self.shared.change(Change::HandOver(change)).await? {
             (_, Effect::HandedOver { moved, kept }) => Ok(v1::HandOverResponse { moved, kept }),
-            (_, Effect::Done | Effect::Registered { .. } | Effect::ProducerIds { .. }) => {
+            (_, Effect::Done | Effect::Registered { .. } | Effect::ProducerIds(_)) => {
                 Err(answer::no_quorum("the handover failed; try again"))
             }
         }

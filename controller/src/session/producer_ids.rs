@@ -1,13 +1,11 @@
 //! Producer ids: allocated from the cluster state in blocks, handed out one by one.
 
-use std::ops::Range;
-
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 use tokio::sync::Mutex;
 
 use super::answer;
 use super::shared::Shared;
-use crate::cluster::Effect;
+use crate::cluster::{Effect, ProducerIdBlock};
 
 /// Ids that one entry allocates. If the controller stops, the rest of its block is never used.
 const BLOCK: u32 = 1000;
@@ -16,7 +14,7 @@ const BLOCK: u32 = 1000;
 #[derive(Debug, Default)]
 pub(super) struct ProducerIds {
     /// Locked while the next block is proposed, so that concurrent callers share it.
-    left: Mutex<Range<u64>>,
+    left: Mutex<ProducerIdBlock>,
 }
 
 impl ProducerIds {
@@ -25,11 +23,12 @@ impl ProducerIds {
         if left.is_empty() {
             let change = Change::AllocateProducerIds(v1::AllocateProducerIds { count: BLOCK });
             *left = match shared.change(change).await? {
-                (_, Effect::ProducerIds { first, count }) => first..first.saturating_add(u64::from(count)),
-                (_, Effect::Done | Effect::Registered { .. } | Effect::HandedOver { .. }) => 0..0,
+                (_, Effect::ProducerIds(block)) => block,
+                (_, Effect::Done | Effect::Registered { .. } | Effect::HandedOver { .. }) => {
+                    ProducerIdBlock::default()
+                }
             };
         }
-        let id = left.next().and_then(|id| i64::try_from(id).ok());
-        id.ok_or_else(|| answer::no_quorum("the controllers could not allocate a producer id"))
+        left.take().ok_or_else(|| answer::no_quorum("the controllers could not allocate a producer id"))
     }
 }

@@ -205,16 +205,6 @@ fn topics_come_and_go() {
 }
 
 #[test]
-fn producer_ids_are_never_given_twice() {
-    let mut cluster = Cluster::of(0);
-    let take = |count| Change::AllocateProducerIds(v1::AllocateProducerIds { count });
-    assert_eq!(cluster.done(take(10)), Effect::ProducerIds { first: 1, count: 10 });
-    assert_eq!(cluster.done(take(5)), Effect::ProducerIds { first: 11, count: 5 });
-    assert_eq!(cluster.refused(take(0)), Mismatch::Malformed);
-    assert_eq!(cluster.refused(take(u32::MAX)), Mismatch::Malformed);
-}
-
-#[test]
 fn nothing_applies_before_bootstrap_twice_or_by_unknown_rules() {
     let mut cluster = Cluster { state: ClusterState::empty(), index: 0 };
     let take = Change::AllocateProducerIds(v1::AllocateProducerIds { count: 1 });
