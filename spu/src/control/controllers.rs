@@ -190,6 +190,7 @@ impl Controllers {
     {
         let mut left: VecDeque<String> = self.in_order().into();
         let mut tried: Vec<String> = Vec::new();
+        let mut silent: Vec<String> = Vec::new();
         let mut asked = FuturesUnordered::new();
         let mut said = String::new();
         let ends = self.host.clock.now() + limit;
@@ -197,6 +198,7 @@ impl Controllers {
             left.retain(|address| !tried.contains(address));
             if let Some(address) = left.pop_front() {
                 tried.push(address.clone());
+                silent.push(address.clone());
                 asked.push(self.ask_one(address, &ask));
             }
             let hedge = if left.is_empty() { ends } else { self.host.clock.now() + HEDGE_AFTER };
@@ -204,6 +206,7 @@ impl Controllers {
                 answer = asked.next() => answer,
                 () = self.host.clock.sleep_until(hedge.min(ends)) => None,
             };
+            silent.retain(|address| answer.as_ref().is_none_or(|(answering, _)| answering != address));
             match answer {
                 Some((address, Ok(answer))) => {
                     self.leads(&address);
@@ -229,9 +232,18 @@ impl Controllers {
                 None => {}
             }
             if (asked.is_empty() && left.is_empty()) || self.host.clock.now() >= ends {
+                self.connect_anew(&silent);
                 return Err(CallError::NoLeader { why: said });
             }
         }
+    }
+
+    /// A connection may be dead only towards the controller. Its pings don't notice that while metadata still arrives on it.
+    fn connect_anew(&self, addresses: &[String]) {
+        self.channels
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .retain(|kept, _| !addresses.contains(kept));
     }
 
     async fn ask_one<R, F, A>(&self, address: String, ask: &F) -> (String, Result<R, Status>)

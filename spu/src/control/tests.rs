@@ -238,3 +238,21 @@ async fn what_a_node_had_is_learned_from_the_leader_or_one_that_follows_it() {
         assert_eq!(discover(&controllers, None, SpuId(2)).await.volumes, [], "another node had none");
     }
 }
+
+#[tokio::test]
+async fn a_call_without_an_answer_makes_the_next_one_connect_anew() {
+    let host = Host::real();
+    let listener = host.network.bind("127.0.0.1:0").await.unwrap();
+    let controllers = Controllers::new(host.clone(), vec![listener.local_addr().unwrap().to_string()]);
+    let mut incoming = listener.into_incoming();
+    let mut mute = Vec::new();
+    for _ in 0..2 {
+        let ask = |mut client: v1::control_client::ControlClient<tonic::transport::Channel>| async move {
+            client.change_remote(v1::ChangeRemoteRequest::default()).await
+        };
+        controllers.call(Duration::from_millis(300), ask).await.expect_err("nobody answers");
+        mute.push(
+            host.clock.timeout(Duration::from_secs(30), incoming.next()).await.expect("a new connection"),
+        );
+    }
+}
