@@ -16,13 +16,16 @@
 //! checker verifies that ([`Violation::Reused`]).
 //!
 //! A compacted partition has gaps and loses records by design. A [`KeyedHistory`] has its rules.
+//! An [`AgeHistory`] has the rule for retention by age.
 
+mod ages;
 mod event;
 mod keys;
 mod rules;
 pub mod transactions;
 mod violation;
 
+pub use ages::{AgeHistory, DeletedEarly};
 pub use event::{Answer, Event, Held, History, Payload, Promise, Regained};
 pub use keys::{KeyViolation, KeyedCopy, KeyedHistory, KeyedRecord};
 pub use rules::{LIVE_WITHIN, check};
