@@ -6,6 +6,7 @@ mod transactions;
 
 use std::process::{Command, Output};
 
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_tests::simulation::pins::{Pins, Search, possible, situations};
 use plimsoll_tests::simulation::{Feature, Features, Report, run};
 
@@ -122,7 +123,9 @@ fn all_features_work_side_by_side() {
         "mirrored records of inbound/0",
         "mirrored records of t/1",
         "the queue is worked off",
-        "fresh copies of 10 partitions agree",
+        "Kafka clients have copied each record once",
+        "aged records were deleted, none early",
+        "fresh copies of 18 partitions agree",
     ] {
         assert!(lines.iter().any(|line| line.contains(sign)), "no check has said {sign:?}");
     }
@@ -138,8 +141,38 @@ fn a_fresh_copy_of_a_repaired_ledger_has_every_commit() {
     assert!(whole_with(108, &Features::of([Feature::Ledger])).damaged > 0);
 }
 
+#[test]
+fn kafka_clients_live_through_an_upgrade_from_the_first_level() {
+    let features = Features::of([Feature::Kafka]).upgrading_from(FeatureLevel::FIRST);
+    let lines = whole_with(305, &features).lines;
+    for sign in ["finalised from level 1", "Kafka clients have copied each record once"] {
+        assert!(lines.iter().any(|line| line.contains(sign)), "no check has said {sign:?}");
+    }
+}
+
 mod long_seeds {
     use super::*;
+
+    // The next three tests are for mutants. If a change shifts their runs and a mutant survives, try other seeds with that mutant.
+
+    #[test]
+    fn librdkafka_stores_no_record_twice() {
+        whole_with(27, &Features::of([Feature::Kafka]));
+    }
+
+    #[test]
+    fn kafka_clients_find_restarted_nodes() {
+        for seed in [2, 9] {
+            whole_with(seed, &Features::of([Feature::Kafka]));
+        }
+    }
+
+    #[test]
+    fn no_record_expires_early_after_a_crash() {
+        for seed in [5, 11] {
+            whole_with(seed, &Features::of([Feature::Aging]));
+        }
+    }
 
     /// Compares a run with operators, relief and a consumer group in this process and in another one.
     #[test]

@@ -3,13 +3,15 @@
 
 use std::process::ExitCode;
 
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_tests::simulation::pins::{Pins, Search, situations};
 use plimsoll_tests::simulation::{Feature, Features, Report, run, run_aloud, run_with_panic};
 
-const USAGE: &str = "usage: simulate --seeds N --seed S [--plain | FEATURE...] [--panic]
+const USAGE: &str = "usage: simulate --seeds N --seed S [--plain | FEATURE...] [--from-level L] [--panic]
        simulate --repin [SITUATION...] [--seed S]
   --seeds N  how many seeds to run (default 1); with 1 the history of the run is printed
   --seed S   the first of them (default 1)
+  --from-level L  the cluster begins at feature level L, and is finalised during the faults
   --panic    a server of each run panics: shows what is told of a run that fails
   --repin    runs the pinned seed of each situation, or of these. If it no longer reaches its situation, searches
              from S on for one that does, prints its line, and writes it to tests/suite/seeds.txt
@@ -21,6 +23,8 @@ Each seed draws its features. With these flags, the runs have only those that ar
   --recovery      spilling, a back-up, lost objects, and a new cluster from the store
   --mirrors       mirrors to a second cluster and from it, and their promotion
   --queues        a share group with dead letters
+  --kafka         Kafka clients: idempotent producers, both kinds of groups, transactions
+  --aging         a quiet topic whose retention is lowered
   --ledger        transactions in a compacted topic, in whose files bits flip
   --limited       a topic with a size limit
   --acks-leader   producers with acks=leader
@@ -59,12 +63,14 @@ struct Wanted {
     panic: bool,
     /// `None` if each seed draws its own.
     features: Option<Vec<Feature>>,
+    from_level: Option<FeatureLevel>,
     /// Situations to pin again; all if the list is empty.
     repin: Option<Vec<&'static str>>,
 }
 
 fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> {
-    let mut wanted = Wanted { seeds: 1, first: 1, panic: false, features: None, repin: None };
+    let mut wanted =
+        Wanted { seeds: 1, first: 1, panic: false, features: None, from_level: None, repin: None };
     while let Some(name) = given.next() {
         let feature = Feature::of_flag(&name);
         if feature.is_some() || name == "--plain" {
@@ -74,6 +80,15 @@ fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> 
         let target = match name.as_str() {
             "--seeds" => &mut wanted.seeds,
             "--seed" => &mut wanted.first,
+            "--from-level" => {
+                let level = given.next().and_then(|value| value.parse().ok()).map(FeatureLevel::from_wire);
+                let level = level.filter(|level| level.is_supported());
+                wanted.from_level =
+                    Some(level.ok_or_else(|| {
+                        format!("--from-level needs a level up to {}", FeatureLevel::NEWEST)
+                    })?);
+                continue;
+            }
             "--panic" => {
                 wanted.panic = true;
                 continue;
@@ -105,6 +120,7 @@ fn simulate(wanted: &Wanted) -> ExitCode {
     let (mut failed, mut steps, mut faults, mut excused) = (0u64, 0u64, 0u64, 0u64);
     for seed in first..first.saturating_add(seeds) {
         let features = wanted.features.clone().map_or_else(|| Features::drawn(seed), Features::of);
+        let features = wanted.from_level.into_iter().fold(features, Features::upgrading_from);
         let report = match (panic, seeds) {
             (true, _) => run_with_panic(seed),
             (false, 1) => run_aloud(seed, &features),

@@ -26,7 +26,7 @@ use super::timeline::{Seen, Sign, Timeline};
 use super::told::{Phase, RunFacts, Shared};
 use super::transactions::{self, Transacted};
 use super::truth::Truth;
-use super::{digest, groups, network, observer, panics, producers, reader, servers, situations};
+use super::{digest, groups, kafka, network, observer, panics, producers, reader, servers, situations};
 
 /// A run hangs if it takes longer than this in simulated time.
 const LIMIT: Duration = Duration::from_secs(240);
@@ -39,6 +39,8 @@ const LOG_LINES: u64 = 30;
 const LOG_LINES_PER_FAULT: u64 = 2;
 /// In an aftermath a disk can fill once for each of three workloads, with ten lines each time.
 const AFTERMATH_LOG_LINES: u64 = 30;
+/// The leading controller logs the creation of each topic, each change of its state, and each setting.
+const FEATURE_LOG_LINES: [(Feature, u64); 2] = [(Feature::Kafka, 8), (Feature::Aging, 4)];
 /// A restart after the faults of the plan counts like a kill and a start among them.
 const LOG_LINES_PER_RESTART: u64 = 2 * LOG_LINES_PER_FAULT;
 
@@ -256,6 +258,11 @@ fn bounds(told: &RunFacts, plan: &Plan, logged: &LogLines) -> Vec<Event> {
     let budget = LOG_LINES
         + LOG_LINES_PER_FAULT * u64::try_from(plan.faults.len()).unwrap_or(u64::MAX)
         + if plan.features.has(Feature::Aftermath) { AFTERMATH_LOG_LINES } else { 0 }
+        + FEATURE_LOG_LINES
+            .iter()
+            .filter(|(feature, _)| plan.features.has(*feature))
+            .map(|(_, lines)| lines)
+            .sum::<u64>()
         + LOG_LINES_PER_RESTART * told.wanted.restarts
         + automatic_moves(told);
     let servers = Node::SERVERS.map(|node| node.to_string());
@@ -298,6 +305,19 @@ async fn beside_a_copier(
     tokio::try_join!(work, Box::pin(transactions::take_part(servers::host(seed), told, number))).map(drop)
 }
 
+/// Runs `work`, and Kafka clients on the same host if the run has them.
+async fn beside_kafka_clients(
+    work: impl Future<Output = Result<(), Problem>>,
+    seed: u64,
+    told: Shared,
+    number: u64,
+) -> Result<(), Problem> {
+    if !told.borrow().plan.features.has(Feature::Kafka) {
+        return work.await;
+    }
+    tokio::try_join!(work, Box::pin(kafka::take_part(servers::host(seed), told, number))).map(drop)
+}
+
 fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut u64) -> Result<(), String> {
     let machine = MachineClock::stopped();
     let limit = if [Feature::Aftermath, Feature::Relocations, Feature::Recovery]
@@ -326,12 +346,14 @@ fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut 
     sim.client(Node::Producers.to_string(), async move {
         let producing = producers::produce(servers::host(client_seed), Rc::clone(&of_client));
         let producing = beside_a_copier(producing, client_seed.rotate_left(5), Rc::clone(&of_client), 1);
+        let producing = beside_kafka_clients(producing, client_seed.rotate_left(7), Rc::clone(&of_client), 1);
         Box::pin(beside_a_member(producing, client_seed.rotate_left(3), of_client)).await
     });
     let of_client = Rc::clone(told);
     sim.client(Node::Reader.to_string(), async move {
         let reading = reader::read(servers::host(client_seed.rotate_left(1)), Rc::clone(&of_client));
         let reading = beside_a_copier(reading, client_seed.rotate_left(6), Rc::clone(&of_client), 0);
+        let reading = beside_kafka_clients(reading, client_seed.rotate_left(8), Rc::clone(&of_client), 0);
         Box::pin(beside_a_member(reading, client_seed.rotate_left(4), of_client)).await
     });
     let of_client = Rc::clone(told);

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use plimsoll_client::{ConsumedRecord, OnTrimmed, StartAt};
+use plimsoll_history::{Held, Payload};
 use plimsoll_proto::compaction::is_cleaned;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId};
 use plimsoll_proto::v1::{ListOffsetsResponse, PartitionInfo};
@@ -26,6 +27,22 @@ pub(super) struct ReplicaContent {
     pub(super) spu: SpuId,
     pub(super) ends: ListOffsetsResponse,
     pub(super) records: Vec<ConsumedRecord>,
+}
+
+impl ReplicaContent {
+    /// The replica for the history checker, if its records have no keys.
+    pub(super) fn held(&self, partition: PartitionId, leader: u32) -> Result<Held, Problem> {
+        let records =
+            self.records.iter().map(|record| (record.offset, Payload::of(None, record.value.as_deref())));
+        Ok(Held {
+            spu: self.spu,
+            partition,
+            leader: self.spu.0 == leader,
+            log_start: Offset::new(self.ends.log_start)?,
+            high_watermark: Offset::new(self.ends.high_watermark)?,
+            records: records.collect(),
+        })
+    }
 }
 
 /// Reads all replicas of a partition that gets no more records, once they are in sync and no transaction is open.

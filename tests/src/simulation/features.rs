@@ -4,9 +4,15 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use plimsoll_host::Random;
+use plimsoll_proto::feature::{Feature as LevelFeature, FeatureLevel};
+
+use super::upgrade::RELEASED_LEVELS;
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x6665_6174_7572_652e;
+
+/// One run in this number begins at each released level.
+const LEVEL_DRAWS: u64 = 8;
 
 /// An optional part of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,12 +41,16 @@ pub enum Feature {
     Mirrors,
     /// A share group works off the topics of the run.
     Queues,
+    /// Kafka clients produce, consume in groups, and copy in transactions.
+    Kafka,
+    /// A quiet topic whose retention is lowered.
+    Aging,
 }
 
 impl Feature {
     /// Each feature with its flag, and the number of runs in six that draw it. Add new ones at the end, so that
     /// seeds keep theirs.
-    const ALL: [(Self, &str, u64); 12] = [
+    const ALL: [(Self, &str, u64); 14] = [
         (Self::Compacted, "--compacted", 3),
         (Self::Transactions, "--transactions", 2),
         (Self::ObjectStore, "--object-store", 2),
@@ -53,23 +63,43 @@ impl Feature {
         (Self::Recovery, "--recovery", 2),
         (Self::Mirrors, "--mirrors", 2),
         (Self::Queues, "--queues", 2),
+        (Self::Kafka, "--kafka", 3),
+        (Self::Aging, "--aging", 2),
     ];
 
     /// The feature that a flag of `simulate` names.
     pub fn of_flag(flag: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|(_, known, _)| *known == flag).map(|(feature, ..)| feature)
     }
+
+    /// False if the level lacks a setting of a topic that the run creates at its start. Other features wait for their level.
+    fn can_begin_at(self, level: FeatureLevel) -> bool {
+        match self {
+            Self::Compacted | Self::Ledger => level.has(LevelFeature::Compaction),
+            Self::ObjectStore => level.has(LevelFeature::ObjectStore),
+            _ => true,
+        }
+    }
 }
 
 /// A set of features. It prints as the flags of `simulate` that choose it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Features(BTreeSet<Feature>);
+pub struct Features {
+    chosen: BTreeSet<Feature>,
+    /// `None` for a new cluster.
+    upgrades_from: Option<FeatureLevel>,
+}
 
 impl Features {
     /// The features of a mixed run.
     pub fn drawn(seed: u64) -> Self {
         let random = Random::seeded(seed ^ APART);
-        Self::of(Feature::ALL.into_iter().filter(|(.., share)| random.below(6) < *share).map(|(it, ..)| it))
+        let drawn = Feature::ALL.into_iter().filter(|(.., share)| random.below(6) < *share);
+        let features = Self::of(drawn.map(|(feature, ..)| feature));
+        match usize::try_from(random.below(LEVEL_DRAWS)).ok().and_then(|drawn| RELEASED_LEVELS.get(drawn)) {
+            Some(level) => features.upgrading_from(*level),
+            None => features,
+        }
     }
 
     /// Every feature.
@@ -79,11 +109,23 @@ impl Features {
 
     /// Exactly these features.
     pub fn of(features: impl IntoIterator<Item = Feature>) -> Self {
-        Self(features.into_iter().collect())
+        Self { chosen: features.into_iter().collect(), upgrades_from: None }
+    }
+
+    /// The run begins at this level and is finalised later. Leaves out the features that can't begin there.
+    #[must_use]
+    pub fn upgrading_from(mut self, level: FeatureLevel) -> Self {
+        self.chosen.retain(|feature| feature.can_begin_at(level));
+        Self { upgrades_from: Some(level), ..self }
+    }
+
+    /// The feature level with which the cluster is made.
+    pub(super) fn first_level(&self) -> FeatureLevel {
+        self.upgrades_from.unwrap_or(FeatureLevel::NEWEST)
     }
 
     pub(super) fn has(&self, feature: Feature) -> bool {
-        self.0.contains(&feature)
+        self.chosen.contains(&feature)
     }
 }
 
@@ -91,7 +133,8 @@ impl fmt::Display for Features {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let chosen = Feature::ALL.into_iter().filter(|(feature, ..)| self.has(*feature));
         let flags: Vec<&str> = chosen.map(|(_, flag, _)| flag).collect();
-        if flags.is_empty() { f.write_str("--plain") } else { f.write_str(&flags.join(" ")) }
+        f.write_str(&if flags.is_empty() { "--plain".to_owned() } else { flags.join(" ") })?;
+        self.upgrades_from.map_or(Ok(()), |level| write!(f, " --from-level {level}"))
     }
 }
 
@@ -100,8 +143,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_hundred_seeds_upgrade_kafka_clients_from_each_released_level() {
+        let drawn = Vec::from_iter((1..=100).map(Features::drawn));
+        for level in RELEASED_LEVELS {
+            assert!(
+                drawn.iter().any(|features| features.first_level() == level && features.has(Feature::Kafka))
+            );
+        }
+    }
+
+    #[test]
     fn a_hundred_seeds_have_each_feature_with_and_without_each_other_one() {
-        let (drawn, all) = (Vec::from_iter((1..=100).map(Features::drawn)), Features::all().0);
+        let (drawn, all) = (Vec::from_iter((1..=100).map(Features::drawn)), Features::all().chosen);
         for (one, other) in all.iter().flat_map(|one| all.iter().map(move |other| (*one, *other))) {
             assert!(drawn.iter().any(|it| it.has(one) && it.has(other)), "{one:?} {other:?}");
             assert!(

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1::FlushPolicy;
 use plimsoll_storage::fs::SpaceSample;
 use plimsoll_storage::fs::memory::{DiskCopy, MemoryDisk, PowerLoss, StatvfsFault};
@@ -276,6 +277,10 @@ impl Injector {
             if forgets_votes && !self.others_answer(node) {
                 return self.skipped(sim);
             }
+            // A controller that refuses to start would prevent the finalisation, and no run replaces controllers.
+            if self.awaits_finalisation() {
+                return self.skipped(sim);
+            }
             self.told.borrow_mut().machines.may_refuse.insert(node);
             self.kill(sim, node);
         } else {
@@ -300,6 +305,14 @@ impl Injector {
         let Some(ledger) = ledger else { return self.skipped(sim) };
         self.told.borrow_mut().harm.flipped = Some(node);
         self.damaged(sim, flip(&self.disks[&node], ledger, number))
+    }
+
+    fn awaits_finalisation(&self) -> bool {
+        self.told
+            .borrow()
+            .truth
+            .newest()
+            .is_some_and(|view| view.state.feature_level() < FeatureLevel::NEWEST)
     }
 
     fn is_whole(&self) -> bool {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use plimsoll_client::{AlterTopicRequest, Client, ConsumedRecord, FlushPolicy, Record, StartAt, TopicConfig};
 use plimsoll_mirror::{Mirror, Progress, RunOptions, Selection, SourceSettings};
+use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{Offset, PartitionId};
 
 use super::copies;
@@ -19,6 +20,7 @@ use super::observer::{BATCH_BYTES_MAX, MIN_IN_SYNC, Observer, PARTITIONS, Proble
 use super::second_cluster::SecondCluster;
 use super::told::Phase;
 use super::transactions::OUTPUT;
+use super::upgrade;
 
 pub(super) const INBOUND: &str = "inbound";
 const GROUP: &str = "moving";
@@ -41,6 +43,7 @@ struct Mirrors<'a> {
 
 /// Mirrors, promotes and compares. Ends some time after `is_still` has told that the main topics get no more records.
 pub(super) async fn run(observer: &Observer, is_still: &Cell<bool>) -> Result<(), Problem> {
+    upgrade::await_feature(&observer.host, &observer.told, Feature::Mirrors).await;
     let second = Box::pin(SecondCluster::start(&observer.host, 7011, None)).await?;
     let mirrors = Mirrors { observer, second, committed: Cell::default() };
     futures::future::try_join(Box::pin(mirrors.move_in()), Box::pin(mirrors.move_out(is_still)))

@@ -25,10 +25,12 @@
 //! | 1/4 | The disk of a storage node can't read some blocks, or writes to the wrong place. |
 //! | 1/4 | The disk of a controller is damaged, or files of a storage node that hold no records. |
 //!
-//! A *mixed* run also draws its [`Features`] from the seed: further kinds of topics and producers, under the same faults. Every
+//! A *mixed* run also draws its [`Features`] from the seed: further kinds of topics and producers, under the same faults, and
+//! sometimes an [upgrade]. Every
 //! run compares all replicas with a fresh copy. Most mixed runs then check progress in an [aftermath] of faults that stay.
 
 mod aftermath;
+mod aging;
 mod clocks;
 mod cluster;
 mod compacted;
@@ -41,6 +43,7 @@ mod groups;
 mod growth;
 mod healing;
 mod injector;
+mod kafka;
 mod ledger;
 mod log_lines;
 mod machine_clock;
@@ -65,6 +68,7 @@ mod timeline;
 mod told;
 mod transactions;
 mod truth;
+mod upgrade;
 
 pub use cluster::{
     Report, run, run_aloud, run_with_full_follower, run_with_panic, run_with_transactions_on_full_disks,

@@ -9,6 +9,7 @@ use futures::future::{FutureExt as _, OptionFuture, try_join_all};
 use plimsoll_client::{AdminError, Client, Record, StartAt};
 use plimsoll_history::{Event, Held, Payload, Regained};
 use plimsoll_host::Host;
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{FlushPolicy, PartitionInfo, TopicConfig, TopicInfo};
@@ -23,7 +24,8 @@ use super::side_topics::{self, SideTopic};
 use super::told::{Phase, RunFacts, Shared};
 use super::transactions::{OUTPUT, Transacted};
 use super::{
-    aftermath, clocks, copies, groups, mirrors, operators, queues, relocations, tiered, transactions,
+    aftermath, aging, clocks, copies, groups, kafka, mirrors, operators, queues, relocations, tiered,
+    transactions, upgrade,
 };
 
 /// The main topic. The producers write to it during the whole run.
@@ -31,7 +33,7 @@ pub(super) const TOPIC: &str = "t";
 /// A second topic. A fault deletes it.
 pub(super) const DOOMED: &str = "doomed";
 /// The topics whose replicas must agree at the end, as far as a run has them.
-pub(super) const COMPARED: [&str; 8] = [
+pub(super) const COMPARED: [&str; 10] = [
     TOPIC,
     OUTPUT,
     compacted::TOPIC,
@@ -40,6 +42,8 @@ pub(super) const COMPARED: [&str; 8] = [
     side_topics::LIMITED,
     mirrors::INBOUND,
     queues::LETTERS,
+    kafka::INPUT,
+    kafka::OUTPUT,
 ];
 pub(super) const PARTITIONS: u32 = 2;
 /// Number of replicas that must have a record before it is acknowledged.
@@ -148,6 +152,7 @@ pub(super) async fn observe(
     let brief_records = Cell::new(0);
     let writers = async {
         observer.wait_until_healed().await?;
+        upgrade::await_level(&observer.host, &observer.told, FeatureLevel::NEWEST).await;
         observer.drain().await?;
         observer.read_back().await?;
         groups::judge(&observer).await?;
@@ -165,8 +170,11 @@ pub(super) async fn observe(
     };
     let mirrors = observer.has(Feature::Mirrors).then(|| mirrors::run(&observer, &is_still).boxed_local());
     let queues = observer.has(Feature::Queues).then(|| queues::run(&observer, &is_still).boxed_local());
+    let kafka = observer.has(Feature::Kafka).then(|| kafka::judge(&observer).boxed_local());
+    let aging = observer.has(Feature::Aging).then(|| aging::run(&observer).boxed_local());
+    let always = [writers.boxed_local(), upgrade::finalise(&observer).boxed_local()];
     let run = async {
-        try_join_all([writers.boxed_local()].into_iter().chain(mirrors).chain(queues)).await?;
+        try_join_all(always.into_iter().chain([mirrors, queues, kafka, aging].into_iter().flatten())).await?;
         Box::pin(tiered::judge(&observer, doomed)).await?;
         observer.committed_events().await?;
         aftermath::prepare(&observer).await?;
@@ -206,6 +214,13 @@ fn further_topics(
         (told.plan.clocked, clocks::BRIEF, clocks::brief(plain)),
         (has(Feature::Ledger), ledger::TOPIC, ledger::config(plain)),
         (has(Feature::Queues), queues::LETTERS, TopicConfig { partitions: 1, ..*plain }),
+        (
+            has(Feature::Kafka),
+            kafka::INPUT,
+            TopicConfig { partitions: kafka::INPUTS.end.cast_unsigned(), ..*plain },
+        ),
+        (has(Feature::Kafka), kafka::OUTPUT, TopicConfig { flush, ..*plain }),
+        (has(Feature::Aging), aging::TOPIC, aging::config(plain)),
     ];
     let beside = side_topics::TOPICS
         .map(|(name, feature, limit)| (has(feature), name, side_topics::config(plain, limit)));

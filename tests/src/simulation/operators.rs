@@ -119,9 +119,11 @@ async fn deed_done(observer: &Observer, deed: Fault) -> Result<(), AdminError> {
     match deed {
         Fault::Reassign { partition, to } => {
             let to: Vec<SpuId> = to.iter().copied().map(SpuId).collect();
-            let exists = |topic: &&str| observer.partition_of(topic, partition).is_ok();
-            for topic in COMPARED.into_iter().filter(|topic| *topic != TOPIC).filter(exists) {
-                admin.reassign(topic, partition, to.clone(), false).await?;
+            for topic in COMPARED.into_iter().filter(|topic| *topic != TOPIC) {
+                let alike = (partition..).step_by(PARTITIONS as usize);
+                for index in alike.take_while(|index| observer.partition_of(topic, *index).is_ok()) {
+                    admin.reassign(topic, index, to.clone(), false).await?;
+                }
             }
             admin.reassign(TOPIC, partition, to, false).await.map(drop)
         }

@@ -14,7 +14,7 @@ use super::features::Feature;
 use super::object_store::ObjectStore;
 use super::observer::{COMPARED, Observer, Problem, TOPIC};
 use super::second_cluster::SecondCluster;
-use super::{compacted, tiered};
+use super::{compacted, tiered, upgrade};
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The pause before a sweep is three times the one before it.
@@ -36,7 +36,8 @@ impl<'a> Recovery<'a> {
 
     /// Turns the features on, and loses objects at some moment of the faults.
     pub(super) async fn work(&self) -> Result<(), Problem> {
-        let Observer { host, client, .. } = self.observer;
+        let Observer { host, client, told, .. } = self.observer;
+        upgrade::await_feature(host, told, plimsoll_proto::feature::Feature::Backup).await;
         let configure =
             async || Ok(client.admin().configure_object_store(Some(true), Some(INTERVAL), false).await?);
         copies::retry(self.observer, "begin the back-up", configure).await?;

@@ -148,7 +148,7 @@ fn session(told: &Shared) -> SessionSettings {
     let told = told.borrow();
     let offsets_topic_early = told.plan.grouped
         || told.plan.transacted != Transacted::No
-        || [Feature::Ledger, Feature::Mirrors, Feature::Queues]
+        || [Feature::Ledger, Feature::Mirrors, Feature::Queues, Feature::Kafka]
             .into_iter()
             .any(|it| told.plan.features.has(it));
     let mut session = SessionSettings { offsets_topic_early, ..SessionSettings::default() };
@@ -168,7 +168,11 @@ async fn run_controller(
     let host = host_with(seed, &told.borrow().machines.wall_clock(Node::Controller(n)));
     let id = ControllerId(n.into());
     let peers: BTreeMap<_, _> = (1..=3u64).map(ControllerId).zip(controllers()).collect();
-    let running = start_controller(host, RaftSettings::new(id, peers), session, disk, 7001).await?;
+    let raft = RaftSettings {
+        feature_level: told.borrow().plan.features.first_level(),
+        ..RaftSettings::new(id, peers)
+    };
+    let running = start_controller(host, raft, session, disk, 7001).await?;
     told.borrow_mut().truth.add_view(Node::Controller(n), running.raft().watch());
     std::future::pending::<()>().await;
     drop(running);
@@ -213,8 +217,10 @@ async fn run_spu(n: u8, seed: u64, disk: MemoryDisk, told: &Shared) -> turmoil::
     }
     let host = host_with(seed, &told.borrow().machines.wall_clock(Node::Spu(n)));
     let store = told.borrow().object_store.as_ref().map(|store| store.seen_by(n, &host));
-    settings.kafka_listen =
-        told.borrow().plan.features.has(Feature::Mirrors).then(|| "0.0.0.0:9092".to_owned());
+    let has_kafka_clients = [Feature::Mirrors, Feature::Kafka]
+        .into_iter()
+        .any(|feature| told.borrow().plan.features.has(feature));
+    settings.kafka_listen = has_kafka_clients.then(|| "0.0.0.0:9092".to_owned());
     settings.kafka_advertise = Some(format!("s{n}:9092"));
     let kafka = KafkaListeners::bind(&host, &mut settings).await?;
     let running = Box::pin(Spu::start_with_store(host.clone(), settings, disks, store)).await?;

@@ -7,7 +7,7 @@ use futures::StreamExt as _;
 use futures::future::try_join_all;
 use futures::stream::FuturesUnordered;
 use plimsoll_client::{Acks, Outcome, Record, TopicConfig};
-use plimsoll_history::{Answer, Event, Held, History, Payload, Promise, check};
+use plimsoll_history::{Answer, Event, History, Payload, Promise, check};
 use plimsoll_proto::ids::Offset;
 
 use super::copies;
@@ -119,15 +119,7 @@ impl<'a> SideTopic<'a> {
             history.record(Event::MayTrim { partition, below: first_within(&history, limit) });
         }
         for copy in copies {
-            let records = copy.records.iter().map(|it| (it.offset, Payload::of(None, it.value.as_deref())));
-            history.record(Event::Held(Held {
-                spu: copy.spu,
-                partition,
-                leader: copy.spu.0 == info.leader,
-                log_start: Offset::new(copy.ends.log_start)?,
-                high_watermark: Offset::new(copy.ends.high_watermark)?,
-                records: records.collect(),
-            }));
+            history.record(Event::Held(copy.held(partition, info.leader)?));
         }
         check(&history).first().map_or(Ok(()), |violation| Err(format!("topic {name}: {violation}").into()))
     }

@@ -13,6 +13,7 @@ use super::faults::{Fault, Node, Plan};
 use super::groups::GroupFacts;
 use super::healing::Healing;
 use super::injector::Harm;
+use super::kafka::KafkaFacts;
 use super::object_store::ObjectStore;
 use super::observer::{Observed, PARTITIONS};
 use super::operators::Orders;
@@ -62,6 +63,7 @@ pub(super) struct RunFacts {
     pub(super) healing: Healing,
     pub(super) transactions: Recorded,
     pub(super) group: GroupFacts,
+    pub(super) kafka: KafkaFacts,
 }
 
 /// A shared handle to the recorded facts.

@@ -28,7 +28,7 @@ const CALL_MAX: Duration = Duration::from_secs(2);
 const SESSION: Duration = Duration::from_secs(3);
 const TRANSACTION_MAX: Duration = Duration::from_secs(4);
 /// Longest time that a program stands still inside a transaction. It loses its partitions and its transaction meanwhile.
-const STILL_MAX: Duration = Duration::from_secs(6);
+pub(super) const STILL_MAX: Duration = Duration::from_secs(6);
 /// A transaction takes the inputs that arrive within this time, and at most [`INPUTS_MAX`].
 const GATHER: Duration = Duration::from_millis(100);
 const INPUTS_MAX: usize = 200;
@@ -87,7 +87,7 @@ async fn connect(host: &Host) -> Client {
 
 /// The way in which a program treats one transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Whim {
+pub(super) enum Whim {
     Commits,
     Aborts,
     StandsStill,
@@ -97,7 +97,7 @@ enum Whim {
 }
 
 impl Whim {
-    fn draw(host: &Host) -> Self {
+    pub(super) fn draw(host: &Host) -> Self {
         match host.random.below(64) {
             0..8 => Self::Aborts,
             8 => Self::StandsStill,
