@@ -13,7 +13,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use plimsoll_proto::steady::{CLOCKS_DIFFER, Steady};
-use plimsoll_proto::v1;
+use plimsoll_proto::v1::{self, backup_entry::Step, entry::Change};
 
 use super::shared::Shared;
 use crate::cluster::SpuState;
@@ -85,6 +85,18 @@ impl ClusterTime {
         self.date.map_or(own_wall_ms, |date| date.ms_at(now))
     }
 
+    /// The time for an entry. Usually that is the date. But the start of a back-up is compared with the cluster times that
+    /// nodes report: from a date that lies ahead of them, the back-up would neither advance nor count as behind.
+    fn entry_ms(&self, entry: &v1::Entry, now: Duration, own_wall_ms: u64) -> u64 {
+        let starts_backup = matches!(
+            &entry.change,
+            Some(Change::ChangeBackup(v1::BackupEntry {
+                step: Some(Step::Configure(_) | Step::Begin(_) | Step::Finish(_))
+            }))
+        );
+        self.agreed_ms(now).filter(|_| starts_backup).unwrap_or_else(|| self.date_ms(now, own_wall_ms))
+    }
+
     /// Compares the recent reports of nodes. `silent` more nodes sent none.
     pub(super) fn look(&mut self, now: Duration, own_wall_ms: u64, heard: &[ClockHeard], silent: usize) {
         if heard.len() <= silent {
@@ -140,6 +152,11 @@ fn together(one_ms: u64, other_ms: u64) -> bool {
     Duration::from_millis(one_ms.abs_diff(other_ms)) <= CLOCKS_DIFFER
 }
 
+/// The time that this entry should carry.
+pub(super) fn entry_ms(shared: &Shared, entry: &v1::Entry) -> u64 {
+    shared.time.borrow().entry_ms(entry, shared.host.clock.now(), shared.host.clock.wall_ms())
+}
+
 /// Compares the clocks that the leading controller heard lately.
 pub(super) fn keep(shared: &Shared, now: Duration, view: &View) {
     let clocks = shared.facts.clocks(now.saturating_sub(shared.settings.facts_fresh));
@@ -155,7 +172,7 @@ pub(super) fn keep(shared: &Shared, now: Duration, view: &View) {
     shared.time.send_modify(|time| time.look(now, own_wall_ms, &heard, silent));
 }
 
-/// Date to write into entries, in milliseconds since 1970.
+/// Date to show to people, in milliseconds since 1970.
 pub(super) fn date_ms(shared: &Shared) -> u64 {
     let clock = &shared.host.clock;
     shared.time.borrow().date_ms(clock.now(), clock.wall_ms())
@@ -269,5 +286,20 @@ mod tests {
         // of records does not.
         time.look(NOW, wrong, &[node(wrong, noon); 3], 0);
         assert_eq!((time.date_ms(NOW, noon), time.agreed_ms(NOW)), (wrong, Some(noon)));
+    }
+
+    #[test]
+    fn a_backup_begins_in_cluster_time_although_all_clocks_were_set() {
+        let (right_ms, ahead_ms) = (1_800_000_000_000, 1_800_086_400_000);
+        let node = ClockHeard { wall_ms: ahead_ms, running_ms: right_ms, ..ClockHeard::default() };
+        let mut time = ClusterTime::default();
+        time.look(Duration::ZERO, ahead_ms, &[node], 0);
+        for (step, expected) in
+            [(Step::Configure(Default::default()), right_ms), (Step::IsBehind(true), ahead_ms)]
+        {
+            let change = Some(Change::ChangeBackup(v1::BackupEntry { step: Some(step) }));
+            let entry = v1::Entry { change, ..v1::Entry::default() };
+            assert_eq!(time.entry_ms(&entry, Duration::ZERO, ahead_ms), expected);
+        }
     }
 }

@@ -304,7 +304,7 @@ impl Shared {
         let mut entry =
             v1::Entry { rules: rules_of(level), origin, change: Some(change), ..Default::default() };
         handover::prepare(self, &entry, urgency).await?;
-        entry.time_ms = cluster_time::date_ms(self);
+        entry.time_ms = cluster_time::entry_ms(self, &entry);
         let proposed = self.raft.propose(entry, self.settings.propose_timeout).await;
         let proposed = proposed.map_err(answer::from_propose)?;
         let view = self.applied(proposed.index).await;
