@@ -26,7 +26,9 @@ use super::timeline::{Seen, Sign, Timeline};
 use super::told::{Phase, RunFacts, Shared};
 use super::transactions::{self, Transacted};
 use super::truth::Truth;
-use super::{digest, groups, kafka, network, observer, panics, producers, reader, servers, situations};
+use super::{
+    digest, groups, kafka, network, observer, panics, producers, reader, servers, situations, upgrade,
+};
 
 /// A run hangs if it takes longer than this in simulated time.
 const LIMIT: Duration = Duration::from_secs(240);
@@ -264,6 +266,7 @@ fn bounds(told: &RunFacts, plan: &Plan, logged: &LogLines) -> Vec<Event> {
             .map(|(_, lines)| lines)
             .sum::<u64>()
         + LOG_LINES_PER_RESTART * told.wanted.restarts
+        + upgrade::log_lines(plan.features.first_level())
         + automatic_moves(told);
     let servers = Node::SERVERS.map(|node| node.to_string());
     let lines = logged.by_host().into_iter().filter(|(host, _)| servers.contains(host));

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
+use plimsoll_client::AlterTopicRequest;
 use plimsoll_host::{Host, Random};
 use plimsoll_proto::feature::{Feature, FeatureLevel};
 
+use super::copies;
 use super::faults::{FIRST, LAST, Node};
-use super::observer::{Observer, Problem};
+use super::mirrors::INBOUND;
+use super::observer::{COMPARED, MIN_IN_SYNC, Observer, Problem};
 use super::told::Shared;
 
 /// The highest level of each earlier release.
@@ -18,6 +21,12 @@ const CALL_MAX: Duration = Duration::from_secs(3);
 const AGAIN: Duration = Duration::from_millis(250);
 /// Longest time after the faults until every server answers.
 const FINALISED_MAX: Duration = Duration::from_secs(30);
+
+/// The leading controller logs the finalisation, and the change of each topic after it.
+pub(super) fn log_lines(first: FeatureLevel) -> u64 {
+    let altered = if first.has(Feature::FollowingMinimum) { 0 } else { COMPARED.len() as u64 };
+    u64::from(first < FeatureLevel::NEWEST) + altered
+}
 
 /// Raises the level at some moment of the faults, or as soon as every server answers.
 pub(super) async fn finalise(observer: &Observer) -> Result<(), Problem> {
@@ -40,6 +49,18 @@ pub(super) async fn finalise(observer: &Observer) -> Result<(), Problem> {
         host.clock.sleep(AGAIN).await;
     }
     observer.line(format!("finalised from level {first}"));
+    if first.has(Feature::FollowingMinimum) { Ok(()) } else { keep_minimums(observer).await }
+}
+
+/// As the upgrade notes advise: an older topic does not know that its minimum was given, and would raise it with a fourth replica.
+async fn keep_minimums(observer: &Observer) -> Result<(), Problem> {
+    let exists = |name: &&str| *name != INBOUND && observer.client.topic_id(name).is_some();
+    for name in COMPARED.into_iter().filter(exists) {
+        let min_in_sync = Some(MIN_IN_SYNC.try_into()?);
+        let request = AlterTopicRequest { name: name.to_owned(), min_in_sync, ..Default::default() };
+        let alter = async || Ok(observer.client.admin().alter_topic(request.clone()).await?);
+        copies::retry(observer, &format!("keep the minimum of {name}"), alter).await?;
+    }
     Ok(())
 }
 
