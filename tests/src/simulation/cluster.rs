@@ -41,8 +41,11 @@ const LOG_LINES: u64 = 30;
 const LOG_LINES_PER_FAULT: u64 = 2;
 /// In an aftermath a disk can fill once for each of three workloads, with ten lines each time.
 const AFTERMATH_LOG_LINES: u64 = 30;
-/// The leading controller logs the creation of each topic, each change of its state, and each setting.
-const FEATURE_LOG_LINES: [(Feature, u64); 2] = [(Feature::Kafka, 8), (Feature::Aging, 4)];
+/// The leading controller logs when a topic is created, spills and gets a replica, and when it stops and resumes on a disk that fills twice.
+const LOG_LINES_PER_TOPIC: u64 = 7;
+/// Kafka clients add two topics, and the settings of two groups.
+const FEATURE_LOG_LINES: [(Feature, u64); 2] =
+    [(Feature::Kafka, 2 * LOG_LINES_PER_TOPIC + 2), (Feature::Aging, LOG_LINES_PER_TOPIC)];
 /// A restart after the faults of the plan counts like a kill and a start among them.
 const LOG_LINES_PER_RESTART: u64 = 2 * LOG_LINES_PER_FAULT;
 

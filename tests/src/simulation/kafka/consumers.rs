@@ -7,6 +7,7 @@ use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse, TopicName};
+use plimsoll_host::Host;
 
 use super::INPUT;
 use super::client::KafkaClient;
@@ -26,7 +27,7 @@ pub(super) const OUTDATED: [Code; 4] =
 
 /// Runs one consumer after the other, until the group has committed the ends.
 pub(super) async fn run(client: &KafkaClient, protocol: Protocol, host_number: u64) -> Result<(), Problem> {
-    let (clock, random) = (&client.host.clock, &client.host.random);
+    let Host { clock, random, .. } = &client.host;
     client.told.borrow_mut().kafka.commits.entry(GROUP).or_default();
     let has_whims = || client.told.borrow().phase < Phase::Drain;
     loop {

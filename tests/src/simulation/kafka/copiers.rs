@@ -6,6 +6,7 @@ use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::TransactionalId;
 use plimsoll_history::Payload;
 use plimsoll_history::transactions::Event;
+use plimsoll_host::Host;
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::Offset;
 
@@ -132,7 +133,7 @@ impl Copier<'_> {
         whim: Whim,
         inputs: &[(i32, Offset)],
     ) -> Result<(), Setback> {
-        let (clock, random) = (&self.client.host.clock, &self.client.host.random);
+        let Host { clock, random, .. } = &self.client.host;
         self.transactor.begin().await.map_err(|code| Setback::of("a begin", code))?;
         self.write(number, inputs);
         self.producer.flush().await.map_err(|code| match code {
