@@ -290,7 +290,8 @@ mod tests {
 
     #[test]
     fn a_backup_begins_in_cluster_time_although_all_clocks_were_set() {
-        let (right_ms, ahead_ms) = (1_800_000_000_000, 1_800_086_400_000);
+        let right_ms = NOON_MS;
+        let ahead_ms = NOON_MS + DAY_MS;
         let node = ClockHeard { wall_ms: ahead_ms, running_ms: right_ms, ..ClockHeard::default() };
         let mut time = ClusterTime::default();
         time.look(Duration::ZERO, ahead_ms, &[node], 0);
