@@ -154,7 +154,8 @@ mod tests {
 
     #[test]
     fn a_hundred_seeds_have_each_feature_with_and_without_each_other_one() {
-        let (drawn, all) = (Vec::from_iter((1..=100).map(Features::drawn)), Features::all().chosen);
+        let drawn = Vec::from_iter((1..=100).map(Features::drawn));
+        let all = Features::all().chosen;
         for (one, other) in all.iter().flat_map(|one| all.iter().map(move |other| (*one, *other))) {
             assert!(drawn.iter().any(|it| it.has(one) && it.has(other)), "{one:?} {other:?}");
             assert!(

@@ -336,7 +336,8 @@ impl Observer {
         operators::restore(self).await?;
         if !self.client.wait_metadata(HEAL_MAX, whole).await {
             let image = self.client.metadata();
-            let (state, lacking) = (self.note(&image), self.told.borrow().machines.lacking());
+            let state = self.note(&image);
+            let lacking = self.told.borrow().machines.lacking();
             return Err(format!("not whole again after the faults: {state}{lacking}").into());
         }
         self.line("whole again");

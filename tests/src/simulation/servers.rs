@@ -150,7 +150,7 @@ fn session(told: &Shared) -> SessionSettings {
         || told.plan.transacted != Transacted::No
         || [Feature::Ledger, Feature::Mirrors, Feature::Queues, Feature::Kafka]
             .into_iter()
-            .any(|it| told.plan.features.has(it));
+            .any(|feature| told.plan.features.has(feature));
     let mut session = SessionSettings { offsets_topic_early, ..SessionSettings::default() };
     if told.plan.relieved {
         session.moves.relief_after = RELIEF_AFTER;

@@ -63,7 +63,8 @@ pub(super) async fn work(observer: &Observer) -> Result<(), Problem> {
 /// Reads across the end of the uploaded records, or somewhere before it. The history checker judges what it gets.
 async fn read_old(observer: &Observer) -> Result<(), Problem> {
     const RECORDS: u64 = 60;
-    let (random, topic_id) = (&observer.host.random, observer.told.borrow().main.id.ok_or("no topic")?);
+    let random = &observer.host.random;
+    let topic_id = observer.told.borrow().main.id.ok_or("no topic")?;
     let partition = PartitionId { topic_id, index: u32::try_from(random.below(PARTITIONS.into()))? };
     let end = log_of(&observer.client.metadata(), &partition).map_or(0, |log| log.end);
     let from = if random.below(2) == 0 { end.saturating_sub(RECORDS / 2) } else { random.below(end + 1) };
