@@ -440,6 +440,10 @@ impl Opening {
         let index = if_readable(index)?.unwrap_or_default();
         let mut max_timestamp_ms = i64::MIN;
         let known_end = self.known_end;
+        // A power loss may undo the rename of a file that was emptied for a new log start. Its first bytes then look bad.
+        // No synced record lies behind them, so the log ends there instead of getting a hole.
+        let is_all_unsynced = self.page_cache_lost && trusted_end <= self.log_start;
+        let trusted_end = if is_all_unsynced { Offset::ZERO } else { trusted_end };
         let known = Known {
             begin: self.cut_of(base).begin(),
             index: &index,

@@ -462,3 +462,24 @@ fn a_log_that_may_lack_a_marker_answers_nothing_until_it_is_repaired() {
         assert_eq!(replica.stable_end(), Some(24));
     }
 }
+
+#[test]
+fn a_power_loss_after_all_was_trimmed_leaves_no_hole() {
+    for seed in 0..200 {
+        let mut replica = Replica::new();
+        let plain = |replica: &mut Replica| {
+            replica.volume.append_as_leader(&LOG, batch(&[b"x"], None), EPOCH, NOW, WALL_MS).unwrap();
+        };
+        send(&mut replica.volume, 1, &[1; 10]).unwrap();
+        send(&mut replica.volume, 1, &[1; 10]).unwrap();
+        replica.volume.trim_head(&LOG, offset(2)).unwrap();
+        plain(&mut replica);
+        replica.volume.trim_head(&LOG, offset(3)).unwrap();
+        send(&mut replica.volume, 1, &[1; 10]).unwrap();
+        plain(&mut replica);
+        let mut replica = replica.restart(false, Some(PowerLoss::Tears { seed }));
+        assert!(!replica.volume.log(&LOG).unwrap().damaged, "seed {seed}");
+        assert!(replica.stable_end().is_some(), "seed {seed}");
+        check(&mut replica.volume, &format!("seed {seed}"));
+    }
+}
