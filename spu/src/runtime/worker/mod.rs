@@ -51,7 +51,6 @@ use self::records::acks::{Acknowledger, settle, settle_dirty, step_down};
 use self::records::appends::Appends;
 use self::records::offsets::{Offsets, on_read_offsets};
 use self::records::reads::{Reads, delete_records, list_offsets};
-use self::records::subscribers::Subscribers;
 use self::records::transactions::producers;
 use self::repair::scrub::Scrubbing;
 use self::repair::{Repairs, read_copy};
@@ -88,7 +87,6 @@ struct Worker {
     appends: Appends,
     acks: Acknowledger,
     reads: Reads,
-    subscribers: Subscribers,
     offsets: Offsets,
     postponed: Postponed,
     // Other replicas.
@@ -198,8 +196,8 @@ impl Worker {
         match self.postponed.admit(state, work)? {
             Work::Fetch { job, deadline, reply } => reads.on_fetch(state, job, deadline, reply),
             Work::Subscribe { watcher, added, removed } => {
-                removed.into_iter().for_each(|partition| self.subscribers.remove(partition, &watcher));
-                added.into_iter().for_each(|partition| self.subscribers.add(state, partition, &watcher));
+                removed.into_iter().for_each(|partition| reads.subscribers.remove(partition, &watcher));
+                added.into_iter().for_each(|partition| reads.subscribers.add(state, partition, &watcher));
             }
             Work::ListOffsets { job, reply } => drop(reply.send(list_offsets(state, &job))),
             Work::EpochEnd { partition, epoch, reply } => {
@@ -295,7 +293,7 @@ impl Worker {
             usage::note(state, partition);
             self.followers.review(state, partition);
             update_followers(state, partition);
-            self.subscribers.tell(state, partition);
+            self.reads.subscribers.tell(state, partition);
         }
         self.followers.answer_fetchers(state);
         self.acks.answer_late(state, now);
@@ -337,7 +335,7 @@ impl Worker {
         holds::tick(&mut self.state, now);
         // The watchlist does not note commits of offsets.
         for (store, _) in self.state.volume.offsets_rooms() {
-            self.subscribers.tell(&self.state, store);
+            self.reads.subscribers.tell(&self.state, store);
         }
         self.state.cleaning.renew(&self.state.volume, &self.state.replicas, now);
     }

@@ -27,7 +27,6 @@ use super::records::acks::Acknowledger;
 use super::records::appends::Appends;
 use super::records::offsets::Offsets;
 use super::records::reads::Reads;
-use super::records::subscribers::Subscribers;
 use super::repair::Repairs;
 use super::repair::scrub::Scrubbing;
 use super::repair::scrubber::ScrubSettings;
@@ -155,7 +154,6 @@ impl Start {
             appends: Appends::default(),
             acks: Acknowledger::default(),
             reads: Reads::default(),
-            subscribers: Subscribers::default(),
             offsets: Offsets::default(),
             postponed: Postponed::default(),
             leaders: Leaders::default(),

@@ -97,6 +97,8 @@ pub(crate) fn committed(state: &mut State, reads: &mut Reads, partition: &Partit
             state.volume.keep_high_watermark(partition);
         }
         trim_offsets(state, partition);
+        // A client that has its acknowledgement must find the records with the next request of its fetch session.
+        reads.subscribers.tell(state, *partition);
         acknowledge_reached(state, partition);
     }
     reads.serve(state, partition);

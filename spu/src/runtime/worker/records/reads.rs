@@ -10,6 +10,7 @@ use plimsoll_proto::ids::{LeaderEpoch, Offset, PartitionId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::log::{CommittedRead, LogView, ReadError};
 
+use super::subscribers::Subscribers;
 use crate::replica::ProduceRefusal;
 use crate::runtime::convert::offset;
 use crate::runtime::messages::work::{Deletion, Reply};
@@ -101,6 +102,7 @@ pub(crate) struct Reads {
     /// No deadline is earlier.
     earliest: Option<Duration>,
     check_at: Duration,
+    pub(crate) subscribers: Subscribers,
 }
 
 impl Reads {
