@@ -9,6 +9,8 @@ use std::process::{Child, Command, Stdio};
 
 /// After this time a frozen filesystem thaws by itself, even if the test was killed.
 const THAW_SECONDS_MAX: u32 = 20;
+/// Ten looks take a second.
+const RELEASE_LOOKS_MAX: u32 = 600;
 
 /// A mounted filesystem. Unmounted and removed when dropped, its loop device with it.
 pub(crate) struct Rig {
@@ -117,7 +119,20 @@ impl Rig {
     pub(crate) fn remount(&mut self) -> Result<(), String> {
         let disk = self.path();
         run("umount", &[text(&disk)])?;
+        self.await_release()?;
         self.mount_again()
+    }
+
+    /// Waits until the kernel has dropped the filesystem and its page cache. A mount namespace that another test has
+    /// created meanwhile keeps them, with its copy of the mount.
+    fn await_release(&self) -> Result<(), String> {
+        for _ in 0..RELEASE_LOOKS_MAX {
+            if run("losetup", &["--associated", text(&self.image_path())])?.trim().is_empty() {
+                return Ok(());
+            }
+            run("sleep", &["0.1"])?;
+        }
+        Err("another mount namespace keeps the filesystem mounted".to_owned())
     }
 
     /// Mounts the filesystem again after it was unmounted.
