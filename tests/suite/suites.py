@@ -138,6 +138,12 @@ def conclude(counts: Counts) -> int:
     return int(counts.failed > 0 or counts.passed == 0)
 
 
+def seed_property_tests(*, is_fresh: bool) -> None:
+    """The quick suite tries the same cases in each run. The long tests look for new ones."""
+    seed = os.environ.setdefault("PROPTEST_RNG_SEED", str(time.time_ns() if is_fresh else 1))
+    say(f"property tests run with PROPTEST_RNG_SEED={seed}")
+
+
 def main(arguments: Sequence[str], parts: Sequence[Part], root: Path) -> int:
     parser = argparse.ArgumentParser(prog="scripts/test", add_help=False)
     which = parser.add_mutually_exclusive_group()
@@ -157,6 +163,7 @@ def main(arguments: Sequence[str], parts: Sequence[Part], root: Path) -> int:
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)
             suite.print_status(suite.named(given.names))
             return 0
+        seed_property_tests(is_fresh=given.merge or given.full)
         if given.merge:
             return conclude(suite.run_for_merge(given.since, given.time or MERGE_S))
         return conclude(
