@@ -20,6 +20,8 @@ impl v1::VolumeFacts {
     pub const HOLDS_MAX: usize = 8;
     /// Largest number of runaway topics that the facts of one volume name.
     pub const RUNAWAYS_MAX: usize = 16;
+    /// Largest number of growing topics that the facts of one volume name.
+    pub const GROWTH_MAX: usize = 32;
     /// Largest number of nonces from earlier registrations that a directory remembers.
     pub const KNOWN_NONCES_MAX: usize = 8;
 }

@@ -232,6 +232,7 @@ mod tests {
     #[test]
     fn a_registration_comes_in_small_parts() {
         let replica = v1::ReplicaReport {
+            freeable_bytes: u64::MAX,
             topic_id: vec![1; 16].into(),
             partition: u32::MAX,
             last_epoch: u32::MAX,

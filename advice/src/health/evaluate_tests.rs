@@ -26,7 +26,7 @@ fn open_for(age_ms: u64) -> OpenTransaction {
 }
 
 fn runaway() -> RunawayTopic {
-    RunawayTopic { topic_id: vec![9; 16].into(), bytes: GIB }
+    RunawayTopic { topic_id: vec![9; 16].into(), bytes: GIB, is_new: false }
 }
 
 /// The controllers give the lead to the other node in the same entry.

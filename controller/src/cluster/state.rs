@@ -118,6 +118,11 @@ impl ClusterState {
         self.spu(spu).map_or(Duty::Serving, |spu| spu.duty)
     }
 
+    /// True if an operator wants all replicas to leave this volume.
+    pub fn is_drained(&self, spu: SpuId, _volume: VolumeId) -> bool {
+        self.duty(spu) == Duty::Draining
+    }
+
     /// True if the volume takes writes; false if it is not known.
     pub fn is_writable(&self, spu: SpuId, volume: VolumeId) -> bool {
         self.volume(spu, volume).is_some_and(|volume| volume.state.is_writable())

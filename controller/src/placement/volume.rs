@@ -14,7 +14,7 @@ use plimsoll_proto::v1::{DiskCause, VolumeFacts};
 
 use super::targets::{Readiness, readiness};
 use super::{Facts, Place};
-use crate::cluster::{ClusterState, Duty, VolumeState};
+use crate::cluster::{ClusterState, VolumeState};
 
 /// A volume that would be full within this time counts as four times as loaded.
 const FILLS_SOON_MS: u64 = 3_600_000;
@@ -96,7 +96,7 @@ impl Volume {
             rack,
             readiness: readiness(state, facts, place),
             condition,
-            is_drained: state.duty(place.0) == Duty::Draining,
+            is_drained: state.is_drained(place.0, place.1),
             is_drilled: known.drill_ms > 0,
             stopped: known.runaways.iter().filter_map(|it| TopicId::from_slice(&it.topic_id).ok()).collect(),
             room: free.saturating_sub(floor),

@@ -105,7 +105,8 @@ fn doubted(
         v1::ReplicaReport { topic_id: id.topic_id.to_bytes(), partition: id.index, ..Default::default() };
     let report = found.unwrap_or(&empty);
     // The entry needs neither the volume nor the size, and a node may have a million replicas.
-    let short = || v1::ReplicaReport { volume_id: Default::default(), bytes: 0, ..report.clone() };
+    let short =
+        || v1::ReplicaReport { volume_id: Default::default(), bytes: 0, freeable_bytes: 0, ..report.clone() };
     let registered = |is_damaged| Some(v1::ReplicaReport { cache_lost: true, is_damaged, ..short() });
     if partition.replica(spu)?.cache_lost == Some(CacheLoss::AWAITED) {
         return registered(true);

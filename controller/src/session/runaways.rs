@@ -32,7 +32,7 @@ pub(super) fn next_note(
     }
     let is_new = |topic_id: &[u8]| exists(topic_id) && runaway_noted_by(state, topic_id).is_none();
     if let Some((topic_id, spu_id)) = reported.iter().find(|(topic_id, _)| is_new(topic_id)).cloned() {
-        return Some(v1::NoteRunaway { topic_id, spu_id, is_stopped: true });
+        return Some(v1::NoteRunaway { topic_id, spu_id, is_stopped: true, clients: Vec::new() });
     }
     let notes = state.spus().iter().flat_map(|(id, spu)| spu.runaways.iter().map(move |note| (*id, note)));
     let mut ended = notes.filter(|(owner, note)| {
@@ -41,7 +41,12 @@ pub(super) fn next_note(
             || (is_known && reported.iter().all(|(topic_id, _)| *topic_id != note.topic_id))
     });
     let (owner, note) = ended.next()?;
-    Some(v1::NoteRunaway { topic_id: note.topic_id.clone(), spu_id: owner.0, is_stopped: false })
+    Some(v1::NoteRunaway {
+        topic_id: note.topic_id.clone(),
+        spu_id: owner.0,
+        is_stopped: false,
+        clients: Vec::new(),
+    })
 }
 
 #[cfg(test)]
@@ -55,7 +60,7 @@ mod tests {
     /// The next note if these nodes refuse the topic, and `silent` has not reported.
     fn next(cluster: &Cluster, refusing: &[u32], silent: u32) -> Option<v1::NoteRunaway> {
         let heard = |spu: SpuId| {
-            let runaway = v1::RunawayTopic { topic_id: TOPIC.to_bytes(), bytes: 1 };
+            let runaway = v1::RunawayTopic { topic_id: TOPIC.to_bytes(), bytes: 1, is_new: false };
             let runaways = refusing.contains(&spu.0).then_some(runaway).into_iter().collect();
             (spu.0 != silent).then(|| Heard {
                 incarnation: Incarnation(cluster.incarnation(spu.0)),

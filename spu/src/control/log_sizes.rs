@@ -15,8 +15,8 @@ const REPEAT_AFTER: Duration = Duration::from_secs(60);
 pub(super) struct LogSizes {
     /// The lists of the volumes that were compared last.
     seen: Vec<Arc<Vec<ReplicaReport>>>,
-    /// Size and end of each log in these lists.
-    told: BTreeMap<(VolumeId, TopicId, u32), (u64, u64)>,
+    /// Size, freeable bytes and end of each log in these lists.
+    told: BTreeMap<(VolumeId, TopicId, u32), [u64; 3]>,
     waiting: VecDeque<ReplicaReport>,
     repeat_at: Duration,
 }
@@ -38,7 +38,8 @@ impl LogSizes {
                     .ok()
                     .zip(TopicId::from_slice(&report.topic_id).ok());
                 let Some((volume, topic)) = ids else { continue };
-                let (log, size) = ((volume, topic, report.partition), (report.bytes, report.log_end));
+                let log = (volume, topic, report.partition);
+                let size = [report.bytes, report.freeable_bytes, report.log_end];
                 self.told.insert(log, size);
                 self.waiting.extend((before.get(&log) != Some(&size)).then(|| report.clone()));
             }

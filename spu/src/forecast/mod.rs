@@ -166,6 +166,7 @@ impl Forecaster {
             reclaim_in_ms,
             throttle_in_ms,
             read_only_in_ms,
+            stop_in_ms: None,
         }
     }
 }

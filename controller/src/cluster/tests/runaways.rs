@@ -7,7 +7,12 @@ use crate::cluster::testing::{Cluster, TOPIC};
 use crate::cluster::{ClusterState, Mismatch, hide_topic};
 
 fn note(spu_id: u32, is_stopped: bool) -> Change {
-    Change::NoteRunaway(v1::NoteRunaway { topic_id: TOPIC.to_bytes(), spu_id, is_stopped })
+    Change::NoteRunaway(v1::NoteRunaway {
+        topic_id: TOPIC.to_bytes(),
+        spu_id,
+        is_stopped,
+        clients: Vec::new(),
+    })
 }
 
 #[test]

@@ -20,6 +20,8 @@ pub(super) struct Forecasting {
     /// Only logs with records.
     kept: BTreeMap<PartitionId, f64>,
     others: Option<f64>,
+    /// Only logs of which pressure may free something.
+    freeable: BTreeMap<PartitionId, u64>,
 }
 
 impl Forecasting {
@@ -44,10 +46,16 @@ impl Forecasting {
         if facts.drill.is_some() { v1::VolumeForecast::default() } else { self.forecaster.forecast(&load) }
     }
 
+    /// The bytes of each log that pressure may trim or evict, as of the last look.
+    pub(super) fn freeable(&self) -> &BTreeMap<PartitionId, u64> {
+        &self.freeable
+    }
+
     /// Also returns the bytes that pressure would free.
     fn measure(&mut self, state: &State) -> (BTreeMap<TopicId, TopicLoad>, u64) {
         let (before, guard) = (std::mem::take(&mut self.kept), guard(state));
         let (mut topics, mut spare, mut freeable) = (BTreeMap::new(), BTreeMap::new(), 0);
+        self.freeable.clear();
         for (partition, replica) in state.replicas.iter().filter(|(id, _)| !state.volume.is_offset_store(id))
         {
             let Some(log) = state.volume.log(partition).filter(|log| log.log_end.get() > 0) else { continue };
@@ -59,6 +67,9 @@ impl Forecasting {
                 .then(|| state.volume.retention().sealed_account(*partition, guard(partition, &replica.role)))
                 .flatten();
             freeable += account.as_ref().map_or(0, |account| account.freeable_bytes);
+            if let Some(account) = account.as_ref().filter(|account| account.freeable_bytes > 0) {
+                self.freeable.insert(*partition, account.freeable_bytes);
+            }
             let kept = account.map_or(log.bytes, |account| account.held_bytes.values().sum()) as f64;
             self.kept.insert(*partition, kept);
 

@@ -4,10 +4,12 @@ mod ages;
 mod forecast;
 pub(crate) mod survey;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::disk::{DiskLevel, WriteClass};
+use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1;
 use plimsoll_storage::space::Verdict;
 use plimsoll_storage::volume::{VolumeFacts, pause_between_walks};
@@ -110,6 +112,7 @@ impl Publisher {
         let survey = self.surveyor.survey(state, now);
         shown.open_transactions.clone_from(&survey.open_transactions);
         shown.forecast = Some(survey.forecast);
+        shown.freeable_bytes = self.surveyor.freeable().values().sum();
         let view = VolumeView {
             facts: shown,
             level: facts.level,
@@ -153,7 +156,7 @@ impl Publisher {
             before.facts.log_ends_total
         };
         let reports_due = begins(&mut self.reported_at, pause_between_walks(logs, REPORTS));
-        if reports_due { Arc::new(reports(state)) } else { before.replicas.clone() }
+        if reports_due { Arc::new(reports(state, self.surveyor.freeable())) } else { before.replicas.clone() }
     }
 }
 
@@ -229,9 +232,9 @@ fn log_ends_total(state: &State) -> u64 {
     ends.fold(0, |total, (_, end)| total.wrapping_add(end.get()))
 }
 
-fn reports(state: &State) -> Vec<v1::ReplicaReport> {
+fn reports(state: &State, freeable: &BTreeMap<PartitionId, u64>) -> Vec<v1::ReplicaReport> {
     let volume_id = state.context.place.volume.to_bytes();
-    let report = |partition: &plimsoll_proto::ids::PartitionId| {
+    let report = |partition: &PartitionId| {
         let log = state.volume.log(partition)?;
         // Records beyond the durable end do not count after a failed sync.
         let log_end = if log.sync_failed { log.durable_end } else { log.log_end };
@@ -246,6 +249,7 @@ fn reports(state: &State) -> Vec<v1::ReplicaReport> {
             lost_end: state.doubts.of(partition).has_lost_end(),
             volume_id: volume_id.clone(),
             bytes: log.bytes + log.preallocated_bytes,
+            freeable_bytes: freeable.get(partition).map_or(0, |bytes| log.bytes.min(*bytes)),
         })
     };
     let opened = state.volume.partitions();

@@ -54,6 +54,11 @@ impl Surveyor {
         self.last.clone()
     }
 
+    /// The bytes of each log that pressure may trim or evict, as of the latest survey.
+    pub(super) fn freeable(&self) -> &BTreeMap<PartitionId, u64> {
+        self.forecasting.freeable()
+    }
+
     fn learn_commits(&mut self, state: &State) {
         let led = state.replicas.iter().filter(|(_, replica)| matches!(replica.role, Role::Leads(_)));
         let stores = led.map(|(partition, _)| *partition).filter(|id| state.volume.is_offset_store(id));

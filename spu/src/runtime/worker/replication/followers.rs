@@ -19,7 +19,7 @@ use crate::runtime::worker::records::reads::Reads;
 use crate::runtime::worker::repair::Repairs;
 use crate::runtime::worker::state::doubts::{self, can_wait_to_lead, counts_as_complete, may_take_over};
 use crate::runtime::worker::state::replica::{Role, epoch_lookup};
-use crate::runtime::worker::state::{State, usage};
+use crate::runtime::worker::state::{State, arrivals, usage};
 
 /// Pause after an error that will probably last.
 const BROKEN_PAUSE: Duration = Duration::from_secs(5);
@@ -194,7 +194,7 @@ impl Followers {
         let step = step.map(|step| protect(state, partition, step));
         let skips = matches!(step, Some(FollowerStep::Skip(_)));
         let has_failed = step.is_some_and(|step| match step {
-            FollowerStep::Append(batches) => match usage::fitting_batches(state, partition, batches) {
+            FollowerStep::Append(batches) => match arrivals::fitting_batches(state, partition, batches) {
                 Some(batches) => {
                     !append_copy(state, partition, Copied::from_wire(batches, answer.appended_ms))
                 }

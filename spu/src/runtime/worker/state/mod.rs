@@ -1,5 +1,6 @@
 //! The volume and its replicas. Every part of a worker works on them, and keeps the rest of its state to itself.
 
+pub(crate) mod arrivals;
 pub(crate) mod backup;
 pub(crate) mod cleaning;
 pub(crate) mod context;

@@ -4,8 +4,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use bytes::Bytes;
-use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, TopicId};
@@ -49,7 +47,11 @@ impl Usage {
     pub(crate) fn stopped(&self) -> Vec<v1::RunawayTopic> {
         let stopped = self.runaways.restrained().iter().filter(|(_, it)| **it == Restraint::Stopped);
         let mut stopped: Vec<_> = stopped
-            .map(|(id, _)| v1::RunawayTopic { topic_id: id.to_bytes(), bytes: self.runaways.bytes_of(*id) })
+            .map(|(id, _)| v1::RunawayTopic {
+                topic_id: id.to_bytes(),
+                bytes: self.runaways.bytes_of(*id),
+                is_new: false,
+            })
             .collect();
         stopped.sort_by_key(|topic| Reverse(topic.bytes));
         stopped.truncate(v1::VolumeFacts::RUNAWAYS_MAX);
@@ -190,48 +192,6 @@ pub(crate) fn room_of_follower(state: &State, partition: &PartitionId) -> Replic
         None if is_ahead() => ReplicaRoom::Short,
         None => ReplicaRoom::Enough,
     }
-}
-
-/// The first of these batches, as many as a follower should copy at once, and at least one. It fetches the others again.
-/// `None` if a move fills this log, and the first batch would take the volume to a mark.
-pub(crate) fn fitting_batches(state: &State, partition: &PartitionId, batches: Bytes) -> Option<Bytes> {
-    if state.volume.is_offset_store(partition) {
-        return Some(batches);
-    }
-    let is_arriving =
-        state.replicas.get(partition).is_some_and(|replica| replica.arrival != v1::Arrival::None);
-    if is_arriving {
-        let mark = state.volume.marks().bytes(DiskLevel::Reclaim);
-        // The planner leaves the room up to the exit. Half of that is for logs that grow meanwhile. An operator may use more.
-        let kept = (mark.exit - mark.enter) / if is_moved_by_operator(state, partition) { 16 } else { 2 };
-        let room = state.volume.free_bytes().saturating_sub(mark.enter + kept);
-        let fitting = first_batches(batches, room);
-        return u64::try_from(fitting.len()).is_ok_and(|bytes| bytes <= room).then_some(fitting);
-    }
-    // A full volume takes only what fits into room that the log holds.
-    let is_full = state.volume.level().level >= DiskLevel::ReadOnly;
-    Some(if is_full { batches } else { first_batches(batches, space(state).copy_bytes_max()) })
-}
-
-fn is_moved_by_operator(state: &State, partition: &PartitionId) -> bool {
-    let image = state.context.image();
-    let moving = image.partition(partition).and_then(|info| info.reassignment.as_ref());
-    moving.is_some_and(|moving| moving.cause() == v1::MoveCause::Asked)
-}
-
-fn first_batches(batches: Bytes, bytes_max: u64) -> Bytes {
-    let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-    if batches.len() <= bytes_max {
-        return batches;
-    }
-    let mut end = 0;
-    for (header, _) in iter_batches(&batches).map_while(Result::ok) {
-        if end > 0 && end + header.size_bytes > bytes_max {
-            return batches.slice(..end);
-        }
-        end += header.size_bytes;
-    }
-    batches
 }
 
 fn capacity_bytes(state: &State) -> u64 {
