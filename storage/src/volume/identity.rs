@@ -6,13 +6,15 @@
 //! filesystem 8 (see [`MountIdentity`]), boot id as text. All integers are big-endian.
 //!
 //! From feature level 2 on, the byte 255 and the level (4) follow. That byte is no text, so builds that know no levels refuse
-//! the directory before they change it.
+//! the directory before they change it. The rest of the payload lists the topics that the node refuses here: topic id 16, size 8.
+//! Earlier builds ignore and drop that list.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut};
 use plimsoll_proto::feature::FeatureLevel;
-use plimsoll_proto::ids::{ClusterId, SpuId, VolumeId};
+use plimsoll_proto::ids::{ClusterId, SpuId, TopicId, VolumeId};
 
 use super::OpenError;
 use crate::fs::{Disk, DiskError, MountIdentity, OpenMode};
@@ -31,6 +33,8 @@ const LOSS_UNTOLD: u8 = 16;
 const UNTAKEN: u8 = 32;
 /// Ends the boot id if a feature level follows.
 const LEVEL_FOLLOWS: u8 = 255;
+/// So many stopped topics fit into the slots that exist. Larger slots would need free space.
+const STOPPED_MAX: usize = 150;
 
 /// Identity of a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +98,8 @@ pub(super) struct RunState {
     pub(super) mount: MountIdentity,
     /// The files of the directory may use the formats of this level.
     pub(super) feature_level: FeatureLevel,
+    /// The topics that fill the volume and are refused, each with its size at the stop.
+    pub(super) stopped: BTreeMap<TopicId, u64>,
 }
 
 impl RunState {
@@ -111,6 +117,10 @@ impl RunState {
         if self.feature_level > FeatureLevel::FIRST {
             out.put_u8(LEVEL_FOLLOWS);
             out.put_u32(self.feature_level.to_wire());
+            for (topic, bytes) in self.stopped.iter().take(STOPPED_MAX) {
+                out.put_slice(&topic.0);
+                out.put_u64(*bytes);
+            }
         }
         out
     }
@@ -128,7 +138,13 @@ impl RunState {
         let mount_id = from.try_get_u64().ok()?;
         let mut parts = from.splitn(2, |byte| *byte == LEVEL_FOLLOWS);
         let boot_id = std::str::from_utf8(parts.next()?).ok()?.to_owned();
-        let level = parts.next().map_or(Some(0), |mut level| level.try_get_u32().ok())?;
+        let mut rest = parts.next().unwrap_or(&[0; 4]);
+        let level = rest.try_get_u32().ok()?;
+        let next_stopped = || {
+            let mut topic = [0; 16];
+            rest.try_copy_to_slice(&mut topic).ok()?;
+            Some((TopicId(topic), rest.try_get_u64().ok()?))
+        };
         Some(Self {
             identity: VolumeIdentity { cluster_id: ClusterId(cluster), spu_id, volume_id: VolumeId(volume) },
             clean: end == CLEAN,
@@ -137,6 +153,7 @@ impl RunState {
             taken,
             mount: MountIdentity { boot_id, mount_id, instance: 0 },
             feature_level: FeatureLevel::from_wire(level),
+            stopped: std::iter::from_fn(next_stopped).collect(),
         })
     }
 }
@@ -289,6 +306,20 @@ impl RunRecord {
         Ok(())
     }
 
+    pub(crate) fn stopped(&self) -> &BTreeMap<TopicId, u64> {
+        &self.state.stopped
+    }
+
+    /// After an error, the next write of the file has the list.
+    pub(crate) fn store_stopped(
+        &mut self,
+        disk: &dyn Disk,
+        stopped: &BTreeMap<TopicId, u64>,
+    ) -> Result<(), DiskError> {
+        self.state.stopped.clone_from(stopped);
+        if self.is_written && !self.state.failed { self.file.write(disk, &self.state) } else { Ok(()) }
+    }
+
     /// Records the end of the run.
     pub(crate) fn end(&mut self, disk: &dyn Disk, clean: bool, failed: bool) -> Result<(), DiskError> {
         (self.state.clean, self.state.failed) = (clean, failed);
@@ -320,6 +351,20 @@ mod tests {
         drop(volume);
         assert_eq!(opened(&disk).0.feature_level(), FeatureLevel::NEWEST);
         assert!(std::str::from_utf8(&payload(&disk)[BOOT_ID_AT..]).is_err());
+    }
+
+    #[test]
+    fn stopped_topics_are_stored_on_a_full_disk_and_survive_a_crash() {
+        let disk = MemoryDisk::new(MemoryDiskSettings::plain(1 << 20));
+        let (mut volume, _) = opened(&disk);
+        volume.cx.run.state.taken = true;
+        volume.cx.run.state.mount.boot_id = "b".repeat(BOOT_ID_BYTES_MAX);
+        volume.raise_feature_level(FeatureLevel::NEWEST).expect("written");
+        disk.take_all_bytes();
+        let stopped: BTreeMap<_, _> = (0..=255).map(|id| (TopicId([id; 16]), u64::from(id))).collect();
+        volume.store_stopped_topics(&stopped).expect("it needs no room");
+        drop(volume);
+        assert!(opened(&disk).0.stopped_topics().iter().eq(stopped.iter().take(STOPPED_MAX)));
     }
 
     #[test]

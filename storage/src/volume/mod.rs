@@ -44,12 +44,13 @@ mod time;
 mod unread;
 mod watchlist;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::feature::FeatureLevel;
-use plimsoll_proto::ids::VolumeId;
+use plimsoll_proto::ids::{TopicId, VolumeId};
 
 pub use api::uploads::UploadView;
 pub use driver::{Driver, JobOrder};
@@ -227,6 +228,25 @@ impl Volume {
         self.call(|Self { cx, .. }| {
             let raised = cx.run.raise_feature_level(cx.disk.as_ref(), level);
             cx.reported(raised)
+        })
+    }
+
+    /// The topics that were [stored as stopped](Self::store_stopped_topics), in this run or before.
+    pub fn stopped_topics(&self) -> &BTreeMap<TopicId, u64> {
+        self.cx.run.stopped()
+    }
+
+    /// Stores up to 150 topics that the owner refuses, each with a size. Needs no space, and does nothing without a change.
+    ///
+    /// # Errors
+    /// The error of the disk. A restart may then find the earlier list.
+    pub fn store_stopped_topics(&mut self, stopped: &BTreeMap<TopicId, u64>) -> Result<(), DiskError> {
+        if self.stopped_topics() == stopped {
+            return Ok(());
+        }
+        self.call(|Self { cx, .. }| {
+            let stored = cx.run.store_stopped(cx.disk.as_ref(), stopped);
+            cx.reported(stored)
         })
     }
 

@@ -323,8 +323,17 @@ fn make(
 ) -> Result<RunState, DiskError> {
     let mount = disk.mount_identity();
     let feature_level = FeatureLevel::FIRST;
-    let state =
-        RunState { identity, clean: true, failed: false, loss_untold: false, taken, mount, feature_level };
+    let stopped = Default::default();
+    let state = RunState {
+        identity,
+        clean: true,
+        failed: false,
+        loss_untold: false,
+        taken,
+        mount,
+        feature_level,
+        stopped,
+    };
     disk.create_dir(PARTITIONS_DIR)?;
     file.write(disk, &state)?;
     disk.sync_dir("")?;
