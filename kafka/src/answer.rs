@@ -22,6 +22,7 @@ use crate::limits::Share;
 use crate::metadata;
 use crate::queues;
 use crate::records;
+use crate::records::produce::Sender;
 use crate::throttle;
 use crate::topic_ids::add_names;
 use crate::transactions;
@@ -123,8 +124,9 @@ pub(crate) async fn begin(
                 Ok(change) => {
                     let debt =
                         client.throttle.produce(&broker, &client.permit.caller, &call.client, bytes).await;
-                    let begun =
-                        records::produce::begin(broker.clone(), client.sequences.clone(), request, version);
+                    let sender =
+                        Sender { sequences: client.sequences.clone(), name: client.name(&call.client) };
+                    let begun = records::produce::begin(broker.clone(), sender, request, version);
                     throttle::tell(&broker, begun.await.then(change), debt)
                 }
             }

@@ -14,6 +14,7 @@ use plimsoll_host::{Peer, Permit};
 use plimsoll_proto::access::table::{self, Needs};
 use plimsoll_proto::access::{Access, Caller, Resource};
 use plimsoll_proto::v1::{Actor, Operation};
+use plimsoll_spu::room::{ClientName, ClientNames};
 use plimsoll_spu::transaction::ConnectionNumber;
 
 use crate::answer::Answer;
@@ -46,6 +47,7 @@ pub(crate) struct Client {
     gate: Gate,
     pub(crate) permit: Permit,
     actor: Arc<Actor>,
+    names: ClientNames,
     login: Login,
     /// Users and rules at the last request.
     access: Arc<Access>,
@@ -66,6 +68,7 @@ impl Client {
             throttle: Throttle::default(),
             peer: peer.clone(),
             actor: Arc::new(permit.actor()),
+            names: ClientNames::default(),
             permit,
             login: Login::default(),
             access,
@@ -124,6 +127,11 @@ impl Client {
     /// The user and its address, for events.
     pub(crate) fn actor(&self) -> Arc<Actor> {
         self.actor.clone()
+    }
+
+    /// The name of the client as the writer of a topic.
+    pub(crate) fn name(&mut self, client_id: &str) -> ClientName {
+        self.names.of(self.permit.caller.name(), client_id, self.peer.address)
     }
 
     /// The fetch session of this connection, and the permissions of the present request.

@@ -22,8 +22,25 @@ impl v1::VolumeFacts {
     pub const RUNAWAYS_MAX: usize = 16;
     /// Largest number of growing topics that the facts of one volume name.
     pub const GROWTH_MAX: usize = 32;
+    /// Largest number of clients that are named for one topic.
+    pub const CLIENTS_MAX: usize = 3;
+    /// Largest size of the name of a client.
+    pub const CLIENT_BYTES_MAX: usize = 640;
     /// Largest number of nonces from earlier registrations that a directory remembers.
     pub const KNOWN_NONCES_MAX: usize = 8;
+}
+
+impl v1::TopicClients {
+    /// Collects the clients of a topic from the facts of all volumes: first the largest writer on each, then the next ones.
+    pub fn of<'a>(topic_id: &[u8], volumes: impl IntoIterator<Item = &'a v1::VolumeFacts>) -> Vec<String> {
+        let lists =
+            volumes.into_iter().flat_map(|facts| &facts.clients).filter(|list| list.topic_id == topic_id);
+        let mut ranked: Vec<_> = lists.flat_map(|list| list.clients.iter().enumerate()).collect();
+        ranked.sort_by_key(|(rank, _)| *rank);
+        let mut seen = std::collections::BTreeSet::new();
+        let names = ranked.into_iter().map(|(_, name)| name).filter(|name| seen.insert(*name));
+        names.take(v1::VolumeFacts::CLIENTS_MAX).cloned().collect()
+    }
 }
 
 impl v1::ProcessFacts {

@@ -16,7 +16,7 @@ pub const HORIZON: Duration = Duration::from_secs(30 * 24 * 3600);
 pub enum Step {
     /// The node deletes at once what retention allows.
     Reclaim,
-    /// The node delays producers.
+    /// The node may slow the fastest producers, and its leaders move away.
     Throttle,
     /// The controllers move replicas to other volumes.
     Move,
@@ -45,10 +45,10 @@ pub struct Next {
     pub within: Duration,
 }
 
-/// Time until the volume refuses records. `None` if it does not fill, or if that is not known yet.
+/// Time until the first refusal, of the topics that fill the volume or of all. `None` if it does not fill, or if that is not known yet.
 pub fn full_in_ms(facts: &VolumeFacts) -> Option<u64> {
     match facts.forecast {
-        Some(forecast) => forecast.read_only_in_ms,
+        Some(forecast) => forecast.stop_in_ms.or(forecast.read_only_in_ms),
         None => Some(facts.time_to_full_ms).filter(|ms| *ms > 0),
     }
 }
@@ -77,7 +77,7 @@ pub fn upcoming(facts: &VolumeFacts) -> Vec<Next> {
         (Step::Reclaim, short),
         (Step::Throttle, reaches(DiskLevel::Throttle, facts.throttle_enter_bytes, forecast.throttle_in_ms)),
         (Step::Move, short.map(|within| within.saturating_add(MOVE_AFTER).saturating_sub(short_for))),
-        (Step::Refuse, reaches(DiskLevel::ReadOnly, facts.read_only_enter_bytes, forecast.read_only_in_ms)),
+        (Step::Refuse, reaches(DiskLevel::ReadOnly, facts.read_only_enter_bytes, full_in_ms(facts))),
     ];
     let steps = steps.into_iter().filter_map(|(step, within)| Some(Next { step, within: within? }));
     let mut steps: Vec<Next> = steps.filter(|next| next.within <= HORIZON).collect();
@@ -114,6 +114,12 @@ mod tests {
             ..filling.clone()
         };
         assert_eq!(told(&throttled), [("reclaim", 0), ("throttle", 0), ("move", 40), ("refuse", 40)]);
+        let forecast = crate::v1::VolumeForecast {
+            stop_in_ms: Some(7000),
+            read_only_in_ms: Some(9000),
+            ..Default::default()
+        };
+        assert_eq!(told(&VolumeFacts { forecast: Some(forecast), ..filling.clone() }), [("refuse", 7)]);
         let full = VolumeFacts { level: DiskLevel::ReadOnly.into(), fill_bytes_per_s: 0, ..throttled };
         assert_eq!(told(&full).last(), Some(&("move", 40)));
         for quiet in [

@@ -5,6 +5,11 @@ use crate::v1::SpaceHold;
 /// The code of the alert and of the finding for a topic that fills a disk.
 pub const RUNAWAY_CODE: &str = "TOPIC_FILLS_DISK";
 
+/// The end of a sentence about a topic, which names its clients. Empty if none is known.
+pub fn written_by(clients: &[String]) -> String {
+    if clients.is_empty() { String::new() } else { format!("; it is written by {}", clients.join(", ")) }
+}
+
 impl SpaceHold {
     /// The name in documents.
     pub fn name(self) -> &'static str {

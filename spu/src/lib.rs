@@ -7,12 +7,12 @@
 //! reach the replicas.
 //!
 //! ```text
-//! { replica | room | forecast } (pure) <- runtime <- { session | peer | control <- tiering | group <- { transaction | queue } } <- server
+//! { replica | room <- forecast } (pure) <- runtime <- { session | peer | control <- tiering | group <- { transaction | queue } } <- server
 //! ```
 
 mod calls;
 pub mod control;
-mod forecast;
+pub mod forecast;
 pub mod group;
 pub mod markers;
 pub mod migration;
@@ -20,7 +20,7 @@ pub mod offline;
 pub mod peer;
 pub mod queue;
 pub mod replica;
-mod room;
+pub mod room;
 pub mod runtime;
 pub mod server;
 pub mod session;

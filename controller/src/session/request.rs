@@ -119,6 +119,11 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
                 "the list of open transactions of a volume is too long, or names no topic",
             ));
         }
+        if !names_topics_well(volume) {
+            return Err(answer::invalid(
+                "a list of growing or slowed topics, or of their clients, is malformed",
+            ));
+        }
         if volume.holds.len() > v1::VolumeFacts::HOLDS_MAX
             || volume.runaways.len() > v1::VolumeFacts::RUNAWAYS_MAX
             || volume.holds.iter().any(|held| held.topic_id.len() != 16)
@@ -189,6 +194,20 @@ pub(super) fn data_paths(volumes: &[v1::VolumeFacts]) -> Vec<(VolumeId, Duration
             Some((VolumeId::from_slice(&v.volume_id).ok()?, Duration::from_millis(v.data_path_age_ms)))
         })
         .collect()
+}
+
+/// True if the lists of growth, slowing and clients keep their limits.
+fn names_topics_well(volume: &v1::VolumeFacts) -> bool {
+    let slowed = volume.slowing.as_ref().map_or(&[][..], |slowing| &slowing.topic_ids);
+    let is_line =
+        |name: &String| name.len() <= v1::VolumeFacts::CLIENT_BYTES_MAX && !name.contains(char::is_control);
+    let is_short = |named: &v1::TopicClients| named.clients.len() <= v1::VolumeFacts::CLIENTS_MAX;
+    let growing = volume.growth.iter().map(|growth| &growth.topic_id);
+    let mut topic_ids = growing.chain(slowed).chain(volume.clients.iter().map(|named| &named.topic_id));
+    volume.growth.len() <= v1::VolumeFacts::GROWTH_MAX
+        && slowed.len().max(volume.clients.len()) <= v1::VolumeFacts::RUNAWAYS_MAX
+        && topic_ids.all(|topic_id| topic_id.len() == 16)
+        && volume.clients.iter().all(|named| is_short(named) && named.clients.iter().all(is_line))
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use plimsoll_proto::batch::{self, BatchError, CheckedBatch, IfUnknown, TopicRule
 use plimsoll_proto::ids::{LeaderEpoch, SpuId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1::{Acks, ErrorDetail, ProduceAck, Reason, TopicConfig};
+use plimsoll_spu::room::ClientName;
 use plimsoll_spu::runtime::{ProduceJob, ProduceResult, TransactionName};
 use tokio::sync::oneshot;
 
@@ -69,8 +70,14 @@ enum Begun {
     Refused(Refused),
 }
 
+/// The connection from which a request comes.
+pub(crate) struct Sender {
+    pub(crate) sequences: Sequences,
+    pub(crate) name: ClientName,
+}
+
 /// Puts the batches in the order of their partitions. The answer then waits for the acknowledgements.
-pub(crate) async fn begin(broker: Arc<Broker>, sequences: Sequences, request: Produce, version: i16) -> Due {
+pub(crate) async fn begin(broker: Arc<Broker>, sender: Sender, request: Produce, version: i16) -> Due {
     let Produce { transactional_id, acks, timeout_ms, topics } = request;
     let timeout = match u64::try_from(timeout_ms) {
         Ok(ms) if ms > 0 => Duration::from_millis(ms).min(TIMEOUT_MAX),
@@ -92,7 +99,7 @@ pub(crate) async fn begin(broker: Arc<Broker>, sequences: Sequences, request: Pr
             let index = records.partition;
             let one = match &asked {
                 Ok(acks) => {
-                    queue(&broker, &sequences, &topic, records, (*acks, timeout), transaction.as_ref()).await
+                    queue(&broker, &sender, &topic, records, (*acks, timeout), transaction.as_ref()).await
                 }
                 Err(refused) => Begun::Refused(refused.clone()),
             };
@@ -105,7 +112,8 @@ pub(crate) async fn begin(broker: Arc<Broker>, sequences: Sequences, request: Pr
         begun.push((topic, all));
     }
     Due::perhaps(async move {
-        let (mut outcomes, sequences) = (Vec::with_capacity(begun.len()), &sequences);
+        let mut outcomes = Vec::with_capacity(begun.len());
+        let sequences = &sender.sequences;
         for (topic, all) in begun {
             let all =
                 all.into_iter().map(|(index, begun)| async move { (index, outcome(begun, sequences).await) });
@@ -132,13 +140,14 @@ fn unanswered(outcomes: &Outcomes) -> Result<Answer, Broken> {
 
 async fn queue(
     broker: &Broker,
-    sequences: &Sequences,
+    sender: &Sender,
     topic: &TopicRef,
     records: Records,
     (acks, timeout): (Acks, Duration),
     transaction: Option<&TransactionName>,
 ) -> Begun {
-    let (image, place) = (broker.image(), sequences.begin(topic, records.partition, &records.batch));
+    let image = broker.image();
+    let place = sender.sequences.begin(topic, records.partition, &records.batch);
     if let Err(code) = topic_ids::check(&image, &topic.name, topic.id) {
         return Begun::Refused(Refused::ByDoor(code, UNKNOWN_ID));
     }
@@ -149,6 +158,7 @@ async fn queue(
         }
         Ok(mut job) => {
             job.transaction = transaction.cloned();
+            job.client = Some(sender.name.clone());
             job.batch = job.batch.with_if_unknown(place.map(|place| place.if_unknown).unwrap_or_default());
             Begun::Waits(broker.node.produce(job).await, place)
         }
@@ -176,6 +186,7 @@ fn job(
         timeout,
         batch,
         transaction: None,
+        client: None,
     })
 }
 

@@ -1,4 +1,5 @@
-//! Tells people how long a volume lasts (`docs/disk-full.md#the-forecast`). Pure. No decision of the node depends on it.
+//! Tells people how long a volume lasts, and the planner how its topics will grow (`docs/disk-full.md#the-forecast`). Pure. No
+//! decision of the node depends on it.
 //!
 //! ```text
 //!   growth of each topic --> Series --> Pattern --> within the topic's limits --+
@@ -14,36 +15,45 @@ use std::time::Duration;
 
 use plimsoll_proto::forecast::HORIZON;
 use plimsoll_proto::ids::TopicId;
-use plimsoll_proto::v1::VolumeForecast;
+use plimsoll_proto::v1::{TopicGrowth, VolumeFacts, VolumeForecast};
 
-use self::series::{SPAN_MIN_S, Series};
+use self::series::{Pattern, SPAN_MIN_S, Series};
+use crate::room::ExpectedGrowth;
 
 /// This many topics have a series of their own. The smaller ones share one.
 const SERIES_MAX: usize = 32;
 /// A single event makes the future unknown for this long, if it took this share of the room.
 const EVENT_S: f64 = 600.0;
 const EVENT_SHARE: f64 = 0.05;
+/// Each time on the course of a volume is this much later than the one before. That is the precision of a forecast.
+const STEP: f64 = 1.04;
+const HOUR_S: f64 = 3600.0;
+/// The planner hears only of growth that has lasted for this long, so that a burst moves no replica.
+const LASTING_S: f64 = 600.0;
 
 /// A topic on one volume. Times are seconds, amounts are bytes, and a missing limit is infinite.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TopicLoad {
+pub struct TopicLoad {
     /// The bytes that no reclaim can free.
-    pub(crate) kept: f64,
+    pub kept: f64,
     /// Their change since the last look.
-    pub(crate) grown: f64,
+    pub grown: f64,
     /// The bytes that were written since then, if only its limits shrink the topic.
-    pub(crate) written: Option<f64>,
+    pub written: Option<f64>,
     /// The most that the size limits keep.
-    pub(crate) kept_max: f64,
-    pub(crate) retention_s: f64,
+    pub kept_max: f64,
+    /// The longest time for which it keeps records.
+    pub retention_s: f64,
     /// Time until the first records expire.
-    pub(crate) expires_in_s: f64,
+    pub expires_in_s: f64,
 }
 
 impl TopicLoad {
-    pub(crate) const EMPTY: Self =
+    /// A topic without logs.
+    pub const EMPTY: Self =
         Self { kept: 0.0, grown: 0.0, written: None, kept_max: 0.0, retention_s: 0.0, expires_in_s: 0.0 };
-    const UNLIMITED: Self = Self {
+    /// The same, and without limits.
+    pub const UNLIMITED: Self = Self {
         kept_max: f64::INFINITY,
         retention_s: f64::INFINITY,
         expires_in_s: f64::INFINITY,
@@ -51,7 +61,7 @@ impl TopicLoad {
     };
 
     /// Adds another log or topic.
-    pub(crate) fn add(&mut self, other: Self) {
+    pub fn add(&mut self, other: Self) {
         self.kept += other.kept;
         self.grown += other.grown;
         self.written = other.written.map(|written| written + self.written.unwrap_or(0.0));
@@ -78,17 +88,18 @@ impl TopicLoad {
 
 /// One look at a volume.
 #[derive(Debug, Default)]
-pub(crate) struct VolumeLoad {
-    pub(crate) topics: BTreeMap<TopicId, TopicLoad>,
+pub struct VolumeLoad {
+    /// The topics with records.
+    pub topics: BTreeMap<TopicId, TopicLoad>,
     /// The change of all other files since the last look.
-    pub(crate) others_grown: f64,
+    pub others_grown: f64,
     /// The free and freeable bytes above the marks of reclaim, throttle and read-only.
-    pub(crate) room: [f64; 3],
+    pub room: [f64; 3],
 }
 
 /// The past of one volume.
 #[derive(Debug, Default)]
-pub(crate) struct Forecaster {
+pub struct Forecaster {
     topics: BTreeMap<TopicId, Series>,
     small_topics: Series,
     other_files: Series,
@@ -96,7 +107,7 @@ pub(crate) struct Forecaster {
 
 impl Forecaster {
     /// Takes a look that comes `passed` after the last one.
-    pub(crate) fn observe(&mut self, load: &VolumeLoad, passed: Duration) {
+    pub fn observe(&mut self, load: &VolumeLoad, passed: Duration) {
         let passed_s = passed.as_secs_f64();
         self.choose_topics(&load.topics);
         for (id, series) in &mut self.topics {
@@ -131,44 +142,142 @@ impl Forecaster {
         sum
     }
 
-    /// The forecast after the look `load`.
-    pub(crate) fn forecast(&self, load: &VolumeLoad) -> VolumeForecast {
-        let own = self.topics.iter().filter_map(|(id, series)| Some((series, *load.topics.get(id)?)));
-        let shared = [(&self.small_topics, self.small_load(load)), (&self.other_files, TopicLoad::UNLIMITED)];
-        let (mut growing, mut has_event) = (Vec::new(), false);
+    /// The future after the look `load`. `bytes_until_stop` tells how much of some growth the volume takes before it refuses a topic.
+    pub fn outlook(
+        &self,
+        load: &VolumeLoad,
+        bytes_until_stop: impl FnOnce(ExpectedGrowth) -> Option<f64>,
+    ) -> Outlook {
+        let own = self
+            .topics
+            .iter()
+            .filter_map(|(id, series)| Some((Owner::Topic(*id), series, *load.topics.get(id)?)));
+        let shared = [
+            (Owner::SmallTopics, &self.small_topics, self.small_load(load)),
+            (Owner::OtherFiles, &self.other_files, TopicLoad::UNLIMITED),
+        ];
+        let mut growers = Vec::new();
+        let mut has_event = false;
         let [.., last_room] = load.room;
-        for (series, topic) in own.chain(shared) {
+        for (owner, series, topic) in own.chain(shared) {
             match series.pattern() {
-                Some(pattern) => growing.push((series, pattern, topic)),
+                Some(pattern) => growers.push(Grower { owner, series, pattern, topic }),
                 None => {
                     has_event |= topic.kept_max - topic.kept > last_room
                         && series.grown(EVENT_S) > last_room * EVENT_SHARE
                 }
             }
         }
-        let taken = |ahead_s: f64| -> f64 {
-            growing
-                .iter()
-                .map(|(series, pattern, topic)| topic.change(ahead_s, |it| series.coming(*pattern, it)))
-                .sum()
-        };
-        let times = std::iter::successors(Some(1.0), |ahead_s| Some(ahead_s * 1.04));
-        let mut course =
-            times.take_while(|it| *it <= HORIZON.as_secs_f64()).map(|it| (it, taken(it))).peekable();
-        let [reclaim_in_ms, throttle_in_ms, read_only_in_ms] = load.room.map(|room| {
-            while course.next_if(|(_, taken)| *taken <= room.max(0.0)).is_some() {}
-            course.peek().map(|(ahead_s, _)| millis(*ahead_s))
-        });
+        let course = Course::of(&growers, last_room);
+        let [reclaim_in_s, throttle_in_s, read_only_in_s] = load.room.map(|room| course.time_of(room));
+        let expected = self.growth_in(read_only_in_s.unwrap_or(HORIZON.as_secs_f64()), &growers, load);
+        let stop_in_s = bytes_until_stop(expected).and_then(|bytes| course.time_of(bytes));
         let observed_s = self.other_files.span_s();
-        VolumeForecast {
-            is_known: read_only_in_ms.is_some() || (observed_s >= 2.0 * SPAN_MIN_S && !has_event),
+        let forecast = VolumeForecast {
+            is_known: read_only_in_s.or(stop_in_s).is_some()
+                || (observed_s >= 2.0 * SPAN_MIN_S && !has_event),
             observed_ms: millis(observed_s),
-            reclaim_in_ms,
-            throttle_in_ms,
-            read_only_in_ms,
-            stop_in_ms: None,
-        }
+            reclaim_in_ms: reclaim_in_s.map(millis),
+            throttle_in_ms: throttle_in_s.map(millis),
+            read_only_in_ms: read_only_in_s.map(millis),
+            stop_in_ms: stop_in_s.map(millis),
+        };
+        growers.retain(|grower| grower.series.span_s() >= LASTING_S);
+        Outlook { forecast, growth: fastest(self.growth_in(HOUR_S, &growers, load)) }
     }
+
+    fn growth_in(&self, ahead_s: f64, growers: &[Grower<'_>], load: &VolumeLoad) -> ExpectedGrowth {
+        let mut expected = ExpectedGrowth::default();
+        for grower in growers {
+            let bytes = grower.change(ahead_s).max(0.0);
+            expected.total += bytes;
+            match grower.owner {
+                Owner::Topic(id) => expected.topics.extend([(id, bytes)]),
+                // They share their growth as they did at the last look.
+                Owner::SmallTopics => {
+                    let small = load
+                        .topics
+                        .iter()
+                        .filter(|(id, topic)| topic.grown > 0.0 && !self.topics.contains_key(id));
+                    let grown: f64 = small.clone().map(|(_, topic)| topic.grown).sum();
+                    expected.topics.extend(small.map(|(id, topic)| (*id, bytes * topic.grown / grown)));
+                }
+                Owner::OtherFiles => {}
+            }
+        }
+        expected
+    }
+}
+
+/// The future of one volume.
+#[derive(Debug, Default)]
+pub struct Outlook {
+    /// For people.
+    pub forecast: VolumeForecast,
+    /// For the planner.
+    pub growth: Vec<TopicGrowth>,
+}
+
+/// The files that a series follows.
+#[derive(Clone, Copy)]
+enum Owner {
+    Topic(TopicId),
+    SmallTopics,
+    OtherFiles,
+}
+
+/// A series whose growth goes on.
+struct Grower<'a> {
+    owner: Owner,
+    series: &'a Series,
+    pattern: Pattern,
+    topic: TopicLoad,
+}
+
+impl Grower<'_> {
+    fn change(&self, ahead_s: f64) -> f64 {
+        self.topic.change(ahead_s, |ahead_s| self.series.coming(self.pattern, ahead_s))
+    }
+}
+
+/// Times in the future, each with the bytes that the volume has taken by then.
+struct Course(Vec<(f64, f64)>);
+
+impl Course {
+    /// Ends at the horizon, or when more than `room` is taken.
+    fn of(growers: &[Grower<'_>], room: f64) -> Self {
+        let mut points = Vec::new();
+        let mut ahead_s = 1.0;
+        while ahead_s <= HORIZON.as_secs_f64() && !growers.is_empty() {
+            let taken: f64 = growers.iter().map(|grower| grower.change(ahead_s)).sum();
+            points.push((ahead_s, taken));
+            if taken > room.max(0.0) {
+                break;
+            }
+            ahead_s *= STEP;
+        }
+        Self(points)
+    }
+
+    /// The first time at which more than these bytes are taken.
+    fn time_of(&self, bytes: f64) -> Option<f64> {
+        self.0.iter().find(|(_, taken)| *taken > bytes.max(0.0)).map(|(ahead_s, _)| *ahead_s)
+    }
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the cast rounds down and saturates"
+)]
+fn fastest(expected: ExpectedGrowth) -> Vec<TopicGrowth> {
+    let growth =
+        |(id, bytes): (TopicId, f64)| TopicGrowth { topic_id: id.to_bytes(), bytes_in_hour: bytes as u64 };
+    let mut all: Vec<_> =
+        expected.topics.into_iter().map(growth).filter(|growth| growth.bytes_in_hour > 0).collect();
+    all.sort_by_key(|growth| std::cmp::Reverse(growth.bytes_in_hour));
+    all.truncate(VolumeFacts::GROWTH_MAX);
+    all
 }
 
 fn millis(seconds: f64) -> u64 {

@@ -51,7 +51,7 @@ fn forecasts(writers: &[Writer<'_>], capacity: f64, from: f64, to: f64) -> Vec<(
             room: [capacity - kept(writers, at); 3],
         };
         forecaster.observe(&load, Duration::from_secs_f64(step));
-        all.extend((at >= from).then(|| (at, forecaster.forecast(&load))));
+        all.extend((at >= from).then(|| (at, forecaster.outlook(&load, |_| None).forecast)));
     }
     assert!(!all.is_empty());
     all
@@ -127,4 +127,30 @@ fn a_start_and_a_single_large_write_give_no_forecast() {
     assert_eq!(said(5000.0, 0.0, 590.0), [(false, None)]);
     assert_eq!(said(1e9, 0.0, 25.0), [(false, None)]);
     assert_eq!(said(1e9, 35.0, 900.0), [(true, None)]);
+}
+
+#[test]
+fn the_planner_hears_of_lasting_growth_and_people_of_the_first_refusal() {
+    let writers =
+        [Writer::unlimited(&|at| at * 10.0), Writer { bytes_max: 1000.0, ..Writer::unlimited(&|at| at) }];
+    let mut forecaster = Forecaster::default();
+    for at in (1..=140).map(|look| f64::from(look) * 5.0) {
+        let topics = (0..).zip(&writers).map(|(id, writer)| (TopicId([id; 16]), writer.load(at, 5.0)));
+        let load = VolumeLoad { topics: topics.collect(), others_grown: 0.0, room: [100_000.0; 3] };
+        forecaster.observe(&load, Duration::from_secs(5));
+        let outlook = forecaster.outlook(&load, |expected| {
+            expected
+                .topics
+                .get(&TopicId([0; 16]))
+                .filter(|bytes| **bytes > 0.9 * expected.total)
+                .map(|_| 50_000.0)
+        });
+        let growth: Vec<u64> = outlook.growth.iter().map(|growth| (growth.bytes_in_hour + 5) / 10).collect();
+        if at < LASTING_S {
+            assert_eq!(growth, [0; 0], "at {at} s");
+        } else if at == 700.0 {
+            assert_eq!(growth, [3600, 30]);
+            assert!((4900..5200).contains(&(outlook.forecast.stop_in_ms.unwrap() / 1000)), "{outlook:?}");
+        }
+    }
 }

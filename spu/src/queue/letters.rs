@@ -155,6 +155,7 @@ pub(super) async fn append(
         timeout: WAIT_MAX,
         batch,
         transaction: None,
+        client: None,
     };
     match node.produce(job).await.await {
         Ok(ProduceResult::Ack(_)) => Ok(()),

@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_host::memory::Assessment;
 use plimsoll_proto::batch::BatchError;
 use plimsoll_proto::disk::{DiskCause, DiskLevel};
+use plimsoll_proto::hold::written_by;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::log::{AppendError, LogView, ReadError};
@@ -293,10 +294,11 @@ pub(crate) fn followers_behind() -> ErrorDetail {
 }
 
 /// DISK_FULL for the topic that fills a volume.
-pub(crate) fn runaway(disk: v1::DiskDetail) -> ErrorDetail {
+pub(crate) fn runaway(disk: v1::DiskDetail, clients: &[String]) -> ErrorDetail {
     let v1::DiskDetail { topic, path, spu_id, .. } = &disk;
     let message = format!(
-        "topic '{topic}' fills volume {path} of SPU {spu_id}, which keeps its last room for other topics; limit this topic, or free space there; reads still work"
+        "topic '{topic}' fills volume {path} of SPU {spu_id}, which keeps its last room for other topics; limit this topic, or free space there; reads still work{}",
+        written_by(clients)
     );
     ErrorDetail::not_written(Reason::DiskFull, message).retry_after(RUNAWAY_RETRY).on_disk(disk)
 }

@@ -12,6 +12,8 @@ use plimsoll_proto::v1;
 use plimsoll_storage::log::{AbortedTransaction, Cleaned, Copied};
 use tokio::sync::oneshot;
 
+use crate::room::ClientName;
+
 /// One batch for one partition.
 #[derive(Clone, Debug)]
 pub struct ProduceJob {
@@ -27,6 +29,8 @@ pub struct ProduceJob {
     pub batch: CheckedBatch,
     /// Needed for a batch of a transaction.
     pub transaction: Option<TransactionName>,
+    /// The sender. `None` if the node writes for itself.
+    pub client: Option<ClientName>,
 }
 
 /// The transaction that a producer names with its batch.

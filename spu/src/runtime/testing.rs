@@ -387,6 +387,7 @@ pub(crate) fn job(epoch: u32, acks: Acks, batch: Bytes) -> ProduceJob {
         timeout,
         batch,
         transaction: None,
+        client: None,
     }
 }
 

@@ -47,6 +47,7 @@ impl MirrorService {
             timeout: WAIT_MAX,
             batch,
             transaction: None,
+            client: None,
         };
         match node.produce(job).await.await {
             Ok(ProduceResult::Ack(ack)) => {

@@ -27,7 +27,8 @@ use super::request;
 use super::slowed::{Slowed, named};
 use super::throttle::{PAUSE_MAX, Throttle};
 use crate::migration;
-use crate::runtime::{Allowance, AllowedTopics, NodeHandle, ProduceResult};
+use crate::room::ClientNames;
+use crate::runtime::{Allowance, AllowedTopics, NodeHandle, ProduceJob, ProduceResult};
 
 /// Pause after which a producer may retry a batch for which the node had no memory.
 const MEMORY_RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -56,6 +57,7 @@ pub(super) fn open(
         stream_budget,
         slowed,
         throttle: Throttle::default(),
+        names: ClientNames::default(),
         out,
     };
     let task = host.tasks.spawn("produce reader", task_group.run(reader.run(inbound, stopping)));
@@ -77,6 +79,7 @@ struct Reader {
     stream_budget: Budget,
     slowed: Slowed,
     throttle: Throttle,
+    names: ClientNames,
     out: mpsc::Sender<Read>,
 }
 
@@ -147,13 +150,15 @@ impl Reader {
         let allowed = allowed.and_then(|()| self.allowed.check_transaction(&request.transactional_id));
         let partition = named(&request);
         let allowed = allowed.and_then(|()| self.charge(&request, &mut waiting.pause));
+        let client = self.names.of(self.allowed.caller().name(), &request.client_id, self.allowed.address());
         match allowed.and_then(|()| request::produce(request, rules)) {
             Ok(job) => {
                 waiting.partition = Some(job.partition);
                 if is_light {
                     migration::step(&self.task_group, &self.node, &job.partition);
                 }
-                let (answer, delay) = self.node.begin_produce(job).await;
+                let (answer, delay) =
+                    self.node.begin_produce(ProduceJob { client: Some(client), ..job }).await;
                 waiting.answer = Due::Later(answer);
                 if let Some(delay) = delay {
                     self.slowed.begin(partition, delay);

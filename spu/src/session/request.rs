@@ -49,6 +49,7 @@ pub(super) fn produce(request: v1::ProduceRequest, rules: TopicRules) -> Result<
         timeout: Duration::from_millis(u64::from(timeout_ms)),
         batch,
         transaction,
+        client: None,
     })
 }
 

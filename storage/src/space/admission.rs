@@ -8,8 +8,6 @@ use super::ledger::{Shortage, SpaceLedger};
 use super::level::{LevelCause, LevelView};
 use crate::fs::FailureCause;
 
-/// A batch is held at most this long in total before it is appended or refused.
-pub const DELAY_MAX: Duration = Duration::from_secs(1);
 /// A batch waits at most this long for a reclaim. With the time for detecting the shortage added, a refusal
 /// still comes within a second.
 pub const RECLAIM_WAIT_MAX: Duration = Duration::from_millis(750);
@@ -42,7 +40,7 @@ pub enum Verdict {
     Accept,
     /// Hold the batch, take no further batches of its partition from its stream, and ask again after this time.
     Delay {
-        /// Time until the next question. All delays of one batch together take at most [`DELAY_MAX`].
+        /// Time until the next question. All delays of one batch together take at most [`RECLAIM_WAIT_MAX`].
         retry_after: Duration,
     },
     /// Answer with the error. Nothing was appended.
@@ -77,7 +75,7 @@ pub fn admit(view: &LevelView, ledger: &SpaceLedger, reclaim: RunningReclaim, de
         }
         DiskLevel::Normal | DiskLevel::Reclaim | DiskLevel::Throttle | DiskLevel::ReadOnly => {
             if ledger.fits(demand.class, demand.bytes) {
-                return throttle(view, demand);
+                return Verdict::Accept;
             }
             let free = ledger.free_for(demand.class).saturating_add(reclaim.bytes_to_come);
             wait_or_refuse(view, ledger, demand, room_comes && free >= demand.bytes)
@@ -101,19 +99,6 @@ fn wait_or_refuse(view: &LevelView, ledger: &SpaceLedger, demand: Demand, comes:
     }))
 }
 
-/// Delays producers at level Throttle. The delay grows as the volume gets closer to ReadOnly. Other write
-/// classes are not delayed.
-fn throttle(view: &LevelView, demand: Demand) -> Verdict {
-    if view.level != DiskLevel::Throttle || demand.class != WriteClass::Produce {
-        return Verdict::Accept;
-    }
-    let delay = DELAY_MAX.mul_f64(f64::from(u32::try_from(view.pressure_permille).unwrap_or(1000)) / 1000.0);
-    match delay.min(DELAY_MAX).saturating_sub(demand.waited) {
-        Duration::ZERO => Verdict::Accept,
-        left => Verdict::Delay { retry_after: left },
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::level::Facts;
@@ -130,7 +115,6 @@ mod tests {
             known: true,
             capacity_bytes: 10_000,
             hold_until: None,
-            pressure_permille: 500,
             recovery_bytes: 1000,
         }
     }
@@ -163,7 +147,7 @@ mod tests {
 
     #[test]
     fn the_ledger_decides_to_the_byte_while_the_level_is_open() {
-        for level in [DiskLevel::Normal, DiskLevel::Reclaim] {
+        for level in [DiskLevel::Normal, DiskLevel::Reclaim, DiskLevel::Throttle] {
             assert_eq!(ask(level, 5000, 0, WriteClass::Produce, 4599, 0), Verdict::Accept);
             assert_eq!(ask(level, 5000, 0, WriteClass::Produce, 4600, 0), Verdict::Accept);
             assert!(refused(ask(level, 5000, 0, WriteClass::Produce, 4601, 0)));
@@ -190,15 +174,6 @@ mod tests {
             assert_eq!(ask(level, 800, 0, class, 10, 0), Verdict::Accept, "{class:?}");
         }
         assert!(refused(ask(level, 300, 0, WriteClass::FollowerCatchUp, 1, 0)));
-    }
-
-    #[test]
-    fn throttle_delays_produce_in_proportion_and_once() {
-        let ask = |class, waited| ask(DiskLevel::Throttle, 5000, 0, class, 10, waited);
-        assert_eq!(ask(WriteClass::Produce, 0), Verdict::Delay { retry_after: Duration::from_millis(500) });
-        assert_eq!(ask(WriteClass::Produce, 499), Verdict::Delay { retry_after: Duration::from_millis(1) });
-        assert_eq!(ask(WriteClass::Produce, 500), Verdict::Accept);
-        assert_eq!(ask(WriteClass::FollowerCatchUp, 0), Verdict::Accept);
     }
 
     #[test]

@@ -32,16 +32,3 @@ pub(super) fn wanted(current: DiskLevel, facts: &Facts, marks: &Marks) -> (DiskL
     let found = MARKED.into_iter().rev().find_map(|level| due(level, current >= level, facts, marks));
     found.map_or((DiskLevel::Normal, None), |(level, cause)| (level, Some(cause)))
 }
-
-pub(super) fn pressure_permille(facts: &Facts, marks: &Marks) -> u64 {
-    let between = |free: u64, high: u64, low: u64| {
-        let span = high.saturating_sub(low).max(1);
-        let missing = high.saturating_sub(free).min(span);
-        u64::try_from(u128::from(missing) * 1000 / u128::from(span)).unwrap_or(1000)
-    };
-    let (throttle, read_only) = (marks.bytes(DiskLevel::Throttle), marks.bytes(DiskLevel::ReadOnly));
-    let bytes = between(facts.free_bytes, throttle.exit, read_only.enter);
-    let (throttle, read_only) = (marks.inodes(DiskLevel::Throttle), marks.inodes(DiskLevel::ReadOnly));
-    let inodes = facts.free_inodes.map_or(0, |free| between(free, throttle.exit, read_only.enter));
-    bytes.max(inodes)
-}

@@ -14,7 +14,7 @@ use plimsoll_proto::disk::{DiskCause, DiskLevel};
 
 use super::Want;
 use super::changes::ChangeBudget;
-use super::due::{due, pressure_permille, shortage, wanted};
+use super::due::{due, shortage, wanted};
 use super::marks::Marks;
 use super::repeat::CANARY_BYTES_MIN;
 pub use super::repeat::Repeat;
@@ -449,7 +449,6 @@ impl LevelMachine {
             known: self.known,
             capacity_bytes: marks.shape().capacity_bytes,
             hold_until,
-            pressure_permille: pressure_permille(&self.facts, marks),
             recovery_bytes: marks.bytes(DiskLevel::ReadOnly).exit,
         }
     }

@@ -26,9 +26,6 @@ pub struct LevelView {
     pub capacity_bytes: u64,
     /// End of the hold that delays a recovery.
     pub hold_until: Option<Duration>,
-    /// Position of the free space between the exit mark of Throttle (0) and the enter mark of ReadOnly
-    /// (1000).
-    pub pressure_permille: u64,
     /// Free bytes at which a ReadOnly volume may recover.
     pub recovery_bytes: u64,
 }

@@ -250,7 +250,6 @@ impl SpaceAccounts {
         self.running_reclaim = RunningReclaim { bytes_to_come };
     }
 
-    #[cfg(test)]
     pub(crate) fn bytes_to_come(&self) -> u64 {
         self.running_reclaim.bytes_to_come
     }

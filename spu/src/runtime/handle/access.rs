@@ -70,6 +70,11 @@ impl AllowedTopics {
         &self.permit.caller
     }
 
+    /// The address of the caller.
+    pub(crate) fn address(&self) -> Option<std::net::SocketAddr> {
+        self.permit.address()
+    }
+
     /// Checks that the caller may use this transactional id. An empty one names no transaction.
     pub(crate) fn check_transaction(&self, id: &str) -> Result<(), ErrorDetail> {
         if id.is_empty() { Ok(()) } else { self.permit.check(self.operation, Resource::TransactionalId(id)) }

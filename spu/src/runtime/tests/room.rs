@@ -6,7 +6,10 @@ use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1::{self, Acks, DiskLevel, ErrorDetail, Reason, SpaceHold};
 
-use crate::runtime::testing::{PARTITION, TestCluster, batch, config, job, produce_when_led, simulated};
+use crate::room::{ClientNames, SLOWING_MAX};
+use crate::runtime::testing::{
+    PARTITION, TestCluster, batch, config, job, produce_when_led, restart, simulated,
+};
 use crate::runtime::{ProduceJob, ProduceResult, VolumeTuning};
 
 const DISK_BYTES: u64 = 64 << 20;
@@ -53,8 +56,13 @@ impl World {
 
     /// Writes one record with `acks=1`, while time passes.
     async fn write(&self, partition: PartitionId, bytes: usize) -> Result<(), ErrorDetail> {
-        let job =
-            ProduceJob { partition, timeout: 40 * STEP, ..job(1, Acks::Leader, batch(&vec![7; bytes])) };
+        let client = Some(ClientNames::default().of("shop", "app", None));
+        let job = ProduceJob {
+            partition,
+            client,
+            timeout: 40 * STEP,
+            ..job(1, Acks::Leader, batch(&vec![7; bytes]))
+        };
         let answer = tokio::select! {
             biased;
             answer = produce_when_led(self.cluster.node(1), job) => answer,
@@ -122,6 +130,9 @@ async fn a_flood_stops_only_its_topic_also_where_it_fills_a_follower() {
             for _ in 0..100 {
                 assert_eq!(world.write(SMALL, 1000).await, Ok(()));
             }
+            let client = "an unknown address (user 'shop', client id 'app')";
+            assert!(refusal.message.contains(client), "{}", refusal.message);
+            assert_eq!(world.facts(1).clients[0].clients, [client]);
             let facts = world.facts(fullest);
             assert_eq!(facts.level(), DiskLevel::Throttle);
             let [runaway] = &facts.runaways[..] else { panic!("{:?}", facts.runaways) };
@@ -188,4 +199,43 @@ async fn a_former_run_of_a_follower_stops_no_topic() {
         }
     })
     .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_outlasts_a_restart_of_the_node() {
+    simulate(config(1, 1), async |mut world| {
+        world.flood().await;
+        restart(&mut world.cluster, 1, |_| {}).await;
+        world.steps(4).await;
+        assert_eq!(world.facts(1).runaways.len(), 1, "also before the node has metadata");
+        world.cluster.publish();
+        assert_eq!(world.write(PARTITION, 1).await.unwrap_err().reason(), Reason::DiskFull);
+        assert_eq!(world.write(SMALL, RECORD_BYTES).await, Ok(()));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_level_throttle_delays_only_a_fast_writer_whose_partition_can_go_on_elsewhere() {
+    // One record in each step. The room lasts for three minutes with the smaller ones, and for 20 s with the larger ones.
+    for (replicas, record_bytes, is_slowed) in [(2, 500, false), (1, 6000, false), (2, 6000, true)] {
+        simulate(config(replicas, 1), async |world| {
+            let other_bytes = world.facts(1).free_bytes - DISK_BYTES * 98 / 1000;
+            world.cluster.node(1).disk.take_bytes(other_bytes);
+            world.steps(40).await;
+            assert_eq!(world.facts(1).level(), DiskLevel::Throttle);
+            let clock = &world.cluster.host.clock;
+            let began = clock.now();
+            for _ in 0..100 {
+                assert_eq!(world.write(PARTITION, record_bytes).await, Ok(()));
+            }
+            let delay = (clock.now() - began).saturating_sub(100 * STEP);
+            assert_eq!(delay > 10 * STEP, is_slowed, "{delay:?} with {replicas} x {record_bytes}");
+            let slowing = world.facts(1).slowing;
+            assert_eq!(slowing.is_some(), is_slowed);
+            assert!(slowing.is_none_or(|slowing| slowing.topic_ids == [PARTITION.topic_id.to_bytes()]));
+            assert!(delay <= SLOWING_MAX);
+        })
+        .await;
+    }
 }

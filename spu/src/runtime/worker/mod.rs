@@ -60,7 +60,7 @@ use self::replication::leaders::{Leaders, on_proposal, update_followers};
 use self::replication::surplus::check_surplus;
 use self::replication::tombstones::review_reports;
 use self::state::replica::Role;
-use self::state::{State, doubts, holds, usage};
+use self::state::{State, doubts, floods, holds, usage};
 use self::topic_limits::Shares;
 use super::messages::work::Work;
 use super::refusal;
@@ -331,7 +331,7 @@ impl Worker {
         self.leaders.tick(&mut self.state, &watched, now);
         self.appends.verifier().tick(&self.state);
         review_reports(&mut self.state, &watched, now);
-        usage::tick(&mut self.state);
+        floods::tick(&mut self.state);
         holds::tick(&mut self.state, now);
         // The watchlist does not note commits of offsets.
         for (store, _) in self.state.volume.offsets_rooms() {

@@ -57,6 +57,11 @@ impl Volume {
         self.cx.space.free_bytes()
     }
 
+    /// True while deletions are about to free room.
+    pub fn is_freeing(&self) -> bool {
+        self.cx.space.bytes_to_come() > 0 || self.cx.space.pending_bytes() > 0
+    }
+
     /// The current marks.
     pub fn marks(&self) -> &Marks {
         self.cx.space.marks()

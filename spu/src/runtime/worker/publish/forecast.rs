@@ -1,6 +1,6 @@
 //! Measures the logs of a volume for its [forecast](crate::forecast).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
@@ -8,16 +8,16 @@ use plimsoll_proto::ids::{PartitionId, TopicId};
 use plimsoll_proto::v1;
 use plimsoll_storage::log::OnPressure;
 
-use crate::forecast::{Forecaster, TopicLoad, VolumeLoad};
-use crate::runtime::worker::state::State;
+use crate::forecast::{Forecaster, Outlook, TopicLoad, VolumeLoad};
 use crate::runtime::worker::state::guards::guard;
 use crate::runtime::worker::state::replica::Replica;
+use crate::runtime::worker::state::{State, floods};
 
 /// The forecast of one volume, and the sizes at the last look.
 #[derive(Debug, Default)]
 pub(super) struct Forecasting {
     forecaster: Forecaster,
-    /// Only logs with records.
+    /// Only logs that also shrink by other means than their limits. The growth account can't tell what they keep.
     kept: BTreeMap<PartitionId, f64>,
     others: Option<f64>,
     /// Only logs of which pressure may free something.
@@ -26,13 +26,14 @@ pub(super) struct Forecasting {
 
 impl Forecasting {
     /// Takes a look that comes `since` after the last one. Call it before the survey resets the written bytes.
-    pub(super) fn look(&mut self, state: &State, since: Duration) -> v1::VolumeForecast {
+    pub(super) fn look(&mut self, state: &mut State, since: Duration) -> Outlook {
         let facts = state.volume.facts();
         let ours = facts.used_bytes + facts.preallocated_bytes + facts.pending_bytes;
         let others =
             facts.drill.is_none().then_some(facts.capacity_bytes as f64 - (facts.free_bytes + ours) as f64);
         let before = std::mem::replace(&mut self.others, others);
-        let (topics, freeable) = self.measure(state);
+        let topics = self.measure(state);
+        let freeable: u64 = self.freeable.values().sum();
         let room = |level| {
             (facts.free_bytes + freeable).saturating_sub(state.volume.marks().bytes(level).enter) as f64
         };
@@ -43,7 +44,10 @@ impl Forecasting {
         };
         self.forecaster.observe(&load, since);
         // A drill only pretends that room is short.
-        if facts.drill.is_some() { v1::VolumeForecast::default() } else { self.forecaster.forecast(&load) }
+        if facts.drill.is_some() {
+            return Outlook::default();
+        }
+        self.forecaster.outlook(&load, |expected| floods::bytes_until_stop(state, freeable, expected))
     }
 
     /// The bytes of each log that pressure may trim or evict, as of the last look.
@@ -51,51 +55,60 @@ impl Forecasting {
         &self.freeable
     }
 
-    /// Also returns the bytes that pressure would free.
-    fn measure(&mut self, state: &State) -> (BTreeMap<TopicId, TopicLoad>, u64) {
-        let (before, guard) = (std::mem::take(&mut self.kept), guard(state));
-        let (mut topics, mut spare, mut freeable) = (BTreeMap::new(), BTreeMap::new(), 0);
+    /// Returns the topics with records. Renews the bytes that pressure may free.
+    fn measure(&mut self, state: &mut State) -> BTreeMap<TopicId, TopicLoad> {
+        let kept_before = std::mem::take(&mut self.kept);
         self.freeable.clear();
+        let mut topics = BTreeMap::new();
+        let mut spare = BTreeMap::new();
         for (partition, replica) in state.replicas.iter().filter(|(id, _)| !state.volume.is_offset_store(id))
         {
             let Some(log) = state.volume.log(partition).filter(|log| log.log_end.get() > 0) else { continue };
-            let settings = &replica.settings;
-            let shrinks = settings.cleaning.is_some()
-                || settings.tiering.is_some()
-                || settings.on_pressure != OnPressure::Refuse;
-            let account = shrinks
-                .then(|| state.volume.retention().sealed_account(*partition, guard(partition, &replica.role)))
-                .flatten();
-            freeable += account.as_ref().map_or(0, |account| account.freeable_bytes);
-            if let Some(account) = account.as_ref().filter(|account| account.freeable_bytes > 0) {
-                self.freeable.insert(*partition, account.freeable_bytes);
-            }
-            let kept = account.map_or(log.bytes, |account| account.held_bytes.values().sum()) as f64;
-            self.kept.insert(*partition, kept);
-
             // A move ends before it takes the volume to a mark.
             let written =
                 if replica.arrival == v1::Arrival::None { replica.tracked.stored_bytes as f64 } else { 0.0 };
-            let grown = kept - before.get(partition).copied().unwrap_or(0.0);
-            let is_limited = settings.retention_bytes_max.is_some() || settings.retention_age_max.is_some();
-            let load = TopicLoad {
-                kept,
-                // The account of a log that shrinks grows by whole segments.
-                grown: if shrinks && written > 0.0 { grown } else { grown.min(written) },
-                written: (is_limited && !shrinks).then_some(written),
-                ..limits(state, partition, replica)
-            };
+            let mut load = TopicLoad { kept: log.bytes as f64, ..limits(state, partition, replica) };
+            if shrinks(replica) {
+                load.kept = self.measure_kept(state, *partition, replica).unwrap_or(load.kept);
+                self.kept.insert(*partition, load.kept);
+                // The account of such a log grows by whole segments.
+                let grown = load.kept - kept_before.get(partition).copied().unwrap_or(0.0);
+                load.grown = if written > 0.0 { grown } else { grown.min(0.0) };
+            } else if load.kept_max.is_finite() || load.retention_s.is_finite() {
+                load.written = Some(written);
+            }
             topics.entry(partition.topic_id).or_insert(TopicLoad::EMPTY).add(load);
             let least = spare.entry(partition.topic_id).or_insert(f64::INFINITY);
             *least = least.min(load.kept_max - log.bytes as f64);
         }
         let image = state.context.image();
+        let shrinking: BTreeSet<TopicId> = self.kept.keys().map(|partition| partition.topic_id).collect();
         for (id, topic) in &mut topics {
+            let change = state.usage.account_mut().take_change(*id);
+            if !shrinking.contains(id) {
+                topic.grown = change as f64;
+            }
             let config = image.topics.get(id).and_then(|info| info.config).unwrap_or_default();
             topic.kept_max = topic.kept_max.min(part_of_topic_limit(&config, topic.kept, spare[id]));
         }
-        (topics, freeable)
+        topics
     }
+
+    /// Returns the bytes of a log that no reclaim can free, and notes the others.
+    fn measure_kept(&mut self, state: &State, partition: PartitionId, replica: &Replica) -> Option<f64> {
+        let account =
+            state.volume.retention().sealed_account(partition, guard(state)(&partition, &replica.role))?;
+        if account.freeable_bytes > 0 {
+            self.freeable.insert(partition, account.freeable_bytes);
+        }
+        Some(account.held_bytes.values().sum::<u64>() as f64)
+    }
+}
+
+/// True if cleaning, uploads or pressure may free the records of this log.
+fn shrinks(replica: &Replica) -> bool {
+    let settings = &replica.settings;
+    settings.cleaning.is_some() || settings.tiering.is_some() || settings.on_pressure != OnPressure::Refuse
 }
 
 fn limits(state: &State, partition: &PartitionId, replica: &Replica) -> TopicLoad {

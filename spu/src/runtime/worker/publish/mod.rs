@@ -112,6 +112,7 @@ impl Publisher {
         let survey = self.surveyor.survey(state, now);
         shown.open_transactions.clone_from(&survey.open_transactions);
         shown.forecast = Some(survey.forecast);
+        shown.growth.clone_from(&survey.growth);
         shown.freeable_bytes = self.surveyor.freeable().values().sum();
         let view = VolumeView {
             facts: shown,
@@ -172,7 +173,8 @@ fn wire_facts(state: &State, facts: &VolumeFacts, now: Duration) -> v1::VolumeFa
         (shown.offsets_bytes, shown.offsets_limit_bytes) = (room.keys_bytes, room.keys_limit_bytes);
         shown.transactional_id_bytes = room.transaction_bytes;
     }
-    (shown.holds, shown.runaways) = (state.holds.largest().to_vec(), state.usage.stopped());
+    shown.holds = state.holds.largest().to_vec();
+    state.floods.show(state.usage.account(), &mut shown, now);
     shown.known_nonces = state.volume.known_runs().iter().map(|nonce| nonce.to_vec().into()).collect();
     let marks = state.volume.marks();
     shown.reclaim_enter_bytes = marks.bytes(DiskLevel::Reclaim).enter;

@@ -12,6 +12,7 @@ use plimsoll_storage::volume::pause_between_walks;
 
 use super::ages::{OldRecords, timestamp_at};
 use super::forecast::Forecasting;
+use crate::forecast::Outlook;
 use crate::runtime::meter::survey::{GroupLag, Survey};
 use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::remote::start_of;
@@ -45,11 +46,11 @@ impl Surveyor {
             self.at = Some(now);
             self.learn_commits(state);
             find_oldest(state);
-            let forecast = self.forecasting.look(state, since.unwrap_or_default());
+            let Outlook { forecast, growth } = self.forecasting.look(state, since.unwrap_or_default());
             let survey = look(state, now, since.unwrap_or_default());
             let groups = lags(state, &mut self.old_records, now);
             self.old_records.read(state, state.now() + READING_MAX);
-            self.last = Arc::new(Survey { forecast, groups, ..survey });
+            self.last = Arc::new(Survey { forecast, growth, groups, ..survey });
         }
         self.last.clone()
     }

@@ -1,19 +1,21 @@
 //! Decides if a batch waits or is refused because of its own log or topic. The volume then judges its free space.
 
-use plimsoll_proto::disk::{DiskLevel, WriteClass};
+use std::time::Duration;
+
+use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
 use plimsoll_proto::v1::{self, Acks, ErrorDetail, ReplicaRoom};
-use plimsoll_storage::space::Verdict;
-use plimsoll_storage::space::admission::DELAY_MAX;
 
 use super::uploads::waits_for_upload;
 use crate::replica::{Leader, ProduceRefusal};
-use crate::room::Restraint;
 use crate::runtime::messages::work::QueuedProduce;
 use crate::runtime::refusal;
 use crate::runtime::worker::state::remote::name_failure;
 use crate::runtime::worker::state::replica::Role;
-use crate::runtime::worker::state::{State, usage};
+use crate::runtime::worker::state::{State, floods, usage};
+
+/// A shortage of room holds one batch at most this long, so that its client does not take the node for dead.
+const DELAY_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Debug, PartialEq)]
 pub(super) enum Admission {
@@ -51,13 +53,16 @@ pub(super) fn judge(state: &State, queued: &QueuedProduce) -> Admission {
 
 /// Holds back a topic that fills this volume, or that of a follower.
 fn judge_topic(state: &State, leader: &Leader, queued: &QueuedProduce) -> Admission {
-    let (partition, bytes) = (&queued.job.partition, queued.job.batch.size());
+    let partition = &queued.job.partition;
+    let bytes = queued.job.batch.size();
     let waited = state.now().saturating_sub(queued.asked_at);
-    let restraint = usage::restraint(state, partition, bytes);
+    let is_stopped = usage::is_stopped(state, partition, bytes);
     // With a successor, the controllers move the leadership off this volume in a moment.
-    if restraint == Some(Restraint::Stopped)
-        && (!leader.has_successor() || usage::space(state).is_below_floor())
-    {
+    let moves_away = || {
+        leader.has_successor()
+            && state.floods.awaits_handover(partition.topic_id, usage::space(state), state.now())
+    };
+    if is_stopped && !moves_away() {
         let disk =
             state.context.place.detail(&state.volume.facts(), state.volume.level().disk_cause(), bytes);
         return runaway(state, partition, disk).into();
@@ -70,14 +75,8 @@ fn judge_topic(state: &State, leader: &Leader, queued: &QueuedProduce) -> Admiss
             on_follower(state, partition, follower).into()
         };
     }
-    let is_delayed = match restraint {
-        Some(Restraint::Stopped) => waited < DELAY_MAX,
-        Some(Restraint::Slowed) => {
-            matches!(state.volume.admit(WriteClass::Produce, bytes, waited), Verdict::Delay { .. })
-        }
-        None => false,
-    };
-    if is_delayed { Admission::Wait } else { Admission::Go }
+    let is_delayed = is_stopped || floods::waits_for_budget(state, partition.topic_id, leader);
+    if is_delayed && waited < DELAY_MAX { Admission::Wait } else { Admission::Go }
 }
 
 fn judge_uncommitted(state: &State, leader: &Leader, queued: &QueuedProduce) -> Admission {
@@ -135,5 +134,6 @@ fn runaway(state: &State, partition: &PartitionId, disk: v1::DiskDetail) -> Erro
     let image = state.context.image();
     let topic = image.topics.get(&partition.topic_id).map(|topic| topic.name.clone());
     let topic = topic.unwrap_or_else(|| partition.topic_id.to_string());
-    name_failure(state, refusal::runaway(v1::DiskDetail { topic, ..disk }))
+    let clients = state.usage.account().clients_of(partition.topic_id);
+    name_failure(state, refusal::runaway(v1::DiskDetail { topic, ..disk }, &clients))
 }

@@ -4,13 +4,11 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1::{self, Acks, ErrorDetail, produce_response};
 use plimsoll_storage::log::Copied;
 use plimsoll_storage::log::{AppendError, Appended};
 use plimsoll_storage::space::Refusal;
-use plimsoll_storage::space::admission::DELAY_MAX;
 
 use super::acks::{Acknowledger, acknowledge};
 use super::admission::{Admission, of_leader};
@@ -79,7 +77,7 @@ impl Held {
 
 /// A batch that was not appended.
 enum NotAppended {
-    /// Space is being freed, or the volume slows producers down. Holds the pause before the next try.
+    /// Space is being freed. Holds the pause before the next try.
     Later(Duration),
     /// A job prepares the log.
     Prepared,
@@ -132,6 +130,11 @@ impl Appends {
     }
 
     pub(crate) fn on_produce(&mut self, state: &mut State, acks: &mut Acknowledger, queued: QueuedProduce) {
+        let ProduceJob { partition, batch, client, .. } = &queued.job;
+        if let Some(client) = client {
+            let now = state.now();
+            state.usage.account_mut().note_client(*partition, client, batch.size(), now);
+        }
         // Held batches go first: batches are appended in the order of the queue.
         let waits =
             if self.held.queue.is_empty() { self.try_produce(state, acks, queued) } else { Some(queued) };
@@ -345,11 +348,8 @@ fn append(state: &mut State, queued: &QueuedProduce) -> Result<Appended, NotAppe
     if replica.is_some_and(|replica| replica.waiting_acks.len() >= WAITING_ACKS_MAX) {
         return Err(refusal::busy("batches wait for the in-sync replicas").into());
     }
-    let (mut waited, wall_ms) = (now.saturating_sub(queued.asked_at), state.context.cluster_ms());
-    if state.usage.has_culprit() && state.volume.level().level == DiskLevel::Throttle {
-        // The culprit has had its delay, and the other topics get none.
-        waited = waited.max(DELAY_MAX);
-    }
+    let waited = now.saturating_sub(queued.asked_at);
+    let wall_ms = state.context.cluster_ms();
     let is_in_job = match job.batch.mirrored() {
         None => state.volume.prepare_soon(&job.partition, job.batch.size(), now, wall_ms),
         Some(mirrored) => {

@@ -247,6 +247,9 @@ fn replicate_one(
 ) -> (v1::ReplicaBatches, Option<(Option<Demand>, bool)>) {
     let FollowerPosition { partition, position, .. } = asked;
     state.volume.watchlist().watch(*partition);
+    if position.room() == v1::ReplicaRoom::Stopped {
+        state.floods.note_stop_on_follower(partition.topic_id);
+    }
     let mut answer = v1::ReplicaBatches {
         topic_id: partition.topic_id.to_bytes(),
         partition: partition.index,
@@ -268,6 +271,9 @@ fn replicate_one(
             }
         }
         Err(detail) => answer.result = Some(replica_batches::Result::Error(detail)),
+    }
+    if let Some((Some(_), _)) = wanted {
+        answer.writer = state.usage.account().writer_of(partition).unwrap_or(0);
     }
     if let Some(room) = state.volume.offsets_room(partition).filter(|_| wanted.is_some()) {
         let size = StoreSize { bytes: position.area_bytes, reach_bytes: position.area_reach_bytes };

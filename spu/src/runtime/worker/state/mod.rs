@@ -6,6 +6,7 @@ pub(crate) mod cleaning;
 pub(crate) mod context;
 pub(crate) mod doubts;
 mod due;
+pub(crate) mod floods;
 mod fresh;
 pub(crate) mod guards;
 pub(crate) mod holds;
@@ -46,6 +47,7 @@ pub(crate) struct State {
     pub(crate) cleaning: CleaningSummary,
     pub(crate) holds: holds::HoldSummary,
     pub(crate) usage: usage::Usage,
+    pub(crate) floods: floods::Floods,
     pub(crate) fresh: FreshBatches,
     pub(crate) tiered: remote::TieredLogs,
     pub(crate) copied: backup::CopiedLogs,
@@ -58,6 +60,7 @@ impl State {
     pub(crate) fn new(context: Context, volume: Volume) -> Self {
         let mut state = Self {
             context,
+            floods: floods::Floods::with_stopped(volume.stopped_topics().clone()),
             volume,
             replicas: BTreeMap::new(),
             doubts: Doubts::default(),
