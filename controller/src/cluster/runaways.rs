@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use plimsoll_proto::feature::Feature;
-use plimsoll_proto::hold::RUNAWAY_CODE;
+use plimsoll_proto::hold::{RUNAWAY_CODE, written_by};
 use plimsoll_proto::ids::{SpuId, TopicId};
 use plimsoll_proto::v1;
 
@@ -25,6 +25,8 @@ pub struct RunawayNote {
     since_index: u64,
     #[prost(uint64, tag = "3")]
     since_ms: u64,
+    #[prost(string, repeated, tag = "4")]
+    clients: Vec<String>,
 }
 
 /// The node that has the note of a topic.
@@ -42,6 +44,8 @@ pub fn hide_topic(alert: &mut v1::Alert, sees: impl Fn(&str) -> bool) {
 
 pub(super) fn apply(applying: &mut Applying<'_>, change: &v1::NoteRunaway) -> Result<Effect, Mismatch> {
     expect(applying.state.feature_level.has(Feature::RunawayTopics), Mismatch::UnknownRules)?;
+    let may_name_clients = applying.state.feature_level.has(Feature::FloodClients);
+    expect(change.clients.is_empty() || may_name_clients, Mismatch::UnknownRules)?;
     let (spu_id, topic_id) = (SpuId(change.spu_id), change.topic_id.clone());
     let exists =
         applying.state.topic(TopicId::from_slice(&topic_id).map_err(|_| Mismatch::Malformed)?).is_some();
@@ -52,8 +56,12 @@ pub(super) fn apply(applying: &mut Applying<'_>, change: &v1::NoteRunaway) -> Re
     let notes = &mut Arc::make_mut(spu).runaways;
     notes.retain(|note| note.topic_id != topic_id);
     if change.is_stopped {
-        let (since_index, since_ms) = (applying.index, applying.time_ms);
-        notes.push(RunawayNote { topic_id: topic_id.clone(), since_index, since_ms });
+        notes.push(RunawayNote {
+            topic_id: topic_id.clone(),
+            since_index: applying.index,
+            since_ms: applying.time_ms,
+            clients: change.clients.clone(),
+        });
     }
     applying.touched.spus.insert(spu_id);
     if exists {
@@ -79,7 +87,10 @@ pub(super) fn alerts(state: &ClusterState, spu: SpuId) -> impl Iterator<Item = v
             spu_id: spu.0,
             index: note.since_index,
             since_ms: note.since_ms,
-            reason: "it is refused, so that other topics keep the last room".to_owned(),
+            reason: format!(
+                "it is refused, so that other topics keep the last room{}",
+                written_by(&note.clients)
+            ),
             ..v1::Alert::default()
         })
     })

@@ -20,25 +20,40 @@ pub(super) fn next_note(
         return None;
     }
     let exists = |topic_id: &[u8]| TopicId::from_slice(topic_id).is_ok_and(|id| state.topic(id).is_some());
-    let (mut reported, mut silent) = (Vec::new(), Vec::new());
+    let mut volumes = Vec::new();
+    let mut silent = Vec::new();
     for (id, spu) in state.spus() {
         match heard(*id).filter(|heard| heard.incarnation == spu.incarnation && heard.at >= since) {
-            Some(heard) => {
-                let runaways = heard.volumes.into_iter().flat_map(|volume| volume.runaways);
-                reported.extend(runaways.map(|runaway| (runaway.topic_id, id.0)));
-            }
+            Some(heard) => volumes.extend(heard.volumes.into_iter().map(|facts| (*id, facts))),
             None => silent.push(*id),
         }
     }
-    let is_new = |topic_id: &[u8]| exists(topic_id) && runaway_noted_by(state, topic_id).is_none();
-    if let Some((topic_id, spu_id)) = reported.iter().find(|(topic_id, _)| is_new(topic_id)).cloned() {
-        return Some(v1::NoteRunaway { topic_id, spu_id, is_stopped: true, clients: Vec::new() });
+    let reported =
+        || volumes.iter().flat_map(|(spu, facts)| facts.runaways.iter().map(move |runaway| (*spu, runaway)));
+    for (spu, runaway) in reported() {
+        if !exists(&runaway.topic_id) || runaway_noted_by(state, &runaway.topic_id).is_some() {
+            continue;
+        }
+        let mut clients = v1::TopicClients::of(&runaway.topic_id, volumes.iter().map(|(_, facts)| facts));
+        // A follower knows no clients. The next heartbeat of a leader names them.
+        if clients.is_empty() && runaway.is_new {
+            continue;
+        }
+        if !state.feature_level().has(Feature::FloodClients) {
+            clients.clear();
+        }
+        return Some(v1::NoteRunaway {
+            topic_id: runaway.topic_id.clone(),
+            spu_id: spu.0,
+            is_stopped: true,
+            clients,
+        });
     }
     let notes = state.spus().iter().flat_map(|(id, spu)| spu.runaways.iter().map(move |note| (*id, note)));
     let mut ended = notes.filter(|(owner, note)| {
         let is_known = silent.iter().all(|spu| spu != owner && !state.spu_state(*spu).is_live());
         !exists(&note.topic_id)
-            || (is_known && reported.iter().all(|(topic_id, _)| *topic_id != note.topic_id))
+            || (is_known && reported().all(|(_, runaway)| runaway.topic_id != note.topic_id))
     });
     let (owner, note) = ended.next()?;
     Some(v1::NoteRunaway {
@@ -59,13 +74,25 @@ mod tests {
 
     /// The next note if these nodes refuse the topic, and `silent` has not reported.
     fn next(cluster: &Cluster, refusing: &[u32], silent: u32) -> Option<v1::NoteRunaway> {
-        let heard = |spu: SpuId| {
+        next_after(cluster, silent, |spu| {
             let runaway = v1::RunawayTopic { topic_id: TOPIC.to_bytes(), bytes: 1, is_new: false };
-            let runaways = refusing.contains(&spu.0).then_some(runaway).into_iter().collect();
+            v1::VolumeFacts {
+                runaways: refusing.contains(&spu).then_some(runaway).into_iter().collect(),
+                ..Default::default()
+            }
+        })
+    }
+
+    fn next_after(
+        cluster: &Cluster,
+        silent: u32,
+        facts: impl Fn(u32) -> v1::VolumeFacts,
+    ) -> Option<v1::NoteRunaway> {
+        let heard = |spu: SpuId| {
             (spu.0 != silent).then(|| Heard {
                 incarnation: Incarnation(cluster.incarnation(spu.0)),
                 at: Duration::ZERO,
-                volumes: vec![v1::VolumeFacts { runaways, ..Default::default() }],
+                volumes: vec![facts(spu.0)],
                 clock: Default::default(),
                 process: None,
                 is_open: true,
@@ -73,6 +100,19 @@ mod tests {
             })
         };
         next_note(&cluster.state, heard, Duration::ZERO)
+    }
+
+    #[test]
+    fn a_new_stop_on_a_follower_waits_for_the_clients_that_its_leader_names() {
+        let runaway = v1::RunawayTopic { topic_id: TOPIC.to_bytes(), bytes: 1, is_new: true };
+        let named = v1::TopicClients { topic_id: TOPIC.to_bytes(), clients: vec!["app".to_owned()] };
+        let facts = |spu| match spu {
+            1 => v1::VolumeFacts { clients: vec![named.clone()], ..Default::default() },
+            _ => v1::VolumeFacts { runaways: vec![runaway.clone()], ..Default::default() },
+        };
+        let cluster = Cluster::with_topic();
+        assert_eq!(next_after(&cluster, 1, facts), None);
+        assert_eq!(next_after(&cluster, 0, facts).unwrap().clients, ["app"]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ fn note(spu_id: u32, is_stopped: bool) -> Change {
         topic_id: TOPIC.to_bytes(),
         spu_id,
         is_stopped,
-        clients: Vec::new(),
+        clients: vec!["app".to_owned()],
     })
 }
 
@@ -25,6 +25,7 @@ fn a_topic_has_one_alert_that_is_stored_and_names_it_to_those_who_may_see_it() {
     let [mut alert] = <[v1::Alert; 1]>::try_from(cluster.state.alerts()).unwrap();
     let name = &cluster.state.topic(TOPIC).unwrap().name;
     assert_eq!((alert.code.as_str(), &alert.subject), ("TOPIC_FILLS_DISK", &format!("topic {name}")));
+    assert!(alert.reason.ends_with("; it is written by app"), "{}", alert.reason);
     hide_topic(&mut alert, |_| false);
     assert_eq!(alert.subject, "a topic");
     assert_eq!(ClusterState::decode_snapshot(&cluster.state.encode_snapshot()).unwrap(), cluster.state);
@@ -37,6 +38,8 @@ fn a_topic_has_one_alert_that_is_stored_and_names_it_to_those_who_may_see_it() {
 #[test]
 fn a_note_needs_its_feature_level() {
     let mut cluster = Cluster::with_topic();
-    cluster.state.feature_level = FeatureLevel::FIRST;
-    assert_eq!(cluster.refused(note(1, true)), Mismatch::UnknownRules);
+    for level in [FeatureLevel::FIRST, FeatureLevel::from_wire(14)] {
+        cluster.state.feature_level = level;
+        assert_eq!(cluster.refused(note(1, true)), Mismatch::UnknownRules);
+    }
 }
