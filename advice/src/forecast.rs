@@ -34,7 +34,7 @@ pub fn forecast(status: &ClusterStatusResponse) -> Forecast {
 fn coming(next: Next) -> Coming {
     let verb = match next.step {
         Step::Reclaim => "deletes expired records",
-        Step::Throttle => "delays producers",
+        Step::Throttle => "may slow producers",
         Step::Move => "moves replicas where there is room",
         Step::Refuse => "refuses producers",
     };

@@ -158,7 +158,7 @@ codes! {
         remedy "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The volume recovers automatically within 2 s."
         next "plimsoll disk plan --spu SPU";
     TopicFillsDisk "TOPIC_FILLS_DISK" Critical
-        cause "One topic has filled a volume to its throttle mark, and its settings allow no deletion. The finding names the reason."
+        cause "A topic has caused most of the growth of a volume that is below its throttle mark, and its settings allow no deletion. The finding names the reason and the clients."
         effect "Its producers are refused with DISK_FULL. Other topics use the remaining room."
         remedy "Stop or slow its producers, and give the topic a limit or delete it. Or make room. The topic takes records again automatically."
         next "plimsoll topic describe TOPIC";
@@ -169,7 +169,7 @@ codes! {
         next "plimsoll disk --spu SPU";
     DiskNearFull "DISK_NEARFULL" Degraded
         cause "A volume has passed its mark for reclaim or throttle, or will be full soon at the present rate."
-        effect "Reclaim runs. From the throttle mark on, producers are delayed and leaders move to other nodes."
+        effect "Reclaim runs. From the throttle mark on, leaders move to other nodes. Producers are slowed only if the finding says so."
         remedy "Make room before the volume reaches its read-only mark."
         next "plimsoll disk plan --spu SPU";
     DiskFillsSoon "DISK_FILLS_SOON" Note
@@ -184,7 +184,7 @@ codes! {
         next "plimsoll disk plan --spu SPU";
     ReclaimCannotKeepUp "RECLAIM_CANNOT_KEEP_UP" Degraded
         cause "A volume fills faster than reclaim frees space: it will be full within 10 minutes."
-        effect "Producers are delayed, and refused once it is full."
+        effect "The fastest producers may be slowed for 20 s. Then they are refused, or all are once the volume is full."
         remedy "Slow the writers down, add a node, or make room."
         next "plimsoll top";
     DiskHeld "DISK_HELD" Degraded

@@ -343,7 +343,8 @@ fn volume(
             );
         }
         (DiskLevel::Reclaim | DiskLevel::Throttle, _) => {
-            add(Code::DiskNearFull, format!("{}, {room}{rate}", words::level(facts.level())));
+            let slowing = super::holds::slowing(picture, facts);
+            add(Code::DiskNearFull, format!("{}, {room}{rate}{slowing}", words::level(facts.level())));
         }
         (DiskLevel::Failed, _) => add(Code::VolumeFailed, facts.failure.clone()),
         (DiskLevel::Normal, _) if full_in_ms.is_some_and(|ms| ms <= crate::forecast::SOON_MS) => {

@@ -381,6 +381,28 @@ fn a_topic_that_fills_several_disks_is_one_member_with_its_hold() {
 }
 
 #[test]
+fn a_slowed_or_stopped_topic_is_named_with_the_clients_that_another_node_knows() {
+    let mut world = well();
+    level(&mut world, DiskLevel::Throttle, DiskCause::Bytes, 9 * GIB);
+    let topic_id = runaway().topic_id;
+    let named =
+        plimsoll_proto::v1::TopicClients { topic_id: topic_id.clone(), clients: vec!["app".to_owned()] };
+    world.status.spus[1].volumes[0].clients.push(named);
+    world.facts().runaways.push(runaway());
+    world.facts().slowing = Some(plimsoll_proto::v1::VolumeSlowing {
+        topic_ids: vec![topic_id],
+        bytes_per_s: 32 << 20,
+        before_bytes_per_s: GIB,
+        left_ms: 12_000,
+    });
+    let findings = world.findings();
+    let summary = |code: &str| &findings.iter().find(|finding| finding.code == code).expect(code).summary;
+    let slowed = "; slows topic orders from 1GiB/s to 32MiB/s for at most 12 s; it is written by app";
+    assert!(summary("DISK_NEARFULL").ends_with(slowed), "{findings:?}");
+    assert!(summary("TOPIC_FILLS_DISK").ends_with("; it is written by app"), "{findings:?}");
+}
+
+#[test]
 fn a_blocked_reclaim_names_other_files_and_the_holds() {
     let mut world = well();
     level(&mut world, DiskLevel::Throttle, DiskCause::Bytes, 9 * GIB);

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use plimsoll_client::{SpuState, TopicInfo, VolumeFacts};
 use plimsoll_host::config::ByteSize;
-use plimsoll_proto::v1::SpaceHold;
+use plimsoll_proto::hold::written_by;
+use plimsoll_proto::v1::{SpaceHold, TopicClients};
 
 use super::codes::Code;
 use super::evaluate::{Findings, Member, Picture};
@@ -24,6 +25,25 @@ fn name(topics: &[TopicInfo], topic_id: &[u8]) -> String {
 pub(super) fn obstacle(topics: &[TopicInfo], facts: &VolumeFacts) -> String {
     let held = facts.holds.iter().take(NAMED_MAX).map(|held| Held::new(name(topics, &held.topic_id), held));
     held.map(|held| format!("; {}", held.line())).collect()
+}
+
+fn clients(picture: &Picture<'_>, topic_id: &[u8]) -> Vec<String> {
+    TopicClients::of(topic_id, picture.status.spus.iter().flat_map(|spu| &spu.volumes))
+}
+
+/// Returns the end of a finding's detail: the topics that a volume slows, and by how much. Empty if it slows none.
+pub(super) fn slowing(picture: &Picture<'_>, facts: &VolumeFacts) -> String {
+    let Some(slowing) = &facts.slowing else { return String::new() };
+    let Some((first, others)) = slowing.topic_ids.split_first() else { return String::new() };
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    format!(
+        "; slows topic {}{more} from {}/s to {}/s for at most {}{}",
+        name(picture.topics, first),
+        ByteSize(slowing.before_bytes_per_s),
+        ByteSize(slowing.bytes_per_s),
+        words::span(slowing.left_ms),
+        written_by(&clients(picture, first))
+    )
 }
 
 /// Adds each topic that volumes refuse because it fills them.
@@ -47,11 +67,12 @@ pub(super) fn runaways(picture: &Picture<'_>, found: &mut Findings) {
         let hold = facts.holds.iter().find(|held| held.topic_id == topic_id).map(|held| held.hold());
         let hold = hold.unwrap_or(SpaceHold::Retention);
         let detail = format!(
-            "fills spu {spu} {} with {}{more}; its records {}: {}",
+            "fills spu {spu} {} with {}{more}; its records {}: {}{}",
             facts.path,
             ByteSize(*bytes),
             hold.in_words(),
-            hold.release()
+            hold.release(),
+            written_by(&clients(picture, topic_id))
         );
         let name = name(picture.topics, topic_id);
         let names = vec![("TOPIC", name.clone())];

@@ -40,7 +40,7 @@ pub(super) fn level(volume: &Volume, is_old: bool) -> Markup {
                 _ if is_old => (tag(Tone::Plain, &format!("old: {level}"))),
                 "normal" => (tag(Tone::Good, level)),
                 "reclaim" => (tag(Tone::Warn, "reclaim: short of room")),
-                "throttle" => (tag(Tone::Warn, "throttle: delays producers")),
+                "throttle" => (tag(Tone::Warn, "throttle: nearly full")),
                 "read-only" => (tag(Tone::Bad, "read-only: refuses records")),
                 _ => (tag(Tone::Bad, level)),
             }
@@ -100,7 +100,7 @@ pub(super) fn legend() -> Markup {
             li.ours { "records" }
             li.others { "other files" }
             li.mark.reclaim { "from here on: reclaims" }
-            li.mark.throttle { "delays producers" }
+            li.mark.throttle { "stops floods" }
             li.mark.read-only { "refuses records" }
         }
     }
