@@ -3,9 +3,11 @@
 //! 1. Within [`PROGRESS_MAX`], each partition takes a record if enough nodes [truly have room](oracle), whether they hold it
 //!    or not. Each replica on such a node is in sync.
 //! 2. If partitions still refuse records, an operator may add a node or volumes. The first check then applies again.
-//! 3. If another partition refuses records, health must name a cause. An operator follows its advice, and then all
+//! 3. The planner comes to rest, and no topic was stopped unless it was flooded.
+//! 4. If another partition refuses records, health must name a cause. An operator follows its advice, and then all
 //!    partitions must take records.
 
+mod events;
 mod oracle;
 mod plan;
 mod remedies;
@@ -21,6 +23,7 @@ use plimsoll_client::{Acks, Record, TransactionalProducer};
 use plimsoll_proto::v1::AlterTopicRequest;
 use plimsoll_storage::fs::memory::MemoryDisk;
 
+use self::events::Events;
 use self::oracle::Oracle;
 use self::plan::{Added, Keys, MIB, Obstacle, Plan};
 use self::remedies::Remedy;
@@ -83,6 +86,7 @@ impl Aftermath<'_> {
         // A move that an operator has cancelled holds the others back for longer than a run.
         self.observer.client.admin().moves().pause(false).await?;
         let _abandoned = self.abandon_transaction().await?;
+        let events = Events::from_now(self.observer);
         let free_bytes = self.begin_faults().await;
         self.flood_limited_topic(free_bytes).await?;
         self.use_keys(free_bytes).await?;
@@ -99,6 +103,8 @@ impl Aftermath<'_> {
             refusing = self.await_progress().await?;
         }
         self.observer.line(format!("every partition with room takes records; refusing: {refusing:?}"));
+        Events::from_now(self.observer).await_rest().await?;
+        events.check_blame().await?;
         if refusing.is_empty() { Ok(()) } else { self.follow_advice(refusing).await }
     }
 

@@ -19,7 +19,7 @@ pub(super) const RECORD_BYTES: u64 = 30 << 10;
 /// Records that a producer has in flight.
 const WINDOW: usize = 16;
 /// The same for the runaway topic. A follower that stops it still gets these, and the batches that their answers set free. All of
-/// that must fit above the floor of the smallest disk, which is 390 KB below the stop (`docs/rfcs/0050-runaway-topics.md`).
+/// that must fit into the last room of the smallest disk, which is about 500 KB (`docs/rfcs/0050-runaway-topics.md`).
 const RUNAWAY_WINDOW: usize = 6;
 const RUNAWAY_BATCH_BYTES: u32 = 40 << 10;
 /// A producer stops when a record has no acknowledgement after this time.
