@@ -17,6 +17,7 @@ from applications.names import APPLICATIONS, AT_LEAST_ONCE, EXACTLY_ONCE, run_ap
 from builds import rust_client
 from cases import CASES, ON_FULL_DISKS, QUICK, Given
 from client import Missing, Unsupported
+from levels.runner import LEVELS, run_levels
 from libraries import connect
 from logins.runner import LOGINS, run_logins
 from moving.runner import MIRRORS, run_mirror
@@ -44,6 +45,7 @@ PARTS = {
     "exactly-once": [*EXACTLY_ONCE],
     "suites": [*SUITES],
     "mirror-and-queues": [*MIRRORS, *QUEUES],
+    LEVELS: [LEVELS],
 }
 GROUPS = PARTS | {"applications": [*APPLICATIONS]}
 
@@ -125,6 +127,8 @@ def run_suites(binary: Path, builds: Path, folder: Path, names: list[str], only:
                 outcomes += run_mirror(name, binary, builds, folder / name, only)
             elif name in QUEUES:
                 outcomes += run_queues(name, binary, builds, folder / name, only)
+            elif name == LEVELS:
+                outcomes += run_levels(binary, builds, folder / name, only)
             elif name == STANDALONE:
                 outcomes += run_standalone(binary, folder / name, only)
             elif name == SHAPES:

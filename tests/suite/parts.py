@@ -226,6 +226,23 @@ PARTS: Sequence[Part] = (
         kafka("mirror-kafka", "queues-clients"),
         ("mirror/", "kafka/src/queues", "spu/src/queue", "tests/kafka/moving", "tests/kafka/queues"),
     ),
+    Part(
+        "disk-levels",
+        6,
+        "clients at each level of a disk of 1 TB; needs root",
+        kafka("levels"),
+        (
+            "storage/src/space",
+            "spu/src/room",
+            "spu/src/runtime/worker/disk",
+            "spu/src/runtime/worker/records",
+            "spu/src/session/produce",
+            "kafka/src/records",
+            "client/src/producer",
+            "tests/kafka/levels",
+            "tests/kafka/large_disks.py",
+        ),
+    ),
     Part("console", 6, "the web console in a headless Chromium", console(), (*CONSOLE, "advice/")),
     Part("many-topics", 8, "the web console with 9,000 topics", console("nine_thousand"), CONSOLE),
     Part(

@@ -3,37 +3,14 @@
 import contextlib
 import json
 import re
-import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
+from large_disks import large_disk
 from testbed import disks
 
 from .laptop import Laptop, skip, until, write_with_kafka
 
 SHORT = "room is short"
-
-
-@contextlib.contextmanager
-def large_disk(folder: Path, gib: int) -> Iterator[Path]:
-    """Mounts ext4 from a sparse file, which takes only what is written."""
-    folder.mkdir()
-    image = folder.with_suffix(".image")
-    with image.open("wb") as file:
-        file.truncate(gib << 30)
-    make = ["mkfs.ext4", "-q", "-m0", "-N8192", "-O", "^has_journal", "-E", "nodiscard", str(image)]
-    mount = ["mount", "-o", "loop,noinit_itable", str(image), str(folder)]
-    try:
-        for command in (make, mount):
-            subprocess.run(command, capture_output=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
-        raise disks.MountError("a large disk needs mkfs.ext4, and the right to mount a loop device") from None
-    finally:
-        image.unlink()
-    try:
-        yield folder
-    finally:
-        subprocess.run(["umount", "--lazy", folder], check=True)
 
 
 def mounted(laptop: Laptop, disk: contextlib.AbstractContextManager[Path]) -> Path:
