@@ -76,6 +76,7 @@ pub mod testkit;
 mod token;
 mod trace;
 mod transaction;
+mod volume_drain;
 mod words;
 
 pub use admin::Admin;
@@ -118,9 +119,9 @@ pub use words::cluster::{
 };
 pub use words::disks::{
     BorrowRequest, BorrowResponse, CheckObjectStoreResponse, Cleaning, CleaningOfLog, CleaningWait,
-    DiskCause, DiskDetail, DiskLevel, DrillRequest, DrillResponse, FreeSpace, LogSize, LogsOfTopic,
-    PlanReclaimResponse, ReclaimOfLog, ReclaimReason, RecoverRequest, RecoverResponse, RemoteSize,
-    ReplaceRequest, ReplaceResponse, ScrubFinding, ScrubResponse, ScrubbedFile, ScrubbedState,
+    DiskCause, DiskDetail, DiskLevel, DrainVolumeResponse, DrillRequest, DrillResponse, FreeSpace, LogSize,
+    LogsOfTopic, PlanReclaimResponse, ReclaimOfLog, ReclaimReason, RecoverRequest, RecoverResponse,
+    RemoteSize, ReplaceRequest, ReplaceResponse, ScrubFinding, ScrubResponse, ScrubbedFile, ScrubbedState,
     VolumeCleaning, VolumeFacts, VolumeInfo, VolumeRemote, VolumeState,
 };
 pub use words::errors::{ErrorDetail, LeaderHint, OutOfSync, Reason};

@@ -43,6 +43,7 @@ service!(AdminService(v1::admin_client::AdminClient<Channel>) {
     add_partitions(AddPartitionsRequest) -> AddPartitionsResponse;
     add_replicas(AddReplicasRequest) -> AddReplicasResponse;
     set_spu_duty(SetSpuDutyRequest) -> SetSpuDutyResponse;
+    drain_volume(DrainVolumeRequest) -> DrainVolumeResponse;
     reassign(ReassignRequest) -> ReassignResponse;
     relieve(RelieveRequest) -> RelieveResponse;
     list_moves(ListMovesRequest) -> ListMovesResponse;

@@ -13,7 +13,9 @@ pub fn default_replicas(members: u32) -> u32 {
 /// Number of nodes that get new replicas, even while they are full or down. Only an operator takes a node out of this
 /// count: by a cordon, a drain, `spu offline` or its removal.
 pub fn members<'a>(spus: impl IntoIterator<Item = &'a SpuInfo>) -> u32 {
-    let serving = spus.into_iter().filter(|spu| spu.duty() == SpuDuty::Serving).count();
+    let is_drained =
+        |spu: &SpuInfo| !spu.volumes.is_empty() && spu.volumes.iter().all(|volume| volume.is_drained);
+    let serving = spus.into_iter().filter(|spu| spu.duty() == SpuDuty::Serving && !is_drained(spu)).count();
     u32::try_from(serving).unwrap_or(u32::MAX)
 }
 

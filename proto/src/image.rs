@@ -267,10 +267,16 @@ impl MetadataImage {
 
 /// The node without the fields that version 0.1 does not know.
 fn spu_in_0_1(spu: &v1::SpuInfo) -> Cow<'_, v1::SpuInfo> {
-    if spu.kafka_address.is_empty() && spu.kafka_listeners.is_empty() {
+    let has_drain = spu.volumes.iter().any(|volume| volume.is_drained);
+    if spu.kafka_address.is_empty() && spu.kafka_listeners.is_empty() && !has_drain {
         return Cow::Borrowed(spu);
     }
-    Cow::Owned(v1::SpuInfo { kafka_address: String::new(), kafka_listeners: BTreeMap::new(), ..spu.clone() })
+    let mut known =
+        v1::SpuInfo { kafka_address: String::new(), kafka_listeners: BTreeMap::new(), ..spu.clone() };
+    for volume in &mut known.volumes {
+        volume.is_drained = false;
+    }
+    Cow::Owned(known)
 }
 
 /// The topic without the fields that version 0.1 does not know.
@@ -421,6 +427,17 @@ mod tests {
         assert_eq!(image.apply(raised), Ok(Changed::Yes));
         assert_eq!(image.apply(update(7, Some(6))), Ok(Changed::No));
         assert_eq!(image.feature_level.to_wire(), 2);
+    }
+
+    #[test]
+    fn a_program_that_knows_no_drained_volumes_gets_the_same_digest() {
+        let digest = |is_drained| {
+            let volumes = vec![v1::VolumeInfo { is_drained, ..Default::default() }];
+            let mut image = MetadataImage::empty();
+            image.spus.insert(SpuId(1), v1::SpuInfo { volumes, ..Default::default() });
+            image.digest()
+        };
+        assert_eq!(digest(true), digest(false));
     }
 
     #[test]

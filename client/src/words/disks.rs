@@ -77,6 +77,16 @@ pub use plimsoll_proto::v1::VolumeInfo;
 #[doc(inline)]
 pub use plimsoll_proto::v1::VolumeState;
 
+/// The work that a drain has left, returned by [`Admin::drain_volume`](crate::Admin::drain_volume).
+///
+/// ```
+/// let drain = plimsoll_client::DrainVolumeResponse { was_drained: true, ..Default::default() };
+/// let may_be_removed = drain.was_drained && drain.replicas == 0;
+/// assert!(may_be_removed);
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::DrainVolumeResponse;
+
 /// The records to delete on a volume, returned by [`Node::plan_reclaim`](crate::Node::plan_reclaim) and
 /// [`Node::reclaim`](crate::Node::reclaim).
 ///

@@ -9,7 +9,6 @@ use plimsoll_proto::v1;
 use super::REPLICAS_MAX;
 use super::apply::{Applying, Effect, expect};
 use super::expectation::Mismatch;
-use super::node::Duty;
 use super::partition::{Partition, Replica};
 use super::state::ClusterState;
 use crate::election;
@@ -17,7 +16,7 @@ use crate::election;
 impl ClusterState {
     /// Number of nodes that get new replicas, as [`plimsoll_proto::copies::members`] counts them in metadata.
     pub fn members(&self) -> u32 {
-        let serving = self.spus.values().filter(|spu| spu.duty == Duty::Serving).count();
+        let serving = self.spus.values().filter(|spu| spu.gets_replicas()).count();
         u32::try_from(serving).unwrap_or(u32::MAX)
     }
 
@@ -29,7 +28,7 @@ impl ClusterState {
     /// True if an entry may assign a replica to this volume, whether it can take part or must wait.
     pub fn may_assign(&self, spu: SpuId, volume: VolumeId) -> bool {
         let may_wait = self.feature_level.has(Feature::WaitingReplicas) && self.volume(spu, volume).is_some();
-        may_wait || self.takes_part(spu, volume)
+        (may_wait || self.takes_part(spu, volume)) && !self.has_own_drain(spu, volume)
     }
 
     /// Checks the places of new replicas of one partition.

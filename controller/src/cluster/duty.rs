@@ -9,7 +9,7 @@ use plimsoll_proto::v1;
 use super::apply::{Applying, Effect, expect};
 use super::expectation::Mismatch;
 use super::node::{Duty, SpuState};
-use super::partition::MoveCause;
+use super::partition::{MoveCause, Reassignment};
 use super::reassignment;
 use super::state::ClusterState;
 use crate::election;
@@ -60,19 +60,21 @@ impl Applying<'_> {
             self.enter_spu_state(spu_id, next, &change.reason);
         }
         if expected == Duty::Draining {
-            self.call_drains_off(spu_id);
+            self.call_drains_off(|state, moving| {
+                let stays = moving.to.iter().any(|(spu, _)| *spu == spu_id);
+                let mut left = moving.from.iter().filter(|(spu, _)| *spu == spu_id);
+                !stays && left.any(|(spu, volume)| !state.has_own_drain(*spu, *volume))
+            });
         }
         self.settle_where(|partition| partition.is_on(spu_id), &change.reason);
         Ok(Effect::Done)
     }
 
-    /// Cancels moves of a drain that were taking replicas off this node. A move goes on if only its new
-    /// replicas are live and in sync.
-    fn call_drains_off(&mut self, spu: SpuId) {
-        let leaving = |moving: &super::Reassignment| {
-            let on = |places: &[(SpuId, _)]| places.iter().any(|(id, _)| *id == spu);
-            moving.cause == MoveCause::Drain && on(&moving.from) && !on(&moving.to)
-        };
+    /// Cancels the moves of a drain that `is_needless` selects. A move goes on if only its new replicas are live and
+    /// in sync.
+    pub(super) fn call_drains_off(&mut self, is_needless: impl Fn(&ClusterState, &Reassignment) -> bool) {
+        let leaving =
+            |moving: &Reassignment| moving.cause == MoveCause::Drain && is_needless(self.state, moving);
         let back: Vec<_> = self
             .state
             .partitions()

@@ -60,6 +60,8 @@ pub enum Mismatch {
     FormerController,
     /// Partitions have replicas on the node.
     HoldsReplicas,
+    /// The node would have no volume left for replicas.
+    LastVolume,
 }
 
 impl fmt::Display for Mismatch {
@@ -93,6 +95,7 @@ impl fmt::Display for Mismatch {
             }
             Self::FormerController => "a former controller had this id; choose another id",
             Self::HoldsReplicas => "partitions have replicas on the storage node",
+            Self::LastVolume => "the storage node has no other volume for replicas; drain the whole node with `plimsoll spu drain`",
         })
     }
 }

@@ -23,6 +23,7 @@ mod forced;
 mod holdings;
 mod in_sync;
 mod maintenance;
+mod memory;
 mod minimum;
 pub mod mirrors;
 mod node;
@@ -48,6 +49,8 @@ mod tests;
 mod topic;
 mod topic_change;
 mod volume_change;
+mod volume_drain;
+mod volume_removal;
 
 pub use apply::{Applied, Effect, Outcome, Touched};
 pub use backup::may_recover;

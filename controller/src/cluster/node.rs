@@ -201,6 +201,15 @@ pub struct Volume {
     /// Bytes by which an operator has lowered the read-only threshold of the volume, as last recorded. 0 if
     /// it is not lowered.
     pub borrowed_bytes: u64,
+    /// True if an operator wants all replicas to leave this volume. It outlives restarts of the node.
+    pub is_drained: bool,
+}
+
+impl Volume {
+    /// True if the present run of the node does not use this volume: its directory is empty, or no longer configured.
+    pub fn is_undeclared(&self) -> bool {
+        matches!(&self.state, VolumeState::Failed { cause } if cause == super::NOT_DECLARED)
+    }
 }
 
 /// One storage node.
@@ -224,6 +233,8 @@ pub struct Spu {
     pub volumes: BTreeMap<VolumeId, Volume>,
     /// Duty that its operator gave it.
     pub duty: Duty,
+    /// True if it refuses records for lack of memory, or did so lately. It outlives restarts of the node.
+    pub lacks_memory: bool,
     /// Index of the entry that set its state.
     pub since_index: u64,
     /// Time of that entry, in milliseconds since 1970.
@@ -237,6 +248,11 @@ pub struct Spu {
 }
 
 impl Spu {
+    /// True unless an operator keeps new replicas away from the node, or from all its volumes.
+    pub fn gets_replicas(&self) -> bool {
+        self.duty == Duty::Serving && self.volumes.values().any(|volume| !volume.is_drained)
+    }
+
     /// Converts the node to the form in which metadata shows it.
     pub fn to_info(&self, id: SpuId) -> v1::SpuInfo {
         v1::SpuInfo {
@@ -258,6 +274,7 @@ impl Spu {
                     since_index: volume.since_index,
                     borrowed_bytes: volume.borrowed_bytes,
                     since_ms: volume.since_ms,
+                    is_drained: volume.is_drained,
                 })
                 .collect(),
             duty: self.duty.to_wire().into(),

@@ -105,6 +105,7 @@ impl ClusterState {
         matches!(self.spu_state(spu), SpuState::Online | SpuState::Suspect)
             && self.duty(spu) == Duty::Serving
             && self.is_writable(spu, volume)
+            && !self.has_own_drain(spu, volume)
     }
 }
 

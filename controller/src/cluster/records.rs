@@ -102,6 +102,8 @@ struct SpuRecord {
     holdings: Vec<v1::Holding>,
     #[prost(message, repeated, tag = "5")]
     runaways: Vec<super::RunawayNote>,
+    #[prost(bool, tag = "6")]
+    lacks_memory: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -358,6 +360,7 @@ impl ClusterState {
                 since_index: volume.since_index,
                 since_ms: volume.since_ms,
                 borrowed_bytes: volume.borrowed_bytes,
+                is_drained: volume.is_drained,
             };
             volumes.insert(id, known);
         }
@@ -376,6 +379,7 @@ impl ClusterState {
             notified: record.notified,
             holdings: record.holdings,
             runaways: record.runaways,
+            lacks_memory: record.lacks_memory,
         };
         self.spus.insert(SpuId(info.spu_id), Arc::new(spu));
         Ok(())
@@ -456,6 +460,7 @@ fn spu_value(id: SpuId, spu: &Spu) -> Vec<u8> {
         notified: spu.notified.clone(),
         holdings: spu.holdings.clone(),
         runaways: spu.runaways.clone(),
+        lacks_memory: spu.lacks_memory,
     })
 }
 

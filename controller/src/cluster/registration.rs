@@ -62,6 +62,7 @@ impl Applying<'_> {
             kafka_listeners: change.kafka_listeners.clone(),
             volumes,
             duty,
+            lacks_memory: before.as_ref().is_some_and(|before| before.lacks_memory),
             since_index: self.index,
             since_ms: self.time_ms,
             notified: before.as_ref().map_or_else(Vec::new, |before| before.notified.clone()),
@@ -73,17 +74,20 @@ impl Applying<'_> {
         self.event(v1::ClusterEvent {
             kind: "spu_registered".to_owned(),
             spu_id: spu_id.0,
-            from: before.map_or_else(String::new, |before| before.incarnation.to_string()),
+            from: before.as_ref().map_or_else(String::new, |before| before.incarnation.to_string()),
             to: incarnation.to_string(),
             ..Default::default()
         });
+        if let Some(before) = &before {
+            super::volume_removal::tell_removed(self, spu_id, before);
+        }
         self.readmit(spu_id, incarnation, &losses);
         Ok(Effect::Registered { incarnation, new: true })
     }
 
     /// Returns the volumes of the node after its registration. Volumes keep their state across runs: a new
     /// incarnation does not clear `write_offline`. A volume that has replicas but was not declared stays as
-    /// failed until its node declares it again.
+    /// failed until its node declares it again, or its replicas have moved.
     fn volumes_after(
         &self,
         spu: SpuId,
@@ -93,16 +97,15 @@ impl Applying<'_> {
         let mut volumes = BTreeMap::new();
         let old = before.map(|before| before.volumes.clone()).unwrap_or_default();
         for (id, path) in declared {
-            let kept = old
-                .get(&id)
-                .filter(|volume| volume.state != VolumeState::Failed { cause: NOT_DECLARED.to_owned() });
+            let kept = old.get(&id).filter(|volume| !volume.is_undeclared());
             let new = (VolumeState::Writable, self.index, self.time_ms);
             let (state, since_index, since_ms) =
                 kept.map_or(new, |volume| (volume.state.clone(), volume.since_index, volume.since_ms));
             // A loan ended with the former run. The node's next heartbeat reports that, and a separate entry
             // records it.
             let borrowed_bytes = kept.map_or(0, |volume| volume.borrowed_bytes);
-            volumes.insert(id, Volume { path, state, since_index, since_ms, borrowed_bytes });
+            let is_drained = old.get(&id).is_some_and(|volume| volume.is_drained);
+            volumes.insert(id, Volume { path, state, since_index, since_ms, borrowed_bytes, is_drained });
         }
         for (id, volume) in old {
             let holds = || {

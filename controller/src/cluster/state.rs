@@ -119,8 +119,28 @@ impl ClusterState {
     }
 
     /// True if an operator wants all replicas to leave this volume.
-    pub fn is_drained(&self, spu: SpuId, _volume: VolumeId) -> bool {
-        self.duty(spu) == Duty::Draining
+    pub fn is_drained(&self, spu: SpuId, volume: VolumeId) -> bool {
+        self.duty(spu) == Duty::Draining || self.has_own_drain(spu, volume)
+    }
+
+    /// True if an operator drains this volume by itself, whatever the duty of its node is.
+    pub fn has_own_drain(&self, spu: SpuId, volume: VolumeId) -> bool {
+        self.volume(spu, volume).is_some_and(|volume| volume.is_drained)
+    }
+
+    /// Number of partitions with a replica on the volume, or with a future one.
+    pub fn logs_on(&self, spu: SpuId, volume: VolumeId) -> usize {
+        self.partitions().filter(|(_, _, partition)| partition.has_log_at((spu, volume))).count()
+    }
+
+    /// True if [`Self::logs_on`] is not 0. It stops at the first log.
+    pub fn has_logs_on(&self, spu: SpuId, volume: VolumeId) -> bool {
+        self.partitions().any(|(_, _, partition)| partition.has_log_at((spu, volume)))
+    }
+
+    /// True if the node refuses records for lack of memory, or did so lately.
+    pub fn lacks_memory(&self, spu: SpuId) -> bool {
+        self.spu(spu).is_some_and(|spu| spu.lacks_memory)
     }
 
     /// True if the volume takes writes; false if it is not known.

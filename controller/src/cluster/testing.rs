@@ -138,6 +138,29 @@ impl Cluster {
         })
     }
 
+    pub(crate) fn memory(&self, spu: u32, lacks_memory: bool) -> Change {
+        let incarnation = self.incarnation(spu);
+        Change::SetSpuMemory(v1::SetSpuMemory {
+            spu_id: spu,
+            incarnation,
+            lacks_memory,
+            reason: "test".to_owned(),
+        })
+    }
+
+    /// Starts a new run of the node with these volumes.
+    pub(crate) fn restart_with(&mut self, spu: u32, volumes: &[u32]) -> Applied {
+        let declare =
+            |id: &u32| v1::VolumeDeclared { volume_id: volume(*id).to_bytes(), path: format!("/d{id}") };
+        let applied = self.apply(Change::RegisterSpu(v1::RegisterSpu {
+            start_nonce: self.index.to_be_bytes().to_vec().into(),
+            volumes: volumes.iter().map(declare).collect(),
+            ..registration(spu, 0)
+        }));
+        self.done(self.spu_state(spu, v1::SpuState::Joining, v1::SpuState::Online));
+        applied
+    }
+
     pub(crate) fn fill(&mut self, spu: u32) {
         self.done(self.volume_state(spu, v1::VolumeState::Writable, v1::VolumeState::WriteOffline));
     }
@@ -185,6 +208,10 @@ impl Cluster {
     pub(crate) fn set(&self) -> Vec<u32> {
         self.p().in_sync.iter().map(|spu| spu.0).collect()
     }
+}
+
+pub(crate) fn volume_drain(spu: u32, id: u32, is_drained: bool) -> Change {
+    Change::SetVolumeDrain(v1::SetVolumeDrain { spu_id: spu, volume_id: volume(id).to_bytes(), is_drained })
 }
 
 pub(crate) fn registration(spu: u32, nonce: u8) -> v1::RegisterSpu {

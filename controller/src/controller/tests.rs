@@ -28,11 +28,13 @@ mod failover;
 mod fake_node;
 mod full_disks;
 mod latest_heartbeat;
+mod memory;
 mod named_nodes;
 mod propagation;
 mod relief;
 mod sizes;
 mod vantage;
+mod volume_drains;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -113,6 +115,8 @@ struct Node {
     cluster_id: bytes::Bytes,
     control: ControlClient<Channel>,
     level: watch::Sender<v1::DiskLevel>,
+    /// The heartbeats tell nothing about the process while this is `None`.
+    memory: watch::Sender<Option<v1::MemoryLevel>>,
     _beating: Task,
 }
 
@@ -150,9 +154,11 @@ impl Node {
 
     async fn start_as(host: &Host, controller: &Controller, registration: v1::RegisterRequest) -> Self {
         let id = registration.spu_id;
+        let further_volumes = Vec::from_iter(registration.volumes.iter().skip(1).cloned());
         let mut control = ControlClient::new(channel(host, controller));
         let registered = register(host, &mut control, registration).await;
         let (level, levels) = watch::channel(v1::DiskLevel::Normal);
+        let (memory, memories) = watch::channel(None);
         let (beats, queue) = mpsc::channel(4);
         let mut client = control.clone();
         let (clock, cluster_id, incarnation) =
@@ -167,7 +173,11 @@ impl Node {
                     spu_id: id,
                     incarnation,
                     sequence,
-                    volumes: vec![facts(id, level)],
+                    volumes: [facts(id, level)].into_iter().chain(further_volumes.clone()).collect(),
+                    process: memories.borrow().map(|memory: v1::MemoryLevel| v1::ProcessFacts {
+                        memory: memory.into(),
+                        ..Default::default()
+                    }),
                     ..Default::default()
                 };
                 if beats.send(beat).await.is_err() {
@@ -180,7 +190,7 @@ impl Node {
                 clock.sleep(Duration::from_millis(200)).await;
             }
         });
-        Self { id, incarnation, cluster_id, control, level, _beating: beating }
+        Self { id, incarnation, cluster_id, control, level, memory, _beating: beating }
     }
 
     async fn change_volume(

@@ -21,6 +21,8 @@
 //!    ([`remember_eligible`]).
 //! 7. Any other replica that leaves is a former member until the leader proposes a set ([`remember_former`]). Rule 4
 //!    waits for former members, too. If one of them has kept its page cache, [`longest_log`] decides.
+//! 8. A node that lacks memory is the last choice among the replicas on writable volumes. It gives its leaderships to
+//!    any of them that has memory, and stays in the set.
 
 mod damaged;
 mod eligible;
@@ -103,7 +105,7 @@ pub fn raise_epochs(before: &Partition, mut after: Partition) -> Partition {
 }
 
 /// True if the replica may become leader: it is in sync, its page cache is intact, its volume is writable,
-/// its node is live.
+/// its node is live and has memory.
 pub fn is_eligible(state: &ClusterState, partition: &Partition, replica: &Replica) -> bool {
     partition.in_sync.contains(&replica.spu) && is_fit(state, replica)
 }
@@ -118,14 +120,21 @@ fn is_fit(state: &ClusterState, replica: &Replica) -> bool {
     replica.cache_lost.is_none()
         && state.is_writable(replica.spu, replica.volume)
         && state.spu_state(replica.spu).is_live()
+        && !state.lacks_memory(replica.spu)
 }
 
 fn choose_leader(state: &ClusterState, rules: Rules, partition: &mut Partition) {
     let current = partition.leader_spu();
     let standing = current.and_then(|spu| partition.replica(spu)).map(|r| standing(state, rules, r));
+    let has_memory = |spu: &SpuId| !state.lacks_memory(*spu);
     let elected = match standing {
         Some(Standing::Good) => current,
-        Some(Standing::Leaving) => candidate(state, rules, partition, |s| s < SpuState::Suspect).or(current),
+        Some(Standing::Leaving) => {
+            candidate(state, rules, partition, |s| s < SpuState::Suspect).filter(has_memory).or(current)
+        }
+        Some(Standing::LacksMemory) => {
+            candidate(state, rules, partition, SpuState::is_live).filter(has_memory).or(current)
+        }
         Some(Standing::Full) => candidate(state, rules, partition, SpuState::is_live).or(current),
         Some(Standing::Away) => complete_candidate(state, rules, partition).or(current),
         Some(Standing::CacheLost) | None => complete_candidate(state, rules, partition)
@@ -147,6 +156,8 @@ enum Standing {
     Good,
     /// In order, but its node is about to stop.
     Leaving,
+    /// Replicates and serves reads, but its node refuses new records.
+    LacksMemory,
     /// Serves reads but takes no writes.
     Full,
     /// Does not even serve reads.
@@ -165,6 +176,9 @@ fn standing(state: &ClusterState, rules: Rules, leader: &Replica) -> Standing {
     match state.volume(leader.spu, leader.volume).map(|volume| &volume.state) {
         None | Some(VolumeState::Failed { .. } | VolumeState::Stalled { .. }) => Standing::Away,
         Some(VolumeState::WriteOffline { .. }) if !rules.in_reserve => Standing::Full,
+        Some(VolumeState::Writable | VolumeState::WriteOffline { .. }) if state.lacks_memory(leader.spu) => {
+            Standing::LacksMemory
+        }
         Some(VolumeState::Writable | VolumeState::WriteOffline { .. }) if node == SpuState::Draining => {
             Standing::Leaving
         }
@@ -213,13 +227,14 @@ fn best(state: &ClusterState, partition: &Partition, fit: impl Fn(&Replica) -> b
 /// Rank of a node as a leader; lower is better.
 fn rank(state: &ClusterState, spu: SpuId) -> u8 {
     match state.spu_state(spu) {
+        SpuState::Offline => 6,
+        _ if state.lacks_memory(spu) => 5,
         SpuState::Online if state.duty(spu) == Duty::Serving => 0,
         // A joining node may fail again soon, and its leaderships would have to move again.
         SpuState::Joining if state.duty(spu) == Duty::Serving => 1,
         SpuState::Joining | SpuState::Online => 2,
         SpuState::Suspect => 3,
         SpuState::Draining => 4,
-        SpuState::Offline => 5,
     }
 }
 

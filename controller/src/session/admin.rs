@@ -10,7 +10,7 @@ use super::actions::{self, Requester};
 use super::shared::Shared;
 use super::{
     access, alter, copies, duty, elect, events, feature_level, maintenance, members, metrics, move_plan,
-    notify, removal, requested_moves, status, topics,
+    notify, removal, requested_moves, status, topics, volume_drain,
 };
 use crate::cluster::hide_topic;
 
@@ -217,6 +217,14 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::SetSpuDutyResponse>, Status> {
         let shared = self.asked_by(&request)?;
         Ok(Response::new(duty::set(&shared, request.into_inner()).await?))
+    }
+
+    async fn drain_volume(
+        &self,
+        request: Request<v1::DrainVolumeRequest>,
+    ) -> Result<Response<v1::DrainVolumeResponse>, Status> {
+        let shared = self.asked_by(&request)?;
+        Ok(Response::new(volume_drain::set(&shared, request.into_inner()).await?))
     }
 
     async fn reassign(

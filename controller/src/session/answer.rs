@@ -111,6 +111,7 @@ pub(super) fn mismatch(mismatch: Mismatch) -> ErrorDetail {
         | Mismatch::NotInSyncYet
         | Mismatch::FormerController
         | Mismatch::HoldsReplicas
+        | Mismatch::LastVolume
         | Mismatch::Unchanged => Reason::ExpectationFailed,
     };
     ErrorDetail::not_written(reason, mismatch.to_string())

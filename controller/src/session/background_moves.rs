@@ -83,7 +83,8 @@ async fn lead(shared: &Shared, term: u64) {
 /// True if a plan may change at any moment.
 fn is_troubled(state: &ClusterState, facts: &Facts) -> bool {
     let is_up = |spu: &crate::cluster::Spu| {
-        spu.state.is_live() && spu.volumes.values().all(|volume| volume.state.is_writable())
+        spu.state.is_live()
+            && spu.volumes.values().all(|volume| volume.state.is_writable() && !volume.is_drained)
     };
     facts.values().any(|facts| facts.level() != v1::DiskLevel::Normal)
         || state.spus().values().any(|spu| spu.duty == Duty::Draining || !is_up(spu))

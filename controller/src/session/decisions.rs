@@ -3,20 +3,23 @@
 //! The loop never waits for a proposal. Proposals run as separate tasks, and the judge asks again until the
 //! applied state shows the change.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_host::Task;
 use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_proto::ids::SpuId;
 use plimsoll_proto::v1::{self, entry::Change};
 use tokio::sync::mpsc;
 
 use super::cluster_time::ClusterTime;
 use super::former::FormerElections;
 use super::loans::next_note;
+use super::memory::MemoryWatch;
 use super::offsets_topic::OffsetsTopic;
 use super::reach::Reaching;
 use super::shared::{EVENTS_WAITING_MAX, Shared};
-use super::{backup, cluster_time, holdings, probe, runaways, spill, topics};
+use super::{backup, cluster_time, holdings, probe, runaways, spill, topics, volume_removal};
 use crate::election::{LeaderMove, leave_damaged, leave_short, next_leader_moves};
 use crate::liveness::{Command, Event, Judge};
 use crate::placement;
@@ -63,6 +66,8 @@ async fn lead(shared: &Shared, queue: &mut mpsc::Receiver<(Duration, Event)>) {
         damaged_at: now,
         former: FormerElections::default(),
         leader_moving: None,
+        memory: MemoryWatch::default(),
+        noting_memory: BTreeMap::new(),
         noting: None,
         holdings_at: now,
         noting_holdings: None,
@@ -111,6 +116,9 @@ struct Turn {
     damaged_at: Duration,
     former: FormerElections,
     leader_moving: Option<Task>,
+    memory: MemoryWatch,
+    /// The proposals in flight. A node that is slow to hand over must not delay the others.
+    noting_memory: BTreeMap<SpuId, Task>,
     noting: Option<Task>,
     holdings_at: Duration,
     noting_holdings: Option<Task>,
@@ -137,6 +145,7 @@ impl Turn {
                 .filter_map(|next| move_leader(view, next))
                 .for_each(|change| self.propose(change));
             self.former.tick(&self.shared, at, view);
+            self.note_memory(at, view);
             self.move_leaders(at, view);
             self.note_one_report(at, view);
             self.note_holdings(at, view);
@@ -237,6 +246,18 @@ impl Turn {
         }
     }
 
+    /// Records which nodes lack memory. These entries move their leaderships.
+    fn note_memory(&mut self, now: Duration, view: &View) {
+        let shared = &self.shared;
+        self.noting_memory.retain(|_, proposal| !proposal.is_finished());
+        let heard = |spu| shared.facts.memory(spu);
+        for change in self.memory.look(&view.state, heard, now, shared.settings.facts_fresh) {
+            self.noting_memory.entry(SpuId(change.spu_id)).or_insert_with(|| {
+                shared.host.tasks.spawn("note memory", propose(shared.clone(), Change::SetSpuMemory(change)))
+            });
+        }
+    }
+
     /// Moves a few leaderships at a time, back to the preferred replica or off a filling volume.
     fn move_leaders(&mut self, now: Duration, view: &View) {
         let busy = self.leader_moving.as_ref().is_some_and(|moving| !moving.is_finished());
@@ -258,7 +279,8 @@ impl Turn {
         }
     }
 
-    /// Records one change at a time: of a lowered read-only threshold, of the back-up, or of a topic that fills a volume.
+    /// Records one change at a time: of a lowered read-only threshold, of the back-up, of a topic that fills a volume, or of
+    /// the volumes of a node.
     fn note_one_report(&mut self, now: Duration, view: &View) {
         if self.noting.as_ref().is_some_and(|noting| !noting.is_finished()) {
             return;
@@ -271,7 +293,10 @@ impl Turn {
         let mirror = || crate::cluster::mirrors::next_note(&view.state, shared.time.borrow().agreed_ms(now)?);
         let spill = || spill::next(&view.state, heard, since).map(Change::AlterTopic);
         let loan = next_note(&view.state, heard, since).map(Change::NoteLoan);
-        if let Some(note) = loan.or_else(runaway).or_else(backup).or_else(mirror).or_else(spill) {
+        let removal = || volume_removal::next(&view.state, heard, since).map(Change::RemoveVolume);
+        if let Some(note) =
+            loan.or_else(runaway).or_else(backup).or_else(mirror).or_else(spill).or_else(removal)
+        {
             let task = propose(self.shared.clone(), note);
             self.noting = Some(self.shared.host.tasks.spawn("note a report", task));
         }
@@ -344,10 +369,6 @@ async fn propose(shared: Shared, change: Change) {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
-    use plimsoll_proto::ids::SpuId;
-
     use super::*;
     use crate::cluster::SpuState;
     use crate::cluster::testing::Cluster;

@@ -9,6 +9,7 @@ use plimsoll_proto::ids::{Incarnation, LeaderEpoch, PartitionId, SpuId, TopicId,
 use plimsoll_proto::v1;
 
 use super::cluster_time::ClockHeard;
+use super::memory::MemoryReport;
 use super::topic_sizes::{Report, TopicSizes};
 use crate::cluster::ClusterState;
 use crate::election::VolumeLevels;
@@ -181,6 +182,14 @@ impl FactsTable {
 
     pub(super) fn get(&self, spu: SpuId) -> Option<Heard> {
         self.lock().get(&spu).cloned()
+    }
+
+    /// The memory of a node, as its last heartbeat tells it.
+    pub(super) fn memory(&self, spu: SpuId) -> Option<MemoryReport> {
+        let all = self.lock();
+        let heard = all.get(&spu)?;
+        let is_critical = heard.process.as_ref()?.memory() == v1::MemoryLevel::Critical;
+        Some(MemoryReport { incarnation: heard.incarnation, at: heard.at, is_critical })
     }
 
     /// Nodes with a heartbeat since `since`, the latest first.

@@ -25,12 +25,14 @@ pub(super) enum Urgency {
 }
 
 impl Urgency {
-    /// An entry about one partition can wait. An entry about a node or a volume states a fact, and is urgent.
+    /// An entry about one partition can wait. An entry about a node or a volume states a fact, and is urgent. Only a lack of
+    /// memory can wait, too: such a node may be slow to answer, but it still has its records and serves its followers.
     pub(super) fn of(change: &Change) -> Self {
         match change {
             Change::MoveLeader(_)
             | Change::ForceLeader(_)
             | Change::SetInSync(_)
+            | Change::SetSpuMemory(_)
             | Change::StartReassignment(_)
             | Change::FinishReassignment(_)
             | Change::CancelReassignment(_) => Self::CanWait,

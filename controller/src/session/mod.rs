@@ -35,6 +35,7 @@ mod kafka_settings;
 mod loans;
 mod maintenance;
 mod members;
+mod memory;
 mod metadata;
 mod metrics;
 mod mirrors;
@@ -63,6 +64,8 @@ mod status;
 mod testing;
 mod topic_sizes;
 mod topics;
+mod volume_drain;
+mod volume_removal;
 
 pub use admin::AdminService;
 pub use background_moves::move_replicas;

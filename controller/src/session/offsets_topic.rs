@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use plimsoll_proto::group::{OFFSETS_TOPIC, is_internal};
 
-use crate::cluster::{ClusterState, Duty, SpuState};
+use crate::cluster::{ClusterState, SpuState};
 
 /// Replicas of the internal topic, if there are as many nodes.
 const COPIES: usize = 3;
@@ -40,8 +40,8 @@ impl OffsetsTopic {
         if is_there || state.topics().values().all(|topic| is_internal(&topic.name)) {
             return None;
         }
-        let serves = |spu: &SpuState, duty: Duty| *spu == SpuState::Online && duty == Duty::Serving;
-        let serving = state.spus().values().filter(|spu| serves(&spu.state, spu.duty)).count();
+        let serving =
+            state.spus().values().filter(|spu| spu.state == SpuState::Online && spu.gets_replicas()).count();
         let joining = state.spus().values().any(|spu| spu.state == SpuState::Joining);
         let settled = serving == nodes && now.saturating_sub(self.nodes.1) >= SETTLED;
         // Nodes that are full or down count: their replicas wait for them.

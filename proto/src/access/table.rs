@@ -48,6 +48,7 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Admin/AddPartitions", Needs::On(Alter)),
     ("plimsoll.v1.Admin/AddReplicas", Needs::On(Alter)),
     ("plimsoll.v1.Admin/SetSpuDuty", Needs::Cluster(Admin)),
+    ("plimsoll.v1.Admin/DrainVolume", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/Reassign", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/Relieve", Needs::Cluster(Admin)),
     ("plimsoll.v1.Admin/ListMoves", Needs::Cluster(Describe)),

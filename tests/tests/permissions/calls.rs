@@ -78,6 +78,7 @@ pub(crate) const CALLS: &[Call] = &[
         v1::AddReplicasRequest { name: absent(), ..Default::default() }.encode_to_vec()
     }),
     call("plimsoll.v1.Admin/SetSpuDuty", ADMINS, nothing),
+    call("plimsoll.v1.Admin/DrainVolume", ADMINS, nothing),
     call("plimsoll.v1.Admin/Reassign", ADMINS, nothing),
     call("plimsoll.v1.Admin/Relieve", ADMINS, |_| {
         v1::RelieveRequest { dry_run: true, cancel: false }.encode_to_vec()

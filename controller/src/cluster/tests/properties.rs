@@ -21,6 +21,7 @@ enum Step {
     Force { to: u32 },
     HandOver { spu: u32 },
     Duty { spu: u32, from: i32, to: i32, force: bool },
+    Memory { spu: u32, lacks_memory: bool },
     Remove { spu: u32 },
     StartMove { to: Vec<u32>, drain: bool },
     FinishMove,
@@ -79,6 +80,7 @@ fn step() -> impl Strategy<Value = Step> {
         (0..3u8).prop_map(|id| Step::Create { id }),
         (0..3u8).prop_map(|id| Step::Delete { id }),
         Just(Step::Repeat),
+        (1..4u32, any::<bool>()).prop_map(|(spu, lacks_memory)| Step::Memory { spu, lacks_memory }),
     ]
 }
 
@@ -130,6 +132,7 @@ fn change(cluster: &Cluster, step: &Step, last: Option<&Change>) -> Option<Chang
             reason: String::new(),
             force: *force,
         }),
+        Step::Memory { spu, lacks_memory } => cluster.memory(*spu, *lacks_memory),
         Step::Remove { spu } => {
             Change::RemoveSpu(v1::RemoveSpu { spu_id: *spu, incarnation: cluster.incarnation(*spu) })
         }
