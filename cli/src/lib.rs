@@ -302,7 +302,7 @@ mod tests {
     }
 
     /// Required arguments of each command, so that a test can add a single wrong value.
-    const NEEDED: [(&str, &[&str]); 71] = [
+    const NEEDED: [(&str, &[&str]); 72] = [
         ("plimsoll auth certificates", &["--name=subject"]),
         ("plimsoll auth set-issuer", &["https://h", "--audience=a"]),
         ("plimsoll auth remove-issuer", &["https://h"]),
@@ -337,6 +337,7 @@ mod tests {
         ("plimsoll disk reclaim", &["--spu=1", "--target-free=1GiB"]),
         ("plimsoll disk borrow", &["--spu=1", "--bytes=1MiB"]),
         ("plimsoll disk drill", &["--spu=1"]),
+        ("plimsoll disk drain", &["--spu=1"]),
         ("plimsoll disk replace", &["--spu=1"]),
         ("plimsoll spu describe", &["1"]),
         ("plimsoll spu cordon", &["1"]),

@@ -21,7 +21,7 @@ const PAGE: u32 = 1000;
 const CELL_CHARACTERS_MAX: usize = 100;
 
 /// Kinds of events, as the controllers name them, beside those of an [`Action`].
-const KINDS: [&str; 32] = [
+const KINDS: [&str; 35] = [
     "access_changed",
     "maintenance_changed",
     "partition_released",
@@ -45,6 +45,7 @@ const KINDS: [&str; 32] = [
     "reassignment_started",
     "replica_relocated",
     "spu_duty",
+    "spu_memory",
     "spu_registered",
     "spu_removed",
     "spu_state",
@@ -53,6 +54,8 @@ const KINDS: [&str; 32] = [
     "topic_deleted",
     "topic_state",
     "unclean_election",
+    "volume_drain",
+    "volume_removed",
     "volume_state",
 ];
 

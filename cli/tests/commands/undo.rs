@@ -123,6 +123,8 @@ fn every_command_that_changes_something_names_its_undo_or_that_there_is_none() {
     assert!(all.remove("cluster restore") && all.remove("log export"));
     // It needs a node with two volumes: `tests/tests/operating/healing.rs` has one.
     assert!(all.remove("partition relocate"));
+    // The same: `tests/tests/operating/drained_disks.rs` has one.
+    assert!(all.remove("disk drain"));
     // It needs an open transaction: `transactions.rs` has one.
     assert!(all.remove("transaction abort"));
     // They need an object store: `tests/tests/object_store` has one.

@@ -4,6 +4,7 @@
 mod controllers;
 mod copies;
 mod damaged_disks;
+mod drained_disks;
 mod earlier_data;
 mod healing;
 mod libraries;

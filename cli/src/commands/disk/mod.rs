@@ -1,6 +1,7 @@
 //! `plimsoll disk`: shows how full every volume is and the reason for its level. Its subcommands free space
 //! and repair volumes.
 
+mod drain;
 mod groups;
 mod next;
 mod orders;
@@ -24,6 +25,7 @@ use crate::output::{ShowArgs, print_wide, table};
 use crate::uploads::Uploads;
 use crate::volume::{Volume, gauge, gauge_of, scrubbed, volumes_of, why};
 use crate::{sizes, width, words};
+use drain::DrainProgress;
 use next::Coming;
 use topics::Taken;
 
@@ -51,6 +53,8 @@ enum DiskCommand {
     Borrow(orders::BorrowArgs),
     /// Makes a volume act as if it were short of space, for some time; uses no space and deletes nothing
     Drill(orders::DrillArgs),
+    /// Moves all replicas off one volume and keeps new ones away, so that its disk can be removed
+    Drain(drain::DrainArgs),
     /// Declares the empty directory in the place of a lost disk to be a new disk; other copies then fill it
     Replace(replace::ReplaceArgs),
     /// Reads volumes to find damage, and shows the progress; damaged data is restored from other copies
@@ -146,6 +150,17 @@ struct Row {
     replicas_behind: u32,
     /// Reaction of the cluster to a lack of space, now and later at the present rate.
     next: Vec<Coming>,
+    /// Absent unless an operator drains this volume.
+    drain: Option<DrainProgress>,
+}
+
+impl Row {
+    /// Describes the drain of the volume, and the reason for its level.
+    fn why(&self) -> String {
+        let drain = self.drain.map(|drain| drain.to_string());
+        let level = Some(why(&self.volume)).filter(|why| !why.is_empty());
+        drain.into_iter().chain(level).collect::<Vec<_>>().join(", ")
+    }
 }
 
 pub(crate) async fn run(args: DiskArgs, host: &Host) -> Outcome {
@@ -155,6 +170,7 @@ pub(crate) async fn run(args: DiskArgs, host: &Host) -> Outcome {
         Some(DiskCommand::Reclaim(args)) => reclaim::reclaim(args, host).await,
         Some(DiskCommand::Borrow(args)) => orders::borrow(args, host).await,
         Some(DiskCommand::Drill(args)) => orders::drill(args, host).await,
+        Some(DiskCommand::Drain(args)) => drain::run(args, host).await,
         Some(DiskCommand::Replace(args)) => replace::replace(args, host).await,
         Some(DiskCommand::Scrub(args)) => scrub::scrub(args, host).await,
     }
@@ -179,6 +195,7 @@ async fn show(args: DiskArgs, host: &Host) -> Outcome {
     let row = |volume: Volume| Row {
         replicas_behind: behind(&client, &volume),
         next: forecast.remove(&(volume.spu, volume.volume_id.clone())).unwrap_or_default(),
+        drain: DrainProgress::of_row(&image, &volume),
         volume,
     };
     let volumes = volumes.into_iter().map(row).collect();
@@ -255,7 +272,7 @@ fn table_of(volumes: &[Row], wide: bool) -> String {
                     volume.volume_id.chars().take(8).collect(),
                 ]);
             }
-            cells.push(why(volume));
+            cells.push(row.why());
             cells
         })
         .collect();
@@ -306,9 +323,10 @@ fn narrow_table(volumes: &[Row], columns: Option<usize>) -> String {
     let lines = table(&header, &rows);
     let mut lines = lines.lines();
     let mut text = lines.next().unwrap_or_default().to_owned() + "\n";
-    for (line, Row { volume, replicas_behind, .. }) in lines.zip(volumes) {
+    for (line, row) in lines.zip(volumes) {
+        let Row { volume, replicas_behind, .. } = row;
         let behind = (*replicas_behind > 0).then(|| format!("{replicas_behind} replicas behind"));
-        let why = [behind.unwrap_or_default(), why(volume)];
+        let why = [behind.unwrap_or_default(), row.why()];
         let why = why.iter().filter(|part| !part.is_empty()).cloned().collect::<Vec<_>>().join(", ");
         let why = if why.is_empty() { why } else { format!(": {why}") };
         let detail = format!("     {}{why}\n", volume.path);
@@ -331,7 +349,7 @@ mod tests {
             (volume.level, volume.reason) = (Some("read-only"), Some("disk full: bytes".to_owned()));
             (volume.free_bytes, volume.capacity_bytes) = (1023 << 30, 1023 << 40);
             volume.time_to_full_ms = Some(3_599_000);
-            Row { volume, replicas_behind: 3, next: Vec::new() }
+            Row { volume, replicas_behind: 3, next: Vec::new(), drain: None }
         };
         let mut rows = [row(1, "/var/lib/plimsoll/data"), row(12, "/srv/b")];
         rows[1].volume.level = Some("throttle");
