@@ -125,6 +125,8 @@ fn all_features_work_side_by_side() {
         "the queue is worked off",
         "Kafka clients have copied each record once",
         "aged records were deleted, none early",
+        "the drained volume is gone",
+        "the leadership is back after the lack of memory",
         "fresh copies of 18 partitions agree",
     ] {
         assert!(lines.iter().any(|line| line.contains(sign)), "no check has said {sign:?}");

@@ -30,6 +30,8 @@ Each seed draws its features. With these flags, the runs have only those that ar
   --acks-leader   producers with acks=leader
   --blackout      all storage nodes lose their power at once
   --relocations   replicas move between the volumes of a node, which crashes meanwhile
+  --disk-drain    a volume is drained while producers write, and is then taken out of its node
+  --memory        a leading node runs out of memory, and gets it back
   --aftermath     in the end some faults stay and the disks are overfilled; partitions with room must go on";
 
 /// Most runs in the search for one situation.

@@ -14,7 +14,7 @@ use plimsoll_proto::v1::{ListOffsetsResponse, PartitionInfo};
 
 use super::faults::Node;
 use super::observer::{COMPARED, Observer, Problem};
-use super::{growth, ledger};
+use super::{growth, ledger, memory};
 
 /// Number of the storage node that starts for the fresh copies.
 pub(super) const NEW_SPU: u8 = 4;
@@ -114,6 +114,7 @@ pub(super) async fn retry<T>(
 
 /// Copies each partition to a new node, from the node whose disk was damaged if there is one. All replicas must then agree.
 pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
+    memory::prepare(observer);
     growth::add_node(observer, NEW_SPU).await?;
     let image = observer.client.metadata();
     let topics = COMPARED.iter().filter_map(|name| image.topic_by_name(name));

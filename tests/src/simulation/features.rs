@@ -13,6 +13,8 @@ const APART: u64 = 0x6665_6174_7572_652e;
 
 /// One run in this number begins at each released level.
 const LEVEL_DRAWS: u64 = 8;
+/// The level is drawn after this number of features. Later features draw after it, so that seeds keep their level.
+const FEATURES_BEFORE_LEVEL: usize = 14;
 
 /// An optional part of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -45,12 +47,16 @@ pub enum Feature {
     Kafka,
     /// A quiet topic whose retention is lowered.
     Aging,
+    /// A volume is drained while producers write, and is then taken out of its node.
+    DiskDrain,
+    /// A leading node runs out of memory, and gets it back.
+    Memory,
 }
 
 impl Feature {
     /// Each feature with its flag, and the number of runs in six that draw it. Add new ones at the end, so that
     /// seeds keep theirs.
-    const ALL: [(Self, &str, u64); 14] = [
+    const ALL: [(Self, &str, u64); 16] = [
         (Self::Compacted, "--compacted", 3),
         (Self::Transactions, "--transactions", 2),
         (Self::ObjectStore, "--object-store", 2),
@@ -65,6 +71,8 @@ impl Feature {
         (Self::Queues, "--queues", 2),
         (Self::Kafka, "--kafka", 3),
         (Self::Aging, "--aging", 2),
+        (Self::DiskDrain, "--disk-drain", 3),
+        (Self::Memory, "--memory", 3),
     ];
 
     /// The feature that a flag of `simulate` names.
@@ -72,11 +80,14 @@ impl Feature {
         Self::ALL.into_iter().find(|(_, known, _)| *known == flag).map(|(feature, ..)| feature)
     }
 
-    /// False if the level lacks a setting of a topic that the run creates at its start. Other features wait for their level.
+    /// False if the level lacks a setting of a topic that the run creates at its start, or the entries that the feature
+    /// is about. Other features wait for their level.
     fn can_begin_at(self, level: FeatureLevel) -> bool {
         match self {
             Self::Compacted | Self::Ledger => level.has(LevelFeature::Compaction),
             Self::ObjectStore => level.has(LevelFeature::ObjectStore),
+            Self::DiskDrain => level.has(LevelFeature::DiskDrain),
+            Self::Memory => level.has(LevelFeature::MemoryHandover),
             _ => true,
         }
     }
@@ -94,9 +105,12 @@ impl Features {
     /// The features of a mixed run.
     pub fn drawn(seed: u64) -> Self {
         let random = Random::seeded(seed ^ APART);
-        let drawn = Feature::ALL.into_iter().filter(|(.., share)| random.below(6) < *share);
-        let features = Self::of(drawn.map(|(feature, ..)| feature));
-        match usize::try_from(random.below(LEVEL_DRAWS)).ok().and_then(|drawn| RELEASED_LEVELS.get(drawn)) {
+        let draw =
+            |(feature, _, share): &(Feature, &str, u64)| (random.below(6) < *share).then_some(*feature);
+        let mut features = Self::of(Feature::ALL.iter().take(FEATURES_BEFORE_LEVEL).filter_map(draw));
+        let level = random.below(LEVEL_DRAWS);
+        features.chosen.extend(Feature::ALL.iter().skip(FEATURES_BEFORE_LEVEL).filter_map(draw));
+        match usize::try_from(level).ok().and_then(|drawn| RELEASED_LEVELS.get(drawn)) {
             Some(level) => features.upgrading_from(*level),
             None => features,
         }

@@ -1,4 +1,4 @@
-//! An operator adds nodes and volumes to the running cluster.
+//! An operator adds nodes and volumes to the running cluster, and removes volumes.
 
 use std::time::Duration;
 
@@ -31,6 +31,18 @@ pub(super) async fn add_volumes(observer: &Observer, nodes: &[u8]) -> Result<(),
         await_online(observer, *number, 2).await?;
     }
     Ok(())
+}
+
+/// Restarts the node without its second disk.
+pub(super) async fn remove_volume(observer: &Observer, number: u8) -> Result<(), Problem> {
+    let node = Node::Spu(number);
+    {
+        let mut told = observer.told.borrow_mut();
+        told.machines.second_disks.remove(&node);
+        told.wanted.restarts += 1;
+        told.wanted.faults.extend([Fault::Kill(node), Fault::Start(node)]);
+    }
+    await_online(observer, number, 1).await
 }
 
 async fn await_online(observer: &Observer, node: u8, volumes: usize) -> Result<(), Problem> {

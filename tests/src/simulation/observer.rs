@@ -24,8 +24,8 @@ use super::side_topics::{self, SideTopic};
 use super::told::{Phase, RunFacts, Shared};
 use super::transactions::{OUTPUT, Transacted};
 use super::{
-    aftermath, aging, clocks, copies, groups, kafka, mirrors, operators, queues, relocations, tiered,
-    transactions, upgrade,
+    aftermath, aging, clocks, copies, disk_drain, groups, kafka, memory, mirrors, operators, queues,
+    relocations, tiered, transactions, upgrade,
 };
 
 /// The main topic. The producers write to it during the whole run.
@@ -196,7 +196,9 @@ pub(super) async fn observe(
         Some(()) = OptionFuture::from(ledger.as_ref().map(Ledger::work)) => Ok(()),
         Err(problem) = try_join_all(side_topics.iter().map(SideTopic::work)) => Err(problem),
     }?;
+    Box::pin(memory::judge(&observer)).await?;
     Box::pin(relocations::judge(&observer)).await?;
+    Box::pin(disk_drain::judge(&observer)).await?;
     aftermath::judge(&observer).await
 }
 

@@ -19,17 +19,17 @@ use super::observer::{Observer, Problem};
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x7265_6c6f_6361_7465;
-const NODE: SpuId = SpuId(NEW_SPU as u32);
+pub(super) const NODE: SpuId = SpuId(NEW_SPU as u32);
 /// Each topic with its number of replicas.
 const TOPICS: [(&str, u32); 2] = [("lone", 1), ("trio", 3)];
 const ROUNDS: usize = 3;
 /// Most moves end within this time.
-const CRASH_WITHIN: Duration = Duration::from_millis(400);
+pub(super) const CRASH_WITHIN: Duration = Duration::from_millis(400);
 /// Time in which the driver injects a fault.
 const INJECTED: Duration = Duration::from_millis(5);
 
 /// The acknowledged values of a topic, by offset.
-type Acknowledged = RefCell<BTreeMap<Offset, String>>;
+pub(super) type Acknowledged = RefCell<BTreeMap<Offset, String>>;
 
 /// Runs the phase, if the run has it.
 pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
@@ -60,7 +60,12 @@ pub(super) async fn judge(observer: &Observer) -> Result<(), Problem> {
 }
 
 /// The node leads the topic in some runs, and follows in others.
-async fn create(observer: &Observer, random: &Random, topic: &str, replicas: u32) -> Result<(), Problem> {
+pub(super) async fn create(
+    observer: &Observer,
+    random: &Random,
+    topic: &str,
+    replicas: u32,
+) -> Result<(), Problem> {
     let config =
         TopicConfig { partitions: 1, replicas, flush: FlushPolicy::Ack.into(), ..Default::default() };
     observer.client.admin().create_topic(topic, config).await?;
@@ -126,7 +131,7 @@ fn other_volume(observer: &Observer, topic: &str) -> Result<VolumeId, Problem> {
     Ok(VolumeId::from_slice(&other.ok_or("the node has one volume")?.volume_id)?)
 }
 
-async fn relocate(observer: &Observer, topic: &str, volume: VolumeId) -> Result<(), Problem> {
+pub(super) async fn relocate(observer: &Observer, topic: &str, volume: VolumeId) -> Result<(), Problem> {
     retry(observer, &format!("relocate {topic}"), async || {
         let (_, info) = observer.partition_of(topic, 0)?;
         if info.reassignment.is_none()
@@ -140,7 +145,7 @@ async fn relocate(observer: &Observer, topic: &str, volume: VolumeId) -> Result<
     .await
 }
 
-async fn crash(observer: &Observer, random: &Random) {
+pub(super) async fn crash(observer: &Observer, random: &Random) {
     let node = Node::Spu(NEW_SPU);
     observer.told.borrow_mut().wanted.faults.push_back(Fault::Kill(node));
     observer.host.clock.sleep(INJECTED).await;
@@ -155,6 +160,60 @@ async fn crash(observer: &Observer, random: &Random) {
     told.wanted.faults.push_back(Fault::Start(node));
 }
 
+/// Fails unless the replica of this node has exactly the acknowledged records.
+async fn compare(
+    observer: &Observer,
+    topic: &str,
+    spu: SpuId,
+    acknowledged: &BTreeMap<Offset, String>,
+) -> Result<(), Problem> {
+    let reader = observer.client.consumer(topic).replica(spu).start(StartAt::Earliest);
+    let mut reader = reader.until_end().build().await?;
+    let mut found = BTreeMap::new();
+    while let Some(record) = reader.next().await {
+        let record = record?;
+        found.insert(record.offset, String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned());
+    }
+    if found != *acknowledged {
+        return Err(
+            format!("it has {} records, but {} were acknowledged", found.len(), acknowledged.len()).into()
+        );
+    }
+    Ok(())
+}
+
+/// Runs `work` while a producer writes to each topic. Then every replica must have the acknowledged records, and the topics
+/// are deleted.
+pub(super) async fn beside_writers(
+    observer: &Observer,
+    topics: [&str; 2],
+    work: impl AsyncFnOnce(&[Acknowledged; 2]) -> Result<(), Problem>,
+) -> Result<(), Problem> {
+    let acknowledged = topics.map(|_| Acknowledged::default());
+    let is_over = Cell::new(false);
+    let writers = topics
+        .iter()
+        .zip(&acknowledged)
+        .map(|(topic, acked)| Box::pin(write(observer, topic, acked, &is_over)));
+    let working = async {
+        let result = Box::pin(work(&acknowledged)).await;
+        is_over.set(true);
+        result
+    };
+    tokio::try_join!(working, try_join_all(writers))?;
+    for (topic, acked) in topics.into_iter().zip(acknowledged.map(RefCell::into_inner)) {
+        retry(observer, &format!("find the records of {topic}"), async || {
+            for replica in observer.partition_of(topic, 0)?.1.replicas {
+                compare(observer, topic, SpuId(replica.spu_id), &acked).await?;
+            }
+            Ok(())
+        })
+        .await?;
+        observer.client.admin().delete_topic(topic).await?;
+    }
+    Ok(())
+}
+
 /// The replica of the node must have every acknowledged record, and the node must have no second log.
 async fn check(
     observer: &Observer,
@@ -162,23 +221,7 @@ async fn check(
     acknowledged: &BTreeMap<Offset, String>,
 ) -> Result<(), Problem> {
     retry(observer, &format!("find the records of {topic}"), async || {
-        let reader = observer.client.consumer(topic).replica(NODE).start(StartAt::Earliest);
-        let (mut reader, mut found) = (reader.until_end().build().await?, BTreeMap::new());
-        while let Some(record) = reader.next().await {
-            let record = record?;
-            found.insert(
-                record.offset,
-                String::from_utf8_lossy(&record.value.unwrap_or_default()).into_owned(),
-            );
-        }
-        if found != *acknowledged {
-            return Err(format!(
-                "it has {} records, but {} were acknowledged",
-                found.len(),
-                acknowledged.len()
-            )
-            .into());
-        }
+        compare(observer, topic, NODE, acknowledged).await?;
         let (topic_id, told) =
             (observer.partition_of(topic, 0)?.0.topic_id.to_bytes(), observer.told.borrow());
         let reports = told

@@ -10,6 +10,7 @@ use plimsoll_controller::raft_runtime::metadata::MemoryStore;
 use plimsoll_controller::session::SessionSettings;
 use plimsoll_controller::{Controller, Stores, open_data_dir};
 use plimsoll_host::config::Span;
+use plimsoll_host::memory::SimulatedMemory;
 use plimsoll_host::{Clock, Host, Memory, Random, Tasks, WallSteps};
 use plimsoll_kafka::KafkaListeners;
 use plimsoll_proto::ids::ControllerId;
@@ -46,6 +47,8 @@ pub(super) struct Machines {
     pub(super) wall_clocks: BTreeMap<Node, WallSteps>,
     /// The disks that storage nodes got in addition. They use them from their next start on.
     pub(super) second_disks: BTreeMap<Node, MemoryDisk>,
+    /// The memory of the storage nodes that are told about it. The others never lack any.
+    pub(super) memories: BTreeMap<Node, SimulatedMemory>,
     /// Servers that ended by themselves and were not started again.
     pub(super) ended: BTreeSet<Node>,
     /// Servers with failed syncs since the start of their process.
@@ -215,7 +218,10 @@ async fn run_spu(n: u8, seed: u64, disk: MemoryDisk, told: &Shared) -> turmoil::
     if told.borrow().plan.clocked {
         settings.retention_check_interval = RETENTION_CHECKS;
     }
-    let host = host_with(seed, &told.borrow().machines.wall_clock(Node::Spu(n)));
+    let mut host = host_with(seed, &told.borrow().machines.wall_clock(Node::Spu(n)));
+    if let Some(memory) = told.borrow().machines.memories.get(&Node::Spu(n)) {
+        host.memory = Memory::simulated(memory);
+    }
     let store = told.borrow().object_store.as_ref().map(|store| store.seen_by(n, &host));
     let has_kafka_clients = [Feature::Mirrors, Feature::Kafka]
         .into_iter()
