@@ -84,6 +84,9 @@ impl Growth {
             | Change::AllocateProducerIds(_)
             | Change::HandOver(_)
             | Change::SetSpuDuty(_)
+            | Change::SetSpuMemory(_)
+            | Change::SetVolumeDrain(_)
+            | Change::RemoveVolume(_)
             | Change::FinishReassignment(_)
             | Change::CancelReassignment(_)
             | Change::SetControllers(_)
@@ -151,12 +154,13 @@ fn of_node(spu: &Spu) -> usize {
         start_nonce: _,
         state: _,
         duty: _,
+        lacks_memory: _,
         since_index: _,
         since_ms: _,
         holdings: _,
     } = spu;
     let of_volume = |volume: &Volume| {
-        let Volume { path, state: _, since_index: _, since_ms: _, borrowed_bytes: _ } = volume;
+        let Volume { path, state: _, since_index: _, since_ms: _, borrowed_bytes: _, is_drained: _ } = volume;
         VOLUME + path.len()
     };
     NODE + address.len()
