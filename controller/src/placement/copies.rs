@@ -9,8 +9,9 @@ use plimsoll_proto::v1;
 
 use super::Facts;
 use super::draft::Draft;
-use super::layout::Layout;
+use super::layout::{Layout, VolumeIndex};
 use super::targets::{NoPlacement, Readiness, readiness};
+use super::volume::{ReplicaSize, Volume};
 use crate::cluster::{ClusterState, Topic};
 
 /// Places all replicas of new partitions of a topic. The first replica of each partition leads.
@@ -22,8 +23,9 @@ pub fn assign(
     config: &v1::TopicConfig,
     partitions: u32,
 ) -> Result<Vec<v1::PartitionPlacement>, NoPlacement> {
-    let (wanted, expected) = (config.replicas, layout.expected_of_new(config));
-    let can_lead = layout.volumes.iter().any(|volume| can_lead(volume.readiness));
+    let wanted = config.replicas;
+    let size = layout.size_of_new(config);
+    let can_lead = layout.volumes().iter().any(|volume| can_lead(volume.readiness));
     let available = if can_lead { nodes(&layout) } else { 0 };
     if available < wanted || wanted == 0 {
         return Err(NoPlacement { wanted, available, excluded: layout.excluded });
@@ -32,15 +34,17 @@ pub fn assign(
     let mut place_one = |_| {
         let mut chosen = Vec::new();
         for _ in 0..wanted {
-            add(&mut draft, &mut chosen, 0, expected, |_, _| true);
+            add(&mut draft, &mut chosen, size, |_| true);
         }
         // A leadership costs processor time and network, not disk space. So leaderships are spread by the number of replicas.
-        chosen.sort_by_key(|at| {
-            let volume = draft.volume(*at);
+        chosen.sort_by_key(|index| {
+            let volume = &draft.layout[*index];
             let led = (u128::from(volume.leaders + 1) << 64) / u128::from(volume.replicas);
-            (volume.readiness, led, volume.load_with(0, draft.layout.nominal), *at)
+            (volume.readiness, led, volume.load_with(ReplicaSize::default(), draft.layout.nominal), *index)
         });
-        chosen.first().into_iter().for_each(|first| draft.layout.volumes[*first].leaders += 1);
+        if let Some(leader) = chosen.first() {
+            draft.layout[*leader].leaders += 1;
+        }
         placement(&draft, &chosen)
     };
     Ok((0..partitions).map(&mut place_one).collect())
@@ -55,14 +59,15 @@ pub fn assign_to(
     config: &v1::TopicConfig,
     nodes: &[v1::PartitionNodes],
 ) -> Result<Vec<v1::PartitionPlacement>, NoPlacement> {
-    let expected = layout.expected_of_new(config);
-    let (mut draft, mut placed) = (Draft::of(layout), Vec::with_capacity(nodes.len()));
+    let size = layout.size_of_new(config);
+    let mut draft = Draft::of(layout);
+    let mut placed = Vec::with_capacity(nodes.len());
     for v1::PartitionNodes { spu_ids } in nodes {
         let mut chosen = Vec::new();
         for spu_id in spu_ids {
-            add(&mut draft, &mut chosen, 0, expected, |draft, at| draft.volume(at).place.0.0 == *spu_id);
+            add(&mut draft, &mut chosen, size, |volume| volume.place.0.0 == *spu_id);
         }
-        let has_leader = chosen.iter().any(|at| can_lead(draft.volume(*at).readiness));
+        let has_leader = chosen.iter().any(|volume| can_lead(draft.layout[*volume].readiness));
         if chosen.len() < spu_ids.len() || !has_leader {
             return Err(NoPlacement {
                 wanted: count(spu_ids.len()),
@@ -102,20 +107,16 @@ pub fn additions(
     topic: &Topic,
     total: u32,
 ) -> Result<Vec<v1::PartitionPlacement>, NoPlacement> {
-    let (mut draft, mut placed) = (Draft::of(layout), Vec::new());
+    let mut draft = Draft::of(layout);
+    let mut placed = Vec::new();
     for (index, partition) in (0..).zip(&topic.partitions) {
-        let (bytes, expected) = draft
-            .layout
-            .part(PartitionId { topic_id, index })
-            .map_or((0, 0), |part| (part.bytes, part.expected));
-        let mut chosen: Vec<usize> =
-            partition.places().into_iter().filter_map(|place| draft.layout.index(place)).collect();
+        let size = draft.layout.size_of(PartitionId { topic_id, index });
+        let mut chosen: Vec<VolumeIndex> =
+            partition.places().into_iter().filter_map(|place| draft.layout.index_of(place)).collect();
         let had = chosen.len();
         for _ in 0..partition.lacks(total) {
-            let fits = |draft: &Draft, at| draft.volume(at).is_ready() && draft.volume(at).room >= bytes;
-            if !add(&mut draft, &mut chosen, bytes, expected, fits)
-                && !add(&mut draft, &mut chosen, bytes, expected, |_, _| true)
-            {
+            let fits = |volume: &Volume| volume.has_room(size.bytes);
+            if !add(&mut draft, &mut chosen, size, fits) && !add(&mut draft, &mut chosen, size, |_| true) {
                 return Err(NoPlacement {
                     wanted: total,
                     available: nodes(&draft.layout),
@@ -131,13 +132,13 @@ pub fn additions(
 /// Adds the best `allowed` volume to the `chosen` ones, if there is one.
 fn add(
     draft: &mut Draft,
-    chosen: &mut Vec<usize>,
-    bytes: u64,
-    expected: u64,
-    allowed: impl Fn(&Draft, usize) -> bool,
+    chosen: &mut Vec<VolumeIndex>,
+    size: ReplicaSize,
+    allowed: impl Fn(&Volume) -> bool,
 ) -> bool {
-    let Some(best) = draft.choose(chosen, expected, |at| allowed(draft, at)) else { return false };
-    draft.add(best, chosen, bytes, expected);
+    let candidates = draft.layout.volume_indexes().filter(|volume| allowed(&draft.layout[*volume]));
+    let Some(best) = draft.choose(chosen, size, candidates) else { return false };
+    draft.add(best, chosen, size);
     chosen.push(best);
     true
 }
@@ -148,7 +149,7 @@ fn can_lead(readiness: Option<Readiness>) -> bool {
 
 /// Number of nodes that may get a replica.
 fn nodes(layout: &Layout) -> u32 {
-    let open = layout.volumes.iter().filter(|volume| volume.readiness.is_some());
+    let open = layout.volumes().iter().filter(|volume| volume.readiness.is_some());
     count(open.map(|volume| volume.place.0).collect::<BTreeSet<_>>().len())
 }
 
@@ -156,7 +157,7 @@ fn count(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-fn placement(draft: &Draft, volumes: &[usize]) -> v1::PartitionPlacement {
-    let places: Vec<_> = volumes.iter().map(|at| draft.volume(*at).place).collect();
+fn placement(draft: &Draft, volumes: &[VolumeIndex]) -> v1::PartitionPlacement {
+    let places: Vec<_> = volumes.iter().map(|volume| draft.layout[*volume].place).collect();
     v1::PartitionPlacement { replicas: crate::cluster::assignments(&places), is_by_hand: false }
 }

@@ -6,21 +6,28 @@
 //! state, facts, sizes --> Layout --> assign, additions, reassign        requests of clients
 //!                            \-----> plan --> Planner                    moves that begin by themselves
 //! ```
+//!
+//! `plan` has the order of the aims. `outages`, `relief` and `balance` choose replicas, and `rules` judges each step.
 
 mod balance;
 mod copies;
 mod draft;
 mod layout;
+mod outages;
+mod outlook;
 mod plan;
 mod planner;
 mod progress;
+mod relief;
 mod requested;
+mod rules;
 mod sizes;
 mod targets;
-#[cfg(test)]
-pub(crate) mod testing;
+#[cfg(any(test, feature = "testkit"))]
+pub mod testing;
 #[cfg(test)]
 mod tests;
+mod vacated;
 mod volume;
 mod waits;
 
@@ -32,8 +39,9 @@ use plimsoll_proto::v1;
 pub use copies::{additions, assign, assign_to, assignable};
 pub use draft::{Aim, Plan, Shortfall, Step};
 pub use layout::{Layout, load};
+pub use outlook::{outlook_of, preview_drain};
 pub use plan::{Aims, plan};
-pub use planner::{Decisions, Planner, PlannerSettings, Sight, outlook_of};
+pub use planner::{Decisions, Planner, PlannerSettings, Sight};
 pub use requested::{Move, reassign, reliefs, relocate};
 pub use sizes::Sizes;
 pub use targets::{Excluded, NoPlacement, ready_nodes};

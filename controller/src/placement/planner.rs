@@ -3,28 +3,27 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1;
 
 use super::draft::{Aim, Plan, Step};
 use super::layout::Layout;
+use super::outlook::{self, Delay};
 use super::plan::{Aims, plan};
-use super::progress::{Obstacle, Progress, Running, STALLED_AFTER};
+use super::progress::{Obstacle, Progress, Running};
 use super::requested::{Move, other_end};
 use super::sizes::Sizes;
+use super::vacated::Vacated;
 use super::waits::Waits;
 use super::{Facts, Place};
-use crate::cluster::{ClusterState, MoveCause, assignments, moves_are_paused};
+use crate::cluster::{ClusterState, MoveCause, moves_are_paused};
 
 /// Time for which a volume must be full before the partitions that it stops leave it. It may get room by itself.
 const OUTAGE_AFTER: Duration = Duration::from_secs(3);
-/// After a move, a partition stays where it is for this time, unless it must move.
-const REST: Duration = Duration::from_secs(3600);
+/// For this time, no move that can wait undoes another move. Sizes change, and could otherwise send a replica back and forth.
+pub(super) const REST: Duration = Duration::from_secs(3600);
 /// Time for which a partition avoids a target at which it has made no progress.
 const AVOID_FAILED: Duration = Duration::from_secs(600);
-const LISTED_MAX: usize = 1000;
-const STALLED_MAX: usize = 16;
 
 /// Settings of the moves that begin by themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,212 +73,176 @@ pub struct Decisions {
 pub struct Planner {
     settings: PlannerSettings,
     waits: Waits,
+    vacated: Vacated,
     running: BTreeMap<PartitionId, Progress>,
     /// Time since which the plans have had steps that can wait.
     wishes_since: Option<Duration>,
-    resting_until: BTreeMap<PartitionId, Duration>,
+    /// The sources and the targets of recent moves.
+    resting_until: BTreeMap<(PartitionId, Place), Duration>,
     failed_until: BTreeMap<(PartitionId, Place), Duration>,
 }
 
 impl Planner {
     /// A planner that has seen nothing yet.
     pub fn new(settings: PlannerSettings) -> Self {
-        let (running, resting_until, failed_until) = Default::default();
-        Self { settings, waits: Waits::default(), running, wishes_since: None, resting_until, failed_until }
+        Self {
+            settings,
+            waits: Waits::default(),
+            vacated: Vacated::default(),
+            running: BTreeMap::new(),
+            wishes_since: None,
+            resting_until: BTreeMap::new(),
+            failed_until: BTreeMap::new(),
+        }
     }
 
     /// Looks at the running moves, and plans again.
     pub fn review(&mut self, sight: &Sight<'_>) -> Decisions {
-        let (state, now) = (sight.state, sight.now);
-        let layout = Layout::of(state, sight.facts, sight.sizes);
-        self.waits.look(state, &layout, now, sight.date_ms);
+        let layout = Layout::of(sight.state, sight.facts, sight.sizes);
+        let heals = layout.heals;
+        self.waits.look(sight, &layout, self.settings.rebuild_after);
+        self.vacated.look(sight, &layout);
         let cancel = self.follow(sight, &layout);
-        let heals = state.feature_level().has(Feature::SelfHealing);
         let aims = Aims {
-            heals,
             balances: self.settings.balances.unwrap_or(heals),
             is_asked: false,
-            lost: self.waits.away_for(self.settings.rebuild_after, now),
+            absences: self.waits.absences().clone(),
+            vacated: self.vacated.places(),
             resting: self.resting_until.keys().copied().collect(),
             failed: self.failed_until.keys().copied().collect(),
         };
         let plan = plan(layout, &aims);
-        let has_wishes = plan.steps.iter().any(|step| can_wait(step.aim));
-        self.wishes_since = has_wishes.then(|| self.wishes_since.unwrap_or(now));
-        let start = self.due(sight, &plan).into_iter().filter_map(|step| {
-            let planned = Move::of(state, step)?;
+        let has_wishes =
+            plan.steps.iter().any(|step| matches!(step.aim, Aim::Racks | Aim::Forecast | Aim::Balance));
+        self.wishes_since = has_wishes.then(|| self.wishes_since.unwrap_or(sight.now));
+        let delays = self.delays(sight, &plan);
+        let mut start = Vec::new();
+        for (step, _) in plan.steps.iter().zip(&delays).filter(|(_, delay)| delay.is_none()) {
+            let Some(planned) = Move::of(sight.state, step) else { continue };
+            // A short move may end before the next review.
+            self.rest(step.partition, planned.cause, [step.from, step.to], sight.now);
+            self.vacated.note_own_move(step.from);
             // Controllers of earlier versions know no such cause.
-            Some(if !heals && step.aim == Aim::Balance {
-                Move { cause: MoveCause::Asked, ..planned }
-            } else {
-                planned
-            })
-        });
-        let changed = running(state).filter(|_| heals).filter_map(|(id, ..)| other_end(state, id));
-        let changed = changed.filter(|it| cancel.iter().all(|(id, _)| *id != it.partition));
-        let start: Vec<Move> = start.chain(changed).collect();
-        // A short move may end before the next review.
-        self.resting_until.extend(start.iter().map(|planned| (planned.partition, now + REST)));
-        Decisions { cancel, start, outlook: self.outlook(sight, &plan) }
+            let cause = if !heals && step.aim == Aim::Balance { MoveCause::Asked } else { planned.cause };
+            start.push(Move { cause, ..planned });
+        }
+        let other_ends =
+            running(sight.state).filter(|_| heals).filter_map(|(id, ..)| other_end(sight.state, id));
+        start.extend(other_ends.filter(|changed| cancel.iter().all(|(id, _)| *id != changed.partition)));
+        let outlook = outlook::of_review(sight, &self.settings, &self.running, &plan, &delays);
+        Decisions { cancel, start, outlook }
     }
 
     /// Notes the progress of the running moves. Returns those to cancel.
     fn follow(&mut self, sight: &Sight<'_>, layout: &Layout) -> Vec<(PartitionId, String)> {
-        let (before, mut cancel, now) = (std::mem::take(&mut self.running), Vec::new(), sight.now);
+        let now = sight.now;
+        let before = std::mem::take(&mut self.running);
+        let mut cancel = Vec::new();
         self.resting_until.retain(|_, until| now < *until);
         self.failed_until.retain(|_, until| now < *until);
         for running @ (id, partition, moving) in running(sight.state) {
             let before = before.get(&id).filter(|before| before.since_index == moving.since_index);
             let progress = Progress::of(sight, layout, running, before);
-            if let Some(reason) = progress.verdict(sight, &self.settings, running) {
+            if let Some(reason) = progress.verdict(sight, layout, &self.settings, running) {
                 if matches!(progress.obstacle(), Some(Obstacle::NoProgress)) {
                     self.failed_until
                         .extend(partition.arriving().map(|place| ((id, place), now + AVOID_FAILED)));
                 }
                 cancel.push((id, reason));
             }
-            self.resting_until.insert(id, now + REST);
+            let changing = [only_in(&moving.from, &moving.to), only_in(&moving.to, &moving.from)].concat();
+            self.rest(id, moving.cause, changing, now);
             self.running.insert(id, progress);
         }
         cancel
     }
 
-    /// The steps that may begin now.
-    fn due<'a>(&self, sight: &Sight<'_>, plan: &'a Plan) -> Vec<&'a Step> {
-        let (now, wait) = (sight.now, self.settings.relief_after);
-        let is_due = |step: &&Step| {
-            let short_for = self.waits.short_for(step.from, now);
-            match step.aim {
-                _ if !step.is_next || moves_are_paused(sight.state) => false,
-                Aim::Rebuild | Aim::Drain => true,
-                _ if sight.is_held => false,
-                Aim::MakeRoom => true,
-                Aim::Outage => short_for >= Some(wait.min(OUTAGE_AFTER)),
-                Aim::Relief => short_for >= Some(wait),
-                Aim::Racks | Aim::Forecast | Aim::Balance => {
-                    self.wishes_since.is_some_and(|since| now.saturating_sub(since) >= wait)
-                }
-            }
-        };
-        let works = |(id, ..): &Running<'_>| self.running.get(id).is_some_and(|it| it.obstacle().is_none());
-        let (mut all, mut reliefs) = (0, 0);
-        for (.., moving) in running(sight.state).filter(works) {
-            (all, reliefs) = (all + 1, reliefs + u32::from(moving.cause == MoveCause::Relief));
+    /// Begins the rest after a move between these places.
+    fn rest(
+        &mut self,
+        id: PartitionId,
+        cause: MoveCause,
+        places: impl IntoIterator<Item = Place>,
+        now: Duration,
+    ) {
+        // These moves should be undone as soon as their node is back.
+        if !matches!(cause, MoveCause::Rebuild | MoveCause::Drain) {
+            self.resting_until.extend(places.into_iter().map(|place| ((id, place), now + REST)));
         }
-        let most = self.settings.moves_max;
-        let has_place = |step: &&Step| {
-            let has_place = match step.aim {
-                // Long moves of other kinds must not keep a partition stopped.
-                Aim::Outage => reliefs < most,
-                Aim::Balance => all == 0 && most > 0,
-                _ => all < most,
-            };
-            all += u32::from(has_place);
-            reliefs += u32::from(has_place && step.aim.cause() == MoveCause::Relief);
-            has_place
-        };
-        plan.steps.iter().filter(is_due).filter(has_place).collect()
     }
 
-    fn outlook(&self, sight: &Sight<'_>, plan: &Plan) -> v1::ListMovesResponse {
-        let mut outlook = outlook_of(sight.state, plan);
-        let (mut summary, mut listed, mut rates) =
-            (outlook.summary.take().unwrap_or_default(), Vec::new(), Vec::new());
-        for (id, _, moving) in running(sight.state) {
-            let Some(progress) = self.running.get(&id) else { continue };
-            let (obstacle, stalled) =
-                (progress.obstacle().map(Obstacle::in_words), progress.stalled_for(sight.now));
-            if let Some(obstacle) =
-                obstacle.clone().filter(|_| stalled >= STALLED_AFTER && summary.stalled.len() < STALLED_MAX)
-            {
-                let stalled_ms = u64::try_from(stalled.as_millis()).unwrap_or(u64::MAX);
-                summary.stalled.push(v1::StalledMove {
-                    topic_id: id.topic_id.to_bytes(),
-                    partition: id.index,
-                    stalled_ms,
-                    obstacle,
-                });
+    /// For each step, the reason why it does not begin now.
+    fn delays(&self, sight: &Sight<'_>, plan: &Plan) -> Vec<Option<Delay>> {
+        let works = |(id, ..): &Running<'_>| {
+            self.running.get(id).is_some_and(|progress| progress.obstacle().is_none())
+        };
+        let mut slots = Slots { most: self.settings.moves_max, moves: 0, reliefs: 0 };
+        running(sight.state).filter(works).for_each(|(.., moving)| slots.take(moving.cause));
+        let mut delay_of = |step: &Step| {
+            let delay =
+                self.wait_of(sight, step).or_else(|| (!slots.has_one_for(step.aim)).then_some(Delay::Turn));
+            if delay.is_none() {
+                slots.take(step.aim.cause());
             }
-            summary.running += 1;
-            summary.left_bytes = summary.left_bytes.saturating_add(progress.bytes - progress.copied);
-            rates.extend(progress.rate(sight.now));
-            let only_in = |one: &[Place], other: &[Place]| {
-                one.iter().filter(|it| !other.contains(it)).copied().collect::<Vec<_>>()
-            };
-            listed.push(v1::MoveStatus {
-                is_running: true,
-                reason: moving.cause.name().to_owned(),
-                bytes: progress.bytes,
-                copied_bytes: progress.copied,
-                obstacle: obstacle.unwrap_or_default(),
-                ..status(
-                    sight.state,
-                    id,
-                    moving.cause,
-                    &only_in(&moving.from, &moving.to),
-                    &only_in(&moving.to, &moving.from),
-                )
-            });
-        }
-        let rate = if rates.is_empty() {
-            self.settings.bytes_per_second
-        } else {
-            rates.into_iter().fold(0, u64::saturating_add)
+            delay
         };
-        summary.left_ms = summary.left_bytes.saturating_mul(1000).checked_div(rate).unwrap_or(0);
-        listed.append(&mut outlook.moves);
-        listed.truncate(LISTED_MAX);
-        v1::ListMovesResponse { moves: listed, summary: Some(summary) }
+        plan.steps.iter().map(&mut delay_of).collect()
+    }
+
+    /// The reason why a step would not begin, even if nothing else were moving.
+    fn wait_of(&self, sight: &Sight<'_>, step: &Step) -> Option<Delay> {
+        let relief_after = self.settings.relief_after;
+        let short_since = self.waits.short_since(step.from);
+        let after = |wait: Duration, since: Option<Duration>| {
+            let left = since.map_or(wait, |since| since.saturating_add(wait).saturating_sub(sight.now));
+            (since.is_none() || !left.is_zero()).then_some(Delay::Wait(left))
+        };
+        match step.aim {
+            _ if moves_are_paused(sight.state) => Some(Delay::Paused),
+            _ if self.settings.moves_max == 0 => Some(Delay::SwitchedOff),
+            _ if !step.is_next => Some(Delay::Turn),
+            Aim::Rebuild | Aim::Drain => None,
+            _ if sight.is_held => Some(Delay::Held),
+            // The volume delays its trims only for a few seconds, unless it sees a move.
+            Aim::MakeRoom | Aim::SpareRecords => None,
+            Aim::Outage => after(relief_after.min(OUTAGE_AFTER), short_since),
+            Aim::Relief => after(relief_after, short_since),
+            Aim::Racks | Aim::Forecast | Aim::Balance => after(relief_after, self.wishes_since),
+        }
     }
 }
 
-/// The steps of a plan and its shortfalls, for operators.
-pub fn outlook_of(state: &ClusterState, plan: &Plan) -> v1::ListMovesResponse {
-    let listed = plan.steps.iter().take(LISTED_MAX).map(|step| v1::MoveStatus {
-        reason: step.aim.in_words().to_owned(),
-        bytes: step.bytes,
-        ..status(state, step.partition, step.aim.cause(), &[step.from], &[step.to])
-    });
-    let shortfalls = plan.shortfalls.iter().map(|((spu, aim), it)| v1::Shortfall {
-        spu_id: spu.0,
-        cause: aim.cause().to_wire().into(),
-        replicas: it.replicas,
-        missing_bytes: it.bytes,
-    });
-    let summary = v1::MoveSummary {
-        planned: u32::try_from(plan.steps.len()).unwrap_or(u32::MAX),
-        left_bytes: plan.steps.iter().map(|step| step.bytes).fold(0, u64::saturating_add),
-        is_paused: moves_are_paused(state),
-        shortfalls: shortfalls.collect(),
-        ..Default::default()
-    };
-    v1::ListMovesResponse { moves: listed.collect(), summary: Some(summary) }
+/// Counts the moves that may run at the same time.
+struct Slots {
+    most: u32,
+    moves: u32,
+    reliefs: u32,
 }
 
-fn status(
-    state: &ClusterState,
-    id: PartitionId,
-    cause: MoveCause,
-    leaving: &[Place],
-    arriving: &[Place],
-) -> v1::MoveStatus {
-    v1::MoveStatus {
-        topic_id: id.topic_id.to_bytes(),
-        topic: state.topic(id.topic_id).map(|topic| topic.name.clone()).unwrap_or_default(),
-        partition: id.index,
-        leaving: assignments(leaving),
-        arriving: assignments(arriving),
-        cause: cause.to_wire().into(),
-        ..Default::default()
+impl Slots {
+    fn has_one_for(&self, aim: Aim) -> bool {
+        match aim {
+            // Long moves of other kinds must not keep a partition stopped.
+            Aim::Outage => self.reliefs < self.most,
+            Aim::Balance => self.moves == 0,
+            _ => self.moves < self.most,
+        }
+    }
+
+    fn take(&mut self, cause: MoveCause) {
+        self.moves += 1;
+        self.reliefs += u32::from(cause == MoveCause::Relief);
     }
 }
 
-fn running(state: &ClusterState) -> impl Iterator<Item = Running<'_>> {
+/// The moves that run.
+pub(super) fn running(state: &ClusterState) -> impl Iterator<Item = Running<'_>> {
     state
         .partitions()
         .filter_map(|(id, _, partition)| Some((id, partition, partition.reassignment.as_ref()?)))
 }
 
-fn can_wait(aim: Aim) -> bool {
-    matches!(aim, Aim::Racks | Aim::Forecast | Aim::Balance)
+/// The `places` that are not among the `others`.
+pub(super) fn only_in(places: &[Place], others: &[Place]) -> Vec<Place> {
+    places.iter().filter(|place| !others.contains(place)).copied().collect()
 }

@@ -8,7 +8,7 @@ use plimsoll_proto::ids::PartitionId;
 use super::Place;
 use super::layout::Layout;
 use super::planner::{PlannerSettings, Sight};
-use super::volume::Condition;
+use super::volume::{Condition, Volume};
 use crate::cluster::{Duty, MoveCause, Partition, Reassignment};
 
 /// A move that has made no progress for this time takes no place among the running ones, and health reports it.
@@ -19,6 +19,8 @@ const STALL_MAX: Duration = Duration::from_secs(120);
 const AWAY_MAX: Duration = Duration::from_secs(10);
 /// Time for which it waits for a target without room.
 const NO_ROOM_MAX: Duration = Duration::from_secs(2);
+/// A rate from fewer seconds is mostly the noise of late reports.
+const RATE_AFTER_SECONDS: u64 = 2;
 
 /// Something that keeps a move from its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +33,24 @@ pub(super) enum Obstacle {
 }
 
 impl Obstacle {
+    /// The obstacle that the source or a target of a move has.
+    fn of(sight: &Sight<'_>, layout: &Layout, running: Running<'_>) -> Option<Self> {
+        let (_, partition, moving) = running;
+        if !layout.has_readable_leader(partition) {
+            return Some(Self::NoSource);
+        }
+        let mut targets = moving.to.iter().copied().filter(|place| !moving.from.contains(place));
+        targets.find_map(|place| {
+            if sight.state.is_drained(place.0, place.1) || sight.state.duty(place.0) == Duty::Offline {
+                return Some(Self::TargetLeaves(place));
+            }
+            match layout.volume_at(place).filter(|target| target.condition != Condition::Away) {
+                None => Some(Self::TargetAway(place)),
+                Some(target) => lacks_room(sight, layout, running, target).then_some(Self::NoRoom(place)),
+            }
+        })
+    }
+
     pub(super) fn in_words(self) -> String {
         match self {
             Self::NoSource => "the partition has no leader that can be copied".to_owned(),
@@ -42,6 +62,24 @@ impl Obstacle {
             Self::NoProgress => "its new replicas do not get in sync".to_owned(),
         }
     }
+}
+
+/// True if the rest of a replica would take its target to the reclaim mark, and pressure may not make up for it.
+fn lacks_room(sight: &Sight<'_>, layout: &Layout, (id, _, moving): Running<'_>, target: &Volume) -> bool {
+    let size = layout.size_of(id);
+    let may_trim = match moving.cause {
+        MoveCause::Rebuild | MoveCause::Drain => true,
+        MoveCause::Relief => layout.partition(id).is_some_and(|partition| partition.is_stopped),
+        MoveCause::Asked | MoveCause::Racks | MoveCause::Balance => false,
+    };
+    let needed = if may_trim { size.least_room() } else { size.bytes };
+    let freeable = if may_trim { target.freeable } else { target.stored.evictable };
+    let rest = needed.saturating_sub(sight.sizes.of(id, target.place).map_or(0, |log| log.bytes));
+    let is_too_small = sight.facts.get(&target.place).is_some_and(|facts| {
+        !facts.unknown
+            && facts.free_bytes.saturating_add(freeable) < facts.reclaim_enter_bytes.saturating_add(rest)
+    });
+    is_too_small || (target.condition >= Condition::Tight && !(may_trim && freeable > 0))
 }
 
 #[derive(Clone, Debug)]
@@ -67,48 +105,31 @@ impl Progress {
     pub(super) fn of(
         sight: &Sight<'_>,
         layout: &Layout,
-        (id, partition, moving): Running<'_>,
+        running: Running<'_>,
         before: Option<&Self>,
     ) -> Self {
-        let (now, size) = (sight.now, layout.part(id).map_or(0, |part| part.bytes));
-        let has = |place| sight.sizes.of(id, place).map_or((0, 0), |log| (log.bytes.min(size), log.log_end));
-        let (mut bytes, mut copied, mut ends) = (0_u64, 0_u64, 0_u64);
-        for (arrived, log_end) in partition.arriving().map(has) {
-            (bytes, copied, ends) = (bytes + size, copied + arrived, ends.wrapping_add(log_end));
+        let now = sight.now;
+        let (id, partition, moving) = running;
+        let size = layout.size_of(id).bytes;
+        let mut bytes = 0_u64;
+        let mut copied = 0_u64;
+        let mut ends = 0_u64;
+        for log in partition.arriving().map(|place| sight.sizes.of(id, place)) {
+            bytes += size;
+            copied += log.map_or(0, |log| log.bytes.min(size));
+            ends = ends.wrapping_add(log.map_or(0, |log| log.log_end));
         }
-        let advanced = before.map(|it| it.advanced).filter(|(then, _)| *then == ends).unwrap_or((ends, now));
-        let of_target = |place: Place| {
-            let volume = layout.volume(place);
-            let lacks_room = sight.facts.get(&place).is_some_and(|facts| {
-                !facts.unknown
-                    && facts.free_bytes < facts.reclaim_enter_bytes.saturating_add(size - has(place).0)
-            });
-            match volume.map(|volume| volume.condition) {
-                _ if matches!(sight.state.duty(place.0), Duty::Draining | Duty::Offline) => {
-                    Some(Obstacle::TargetLeaves(place))
-                }
-                None | Some(Condition::Away) => Some(Obstacle::TargetAway(place)),
-                Some(condition) => {
-                    (lacks_room || condition >= Condition::Tight).then_some(Obstacle::NoRoom(place))
-                }
-            }
-        };
-        let leader =
-            partition.leader_spu().and_then(|spu| layout.volume((spu, partition.replica(spu)?.volume)));
-        let has_source = leader.is_some_and(|volume| volume.condition != Condition::Away);
-        let mut new = moving.to.iter().filter(|place| !moving.from.contains(place));
+        let advanced =
+            before.map(|before| before.advanced).filter(|(then, _)| *then == ends).unwrap_or((ends, now));
         let is_stalled = now.saturating_sub(advanced.1) >= STALLED_AFTER;
-        let obstacle = match has_source {
-            true => new.find_map(|place| of_target(*place)).or(is_stalled.then_some(Obstacle::NoProgress)),
-            false => Some(Obstacle::NoSource),
-        };
+        let obstacle = Obstacle::of(sight, layout, running).or(is_stalled.then_some(Obstacle::NoProgress));
         let since = |obstacle| {
-            before.and_then(|it| it.obstacle).filter(|(was, _)| *was == obstacle).unwrap_or((obstacle, now))
+            let earlier = before.and_then(|before| before.obstacle);
+            earlier.filter(|(was, _)| *was == obstacle).unwrap_or((obstacle, now))
         };
-        let first_seen = before.map_or((now, copied), |it| it.first_seen);
         Self {
             since_index: moving.since_index,
-            first_seen,
+            first_seen: before.map_or((now, copied), |before| before.first_seen),
             bytes,
             copied,
             advanced,
@@ -127,8 +148,8 @@ impl Progress {
 
     /// Bytes per second since this controller first saw the move. `None` during the first seconds.
     pub(super) fn rate(&self, now: Duration) -> Option<u64> {
-        let seconds =
-            Some(now.saturating_sub(self.first_seen.0).as_secs()).filter(|seconds| *seconds >= 2)?;
+        let seconds = Some(now.saturating_sub(self.first_seen.0).as_secs())
+            .filter(|seconds| *seconds >= RATE_AFTER_SECONDS)?;
         Some(self.copied.saturating_sub(self.first_seen.1) / seconds)
     }
 
@@ -136,11 +157,12 @@ impl Progress {
     pub(super) fn verdict(
         &self,
         sight: &Sight<'_>,
+        layout: &Layout,
         settings: &PlannerSettings,
         running: Running<'_>,
     ) -> Option<String> {
         let (_, partition, moving) = running;
-        if let Some(reason) = self.is_needless(sight, running) {
+        if let Some(reason) = self.is_needless(sight, layout, running) {
             return Some(reason.to_owned());
         }
         let (obstacle, since) = self.obstacle?;
@@ -163,7 +185,12 @@ impl Progress {
     }
 
     /// The reason why the move is no longer worth its rest.
-    fn is_needless(&self, sight: &Sight<'_>, (_, partition, moving): Running<'_>) -> Option<&'static str> {
+    fn is_needless(
+        &self,
+        sight: &Sight<'_>,
+        layout: &Layout,
+        (_, partition, moving): Running<'_>,
+    ) -> Option<&'static str> {
         let mut leaving = moving.from.iter().filter(|place| !moving.to.contains(place));
         let has_room = |(spu, volume): &Place| {
             let level = sight
@@ -171,7 +198,9 @@ impl Progress {
                 .get(&(*spu, *volume))
                 .filter(|facts| !facts.unknown)
                 .and_then(|facts| facts.level().known());
-            level == Some(DiskLevel::Normal) && sight.state.is_writable(*spu, *volume)
+            // A volume that may have trimmed for its room will soon be short again.
+            let trims = layout.volume_at((*spu, *volume)).is_some_and(|source| source.stored.trimmable > 0);
+            level == Some(DiskLevel::Normal) && sight.state.is_writable(*spu, *volume) && !trims
         };
         match moving.cause {
             _ if partition.arriving().next().is_none() => None,

@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use plimsoll_proto::feature::Feature;
 use plimsoll_proto::ids::{PartitionId, SpuId};
 
 use super::Place;
 use super::draft::{Draft, Step};
-use super::layout::Layout;
+use super::layout::{Layout, VolumeIndex};
 use super::plan::{Aims, plan};
 use super::targets::{Excluded, NoPlacement};
 use crate::cluster::{ClusterState, MoveCause};
@@ -38,7 +37,8 @@ impl Move {
 /// Another end for an automatic move that has copied everything, but whose leaving replica is needed in the in-sync set. A
 /// replica that has dropped out of the set leaves in its place.
 pub(super) fn other_end(state: &ClusterState, id: PartitionId) -> Option<Move> {
-    let (minimum, partition) = (state.topic(id.topic_id)?.config.min_in_sync, state.partition(id)?);
+    let minimum = state.topic(id.topic_id)?.config.min_in_sync;
+    let partition = state.partition(id)?;
     let moving = partition.reassignment.as_ref().filter(|moving| moving.cause != MoveCause::Asked)?;
     let is_member = |(spu, _): &&Place| partition.in_sync.contains(spu);
     let staying = moving.to.iter().filter(is_member).count();
@@ -62,7 +62,8 @@ pub fn reassign(
     to: &[SpuId],
 ) -> Result<Option<Move>, NoPlacement> {
     let Some(current) = state.partition(partition) else { return Ok(None) };
-    let (draft, mut places) = (Draft::of(layout), Vec::new());
+    let draft = Draft::of(layout);
+    let mut places = Vec::new();
     for spu in to {
         places.push(match current.replica(*spu) {
             Some(replica) => (*spu, replica.volume),
@@ -96,10 +97,11 @@ pub fn relocate(
 /// Plans one move off each volume that is short of room, unless a running move leaves it already.
 pub fn reliefs(state: &ClusterState, layout: Layout) -> Vec<Move> {
     let running = state.partitions().filter_map(|(_, _, partition)| partition.reassignment.as_ref());
-    let mut left: BTreeSet<Place> =
-        running.flat_map(|moving| moving.from.iter().filter(|it| !moving.to.contains(it))).copied().collect();
-    let aims =
-        Aims { heals: state.feature_level().has(Feature::SelfHealing), is_asked: true, ..Aims::default() };
+    let mut left: BTreeSet<Place> = running
+        .flat_map(|moving| moving.from.iter().filter(|place| !moving.to.contains(place)))
+        .copied()
+        .collect();
+    let aims = Aims { is_asked: true, ..Aims::default() };
     let steps = plan(layout, &aims).steps.into_iter();
     let steps =
         steps.filter(|step| step.is_next && step.aim.cause() == MoveCause::Relief && left.insert(step.from));
@@ -115,26 +117,21 @@ fn with_room(
     wanted: usize,
     allowed: impl Fn(Place) -> bool,
 ) -> Result<Place, NoPlacement> {
-    let (bytes, expected) = draft.layout.part(partition).map_or((0, 0), |part| (part.bytes, part.expected));
-    let is_meant = |at: &usize| {
-        let volume = draft.volume(*at);
-        volume.place.0 == spu && allowed(volume.place) && volume.is_ready()
-    };
-    let room = |at: usize| draft.volume(at).room + draft.volume(at).margin;
-    if let Some(best) = draft.choose(&[], expected, |at| is_meant(&at) && room(at) >= bytes) {
-        return Ok(draft.volume(best).place);
+    let layout = &draft.layout;
+    let size = layout.size_of(partition);
+    let meant =
+        layout.volumes_where(|volume| volume.place.0 == spu && allowed(volume.place) && volume.is_ready());
+    let lack = |volume: VolumeIndex| size.bytes.saturating_sub(layout[volume].room + layout[volume].margin);
+    if let Some(best) = draft.choose(&[], size, meant.iter().copied().filter(|volume| lack(*volume) == 0)) {
+        return Ok(layout[best].place);
     }
-    let too_small = (0..draft.held.len()).filter(is_meant).map(|at| {
-        let id = draft.volume(at).place.1;
-        let path = state.volume(spu, id).map(|it| it.path.clone()).unwrap_or_default();
-        Excluded {
-            spu,
-            path,
-            why: format!("it lacks {} bytes to stay above its marks with this replica", bytes - room(at)),
-        }
+    let too_small = meant.into_iter().map(|volume| Excluded {
+        spu,
+        path: state.volume(spu, layout[volume].place.1).map(|known| known.path.clone()).unwrap_or_default(),
+        why: format!("it lacks {} bytes to stay above its marks with this replica", lack(volume)),
     });
     let mut excluded: Vec<_> =
-        draft.layout.excluded.iter().filter(|it| it.spu == spu).cloned().chain(too_small).collect();
+        layout.excluded.iter().filter(|volume| volume.spu == spu).cloned().chain(too_small).collect();
     if excluded.is_empty() {
         excluded.push(Excluded {
             spu,

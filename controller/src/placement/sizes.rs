@@ -1,19 +1,16 @@
-//! The sizes of logs as their nodes have reported them, and their growth. Never part of the cluster state.
+//! The sizes of logs as their nodes have reported them. Never part of the cluster state.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use plimsoll_proto::ids::{PartitionId, SpuId, TopicId, VolumeId};
 use plimsoll_proto::v1;
 
-use super::Place;
+use super::volume::BYTES_MAX;
+use super::{Facts, Place};
 use crate::cluster::ClusterState;
 
-/// A log counts as growing if it has grown in two such times in a row. So a burst moves nothing.
-const WINDOW: Duration = Duration::from_secs(300);
-/// The planner looks this many windows ahead: an hour.
-const WINDOWS_AHEAD: u64 = 12;
 /// Pause between two searches for logs that a node no longer has.
 const SWEEP_EVERY: Duration = Duration::from_secs(60);
 
@@ -23,29 +20,7 @@ pub(super) struct LogSize {
     pub(super) bytes: u64,
     pub(super) log_end: u64,
     high_watermark: u64,
-    /// The start of the present window, and the size at that time.
-    window: (Duration, u64),
-    /// The growth in the last two windows.
-    grown: [u64; 2],
-}
-
-impl LogSize {
-    /// Bytes that the log will gain in the next hour, if it goes on as it did.
-    pub(super) fn growth(self) -> u64 {
-        self.grown[0].min(self.grown[1]).saturating_mul(WINDOWS_AHEAD)
-    }
-
-    fn update(&mut self, report: &v1::ReplicaReport, now: Duration) {
-        (self.bytes, self.log_end, self.high_watermark) =
-            (report.bytes, report.log_end, report.high_watermark);
-        let (began, had) = self.window;
-        let elapsed = now.saturating_sub(began);
-        if elapsed >= WINDOW {
-            let grown = u128::from(self.bytes.saturating_sub(had)) * WINDOW.as_millis() / elapsed.as_millis();
-            self.grown = [u64::try_from(grown).unwrap_or(u64::MAX), self.grown[0]];
-            self.window = (now, self.bytes);
-        }
-    }
+    freeable_bytes: u64,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -81,14 +56,13 @@ impl Sizes {
             let log =
                 ids.map(|(topic_id, volume)| (PartitionId { topic_id, index: report.partition }, volume));
             if let Some(log) = log.filter(is_assigned) {
-                let new = LogSize {
-                    bytes: 0,
-                    log_end: 0,
-                    high_watermark: 0,
-                    window: (now, report.bytes),
-                    grown: [0; 2],
+                let size = LogSize {
+                    bytes: report.bytes,
+                    log_end: report.log_end,
+                    high_watermark: report.high_watermark,
+                    freeable_bytes: report.freeable_bytes.min(report.bytes),
                 };
-                node.logs.entry(log).or_insert(new).update(report, now);
+                node.logs.insert(log, size);
             }
         }
     }
@@ -112,7 +86,82 @@ impl Sizes {
     }
 
     /// False for a node of an earlier version, which reports no sizes.
-    pub(super) fn knows(&self, spu: SpuId) -> bool {
+    fn knows(&self, spu: SpuId) -> bool {
         self.nodes.contains_key(&spu)
+    }
+}
+
+/// The answers that the reports of the nodes give about single logs.
+pub(super) struct Reports<'a> {
+    facts: &'a Facts,
+    sizes: &'a Sizes,
+    /// Partitions with a replica that refuses to follow its leader.
+    disputed: BTreeSet<PartitionId>,
+    growing: BTreeMap<(TopicId, Place), GrowingTopic>,
+}
+
+/// The logs of one topic on one volume, which its node expects to grow.
+struct GrowingTopic {
+    bytes_in_hour: u64,
+    /// Sum of the [`Reports::weight`] of the logs.
+    weight: u128,
+}
+
+impl<'a> Reports<'a> {
+    pub(super) fn of(state: &ClusterState, facts: &'a Facts, sizes: &'a Sizes) -> Self {
+        let stopped = facts.values().flat_map(|facts| &facts.stopped_replicas);
+        let disputed = stopped.filter_map(|replica| {
+            Some(PartitionId {
+                topic_id: TopicId::from_slice(&replica.topic_id).ok()?,
+                index: replica.partition,
+            })
+        });
+        let mut reports = Self { facts, sizes, disputed: disputed.collect(), growing: BTreeMap::new() };
+        for (place, facts) in facts {
+            for growth in facts.growth.iter().take(v1::VolumeFacts::GROWTH_MAX) {
+                let Ok(topic) = TopicId::from_slice(&growth.topic_id) else { continue };
+                let bytes_in_hour = growth.bytes_in_hour.min(BYTES_MAX);
+                reports.growing.insert((topic, *place), GrowingTopic { bytes_in_hour, weight: 0 });
+            }
+        }
+        for (id, _, partition) in state.partitions() {
+            for place in partition.logs() {
+                if reports.growing.contains_key(&(id.topic_id, place)) {
+                    let weight = reports.weight(id, place);
+                    reports.growing.entry((id.topic_id, place)).and_modify(|topic| topic.weight += weight);
+                }
+            }
+        }
+        reports
+    }
+
+    /// For a node that reports no sizes, each log counts with the average of its volume.
+    pub(super) fn bytes(&self, id: PartitionId, place: Place) -> Option<u64> {
+        let average = || {
+            let facts = self.facts.get(&place).filter(|_| !self.sizes.knows(place.0))?;
+            Some(facts.used_bytes / u64::from(facts.replicas.max(1)))
+        };
+        self.sizes.of(id, place).map(|log| log.bytes).or_else(average).map(|bytes| bytes.min(BYTES_MAX))
+    }
+
+    /// The bytes of a log that pressure may trim or evict.
+    pub(super) fn freeable(&self, id: PartitionId, place: Place) -> u64 {
+        self.sizes.of(id, place).map_or(0, |log| log.freeable_bytes.min(BYTES_MAX))
+    }
+
+    /// The bytes that a log gains in the next hour. `None` if its volume names no growth of its topic.
+    pub(super) fn growth(&self, id: PartitionId, place: Place) -> Option<u64> {
+        let topic = self.growing.get(&(id.topic_id, place))?;
+        u64::try_from((u128::from(topic.bytes_in_hour) * self.weight(id, place)).checked_div(topic.weight)?)
+            .ok()
+    }
+
+    /// A node tells the growth of whole topics. Their logs share it by size, because a busy partition is a large one.
+    fn weight(&self, id: PartitionId, place: Place) -> u128 {
+        self.bytes(id, place).unwrap_or(0).max(1).into()
+    }
+
+    pub(super) fn is_disputed(&self, id: PartitionId) -> bool {
+        self.disputed.contains(&id)
     }
 }

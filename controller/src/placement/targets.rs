@@ -10,10 +10,13 @@ use plimsoll_proto::v1;
 use super::{Facts, Place};
 use crate::cluster::{ClusterState, Duty, SpuState, VolumeState};
 
+/// An error names at most this many volumes, so that it stays readable.
+const NAMED_MAX: usize = 8;
+
 /// Prospects of a new replica on a volume, the best first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Readiness {
-    /// The volume has room. Only such a volume is the target of a move.
+    /// The volume has room. Only such a volume is the target of a move that can wait.
     Ready,
     /// The volume takes writes, but is short of room.
     Tight,
@@ -54,7 +57,7 @@ struct Reasons<'a>(&'a [Excluded]);
 
 impl fmt::Display for Reasons<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, excluded) in self.0.iter().take(8).enumerate() {
+        for (i, excluded) in self.0.iter().take(NAMED_MAX).enumerate() {
             let lead = if i == 0 { "; excluded: " } else { ", " };
             write!(f, "{lead}spu {} {} ({})", excluded.spu, excluded.path, excluded.why)?;
         }
@@ -69,7 +72,9 @@ fn verdicts<'a>(
 ) -> impl Iterator<Item = (Place, &'a str, Option<String>)> {
     state.spus().iter().flat_map(move |(spu, node)| {
         node.volumes.iter().map(move |(id, volume)| {
-            let why = why_not(node.state, node.duty, volume.state.name(), facts.get(&(*spu, *id)));
+            let is_drained = state.is_drained(*spu, *id);
+            let why =
+                why_not(node.state, node.duty, is_drained, volume.state.name(), facts.get(&(*spu, *id)));
             ((*spu, *id), volume.path.as_str(), why)
         })
     })
@@ -90,8 +95,11 @@ pub fn ready_nodes(state: &ClusterState, facts: &Facts) -> BTreeSet<SpuId> {
 
 /// `None` if the volume may get no replica at all.
 pub(super) fn readiness(state: &ClusterState, facts: &Facts, (spu, id): Place) -> Option<Readiness> {
-    let (node, volume, facts) = (state.spu(spu)?, &state.volume(spu, id)?.state, facts.get(&(spu, id)));
-    if why_not(node.state, node.duty, volume.name(), facts).is_none() {
+    let node = state.spu(spu)?;
+    let volume = &state.volume(spu, id)?.state;
+    let facts = facts.get(&(spu, id));
+    let is_drained = state.is_drained(spu, id);
+    if why_not(node.state, node.duty, is_drained, volume.name(), facts).is_none() {
         return Some(Readiness::Ready);
     }
     let level = facts.filter(|facts| !facts.unknown).and_then(|facts| facts.level().known());
@@ -103,12 +111,13 @@ pub(super) fn readiness(state: &ClusterState, facts: &Facts, (spu, id): Place) -
         (VolumeState::Writable, Some(_)) if node.state == SpuState::Online => Readiness::Tight,
         (VolumeState::Writable, _) => Readiness::Unsure,
     };
-    (node.duty == Duty::Serving && state.may_assign(spu, id)).then_some(readiness)
+    (node.duty == Duty::Serving && !is_drained && state.may_assign(spu, id)).then_some(readiness)
 }
 
 pub(super) fn why_not(
     node: SpuState,
     duty: Duty,
+    is_drained: bool,
     volume: &str,
     facts: Option<&v1::VolumeFacts>,
 ) -> Option<String> {
@@ -117,6 +126,9 @@ pub(super) fn why_not(
     }
     if duty != Duty::Serving {
         return Some(format!("node is {duty}"));
+    }
+    if is_drained {
+        return Some("volume is drained".to_owned());
     }
     if volume != "writable" {
         let level = facts.and_then(|facts| facts.level().known());

@@ -1,7 +1,7 @@
 //! Even use of the volumes.
 
 use plimsoll_proto::feature::FeatureLevel;
-use plimsoll_proto::v1::SpuDuty;
+use plimsoll_proto::v1::{self, SpuDuty};
 
 use crate::placement::testing::World;
 
@@ -38,7 +38,7 @@ fn nothing_moves_to_a_volume_that_is_cordoned_or_has_little_room_or_while_balanc
     let obstacles: [(Obstacle, usize); 7] = [
         (|_| {}, 2),
         (|world| world.disks.get_mut(&4).unwrap().foreign = 700, 0),
-        (|world| _ = world.cluster.done(world.cluster.duty(4, SpuDuty::Serving, SpuDuty::Cordoned)), 0),
+        (|world| world.cluster.done(world.cluster.duty(4, SpuDuty::Serving, SpuDuty::Cordoned)), 0),
         (|world| world.set(|settings| settings.balances = Some(false)), 0),
         (|world| world.set(|settings| settings.moves_max = 0), 0),
         (|world| world.cluster.set_level(FeatureLevel::from_wire(8)), 0),
@@ -77,4 +77,28 @@ fn balancing_keeps_racks_apart() {
     world.topic(&[&[1, 2], &[1, 2]], 1);
     world.settle();
     assert_eq!(world.places(), [[1, 3], [1, 2]]);
+}
+
+/// Lets each partition of a new topic keep this many bytes.
+fn limit(bytes: u64) -> impl FnOnce(&mut v1::CreateTopicEntry) {
+    move |entry| entry.config.as_mut().unwrap().retention_bytes = bytes
+}
+
+#[test]
+fn real_bytes_are_evened_out_beside_empty_topics_with_limits() {
+    let mut world = World::of(&[1000; 3]);
+    world.topic(&[&[1, 2, 3][..]; 6], 110);
+    world.topic_with(&[&[1, 2, 3][..]; 24], 0, limit(500));
+    (4..=6).for_each(|volume| world.add(volume, 1000, ""));
+    world.settle();
+    assert_eq!([1, 2, 3, 4, 5, 6].map(|volume| world.used(volume)), [330; 6]);
+}
+
+#[test]
+fn even_use_takes_no_room_that_a_size_limit_will_need() {
+    let mut world = World::of(&[1000; 2]);
+    world.topic(&[&[1][..]; 4], 150);
+    world.topic_with(&[&[2]], 0, limit(750));
+    world.settle();
+    assert_eq!(world.started, []);
 }

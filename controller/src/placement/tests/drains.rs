@@ -3,7 +3,9 @@
 use plimsoll_proto::v1::{self, SpuDuty};
 
 use crate::cluster::MoveCause;
-use crate::placement::testing::World;
+use crate::placement::testing::{World, place};
+use crate::placement::{PlannerSettings, preview_drain};
+use crate::session::SessionSettings;
 
 pub(super) fn drain(world: &mut World, spu: u32) {
     world.cluster.done(world.cluster.duty(spu, SpuDuty::Serving, SpuDuty::Draining));
@@ -52,10 +54,38 @@ fn a_drain_that_does_not_fit_moves_what_fits_and_tells_the_rest() {
         world.topic(&[&[1]], bytes);
     }
     drain(&mut world, 1);
-    let missing =
-        v1::Shortfall { spu_id: 1, cause: v1::MoveCause::Drain.into(), replicas: 1, missing_bytes: 200 };
+    let missing = v1::Shortfall {
+        spu_id: 1,
+        cause: v1::MoveCause::Drain.into(),
+        replicas: 1,
+        missing_bytes: 200,
+        replicas_without_node: 0,
+    };
     assert_eq!(world.review_after(0).outlook.summary.unwrap().shortfalls, [missing]);
     world.settle();
     assert_eq!(world.places(), [[2], [1], [2]]);
     assert_eq!(world.review_after(0).outlook.summary.unwrap().shortfalls, [missing]);
+}
+
+#[test]
+fn a_drain_that_lacks_a_node_lacks_no_room() {
+    let mut world = World::of(&[1000; 3]);
+    world.topic(&[&[1, 2, 3]], 100);
+    drain(&mut world, 1);
+    let shortfall = world.review_after(0).outlook.summary.unwrap().shortfalls[0];
+    assert_eq!((shortfall.replicas, shortfall.replicas_without_node, shortfall.missing_bytes), (1, 1, 0));
+}
+
+#[test]
+fn the_preview_of_a_drain_tells_moves_bytes_and_time_and_uses_the_other_disks_of_the_node() {
+    let mut world = World::of(&[1000; 3]);
+    world.topic(&[&[1, 2, 3][..]; 3], 100);
+    world.add(101, 1000, "");
+    let settings = PlannerSettings { bytes_per_second: 10, ..SessionSettings::default().moves };
+    let layout = world.layout();
+    let preview = preview_drain(&world.cluster.state, layout, &settings, |drained| drained == place(1));
+    assert!(preview.moves.iter().all(|planned| planned.arriving[0].volume_id == place(101).1.to_bytes()));
+    let summary = preview.summary.unwrap();
+    assert_eq!((summary.planned, summary.left_bytes, summary.left_ms), (3, 300, 30_000));
+    assert_eq!(summary.shortfalls, []);
 }

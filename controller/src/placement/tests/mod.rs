@@ -1,8 +1,13 @@
 mod balance;
 mod drains;
+mod floods;
 mod new_partitions;
 mod properties;
 mod rebuilds;
 mod requested;
+mod rest;
 mod room;
 mod running;
+mod trimmed;
+mod weeks;
+mod withheld;

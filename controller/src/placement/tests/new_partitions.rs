@@ -133,10 +133,11 @@ fn only_volumes_with_room_of_online_nodes_are_targets() {
     ];
     for (node, volume, facts, is_target) in cases {
         for duty in [Duty::Cordoned, Duty::Draining, Duty::Offline] {
-            assert!(why_not(node, duty, volume, facts.as_ref()).is_some(), "{duty}");
+            assert!(why_not(node, duty, false, volume, facts.as_ref()).is_some(), "{duty}");
         }
+        assert!(why_not(node, Duty::Serving, true, volume, facts.as_ref()).is_some(), "a drained volume");
         assert_eq!(
-            why_not(node, Duty::Serving, volume, facts.as_ref()).is_none(),
+            why_not(node, Duty::Serving, false, volume, facts.as_ref()).is_none(),
             is_target,
             "{node} {volume} {facts:?}"
         );

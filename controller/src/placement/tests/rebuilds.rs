@@ -78,3 +78,40 @@ fn the_replicas_of_a_failed_volume_are_rebuilt_on_its_own_node_if_they_fit() {
         assert_eq!(world.review_after(0).outlook.summary.unwrap().shortfalls.len(), 1 - rebuilt);
     }
 }
+
+#[test]
+fn a_second_dead_node_is_rebuilt_although_the_first_still_has_a_replica() {
+    for has_new_controller in [false, true] {
+        let mut world = World::of(&[1000; 5]);
+        world.topic(&[&[1, 2, 4], &[2, 3, 5]], 100);
+        world.topic(&[&[5]], 10);
+        world.cluster.offline(5);
+        world.settle();
+        assert_eq!(world.replicas_on(5), 1);
+        world.cluster.offline(4);
+        if has_new_controller {
+            world.set(|_| {});
+        }
+        world.settle();
+        assert_eq!(world.replicas_on(4), 0, "{:?}", world.places());
+    }
+}
+
+#[test]
+fn a_node_that_returns_after_its_rebuild_is_used_again_within_minutes() {
+    for (racks, replicas) in [("abca", 4), ("abcd", 3)] {
+        let mut world = World::in_racks(racks);
+        world.topic(&[&[1, 2, 3], &[2, 3, 4], &[3, 1, 2], &[3, 4, 2]], 150);
+        world.cluster.offline(3);
+        world.review_after(0);
+        world.review_after(900);
+        world.catch_up();
+        assert_eq!(world.replicas_on(3), 0);
+        world.start(3, "c");
+        for _ in 0..5 {
+            world.review_after(60);
+            world.catch_up();
+        }
+        assert_eq!(world.replicas_on(3), replicas, "{racks}: {:?}", world.places());
+    }
+}

@@ -137,16 +137,18 @@ fn replicas_leave_before_their_limits_or_their_growth_fill_a_volume() {
     world.settle();
     assert_eq!((world.replicas_on(1), world.replicas_on(2)), (1, 1));
 
-    for (growth, moves) in [([40, 40, 40], 1), ([120, 0, 0], 0)] {
+    // Only the node's account tells of growth. The sizes here grow alike in both cases.
+    for (bytes_in_hour, moves) in [(960, 1), (0, 0)] {
         let mut world = World::of(&[1000; 2]);
         world.set(|settings| settings.balances = Some(false));
-        world.topic(&[&[1], &[1]], 10);
+        let topic = world.topic(&[&[1], &[1]], 10);
+        world.disk(1).growth.insert(topic, bytes_in_hour);
         world.review_after(0);
-        for bytes in growth {
-            world.bytes.values_mut().for_each(|size| *size += bytes);
+        for _ in 0..3 {
+            world.bytes.values_mut().for_each(|size| *size += 40);
             world.review_after(300);
         }
-        assert_eq!(world.started.len(), moves, "{growth:?}");
+        assert_eq!(world.started.len(), moves, "{bytes_in_hour} bytes in an hour");
     }
 }
 
