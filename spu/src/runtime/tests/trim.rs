@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::group::OFFSETS_TOPIC;
-use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
+use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::v1::{self, Acks, DiskLevel, OnPressure};
 use plimsoll_storage::fs::memory::MemoryDisk;
 
@@ -39,8 +40,9 @@ async fn steps(cluster: &TestCluster, count: u32) {
 
 /// Writes records through node `leader`, one in each step. None may be refused.
 async fn write(cluster: &TestCluster, (leader, partition): (usize, PartitionId), count: u64) {
+    let epoch = cluster.image.partition(&partition).unwrap().leader_epoch;
     for n in 0..count {
-        let job = ProduceJob { partition, ..job(1, Acks::Leader, batch(&vec![7; RECORD_BYTES])) };
+        let job = ProduceJob { partition, ..job(epoch, Acks::Leader, batch(&vec![7; RECORD_BYTES])) };
         let answer = produce_when_led(cluster.node(leader), job).await;
         assert!(matches!(answer, ProduceResult::Ack(_)), "record {n}: {answer:?}");
         steps(cluster, 1).await;
@@ -225,6 +227,140 @@ async fn a_volume_takes_from_other_partitions_if_a_leader_does_not_trim() {
         };
         let (followed, led) = full_with_both_roles(only_the_leader_knows_a_group).await;
         assert!(followed == 0 && led > RECORDS / 2, "{followed} and {led}");
+    })
+    .await;
+}
+
+fn assignments(cluster: &TestCluster, nodes: &[u32]) -> Vec<v1::ReplicaAssignment> {
+    let assignment = |id: &u32| v1::ReplicaAssignment {
+        spu_id: *id,
+        volume_id: cluster.node(*id as usize).volume.to_bytes(),
+    };
+    nodes.iter().map(assignment).collect()
+}
+
+/// Three nodes. Only the first two have the partition.
+async fn with_a_spare_node(config: v1::TopicConfig) -> TestCluster {
+    let mut cluster = TestCluster::on(simulated(), 3, DISK_BYTES, config, VolumeTuning::default()).await;
+    cluster.image.feature_level = FeatureLevel::NEWEST;
+    cluster.image.spus.values_mut().for_each(|node| node.set_duty(v1::SpuDuty::Serving));
+    cluster.change(|partition| {
+        partition.replicas.truncate(2);
+        partition.in_sync.truncate(2);
+    });
+    steps(&cluster, 4).await;
+    cluster
+}
+
+/// Begins to move the replica of node 2 to node 3.
+fn begin_move(cluster: &mut TestCluster, cause: v1::MoveCause) {
+    let [from, to, all] = [&[1, 2][..], &[1, 3], &[1, 2, 3]].map(|nodes| assignments(cluster, nodes));
+    cluster.change(|partition| {
+        partition.replicas = all;
+        partition.leader_epoch += 1;
+        partition.reassignment = Some(v1::Reassignment { from, to, cause: cause.into(), since_index: 1 });
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_move_that_cannot_wait_makes_its_target_trim() {
+    for (cause, is_outage, trims) in [
+        (v1::MoveCause::Rebuild, false, true),
+        (v1::MoveCause::Drain, false, true),
+        (v1::MoveCause::Relief, true, true),
+        (v1::MoveCause::Relief, false, false),
+        (v1::MoveCause::Balance, false, false),
+    ] {
+        simulate(async {
+            let mut cluster = with_a_spare_node(trimmed(2, 2)).await;
+            write(&cluster, (1, PARTITION), 2 * RECORDS).await;
+            cluster.node(3).disk.take_bytes(DISK_BYTES * 2 / 5);
+            if is_outage {
+                let source = cluster.image.spus.get_mut(&SpuId(2)).unwrap();
+                source.volumes[0].set_state(v1::VolumeState::WriteOffline);
+            }
+            begin_move(&mut cluster, cause);
+            steps(&cluster, 200).await;
+            let (start, _) = ends(&cluster, 1, PARTITION).await;
+            let (_, copied_to) = ends(&cluster, 3, PARTITION).await;
+            assert_eq!(
+                (start > 0, copied_to == 2 * RECORDS),
+                (trims, trims),
+                "{cause:?}: {start}, {copied_to}"
+            );
+            assert!(start < RECORDS, "{cause:?} has trimmed up to {start}");
+            if !trims {
+                cluster.node(3).disk.take_bytes(DISK_BYTES / 20);
+                steps(&cluster, 200).await;
+                assert_eq!(ends(&cluster, 1, PARTITION).await.0, 0, "{cause:?}: pressure on the target");
+            }
+        })
+        .await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_stops_before_the_reclaim_mark_if_pressure_can_free_nothing() {
+    simulate(async {
+        let mut cluster = with_a_spare_node(config(2, 1)).await;
+        write(&cluster, (1, PARTITION), 2 * RECORDS).await;
+        cluster.node(3).disk.take_bytes(DISK_BYTES * 2 / 5);
+        begin_move(&mut cluster, v1::MoveCause::Rebuild);
+        steps(&cluster, 200).await;
+        let target = facts(&cluster, 3);
+        assert!(
+            target.used_bytes > DISK_BYTES / 4 && target.free_bytes > target.reclaim_enter_bytes,
+            "{target:?}"
+        );
+    })
+    .await;
+}
+
+/// Another program leaves 7 % of the disk of node 2.
+async fn squeezed_follower(min_in_sync: u32) -> TestCluster {
+    let cluster = with_a_spare_node(trimmed(2, min_in_sync)).await;
+    write(&cluster, (1, PARTITION), RECORDS).await;
+    steps(&cluster, 40).await;
+    cluster.node(2).disk.take_bytes(facts(&cluster, 2).free_bytes - DISK_BYTES * 7 / 100);
+    steps(&cluster, 60).await;
+    cluster
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_foreign_file_on_a_follower_trims_nothing_while_a_move_can_make_room() {
+    simulate(async {
+        let mut cluster = squeezed_follower(1).await;
+        begin_move(&mut cluster, v1::MoveCause::Relief);
+        steps(&cluster, 300).await;
+        write(&cluster, (1, PARTITION), 1).await;
+        assert_eq!(ends(&cluster, 3, PARTITION).await, (0, RECORDS + 1));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_trims_if_no_move_comes_and_at_once_if_producers_need_it() {
+    simulate(async {
+        let cluster = squeezed_follower(1).await;
+        assert_eq!(ends(&cluster, 1, PARTITION).await.0, 0);
+        steps(&cluster, 100).await;
+        assert_ne!(ends(&cluster, 1, PARTITION).await.0, 0);
+
+        let cluster = squeezed_follower(2).await;
+        assert_ne!(ends(&cluster, 1, PARTITION).await.0, 0);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn producers_go_on_while_a_move_off_a_filling_follower_makes_no_progress() {
+    simulate(async {
+        let mut cluster = with_a_spare_node(trimmed(2, 2)).await;
+        cluster.node(2).disk.take_bytes(DISK_BYTES / 2);
+        cluster.node(3).disk.take_bytes(DISK_BYTES * 4 / 5);
+        begin_move(&mut cluster, v1::MoveCause::Relief);
+        write(&cluster, (1, PARTITION), 4 * RECORDS).await;
+        assert_eq!(ends(&cluster, 2, PARTITION).await.1, 4 * RECORDS);
     })
     .await;
 }

@@ -112,6 +112,12 @@ impl Volume {
         self.retention.order(want);
     }
 
+    /// While `delays` is true, the disk level deletes no unexpired records, and asks no leader for that. Limits, eviction,
+    /// cleaning, an operator's order and the trims for followers go on. The caller must bound the delay.
+    pub fn delay_trims(&mut self, delays: bool) {
+        self.retention.delay_trims(delays);
+    }
+
     /// Deletes the records before `to` because a follower needs the room, as far as the topic and `guard` allow it. The
     /// follower knows that these records are at least `age` old. If an exclusive job empties the log, its start moves afterwards.
     ///

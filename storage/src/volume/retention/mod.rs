@@ -47,6 +47,10 @@ struct Wanted {
 #[derive(Debug)]
 pub(crate) struct Retention {
     wanted: Option<Wanted>,
+    /// True while pressure deletes no unexpired records.
+    delays_trims: bool,
+    /// The last demand of the disk level during that delay.
+    delayed: Option<Wanted>,
     /// Bytes that the last reclaim under pressure was not allowed to free.
     missing_bytes: u64,
     /// Time of the next run over all logs.
@@ -62,6 +66,8 @@ impl Retention {
     pub(crate) fn new(now: Duration) -> Self {
         Self {
             wanted: None,
+            delays_trims: false,
+            delayed: None,
             missing_bytes: 0,
             next_run_at: now,
             passed: BTreeSet::new(),
@@ -101,8 +107,19 @@ impl Retention {
     }
 
     pub(crate) fn end_pressure(&mut self, cx: &mut Context) {
-        (self.wanted, self.missing_bytes) = (None, 0);
+        self.wanted = None;
+        self.delayed = None;
+        self.missing_bytes = 0;
         cx.space.expect_reclaim(0);
+    }
+
+    /// Begins or ends the delay of trims. After its end, the next tick trims.
+    pub(crate) fn delay_trims(&mut self, delays: bool) {
+        self.delays_trims = delays;
+        if !delays {
+            self.wanted = self.wanted.or(self.delayed.take());
+            self.delayed = None;
+        }
     }
 
     /// Notes that a log with tiering has new settings.
@@ -157,7 +174,10 @@ impl Retention {
     pub(crate) fn run(&mut self, logs: &mut Logs, guards: &ReplicaGuards, cx: &mut Context) {
         let pressed = self.wanted.take().map(|wanted| still_wanted(wanted, cx));
         let pressed_by = pressed.map(|wanted| wanted.by);
-        let want = pressed.map_or_else(Want::default, |wanted| {
+        self.delayed =
+            pressed.filter(|wanted| self.delays_trims && wanted.by == TrimmedBy::Pressure).or(self.delayed);
+        let trimming = pressed.filter(|wanted| !self.delays_trims || wanted.by != TrimmedBy::Pressure);
+        let want = trimming.map_or_else(Want::default, |wanted| {
             wanted.want.less(coming_bytes(logs, cx) + evictable_bytes(logs, cx), 0)
         });
         let of_all = self.begin_interval(logs, cx) || pressed.is_some();
@@ -172,7 +192,7 @@ impl Retention {
         let facts = replica_facts(entries, guards, cx);
         let plan = followers::leave_to_leaders(reclaim::plan(&facts, want), (logs, guards), pressed_by, cx);
         // A log that is being trimmed may have more to free, so the missing amount is not known yet.
-        if pressed.is_some() && !logs.entries().any(Entry::is_being_trimmed) {
+        if trimming.is_some() && !logs.entries().any(Entry::is_being_trimmed) {
             self.missing_bytes = plan.missing_bytes;
         }
         let Progress { freed, segments, has_more } = carry_out(&plan, logs, pressed_by, cx);

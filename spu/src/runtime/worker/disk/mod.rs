@@ -3,6 +3,7 @@
 //! ```text
 //!   samples ----> level of the volume ----> log lines                          (watch, levels)
 //!   write errors ------^        |---------> request for another volume state   (volume_state)
+//!                               |---------> trims wait for a move              (trim_delay)
 //!                               |---------> a failed volume is opened again    (rebuild)
 //! ```
 //!
@@ -14,5 +15,6 @@ pub(crate) mod orders;
 pub(crate) mod rebuild;
 pub(crate) mod samples;
 pub(crate) mod shortage;
+mod trim_delay;
 mod volume_state;
 pub(crate) mod watch;

@@ -13,6 +13,7 @@ use super::levels::LevelLog;
 use super::rebuild::Rebuilding;
 use super::samples::SampleSeen;
 use super::shortage;
+use super::trim_delay::TrimDelay;
 use super::volume_state::VolumeStateRequests;
 use crate::runtime::convert::offset;
 use crate::runtime::shared::cluster_time::ClusterTime;
@@ -28,6 +29,7 @@ const FORGET: Duration = Duration::from_secs(10);
 pub(crate) struct DiskWatch {
     levels: LevelLog,
     requests: VolumeStateRequests,
+    trim_delay: TrimDelay,
     /// Time of the last sample, or at which the volume was told that none came.
     sampled_at: Duration,
     /// Time of the last sample.
@@ -45,6 +47,7 @@ impl DiskWatch {
         Self {
             levels: LevelLog::new(state.volume.facts().level, now),
             requests: VolumeStateRequests::default(),
+            trim_delay: TrimDelay::default(),
             sampled_at: now,
             answered_at: now,
             sample_pause,
@@ -79,6 +82,7 @@ impl DiskWatch {
             self.observed(state, repairs, events);
         }
         review_trim_requests(state, now);
+        self.trim_delay.review(state, now);
         let guards = guards_of_tick(state, now);
         self.synchronise(state, now);
         let events = state.volume.tick(now, state.context.cluster_ms(), &guards);

@@ -3,11 +3,17 @@
 use bytes::Bytes;
 use plimsoll_proto::batch::iter_batches;
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::ids::PartitionId;
+use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
+use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
 
-use super::State;
 use super::usage::space;
+use super::{State, holds};
+
+/// The planner leaves the room between the reclaim mark and its exit. A move leaves half of that to logs that grow meanwhile.
+const PLANNED_MOVE_LEAVES_ONE_IN: u64 = 2;
+/// An operator may use nearly all of it.
+const OPERATOR_LEAVES_ONE_IN: u64 = 16;
 
 /// The first of these batches, as many as a follower should copy at once, and at least one. It fetches the others again.
 /// `None` if a move fills this log, and the first batch would take the volume to a mark.
@@ -15,19 +21,82 @@ pub(crate) fn fitting_batches(state: &State, partition: &PartitionId, batches: B
     if state.volume.is_offset_store(partition) {
         return Some(batches);
     }
-    let is_arriving =
-        state.replicas.get(partition).is_some_and(|replica| replica.arrival != v1::Arrival::None);
-    if is_arriving {
-        let mark = state.volume.marks().bytes(DiskLevel::Reclaim);
-        // The planner leaves the room up to the exit. Half of that is for logs that grow meanwhile. An operator may use more.
-        let kept = (mark.exit - mark.enter) / if is_moved_by_operator(state, partition) { 16 } else { 2 };
-        let room = state.volume.free_bytes().saturating_sub(mark.enter + kept);
-        let fitting = first_batches(batches, room);
-        return u64::try_from(fitting.len()).is_ok_and(|bytes| bytes <= room).then_some(fitting);
+    if is_arriving(state, partition) {
+        return above_reclaim_mark(state, partition, batches.clone())
+            .or_else(|| with_trims(state, partition, batches));
     }
     // A full volume takes only what fits into room that the log holds.
     let is_full = state.volume.level().level >= DiskLevel::ReadOnly;
     Some(if is_full { batches } else { first_batches(batches, space(state).copy_bytes_max()) })
+}
+
+/// False for the new replica of a move that can wait. Such a move is cancelled if its target is short of room.
+pub(super) fn may_ask_for_trims(state: &State, partition: &PartitionId) -> bool {
+    !is_arriving(state, partition) || may_trim_for(&state.context.image(), partition)
+}
+
+/// True if the move of this partition is a rebuild, a drain, or ends an outage. The planner has the same rule.
+pub(crate) fn may_trim_for(image: &MetadataImage, partition: &PartitionId) -> bool {
+    let Some(moving) = image.partition(partition).and_then(|info| info.reassignment.as_ref()) else {
+        return false;
+    };
+    match moving.cause() {
+        v1::MoveCause::Rebuild | v1::MoveCause::Drain => true,
+        v1::MoveCause::Relief => {
+            let config =
+                image.topics.get(&partition.topic_id).and_then(|topic| topic.config).unwrap_or_default();
+            let working = moving.from.iter().filter(|replica| takes_writes(image, replica)).count();
+            u32::try_from(working).is_ok_and(|working| working < config.min_in_sync.max(1))
+        }
+        v1::MoveCause::Unspecified | v1::MoveCause::Asked | v1::MoveCause::Racks | v1::MoveCause::Balance => {
+            false
+        }
+    }
+}
+
+/// True if the node of this replica is not offline, and its volume is writable.
+pub(crate) fn takes_writes(image: &MetadataImage, replica: &v1::ReplicaAssignment) -> bool {
+    let spu = SpuId(replica.spu_id);
+    let is_writable = |volume| image.volume_state(spu, volume) == v1::VolumeState::Writable;
+    image.spus.get(&spu).is_some_and(|node| node.state() != v1::SpuState::Offline)
+        && VolumeId::from_slice(&replica.volume_id).is_ok_and(is_writable)
+}
+
+fn is_arriving(state: &State, partition: &PartitionId) -> bool {
+    state.replicas.get(partition).is_some_and(|replica| replica.arrival != v1::Arrival::None)
+}
+
+/// The batches that cause no pressure.
+fn above_reclaim_mark(state: &State, partition: &PartitionId, batches: Bytes) -> Option<Bytes> {
+    let mark = state.volume.marks().bytes(DiskLevel::Reclaim);
+    let one_in = if is_moved_by_operator(state, partition) {
+        OPERATOR_LEAVES_ONE_IN
+    } else {
+        PLANNED_MOVE_LEAVES_ONE_IN
+    };
+    let room = state.volume.free_bytes().saturating_sub(mark.enter + (mark.exit - mark.enter) / one_in);
+    let fitting = first_batches(batches, room);
+    (size(&fitting) <= room).then_some(fitting)
+}
+
+/// The batches that may take the volume below the reclaim mark, because pressure will then free their room. The copy waits
+/// for that halfway to the mark of throttle, so that it slows no producer.
+fn with_trims(state: &State, partition: &PartitionId, batches: Bytes) -> Option<Bytes> {
+    let reclaim = state.volume.marks().bytes(DiskLevel::Reclaim);
+    let throttle = state.volume.marks().bytes(DiskLevel::Throttle);
+    let free = state.volume.free_bytes();
+    let room = free.saturating_sub(reclaim.enter.midpoint(throttle.enter));
+    if room == 0 || !may_trim_for(&state.context.image(), partition) {
+        return None;
+    }
+    // On a small volume, one batch may be larger than the room. Without it, no pressure would ever begin.
+    let fitting = first_batches(batches, room);
+    let left = free.saturating_sub(size(&fitting));
+    (left >= throttle.enter && left + holds::freeable_bytes(state) >= reclaim.exit).then_some(fitting)
+}
+
+fn size(batches: &Bytes) -> u64 {
+    u64::try_from(batches.len()).unwrap_or(u64::MAX)
 }
 
 fn is_moved_by_operator(state: &State, partition: &PartitionId) -> bool {

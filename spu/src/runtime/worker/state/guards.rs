@@ -5,6 +5,7 @@ use plimsoll_proto::ids::PartitionId;
 use plimsoll_storage::volume::{ReplicaGuard, ReplicaGuards};
 
 use super::State;
+use super::arrivals::may_ask_for_trims;
 use super::replica::Role;
 
 pub(crate) fn guards(state: &State) -> ReplicaGuards {
@@ -35,6 +36,7 @@ pub(crate) fn guard(state: &State) -> impl Fn(&PartitionId, &Role) -> ReplicaGua
             },
             Role::Follows(follower) => ReplicaGuard {
                 asks_leader: follower.stopped.is_none()
+                    && may_ask_for_trims(state, partition)
                     && follower.trim.is_none_or(|request| !request.is_overdue(now)),
                 group_floor,
                 ..ReplicaGuard::default()
