@@ -8,7 +8,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 use super::answer;
 use super::shared::Shared;
 use crate::cluster::{ClusterState, Mismatch, Outcome, moves_are_paused};
-use crate::placement::{self, Aim, Aims};
+use crate::placement;
 
 pub(super) async fn list(
     shared: &Shared,
@@ -28,6 +28,7 @@ pub(super) async fn list(
         spu => of_drain(shared, state, SpuId(spu)),
     };
     outlook.moves.retain(|status| scope.sees(&status.topic));
+    outlook.withheld.retain(|status| scope.sees(&status.topic));
     outlook.summary.get_or_insert_default().is_paused = moves_are_paused(state);
     Ok(outlook)
 }
@@ -40,12 +41,7 @@ pub(super) fn summary(shared: &Shared, state: &ClusterState) -> Option<v1::MoveS
 
 /// The steps that would empty a node.
 fn of_drain(shared: &Shared, state: &ClusterState, spu: SpuId) -> v1::ListMovesResponse {
-    let mut layout = shared.layout(state);
-    layout.drain(spu);
-    let mut plan = placement::plan(layout, &Aims::default());
-    plan.steps.retain(|step| step.aim == Aim::Drain && step.from.0 == spu);
-    plan.shortfalls.retain(|(of, _), _| *of == spu);
-    placement::outlook_of(state, &plan)
+    placement::preview_drain(state, shared.layout(state), &shared.settings.moves, |(node, _)| node == spu)
 }
 
 pub(super) async fn pause(

@@ -7,7 +7,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 use super::shared::Shared;
 use super::{answer, request};
 use crate::cluster::{ClusterState, Mismatch, Outcome, rules_of};
-use crate::placement::{self, Aims};
+use crate::placement;
 
 /// A repeated request changes nothing, and tells the progress.
 pub(super) async fn set(
@@ -62,10 +62,9 @@ fn accept(outcome: &Outcome) -> Result<(), ErrorDetail> {
 
 /// The replicas on drained volumes of this node for which the planner finds no place.
 fn shortfall(shared: &Shared, state: &ClusterState, spu: SpuId) -> v1::Shortfall {
-    // Without `heals`, no replica would move to another volume of its own node.
-    let plan = placement::plan(shared.layout(state), &Aims { heals: true, ..Aims::default() });
-    let mut shortfalls =
-        placement::outlook_of(state, &plan).summary.unwrap_or_default().shortfalls.into_iter();
+    let is_drained = |(node, volume)| node == spu && state.is_drained(node, volume);
+    let preview = placement::preview_drain(state, shared.layout(state), &shared.settings.moves, is_drained);
+    let mut shortfalls = preview.summary.unwrap_or_default().shortfalls.into_iter();
     shortfalls
         .find(|shortfall| shortfall.spu_id == spu.0 && shortfall.cause() == v1::MoveCause::Drain)
         .unwrap_or_default()
