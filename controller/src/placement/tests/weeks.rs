@@ -13,7 +13,8 @@ use plimsoll_proto::v1;
 use proptest::prelude::Rng as _;
 use proptest::test_runner::{RngAlgorithm, TestRng};
 
-use crate::placement::testing::World;
+use crate::placement::testing::{World, number};
+use crate::placement::{Move, Place};
 
 const GIB: u64 = 1 << 30;
 const CAPACITY_MAX: u64 = 16_000_000_000_000;
@@ -156,6 +157,31 @@ impl Run {
         }
     }
 
+    /// The seed, the volumes and the last moves, for the message of a failure.
+    fn describe(&self) -> String {
+        let percent = |bytes: u64| bytes * 100 / self.capacity;
+        let mut text = format!("seed {}", self.seed);
+        for (volume, disk) in &self.world.disks {
+            let logs = self.world.logs(*volume);
+            let logs =
+                logs.map(|(id, bytes)| format!("{}/{}={}", id.topic_id.0[15], id.index, percent(bytes)));
+            let logs = logs.collect::<Vec<_>>().join(" ");
+            let free = percent(self.world.free(*volume));
+            text += &format!("\nvolume {volume}: {free} of {} % free; {logs}", percent(disk.capacity));
+        }
+        let numbers = |places: &[Place]| places.iter().copied().map(number).collect::<Vec<_>>();
+        for Move { partition, from, to, cause } in self.world.started.iter().rev().take(12).rev() {
+            let topic = partition.topic_id.0[15];
+            text += &format!(
+                "\n{topic}/{}: {:?} to {:?}, {cause:?}",
+                partition.index,
+                numbers(from),
+                numbers(to)
+            );
+        }
+        text
+    }
+
     /// No replica may stay on node 1 if it fits beside the records that another volume must keep.
     fn check_rebuilt(&self) {
         for ((id, bytes), places) in self.world.bytes.iter().zip(self.world.places()) {
@@ -191,10 +217,9 @@ impl Run {
             }
             if hour == JOIN_AT - 1 {
                 let replicas = self.world.replicas_on(1) + self.world.replicas_on(101);
-                assert!(replicas > 0, "seed {}: the node that is back stays empty", self.seed);
+                assert!(replicas > 0, "the node that is back stays empty: {}", self.describe());
             }
-            let last = self.world.started.last();
-            assert!(hour < REST_AT || moves == 0, "seed {}: no rest in hour {hour}: {last:?}", self.seed);
+            assert!(hour < REST_AT || moves == 0, "no rest in hour {hour}: {}", self.describe());
         }
     }
 }
