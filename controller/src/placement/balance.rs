@@ -1,7 +1,8 @@
 //! Evens out the use of the volumes: first their real bytes, then their numbers of replicas.
 //!
 //! A step for bytes brings a volume nearer to a band around the mean use, and takes none out of it. A step for numbers takes
-//! no volume towards the edge of the band, except within its inner half. So no step undoes another one.
+//! no volume towards the edge of the band, except within its inner half, or it evens out two volumes below the band.
+//! So no step undoes another one.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -179,11 +180,10 @@ fn for_numbers(planning: &Planning<'_>, band: Band, route: Route) -> Option<Depa
     let target = &draft.layout[route.to];
     // Two nodes on one filesystem still share the work. Two volumes of one node there share nothing.
     let is_one_disk = source.place.0 == target.place.0 && source.shares_space_with(target);
-    if is_one_disk
-        || !are_numbers_uneven(source, target)
-        || !band.has(used(source))
-        || !band.has(used(target))
-    {
+    let are_in_band = band.has(used(source)) && band.has(used(target));
+    // A few large replicas may hold the mean far above all other volumes. No step for bytes begins at those.
+    let are_below_band = used(source).max(used(target)) < band.bottom();
+    if is_one_disk || !(are_in_band || are_below_band) || !are_numbers_uneven(source, target) {
         return None;
     }
     let topic_of = |departure: Departure| draft.layout[departure.partition].id.topic_id;
@@ -191,8 +191,14 @@ fn for_numbers(planning: &Planning<'_>, band: Band, route: Route) -> Option<Depa
     draft.replicas_on(route.from).for_each(|replica| *surplus.entry(topic_of(replica)).or_default() += 1);
     draft.replicas_on(route.to).for_each(|replica| *surplus.entry(topic_of(replica)).or_default() -= 1);
     let suits = |bytes| {
-        band.stays_even(used(source), used_without(source, bytes))
-            && band.stays_even(used(target), used_with(target, bytes))
+        let source_after = used_without(source, bytes);
+        let target_after = used_with(target, bytes);
+        match are_below_band {
+            true => target_after <= source_after,
+            false => {
+                band.stays_even(used(source), source_after) && band.stays_even(used(target), target_after)
+            }
+        }
     };
     movable(planning, route, suits).min_by_key(|departure| Reverse(surplus[&topic_of(*departure)]))
 }

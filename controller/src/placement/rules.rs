@@ -146,6 +146,10 @@ impl Planning<'_> {
             }
             Aim::Forecast => {
                 require(!partition.is_flood, Hindrance::FeedsFlood)?;
+                require(
+                    target.stored.trimmable == 0 || use_after <= SPARING_USE_MAX,
+                    Hindrance::TargetWouldTrim,
+                )?;
                 require(target.has_lasting_room(expected), Hindrance::NoLastingRoom)?;
             }
             Aim::Balance => {

@@ -19,6 +19,8 @@ const RECORD_BYTES: usize = 128 << 10;
 /// These records take a quarter of a disk.
 const RECORDS: u64 = 64;
 const STEP: Duration = Duration::from_millis(50);
+/// Nothing replicates while a record is written, so a longer wait would never end.
+const PRODUCE_WAIT_MAX: Duration = Duration::from_millis(1500);
 
 fn trimmed(replicas: u32, min_in_sync: u32) -> v1::TopicConfig {
     v1::TopicConfig { on_pressure: OnPressure::Trim.into(), ..config(replicas, min_in_sync) }
@@ -43,7 +45,9 @@ async fn write(cluster: &TestCluster, (leader, partition): (usize, PartitionId),
     let epoch = cluster.image.partition(&partition).unwrap().leader_epoch;
     for n in 0..count {
         let job = ProduceJob { partition, ..job(epoch, Acks::Leader, batch(&vec![7; RECORD_BYTES])) };
-        let answer = produce_when_led(cluster.node(leader), job).await;
+        let produced =
+            cluster.host.clock.timeout(PRODUCE_WAIT_MAX, produce_when_led(cluster.node(leader), job));
+        let Ok(answer) = produced.await else { panic!("record {n} waits: {:?}", facts(cluster, 2)) };
         assert!(matches!(answer, ProduceResult::Ack(_)), "record {n}: {answer:?}");
         steps(cluster, 1).await;
     }
@@ -359,6 +363,7 @@ async fn producers_go_on_while_a_move_off_a_filling_follower_makes_no_progress()
         cluster.node(2).disk.take_bytes(DISK_BYTES / 2);
         cluster.node(3).disk.take_bytes(DISK_BYTES * 4 / 5);
         begin_move(&mut cluster, v1::MoveCause::Relief);
+        steps(&cluster, 4).await;
         write(&cluster, (1, PARTITION), 4 * RECORDS).await;
         assert_eq!(ends(&cluster, 2, PARTITION).await.1, 4 * RECORDS);
     })
