@@ -114,7 +114,9 @@ impl WriteBudget {
         if !is_ahead {
             return;
         }
-        let topics = leading_topics(account, &self.recent);
+        // A topic that has waited more than the others grows less. It stays slowed, or its backlog would come at once.
+        let mut topics = leading_topics(account, &self.recent);
+        topics.extend(before.iter().flat_map(|slowing| &slowing.topics));
         if helps(&topics) {
             self.phase = Phase::Slowing(Slowing {
                 topics,

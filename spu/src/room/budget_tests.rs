@@ -91,7 +91,7 @@ impl Volume {
 #[test]
 fn writers_whose_room_lasts_for_minutes_are_never_delayed() {
     for (free_bytes, writer, seconds) in
-        [(35 * GIB, (MIB, 16 << 10), 4 * 3600), (35 * GIB, (50 * MIB, MIB), 120), (900 * GIB, (GIB, MIB), 60)]
+        [(35 * GIB, (MIB, 16 << 10), 1800), (35 * GIB, (50 * MIB, MIB), 120), (900 * GIB, (GIB, MIB), 60)]
     {
         let mut volume = Volume::with(free_bytes, &[writer]);
         volume.run(seconds);

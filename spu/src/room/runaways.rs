@@ -1,7 +1,7 @@
 //! Stops the topics that fill a volume, so that the others keep its last room.
 //!
 //! 1. A volume knows who has caused its latest growth, over about as many bytes as it has room left ([`Shares`]).
-//! 2. In its last room it stops the [topics that grow most](leading_topics) at present, once they have caused more than half of that growth.
+//! 2. In its last room it stops the [topics that lead](leading_topics) in that growth and still do, once they have more than half of it.
 //! 3. It stops nobody if deletions can make the room, or if no topic would be left.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -107,7 +107,7 @@ impl Runaways {
         }
     }
 
-    /// The topics that lead in the `present` growth, if they have most of the `shares`.
+    /// The topics that lead in the `shares` and in the `present` growth, if they have most of the shares.
     fn blame(
         &self,
         account: &GrowthAccount,
@@ -117,7 +117,7 @@ impl Runaways {
         if shares.values().sum::<f64>() <= MOST {
             return None;
         }
-        let leading = leading_topics(account, present);
+        let leading = &leading_topics(account, present) & &leading_topics(account, shares);
         let leaves_a_topic = self.stopped.len() + leading.len() < account.topic_count();
         (leaves_a_topic && sum_of(&leading, shares) > MOST).then_some(leading)
     }

@@ -157,7 +157,7 @@ fn the_topics_that_fill_the_volume_are_stopped_and_no_others_at_any_size_and_pac
         ("all alike", &[0, 0], 0, &[500, 500], &[]),
     ] {
         // The rule knows no time. A higher pace only means more growth between two reviews.
-        for (unit, pace) in [(UNITS[0], 1), (UNITS[1], 1), (UNITS[0], 20)] {
+        for (unit, pace) in [(UNITS[0], 5), (UNITS[1], 5), (UNITS[0], 50)] {
             let mut volume = Volume::of_unit(unit, sizes, others);
             let units: Vec<u64> = units.iter().map(|units| units * pace).collect();
             volume.fill_to(70, &units);
@@ -168,13 +168,21 @@ fn the_topics_that_fill_the_volume_are_stopped_and_no_others_at_any_size_and_pac
 
 #[test]
 fn a_slow_topic_that_has_grown_for_long_is_not_stopped_with_a_new_flood() {
-    // The slow topic has brought the volume to its mark, or has taken a third of the last room.
-    for (sizes, permille) in [(&[0, 0, 0], 103), (&[0, 0, 90], 83)] {
+    // The slow topic has brought the volume near its mark, or has taken a third of the last room.
+    for (sizes, permille) in [(&[0, 0, 0], 115), (&[0, 0, 90], 83)] {
         let mut volume = Volume::with(sizes, 0);
         volume.fill_to(permille, &[0, 1000]);
         volume.fill_to_stop(&[1000, 10]);
         assert_eq!(volume.stopped(), [0], "{sizes:?}");
     }
+}
+
+#[test]
+fn a_slow_topic_that_takes_the_last_step_to_the_mark_is_not_stopped_with_the_flood_before_it() {
+    let mut volume = Volume::with(&[0, 0, 0], 0);
+    volume.fill_to(104, &[1000, 10]);
+    volume.fill_to_stop(&[0, 10]);
+    assert_eq!(volume.stopped(), [0]);
 }
 
 #[test]

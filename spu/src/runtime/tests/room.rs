@@ -56,12 +56,13 @@ impl World {
 
     /// Writes one record with `acks=1`, while time passes.
     async fn write(&self, partition: PartitionId, bytes: usize) -> Result<(), ErrorDetail> {
+        let epoch = self.cluster.image.partition(&partition).unwrap().leader_epoch;
         let client = Some(ClientNames::default().of("shop", "app", None));
         let job = ProduceJob {
             partition,
             client,
             timeout: 40 * STEP,
-            ..job(1, Acks::Leader, batch(&vec![7; bytes]))
+            ..job(epoch, Acks::Leader, batch(&vec![7; bytes]))
         };
         let answer = tokio::select! {
             biased;
@@ -208,7 +209,14 @@ async fn a_stop_outlasts_a_restart_of_the_node() {
         restart(&mut world.cluster, 1, |_| {}).await;
         world.steps(4).await;
         assert_eq!(world.facts(1).runaways.len(), 1, "also before the node has metadata");
+        let incarnation = world.cluster.node(1).handle.identity().1;
+        for log in [PARTITION, SMALL] {
+            let partition = &mut world.cluster.image.topics.get_mut(&log.topic_id).unwrap().partitions[0];
+            partition.leader_incarnation = incarnation.0;
+            partition.leader_epoch += 1;
+        }
         world.cluster.publish();
+        world.steps(4).await;
         assert_eq!(world.write(PARTITION, 1).await.unwrap_err().reason(), Reason::DiskFull);
         assert_eq!(world.write(SMALL, RECORD_BYTES).await, Ok(()));
     })
