@@ -22,6 +22,10 @@ pub struct MovePlan {
     pub moves: Vec<PlannedMove>,
     /// Replicas that should leave a node and fit nowhere, a sentence for each node.
     pub shortfalls: Vec<String>,
+    /// Number of moves that have a reason, but are not planned.
+    pub withheld: u32,
+    /// At most 1,000 of them. They have an `obstacle`, and no `to`.
+    pub withheld_moves: Vec<PlannedMove>,
 }
 
 #[derive(Debug, Serialize)]
@@ -36,13 +40,13 @@ pub struct PlannedMove {
     pub running: bool,
     pub bytes: u64,
     pub copied_bytes: u64,
-    /// The reason why a running move makes no progress.
+    /// The reason why a running move makes no progress, or why another move does not begin.
     pub obstacle: Option<String>,
 }
 
 impl MovePlan {
     pub fn of(image: &MetadataImage, listed: ListMovesResponse) -> Self {
-        let MoveSummary { running, planned, left_bytes, left_ms, is_paused, shortfalls, .. } =
+        let MoveSummary { running, planned, left_bytes, left_ms, is_paused, shortfalls, withheld, .. } =
             listed.summary.unwrap_or_default();
         let place = |replica: &ReplicaAssignment| {
             let mut volumes = image.spus.get(&SpuId(replica.spu_id)).into_iter().flat_map(|spu| &spu.volumes);
@@ -70,6 +74,8 @@ impl MovePlan {
             left_bytes,
             left_ms: (left_ms > 0).then_some(left_ms),
             moves: listed.moves.into_iter().map(one).collect(),
+            withheld,
+            withheld_moves: listed.withheld.into_iter().map(one).collect(),
             shortfalls: shortfalls
                 .iter()
                 .map(|it| format!("storage node {}: {}", it.spu_id, shortfall(it)))
@@ -77,11 +83,18 @@ impl MovePlan {
         }
     }
 
+    /// The running, the planned and the withheld moves.
+    pub fn rows(&self) -> impl Iterator<Item = &PlannedMove> {
+        self.moves.iter().chain(&self.withheld_moves)
+    }
+
     /// One sentence about all moves, without a full stop.
     pub fn headline(&self) -> String {
         let paused = if self.paused { "; automatic moves are paused" } else { "" };
+        let withheld =
+            if self.withheld > 0 { format!("; {} withheld", self.withheld) } else { String::new() };
         if self.running + self.planned == 0 {
-            return format!("no replica is moving, and no move is planned{paused}");
+            return format!("no replica is moving, and no move is planned{withheld}{paused}");
         }
         let time = self
             .left_ms
@@ -89,18 +102,20 @@ impl MovePlan {
             .map(|ms| format!(", in about {}", words::span(ms.max(1000))));
         let (running, planned, bytes) = (self.running, self.planned, ByteSize(self.left_bytes));
         format!(
-            "moves: {running} running, {planned} planned; {bytes} left to copy{}{paused}",
+            "moves: {running} running, {planned} planned; {bytes} left to copy{}{withheld}{paused}",
             time.unwrap_or_default()
         )
     }
 }
 
 impl PlannedMove {
-    /// Such as "planned" or "40 %".
+    /// Such as "planned", "40 %", or "withheld: no volume has room for it".
     pub fn progress(&self) -> String {
         let percent = (u128::from(self.copied_bytes) * 100).checked_div(self.bytes.into()).unwrap_or(100);
         match &self.obstacle {
-            _ if !self.running => "planned".to_owned(),
+            Some(obstacle) if !self.running && self.to.is_empty() => format!("withheld: {obstacle}"),
+            Some(obstacle) if !self.running => format!("planned: {obstacle}"),
+            None if !self.running => "planned".to_owned(),
             Some(obstacle) => format!("{percent} %, waits: {obstacle}"),
             None => format!("{percent} %"),
         }
@@ -128,10 +143,24 @@ pub fn shortfall(shortfall: &Shortfall) -> String {
         format!("{} replicas", shortfall.replicas)
     };
     let work = if shortfall.cause() == MoveCause::Rebuild { "rebuild" } else { "drain" };
-    format!(
-        "the {work} finds no place for {replicas}; {} of room are missing",
-        ByteSize(shortfall.missing_bytes)
-    )
+    let room = format!("{} of room are missing", ByteSize(shortfall.missing_bytes));
+    let missing = match shortfall.replicas_without_node {
+        0 => room,
+        without_node if without_node == shortfall.replicas => "another node is missing".to_owned(),
+        without_node => format!("{room}, and another node for {without_node} of them"),
+    };
+    format!("the {work} finds no place for {replicas}; {missing}")
+}
+
+/// Tells the moves, the bytes and the time of a drain. `None` if it moves nothing.
+pub fn work_of_drain(summary: &MoveSummary) -> Option<String> {
+    let moves = match summary.planned {
+        0 => return None,
+        1 => "1 move copies".to_owned(),
+        planned => format!("{planned} moves copy"),
+    };
+    let time = (summary.left_ms > 0).then(|| format!(" in about {}", words::span(summary.left_ms.max(1000))));
+    Some(format!("{moves} {}{}", ByteSize(summary.left_bytes), time.unwrap_or_default()))
 }
 
 /// Pauses or resumes the moves that the controllers begin by themselves.
@@ -151,4 +180,41 @@ pub async fn pause(client: &Client, is_paused: bool, dry_run: bool) -> Result<Ch
     let of = |verb: &str| format!("{verb} the automatic moves of replicas{rest}");
     let undo = (was_paused != is_paused).then(|| format!("plimsoll partition {back}-moves").into());
     Ok(ChangeSummary { would: of(would), done: of(done), deletes: None, undo: undo.into_iter().collect() })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drain_tells_its_work_and_whether_it_lacks_room_or_a_node() {
+        let summary = MoveSummary { planned: 3, left_bytes: 1 << 30, left_ms: 20_000, ..Default::default() };
+        let work = work_of_drain(&summary).unwrap();
+        assert!(work.starts_with("3 moves copy 1GiB in about 20"), "{work}");
+        for (missing_bytes, replicas_without_node, end) in [
+            (1024, 0, "; 1KiB of room are missing"),
+            (0, 2, "; another node is missing"),
+            (1024, 1, "; 1KiB of room are missing, and another node for 1 of them"),
+        ] {
+            let text = shortfall(&Shortfall {
+                replicas: 2,
+                missing_bytes,
+                replicas_without_node,
+                ..Default::default()
+            });
+            assert!(text.ends_with(end), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_withheld_move_is_listed_with_its_reason() {
+        let listed = ListMovesResponse {
+            withheld: vec![MoveStatus { obstacle: "no room".to_owned(), ..Default::default() }],
+            summary: Some(MoveSummary { withheld: 1, ..Default::default() }),
+            ..Default::default()
+        };
+        let plan = MovePlan::of(&MetadataImage::empty(), listed);
+        assert_eq!(plan.headline(), "no replica is moving, and no move is planned; 1 withheld");
+        assert_eq!(plan.rows().map(PlannedMove::progress).collect::<Vec<_>>(), ["withheld: no room"]);
+    }
 }

@@ -119,7 +119,7 @@ codes! {
         next "plimsoll doctor";
     MemoryCritical "MEMORY_CRITICAL" Critical
         cause "A storage node has hardly any memory left. The finding names the limit that binds: the machine, or a control group."
-        effect "It refuses new records with MEMORY_PRESSURE. Reads, replication and committed offsets still work."
+        effect "It refuses new records with MEMORY_PRESSURE. Other in-sync replicas take over its leaderships. Reads, replication and committed offsets still work."
         remedy "Raise the limit, or stop other programs on the machine. The node takes records again automatically."
         next "plimsoll doctor";
     OpenFiles "OPEN_FILES" Critical
@@ -130,7 +130,7 @@ codes! {
     VolumeFailed "VOLUME_FAILED" Critical
         cause "A disk returned an IO error, failed an fsync, or is gone. A full disk does not count as failed."
         effect "The disk accepts no writes. Its partitions have one copy less."
-        remedy "The volume recovers automatically when its disk works again. If it does not, replace the disk, start the node with the empty directory and confirm that it is a new disk (`plimsoll disk replace --spu SPU`): its replicas are filled from the other copies. Until you have a new disk, `plimsoll spu drain SPU` moves them to other nodes."
+        remedy "The volume recovers automatically when its disk works again. If it does not, replace the disk, start the node with the empty directory and confirm that it is a new disk (`plimsoll disk replace --spu SPU`): its replicas are filled from the other copies. Until you have a new disk, `plimsoll spu drain SPU` moves them to other nodes. To give the disk up, restart the node without its directory: the finding ends when its replicas are rebuilt."
         next "plimsoll disk --spu SPU";
     VolumeMissing "VOLUME_MISSING" Critical
         cause "An empty directory is in the place of a volume: its disk is not mounted, or was replaced."

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use plimsoll_client::{PartitionInfo, SpuDuty};
+use plimsoll_proto::v1::{MoveCause, Shortfall};
 
 use super::codes::Code;
 use super::evaluate::{Findings, Member, Picture};
@@ -18,7 +19,11 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
         found.add(Code::MoveStalled, Member { name, detail, since_ms }, Vec::new());
     }
     // A drain that lacks a node, not room, has the note of its node.
-    for lacking in moves.shortfalls.iter().filter(|it| it.missing_bytes > 0) {
+    let is_finding = |lacking: &&Shortfall| {
+        lacking.missing_bytes > 0
+            || (lacking.cause() == MoveCause::Rebuild && lacking.replicas_without_node > 0)
+    };
+    for lacking in moves.shortfalls.iter().filter(is_finding) {
         let member =
             Member { name: format!("spu {}", lacking.spu_id), detail: shortfall(lacking), since_ms: None };
         found.add(Code::NoRoomToMove, member, Vec::new());
@@ -133,6 +138,7 @@ mod tests {
                 cause: MoveCause::Drain.into(),
                 replicas: 3,
                 missing_bytes: 1 << 20,
+                replicas_without_node: 0,
             }],
             is_paused: true,
             planned: 5,

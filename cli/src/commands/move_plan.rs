@@ -34,7 +34,7 @@ pub(crate) async fn show(args: MovesArgs, host: &Host) -> Outcome {
             let (name, size) = (format!("{}/{}", it.topic, it.partition), ByteSize(it.bytes).to_string());
             vec![name, it.from.join(", "), it.to.join(", "), size, it.progress(), it.reason.clone()]
         };
-        let rows: Vec<_> = plan.moves.iter().map(row).collect();
+        let rows: Vec<_> = plan.rows().map(row).collect();
         let listed = if rows.is_empty() {
             String::new()
         } else {

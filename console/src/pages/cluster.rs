@@ -111,7 +111,7 @@ fn controller_row(controller: &ControllerStatus, is_led: bool) -> Markup {
 
 fn moves(visit: &Visit, plan: &MovePlan) -> Markup {
     let places = |places: &[String]| html! { @for place in places { div { (line(place)) } } };
-    let rows = plan.moves.iter().enumerate().map(|(number, it)| {
+    let rows = plan.rows().enumerate().map(|(number, it)| {
         html! {
             tr id={ "move-" (number) } {
                 td.name { a href=(links::topic(&it.topic)) { (it.topic) "/" (it.partition) } }
@@ -130,7 +130,7 @@ fn moves(visit: &Visit, plan: &MovePlan) -> Markup {
             @if visit.may_administer() { a href=(link) { (verb) " automatic moves" } }
         }
         @for shortfall in &plan.shortfalls { p.notice.warn { (capital(shortfall)) "." } }
-        @if !plan.moves.is_empty() { (first_rows("moves", &["Partition", "From", "To", "Size", "Progress", "Why"], rows, "")) }
+        @if plan.rows().next().is_some() { (first_rows("moves", &["Partition", "From", "To", "Size", "Progress", "Why"], rows, "")) }
     }
 }
 

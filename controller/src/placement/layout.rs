@@ -213,11 +213,6 @@ impl Layout {
         }
     }
 
-    /// Lets the volumes of a node count as drained.
-    pub fn drain(&mut self, spu: SpuId) {
-        self.drain_where(|place| place.0 == spu);
-    }
-
     /// Lets the volumes at these places count as drained.
     pub(super) fn drain_where(&mut self, is_meant: impl Fn(Place) -> bool) {
         for volume in self.volumes.iter_mut().filter(|volume| is_meant(volume.place)) {
