@@ -1,6 +1,8 @@
 //! Simulations of a whole cluster. No acknowledged record may be lost, and the same seed must give the same
 //! run.
 
+#[path = "simulation/room/mod.rs"]
+mod room;
 #[path = "simulation/transactions.rs"]
 mod transactions;
 

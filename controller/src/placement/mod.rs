@@ -23,7 +23,6 @@ mod requested;
 mod rules;
 mod sizes;
 mod targets;
-#[cfg(any(test, feature = "testkit"))]
 pub mod testing;
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,6 @@
 //! A cluster that counts bytes and stores none, in which the decisions of a planner are carried out.
 //!
-//! Other crates get it with the feature `testkit`. The caller plays the producers and the nodes: it changes the sizes of
+//! Tests of other crates use it, too. The caller plays the producers and the nodes: it changes the sizes of
 //! partitions and the facts of disks, and then calls [`World::review_after`], [`World::catch_up`] and [`World::trim`].
 //!
 //! Volumes have numbers. Volume 1 is the first one of node 1, and volume 101 its second one.

@@ -35,7 +35,7 @@ pub(super) enum Condition {
     Sound,
     /// It is at level reclaim, and below the floor.
     Near,
-    /// It delays producers.
+    /// It is at level throttle.
     Tight,
     /// It refuses producers.
     Full,
