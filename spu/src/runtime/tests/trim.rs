@@ -360,12 +360,14 @@ async fn a_follower_trims_if_no_move_comes_and_at_once_if_producers_need_it() {
 async fn producers_go_on_while_a_move_off_a_filling_follower_makes_no_progress() {
     simulate(async {
         let mut cluster = with_a_spare_node(trimmed(2, 2)).await;
+        // The target has no room for these. With an empty log it would be in sync at once.
+        write(&cluster, (1, PARTITION), RECORDS / 4).await;
         cluster.node(2).disk.take_bytes(DISK_BYTES / 2);
         cluster.node(3).disk.take_bytes(DISK_BYTES * 4 / 5);
         begin_move(&mut cluster, v1::MoveCause::Relief);
         steps(&cluster, 4).await;
         write(&cluster, (1, PARTITION), 4 * RECORDS).await;
-        assert_eq!(ends(&cluster, 2, PARTITION).await.1, 4 * RECORDS);
+        assert_eq!(ends(&cluster, 2, PARTITION).await.1, 4 * RECORDS + RECORDS / 4);
     })
     .await;
 }
