@@ -79,7 +79,7 @@ pub enum DiskLevel {
     Normal,
     /// The volume deletes all data that may be deleted. It usually gets no new replicas.
     Reclaim,
-    /// Producers are delayed, and leaders are asked to move.
+    /// Topics that fill the volume are stopped, and leaders are asked to move.
     Throttle,
     /// Produce requests are refused with `DISK_FULL`. All other requests work.
     ReadOnly,

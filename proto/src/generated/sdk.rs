@@ -2615,6 +2615,9 @@ pub struct VolumeInfo {
     /// Time of that entry, in milliseconds since 1970.
     #[prost(uint64, tag = "7")]
     pub since_ms: u64,
+    /// True if an operator wants all replicas to leave this volume. From feature level 15 on.
+    #[prost(bool, tag = "8")]
+    pub is_drained: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -3072,7 +3075,7 @@ pub enum MoveCause {
     Unspecified = 0,
     /// An operator asked for it (`partition reassign`).
     Asked = 1,
-    /// The replica's node is being drained.
+    /// The replica's node or volume is being drained.
     Drain = 2,
     /// The replica's volume is short of space.
     Relief = 3,
@@ -3550,6 +3553,18 @@ pub struct VolumeFacts {
     /// Absent from older nodes.
     #[prost(message, optional, tag = "200")]
     pub forecast: ::core::option::Option<VolumeForecast>,
+    /// Bytes that pressure may trim or evict now, as of the last few seconds.
+    #[prost(uint64, tag = "201")]
+    pub freeable_bytes: u64,
+    /// The topics that are expected to grow here, the fastest first; at most 32.
+    #[prost(message, repeated, tag = "202")]
+    pub growth: ::prost::alloc::vec::Vec<TopicGrowth>,
+    /// Absent unless the volume slows producers now.
+    #[prost(message, optional, tag = "203")]
+    pub slowing: ::core::option::Option<VolumeSlowing>,
+    /// The clients of the topics that are led here, and that this volume or that of a follower stops or slows; at most 16.
+    #[prost(message, repeated, tag = "204")]
+    pub clients: ::prost::alloc::vec::Vec<TopicClients>,
 }
 /// The future of a volume, from the limits of its topics and the rhythm of their writes.
 #[allow(clippy::all)]
@@ -3568,6 +3583,9 @@ pub struct VolumeForecast {
     pub throttle_in_ms: ::core::option::Option<u64>,
     #[prost(uint64, optional, tag = "5")]
     pub read_only_in_ms: ::core::option::Option<u64>,
+    /// Time until the volume refuses the topics that fill it; absent if it will be read-only before.
+    #[prost(uint64, optional, tag = "6")]
+    pub stop_in_ms: ::core::option::Option<u64>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3577,6 +3595,45 @@ pub struct RunawayTopic {
     /// Size of its replicas on the volume.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
+    /// True in the first seconds after the stop. The leaders of the topic may not have named its clients yet.
+    #[prost(bool, tag = "3")]
+    pub is_new: bool,
+}
+/// The expected growth of a topic on one volume.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopicGrowth {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    /// Bytes that its replicas gain in the next hour, within their limits.
+    #[prost(uint64, tag = "2")]
+    pub bytes_in_hour: u64,
+}
+/// The budget of a volume whose room would be used up within minutes.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeSlowing {
+    /// The topics that wait for the budget; at most 16. All others go on without delay.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub topic_ids: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    #[prost(uint64, tag = "2")]
+    pub bytes_per_s: u64,
+    /// The rate at which the volume took records before.
+    #[prost(uint64, tag = "3")]
+    pub before_bytes_per_s: u64,
+    /// The slowing ends after this time at the latest.
+    #[prost(uint64, tag = "4")]
+    pub left_ms: u64,
+}
+/// The clients that write most to a topic.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopicClients {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    /// The user, client id and address of each, for people; at most 3.
+    #[prost(string, repeated, tag = "2")]
+    pub clients: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A transaction that has records in a partition, and no marker yet. Readers of committed records wait for it.
 #[allow(clippy::all)]
@@ -3742,6 +3799,9 @@ pub struct ReplicaReport {
     /// Space that the log takes.
     #[prost(uint64, tag = "10")]
     pub bytes: u64,
+    /// The part of it that pressure may trim or evict, as of the last few seconds.
+    #[prost(uint64, tag = "11")]
+    pub freeable_bytes: u64,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -4476,8 +4536,12 @@ pub struct ListMovesResponse {
     pub moves: ::prost::alloc::vec::Vec<MoveStatus>,
     #[prost(message, optional, tag = "2")]
     pub summary: ::core::option::Option<MoveSummary>,
+    /// Moves that have a reason, but are not planned. `obstacle` tells why, and `arriving` is empty. At most 1,000, and only of
+    /// topics that the caller may see.
+    #[prost(message, repeated, tag = "3")]
+    pub withheld: ::prost::alloc::vec::Vec<MoveStatus>,
 }
-/// A move that runs or is planned.
+/// A move that runs, is planned, or is withheld.
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MoveStatus {
@@ -4504,7 +4568,7 @@ pub struct MoveStatus {
     pub bytes: u64,
     #[prost(uint64, tag = "10")]
     pub copied_bytes: u64,
-    /// The reason why a running move makes no progress; empty if it does.
+    /// The reason why a running move makes no progress, or why another move does not begin; empty if there is none.
     #[prost(string, tag = "11")]
     pub obstacle: ::prost::alloc::string::String,
 }
@@ -4530,6 +4594,9 @@ pub struct MoveSummary {
     pub stalled: ::prost::alloc::vec::Vec<StalledMove>,
     #[prost(message, repeated, tag = "7")]
     pub shortfalls: ::prost::alloc::vec::Vec<Shortfall>,
+    /// Number of all withheld moves.
+    #[prost(uint32, tag = "8")]
+    pub withheld: u32,
 }
 /// A move that has made no progress for 30 s.
 #[allow(clippy::all)]
@@ -4555,9 +4622,12 @@ pub struct Shortfall {
     pub cause: i32,
     #[prost(uint32, tag = "3")]
     pub replicas: u32,
-    /// Their size.
+    /// The size of those that lack room.
     #[prost(uint64, tag = "4")]
     pub missing_bytes: u64,
+    /// The number of those that lack a node: each node that could take them has a replica of their partition already.
+    #[prost(uint32, tag = "5")]
+    pub replicas_without_node: u32,
 }
 /// Pauses or resumes the moves that the controllers begin by themselves. Running moves end as usual.
 #[allow(clippy::all)]
@@ -4796,6 +4866,38 @@ pub struct SetSpuDutyResponse {
     /// The duty of the node before this call.
     #[prost(enumeration = "SpuDuty", tag = "2")]
     pub before: i32,
+}
+/// Refused for the last volume of a node that is not drained.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainVolumeRequest {
+    #[prost(uint32, tag = "1")]
+    pub spu_id: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub volume_id: ::prost::bytes::Bytes,
+    /// End the drain, and cancel its running moves.
+    #[prost(bool, tag = "3")]
+    pub cancel: bool,
+    /// Only check the conditions, and plan the moves.
+    #[prost(bool, tag = "4")]
+    pub dry_run: bool,
+}
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DrainVolumeResponse {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+    /// True if the volume was drained before this call.
+    #[prost(bool, tag = "2")]
+    pub was_drained: bool,
+    /// Replicas on the volume, with those that a move still fills.
+    #[prost(uint32, tag = "3")]
+    pub replicas: u32,
+    /// Replicas on the drained volumes of this node that no other volume can take now, and their size. 0 with `cancel`.
+    #[prost(uint32, tag = "4")]
+    pub unplaced_replicas: u32,
+    #[prost(uint64, tag = "5")]
+    pub missing_bytes: u64,
 }
 /// Refused unless the node is offline and holds no replica.
 #[allow(clippy::all)]
@@ -5217,7 +5319,7 @@ pub struct ClusterEvent {
     /// topic_created, topic_deleted, topic_altered, partitions_added, reassignment_started, reassignment_finished,
     /// reassignment_cancelled, controllers_changed, unclean_election, mark_lowered, mark_restored, spu_removed,
     /// feature_level_raised, object_store_state, backup_state, mirror_state, topic_promoted,
-    /// topic_state, moves_state, replica_relocated,
+    /// topic_state, moves_state, replica_relocated, volume_drain, volume_removed, spu_memory,
     /// access_changed, quotas_changed, settings_changed, maintenance_changed, partition_released, records_deleted,
     /// offsets_reset, offsets_deleted, group_deleted, transaction_aborted, volume_ordered, recovery_ordered,
     /// transfer_ordered, actions_dropped.
@@ -5712,6 +5814,31 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("plimsoll.v1.Admin", "SetSpuDuty"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Moves all replicas off one volume and keeps new ones away, or ends that. Needs feature level 15.
+        pub async fn drain_volume(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DrainVolumeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DrainVolumeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Admin/DrainVolume",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Admin", "DrainVolume"));
             self.inner.unary(req, path, codec).await
         }
         /// Moves one partition to other nodes, or cancels the move.

@@ -15,7 +15,7 @@ pub enum AppendError {
     /// There is no space. Refuse the batch with `DISK_FULL`. There may be space again later.
     #[error("out of space: {0}")]
     OutOfSpace(Shortage),
-    /// A reclaim is freeing space, or producers are slowed down. Hold the batch and append it again after
+    /// A reclaim is freeing space. Hold the batch and append it again after
     /// this time.
     #[error("append deferred; retry in {} ms", retry_after.as_millis())]
     Later {

@@ -42,7 +42,7 @@ pub struct SoonMark {
 pub struct MarkSettings {
     /// With fewer free bytes, the volume is at Reclaim and deletes data. Default 15 %, at most 100 GiB.
     pub reclaim: Mark,
-    /// With fewer free bytes, producers are delayed. Default 10 %, at most 50 GiB.
+    /// With fewer free bytes, floods are stopped and leaders move. Default 10 %, at most 50 GiB.
     pub throttle: Mark,
     /// With fewer free bytes, produce requests are refused. Default 5 %, at most 20 GiB.
     pub read_only: Mark,

@@ -13,7 +13,7 @@ use crate::volume::retention::evictions;
 
 /// A busy segment is uploaded when it is sealed. Otherwise each batch could become an object.
 const IDLE: Duration = Duration::from_secs(1);
-/// To make room, a smaller active segment is not worth its requests, unless it rests for this long or producers are slowed down.
+/// To make room, a smaller active segment is not worth its requests, unless it rests for this long or the volume is at level Throttle.
 const WORTH_BYTES: u64 = 256 << 10;
 const RESTS: Duration = Duration::from_secs(600);
 
