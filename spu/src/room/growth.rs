@@ -67,7 +67,7 @@ impl TopicAccount {
 #[derive(Debug, Default)]
 pub struct Growth {
     pub(super) topics: BTreeMap<TopicId, u64>,
-    /// That of the topics, and that for which no topic is to blame.
+    /// Also counts the bytes for which no topic is to blame.
     pub(super) total: u64,
 }
 

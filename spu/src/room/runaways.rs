@@ -31,9 +31,9 @@ pub trait Prospects {
 /// The growth that a forecast expects, in bytes.
 #[derive(Debug, Default)]
 pub struct ExpectedGrowth {
-    /// That of each topic.
+    /// The bytes of each topic.
     pub topics: BTreeMap<TopicId, f64>,
-    /// That of the topics and of all other files.
+    /// The bytes of the topics and of all other files.
     pub total: f64,
 }
 

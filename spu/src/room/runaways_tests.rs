@@ -246,6 +246,13 @@ fn the_last_bytes_beside_other_files_get_no_topic_blamed() {
 }
 
 #[test]
+fn a_follower_that_copies_onto_a_read_only_volume_is_no_flood() {
+    let mut volume = Volume::with(&[0, 1], 95);
+    volume.fill_to(5, &[1000]);
+    assert_eq!((volume.stopped(), volume.permille()), (vec![], 4));
+}
+
+#[test]
 fn a_replica_that_arrives_is_no_flood() {
     let mut volume = Volume::with(&[0, 60, 1], 0);
     while volume.permille() > 70 {

@@ -59,9 +59,10 @@ impl Shares {
     }
 }
 
-/// The number of windows between the mark of Throttle and this free space; negative below the mark.
+/// The number of windows between the mark of Throttle and this free space; negative below the mark. Growth on a read-only volume
+/// takes no room from producers, and so gets no share.
 pub(super) fn position(space: VolumeSpace, free_bytes: f64) -> f64 {
-    let room = free_bytes - space.read_only_below as f64;
+    let room = (free_bytes - space.read_only_below as f64).max(0.0);
     let window = room.clamp(space.window_min() as f64, space.last_room() as f64);
     (window / space.last_room() as f64).ln() + (room - window) / window
 }
