@@ -9,6 +9,8 @@ use super::volume::{Condition, Volume};
 
 /// One replica that frees up to a quarter too much is better than several smaller ones: each move costs a handover.
 const OVERSHOOT_ONE_IN: u64 = 4;
+/// A replica counts as a grower if most of its expected size is still to come.
+const GROWER_FACTOR: u64 = 2;
 
 /// A replica that would help its volume by leaving. Among replicas of one size, followers are the last.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -86,9 +88,14 @@ fn offers(planning: &Planning<'_>, from: VolumeIndex, aim: Aim) -> Vec<Offer> {
     // A replica without bytes frees nothing, but on another volume it takes records again. Beside a flood it does so here.
     let hinders_all = matches!(aim, Aim::SpareRecords | Aim::Relief)
         && volume.condition >= if volume.floods.is_empty() { Condition::Tight } else { Condition::Full };
+    // If the growth to come would not even fit on the empty volume, moving its present records only makes the use uneven.
+    let needs_growers = aim == Aim::Forecast && volume.excess_with(0) > volume.bytes;
     let offer = |departure: Departure| {
         let partition = &planning.draft.layout[departure.partition];
         let gain = if aim == Aim::Forecast { partition.size.expected } else { partition.bytes_on(from) };
+        if needs_growers && partition.size.expected < GROWER_FACTOR * partition.size.bytes {
+            return None;
+        }
         let helps = !partition.is_offset_store && (gain > 0 || (hinders_all && !partition.is_flood));
         helps.then_some(Offer { gain, follows: partition.leader != Some(volume.place.0), departure })
     };

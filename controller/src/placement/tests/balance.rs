@@ -90,8 +90,15 @@ fn real_bytes_are_evened_out_beside_empty_topics_with_limits() {
     world.topic(&[&[1, 2, 3][..]; 6], 110);
     world.topic_with(&[&[1, 2, 3][..]; 24], 0, limit(500));
     (4..=6).for_each(|volume| world.add(volume, 1000, ""));
-    world.settle();
+    // Within the hour for which a moved replica rests.
+    for _ in 0..50 {
+        world.review_after(61);
+        world.catch_up();
+    }
     assert_eq!([1, 2, 3, 4, 5, 6].map(|volume| world.used(volume)), [330; 6]);
+    let moves = world.started.len();
+    world.settle();
+    assert_eq!(world.started.len(), moves);
 }
 
 #[test]
