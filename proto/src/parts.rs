@@ -151,6 +151,8 @@ fn join(begun: &mut Option<v1::MetadataUpdate>, mut part: v1::MetadataUpdate) ->
 /// Splits a registration into parts. The first part has all fields, and as many replicas as fit. A
 /// registration that fits into one message stays whole, because earlier controllers accept no parts.
 pub fn cut_registration(mut request: v1::RegisterRequest) -> Vec<v1::RegisterRequest> {
+    // Heartbeats bring these figures. With them, a registration that an earlier controller takes whole could need parts.
+    request.replicas.iter_mut().for_each(|replica| replica.freeable_bytes = 0);
     if request.encoded_len() <= WHOLE_BYTES_MAX {
         return vec![request];
     }
