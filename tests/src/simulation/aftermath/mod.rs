@@ -1,7 +1,7 @@
 //! The last phase of a run checks progress: some faults stay for good, producers overfill the disks, and nobody makes room.
 //!
 //! 1. Within [`PROGRESS_MAX`], each partition takes a record if enough nodes [truly have room](oracle), whether they hold it
-//!    or not. Each replica on such a node is in sync.
+//!    or not. For a flooded topic without a limit, only the nodes that hold it count. Each replica on such a node is in sync.
 //! 2. If partitions still refuse records, an operator may add a node or volumes. The first check then applies again.
 //! 3. The planner comes to rest, and no topic was stopped unless it was flooded.
 //! 4. If another partition refuses records, health must name a cause. An operator follows its advice, and then all
@@ -240,9 +240,15 @@ impl Aftermath<'_> {
     /// The reason why the state of this partition is not as good as its room allows.
     fn objection(&self, Target { topic, index }: &Target, refuses: bool) -> Option<String> {
         let (_, info) = self.observer.partition_of(topic, *index).ok()?;
-        let nodes: Vec<u32> = self.observer.client.metadata().spus.keys().map(|spu| spu.0).collect();
-        let with_room: Vec<u32> =
-            nodes.into_iter().filter(|node| self.oracle.has_room_anywhere(*node, topic == RUNAWAY)).collect();
+        let is_runaway = topic == RUNAWAY;
+        let with_room: Vec<u32> = if is_runaway || topic == KEYED {
+            // These have no limit, and may be stopped as floods. No move is owed only to feed them.
+            let holders = info.replicas.iter().map(|replica| replica.spu_id);
+            holders.filter(|node| self.oracle.has_room(*node, is_runaway)).collect()
+        } else {
+            let image = self.observer.client.metadata();
+            image.spus.keys().map(|spu| spu.0).filter(|node| self.oracle.has_room_anywhere(*node)).collect()
+        };
         if with_room.len() < MIN_IN_SYNC {
             return None;
         }
@@ -252,8 +258,8 @@ impl Aftermath<'_> {
             ));
         }
         let mut nodes = info.replicas.iter().map(|replica| replica.spu_id);
-        let behind = nodes
-            .find(|node| self.oracle.has_room(*node, topic == RUNAWAY) && !info.in_sync.contains(node))?;
+        let behind =
+            nodes.find(|node| self.oracle.has_room(*node, is_runaway) && !info.in_sync.contains(node))?;
         Some(format!("{topic}/{index} is not in sync on s{behind}, although that has room"))
     }
 

@@ -27,8 +27,8 @@ pub(super) struct Oracle {
 
 impl Oracle {
     /// True if the node has room on any of its volumes.
-    pub(super) fn has_room_anywhere(&self, node: u32, is_runaway: bool) -> bool {
-        self.enlarged.contains(&node) || self.has_room(node, is_runaway)
+    pub(super) fn has_room_anywhere(&self, node: u32) -> bool {
+        self.enlarged.contains(&node) || self.has_room(node, false)
     }
 
     /// True if the node runs, and its first volume could store another record of a topic. A runaway topic takes only its own room.

@@ -56,7 +56,9 @@ impl Story {
         let random = Random::seeded(seed);
         let pick = |choices: &[u64]| choices[usize::try_from(random.below(choices.len() as u64)).unwrap()];
         let capacity = (GIB << (seed * 7 / 2 % 15)).min(CAPACITY_MAX);
-        let nodes = u32::try_from(pick(&[1, 1, 3, 4, 6])).unwrap();
+        // Only a lone node with a slow flood has a future that can be told.
+        let is_calm = seed % 5 == 4;
+        let nodes = if is_calm { 1 } else { u32::try_from(pick(&[1, 3, 4, 6])).unwrap() };
         let mut world = World::of(&vec![capacity; nodes as usize]);
         let last_room = world.disks[&1].throttle_mark() - world.disks[&1].read_only_mark();
         let replicas = nodes.min(3);
@@ -69,18 +71,18 @@ impl Story {
         let orders = create(4, plain);
         let sessions = create(2, plain);
         let trimmed = TopicConfig { on_pressure: OnPressure::Trim.into(), ..plain };
-        let logs = (random.below(3) == 0).then(|| create(8, trimmed));
+        let logs = (random.below(2) == 0 && !is_calm).then(|| create(8, trimmed));
         let mut flood = |from_hour: u64| {
             let topics = pick(&[1, 1, if nodes == 1 { 50 } else { 6 }]);
             // The disk would be full in ten minutes, in five hours, or in five days.
-            let bytes_an_hour = capacity / topics * 6 / pick(&[1, 30, 720]);
+            let bytes_an_hour = capacity / topics * 6 / if is_calm { 720 } else { pick(&[1, 30, 720]) };
             Flood { topics: (0..topics).map(|_| create(1, plain)).collect(), from_hour, bytes_an_hour }
         };
         let floods = vec![flood((1 + random.below(6)) * DAY), flood((9 + random.below(6)) * DAY)];
 
         let node = || 1 + u32::try_from(random.below(nodes.into())).unwrap();
         let mut events: Vec<_> = (0..3).map(|_| (random.below(QUIET_AT), Event::Restart(node()))).collect();
-        if random.below(2) == 0 {
+        if random.below(2) == 0 && !is_calm {
             let number = node();
             let hour = random.below(QUIET_AT - 3 * DAY);
             events.push((hour, Event::ForeignFile { number, percent_left: 5 + random.below(200) }));
