@@ -164,7 +164,7 @@ groups:
         labels: { severity: page, kind: fault, code: VOLUME_FAILED, from: controllers }
         annotations:
           summary: "{{ $labels.subject }} has failed"
-          remedy: "The volume recovers automatically when its disk works again. If it does not, replace the disk, start the node with the empty directory and confirm that it is a new disk (`plimsoll disk replace --spu SPU`): its replicas are filled from the other copies. Until you have a new disk, `plimsoll spu drain SPU` moves them to other nodes."
+          remedy: "The volume recovers automatically when its disk works again. If it does not, replace the disk, start the node with the empty directory and confirm that it is a new disk (`plimsoll disk replace --spu SPU`): its replicas are filled from the other copies. Until you have a new disk, `plimsoll spu drain SPU` moves them to other nodes. To give the disk up, restart the node without its directory: the finding ends when its replicas are rebuilt."
           next: "plimsoll disk --spu {{ $labels.spu }}"
 
       - alert: PlimsollObjectStoreFailed

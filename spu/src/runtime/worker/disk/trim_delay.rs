@@ -36,7 +36,7 @@ struct Shortage {
     read_only_below: u64,
 }
 
-/// What the metadata says about the replicas of a volume.
+/// The replicas of a volume, as the metadata shows them.
 #[derive(Clone, Copy, Debug, Default)]
 struct Prospects {
     /// True if a topic here allows trimming, another volume could take a replica, and no arriving replica waits for a trim.
