@@ -275,7 +275,8 @@ fn bounds(told: &RunFacts, plan: &Plan, logged: &LogLines) -> Vec<Event> {
             .sum::<u64>()
         + LOG_LINES_PER_RESTART * told.wanted.restarts
         + upgrade::log_lines(plan.features.first_level())
-        + automatic_moves(told);
+        + automatic_moves(told)
+        + releases(told);
     let servers = Node::SERVERS.map(|node| node.to_string());
     let lines = logged.by_host().into_iter().filter(|(host, _)| servers.contains(host));
     held.chain(lines.map(|(who, lines)| Event::Logged { who, lines, budget })).collect()
@@ -289,6 +290,13 @@ fn automatic_moves(told: &RunFacts) -> u64 {
         .events_after(0)
         .filter(|it| it.kind == "reassignment_started" && it.reason != MoveCause::Asked.name());
     u64::try_from(started.count()).unwrap_or(u64::MAX)
+}
+
+/// Number of partitions that the operator has released. Each is a command of its own, which the controller logs.
+fn releases(told: &RunFacts) -> u64 {
+    let Some(view) = told.truth.newest() else { return 0 };
+    let released = view.state.events_after(0).filter(|event| event.kind == "partition_released");
+    u64::try_from(released.count()).unwrap_or(u64::MAX)
 }
 
 /// Runs `work`, and a member of the consumer group on the same host if the run has a group.
