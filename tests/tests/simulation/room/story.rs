@@ -57,7 +57,7 @@ impl Story {
         let pick = |choices: &[u64]| choices[usize::try_from(random.below(choices.len() as u64)).unwrap()];
         let capacity = (GIB << (seed * 7 / 2 % 15)).min(CAPACITY_MAX);
         // Only a lone node with a slow flood has a future that can be told.
-        let is_calm = seed % 5 == 4;
+        let is_calm = seed % 5 == 1;
         let nodes = if is_calm { 1 } else { u32::try_from(pick(&[1, 3, 4, 6])).unwrap() };
         let mut world = World::of(&vec![capacity; nodes as usize]);
         let last_room = world.disks[&1].throttle_mark() - world.disks[&1].read_only_mark();
@@ -78,7 +78,10 @@ impl Story {
             let bytes_an_hour = capacity / topics * 6 / if is_calm { 720 } else { pick(&[1, 30, 720]) };
             Flood { topics: (0..topics).map(|_| create(1, plain)).collect(), from_hour, bytes_an_hour }
         };
-        let floods = vec![flood((1 + random.below(6)) * DAY), flood((9 + random.below(6)) * DAY)];
+        let floods = vec![
+            flood((1 + random.below(if is_calm { 3 } else { 6 })) * DAY),
+            flood((9 + random.below(6)) * DAY),
+        ];
 
         let node = || 1 + u32::try_from(random.below(nodes.into())).unwrap();
         let mut events: Vec<_> = (0..3).map(|_| (random.below(QUIET_AT), Event::Restart(node()))).collect();
