@@ -14,7 +14,7 @@ use std::time::Duration;
 use plimsoll_proto::ids::TopicId;
 
 use super::growth::GrowthAccount;
-use super::leading::leading_topics;
+use super::leading::{ALIKE, leading_topics};
 use super::space::VolumeSpace;
 
 /// The budget is the rate at which the room that is left would last this long.
@@ -115,7 +115,7 @@ impl WriteBudget {
             return;
         }
         // A topic that has waited more than the others grows less. It stays slowed, or its backlog would come at once.
-        let mut topics = leading_topics(account, &self.recent);
+        let mut topics = leading_topics(account, &self.recent, ALIKE);
         topics.extend(before.iter().flat_map(|slowing| &slowing.topics));
         if helps(&topics) {
             self.phase = Phase::Slowing(Slowing {

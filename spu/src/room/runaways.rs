@@ -9,12 +9,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use plimsoll_proto::ids::TopicId;
 
 use super::growth::{Growth, GrowthAccount};
-use super::leading::leading_topics;
+use super::leading::{ALIKE, leading_topics};
 use super::shares::{Shares, free_bytes_at, position};
 use super::space::VolumeSpace;
 
 /// Topics are to blame only with more than this share. Otherwise those that caused most of the growth could still be admitted.
 const MOST: f64 = 0.5;
+/// A topic leads if it has half the share of the largest. With less, a small topic could complete the majority of a flood.
+const LEADS_WITHIN: f64 = 2.0;
 /// A review is due after this part of the window, so that a stop comes at most that late.
 const REVIEWS_A_WINDOW: u64 = 32;
 /// A stop ends when the topic has only one part in this many of its size left. Its owner has acted then.
@@ -117,7 +119,8 @@ impl Runaways {
         if shares.values().sum::<f64>() <= MOST {
             return None;
         }
-        let leading = &leading_topics(account, present) & &leading_topics(account, shares);
+        let leading =
+            &leading_topics(account, shares, LEADS_WITHIN) & &leading_topics(account, present, ALIKE);
         let leaves_a_topic = self.stopped.len() + leading.len() < account.topic_count();
         (leaves_a_topic && sum_of(&leading, shares) > MOST).then_some(leading)
     }

@@ -186,6 +186,15 @@ fn a_slow_topic_that_takes_the_last_step_to_the_mark_is_not_stopped_with_the_flo
 }
 
 #[test]
+fn a_topic_with_a_third_of_the_growth_of_a_flood_is_not_stopped_with_it() {
+    for sizes in [&[0, 0, 0], &[0, 0, 90]] {
+        let mut volume = Volume::with(sizes, 0);
+        volume.fill_to_stop(&[900, 300]);
+        assert_eq!(volume.stopped(), [0], "{sizes:?}");
+    }
+}
+
+#[test]
 fn many_equal_floods_are_stopped_together() {
     let mut volume = Volume::with(&[0; 21], 0);
     volume.fill_to(90, &[500; 20]);
