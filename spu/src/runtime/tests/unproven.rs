@@ -57,6 +57,15 @@ async fn a_complete_follower_keeps_its_records_while_it_may_take_over() {
 }
 
 #[tokio::test(flavor = "local", start_paused = true)]
+async fn a_consumer_behind_the_end_of_an_old_copy_is_told_to_try_again() {
+    let cluster = led_by_an_old_copy(|_| {}).await;
+    cluster.replicate_until(|| !cluster.node(2).handle.volume_facts()[0].stopped_replicas.is_empty()).await;
+    let behind = FetchFrom::Offset(plimsoll_proto::ids::Offset::new(2).unwrap());
+    let refusal = read(cluster.node(1), behind, false).await.unwrap_err();
+    assert_eq!(refusal.reason(), v1::Reason::NoLeader, "{}", refusal.message);
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
 async fn a_follower_outside_of_the_set_joins_it_and_keeps_its_records() {
     let lose_records = |partition: &mut v1::PartitionInfo| {
         stay_eligible(partition);

@@ -17,9 +17,9 @@ use crate::runtime::messages::work::{Deletion, Reply};
 use crate::runtime::refusal;
 use crate::runtime::request::{FetchFrom, FetchJob, Fetched, ListOffsetsJob};
 use crate::runtime::shared::Shared;
-use crate::runtime::worker::state::State;
 use crate::runtime::worker::state::remote::{first_offset, size_of, uploaded};
 use crate::runtime::worker::state::replica::Role;
+use crate::runtime::worker::state::{State, doubts};
 
 /// Largest number of waiting reads in one worker. A consumer waits once in each of its partitions.
 const WAITERS_MAX: usize = 1 << 17;
@@ -212,6 +212,10 @@ fn read(state: &mut State, job: &FetchJob, resume: Option<Offset>) -> Outcome {
         return Outcome::Answer(Err(detail));
     }
     if readable.leads && from > readable.log.log_end {
+        // Another replica may have these records. Kafka's consumers would reset their position for "out of range".
+        if let Err(detail) = doubts::check_end(state, &job.partition) {
+            return Outcome::Answer(Err(detail));
+        }
         let detail = refusal::not_available(
             from,
             readable.log.log_start,
