@@ -2,6 +2,8 @@
 //!
 //! The model counts bytes and stores none. Its oracle knows which topics it has made flood. `PLIMSOLL_SEED` repeats one run.
 
+#![allow(clippy::unwrap_used, reason = "a test stops where something is not as it must be")]
+
 mod node;
 mod oracle;
 mod story;
