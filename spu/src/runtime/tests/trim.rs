@@ -81,8 +81,10 @@ fn fill(disk: &MemoryDisk) {
     disk.take_all_bytes();
 }
 
-async fn simulate(test: impl Future<Output = ()>) {
-    tokio::task::LocalSet::new().run_until(test).await;
+fn simulate(test: impl Future<Output = ()>) -> impl Future<Output = ()> {
+    Box::pin(async {
+        tokio::task::LocalSet::new().run_until(test).await;
+    })
 }
 
 #[tokio::test(start_paused = true)]
