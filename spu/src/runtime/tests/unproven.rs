@@ -3,7 +3,8 @@
 use plimsoll_proto::v1::{self, Acks};
 
 use crate::runtime::testing::{
-    LIMIT, PARTITION, TestCluster, batch, config, job, produce, produce_when_led, read, restart, values,
+    LIMIT, PARTITION, TestCluster, batch, config, job, produce, produce_when_led, read, restart, sequenced,
+    values,
 };
 use crate::runtime::{ControlRequest, FetchFrom, ProduceResult};
 
@@ -62,6 +63,15 @@ async fn a_consumer_behind_the_end_of_an_old_copy_is_told_to_try_again() {
     cluster.replicate_until(|| !cluster.node(2).handle.volume_facts()[0].stopped_replicas.is_empty()).await;
     let behind = FetchFrom::Offset(plimsoll_proto::ids::Offset::new(2).unwrap());
     let refusal = read(cluster.node(1), behind, false).await.unwrap_err();
+    assert_eq!(refusal.reason(), v1::Reason::NoLeader, "{}", refusal.message);
+}
+
+#[tokio::test(flavor = "local", start_paused = true)]
+async fn a_producer_whose_earlier_batches_an_old_copy_lacks_is_told_to_try_again() {
+    let cluster = led_by_an_old_copy(|_| {}).await;
+    cluster.replicate_until(|| !cluster.node(2).handle.volume_facts()[0].stopped_replicas.is_empty()).await;
+    let result = produce(cluster.node(1), job(2, Acks::All, sequenced(5, b"c"))).await;
+    let ProduceResult::Error(refusal) = result else { panic!("{result:?}") };
     assert_eq!(refusal.reason(), v1::Reason::NoLeader, "{}", refusal.message);
 }
 

@@ -341,6 +341,7 @@ fn append(state: &mut State, queued: &QueuedProduce) -> Result<Appended, NotAppe
         }
     };
     let epoch = leader.term().epoch;
+    let may_lack_records = leader.may_lack_records();
     if job.leader_epoch != epoch {
         return Err(refusal::stale_epoch(job.leader_epoch.0, epoch.0, hint()).into());
     }
@@ -364,6 +365,10 @@ fn append(state: &mut State, queued: &QueuedProduce) -> Result<Appended, NotAppe
     let appended = state.volume.append_checked(&job.partition, &job.batch, epoch, waited, now, wall_ms);
     appended.map_err(|error| match error {
         AppendError::Later { retry_after } => NotAppended::Later(retry_after),
+        // The batches before this one may be among the records that the leader lacks.
+        AppendError::OutOfOrderSequence { .. } | AppendError::UnknownProducer if may_lack_records => {
+            doubts::end_is_unknown().into()
+        }
         AppendError::NotContiguous { .. } => {
             ErrorDetail::not_written(v1::Reason::ExpectationFailed, error.to_string()).into()
         }

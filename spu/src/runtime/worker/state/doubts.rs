@@ -196,8 +196,13 @@ pub(crate) fn can_wait_to_lead(state: &State, image: &MetadataImage, partition: 
 /// Checks that a restarted leader may tell what its log does not have, such as a later commit of a group.
 pub(crate) fn check_end(state: &mut State, partition: &PartitionId) -> Result<(), v1::ErrorDetail> {
     if state.leader(partition).is_some_and(|leader| leader.may_lack_records()) {
-        let why = "the leader has restarted, and has not compared its log with all in-sync replicas yet";
-        return Err(v1::ErrorDetail::not_written(v1::Reason::NoLeader, why));
+        return Err(end_is_unknown());
     }
     Ok(())
+}
+
+/// The refusal of a restarted leader that may lack records. Clients retry it.
+pub(crate) fn end_is_unknown() -> v1::ErrorDetail {
+    let why = "the leader has restarted, and has not compared its log with all in-sync replicas yet";
+    v1::ErrorDetail::not_written(v1::Reason::NoLeader, why)
 }
