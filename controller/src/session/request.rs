@@ -162,6 +162,7 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
 pub(super) fn process(process: Option<&v1::ProcessFacts>) -> Option<v1::ProcessFacts> {
     process.map(|process| v1::ProcessFacts {
         memory_limit: reason(&process.memory_limit),
+        version: reason(&process.version),
         unreachable_leaders: process
             .unreachable_leaders
             .iter()

@@ -77,6 +77,7 @@ fn own_files(shared: &Shared) -> Option<v1::ProcessFacts> {
         open_files_max,
         refuses_connections: files.refuses_connections,
         feature_level_max,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         ..Default::default()
     })
 }

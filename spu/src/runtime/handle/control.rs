@@ -156,6 +156,8 @@ impl ControlHandle<'_> {
             open_files_max: files.most.unwrap_or(0),
             refuses_connections: files.refuses_connections,
             unreachable_leaders: shared.unreached.leaders(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            certificate: None,
         }
     }
 
