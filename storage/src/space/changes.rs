@@ -76,6 +76,11 @@ impl ChangeBudget {
         self.allowed_at(to, CHANGES_MAX - kept, now)
     }
 
+    /// True if the level can return to Normal now, become worse by one step, and return once more.
+    pub fn has_spare(&mut self, now: Duration) -> bool {
+        self.allowed_at(DiskLevel::Normal, CHANGES_MAX - KEPT_FOR_RECOVERY - 2, now) <= now
+    }
+
     /// Returns the earliest time at which a ReadOnly volume may recover if it has space again at `now`.
     pub fn recovery_at(&mut self, now: Duration) -> Duration {
         let allowed = self.allowed_at(DiskLevel::Normal, CHANGES_MAX, now);

@@ -274,8 +274,18 @@ impl LevelMachine {
                 (DiskLevel::ReadOnly, cause) => self.enter(read_only(cause), now, commands),
                 (to, cause) if to > level => self.enter(State::Open { level: to, cause }, now, commands),
                 (to, cause) => {
-                    if !self.still_fills(marks, now) && self.budget.improvement_at(to, now) <= now {
+                    if self.still_fills(marks, now) {
+                        return;
+                    }
+                    // Near the early mark, a steady load would use up the budget, and leave none for real room.
+                    let is_marginal = level == DiskLevel::Reclaim && !marks.is_roomy(self.facts.free_bytes);
+                    if self.budget.improvement_at(to, now) <= now
+                        && (!is_marginal || self.budget.has_spare(now))
+                    {
                         self.enter(State::Open { level: to, cause }, now, commands);
+                    } else {
+                        // The level stays, but its cause is over.
+                        self.state = State::Open { level, cause };
                     }
                 }
             },

@@ -295,6 +295,11 @@ impl Marks {
         (self.soon_bytes[1] / 4 * 5).max(self.bytes(DiskLevel::Reclaim).exit)
     }
 
+    /// True if the free space is half as much again as any mark of Reclaim, the early one included.
+    pub(super) fn is_roomy(&self, free: u64) -> bool {
+        free / 3 * 2 >= self.soon_bytes[0].max(self.bytes(DiskLevel::Reclaim).exit)
+    }
+
     /// True if the level is due because the disk fills fast. A level that was entered already (`already`) is
     /// left at twice its time.
     pub(super) fn soon(
