@@ -96,8 +96,7 @@ impl From<ConnectError> for Failure {
                 Self::new(Code::Usage, why)
             }
             ConnectError::NoController { ref attempts, .. } if attempts.iter().all(is_not_encrypted) => {
-                let remedy =
-                    "name the certificates with PLIMSOLL_CA, PLIMSOLL_CERT and PLIMSOLL_KEY, or in a profile";
+                let remedy = "if this command lacks its own, name the certificates with PLIMSOLL_CA, PLIMSOLL_CERT and PLIMSOLL_KEY, or in a profile";
                 Self::new(Code::NoConnection, format!("{error}\n{remedy}"))
             }
             ConnectError::NoController { ref attempts, .. } if attempts.iter().any(is_no_login) => {

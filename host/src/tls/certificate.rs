@@ -37,6 +37,8 @@ pub struct CertificateFacts {
     pub is_authority: bool,
     /// End of its validity, in milliseconds since 1970.
     pub expires_ms: u64,
+    /// Length of its validity in milliseconds.
+    pub lifetime_ms: u64,
     /// The authority above it that expires first, if that is before its own end. Only known for a certificate in use.
     pub earlier_authority: Option<Box<CertificateFacts>>,
 }
@@ -97,6 +99,7 @@ impl CertificateFacts {
         }
         let usage = certificate.extended_key_usage().ok()?.map(|usage| usage.value);
         let expires_s = u64::try_from(certificate.validity().not_after.timestamp()).unwrap_or(0);
+        let begins_s = u64::try_from(certificate.validity().not_before.timestamp()).unwrap_or(0);
         let mut facts = Self {
             owner: Certificate::Client(name_of(certificate.subject()).unwrap_or_default()),
             subject: whole(certificate.subject()).unwrap_or_default(),
@@ -107,6 +110,7 @@ impl CertificateFacts {
             issuer: name_of(certificate.issuer()).unwrap_or_default(),
             is_authority: certificate.is_ca(),
             expires_ms: expires_s.saturating_mul(1000),
+            lifetime_ms: expires_s.saturating_sub(begins_s).saturating_mul(1000),
             earlier_authority: None,
         };
         if facts.may_serve && facts.uris.iter().any(|uri| uri == SERVER_URI) {
@@ -153,6 +157,7 @@ mod tests {
             is_authority: false,
             // 2999-01-01.
             expires_ms: 32_472_144_000_000,
+            lifetime_ms: facts[0].lifetime_ms,
         };
         assert_eq!(facts, [expected]);
 

@@ -90,7 +90,10 @@ impl HandshakeError {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
             Some(rustls::Error::InvalidMessage(_)) => Self::no_tls(other),
             Some(rustls::Error::InvalidCertificate(flaw)) => {
-                let why = format!("{} certificate {}", other.its(), flaw_of(flaw));
+                let is_expired =
+                    matches!(flaw, CertificateError::Expired | CertificateError::ExpiredContext { .. });
+                let advice = if is_expired && matches!(other, Other::Server) { RENEW_SERVER } else { "" };
+                let why = format!("{} certificate {}{advice}", other.its(), flaw_of(flaw));
                 Self::new(HandshakeFailure::Certificate, why)
             }
             Some(rustls::Error::AlertReceived(alert)) => {
@@ -136,6 +139,9 @@ fn is_closed(kind: io::ErrorKind) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     matches!(kind, BrokenPipe | ConnectionReset | UnexpectedEof)
 }
+
+const RENEW_SERVER: &str =
+    "; renew it on that server, for example with `plimsoll certs server` and --force (no restart is needed)";
 
 /// The end of a sentence that begins with "the server's certificate".
 pub(super) fn flaw_of(flaw: &CertificateError) -> String {

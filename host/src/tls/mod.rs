@@ -199,6 +199,18 @@ impl Tls {
         self.certificate().map(|own| own.valid_until_ms())
     }
 
+    /// The same end as others are told it, at the time `wall_ms`.
+    pub fn end(&self, wall_ms: u64) -> Option<plimsoll_proto::v1::CertificateEnd> {
+        let loaded = self.shared.now();
+        let own = loaded.own.as_ref()?;
+        let first = own.earlier_authority.as_deref().unwrap_or(own);
+        Some(plimsoll_proto::v1::CertificateEnd {
+            left_ms: first.expires_ms.saturating_sub(wall_ms),
+            is_authority: own.earlier_authority.is_some(),
+            lifetime_ms: first.lifetime_ms,
+        })
+    }
+
     /// True if connections may also be unencrypted.
     pub fn is_optional(&self) -> bool {
         self.shared.files.optional

@@ -157,7 +157,7 @@ impl ControlHandle<'_> {
             refuses_connections: files.refuses_connections,
             unreachable_leaders: shared.unreached.leaders(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            certificate: None,
+            certificate: self.node.host().network.tls().and_then(|tls| tls.end(self.node.clock().wall_ms())),
         }
     }
 
