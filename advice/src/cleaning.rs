@@ -1,7 +1,7 @@
 //! The cleaning of compacted topics, in words.
 
-use plimsoll_client::{Cleaning, CleaningWait};
-use plimsoll_host::config::ByteSize;
+use plimsoll_client::Cleaning;
+pub use plimsoll_health::words::prospect;
 use serde::Serialize;
 
 /// The state of cleaning in one log, in a document.
@@ -33,13 +33,5 @@ impl From<Cleaning> for LogCleaning {
             tombstones_held_by,
             in_words: prospect(cleaning.cleanable_bytes, cleaning.waits_for()) + &held.unwrap_or_default(),
         }
-    }
-}
-
-/// Tells how much cleaning would free, and what it waits for.
-pub fn prospect(cleanable_bytes: u64, wait: CleaningWait) -> String {
-    match cleanable_bytes {
-        0 => wait.in_words().to_owned(),
-        bytes => format!("about {} can be freed, and {}", ByteSize(bytes), wait.in_words()),
     }
 }

@@ -14,7 +14,6 @@ pub mod forecast;
 pub mod given;
 pub mod groups;
 pub mod health;
-pub mod holds;
 pub mod lags;
 pub mod limits;
 pub mod loss;
@@ -29,8 +28,7 @@ pub mod settings;
 pub mod sizes;
 pub mod status;
 pub mod taken;
-pub mod typed;
 pub mod volume;
-pub mod words;
 
 pub use plan::{ChangeSummary, PlanError};
+pub use plimsoll_health::{held as holds, typed, words};

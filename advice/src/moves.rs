@@ -3,8 +3,8 @@
 use plimsoll_client::{
     Client, ListMovesResponse, MetadataImage, MoveCause, MoveStatus, MoveSummary, ReplicaAssignment, SpuId,
 };
+pub use plimsoll_health::words::shortfall;
 use plimsoll_host::config::ByteSize;
-use plimsoll_proto::v1::Shortfall;
 use serde::Serialize;
 
 use crate::{ChangeSummary, PlanError, words};
@@ -135,23 +135,6 @@ pub fn cause(cause: MoveCause) -> &'static str {
     }
 }
 
-/// Tells which replicas of a node fit nowhere.
-pub fn shortfall(shortfall: &Shortfall) -> String {
-    let replicas = if shortfall.replicas == 1 {
-        "1 replica".to_owned()
-    } else {
-        format!("{} replicas", shortfall.replicas)
-    };
-    let work = if shortfall.cause() == MoveCause::Rebuild { "rebuild" } else { "drain" };
-    let room = format!("{} of room are missing", ByteSize(shortfall.missing_bytes));
-    let missing = match shortfall.replicas_without_node {
-        0 => room,
-        without_node if without_node == shortfall.replicas => "another node is missing".to_owned(),
-        without_node => format!("{room}, and another node for {without_node} of them"),
-    };
-    format!("the {work} finds no place for {replicas}; {missing}")
-}
-
 /// Tells the moves, the bytes and the time of a drain. `None` if it moves nothing.
 pub fn work_of_drain(summary: &MoveSummary) -> Option<String> {
     let moves = match summary.planned {
@@ -184,6 +167,8 @@ pub async fn pause(client: &Client, is_paused: bool, dry_run: bool) -> Result<Ch
 
 #[cfg(test)]
 mod tests {
+    use plimsoll_proto::v1::Shortfall;
+
     use super::*;
 
     #[test]

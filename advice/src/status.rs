@@ -20,18 +20,14 @@ pub async fn status_of(client: &Client) -> Result<ClusterStatusResponse, AdminEr
 /// Longest wait for the answer of another controller.
 const OTHER_MAX: Duration = Duration::from_secs(1);
 
-/// Asks the other controllers for what only they know: their open files, and the reason if one runs but takes no part.
+/// Asks the other controllers for what only they know: their open files and certificates, and the reason if one runs but takes no part.
 pub async fn ask_each_controller(client: &Client, status: &mut ClusterStatusResponse) {
     let admin = client.admin().timeout_at_most(OTHER_MAX);
     let answered_by = status.answered_by;
     let others = status.controllers.iter_mut().filter(|other| other.controller_id != answered_by);
     let asked = others.map(async |controller| {
-        let Ok(own) = admin.status_of_controller(&controller.address).await else { return };
-        let itself = own.controllers.into_iter().find(|own| own.controller_id == controller.controller_id);
-        let Some(itself) = itself else { return };
-        controller.process = itself.process;
-        if !controller.reachable {
-            controller.failure = itself.failure;
+        if let Ok(answer) = admin.status_of_controller(&controller.address).await {
+            plimsoll_health::take_own_answer(controller, &answer);
         }
     });
     futures::future::join_all(asked).await;

@@ -2,7 +2,7 @@
 
 use plimsoll_client::VolumeFacts;
 use plimsoll_host::config::ByteSize;
-use plimsoll_proto::v1::{DamagedReplica, SpuStatus, VolumeInfo};
+use plimsoll_proto::v1::{SpuStatus, VolumeInfo};
 use serde::Serialize;
 
 use crate::words::{self, span};
@@ -103,26 +103,6 @@ pub fn volumes_of(spu: &SpuStatus) -> Vec<Volume> {
     volumes
 }
 
-/// Returns whether a replica lacks any records. The list also has leaders that only may lack records at their
-/// end, until another node leads.
-pub fn lacks(replica: &&DamagedReplica) -> bool {
-    replica.from < replica.to
-}
-
-/// Number of damaged replicas on a volume, named or not.
-pub fn count_damaged(facts: &VolumeFacts) -> u32 {
-    let count = |replicas: usize| u32::try_from(replicas).unwrap_or(u32::MAX);
-    let unnamed = facts.replicas_damaged.saturating_sub(count(facts.damaged_replicas.len()));
-    unnamed.saturating_add(count(facts.damaged_replicas.iter().filter(lacks).count()))
-}
-
-/// Space used by others. Not known during a drill, because the free bytes are not real then.
-fn others(facts: &VolumeFacts) -> Option<u64> {
-    let known = facts.capacity_bytes > 0 && !facts.unknown && facts.drill_ms == 0;
-    let ours = facts.used_bytes.saturating_add(facts.preallocated_unused_bytes);
-    known.then(|| facts.capacity_bytes.saturating_sub(facts.free_bytes).saturating_sub(ours))
-}
-
 fn from_facts(spu: u32, facts: &VolumeFacts, known: Option<&VolumeInfo>, age: Option<u64>) -> Volume {
     let some = |value: u64| (value > 0).then_some(value);
     let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
@@ -137,7 +117,7 @@ fn from_facts(spu: u32, facts: &VolumeFacts, known: Option<&VolumeInfo>, age: Op
         capacity_bytes: facts.capacity_bytes,
         free_bytes: facts.free_bytes,
         used_bytes: facts.used_bytes,
-        others_bytes: others(facts),
+        others_bytes: facts.others_bytes(),
         capacity_inodes: facts.capacity_inodes,
         free_inodes: facts.free_inodes,
         pending_bytes: facts.pending_bytes,
@@ -153,7 +133,7 @@ fn from_facts(spu: u32, facts: &VolumeFacts, known: Option<&VolumeInfo>, age: Op
         replicas: facts.replicas,
         refused_total: facts.refused_total,
         replica_stops_total: facts.replica_stops_total,
-        replicas_damaged: count_damaged(facts),
+        replicas_damaged: facts.count_damaged(),
         scrubbed_bytes: facts.scrubbed_bytes,
         scrub_total_bytes: facts.scrub_total_bytes,
         scrub_ended_ms: some(facts.scrub_ended_ms),
@@ -236,15 +216,6 @@ pub fn scrubbed(volume: &Volume) -> String {
 
 /// If figures are older than this, their age is shown. Heartbeats come every half second.
 pub const STALE_MS: u64 = 3_000;
-
-/// If a volume is short of space, other files are mentioned if they use more than this part of it: a quarter.
-const OTHERS_PART: u64 = 4;
-
-/// Returns the end of a finding's detail. Empty unless other files take much of the volume.
-pub(crate) fn obstacle(facts: &VolumeFacts) -> String {
-    let much = others(facts).filter(|bytes| *bytes > facts.capacity_bytes / OTHERS_PART);
-    much.map_or_else(String::new, |bytes| format!("; other files take {}", ByteSize(bytes)))
-}
 
 /// Describes the reason for the volume's level. The time until it is full has a column of its own.
 pub fn why(volume: &Volume) -> String {

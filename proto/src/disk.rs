@@ -43,6 +43,28 @@ impl v1::TopicClients {
     }
 }
 
+impl v1::DamagedReplica {
+    /// False for a leader that only may lack records at its end, until another node leads.
+    pub fn lacks_records(&self) -> bool {
+        self.from < self.to
+    }
+}
+
+impl v1::VolumeFacts {
+    /// Number of damaged replicas, named or not.
+    pub fn count_damaged(&self) -> u32 {
+        let whole = self.damaged_replicas.iter().filter(|replica| !replica.lacks_records()).count();
+        self.replicas_damaged.saturating_sub(u32::try_from(whole).unwrap_or(u32::MAX))
+    }
+
+    /// Space that other files take. Not known during a drill, because the free bytes are not real then.
+    pub fn others_bytes(&self) -> Option<u64> {
+        let is_known = self.capacity_bytes > 0 && !self.unknown && self.drill_ms == 0;
+        let ours = self.used_bytes.saturating_add(self.preallocated_unused_bytes);
+        is_known.then(|| self.capacity_bytes.saturating_sub(self.free_bytes).saturating_sub(ours))
+    }
+}
+
 impl v1::ProcessFacts {
     /// Largest number of unreachable leaders that a node names.
     pub const UNREACHABLE_MAX: usize = 64;

@@ -173,6 +173,7 @@ features! {
     Mirrors = 13, "a mirror of another cluster";
     Queues = 14, "a share group";
     DistinctProducerIds = 15, "producer ids that no other cluster gives out";
+    FindingAlerts = 15, "alerts for all findings that need a person";
     FloodClients = 15, "naming the clients of a stopped topic in its alert";
     DiskDrain = 15, "draining or removing one disk of a node";
     MemoryHandover = 15, "moving the leaders of a node that lacks memory";

@@ -18,6 +18,16 @@ impl PartitionInfo {
         VolumeId::from_slice(&then.volume_id).ok().filter(|_| now.volume_id != then.volume_id)
     }
 
+    /// The replicas without those that a running move adds.
+    pub fn settled(&self) -> &[ReplicaAssignment] {
+        self.reassignment.as_ref().map_or(&self.replicas, |moving| &moving.from)
+    }
+
+    /// True if fewer replicas are in sync than the partition has without a running move.
+    pub fn lacks_copy(&self) -> bool {
+        self.in_sync.len() < self.settled().len()
+    }
+
     /// Tells whether a move is still filling the log on this volume.
     pub fn arrival(&self, spu: SpuId, volume: VolumeId) -> Arrival {
         match &self.reassignment {

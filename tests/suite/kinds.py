@@ -22,8 +22,8 @@ class Kind:
 
 
 LIBRARIES = (
-    *("advice", "chaos", "cli", "client", "console", "controller", "host", "kafka", "kafka/terms", "mirror"),
-    *("proto", "schema", "spu", "storage", "tests", "tests/history", "tier"),
+    *("advice", "chaos", "cli", "client", "console", "controller", "health", "host", "kafka", "kafka/terms"),
+    *("mirror", "proto", "schema", "spu", "storage", "tests", "tests/history", "tier"),
 )
 IN_ONE_PROCESS = (
     "client/documented",

@@ -243,7 +243,7 @@ PARTS: Sequence[Part] = (
             "tests/kafka/large_disks.py",
         ),
     ),
-    Part("console", 6, "the web console in a headless Chromium", console(), (*CONSOLE, "advice/")),
+    Part("console", 6, "the web console in a headless Chromium", console(), (*CONSOLE, "advice/", "health/")),
     Part("many-topics", 8, "the web console with 9,000 topics", console("nine_thousand"), CONSOLE),
     Part(
         "monitoring",

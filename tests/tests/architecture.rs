@@ -22,9 +22,10 @@ const ARROWS: [(&str, &[&str]); 17] = [
     ("spu", &["proto", "host", "storage", "tier"]),
     ("kafka-terms", &["proto"]),
     ("kafka", &["proto", "host", "spu", "kafka-terms"]),
-    ("controller", &["proto", "host", "storage"]),
+    ("health", &["proto", "host"]),
+    ("controller", &["proto", "host", "storage", "health"]),
     ("client", &["proto", "host"]),
-    ("advice", &["proto", "host", "client"]),
+    ("advice", &["proto", "host", "client", "health"]),
     ("schema", &["host"]),
     ("console", &["proto", "host", "client", "advice", "schema"]),
     (
@@ -33,7 +34,7 @@ const ARROWS: [(&str, &[&str]); 17] = [
     ),
     ("mirror", &["proto", "host", "client", "kafka-terms"]),
     ("history", &["proto"]),
-    ("chaos", &["proto", "host", "client", "history"]),
+    ("chaos", &["proto", "host", "client", "advice", "history"]),
     ("bench", &["proto", "host", "storage", "tier", "client"]),
 ];
 

@@ -1,7 +1,7 @@
 //! The findings of `cluster health`, with their remedies.
 
 use maud::{Markup, html};
-use plimsoll_advice::health::{Code, Finding, Severity};
+use plimsoll_advice::health::{Code, Finding, Incident, Severity, incidents};
 use plimsoll_advice::volume::Volume;
 use plimsoll_advice::words::span;
 
@@ -17,7 +17,7 @@ pub(super) fn list<'a>(
     volumes: &[Volume],
     now_ms: u64,
 ) -> Markup {
-    html! { @for (at, finding) in findings.enumerate() { (one(finding, volumes, at == 0, now_ms)) } }
+    html! { @for (at, incident) in incidents(findings).iter().enumerate() { (one(incident, volumes, at == 0, now_ms)) } }
 }
 
 /// Calls a volume at the beginning of a text as the pages do. The path stays if its node has several.
@@ -30,16 +30,21 @@ pub(super) fn short(text: &str, volumes: &[Volume]) -> String {
     line(renamed.as_deref().unwrap_or(text))
 }
 
-fn one(finding: &Finding, volumes: &[Volume], is_first: bool, now_ms: u64) -> Markup {
-    let (tone, severity) = match finding.severity {
-        Severity::Note => (Tone::Plain, "note"),
-        Severity::Degraded => (Tone::Warn, "degraded"),
-        Severity::Critical => (Tone::Bad, "critical"),
+fn severity_tag(severity: Severity) -> Markup {
+    let tone = match severity {
+        Severity::Note => Tone::Plain,
+        Severity::Degraded => Tone::Warn,
+        Severity::Critical => Tone::Bad,
     };
+    tag(tone, severity.name())
+}
+
+fn one(incident: &Incident<'_>, volumes: &[Volume], is_first: bool, now_ms: u64) -> Markup {
+    let finding = incident.cause;
     html! {
-        details.card.finding id=(finding.code) open[is_first && tone != Tone::Plain] {
+        details.card.finding id=(finding.code) open[is_first && incident.severity() != Severity::Note] {
             summary {
-                (tag(tone, severity)) " " strong { (finding.code) }
+                (severity_tag(incident.severity())) " " strong { (finding.code) }
                 @if let Some(since) = finding.since_ms { span.dim { " for " (span(now_ms.saturating_sub(since))) } }
                 span.summary { (short(&finding.summary, volumes)) }
             }
@@ -51,6 +56,16 @@ fn one(finding: &Finding, volumes: &[Volume], is_first: bool, now_ms: u64) -> Ma
                     }
                     @if finding.members.len() > MEMBERS_MAX {
                         li { "and " (finding.members.len() - MEMBERS_MAX) " more" }
+                    }
+                }
+            }
+            @if !incident.consequences.is_empty() {
+                p { strong { "It causes:" } }
+                ul {
+                    @for consequence in &incident.consequences {
+                        li id=(consequence.code) {
+                            (severity_tag(consequence.severity)) " " (consequence.code) ": " (short(&consequence.summary, volumes))
+                        }
                     }
                 }
             }

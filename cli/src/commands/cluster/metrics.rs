@@ -14,7 +14,6 @@ use serde::Serialize;
 use crate::connect::QueryArgs;
 use crate::exit::Outcome;
 use crate::output::print;
-use crate::volume::count_damaged;
 use crate::words::hex;
 
 #[derive(Serialize)]
@@ -59,7 +58,7 @@ fn copies(status: &ClusterStatusResponse) -> Vec<Copies> {
     let copies = live(status).map(|(spu, facts)| Copies {
         spu,
         volume: facts.path.clone(),
-        replicas_damaged: count_damaged(facts),
+        replicas_damaged: facts.count_damaged(),
         mended_bytes_total: facts.mended_bytes_total,
         lost_records_total: facts.lost_records_total,
         scrubbed_bytes: facts.scrubbed_bytes,

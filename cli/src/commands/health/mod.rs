@@ -3,7 +3,7 @@
 mod mute;
 
 use clap::{Args, Subcommand};
-use plimsoll_advice::health::{self, CODES, Code, Looked, Page, Severity};
+use plimsoll_advice::health::{self, CODES, Code, Incident, Looked, Page, incidents};
 pub(crate) use plimsoll_advice::health::{Finding, Verdict, look, verdict};
 use plimsoll_host::Host;
 use plimsoll_host::config::Span;
@@ -153,7 +153,7 @@ fn explain(args: &ExplainArgs) -> Outcome {
                     .codes
                     .iter()
                     .map(|page| {
-                        let severity = severity(page.severity).to_owned();
+                        let severity = page.severity.name().to_owned();
                         vec![page.code.to_owned(), severity, page.cause.to_owned()]
                     })
                     .collect();
@@ -167,20 +167,12 @@ fn page_text(page: &Page) -> String {
     format!(
         "{} ({})\ncause:  {}\neffect: {}\nremedy: {}\nnext:   {}\n",
         page.code,
-        severity(page.severity),
+        page.severity.name(),
         page.cause,
         page.effect,
         page.remedy,
         page.next
     )
-}
-
-fn severity(severity: Severity) -> &'static str {
-    match severity {
-        Severity::Note => "note",
-        Severity::Degraded => "degraded",
-        Severity::Critical => "critical",
-    }
 }
 
 /// `plimsoll cluster health`: ends with exit code 0, 10 or 11, depending on the verdict.
@@ -209,8 +201,8 @@ fn text(report: &Report, wide: bool, now_ms: u64) -> String {
         Verdict::Degraded => paint(Colour::Yellow, "DEGRADED"),
         Verdict::Critical => paint(Colour::Red, "CRITICAL"),
     };
-    let counted = report.findings.iter().filter(|finding| finding.muted_until_ms.is_none()).count();
-    match (report.verdict, counted) {
+    let incidents = incidents(&report.findings);
+    match (report.verdict, incidents.iter().filter(|incident| !incident.is_muted()).count()) {
         (Verdict::Ok, 0) => text.push_str("  nothing is wrong"),
         (_, 1) => text.push_str("  1 finding"),
         (_, counted) => text.push_str(&format!("  {counted} findings")),
@@ -219,29 +211,52 @@ fn text(report: &Report, wide: bool, now_ms: u64) -> String {
         text.push_str(" (from a controller that does not lead: it may be old)");
     }
     text.push('\n');
-    for finding in &report.findings {
-        let since = finding.since_ms.map(|since| words::span(now_ms.saturating_sub(since)));
-        let since = since.map(|since| format!(" for {since}")).unwrap_or_default();
-        let muted = finding.muted_until_ms.map(|until| words::span(until.saturating_sub(now_ms)));
-        let muted = muted.map(|left| format!(", muted for {left} more")).unwrap_or_default();
-        let (code, severity) = (finding.code, severity(finding.severity));
-        text.push_str(&format!("\n{code} ({severity}{since}{muted})\n  {}\n", finding.summary));
-        // The summary has already named a single member.
-        let shown = if wide { finding.members.len() } else { MEMBERS };
-        if finding.members.len() > 1 {
-            for member in finding.members.iter().take(shown) {
-                text.push_str(&format!("    {}: {}\n", member.name, member.detail));
-            }
-            if let Some(more) = finding.members.len().checked_sub(shown).filter(|more| *more > 0) {
-                text.push_str(&format!("    and {more} more; -o wide shows all\n"));
-            }
-        }
-        if let Some(page) = Code::named(finding.code).map(Code::page) {
-            text.push_str(&format!("  effect: {}\n  remedy: {}\n", page.effect, page.remedy));
-        }
-        text.push_str(&format!("  next:   {}\n", finding.next));
+    for incident in &incidents {
+        text.push_str(&incident_text(incident, wide, now_ms));
     }
     text
+}
+
+fn incident_text(incident: &Incident<'_>, wide: bool, now_ms: u64) -> String {
+    let cause = incident.cause;
+    let shown = if wide { usize::MAX } else { MEMBERS };
+    let mut text =
+        format!("\n{}\n  {}\n{}", heading(cause, now_ms), cause.summary, members(cause, shown, "    "));
+    for consequence in &incident.consequences {
+        text.push_str(&format!(
+            "  causes: {}\n          {}\n",
+            heading(consequence, now_ms),
+            consequence.summary
+        ));
+        if wide {
+            text.push_str(&members(consequence, shown, "            "));
+        }
+    }
+    if let Some(page) = Code::named(cause.code).map(Code::page) {
+        text.push_str(&format!("  effect: {}\n  remedy: {}\n", page.effect, page.remedy));
+    }
+    text + &format!("  next:   {}\n", cause.next)
+}
+
+fn heading(finding: &Finding, now_ms: u64) -> String {
+    let since = finding.since_ms.map(|since| words::span(now_ms.saturating_sub(since)));
+    let since = since.map(|since| format!(" for {since}")).unwrap_or_default();
+    let muted = finding.muted_until_ms.map(|until| words::span(until.saturating_sub(now_ms)));
+    let muted = muted.map(|left| format!(", muted for {left} more")).unwrap_or_default();
+    format!("{} ({}{since}{muted})", finding.code, finding.severity.name())
+}
+
+/// One line for each of the first members. Empty for a single one, which the summary names.
+fn members(finding: &Finding, shown: usize, indent: &str) -> String {
+    if finding.members.len() < 2 {
+        return String::new();
+    }
+    let lines = finding.members.iter().take(shown);
+    let text: String = lines.map(|member| format!("{indent}{}: {}\n", member.name, member.detail)).collect();
+    match finding.members.len().saturating_sub(shown) {
+        0 => text,
+        more => format!("{text}{indent}and {more} more; -o wide shows all\n"),
+    }
 }
 
 /// Number of members shown for each finding.
@@ -255,7 +270,7 @@ mod tests {
     fn the_page_of_codes_is_exact() {
         let row = |code: &Code| {
             let Page { code, severity, cause, .. } = code.page();
-            format!("| `{code}` | {} | {cause} |\n", super::severity(severity))
+            format!("| `{code}` | {} | {cause} |\n", severity.name())
         };
         let rows: String = CODES.iter().map(row).collect();
         let table = format!("| code | severity | problem |\n|---|---|---|\n{rows}");

@@ -79,7 +79,8 @@ impl Mutes {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Severity;
+    use plimsoll_advice::health::Severity;
+
     use super::*;
 
     #[test]
@@ -95,6 +96,7 @@ mod tests {
                 since_ms: None,
                 next: String::new(),
                 muted_until_ms: None,
+                caused_by: None,
             }];
             mutes.apply(cluster, &mut findings, now_ms);
             findings[0].muted_until_ms

@@ -1,14 +1,13 @@
-//! Replicas that stopped, lack records or have set records aside, as their nodes report them. Pure, as [`super::evaluate`].
+//! Replicas that stopped, lack records or have set records aside, as their nodes report them.
 
 use std::collections::BTreeMap;
 
-use plimsoll_client::VolumeFacts;
-use plimsoll_proto::v1::{MendingStop, SpuState};
+use plimsoll_proto::v1::{MendingStop, SpuState, VolumeFacts};
 
-use super::codes::Code;
-use super::evaluate::{Findings, Member, Picture};
+use super::Picture;
 use super::hidden::partition;
-use crate::volume::lacks;
+use crate::finding::{Member, Occurrences};
+use crate::{Code, Subject};
 
 /// A follower that has more than its restarted leader normally leads within this time. That is no fault.
 const TAKEOVER_MS: u64 = 5_000;
@@ -23,7 +22,7 @@ fn more(spu: u32, facts: &VolumeFacts, more: u32, are: &str) -> Member {
 }
 
 /// Adds stopped replicas. They stay stopped until another node leads, or until they are moved or deleted.
-pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Findings) {
+pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Occurrences) {
     for stopped in &facts.stopped_replicas {
         let Some(partition) = partition(picture, &stopped.topic_id, stopped.partition) else { continue };
         let why = if stopped.cut_to < stopped.high_watermark {
@@ -39,18 +38,28 @@ pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, foun
         );
         let since_ms = Some(picture.now_ms.saturating_sub(stopped.stopped_ms));
         let member = Member { name: format!("{partition} on spu {spu}"), detail, since_ms };
-        found.add(Code::ReplicaStopped, member, vec![("SPU", spu.to_string()), ("PARTITION", partition)]);
+        found.add_at(
+            Subject::of_volume(spu, facts),
+            Code::ReplicaStopped,
+            member,
+            vec![("SPU", spu.to_string()), ("PARTITION", partition)],
+        );
     }
     let named = u32::try_from(facts.stopped_replicas.len()).unwrap_or(u32::MAX);
     if facts.replicas_stopped > named {
         let member = more(spu, facts, facts.replicas_stopped - named, "stopped");
-        found.add(Code::ReplicaStopped, member, vec![("SPU", spu.to_string())]);
+        found.add_at(
+            Subject::of_volume(spu, facts),
+            Code::ReplicaStopped,
+            member,
+            vec![("SPU", spu.to_string())],
+        );
     }
 }
 
 /// Adds records that replicas have moved out of their logs. They stay until an operator removes them, even if their topic
 /// is deleted.
-pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Findings) {
+pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Occurrences) {
     let mut unnamed = facts.records_set_aside;
     for kept in &facts.set_aside {
         let partition = partition(picture, &kept.topic_id, kept.partition);
@@ -58,7 +67,8 @@ pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, fo
         let directory = format!("{}/{}", facts.path, kept.directory);
         let detail = format!("offsets {} to {} are in {directory}", kept.from, kept.to);
         unnamed = unnamed.saturating_sub(kept.to.saturating_sub(kept.from));
-        found.add(
+        found.add_at(
+            Subject::of_volume(spu, facts),
             Code::RecordsSetAside,
             Member { name, detail, since_ms: None },
             vec![("DIRECTORY", directory)],
@@ -66,14 +76,14 @@ pub(super) fn set_aside(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, fo
     }
     if unnamed > 0 {
         let member = more(spu, facts, u32::try_from(unnamed).unwrap_or(u32::MAX), "set aside");
-        found.add(Code::RecordsSetAside, member, Vec::new());
+        found.add_at(Subject::of_volume(spu, facts), Code::RecordsSetAside, member, Vec::new());
     }
 }
 
 /// Adds damaged replicas that other replicas repair, or can't repair at the moment.
-pub(super) fn damaged(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Findings) {
+pub(super) fn damaged(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Occurrences) {
     let names = || vec![("SPU", spu.to_string())];
-    for replica in facts.damaged_replicas.iter().filter(lacks).filter(|replica| !replica.lost) {
+    for replica in facts.damaged_replicas.iter().filter(|replica| replica.lacks_records() && !replica.lost) {
         let Some(partition) = partition(picture, &replica.topic_id, replica.partition) else { continue };
         let (code, why) = match replica.stop() {
             MendingStop::Unspecified => (Code::ReplicaRepair, "other replicas supply them"),
@@ -87,24 +97,29 @@ pub(super) fn damaged(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, foun
         let (lacking, from, to) = (replica.lacking_records, replica.from, replica.to);
         let detail = format!("lacks {lacking} records, offsets {from} to {to} first: {why}");
         let since_ms = Some(picture.now_ms.saturating_sub(replica.damaged_ms));
-        found.add(code, Member { name: format!("{partition} on spu {spu}"), detail, since_ms }, names());
+        found.add_at(
+            Subject::of_volume(spu, facts),
+            code,
+            Member { name: format!("{partition} on spu {spu}"), detail, since_ms },
+            names(),
+        );
     }
     let named = u32::try_from(facts.damaged_replicas.len()).unwrap_or(u32::MAX);
     if facts.replicas_damaged > named {
         let member = more(spu, facts, facts.replicas_damaged - named, "damaged");
-        found.add(Code::ReplicaDamaged, member, names());
+        found.add_at(Subject::of_volume(spu, facts), Code::ReplicaDamaged, member, names());
     }
 }
 
 /// Adds records that no replica has. All replicas report them, but they count as one loss.
-pub(super) fn lost(picture: &Picture<'_>, found: &mut Findings) {
+pub(super) fn lost(picture: &Picture<'_>, found: &mut Occurrences) {
     let live = picture.status.spus.iter().filter(|spu| {
         let info = spu.info.as_ref();
         info.is_some_and(|info| info.state() != SpuState::Offline)
     });
     let replicas = live.flat_map(|spu| &spu.volumes).flat_map(|facts| &facts.damaged_replicas);
     let mut ranges: BTreeMap<(String, u64, u64), u64> = BTreeMap::new();
-    for replica in replicas.filter(lacks).filter(|replica| replica.lost) {
+    for replica in replicas.filter(|replica| replica.lacks_records() && replica.lost) {
         let Some(partition) = partition(picture, &replica.topic_id, replica.partition) else { continue };
         let since_ms = picture.now_ms.saturating_sub(replica.damaged_ms);
         let since = ranges.entry((partition, replica.from, replica.to)).or_insert(since_ms);

@@ -1,11 +1,12 @@
 //! Finds a cluster whose permissions are not enforced.
 
-use plimsoll_client::Enforcement;
+use plimsoll_proto::v1::Enforcement;
 
-use super::codes::Code;
-use super::evaluate::{Findings, Member, Picture};
+use super::Picture;
+use crate::Code;
+use crate::finding::{Member, Occurrences};
 
-pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
+pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     if picture.status.enforcement() == Enforcement::Audit {
         let detail = "in the audit mode, so permissions protect nothing".to_owned();
         found.add(

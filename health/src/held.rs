@@ -20,7 +20,7 @@ pub struct Held {
 }
 
 impl Held {
-    pub(crate) fn new(topic: String, held: &HeldSpace) -> Self {
+    pub fn new(topic: String, held: &HeldSpace) -> Self {
         let hold = held.hold();
         Self {
             topic,

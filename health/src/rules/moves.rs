@@ -1,21 +1,21 @@
-//! Moves that do not end or find no room, and replicas that share a rack. Pure, as [`super::evaluate`].
+//! Moves that do not end or find no room, and replicas that share a rack.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use plimsoll_client::{PartitionInfo, SpuDuty};
-use plimsoll_proto::v1::{MoveCause, Shortfall};
+use plimsoll_proto::v1::{MoveCause, Shortfall, SpuDuty};
 
-use super::codes::Code;
-use super::evaluate::{Findings, Member, Picture};
+use super::Picture;
 use super::hidden::partition;
-use crate::moves::shortfall;
+use crate::finding::{Member, Occurrences};
+use crate::words::shortfall;
+use crate::{Code, Subject};
 
-pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
+pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     let Some(moves) = &picture.status.moves else { return };
     for stalled in &moves.stalled {
         let Some(name) = partition(picture, &stalled.topic_id, stalled.partition) else { continue };
-        let (detail, since_ms) =
-            (stalled.obstacle.clone(), Some(picture.now_ms.saturating_sub(stalled.stalled_ms)));
+        let detail = stalled.obstacle.clone();
+        let since_ms = Some(picture.now_ms.saturating_sub(stalled.stalled_ms));
         found.add(Code::MoveStalled, Member { name, detail, since_ms }, Vec::new());
     }
     // A drain that lacks a node, not room, has the note of its node.
@@ -26,7 +26,7 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
     for lacking in moves.shortfalls.iter().filter(is_finding) {
         let member =
             Member { name: format!("spu {}", lacking.spu_id), detail: shortfall(lacking), since_ms: None };
-        found.add(Code::NoRoomToMove, member, Vec::new());
+        found.add_at(Subject::Node(lacking.spu_id), Code::NoRoomToMove, member, Vec::new());
     }
     if moves.is_paused {
         let detail = format!("automatic moves are paused; {} wait", moves.planned);
@@ -39,7 +39,7 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
 }
 
 /// Adds one member for each topic that has two replicas of a partition in one rack.
-pub(super) fn racks(picture: &Picture<'_>, found: &mut Findings) {
+pub(super) fn racks(picture: &Picture<'_>, found: &mut Occurrences) {
     let nodes = || picture.status.spus.iter().filter_map(|spu| spu.info.as_ref());
     // A node without a rack shares it with no other.
     let rack_of: BTreeMap<u32, (&str, u32)> = nodes()
@@ -51,7 +51,7 @@ pub(super) fn racks(picture: &Picture<'_>, found: &mut Findings) {
         let mut sharing = BTreeMap::<Code, (usize, u32, &str)>::new();
         for info in &topic.partitions {
             let mut used = BTreeSet::new();
-            let racks = settled(info).filter_map(|spu| rack_of.get(&spu));
+            let racks = info.settled().iter().filter_map(|replica| rack_of.get(&replica.spu_id));
             if let Some((rack, _)) =
                 racks.fold(None, |shared, rack| if used.insert(*rack) { shared } else { Some(*rack) })
             {
@@ -71,19 +71,11 @@ pub(super) fn racks(picture: &Picture<'_>, found: &mut Findings) {
     }
 }
 
-/// The nodes of a partition, without those that a running move has added.
-fn settled(info: &PartitionInfo) -> impl Iterator<Item = u32> {
-    info.reassignment
-        .as_ref()
-        .map_or(&info.replicas, |moving| &moving.from)
-        .iter()
-        .map(|replica| replica.spu_id)
-}
-
 #[cfg(test)]
 mod tests {
-    use plimsoll_client::{
-        ClusterStatusResponse, MoveCause, MoveSummary, ReplicaAssignment, SpuInfo, SpuStatus, TopicInfo,
+    use plimsoll_proto::v1::{
+        ClusterStatusResponse, MoveCause, MoveSummary, PartitionInfo, ReplicaAssignment, SpuInfo, SpuStatus,
+        TopicInfo,
     };
     use plimsoll_proto::v1::{Shortfall, StalledMove};
 
@@ -106,10 +98,15 @@ mod tests {
             partitions: vec![PartitionInfo { replicas, ..Default::default() }],
             ..Default::default()
         }];
-        let (picture, mut found) = (
-            Picture { status: &status, topics: &topics, events: &[], encrypted: true, now_ms: 0 },
-            Findings::default(),
-        );
+        let picture = Picture {
+            status: &status,
+            topics: &topics,
+            events: &[],
+            receivers: &[],
+            encrypted: true,
+            now_ms: 0,
+        };
+        let mut found = Occurrences::default();
         look(&picture, &mut found);
         super::racks(&picture, &mut found);
         found.findings().into_iter().map(|finding| (finding.code, finding.summary)).collect()

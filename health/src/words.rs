@@ -1,9 +1,10 @@
 //! Names of states, the same in tables and in JSON.
 
-use plimsoll_client::{DiskCause, DiskLevel, OnPressure, VolumeState};
-use plimsoll_host::config::Span;
+use plimsoll_host::config::{ByteSize, Span};
 use plimsoll_proto::settings::table::ON_PRESSURE;
-use plimsoll_proto::v1::{SpuDuty, SpuState};
+use plimsoll_proto::v1::{
+    CleaningWait, DiskCause, DiskLevel, MoveCause, OnPressure, Shortfall, SpuDuty, SpuState, VolumeState,
+};
 
 pub fn level(level: DiskLevel) -> &'static str {
     match level {
@@ -70,7 +71,7 @@ pub fn span(ms: u64) -> String {
 
 /// Formats bytes with their sign, for sizes that grow and shrink.
 pub fn signed_bytes(bytes: i64) -> String {
-    let size = plimsoll_host::config::ByteSize(bytes.unsigned_abs());
+    let size = ByteSize(bytes.unsigned_abs());
     match bytes {
         0 => "0B".to_owned(),
         1.. => format!("+{size}"),
@@ -82,7 +83,6 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Name of the value on the command line.
 /// Tells up to which time a back-up is complete.
 pub fn backup_age(complete_ms: u64, now_ms: u64) -> String {
     match complete_ms {
@@ -94,6 +94,7 @@ pub fn backup_age(complete_ms: u64, now_ms: u64) -> String {
     }
 }
 
+/// Name of the value on the command line.
 pub fn pressure_name(pressure: OnPressure) -> &'static str {
     ON_PRESSURE.name_of(pressure as u64).unwrap_or_default()
 }
@@ -103,6 +104,31 @@ pub fn milliseconds(span: Span) -> u64 {
 }
 
 /// Stands for the name of a topic that the metadata lacks. The user may not see it, or it was just created or deleted.
-pub(crate) fn unlisted(topic_id: &[u8]) -> String {
+pub fn unlisted(topic_id: &[u8]) -> String {
     format!("(unlisted {})", hex(topic_id))
+}
+
+/// Tells how much cleaning would free, and what it waits for.
+pub fn prospect(cleanable_bytes: u64, wait: CleaningWait) -> String {
+    match cleanable_bytes {
+        0 => wait.in_words().to_owned(),
+        bytes => format!("about {} can be freed, and {}", ByteSize(bytes), wait.in_words()),
+    }
+}
+
+/// Tells which replicas of a node fit nowhere.
+pub fn shortfall(shortfall: &Shortfall) -> String {
+    let replicas = if shortfall.replicas == 1 {
+        "1 replica".to_owned()
+    } else {
+        format!("{} replicas", shortfall.replicas)
+    };
+    let work = if shortfall.cause() == MoveCause::Rebuild { "rebuild" } else { "drain" };
+    let room = format!("{} of room are missing", ByteSize(shortfall.missing_bytes));
+    let missing = match shortfall.replicas_without_node {
+        0 => room,
+        without_node if without_node == shortfall.replicas => "another node is missing".to_owned(),
+        without_node => format!("{room}, and another node for {without_node} of them"),
+    };
+    format!("the {work} finds no place for {replicas}; {missing}")
 }

@@ -1,14 +1,14 @@
 //! Tests each code with the smallest change that causes it.
 
+mod incidents;
+
 use std::collections::BTreeSet;
 
-use plimsoll_client::{Cleaning, CleaningOfLog, CleaningWait, TopicConfig, VolumeCleaning};
-use plimsoll_proto::v1::{
-    ControllerStatus, DamagedReplica, HeldSpace, MemoryLevel, MendingStop, OpenTransaction, ProcessFacts,
-    ReplicaAssignment, RunawayTopic, Shortfall, SpaceHold, SpuInfo, StalledMove, StoppedReplica,
-};
+use plimsoll_proto::v1::*;
 
-use super::*;
+use super::{Picture, findings};
+use crate::alerting::Per;
+use crate::{CODES, Code, Finding, Judgement, Severity, Subject, Verdict, verdict};
 
 const NOW: u64 = 1_000_000_000;
 const GIB: u64 = 1 << 30;
@@ -18,6 +18,7 @@ struct World {
     status: ClusterStatusResponse,
     topics: Vec<TopicInfo>,
     events: Vec<ClusterEvent>,
+    receivers: Vec<AlertReceiver>,
     encrypted: bool,
 }
 
@@ -68,6 +69,7 @@ fn well() -> World {
             capacity_bytes: 100 * GIB,
             free_bytes: 60 * GIB,
             used_bytes: 30 * GIB,
+            reclaim_enter_bytes: 15 * GIB,
             throttle_enter_bytes: 10 * GIB,
             capacity_inodes: 1000,
             free_inodes: 900,
@@ -94,14 +96,19 @@ fn well() -> World {
             ..Default::default()
         }],
         events: Vec::new(),
+        receivers: Vec::new(),
         encrypted: true,
     }
 }
 
 impl World {
+    fn picture(&self) -> Picture<'_> {
+        let Self { status, topics, events, receivers, encrypted } = self;
+        Picture { status, topics, events, receivers, encrypted: *encrypted, now_ms: NOW }
+    }
+
     fn findings(&self) -> Vec<Finding> {
-        let (status, topics, events) = (&self.status, &self.topics, &self.events);
-        evaluate(&Picture { status, topics, events, encrypted: self.encrypted, now_ms: NOW })
+        findings(&self.picture())
     }
 
     fn info(&mut self) -> &mut SpuInfo {
@@ -141,6 +148,20 @@ fn files(open_files: u64) -> ProcessFacts {
     ProcessFacts { open_files, open_files_max: 1000, ..Default::default() }
 }
 
+fn certificate(days_left: u64) -> Option<ProcessFacts> {
+    const DAY_MS: u64 = 86_400_000;
+    let end = CertificateEnd { left_ms: days_left * DAY_MS, lifetime_ms: 365 * DAY_MS, is_authority: false };
+    Some(ProcessFacts { certificate: Some(end), ..Default::default() })
+}
+
+/// A group that reads the topic, and has no problem yet.
+fn group(world: &mut World) -> &mut GroupAtRisk {
+    let group =
+        GroupAtRisk { group: "billing".to_owned(), topic_id: vec![9; 16].into(), ..Default::default() };
+    world.facts().groups = vec![group];
+    &mut world.facts().groups[0]
+}
+
 /// Stops `all` replicas on the first node, of which its report names `named`.
 fn stop_replicas(world: &mut World, named: u32, all: u32) {
     let topic_id = world.topics[0].topic_id.clone();
@@ -176,7 +197,7 @@ fn damage(world: &mut World, node: usize, replica: DamagedReplica) {
 fn every_code_comes_from_the_least_that_makes_it_and_alone() {
     let cases: [(Code, Change); _] = [
         (Code::Plaintext, |w| w.encrypted = false),
-        (Code::NotEnforced, |w| w.status.enforcement = plimsoll_client::Enforcement::Audit.into()),
+        (Code::NotEnforced, |w| w.status.enforcement = plimsoll_proto::v1::Enforcement::Audit.into()),
         (Code::ControllerNoQuorum, |w| {
             w.status.leader = 0;
             w.status.no_quorum = true;
@@ -197,6 +218,15 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         (Code::MemoryCritical, |w| w.status.spus[0].process = Some(memory(MemoryLevel::Critical))),
         (Code::OpenFiles, |w| w.status.spus[0].process = Some(files(1000))),
         (Code::OpenFiles, |w| w.status.controllers[1].process = Some(files(1000))),
+        (Code::CertificateExpires, |w| w.status.spus[0].process = certificate(29)),
+        (Code::CertificateEnding, |w| w.status.controllers[1].process = certificate(2)),
+        (Code::PartitionRefuses, |w| level(w, DiskLevel::ReadOnly, DiskCause::Bytes, GIB)),
+        (Code::UnreadRecordsDeleted, |w| group(w).lost_records = 1),
+        (Code::UnreadRecordsAtRisk, |w| group(w).loses_in_ms = Some(60_000)),
+        (Code::GroupLag, |w| group(w).lag_ms = 900_001),
+        (Code::Watchdog, |w| {
+            w.receivers.push(AlertReceiver { failure: "no answer".to_owned(), ..Default::default() })
+        }),
         (Code::VolumeFailed, fail_volume),
         (Code::VolumeMissing, |w| {
             fail_volume(w);
@@ -317,7 +347,10 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
     for (code, change) in cases {
         seen.insert(code);
         let mut world = well();
+        // The other node leads, so that a fault of the first one refuses no records.
+        world.partition().leader = if code == Code::PartitionRefuses { 1 } else { 2 };
         change(&mut world);
+        assert_alarm_fits(code, &Judgement::new(&world.picture(), &[]));
         let findings = world.findings();
         let found: Vec<&str> = findings.iter().map(|finding| finding.code).collect();
         assert!(found.contains(&code.name()), "{code:?}: {found:?}");
@@ -325,6 +358,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             Code::ReclaimBlocked | Code::ReclaimCannotKeepUp => vec!["DISK_NEARFULL"],
             Code::TransactionUndecided => vec!["RECORDS_LOST"],
             Code::SpuStalled => vec!["VOLUME_STALLED"],
+            Code::PartitionRefuses => vec!["DISK_FULL"],
             _ => Vec::new(),
         };
         let others: Vec<&str> = found.into_iter().filter(|found| *found != code.name()).collect();
@@ -337,13 +371,31 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         assert_eq!(verdict(&findings), expected, "{code:?}");
         for finding in findings {
             assert!(!finding.members.is_empty() && !finding.summary.is_empty(), "{finding:?}");
-            for word in ["SPU", " ID", "TOPIC", "PARTITION"] {
+            for word in ["SPU", " ID", "TOPIC", "PARTITION", "GROUP"] {
                 assert!(!finding.next.contains(word), "{finding:?}");
             }
         }
     }
-    let of_users = [Code::GroupLag, Code::Watchdog];
-    assert_eq!(seen.len() + of_users.len(), CODES.len(), "a code has no case");
+    assert_eq!(seen.len(), CODES.len(), "a code has no case");
+}
+
+/// The rule for Prometheus keeps only the labels of the kind of subject that the table names.
+fn assert_alarm_fits(code: Code, judgement: &Judgement) {
+    assert!(judgement.alarms().keys().any(|(found, _)| *found == code), "{code:?}");
+    for ((code, subject), alarm) in judgement.alarms() {
+        let Some(alerting) = code.alerting() else { continue };
+        let kinds: &[Per] = match subject {
+            Subject::Cluster | Subject::ObjectStore | Subject::Backup | Subject::Mirror => &[Per::Cluster],
+            Subject::Controller(_) => &[Per::Controller, Per::Server],
+            Subject::Node(_) => &[Per::Node, Per::Server, Per::Volume],
+            Subject::Volume(..) => &[Per::Volume],
+            Subject::Topic(_) => &[Per::Topic],
+            Subject::Group(_) => &[Per::Group],
+            Subject::Receiver(_) => &[Per::Receiver],
+        };
+        assert!(kinds.contains(&alerting.per), "{code:?} at {subject}");
+        assert_eq!(alarm.needs_person, !alerting.is_committed(), "{code:?}");
+    }
 }
 
 #[test]
@@ -547,9 +599,9 @@ fn a_leader_that_lacks_nothing_is_not_called_damaged() {
     let mut world = well();
     damage(&mut world, 0, DamagedReplica { leads: true, ..lacking(80, 80) });
     assert_eq!(world.findings(), []);
-    assert_eq!(crate::volume::count_damaged(world.facts()), 0);
+    assert_eq!(world.facts().count_damaged(), 0);
     world.facts().replicas_damaged = 3;
-    assert_eq!(crate::volume::count_damaged(world.facts()), 2, "those that are not named");
+    assert_eq!(world.facts().count_damaged(), 2, "those that are not named");
     assert_eq!(world.findings()[0].summary, "spu 1 /data: 2 more are damaged");
 }
 

@@ -1,20 +1,30 @@
-//! Servers that are short of memory or open files, as they report it. Pure, as [`super::evaluate`].
+//! Servers that are short of memory or open files, or whose certificate ends, as they report it.
 
 use plimsoll_host::config::ByteSize;
-use plimsoll_proto::v1::{MemoryLevel, ProcessFacts};
+use plimsoll_proto::v1::{CertificateEnd, MemoryLevel, ProcessFacts};
 
-use super::codes::Code;
-use super::evaluate::{Findings, Member};
+use crate::finding::{Member, Occurrences};
+use crate::{Code, Subject};
 
-/// A server that has this share of its files open is short of them, in percent. The alert of Prometheus has the same
-/// limit.
+/// A server that has this share of its files open is short of them, in percent.
 const FILES_PERCENT: u64 = 90;
 
+const DAY_MS: u64 = 86_400_000;
+/// A certificate has a finding in its last days, but only within this part of its whole time. Tools such as cert-manager
+/// renew theirs when a third is left, however short they are.
+const CERTIFICATE_MARKS: [(Code, u64, u64); 2] =
+    [(Code::CertificateEnding, 3 * DAY_MS, 12), (Code::CertificateExpires, 30 * DAY_MS, 4)];
+
 /// Adds the server `name` if it lacks something.
-pub(super) fn look(name: &str, process: Option<&ProcessFacts>, found: &mut Findings) {
+pub(super) fn look(server: &Subject, name: &str, process: Option<&ProcessFacts>, found: &mut Occurrences) {
     let Some(process) = process else { return };
     let mut add = |code, detail: String| {
-        found.add(code, Member { name: name.to_owned(), detail, since_ms: None }, Vec::new());
+        found.add_at(
+            server.clone(),
+            code,
+            Member { name: name.to_owned(), detail, since_ms: None },
+            Vec::new(),
+        );
     };
     match process.memory() {
         MemoryLevel::Pressure => add(Code::MemoryLow, memory_left(process)),
@@ -27,6 +37,21 @@ pub(super) fn look(name: &str, process: Option<&ProcessFacts>, found: &mut Findi
     } else if process.refuses_connections {
         add(Code::OpenFiles, format!("it refuses connections, because it may open only {most} files"));
     }
+    if let Some((code, detail)) = process.certificate.and_then(certificate) {
+        add(code, detail);
+    }
+}
+
+fn certificate(end: CertificateEnd) -> Option<(Code, String)> {
+    let is_passed =
+        |(_, time_ms, part): &(Code, u64, u64)| end.left_ms <= (end.lifetime_ms / part).min(*time_ms);
+    let (code, ..) = CERTIFICATE_MARKS.into_iter().find(is_passed)?;
+    let which = if end.is_authority { "the certificate of its authority" } else { "its certificate" };
+    let detail = match end.left_ms {
+        0 => format!("{which} has expired"),
+        left_ms => format!("{which} expires in {}", crate::words::span(left_ms)),
+    };
+    Some((code, detail))
 }
 
 fn memory_left(process: &ProcessFacts) -> String {
@@ -42,8 +67,8 @@ mod tests {
     use super::*;
 
     fn told(process: &ProcessFacts) -> Vec<(&'static str, String)> {
-        let mut found = Findings::default();
-        look("spu 1", Some(process), &mut found);
+        let mut found = Occurrences::default();
+        look(&Subject::Node(1), "spu 1", Some(process), &mut found);
         found.findings().into_iter().map(|finding| (finding.code, finding.summary)).collect()
     }
 
@@ -65,6 +90,25 @@ mod tests {
         };
         let summary = "spu 1: 20MiB of 512MiB left on the machine".to_owned();
         assert_eq!(told(&process), [("MEMORY_LOW", summary)]);
+    }
+
+    #[test]
+    fn a_certificate_is_told_in_its_last_days_unless_it_is_short_on_purpose() {
+        const HOUR_MS: u64 = DAY_MS / 24;
+        for (lifetime_ms, left_ms, expected) in [
+            (365 * DAY_MS, 31 * DAY_MS, None),
+            (365 * DAY_MS, 29 * DAY_MS, Some("CERTIFICATE_EXPIRES")),
+            (365 * DAY_MS, 2 * DAY_MS, Some("CERTIFICATE_ENDING")),
+            (90 * DAY_MS, 29 * DAY_MS, None),
+            (DAY_MS, 8 * HOUR_MS, None),
+            (DAY_MS, 5 * HOUR_MS, Some("CERTIFICATE_EXPIRES")),
+            (DAY_MS, HOUR_MS, Some("CERTIFICATE_ENDING")),
+            (DAY_MS, 0, Some("CERTIFICATE_ENDING")),
+        ] {
+            let certificate = Some(CertificateEnd { left_ms, lifetime_ms, is_authority: false });
+            let told = told(&ProcessFacts { certificate, ..Default::default() });
+            assert_eq!(told.first().map(|(code, _)| *code), expected, "{left_ms} of {lifetime_ms}");
+        }
     }
 
     #[test]

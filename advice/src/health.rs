@@ -1,29 +1,12 @@
-//! Health of a cluster: a verdict, and each problem with its members, its start and a remedy.
-
-mod audit;
-mod codes;
-mod compaction;
-mod copies;
-mod evaluate;
-mod few_copies;
-mod hidden;
-mod holds;
-mod mirror;
-mod moves;
-mod object_store;
-mod offsets;
-mod plaintext;
-mod process;
-mod transactions;
-mod trimming;
-mod users;
+//! Asks a cluster for the facts of its health. The crate `health` judges them.
 
 use std::time::Duration;
 
-pub use codes::{CODES, Code, Page, Severity};
-pub use evaluate::{Finding, Member, Verdict, verdict};
-use evaluate::{Picture, evaluate};
-use plimsoll_client::{AdminError, Client, ListAlertsResponse, TopicInfo, VolumeFacts};
+use plimsoll_client::{AdminError, Client, ListAlertsResponse};
+pub use plimsoll_health::{
+    CODES, Code, Finding, Incident, Member, Page, Severity, Verdict, incidents, obstacles, verdict,
+};
+use plimsoll_health::{Picture, findings};
 use plimsoll_host::Host;
 
 use crate::lags::{self, Lag};
@@ -44,7 +27,17 @@ pub struct Looked {
 
 /// Asks the controllers and evaluates the answers.
 pub async fn look(client: &Client, host: &Host) -> Result<Looked, AdminError> {
-    let mut status = status_of(client).await?;
+    look_with(client, host, async { None }).await.map(|(looked, _)| looked)
+}
+
+/// `alerts` is asked at the same time, and tells of receivers that fail.
+async fn look_with(
+    client: &Client,
+    host: &Host,
+    alerts: impl Future<Output = Option<ListAlertsResponse>>,
+) -> Result<(Looked, Option<ListAlertsResponse>), AdminError> {
+    let (status, alerts) = tokio::join!(status_of(client), alerts);
+    let mut status = status?;
     ask_each_controller(client, &mut status).await;
     let image = client.metadata();
     let topics: Vec<plimsoll_client::TopicInfo> = image.topics.values().cloned().collect();
@@ -55,11 +48,15 @@ pub async fn look(client: &Client, host: &Host) -> Result<Looked, AdminError> {
     } else {
         client.admin().timeout_at_most(EVENTS_MAX).list_events(after, 0).await.unwrap_or_default()
     };
-    let now_ms = host.clock.wall_ms();
-    let encrypted = client.is_encrypted();
-    let findings =
-        evaluate(&Picture { status: &status, topics: &topics, events: &events, encrypted, now_ms });
-    Ok(Looked { status, findings, events })
+    let findings = findings(&Picture {
+        status: &status,
+        topics: &topics,
+        events: &events,
+        receivers: alerts.as_ref().map_or(&[], |alerts| &alerts.receivers),
+        encrypted: client.is_encrypted(),
+        now_ms: host.clock.wall_ms(),
+    });
+    Ok((Looked { status, findings, events }, alerts))
 }
 
 /// As [`Looked`], with those who depend on the cluster: consumer groups, and receivers of notifications.
@@ -76,21 +73,9 @@ pub struct Examined {
 /// Asks the controllers and the nodes. A server that does not answer has findings of its own.
 pub async fn examine(client: &Client, host: &Host) -> Result<Examined, AdminError> {
     let admin = client.admin().timeout_at_most(EVENTS_MAX);
-    let (looked, (lags, deleted_unread), alerts) =
-        tokio::join!(look(client, host), lags::ask_with_losses(client, host), admin.list_alerts());
-    let (mut looked, alerts) = (looked?, alerts.ok());
-    looked.findings.extend(users::evaluate(&lags, alerts.as_ref().map_or(&[], |alerts| &alerts.receivers)));
-    looked.findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
+    let alerts = async { admin.list_alerts().await.ok() };
+    let (looked, (lags, deleted_unread)) =
+        tokio::join!(look_with(client, host, alerts), lags::ask_with_losses(client, host));
+    let (looked, alerts) = looked?;
     Ok(Examined { looked, lags, deleted_unread, alerts })
-}
-
-/// The reasons for which reclaim can't free more on a volume, each after a semicolon.
-pub fn obstacles(topics: &[TopicInfo], spu: u32, facts: &VolumeFacts) -> String {
-    // A node of an earlier version reports no holds.
-    let topics = if facts.holds.is_empty() {
-        trimming::obstacle(topics, spu, &facts.volume_id)
-    } else {
-        holds::obstacle(topics, facts)
-    };
-    crate::volume::obstacle(facts) + &compaction::obstacle(facts) + &topics
 }

@@ -1,17 +1,17 @@
-//! Compacted topics that are not cleaned, or that keep tombstones for a replica. Pure, as [`super::evaluate`].
+//! Compacted topics that are not cleaned, or that keep tombstones for a replica.
 
-use plimsoll_client::VolumeFacts;
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::compaction::{awaits_policy, policy};
 use plimsoll_proto::feature::{Feature, FeatureLevel};
+use plimsoll_proto::v1::VolumeFacts;
 
-use super::codes::Code;
-use super::evaluate::{Findings, Member, Picture};
-use crate::cleaning::prospect;
+use super::Picture;
+use crate::finding::{Member, Occurrences};
 use crate::words;
+use crate::{Code, Subject};
 
 /// Adds the topics from a lower feature level whose cleaning nobody has started.
-pub(super) fn not_started(picture: &Picture<'_>, found: &mut Findings) {
+pub(super) fn not_started(picture: &Picture<'_>, found: &mut Occurrences) {
     if !FeatureLevel::from_wire(picture.status.feature_level).has(Feature::Compaction) {
         return;
     }
@@ -29,7 +29,7 @@ pub(super) fn not_started(picture: &Picture<'_>, found: &mut Findings) {
 }
 
 /// Adds the partitions that a volume leads and whose expired tombstones wait for another replica.
-pub(super) fn held(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Findings) {
+pub(super) fn held(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Occurrences) {
     for log in facts.cleaning.iter().flat_map(|cleaning| &cleaning.held) {
         let Some(name) = super::hidden::partition(picture, &log.topic_id, log.partition) else {
             continue;
@@ -46,21 +46,26 @@ pub(super) fn held(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Findi
 }
 
 /// Adds the replicas on a volume whose cleaning has stopped.
-pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Findings) {
+pub(super) fn stopped(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Occurrences) {
     for log in facts.cleaning.iter().flat_map(|cleaning| &cleaning.stopped) {
         let Some(partition) = super::hidden::partition(picture, &log.topic_id, log.partition) else {
             continue;
         };
         let name = format!("{partition} on spu {spu}");
         let member = Member { name, detail: log.violation.clone(), since_ms: None };
-        found.add(Code::CleaningStopped, member, vec![("SPU", spu.to_string())]);
+        found.add_at(
+            Subject::of_volume(spu, facts),
+            Code::CleaningStopped,
+            member,
+            vec![("SPU", spu.to_string())],
+        );
     }
 }
 
 /// Returns the end of the detail of a full volume. Empty if it holds no compacted topic.
 pub(super) fn obstacle(facts: &VolumeFacts) -> String {
     facts.cleaning.as_ref().map_or_else(String::new, |cleaning| {
-        let prospect = prospect(cleaning.cleanable_bytes, cleaning.waits_for());
+        let prospect = words::prospect(cleaning.cleanable_bytes, cleaning.waits_for());
         format!("; compacted topics take {}: {prospect}", ByteSize(cleaning.bytes))
     })
 }

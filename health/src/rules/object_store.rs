@@ -1,12 +1,13 @@
 //! Storage nodes that can't use the object store, or have stopped a job for it; lost objects; a late back-up.
 
-use plimsoll_client::{SpuState, SpuStatus};
+use plimsoll_proto::v1::{SpuState, SpuStatus};
 
-use super::codes::Code;
-use super::evaluate::{Findings, Member, Picture};
+use super::Picture;
+use crate::finding::{Member, Occurrences};
 use crate::words;
+use crate::{Code, Subject};
 
-pub(super) fn look(spu: &SpuStatus, found: &mut Findings) {
+pub(super) fn look(spu: &SpuStatus, found: &mut Occurrences) {
     let Some(info) = spu.info.as_ref().filter(|info| info.state() != SpuState::Offline) else { return };
     let reports = || spu.volumes.iter().filter_map(|facts| facts.remote.as_ref());
     let member = |detail: &str| Member {
@@ -15,14 +16,21 @@ pub(super) fn look(spu: &SpuStatus, found: &mut Findings) {
         since_ms: None,
     };
     if let Some(remote) = reports().find(|remote| !remote.failure.is_empty()) {
-        found.add(Code::ObjectStoreFailed, member(&remote.failure), Vec::new());
+        let failure =
+            found.add_at(Subject::ObjectStore, Code::ObjectStoreFailed, member(&remote.failure), Vec::new());
+        failure.places.push(Subject::Backup);
     }
     if let Some(remote) = reports().find(|remote| !remote.stopped_job.is_empty()) {
-        found.add(Code::TieringStopped, member(&remote.stopped_job), Vec::new());
+        found.add_at(
+            Subject::Node(info.spu_id),
+            Code::TieringStopped,
+            member(&remote.stopped_job),
+            Vec::new(),
+        );
     }
 }
 
-pub(super) fn look_at_content(picture: &Picture<'_>, found: &mut Findings) {
+pub(super) fn look_at_content(picture: &Picture<'_>, found: &mut Occurrences) {
     for topic in picture.topics {
         for partition in &topic.partitions {
             let Some(log) = partition.remote.as_ref().filter(|log| log.lost_records > 0) else { continue };
@@ -46,7 +54,8 @@ pub(super) fn look_at_content(picture: &Picture<'_>, found: &mut Findings) {
         }
         Some(_) | None => return,
     };
-    found.add(
+    found.add_at(
+        Subject::Backup,
         Code::BackupBehind,
         Member { name: "the back-up".to_owned(), detail, since_ms: Some(since_ms) },
         Vec::new(),

@@ -1,9 +1,10 @@
-//! Faults in topics that the user may not see. They count for the verdict, without their names. Pure, as [`super::evaluate`].
+//! Faults in topics that the user may not see. They count for the verdict, without their names.
 
 use plimsoll_proto::v1::{Enforcement, SpuState};
 
-use super::codes::Code;
-use super::evaluate::{Findings, Member, Picture};
+use super::Picture;
+use crate::Code;
+use crate::finding::{Member, Occurrences};
 use crate::words;
 
 /// True if permissions keep some topics from the user.
@@ -12,16 +13,21 @@ fn has_hidden(picture: &Picture<'_>) -> bool {
         && usize::try_from(picture.status.topics).is_ok_and(|all| all > picture.topics.len())
 }
 
-/// Name of a partition, such as "orders/3". `None` if the topic was deleted, which a node may not know yet.
-pub(super) fn partition(picture: &Picture<'_>, topic_id: &[u8], index: u32) -> Option<String> {
+/// Name of a topic. `None` if it was deleted, which a node may not know yet.
+pub(super) fn topic(picture: &Picture<'_>, topic_id: &[u8]) -> Option<String> {
     match picture.topics.iter().find(|topic| topic.topic_id == topic_id) {
-        Some(topic) => Some(format!("{}/{index}", topic.name)),
-        None => has_hidden(picture).then(|| format!("{}/{index}", words::unlisted(topic_id))),
+        Some(topic) => Some(topic.name.clone()),
+        None => has_hidden(picture).then(|| words::unlisted(topic_id)),
     }
 }
 
+/// Name of a partition, such as "orders/3". `None` if its topic was deleted.
+pub(super) fn partition(picture: &Picture<'_>, topic_id: &[u8], index: u32) -> Option<String> {
+    topic(picture, topic_id).map(|topic| format!("{topic}/{index}"))
+}
+
 /// Adds the partitions that the controllers count as faulty, beyond the visible ones.
-pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
+pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     if !has_hidden(picture) {
         return;
     }
@@ -34,7 +40,7 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
         for partition in &topic.partitions {
             leaderless += u32::from(!is_live(partition.leader));
             below_minimum += u32::from(partition.in_sync.len() < minimum);
-            incomplete += u32::from(partition.in_sync.len() < partition.replicas.len());
+            incomplete += u32::from(partition.lacks_copy());
         }
     }
     for (code, all, visible, fault) in [

@@ -1,16 +1,17 @@
 //! Transactions that hold back readers and cleaning, or whose outcome is lost.
 
-use plimsoll_client::VolumeFacts;
+use plimsoll_proto::v1::VolumeFacts;
 
-use super::codes::Code;
-use super::evaluate::{Findings, Member, Picture};
+use super::Picture;
+use crate::Code;
+use crate::finding::{Member, Occurrences};
 use crate::words;
 
 /// The longest time-out that Apache Kafka allows by default.
 const OLD_MS: u64 = 15 * 60_000;
 
 /// Adds the partitions that a volume leads, and in which a transaction has been open for some time.
-pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Findings) {
+pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Occurrences) {
     for open in &facts.open_transactions {
         let Some(name) = super::hidden::partition(picture, &open.topic_id, open.partition) else {
             continue;
@@ -32,7 +33,7 @@ pub(super) fn look(picture: &Picture<'_>, facts: &VolumeFacts, found: &mut Findi
 }
 
 /// Adds the replicas on a volume that have lost markers for good.
-pub(super) fn undecided(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Findings) {
+pub(super) fn undecided(picture: &Picture<'_>, spu: u32, facts: &VolumeFacts, found: &mut Occurrences) {
     for replica in facts.damaged_replicas.iter().filter(|it| it.lost && it.undecided_transactions > 0) {
         let Some(name) = super::hidden::partition(picture, &replica.topic_id, replica.partition) else {
             continue;

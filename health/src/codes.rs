@@ -1,408 +1,421 @@
-//! The complete list of health codes: problems that a cluster can have. `docs/health.md` contains the same
-//! list; a test compares them.
+//! The table of all health codes. `docs/health.md`, `docs/runbooks.md` and the rules for Prometheus are made from it.
+//!
+//! A row has the severity, the condition (`cause`), the advice, the codes that can explain it (`follows`), and its alert with
+//! the delay in seconds.
 
-use serde::Serialize;
-
-/// Severity of a finding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Severity {
-    /// For information. Does not make the state of the cluster worse.
-    Note,
-    /// The cluster serves all requests, but with less protection or more delay than configured.
-    Degraded,
-    /// The cluster does not serve some requests, or one more fault can lose acknowledged records.
-    Critical,
-}
-
-macro_rules! codes {
-    ($( $variant:ident $name:literal $severity:ident cause $cause:literal effect $effect:literal
-        remedy $remedy:literal next $next:literal; )*) => {
-        /// A kind of problem.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Code { $($variant),* }
-
-        /// All codes, in the order in which the commands print them.
-        pub const CODES: &[Code] = &[$(Code::$variant),*];
-
-        impl Code {
-            /// Name of the code, as printed and as used to mute it.
-            pub fn name(self) -> &'static str {
-                match self { $(Self::$variant => $name),* }
-            }
-
-            /// Explanation of the code for people.
-            pub fn page(self) -> Page {
-                match self {
-                    $(Self::$variant => Page {
-                        code: $name, severity: Severity::$severity, cause: $cause, effect: $effect,
-                        remedy: $remedy, next: $next,
-                    }),*
-                }
-            }
-        }
-    };
-}
-
-/// Explanation of a code.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct Page {
-    pub code: &'static str,
-    pub severity: Severity,
-    /// The problem and its cause.
-    pub cause: &'static str,
-    /// Consequences for the users of the cluster.
-    pub effect: &'static str,
-    /// Steps that solve the problem.
-    pub remedy: &'static str,
-    /// The next command to type.
-    pub next: &'static str,
-}
-
-impl Code {
-    /// Returns the code with this name, in upper or lower case.
-    pub fn named(name: &str) -> Option<Self> {
-        CODES.iter().copied().find(|code| code.name().eq_ignore_ascii_case(name))
-    }
-}
+use crate::alerting::{Alert, Per, Source, page, ticket};
+use crate::code::{Page, Severity, codes};
 
 codes! {
     ControllerNoQuorum "CONTROLLER_NO_QUORUM" Critical
         cause "The controllers have no leader. To elect one, a majority of them must run and reach each other."
         effect "The leaders of partitions keep serving as long as their lease (9 s) and their in-sync set allow. Nothing is elected, created or deleted. Commands may show old data."
         remedy "Start the controllers that are down, or repair the network between them."
-        next "plimsoll cluster status";
+        next "plimsoll cluster status"
+        alert Alert::None;
     ControllerDown "CONTROLLER_DOWN" Degraded
         cause "The leading controller has not heard from another controller for two seconds."
         effect "None yet, but the quorum tolerates fewer failures."
         remedy "Start that controller, or repair its network. If its data directory is lost, its number can't be used again: start a new controller with another number and --join, and replace the old one with it (`plimsoll controller add ID@HOST:PORT --replaces OLD`)."
-        next "plimsoll cluster status";
+        next "plimsoll cluster status"
+        alert page(60, Per::Controller, Source::Leader);
     ControllerFailed "CONTROLLER_FAILED" Degraded
         cause "A controller runs, but takes no part in elections and decisions. It reports the cause: its data directory was lost or replaced, or its disk failed or is full."
         effect "It counts as down: the quorum tolerates fewer failures."
         remedy "If its data directory is lost, its number can't be used again: start a new controller with another number and --join, and replace the old one with it (`plimsoll controller add ID@HOST:PORT --replaces OLD`). Otherwise repair its disk and start it again."
-        next "plimsoll controller remove ID --dry-run";
+        next "plimsoll controller remove ID --dry-run"
+        alert Alert::As(Code::ControllerDown);
     ControllerDisk "CONTROLLER_DISK" Degraded
         cause "The disk of a controller has too little room."
         effect "While it leads, no topics, partitions or replicas are added. Votes, elections, deletions, and changes of settings and of volume states still work."
         remedy "Make room on the disk of that controller. It recovers automatically."
-        next "plimsoll cluster status";
+        next "plimsoll cluster status"
+        alert ticket(60, Per::Server, Source::Subject);
     MetadataNearFull "METADATA_NEARFULL" Degraded
         cause "The metadata takes 90 % or more of its room in the journal of a controller."
         effect "At 100 %, the controllers refuse new topics, partitions and replicas. Beyond that, the journal may overflow, which stops all changes of the cluster."
         remedy "Restart one controller after the other with a larger journal_bytes, or delete topics."
-        next "plimsoll cluster status";
+        next "plimsoll cluster status"
+        alert ticket(300, Per::Cluster, Source::State);
     SpuOffline "SPU_OFFLINE" Critical
         cause "A storage node has sent no heartbeat for too long, or its port refuses connections."
         effect "In-sync replicas on other nodes lead its partitions, which have one copy less. A partition without such a replica is down: see PARTITION_NO_LEADER."
         remedy "Start the node again. If it will not come back, move its replicas to other nodes (`plimsoll spu drain SPU`). When it has none left, remove it (`plimsoll spu remove SPU`)."
-        next "plimsoll spu list";
+        next "plimsoll spu list"
+        alert page(30, Per::Node, Source::Entry);
     SpuOutOfService "SPU_OUT_OF_SERVICE" Note
         cause "An operator has taken a storage node out of service, is draining it or has cordoned it."
         effect "It gets no new replicas. If it is drained or offline, other nodes serve its partitions."
         remedy "Bring it back when the work on it is done. If it is drained and will not come back, remove it (`plimsoll spu remove SPU`)."
-        next "plimsoll spu online SPU";
+        next "plimsoll spu online SPU"
+        alert Alert::None;
     SpuSuspect "SPU_SUSPECT" Degraded
         cause "A storage node sends no heartbeats. The controllers probe it before they declare it offline."
         effect "The partitions that it leads may be slow or stop until it answers or another node leads them."
         remedy "Wait some seconds for the result, then check the node."
-        next "plimsoll cluster health";
+        next "plimsoll cluster health"
+        alert ticket(300, Per::Node, Source::State);
     SpuStalled "SPU_STALLED" Critical
         cause "A storage node sends heartbeats, but none of its volumes makes progress."
         effect "It serves no requests. Its leaderships move to other nodes."
         remedy "Look for hung mounts and stuck IO on that node (dmesg, iostat)."
-        next "plimsoll disk --spu SPU";
+        next "plimsoll disk --spu SPU"
+        follows [VolumeStalled]
+        alert Alert::None;
     MemoryLow "MEMORY_LOW" Degraded
         cause "A storage node has little memory left. The finding names the limit that binds: the machine, or a control group."
         effect "The node halves its buffers, and the page cache forgets old records. Producers and consumers may become slower."
         remedy "Raise the limit, or stop other programs on the machine. The node recovers automatically."
-        next "plimsoll doctor";
+        next "plimsoll doctor"
+        follows [MemoryCritical]
+        alert ticket(300, Per::Node, Source::Subject);
     MemoryCritical "MEMORY_CRITICAL" Critical
         cause "A storage node has hardly any memory left. The finding names the limit that binds: the machine, or a control group."
         effect "It refuses new records with MEMORY_PRESSURE. Other in-sync replicas take over its leaderships. Reads, replication and committed offsets still work."
         remedy "Raise the limit, or stop other programs on the machine. The node takes records again automatically."
-        next "plimsoll doctor";
+        next "plimsoll doctor"
+        alert page(60, Per::Node, Source::Subject);
     OpenFiles "OPEN_FILES" Critical
         cause "A server has nearly all files and connections open that its process may open, or one of its ports has used up its share of them."
         effect "When none is left, it accepts no connections, and a storage node can't begin new segments or replicas."
         remedy "Raise the limit (LimitNOFILE in its unit, or `ulimit -Hn`) and start the server again. Find out which clients open so many connections."
-        next "plimsoll doctor";
+        next "plimsoll doctor"
+        alert page(60, Per::Server, Source::Subject);
+    CertificateExpires "CERTIFICATE_EXPIRES" Note
+        cause "The certificate of a server, or of an authority above it, expires within 30 days and is in the last quarter of its time."
+        effect "None yet. Once it has expired, no client or server can connect to that server."
+        remedy "Renew it, for example with `plimsoll certs server` and --force, and copy it to that server. No restart is needed. The certificate of an authority must be renewed in all files that have it."
+        next "plimsoll doctor"
+        follows [CertificateEnding]
+        alert ticket(600, Per::Server, Source::Subject);
+    CertificateEnding "CERTIFICATE_ENDING" Degraded
+        cause "The certificate of a server, or of an authority above it, expires within 3 days and is in the last twelfth of its time, or has expired."
+        effect "Once it has expired, no client or server can connect to that server."
+        remedy "Renew it now, for example with `plimsoll certs server` and --force, and copy it to that server. No restart is needed. The certificate of an authority must be renewed in all files that have it."
+        next "plimsoll doctor"
+        alert page(30, Per::Server, Source::Subject);
     VolumeFailed "VOLUME_FAILED" Critical
         cause "A disk returned an IO error, failed an fsync, or is gone. A full disk does not count as failed."
         effect "The disk accepts no writes. Its partitions have one copy less."
         remedy "The volume recovers automatically when its disk works again. If it does not, replace the disk, start the node with the empty directory and confirm that it is a new disk (`plimsoll disk replace --spu SPU`): its replicas are filled from the other copies. Until you have a new disk, `plimsoll spu drain SPU` moves them to other nodes. To give the disk up, restart the node without its directory: the finding ends when its replicas are rebuilt."
-        next "plimsoll disk --spu SPU";
+        next "plimsoll disk --spu SPU"
+        follows [SpuOffline]
+        alert page(30, Per::Volume, Source::Entry);
     VolumeMissing "VOLUME_MISSING" Critical
         cause "An empty directory is in the place of a volume: its disk is not mounted, or was replaced."
         effect "The node stores nothing in the directory, because the disk would hide the data once it is mounted. The partitions of the volume have one copy less."
         remedy "Mount the disk: the node then uses it automatically. If the disk is gone for good, confirm that the directory is a new disk; its replicas are filled from the other copies."
-        next "plimsoll disk replace --spu SPU --dry-run";
+        next "plimsoll disk replace --spu SPU --dry-run"
+        alert Alert::As(Code::VolumeFailed);
     VolumeStalled "VOLUME_STALLED" Critical
         cause "A volume has made no progress for seconds, although its node answers."
         effect "Its leaderships move and its replicas leave the in-sync sets."
         remedy "Look for stuck IO on that device (dmesg, iostat)."
-        next "plimsoll disk --spu SPU";
+        next "plimsoll disk --spu SPU"
+        follows [SpuOffline]
+        alert page(30, Per::Volume, Source::Entry);
     ObjectStoreFailed "OBJECT_STORE_FAILED" Critical
         cause "A storage node can't use the object store. The finding has the error of the store."
         effect "No record is lost. Topics with remote storage keep new records on their disks until those are full, and consumers wait for old records."
         remedy "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically. A cluster that was started from a back-up needs `plimsoll cluster restore`."
-        next "plimsoll doctor";
+        next "plimsoll doctor"
+        alert page(30, Per::Cluster, Source::Entry);
     TieringStopped "TIERING_STOPPED" Critical
         cause "A storage node was about to delete objects or uploaded records, but found that they do not agree with the metadata. The finding names the job and the rule."
         effect "The job has deleted nothing, and has stopped. Records or objects stay, so a disk or the object store may fill. The node serves as before."
         remedy "If the cluster was started from a back-up, stop it and run `plimsoll cluster restore`. Otherwise put back the objects that were changed, or report a bug. A restart of the node starts the job again."
-        next "plimsoll disk";
+        next "plimsoll disk"
+        alert page(60, Per::Node, Source::Subject);
     DiskFull "DISK_FULL" Critical
         cause "A volume has less free space than its read-only mark, or a write failed with ENOSPC."
         effect "It refuses new records with DISK_FULL. Reads, deletions and control still work. If a partition has an in-sync copy on another node, that node leads it."
         remedy "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The volume recovers automatically within 2 s."
-        next "plimsoll disk plan --spu SPU";
+        next "plimsoll disk plan --spu SPU"
+        follows [TopicFillsDisk]
+        alert page(30, Per::Volume, Source::Entry);
     TopicFillsDisk "TOPIC_FILLS_DISK" Critical
         cause "A topic has caused most of the growth of a volume that is below its throttle mark, and its settings allow no deletion. The finding names the reason and the clients."
         effect "Its producers are refused with DISK_FULL. Other topics use the remaining room."
         remedy "Stop or slow its producers, and give the topic a limit or delete it. Or make room. The topic takes records again automatically."
-        next "plimsoll topic describe TOPIC";
+        next "plimsoll topic describe TOPIC"
+        alert page(30, Per::Topic, Source::Entry);
     DiskInodes "DISK_INODES" Critical
         cause "A volume is out of inodes, or close to it."
         effect "Below the read-only mark it refuses new records, although it has free bytes."
         remedy "Delete small files that do not belong to Plimsoll, or use fewer and larger segments."
-        next "plimsoll disk --spu SPU";
+        next "plimsoll disk --spu SPU"
+        alert Alert::As(Code::DiskNearFull);
     DiskNearFull "DISK_NEARFULL" Degraded
         cause "A volume has passed its mark for reclaim or throttle, or will be full soon at the present rate."
         effect "Reclaim runs. From the throttle mark on, leaders move to other nodes. Producers are slowed only if the finding says so."
         remedy "Make room before the volume reaches its read-only mark."
-        next "plimsoll disk plan --spu SPU";
+        next "plimsoll disk plan --spu SPU"
+        follows [TopicFillsDisk, SpuOffline, VolumeFailed, VolumeStalled, DiskFull]
+        alert ticket(300, Per::Volume, Source::Subject);
     DiskFillsSoon "DISK_FILLS_SOON" Note
-        cause "A volume still has room, but by its forecast it will be full within an hour."
+        cause "A volume still has room, but by its forecast it will be full within 4 hours."
         effect "None yet."
         remedy "Limit the topics that grow, or add room."
-        next "plimsoll disk plan --spu SPU";
+        next "plimsoll disk plan --spu SPU"
+        follows [TopicFillsDisk]
+        alert Alert::As(Code::DiskNearFull);
     ReclaimBlocked "RECLAIM_BLOCKED" Degraded
         cause "A volume is short of space, and retention and the topics do not allow enough records to be deleted."
         effect "It continues to fill until it refuses new records."
         remedy "Shorten retention, delete a topic, or make room. `plimsoll cluster health` names the records that stay, and the reason."
-        next "plimsoll disk plan --spu SPU";
+        next "plimsoll disk plan --spu SPU"
+        follows [TopicFillsDisk, SpuOffline, VolumeFailed, VolumeStalled, DiskFull, DiskInodes, DiskNearFull]
+        alert ticket(300, Per::Volume, Source::Subject);
     ReclaimCannotKeepUp "RECLAIM_CANNOT_KEEP_UP" Degraded
         cause "A volume fills faster than reclaim frees space: it will be full within 10 minutes."
         effect "The fastest producers may be slowed for 20 s. Then they are refused, or all are once the volume is full."
         remedy "Slow the writers down, add a node, or make room."
-        next "plimsoll top";
+        next "plimsoll top"
+        follows [TopicFillsDisk, DiskInodes, DiskNearFull]
+        alert Alert::As(Code::DiskNearFull);
     DiskHeld "DISK_HELD" Degraded
         cause "A volume has room again, but filled and recovered too often recently. A hold prevents more flapping."
         effect "It refuses new records until the hold ends."
         remedy "Wait until the hold ends. Find out why free space goes up and down."
-        next "plimsoll disk --spu SPU";
+        next "plimsoll disk --spu SPU"
+        alert ticket(30, Per::Volume, Source::Subject);
     DiskUnknown "DISK_UNKNOWN" Degraded
         cause "The free space of a volume was not measured recently, or a node has sent no heartbeat for seconds."
         effect "The figures are old. Unknown space never counts as free."
         remedy "Check whether the mount hangs, and whether the node runs."
-        next "plimsoll disk --spu SPU";
+        next "plimsoll disk --spu SPU"
+        follows [SpuOffline, SpuSuspect, VolumeStalled]
+        alert ticket(300, Per::Volume, Source::State);
     DiskBorrowed "DISK_BORROWED" Note
         cause "An operator has lowered the read-only mark of a volume for some time."
         effect "The volume accepts records with less room in reserve. The mark rises again automatically."
         remedy "Make room before the mark rises again."
-        next "plimsoll disk --spu SPU";
+        next "plimsoll disk --spu SPU"
+        alert Alert::None;
     DiskDrill "DISK_DRILL" Note
         cause "A drill runs: a volume behaves as if it were short of space."
         effect "As for a volume at that level, but no space is used and nothing is deleted. The drill ends automatically."
         remedy "Wait, or end it with `plimsoll disk drill --end`."
-        next "plimsoll disk";
+        next "plimsoll disk"
+        alert Alert::As(Code::DiskNearFull);
     PartitionNoLeader "PARTITION_NO_LEADER" Critical
         cause "No live node has a replica of a partition that is known to be complete."
         effect "Producers can't write to it, and consumers can't read new records."
         remedy "Bring back the nodes that hold its replicas. If they will not come back, `plimsoll partition elect PARTITION --dry-run` shows what another leader may lose."
-        next "plimsoll topic describe TOPIC";
+        next "plimsoll topic describe TOPIC"
+        follows [SpuOffline, SpuOutOfService, SpuSuspect, VolumeMissing, VolumeFailed, VolumeStalled, DiskFull, DiskHeld, DiskInodes, DiskDrill]
+        alert page(60, Per::Cluster, Source::State);
     PartitionBelowMinInSync "PARTITION_BELOW_MIN_IN_SYNC" Critical
         cause "A partition has fewer in-sync replicas than its topic requires."
         effect "Writes with acks=all are refused with NOT_ENOUGH_IN_SYNC."
         remedy "Bring back the nodes and disks that hold its replicas."
-        next "plimsoll topic describe TOPIC";
+        next "plimsoll topic describe TOPIC"
+        follows [TopicFillsDisk, SpuOffline, SpuOutOfService, SpuSuspect, VolumeMissing, VolumeFailed, VolumeStalled, DiskFull, DiskHeld, DiskInodes, DiskDrill, PartitionNoLeader]
+        alert page(120, Per::Cluster, Source::State);
+    PartitionRefuses "PARTITION_REFUSES" Critical
+        cause "The leader of a partition takes no records, because its volume is full or stalled, or its node lacks memory. No other replica has taken over."
+        effect "Producers are refused, and retry until their time-out."
+        remedy "Make room or memory on the leader, or on a node with another in-sync replica. The partition takes records again automatically."
+        next "plimsoll topic describe TOPIC"
+        follows [MemoryCritical, VolumeStalled, DiskFull, DiskHeld, DiskInodes, DiskDrill]
+        alert page(120, Per::Cluster, Source::State);
     PartitionUnderReplicated "PARTITION_UNDER_REPLICATED" Degraded
         cause "A partition has fewer in-sync replicas than replicas."
         effect "The partition is served as usual, but has fewer copies than configured."
         remedy "Bring back the nodes and disks that hold its replicas; the replicas catch up automatically."
-        next "plimsoll topic describe TOPIC";
+        next "plimsoll topic describe TOPIC"
+        follows [TopicFillsDisk, SpuOffline, SpuOutOfService, SpuSuspect, VolumeMissing, VolumeFailed, VolumeStalled, DiskFull, DiskHeld, DiskInodes, DiskDrill, PartitionNoLeader, PartitionBelowMinInSync]
+        alert ticket(300, Per::Volume, Source::State);
     OffsetsFewCopies "OFFSETS_FEW_COPIES" Degraded
         cause "The internal topic with the offsets of consumer groups has fewer replicas than the cluster's default: one for each storage node, at most 3."
         effect "The loss of fewer nodes than usual stops consumer groups, or loses their offsets."
         remedy "Add replicas. Groups keep working meanwhile. An upgraded cluster needs `plimsoll cluster finalize` first."
-        next "plimsoll topic add-replicas __offsets";
+        next "plimsoll topic add-replicas __offsets"
+        alert ticket(600, Per::Cluster, Source::State);
     TopicFewCopies "TOPIC_FEW_COPIES" Note
         cause "A topic has fewer replicas than the cluster's default: one for each storage node, at most 3. Its creator asked for fewer, or the cluster has grown, or an earlier version created it while disks were full."
         effect "Fewer full disks or lost nodes than usual stop the topic, or lose its records."
         remedy "Unless the number is intended, add replicas: to one topic, or to all such topics with --all. The disks need room for the new copies."
-        next "plimsoll topic add-replicas TOPIC --dry-run";
+        next "plimsoll topic add-replicas TOPIC --dry-run"
+        alert Alert::None;
     CompactionNotStarted "COMPACTION_NOT_STARTED" Note
         cause "A topic got a policy that compacts before feature level 4, or has only needs_keys. Its settings for cleaning may have been dropped."
         effect "It keeps every record and grows."
         remedy "Set the lags that its readers need, and then the policy again."
-        next "plimsoll topic alter TOPIC --cleanup-policy POLICY --dry-run";
+        next "plimsoll topic alter TOPIC --cleanup-policy POLICY --dry-run"
+        alert Alert::None;
     TombstonesHeld "TOMBSTONES_HELD" Note
         cause "A replica of a compacted partition is away, full or damaged, and has not cleaned up to tombstones that have expired."
         effect "All replicas keep these tombstones, so that no deleted key comes back. Replaced values are still removed. If a disk gets short of room, they stop waiting for a replica that is out of sync, and that replica copies the partition afresh."
         remedy "Bring that replica back, or move the partition to another node."
-        next "plimsoll spu describe SPU";
+        next "plimsoll spu describe SPU"
+        alert Alert::None;
     CleaningStopped "CLEANING_STOPPED" Degraded
         cause "The cleaner of a replica has stopped, because its checks found that it would remove the wrong records."
         effect "Those records stay, and the replica is served as usual. It grows, and all replicas keep their tombstones."
         remedy "Keep a copy of the replica's directory, and report the finding as a defect. A restart of the node lets the cleaner try again. If it stops again, move the replica to another node."
-        next "plimsoll spu describe SPU";
+        next "plimsoll spu describe SPU"
+        alert ticket(60, Per::Volume, Source::Subject);
     ReplicaStopped "REPLICA_STOPPED" Critical
         cause "A replica has stopped copying from its leader, because the leader's log lacks records that are committed in the replica."
         effect "The partition has one copy less. Consumers can't read the records that the leader lacks; the stopped replica keeps them."
         remedy "Compare the records of the replicas. To keep those of the stopped replica, elect its node with --unclean. To give them up, move the replica to another node with `plimsoll partition reassign`."
-        next "plimsoll partition elect PARTITION --to SPU --dry-run";
+        next "plimsoll partition elect PARTITION --to SPU --dry-run"
+        alert page(60, Per::Volume, Source::Subject);
     RecordsLost "RECORDS_LOST" Critical
         cause "All replicas of a partition were asked for these offsets, and none has them any more."
         effect "Consumers are notified, and continue after the lost offsets. The rest of the partition is served as usual."
         remedy "If an old disk or a node that held a replica still exists, bring it back: the records are then fetched automatically. Otherwise write them again from their source. The finding ends when retention has deleted the records around them; until then acknowledge it with `plimsoll health mute RECORDS_LOST --for 30d`."
-        next "plimsoll topic describe TOPIC";
+        next "plimsoll topic describe TOPIC"
+        alert page(30, Per::Cluster, Source::AllNodes);
     ObjectsLost "OBJECTS_LOST" Critical
         cause "Objects are missing or damaged in the object store, and no disk has their records any more."
         effect "Consumers are notified, and continue after the lost offsets. The rest of the partition is served as usual."
         remedy "The log of the leader names the first object. If the bucket keeps old versions, put the objects back under their names. Make sure that no rule of the bucket expires objects. The finding also ends when retention has deleted these offsets."
-        next "plimsoll topic describe TOPIC";
+        next "plimsoll topic describe TOPIC"
+        alert page(30, Per::Cluster, Source::State);
     BackupBehind "BACKUP_BEHIND" Degraded
         cause "The back-up in the object store is further behind than its interval."
         effect "The cluster serves as usual. If it were lost now, more records would be lost with it than the interval allows."
         remedy "Look for a failed or slow object store, a partition without a leader, an open transaction, or paused uploads. The first back-up of large topics may take longer than the interval."
-        next "plimsoll cluster object-store";
+        next "plimsoll cluster object-store"
+        follows [ObjectStoreFailed]
+        alert ticket(30, Per::Cluster, Source::Entry);
     MirrorBehind "MIRROR_BEHIND" Degraded
         cause "A mirror has stopped a partition, is silent, or is so far behind that its source may soon delete records that are not copied."
         effect "The copy gets older. If the source deletes such records, the partition stops."
         remedy "Make room, start the mirror again, or raise the retention in the source. The status names the reason for each topic."
-        next "plimsoll mirror status";
+        next "plimsoll mirror status"
+        alert ticket(30, Per::Cluster, Source::Entry);
     RecordsSetAside "RECORDS_SET_ASIDE" Degraded
         cause "A replica had records that its leader lacks. They may have been acknowledged, because they are older than a restart of a leader or an unclean election. The replica has moved them from its log into a directory of their own."
         effect "Consumers do not get these records. The partition is served as usual."
         remedy "On that node, read them with `plimsoll log dump DIRECTORY --records`, and put those back that the topic lacks (`plimsoll log export` and `plimsoll topic import`). Then delete the directory, which ends the finding. If no node has lost data or got an old copy of it, and no election was unclean, they were never acknowledged with acks=all."
-        next "plimsoll log dump DIRECTORY --records";
+        next "plimsoll log dump DIRECTORY --records"
+        alert ticket(60, Per::Volume, Source::Subject);
     ReplicaDamaged "REPLICA_DAMAGED" Degraded
         cause "A replica lacks records, because its disk lost a file or changed bytes, and the other replicas can't supply them at the moment."
         effect "The partition has one complete copy less. If no other replica can lead, consumers wait for these records."
         remedy "Do what the finding says: start the nodes with the other replicas and mount their disks, or make room on the disk. The replica is then filled automatically. If a disk damages records repeatedly, replace it."
-        next "plimsoll disk --spu SPU";
+        next "plimsoll disk --spu SPU"
+        alert ticket(600, Per::Volume, Source::Subject);
     ReplicaRepair "REPLICA_REPAIR" Note
         cause "A replica lacked records, because its disk lost a file or changed bytes, and gets them from the other replicas."
         effect "The partition has one complete copy less until it has them all."
         remedy "Wait. If a disk damages records repeatedly, replace it."
-        next "plimsoll disk --spu SPU";
+        next "plimsoll disk --spu SPU"
+        alert Alert::As(Code::ReplicaDamaged);
+    UnreadRecordsDeleted "UNREAD_RECORDS_DELETED" Degraded
+        cause "Records were deleted before a consumer group read them: by a limit of size or age, for lack of room, or by a client."
+        effect "Its application never gets these records. Its consumers go on at the oldest record, or at the end if they are set to do so."
+        remedy "Start its consumers, or add some, and raise the limits of the topic. Write the records again from their source if they matter. If nobody needs the group, delete it (`plimsoll group delete`). The finding ends within a minute after the group reads on without a loss."
+        next "plimsoll group describe GROUP"
+        alert ticket(30, Per::Group, Source::AllNodes);
+    UnreadRecordsAtRisk "UNREAD_RECORDS_AT_RISK" Note
+        cause "The records that a consumer group has not read take half of what the topic keeps, by size or by age, and the group does not catch up."
+        effect "None yet. The finding says when the first unread records will be deleted."
+        remedy "Start its consumers, or add some, or raise the limits of the topic. If nobody needs the group, delete it (`plimsoll group delete`)."
+        next "plimsoll group describe GROUP"
+        follows [UnreadRecordsDeleted]
+        alert ticket(60, Per::Group, Source::AllNodes);
     GroupLag "GROUP_LAG" Note
         cause "A consumer group has not read records that are older than 15 minutes."
         effect "Its application works with old data. Records that expire before the group reads them are lost for it."
         remedy "Check that its consumers run and keep up. Add consumers, or partitions."
-        next "plimsoll group describe GROUP";
+        next "plimsoll group describe GROUP"
+        follows [UnreadRecordsDeleted, UnreadRecordsAtRisk]
+        alert ticket(600, Per::Group, Source::AllNodes);
     OffsetsNearFull "OFFSETS_NEARFULL" Degraded
         cause "The offsets of consumer groups take 80 % or more of the room that they can get on a volume."
         effect "At 100 %, the first offset of a new group or partition is refused with OFFSETS_FULL. Offsets that were committed before can still be updated."
         remedy "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
-        next "plimsoll group list";
+        next "plimsoll group list"
+        follows [SpuOffline, VolumeFailed, VolumeStalled, DiskFull]
+        alert ticket(60, Per::Volume, Source::Subject);
     TransactionalIdsCrowded "TRANSACTIONAL_IDS_CROWDED" Note
         cause "The offset store of a volume takes half of the room that it can get, and transactional ids are part of that. Flink uses a new id for each checkpoint."
         effect "From two thirds on, finished ids are deleted before their 7 days are over, the oldest first. If ids take less than a quarter of the store, new ones are refused instead."
         remedy "None if your programs never use an id again after a long pause. Otherwise make room on the volume, so that the store can grow, or delete groups that are not needed."
-        next "plimsoll transaction list";
+        next "plimsoll transaction list"
+        alert Alert::None;
     TransactionUndecided "TRANSACTION_UNDECIDED" Critical
         cause "A replica does not know whether a transaction has committed, because its marker may be among records that no replica has."
         effect "While this replica leads, readers of committed records skip that transaction like lost records. Other readers get it."
         remedy "If another replica has no such finding, it still knows the outcome: let it lead. Otherwise read the records without `--read-committed`, and write those again that should count. The finding ends together with RECORDS_LOST."
-        next "plimsoll disk --spu SPU";
+        next "plimsoll disk --spu SPU"
+        follows [RecordsLost]
+        alert Alert::As(Code::RecordsLost);
     TransactionOld "TRANSACTION_OLD" Degraded
         cause "A transaction has been open in a partition for 15 minutes or more."
         effect "Readers of committed records wait at its first record. Nothing behind that record is compacted or uploaded. Limits of size and age still apply."
         remedy "Find its producer in the list of transactions, and start that program again. Otherwise abort it with `plimsoll transaction abort ID`; a Flink job then loses the records of that checkpoint. If the list lacks it, use `--hanging TOPIC/INDEX`."
-        next "plimsoll transaction list";
+        next "plimsoll transaction list"
+        alert ticket(60, Per::Cluster, Source::AllNodes);
     TransactionOpen "TRANSACTION_OPEN" Note
         cause "A transaction has been open in a partition for 10 s or more."
         effect "Readers of committed records wait at its first record. Nothing behind that record is compacted or uploaded. Limits of size and age still apply."
         remedy "None if its program commits rarely. Otherwise the transaction ends when the program starts again, or at its time-out."
-        next "plimsoll transaction list";
+        next "plimsoll transaction list"
+        alert Alert::None;
     Watchdog "WATCHDOG" Degraded
         cause "A receiver does not take notifications. The alert `WATCHDOG` always fires, so that you notice when it stops arriving."
         effect "People may not be notified of faults. Once the receiver answers, it gets the present state of all alerts."
         remedy "Repair the receiver, or correct its URL in the settings of the controllers. Then run `plimsoll alert test`."
-        next "plimsoll alert list";
+        next "plimsoll alert list"
+        alert ticket(120, Per::Receiver, Source::Leader);
     ClusterHeadroom "CLUSTER_HEADROOM" Degraded
         cause "If the fullest storage node were lost, the others could not take its records and stay above their throttle marks."
         effect "None now. But after the loss of a node, the others have no room for all its replicas."
         remedy "Add a node or disks, or shorten retention."
-        next "plimsoll disk";
+        next "plimsoll disk"
+        alert ticket(1800, Per::Cluster, Source::AllNodes);
     MoveStalled "MOVE_STALLED" Degraded
         cause "A move of replicas has copied nothing for 30 s."
         effect "The partition keeps its old replicas. The controllers cancel a move of their own and choose another target. A move that an operator began waits for its target as long as rebuild_after says."
         remedy "Start the target or make room on it, or cancel the move (`plimsoll partition reassign TOPIC/INDEX --cancel`)."
-        next "plimsoll partition moves";
+        next "plimsoll partition moves"
+        alert ticket(600, Per::Cluster, Source::Leader);
     NoRoomToMove "NO_ROOM_TO_MOVE" Degraded
         cause "Replicas should leave a drained or lost node, but no other node can take them: it has the partition already, or would come too near to its marks."
         effect "The replicas that fit have moved. The drain does not end, or the partitions keep a copy less."
         remedy "Add a node or a disk, or shorten retention. The moves then go on by themselves."
-        next "plimsoll partition moves";
+        next "plimsoll partition moves"
+        follows [SpuOffline]
+        alert ticket(600, Per::Node, Source::Leader);
     MovesPaused "MOVES_PAUSED" Note
         cause "An operator has paused the moves that the controllers begin by themselves."
         effect "No replica leaves a full disk, a dead node or a drained node."
         remedy "Resume the moves when the work is done."
-        next "plimsoll partition resume-moves";
+        next "plimsoll partition resume-moves"
+        alert Alert::None;
     RackShared "RACK_SHARED" Degraded
         cause "Two replicas of a partition are in one rack, although another rack has none."
         effect "The loss of that rack takes both, and may stop the partition."
         remedy "The controllers move one of them as soon as the other rack has a node with room. If somebody has chosen the nodes, move it by hand, or release the partition (`plimsoll partition release TOPIC/INDEX`)."
-        next "plimsoll partition moves";
+        next "plimsoll partition moves"
+        alert ticket(1800, Per::Cluster, Source::State);
     FewRacks "FEW_RACKS" Note
         cause "Two replicas of a partition are in one rack, because the cluster has fewer racks than the partition has replicas."
         effect "The loss of that rack takes both, and may stop the partition."
         remedy "Add a node in another rack, or mute this note."
-        next "plimsoll spu list";
+        next "plimsoll spu list"
+        alert Alert::None;
     ClocksDiffer "CLOCKS_DIFFER" Degraded
         cause "The wall clock of a machine differs by more than 5 minutes from most others."
         effect "The machine writes wrong dates. Records still expire at the right time. But if half of the clocks or more are wrong when all nodes start, no records expire until the clocks agree."
         remedy "Set the clock of that machine, and keep it synchronised (`timedatectl set-ntp true`). No restart is needed."
-        next "plimsoll cluster health";
+        next "plimsoll cluster health"
+        alert ticket(600, Per::Server, Source::Subject);
     NotEnforced "PERMISSIONS_NOT_ENFORCED" Note
         cause "The cluster is in the audit mode: servers note the requests that no permission allows, and serve them."
         effect "Everyone who can connect may do everything."
         remedy "Add the permissions that clients lack, then type `plimsoll acl enforce`."
-        next "plimsoll acl denials";
+        next "plimsoll acl denials"
+        alert Alert::None;
     Plaintext "PLAINTEXT" Note
         cause "Other machines can reach the servers, and connections to them are not encrypted."
         effect "Everyone on the network can read, write and delete all records."
         remedy "Make certificates with `plimsoll certs`, and give each server its own: tls_ca, tls_cert and tls_key. With tls_optional this works without a stop. On a network that you trust, mute this note."
-        next "plimsoll certs init";
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn names_are_found_in_any_case_and_are_alone() {
-        for code in CODES {
-            assert_eq!(Code::named(&code.name().to_lowercase()), Some(*code));
-            assert_eq!(CODES.iter().filter(|other| other.name() == code.name()).count(), 1);
-            assert!(code.page().next.starts_with("plimsoll "), "{code:?}");
-        }
-        assert_eq!(Code::named("DISK"), None);
-    }
-
-    #[test]
-    fn each_alert_of_prometheus_waits_and_has_the_remedy_of_its_code() {
-        let rules = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/prometheus/rules.yaml");
-        let rules = std::fs::read_to_string(rules).expect("the alerts");
-        let alerts: Vec<&str> = rules.split("      - alert: ").skip(1).collect();
-        assert!(alerts.len() > 10, "{}", alerts.len());
-        for alert in alerts {
-            let name = alert.lines().next().unwrap_or_default();
-            for key in ["\n        for: ", "\n        keep_firing_for: ", "\n          remedy: "] {
-                assert!(alert.contains(key), "{name} lacks{key}");
-            }
-            let code = alert.split(" code: ").nth(1).and_then(|rest| rest.split([' ', ',']).next());
-            match (name, code.and_then(Code::named)) {
-                // These are no faults of the cluster.
-                ("PlimsollWatchdog" | "PlimsollCertificateExpires", _) => {}
-                // Only Prometheus can know that it gets no metrics.
-                ("PlimsollNotScraped" | "PlimsollSpuNotScraped" | "PlimsollServerDown", None) => {}
-                (_, Some(code)) => assert!(alert.contains(code.page().remedy), "{name}"),
-                (_, None) => panic!("{name} has no health code"),
-            }
-        }
-    }
+        next "plimsoll certs init"
+        alert Alert::None;
 }

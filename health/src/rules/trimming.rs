@@ -1,7 +1,6 @@
 //! The reason why a volume that is short of room does not trim its topics.
 
-use plimsoll_client::TopicInfo;
-use plimsoll_proto::v1::OnPressure;
+use plimsoll_proto::v1::{OnPressure, TopicInfo};
 
 /// Number of topics that a finding names.
 const NAMED_MAX: usize = 3;
@@ -47,7 +46,7 @@ mod tests {
     use plimsoll_proto::v1::{PartitionInfo, ReplicaAssignment, TopicConfig};
 
     use super::*;
-    use crate::health::codes::Code;
+    use crate::Code;
 
     fn topic(name: &str, spu_id: u32, policy: OnPressure) -> TopicInfo {
         let replicas = vec![ReplicaAssignment { spu_id, volume_id: vec![1; 16].into() }];

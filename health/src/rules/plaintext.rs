@@ -2,11 +2,12 @@
 
 use plimsoll_host::config::Address;
 
-use super::codes::Code;
-use super::evaluate::{Findings, Member, Picture};
+use super::Picture;
+use crate::Code;
+use crate::finding::{Member, Occurrences};
 
 /// Adds each server with an address beyond its own machine, if this command reached the cluster without TLS.
-pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
+pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     if picture.encrypted {
         return;
     }

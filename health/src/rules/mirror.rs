@@ -1,10 +1,11 @@
 //! A mirror that has stopped, is silent, or falls behind its source.
 
-use super::codes::Code;
-use super::evaluate::{Findings, Member, Picture};
+use super::Picture;
+use crate::finding::{Member, Occurrences};
 use crate::words::span;
+use crate::{Code, Subject};
 
-pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
+pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
     let Some(mirror) = picture.status.mirror.filter(|mirror| mirror.behind_ms > 0) else { return };
     let detail = match mirror.reported_ms {
         0 => "it has not reported on all its topics".to_owned(),
@@ -15,7 +16,8 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Findings) {
             mirror.stopped_partitions
         ),
     };
-    found.add(
+    found.add_at(
+        Subject::Mirror,
         Code::MirrorBehind,
         Member { name: "the mirror".to_owned(), detail, since_ms: Some(mirror.behind_ms) },
         Vec::new(),

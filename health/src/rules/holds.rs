@@ -1,17 +1,17 @@
-//! The topics that fill a volume, and the reasons why their records stay. Pure, as [`super::evaluate`].
+//! The topics that fill a volume, and the reasons why their records stay.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use plimsoll_client::{SpuState, TopicInfo, VolumeFacts};
 use plimsoll_host::config::ByteSize;
 use plimsoll_proto::hold::written_by;
-use plimsoll_proto::v1::{SpaceHold, TopicClients};
+use plimsoll_proto::v1::{SpaceHold, SpuState, TopicClients, TopicInfo, VolumeFacts};
 
-use super::codes::Code;
-use super::evaluate::{Findings, Member, Picture};
-use crate::holds::Held;
+use super::Picture;
+use crate::finding::{Member, Occurrences};
+use crate::held::Held;
 use crate::words;
+use crate::{Code, Subject};
 
 /// Number of holds that a finding names.
 const NAMED_MAX: usize = 3;
@@ -47,7 +47,7 @@ pub(super) fn slowing(picture: &Picture<'_>, facts: &VolumeFacts) -> String {
 }
 
 /// Adds each topic that volumes refuse because it fills them.
-pub(super) fn runaways(picture: &Picture<'_>, found: &mut Findings) {
+pub(super) fn runaways(picture: &Picture<'_>, found: &mut Occurrences) {
     let mut places = BTreeMap::<&Bytes, Vec<(u32, &VolumeFacts, u64)>>::new();
     for spu in &picture.status.spus {
         let Some(info) = spu.info.as_ref().filter(|info| info.state() != SpuState::Offline) else { continue };
@@ -76,6 +76,18 @@ pub(super) fn runaways(picture: &Picture<'_>, found: &mut Findings) {
         );
         let name = name(picture.topics, topic_id);
         let names = vec![("TOPIC", name.clone())];
-        found.add(Code::TopicFillsDisk, Member { name, detail, since_ms: None }, names);
+        let subject = Subject::Topic(name.clone());
+        let member = Member { name, detail, since_ms: None };
+        found.add_at(subject, Code::TopicFillsDisk, member, names).places = filled_by(picture, topic_id);
     }
+}
+
+/// The volumes that refuse a topic, and those that keep more of it than of any other.
+fn filled_by(picture: &Picture<'_>, topic_id: &[u8]) -> Vec<Subject> {
+    let is_filled = |facts: &VolumeFacts| {
+        facts.runaways.iter().any(|runaway| runaway.topic_id == topic_id)
+            || facts.holds.first().is_some_and(|largest| largest.topic_id == topic_id)
+    };
+    let filled = picture.volumes().filter(|(_, facts)| is_filled(facts));
+    filled.map(|(spu, facts)| Subject::of_volume(spu, facts)).collect()
 }

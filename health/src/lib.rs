@@ -1,0 +1,34 @@
+//! The one judgement of a cluster's health (`docs/rfcs/0067-one-judgement.md`). The command line, the console, the alerts of
+//! the controllers and the rules for Prometheus all show its result.
+//!
+//! This crate is pure. It asks no server, sends nothing and reads no clock.
+//!
+//! ```text
+//! Picture --rules--> occurrences --causes--> findings(): for people, one for each code
+//!                                       '--> Judgement:  for alerts and the metric, one alarm for each code and subject
+//! ```
+//!
+//! To add a finding, give it a row in `codes`, a rule in `rules`, and a case in `rules::tests`. Then run the tests with
+//! `PLIMSOLL_WRITE_DOCS=1`, which writes its runbook and its rule for Prometheus.
+
+mod alerting;
+mod causes;
+mod code;
+mod codes;
+mod finding;
+#[cfg(test)]
+mod generated;
+pub mod held;
+mod judgement;
+mod rules;
+mod subject;
+pub mod typed;
+pub mod words;
+
+pub use alerting::{Alerting, DELAY_MIN, Urgency};
+pub use code::{Page, Severity, runbook};
+pub use codes::{CODES, Code};
+pub use finding::{Finding, Incident, Member, Verdict, incidents, verdict};
+pub use judgement::{Alarm, Judgement};
+pub use rules::{Picture, findings, obstacles, take_own_answer};
+pub use subject::Subject;

@@ -1,0 +1,67 @@
+//! Controllers that are missing, have failed or lack room.
+
+use plimsoll_proto::v1::{ClusterStatusResponse, ControllerStatus};
+
+use super::nodes::wrong_clock;
+use super::{Picture, process};
+use crate::finding::{Member, Occurrences};
+use crate::{Code, Subject};
+
+pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
+    let status = picture.status;
+    let member = |name: String, detail: &str| Member { name, detail: detail.to_owned(), since_ms: None };
+    if status.leader == 0 || status.no_quorum {
+        let all = status.controllers.len();
+        let name = format!("{all} controllers");
+        found.add(Code::ControllerNoQuorum, member(name, "none of them leads"), Vec::new());
+    }
+    let percent = status.metadata_bytes.saturating_mul(100).checked_div(status.metadata_bytes_max);
+    if let Some(percent) = percent.filter(|percent| *percent >= 90) {
+        let detail = format!("takes {percent} % of its room");
+        found.add(Code::MetadataNearFull, member("the metadata".to_owned(), &detail), Vec::new());
+    }
+    for controller in &status.controllers {
+        let name = format!("controller {} at {}", controller.controller_id, controller.address);
+        let subject = Subject::Controller(controller.controller_id);
+        // Without a leader it is not known which controllers are reachable.
+        if !controller.failure.is_empty() {
+            let names = vec![("ID", controller.controller_id.to_string())];
+            found.add_at(
+                subject.clone(),
+                Code::ControllerFailed,
+                member(name.clone(), &controller.failure),
+                names,
+            );
+        } else if !controller.reachable && status.leader != 0 {
+            found.add_at(
+                subject.clone(),
+                Code::ControllerDown,
+                member(name.clone(), "unreachable"),
+                Vec::new(),
+            );
+        }
+        if controller.disk_full {
+            found.add_at(
+                subject.clone(),
+                Code::ControllerDisk,
+                member(name.clone(), "its disk has too little room"),
+                Vec::new(),
+            );
+        }
+        process::look(&subject, &name, controller.process.as_ref(), found);
+        let answered = controller.controller_id == status.answered_by;
+        if let Some(detail) = wrong_clock(status.clock_ahead_ms).filter(|_| answered) {
+            found.add_at(subject, Code::ClocksDiffer, member(name, &detail), Vec::new());
+        }
+    }
+}
+
+/// Adds what only a controller itself knows: the state of its process, and the reason if it runs but takes no part.
+pub fn take_own_answer(controller: &mut ControllerStatus, answer: &ClusterStatusResponse) {
+    let itself = answer.controllers.iter().find(|listed| listed.controller_id == controller.controller_id);
+    let Some(itself) = itself else { return };
+    controller.process.clone_from(&itself.process);
+    if !controller.reachable {
+        controller.failure.clone_from(&itself.failure);
+    }
+}

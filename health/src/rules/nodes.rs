@@ -1,0 +1,103 @@
+//! Storage nodes that are silent, stalled or out of service.
+
+use std::time::Duration;
+
+use plimsoll_proto::steady::CLOCKS_DIFFER;
+use plimsoll_proto::v1::{PartitionInfo, SpuDuty, SpuInfo, SpuState, SpuStatus, VolumeState};
+
+use super::{Picture, STALE_MS, process};
+use crate::finding::{Member, Occurrences};
+use crate::{Code, Subject, words};
+
+pub(super) fn look(picture: &Picture<'_>, spu: &SpuStatus, found: &mut Occurrences) {
+    let info = spu.info.clone().unwrap_or_default();
+    let id = info.spu_id;
+    let member = |detail: String| Member {
+        // In a restored cluster, a node has no address until it registers.
+        name: if info.address.is_empty() {
+            format!("spu {id}")
+        } else {
+            format!("spu {id} at {}", info.address)
+        },
+        detail,
+        since_ms: picture.since(|event| {
+            event.spu_id == id && ["spu_state", "spu_duty", "spu_registered"].contains(&event.kind.as_str())
+        }),
+    };
+    let names = || vec![("SPU", id.to_string())];
+    let out_of_service = match info.duty() {
+        SpuDuty::Serving => None,
+        SpuDuty::Cordoned => Some("cordoned"),
+        SpuDuty::Draining => Some("draining"),
+        SpuDuty::Offline => Some("taken out of service"),
+    };
+    let emptied = is_emptied(picture, &info);
+    if let Some(duty) = out_of_service {
+        let detail =
+            if emptied { format!("{duty}, stopped, and has no replicas left") } else { duty.to_owned() };
+        let note = found.add_at(Subject::Node(id), Code::SpuOutOfService, member(detail), names());
+        // A node that still runs explains no missing copy.
+        note.places.retain(|_| info.state() == SpuState::Offline);
+    }
+    if emptied {
+        return;
+    }
+    if let Some(detail) = wrong_clock(spu.clock_ahead_ms).filter(|_| info.state() != SpuState::Offline) {
+        found.add_at(Subject::Node(id), Code::ClocksDiffer, member(detail), names());
+    }
+    // The last report of a dead node says nothing about its present state.
+    if info.state() != SpuState::Offline {
+        process::look(
+            &Subject::Node(id),
+            &format!("spu {id} at {}", info.address),
+            spu.process.as_ref(),
+            found,
+        );
+    }
+    match info.state() {
+        // The node runs, but it can't register without a volume. The findings of its volumes report that.
+        SpuState::Offline | SpuState::Suspect if waits_for_disks(spu) => {}
+        SpuState::Offline if info.duty() != SpuDuty::Offline => {
+            found.add_at(Subject::Node(id), Code::SpuOffline, member("offline".to_owned()), names());
+        }
+        SpuState::Suspect => {
+            found.add_at(Subject::Node(id), Code::SpuSuspect, member("no heartbeats".to_owned()), names());
+        }
+        SpuState::Online | SpuState::Draining => {
+            let stalled = !info.volumes.is_empty()
+                && info.volumes.iter().all(|volume| volume.state() == VolumeState::Stalled);
+            if stalled {
+                let member = member("no volume makes progress".to_owned());
+                let volumes = info.volumes.iter().map(|volume| Subject::Volume(id, volume.path.clone()));
+                found.add_at(Subject::Node(id), Code::SpuStalled, member, names()).places = volumes.collect();
+            } else if spu.heartbeat_age_ms > STALE_MS {
+                let detail = format!("no heartbeat for {} s", spu.heartbeat_age_ms / 1000);
+                found.add_at(Subject::Node(id), Code::DiskUnknown, member(detail), names());
+            }
+        }
+        SpuState::Offline | SpuState::Joining | SpuState::Unspecified => {}
+    }
+}
+
+/// Returns whether a node was taken out of service, has stopped and has no replicas. Then nothing is missing,
+/// and its disks don't matter.
+pub(super) fn is_emptied(picture: &Picture<'_>, info: &SpuInfo) -> bool {
+    let stopped = info.state() == SpuState::Offline && info.duty() != SpuDuty::Serving;
+    let partitions = || picture.topics.iter().flat_map(|topic| &topic.partitions);
+    let holds =
+        |partition: &PartitionInfo| partition.replicas.iter().any(|replica| replica.spu_id == info.spu_id);
+    stopped && !partitions().any(holds)
+}
+
+/// Returns whether the node runs but has none of its volumes.
+pub(super) fn waits_for_disks(spu: &SpuStatus) -> bool {
+    !spu.volumes.is_empty() && spu.volumes.iter().all(|facts| facts.missing)
+}
+
+/// Describes a clock that is `ahead_ms` ahead of the others. `None` if that is only normal drift.
+pub(super) fn wrong_clock(ahead_ms: i64) -> Option<String> {
+    let by_ms = ahead_ms.unsigned_abs();
+    let way = if ahead_ms > 0 { "ahead" } else { "behind" };
+    (Duration::from_millis(by_ms) > CLOCKS_DIFFER)
+        .then(|| format!("its clock is {} {way}", words::span(by_ms)))
+}

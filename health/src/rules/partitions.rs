@@ -1,0 +1,113 @@
+//! Partitions that are not served, refuse records or lack a copy.
+
+use std::collections::BTreeMap;
+
+use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_proto::v1::{
+    DiskLevel, MemoryLevel, PartitionInfo, ReplicaAssignment, SpuInfo, SpuStatus, VolumeState,
+};
+
+use super::Picture;
+use crate::finding::{Member, Occurrences};
+use crate::{Code, Subject};
+
+/// The storage nodes by their ids.
+struct Nodes<'a>(BTreeMap<u32, (&'a SpuInfo, &'a SpuStatus)>);
+
+pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
+    // One node may take thousands of partitions with it, so do not search all events for each.
+    let changes = picture.events.iter();
+    let changes =
+        changes.filter(|event| ["in_sync_changed", "leader_changed"].contains(&event.kind.as_str()));
+    let mut changed_ms = BTreeMap::new();
+    changed_ms.extend(changes.map(|event| ((&event.topic_id, event.partition), event.time_ms)));
+    let nodes = picture.status.spus.iter().filter_map(|spu| Some((spu.info.as_ref()?, spu)));
+    let nodes = Nodes(nodes.map(|(info, spu)| (info.spu_id, (info, spu))).collect());
+    for topic in picture.topics {
+        let config = topic.config.unwrap_or_default();
+        for partition in &topic.partitions {
+            let mut add = |code, detail, since_ms, places| {
+                let member = Member { name: format!("{}/{}", topic.name, partition.index), detail, since_ms };
+                found.add(code, member, vec![("TOPIC", topic.name.clone())]).places = places;
+            };
+            let is_down = partition.is_down(nodes.0.get(&partition.leader).map(|(info, _)| *info));
+            if let Some((code, detail)) = fault(partition, is_down, config.min_in_sync) {
+                let since_ms = changed_ms.get(&(&topic.topic_id, partition.index)).copied();
+                add(code, detail, since_ms, nodes.awaited(partition, code));
+            }
+            // Groups commit their offsets on full disks, too.
+            if !is_down
+                && topic.name != OFFSETS_TOPIC
+                && let Some((place, why)) = nodes.refusal(partition)
+            {
+                let detail = format!("its leader on spu {} {why}", partition.leader);
+                add(Code::PartitionRefuses, detail, None, vec![place]);
+            }
+        }
+    }
+}
+
+impl Nodes<'_> {
+    fn place(&self, replica: &ReplicaAssignment) -> Subject {
+        let node = self.0.get(&replica.spu_id);
+        node.map_or(Subject::Node(replica.spu_id), |(info, _)| Subject::of_replica(info, &replica.volume_id))
+    }
+
+    /// The volumes for whose replicas a partition with this fault waits.
+    fn awaited(&self, partition: &PartitionInfo, fault: Code) -> Vec<Subject> {
+        let is_in_sync = |replica: &&ReplicaAssignment| partition.in_sync.contains(&replica.spu_id);
+        let replicas: Vec<&ReplicaAssignment> = match fault {
+            Code::PartitionNoLeader if !partition.in_sync.is_empty() => {
+                partition.replicas.iter().filter(is_in_sync).collect()
+            }
+            _ => partition.settled().iter().filter(|replica| !is_in_sync(replica)).collect(),
+        };
+        replicas.into_iter().map(|replica| self.place(replica)).collect()
+    }
+
+    /// The volume of the leader, and the reason if it takes no records.
+    fn refusal(&self, partition: &PartitionInfo) -> Option<(Subject, &'static str)> {
+        let (info, spu) = self.0.get(&partition.leader)?;
+        let replica = partition.replicas.iter().find(|replica| replica.spu_id == partition.leader)?;
+        let known = info.volumes.iter().find(|volume| volume.volume_id == replica.volume_id)?;
+        let facts = spu.volumes.iter().find(|facts| facts.volume_id == replica.volume_id);
+        let why = if known.state() == VolumeState::Stalled {
+            "has a stalled volume"
+        } else if facts.is_some_and(|facts| facts.level() == DiskLevel::ReadOnly) {
+            "has a read-only volume"
+        } else if spu.process.as_ref().is_some_and(|process| process.memory() == MemoryLevel::Critical) {
+            "lacks memory"
+        } else {
+            return None;
+        };
+        Some((self.place(replica), why))
+    }
+}
+
+/// The worst lack of replicas in a partition.
+fn fault(partition: &PartitionInfo, is_down: bool, min_in_sync: u32) -> Option<(Code, String)> {
+    let ids = |ids: &[u32]| ids.iter().map(u32::to_string).collect::<Vec<_>>().join(",");
+    let have = partition.in_sync.len();
+    let copies = || {
+        format!("{have} of {} replicas in sync (spu {})", partition.settled().len(), ids(&partition.in_sync))
+    };
+    if partition.leader == 0 {
+        let former = match partition.former.as_slice() {
+            [] => String::new(),
+            former => format!("; former members: spu {}", ids(former)),
+        };
+        Some((
+            Code::PartitionNoLeader,
+            format!("no leader; in sync: spu {}{former}", ids(&partition.in_sync)),
+        ))
+    } else if is_down {
+        Some((
+            Code::PartitionNoLeader,
+            format!("its replica on spu {} is down, and no other can lead", partition.leader),
+        ))
+    } else if have < usize::try_from(min_in_sync).unwrap_or(usize::MAX) {
+        Some((Code::PartitionBelowMinInSync, format!("{}, {min_in_sync} required", copies())))
+    } else {
+        partition.lacks_copy().then(|| (Code::PartitionUnderReplicated, copies()))
+    }
+}

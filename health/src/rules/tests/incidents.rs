@@ -1,0 +1,169 @@
+//! Whole incidents: the finding on top, and the alerts that need a person.
+
+use super::*;
+use crate::incidents;
+
+/// Each incident as its code, followed by those of its consequences.
+fn shown(world: &World) -> Vec<Vec<&'static str>> {
+    let findings = world.findings();
+    let codes = |incident: &crate::Incident<'_>| {
+        [incident.cause].iter().chain(&incident.consequences).map(|finding| finding.code).collect()
+    };
+    incidents(&findings).iter().map(codes).collect()
+}
+
+/// Judges with these alerts in the state of the controllers.
+fn judged(world: &World, committed: &[(&str, &str)]) -> Judgement {
+    let alert = |(code, subject): &(&str, &str)| Alert {
+        code: (*code).to_owned(),
+        subject: (*subject).to_owned(),
+        ..Default::default()
+    };
+    Judgement::new(&world.picture(), &committed.iter().map(alert).collect::<Vec<_>>())
+}
+
+fn sent(world: &World, committed: &[(&str, &str)]) -> Vec<String> {
+    let judgement = judged(world, committed);
+    let alarms = judgement.alarms().iter().filter(|(_, alarm)| alarm.needs_person);
+    alarms.map(|((code, subject), _)| format!("{} {subject}", code.name())).collect()
+}
+
+fn add_partition(world: &mut World, leader: u32, in_sync: &[u32]) {
+    let mut partition = world.partition().clone();
+    partition.index = u32::try_from(world.topics[0].partitions.len()).expect("few");
+    partition.leader = leader;
+    partition.in_sync = in_sync.to_vec();
+    world.topics[0].partitions.push(partition);
+}
+
+fn require_both_copies(world: &mut World) {
+    world.topics[0].config.get_or_insert_default().min_in_sync = 2;
+}
+
+const DISK_OF_1: &str = "spu 1 /data";
+
+#[test]
+fn a_flood_is_one_finding_and_one_page() {
+    let mut world = well();
+    require_both_copies(&mut world);
+    world.partition().in_sync = vec![1];
+    for (spu, level) in world.status.spus.iter_mut().zip([DiskLevel::ReadOnly, DiskLevel::Throttle]) {
+        let facts = &mut spu.volumes[0];
+        facts.level = level.into();
+        facts.free_bytes = GIB;
+        facts.reclaim_missing_bytes = GIB;
+        facts.holds.push(HeldSpace { topic_id: runaway().topic_id, ..Default::default() });
+    }
+    world.facts().runaways.push(runaway());
+    let all = [
+        "TOPIC_FILLS_DISK",
+        "DISK_FULL",
+        "PARTITION_BELOW_MIN_IN_SYNC",
+        "PARTITION_REFUSES",
+        "DISK_NEARFULL",
+        "RECLAIM_BLOCKED",
+    ];
+    assert_eq!(shown(&world), [all]);
+    let committed = [("DISK_FULL", DISK_OF_1), ("TOPIC_FILLS_DISK", "topic orders")];
+    assert_eq!(sent(&world, &committed), ["TOPIC_FILLS_DISK topic orders"]);
+    assert_eq!(
+        sent(&world, &committed[..1])[0],
+        "DISK_FULL spu 1 /data",
+        "a cause without an alert hides none"
+    );
+}
+
+#[test]
+fn a_dead_node_is_one_page_but_hides_no_copy_that_is_missing_elsewhere() {
+    let mut world = well();
+    go_offline(&mut world);
+    world.partition().in_sync = vec![2];
+    add_partition(&mut world, 1, &[1]);
+    let committed = [("SPU_OFFLINE", "spu 1"), ("VOLUME_STALLED", DISK_OF_1)];
+    assert_eq!(shown(&world), [["SPU_OFFLINE", "PARTITION_NO_LEADER", "PARTITION_UNDER_REPLICATED"]]);
+    assert_eq!(sent(&world, &committed), ["SPU_OFFLINE spu 1"]);
+
+    require_both_copies(&mut world);
+    add_partition(&mut world, 2, &[]);
+    assert_eq!(shown(&world)[1], ["PARTITION_BELOW_MIN_IN_SYNC"]);
+    assert!(world.findings().iter().any(|finding| finding.summary.starts_with("orders/2 and 1 more")));
+    assert_eq!(sent(&world, &committed), ["SPU_OFFLINE spu 1", "PARTITION_BELOW_MIN_IN_SYNC the cluster"]);
+}
+
+#[test]
+fn a_drill_pages_as_the_full_disk_that_it_plays() {
+    let mut world = well();
+    level(&mut world, DiskLevel::ReadOnly, DiskCause::Bytes, GIB);
+    world.facts().drill_ms = 1000;
+    assert_eq!(shown(&world), [["DISK_DRILL", "PARTITION_REFUSES"]]);
+    assert_eq!(sent(&world, &[("DISK_FULL", DISK_OF_1)]), ["DISK_FULL spu 1 /data"]);
+}
+
+#[test]
+fn a_fault_that_no_cause_explains_has_its_own_alert() {
+    let mut world = well();
+    world.partition().in_sync = vec![1];
+    assert_eq!(sent(&world, &[]), ["PARTITION_UNDER_REPLICATED spu 2 /data"]);
+    world.partition().leader = 0;
+    assert_eq!(sent(&world, &[]), ["PARTITION_NO_LEADER the cluster"]);
+}
+
+#[test]
+fn a_replica_that_a_move_adds_is_no_missing_copy() {
+    let mut world = well();
+    let from = world.partition().replicas.clone();
+    world.partition().replicas.push(ReplicaAssignment { spu_id: 3, ..Default::default() });
+    world.partition().reassignment = Some(Reassignment { from, ..Default::default() });
+    assert_eq!(world.findings(), []);
+    world.partition().in_sync = vec![1];
+    assert_eq!(world.findings()[0].summary, "orders/0: 1 of 2 replicas in sync (spu 1)");
+}
+
+#[test]
+fn a_raised_level_is_no_finding_while_the_volume_has_room() {
+    let mut world = well();
+    for raised in [DiskLevel::Reclaim, DiskLevel::Throttle] {
+        level(&mut world, raised, DiskCause::Unspecified, 28 * GIB);
+        world.facts().forecast = Some(VolumeForecast::default());
+        assert_eq!(world.findings(), []);
+        world.facts().forecast.get_or_insert_default().read_only_in_ms = Some(60_000);
+        assert_eq!(shown(&world), [["DISK_NEARFULL", "RECLAIM_CANNOT_KEEP_UP"]]);
+    }
+}
+
+#[test]
+fn the_volumes_of_a_group_are_one_member_and_its_lag_stands_beneath_its_loss() {
+    let mut world = well();
+    let lost = GroupAtRisk { lost_records: 40, lag_ms: 900_001, ..group(&mut world).clone() };
+    world.status.spus.iter_mut().for_each(|spu| spu.volumes[0].groups = vec![lost.clone()]);
+    assert_eq!(shown(&world), [["UNREAD_RECORDS_DELETED", "GROUP_LAG"]]);
+    let findings = world.findings();
+    assert_eq!(findings[0].summary, "billing: 80 records of orders were deleted before it read them");
+    assert_eq!(findings[0].next, "plimsoll group describe billing");
+    assert_eq!(findings[1].summary, "billing: 15 min 0 s behind in orders, 0 records unread");
+    world.topics.clear();
+    assert_eq!(world.findings(), [], "a deleted topic can't be read any more");
+}
+
+#[test]
+fn neither_silence_nor_a_worse_fault_ends_a_finding() {
+    let volume = Subject::Volume(1, "/data".to_owned());
+    let is_over = |world: &World| {
+        let judgement = judged(world, &[]);
+        [(Code::DiskNearFull, &volume), (Code::RecordsLost, &Subject::Cluster)]
+            .map(|(code, subject)| judgement.is_over(code, subject))
+    };
+    let changes: [(Change, [bool; 2]); _] = [
+        (|_| {}, [true, true]),
+        (|w| level(w, DiskLevel::ReadOnly, DiskCause::Bytes, GIB), [false, true]),
+        (|w| w.facts().unknown = true, [false, true]),
+        (|w| w.status.spus[0].heartbeat_age_ms = 0, [false, false]),
+        (|w| w.status.spus[1].heartbeat_age_ms = 6000, [true, false]),
+        (go_offline, [false, false]),
+    ];
+    for (at, (change, expected)) in changes.into_iter().enumerate() {
+        let mut world = well();
+        change(&mut world);
+        assert_eq!(is_over(&world), expected, "case {at}");
+    }
+}

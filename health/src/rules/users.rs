@@ -1,0 +1,87 @@
+//! Findings about those who depend on the cluster: consumer groups, and receivers of notifications.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use plimsoll_proto::v1::GroupAtRisk;
+
+use super::{Picture, hidden};
+use crate::finding::{Member, Occurrences};
+use crate::{Code, Subject, words};
+
+/// A group that is further behind has a finding.
+const LAG_MAX_MS: u64 = 15 * 60_000;
+/// Stands for the name of a group that the controllers have left out.
+const HIDDEN_GROUP: &str = "a group that you may not see";
+
+pub(super) fn groups(picture: &Picture<'_>, found: &mut Occurrences) {
+    let mut left_out: u32 = 0;
+    let mut sums: BTreeMap<(&str, &[u8]), GroupAtRisk> = BTreeMap::new();
+    for (_, facts) in picture.volumes() {
+        left_out = left_out.saturating_add(facts.groups_left_out);
+        for part in &facts.groups {
+            sums.entry((&part.group, &part.topic_id))
+                .and_modify(|sum| add(sum, part))
+                .or_insert_with(|| part.clone());
+        }
+    }
+    let mut sums: Vec<GroupAtRisk> = sums.into_values().collect();
+    sums.sort_by_key(|sum| Reverse((sum.lost_records, sum.lag_ms)));
+    for sum in &sums {
+        let Some(topic) = hidden::topic(picture, &sum.topic_id) else { continue };
+        let is_hidden = sum.group.is_empty();
+        let name = if is_hidden { HIDDEN_GROUP } else { &sum.group };
+        let uncommitted =
+            if sum.is_uncommitted { "; it has committed no offset since it joined" } else { "" };
+        for (code, detail) in problems(sum, &topic) {
+            let member = Member { name: name.to_owned(), detail: detail + uncommitted, since_ms: None };
+            let names = if is_hidden { Vec::new() } else { vec![("GROUP", sum.group.clone())] };
+            found.add_at(Subject::Group(sum.group.clone()), code, member, names);
+        }
+    }
+    if left_out > 0 {
+        let detail = format!("the nodes count {left_out} more that are behind or lose records");
+        found.add(
+            Code::GroupLag,
+            Member { name: "other groups".to_owned(), detail, since_ms: None },
+            Vec::new(),
+        );
+    }
+}
+
+/// Adds the partitions of another volume.
+fn add(sum: &mut GroupAtRisk, part: &GroupAtRisk) {
+    sum.lag_ms = sum.lag_ms.max(part.lag_ms);
+    sum.unread_records = sum.unread_records.saturating_add(part.unread_records);
+    sum.lost_records = sum.lost_records.saturating_add(part.lost_records);
+    sum.loses_in_ms = sum.loses_in_ms.into_iter().chain(part.loses_in_ms).min();
+    sum.is_uncommitted &= part.is_uncommitted;
+}
+
+fn problems(group: &GroupAtRisk, topic: &str) -> Vec<(Code, String)> {
+    let unread = group.unread_records;
+    let mut problems = Vec::new();
+    if group.lost_records > 0 {
+        let detail = format!("{} records of {topic} were deleted before it read them", group.lost_records);
+        problems.push((Code::UnreadRecordsDeleted, detail));
+    } else if let Some(ms) = group.loses_in_ms {
+        let detail = format!(
+            "the first of its {unread} unread records in {topic} will be deleted in {}",
+            words::span(ms)
+        );
+        problems.push((Code::UnreadRecordsAtRisk, detail));
+    }
+    if group.lag_ms > LAG_MAX_MS {
+        let behind = words::span(group.lag_ms);
+        problems.push((Code::GroupLag, format!("{behind} behind in {topic}, {unread} records unread")));
+    }
+    problems
+}
+
+pub(super) fn receivers(picture: &Picture<'_>, found: &mut Occurrences) {
+    for receiver in picture.receivers.iter().filter(|receiver| !receiver.failure.is_empty()) {
+        let member =
+            Member { name: receiver.receiver.clone(), detail: receiver.failure.clone(), since_ms: None };
+        found.add_at(Subject::Receiver(receiver.receiver.clone()), Code::Watchdog, member, Vec::new());
+    }
+}
