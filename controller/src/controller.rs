@@ -29,8 +29,8 @@ use crate::raft_runtime::{
     DataDir, DataDirError, Identity, RaftHandle, RaftSettings, StartError, recall, start,
 };
 use crate::session::{
-    AdminService, ControlService, MetadataService, Notices, SessionSettings, Shared, decide, move_replicas,
-    notify,
+    AdminService, ControlService, MetadataService, Notices, SessionSettings, Shared, decide, judge_health,
+    move_replicas, notify,
 };
 
 /// A killed process keeps the lock of its directory for a moment. The next process waits this long for it.
@@ -241,6 +241,8 @@ impl Controller {
         let serve = serve(shared.clone(), gate, peers, health, listener, stopped);
         let planning = shared.clone();
         host.tasks.spawn_thread("planner", move || Box::pin(move_replicas(planning)));
+        let judging = shared.clone();
+        host.tasks.spawn_thread("findings", move || Box::pin(judge_health(judging)));
         let tasks = vec![
             health_task,
             host.tasks.spawn("notify", notify(shared.clone())),

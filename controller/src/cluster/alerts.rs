@@ -66,7 +66,7 @@ impl ClusterState {
     /// Time of the entry that ended a former alert, in milliseconds since 1970. `None` if the state does not
     /// tell, for example because the node was removed.
     pub fn ended_ms(&self, alert: &v1::Alert) -> Option<u64> {
-        let spu = self.spu(SpuId(alert.spu_id)).filter(|_| alert.code != RUNAWAY_CODE)?;
+        let spu = self.spu(SpuId(alert.spu_id)).filter(|_| alert.code != RUNAWAY_CODE && alert.index > 0)?;
         let (index, ms) = match VolumeId::from_slice(&alert.volume_id) {
             Ok(volume) => spu.volumes.get(&volume).map(|volume| (volume.since_index, volume.since_ms))?,
             Err(_) => (spu.since_index, spu.since_ms),

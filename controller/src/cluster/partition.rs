@@ -182,6 +182,12 @@ impl Partition {
         self.replicas.iter().map(|replica| (replica.spu, replica.volume)).collect()
     }
 
+    /// True if fewer replicas are in sync than the partition has without a running move.
+    pub fn lacks_copy(&self) -> bool {
+        self.in_sync.len()
+            < self.reassignment.as_ref().map_or(self.replicas.len(), |moving| moving.from.len())
+    }
+
     /// Converts the partition to the form in which metadata shows it.
     pub fn to_info(&self, index: u32) -> v1::PartitionInfo {
         v1::PartitionInfo {

@@ -22,7 +22,9 @@ impl Applying<'_> {
         let spu = self.spu(spu_id, change.incarnation)?;
         expect(spu.state == SpuState::Offline, Mismatch::ForbiddenTransition)?;
         expect(self.state.replicas_on(spu_id) == 0, Mismatch::HoldsReplicas)?;
-        self.state.spus.remove(&spu_id);
+        if let Some(removed) = self.state.spus.remove(&spu_id) {
+            self.pass_on_notes(&removed);
+        }
         self.touched.spus.insert(spu_id);
         self.event(v1::ClusterEvent {
             kind: "spu_removed".to_owned(),

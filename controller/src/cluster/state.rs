@@ -208,7 +208,7 @@ impl ClusterState {
             counts.partitions += 1;
             let led = partition.leader_spu().is_some_and(|spu| self.spu_state(spu).is_live());
             counts.without_leader += u32::from(!led);
-            counts.under_replicated += u32::from(partition.in_sync.len() < partition.replicas.len());
+            counts.under_replicated += u32::from(partition.lacks_copy());
             let minimum = usize::try_from(topic.config.min_in_sync).unwrap_or(usize::MAX);
             counts.below_min_in_sync += u32::from(partition.in_sync.len() < minimum);
         }

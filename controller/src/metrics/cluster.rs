@@ -36,7 +36,7 @@ const PARTITIONS: [Count; 4] = [
         gauge(
             "plimsoll_partitions_under_replicated",
             &[],
-            "Partitions with fewer in-sync replicas than replicas.",
+            "Partitions with fewer in-sync replicas than replicas. Those that a move adds do not count.",
         ),
         |answer| answer.partitions_under_replicated,
     ),

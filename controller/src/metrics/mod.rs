@@ -4,6 +4,7 @@
 //! and costs the Raft thread nothing.
 
 mod cluster;
+mod findings;
 mod heartbeats;
 mod notifications;
 mod raft;
@@ -11,9 +12,11 @@ mod suspicions;
 
 use std::sync::{Mutex, PoisonError};
 
-use plimsoll_host::metrics::{Sheet, Source};
+use plimsoll_host::metrics::{Family, Sheet, Source, gauge};
+use plimsoll_proto::ids::ControllerId;
 
 pub use cluster::ClusterMetrics;
+use findings::write_findings;
 pub use heartbeats::heard_after;
 pub use heartbeats::stood_still;
 use heartbeats::write_heard;
@@ -25,9 +28,13 @@ use crate::notify::Deliveries;
 use crate::raft_runtime::{JournalState, RaftHandle, View};
 use crate::session::Notices;
 
+const INFO: Family =
+    gauge("plimsoll_controller_info", &["controller"], "Always 1, with the id of this controller.");
+
 /// The metrics of one controller.
 #[derive(Debug)]
 pub struct ControllerMetrics {
+    id: ControllerId,
     raft: RaftHandle,
     notices: Notices,
     suspicions: Mutex<Suspicions>,
@@ -36,7 +43,7 @@ pub struct ControllerMetrics {
 impl ControllerMetrics {
     pub(crate) fn new(raft: RaftHandle, notices: Notices) -> Self {
         let suspicions = Suspicions::from_now(&raft.view().state);
-        Self { raft, notices, suspicions: Mutex::new(suspicions) }
+        Self { id: notices.controller(), raft, notices, suspicions: Mutex::new(suspicions) }
     }
 }
 
@@ -49,7 +56,9 @@ impl Source for ControllerMetrics {
         suspicions.write(sheet);
         write_heard(sheet);
         write_deliveries(&self.notices.deliveries(), sheet);
+        write_findings(self.notices.judged().as_deref(), sheet);
         write_raft(Some(&view), sheet);
+        sheet.family(&INFO, |rows| rows.add(&[&self.id.to_string()], 1_u32));
     }
 }
 
@@ -63,7 +72,9 @@ impl Source for Outline {
         Suspicions::default().write(sheet);
         write_heard(sheet);
         write_deliveries(&Deliveries::default(), sheet);
+        write_findings(None, sheet);
         write_raft(None, sheet);
+        sheet.family(&INFO, |_| {});
     }
 }
 

@@ -32,7 +32,7 @@ const LEFT_OUT: Family =
     gauge("plimsoll_alert_left_out", &[], "Warnings that are not sent, because there are too many alerts.");
 
 pub(super) fn write_deliveries(deliveries: &Deliveries, sheet: &mut Sheet<'_>) {
-    let names: Vec<String> = deliveries.receivers.iter().map(name).collect();
+    let names: Vec<String> = deliveries.receivers.iter().map(Delivery::label).collect();
     let mut of_each = |family: &Family, value: fn(&Delivery) -> Value| {
         sheet.family(family, |rows: &mut Rows<'_>| {
             for (name, delivery) in names.iter().zip(&deliveries.receivers) {
@@ -46,12 +46,4 @@ pub(super) fn write_deliveries(deliveries: &Deliveries, sheet: &mut Sheet<'_>) {
     of_each(&SENT, |delivery| delivery.sent_total.into());
     of_each(&FAILED, |delivery| delivery.failed_total.into());
     sheet.one(&LEFT_OUT, deliveries.left_out);
-}
-
-/// The label of a receiver. It has no path, because the path of a webhook is often its password.
-fn name(delivery: &Delivery) -> String {
-    match delivery.number {
-        1 => delivery.url.authority().to_owned(),
-        number => format!("{} ({number})", delivery.url.authority()),
-    }
 }

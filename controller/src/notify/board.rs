@@ -9,7 +9,7 @@ use plimsoll_proto::v1::{self, AlertState};
 use super::line::{Batch, Delivery, END_REPEATED, Line};
 use super::settings::{NotifySettings, Receiver};
 use super::subject::{HOUR, Subject};
-use super::{FLAPPING, Severity, WATCHDOG};
+use super::{FLAPPING, Severity, WATCHDOG, is_finding};
 
 /// Most alerts that are kept. Only critical ones may exceed it, and their number is limited by that of the
 /// nodes and volumes.
@@ -26,6 +26,15 @@ pub struct Now {
     pub at: Duration,
     /// Date in milliseconds since 1970, for receivers.
     pub date_ms: u64,
+}
+
+/// A reason not to send the begin of an alert.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hold {
+    /// A maintenance window is open.
+    Window,
+    /// The alert of its cause says enough, or its finding is not confirmed. Its delay begins anew after that.
+    Judgement,
 }
 
 /// Progress of one alert.
@@ -121,7 +130,7 @@ impl Board {
     fn recall<'a>(&mut self, now: Now, note: &'a v1::Notified, counted: &mut BTreeSet<(&'a str, bool)>) {
         let Some(alert) = &note.alert else { return };
         let age = |ms: u64| Duration::from_millis(now.date_ms.saturating_sub(ms));
-        let subject = self.subjects.entry(alert.subject.clone()).or_default();
+        let subject = self.subjects.entry(counted_as(alert)).or_default();
         for (resolved, ms) in [(false, note.firing_ms), (true, note.resolved_ms)] {
             // Several receivers got the same notification.
             if ms > 0 && counted.insert((&alert.id, resolved)) {
@@ -152,11 +161,10 @@ impl Board {
         self.add(now, current);
     }
 
-    /// Lets out what has waited long enough, and forgets what is over. `is_muted` tells if a maintenance
-    /// window holds an alert back.
-    pub fn tick(&mut self, now: Now, is_muted: impl Fn(&v1::Alert) -> bool) {
+    /// Lets out what has waited long enough, and forgets what is over. `hold` tells why an alert must wait.
+    pub fn tick(&mut self, now: Now, hold: impl Fn(&v1::Alert) -> Option<Hold>) {
         self.end_flapping(now);
-        self.open(now, is_muted);
+        self.open(now, hold);
         self.forget(now);
     }
 
@@ -172,7 +180,7 @@ impl Board {
             if over || is_own(&tracked.alert) || current.contains(id) {
                 return true;
             }
-            let subject = subjects.entry(tracked.alert.subject.clone()).or_default();
+            let subject = subjects.entry(counted_as(&tracked.alert)).or_default();
             subject.changed(now.at, Duration::ZERO);
             // If nobody was told of the fault, nobody is told of its end.
             let told = tracked.phase == Phase::Firing;
@@ -189,7 +197,11 @@ impl Board {
         self.left_out = 0;
         for alert in current {
             match self.alerts.get(&alert.id).map(|tracked| tracked.phase) {
-                Some(Phase::Waiting { .. } | Phase::Firing) => continue,
+                Some(Phase::Waiting { .. } | Phase::Firing) => {
+                    // The figures in the reason of a finding change.
+                    self.alerts.entry(alert.id).and_modify(|tracked| tracked.alert.reason = alert.reason);
+                    continue;
+                }
                 // The same fault counts again, for example because its node is back in service.
                 Some(Phase::Over { .. }) => {
                     self.lines.iter_mut().for_each(|line| line.begin_again(&alert.id))
@@ -202,20 +214,24 @@ impl Board {
                 }
             }
             let age = Duration::from_millis(now.date_ms.saturating_sub(alert.since_ms));
-            let due = now.at.saturating_add(self.settings.pending_for.saturating_sub(age));
-            self.subjects.entry(alert.subject.clone()).or_default().changed(now.at, age);
+            let due = now.at.saturating_add(self.settings.delay(&alert.code).saturating_sub(age));
+            self.subjects.entry(counted_as(&alert)).or_default().changed(now.at, age);
             let phase = Phase::Waiting { due, why: AlertState::Pending };
             self.alerts.insert(alert.id.clone(), Tracked { alert, phase, since: due });
         }
     }
 
     /// Lets alerts go out that have waited long enough.
-    fn open(&mut self, now: Now, is_muted: impl Fn(&v1::Alert) -> bool) {
+    fn open(&mut self, now: Now, hold: impl Fn(&v1::Alert) -> Option<Hold>) {
         let mut flapping = Vec::new();
         for tracked in self.alerts.values_mut() {
-            let Phase::Waiting { due, .. } = tracked.phase else { continue };
-            let subject = self.subjects.entry(tracked.alert.subject.clone()).or_default();
-            let why = if is_muted(&tracked.alert) {
+            let Phase::Waiting { mut due, .. } = tracked.phase else { continue };
+            let hold = hold(&tracked.alert);
+            let subject = self.subjects.entry(counted_as(&tracked.alert)).or_default();
+            let why = if hold == Some(Hold::Judgement) {
+                due = now.at.saturating_add(self.settings.delay(&tracked.alert.code));
+                AlertState::Held
+            } else if hold == Some(Hold::Window) {
                 AlertState::Muted
             } else if now.at < due {
                 AlertState::Pending
@@ -242,7 +258,7 @@ impl Board {
         let flapping =
             |tracked: &&mut Tracked| tracked.alert.code == FLAPPING && matches!(tracked.phase, Phase::Firing);
         for tracked in self.alerts.values_mut().filter(flapping) {
-            let subject = self.subjects.entry(tracked.alert.subject.clone()).or_default();
+            let subject = self.subjects.entry(counted_as(&tracked.alert)).or_default();
             subject.flaps = !subject.is_calm(now.at);
             if !subject.flaps {
                 tracked.phase = Phase::Over { ended_ms: now.date_ms, at: now.at };
@@ -264,6 +280,11 @@ impl Board {
             kept
         });
         self.subjects.retain(|_, subject| !subject.is_idle(now.at));
+    }
+
+    /// True if receivers are told that the fault with this id lasts.
+    pub fn is_firing(&self, id: &str) -> bool {
+        self.alerts.get(id).is_some_and(|tracked| tracked.phase == Phase::Firing)
     }
 
     /// True if more than `full` full batches are due for a receiver.
@@ -348,6 +369,12 @@ impl Board {
             left_out: self.left_out,
         }
     }
+}
+
+/// The name under which the notifications of an alert are counted. Findings have delays against flapping, and must not use up
+/// the notifications of the node or volume that they concern.
+fn counted_as(alert: &v1::Alert) -> String {
+    if is_finding(alert) { alert.id.clone() } else { alert.subject.clone() }
 }
 
 /// True for alerts that the board makes itself.

@@ -82,6 +82,18 @@ pub struct Delivery {
     pub sent_total: u64,
     /// Requests that failed since this controller leads.
     pub failed_total: u64,
+    /// Error of its last request; empty after a success.
+    pub failure: String,
+}
+
+impl Delivery {
+    /// The receiver as a label of metrics. It has no path, because the path of a webhook is often its password.
+    pub fn label(&self) -> String {
+        match self.number {
+            1 => self.url.authority().to_owned(),
+            number => format!("{} ({number})", self.url.authority()),
+        }
+    }
 }
 
 /// Cursor of one receiver.
@@ -177,6 +189,7 @@ impl Line {
             waits_for: Duration::ZERO,
             sent_total: self.sent_total,
             failed_total: self.failed_total,
+            failure: self.failure.clone(),
         };
         for tracked in alerts {
             let told = self.told.get(&tracked.alert.id);
@@ -303,9 +316,9 @@ impl Line {
         let receiver = self.receiver.key().to_owned();
         let mut note = v1::NoteNotified { receiver, firing: Vec::new(), resolved: Vec::new() };
         let new = self.told.iter().filter(|(_, told)| !told.noted && told.last.is_some());
-        // The watchdog belongs to no node, so there is no place for a note.
+        // Each leading controller begins the watchdog anew.
         let known =
-            new.filter_map(|(id, told)| Some((alerts.get(id)?, told))).filter(|(t, _)| t.alert.spu_id > 0);
+            new.filter(|(id, _)| *id != WATCHDOG).filter_map(|(id, told)| Some((alerts.get(id)?, told)));
         for (tracked, told) in known.take(BATCH_MAX) {
             let list = if told.resolved_ms > 0 { &mut note.resolved } else { &mut note.firing };
             list.push(tracked.alert.clone());

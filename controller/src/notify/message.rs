@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chrono::{DateTime, SecondsFormat};
+use plimsoll_health::runbook;
 use plimsoll_proto::v1;
 use serde_json::{Value, json};
 
@@ -60,6 +61,9 @@ fn message(cluster: &str, alert: &v1::Alert, state: &str, ends_ms: u64) -> Value
     if ![FLAPPING, WATCHDOG, TEST].contains(&alert.code.as_str()) {
         annotations["remedy"] = format!("plimsoll health explain {}", alert.code).into();
     }
+    if alert.code != TEST {
+        annotations["runbook"] = runbook(&alert.code).into();
+    }
     json!({
         "labels": labels,
         "annotations": annotations,
@@ -106,5 +110,6 @@ mod tests {
             (&"firing".into(), &"resolved".into())
         );
         assert_eq!(firing["annotations"]["summary"], "spu 3 /data DISK_FULL: bytes");
+        assert_eq!(firing["annotations"]["runbook"], "docs/runbooks.md#disk_full");
     }
 }

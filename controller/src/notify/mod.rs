@@ -4,24 +4,30 @@
 //! `session::notify` does its IO.
 //!
 //! ```text
-//! applied state --> Board (one entry for each alert, newest state wins)
-//!                     |-- Line (cursor of receiver 1) --> Batch --> message::body --> POST
-//!                     '-- Line (cursor of receiver 2) --> ...
+//! judgement --> OpenFindings --.
+//! applied state ---------------+--> Board (one entry for each alert, newest state wins)
+//!                                     |-- Line (cursor of receiver 1) --> Batch --> message::body --> POST
+//!                                     '-- Line (cursor of receiver 2) --> ...
 //! ```
 //!
 //! There is no queue. A receiver that was away gets the present state of each alert, not its history.
 
 mod board;
+mod findings;
 mod line;
 mod message;
 mod settings;
 mod subject;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tests_of_findings;
 
-pub use board::{Board, Deliveries, Now};
+pub use board::{Board, Deliveries, Hold, Now};
+pub use findings::{OpenFindings, is_finding};
 pub use line::{Batch, Delivery, Item};
 pub use message::{body, test_body};
+use plimsoll_health::{Code, Urgency};
 pub(crate) use settings::EVALUATION;
 pub use settings::{NotifySettings, Receiver};
 
@@ -33,21 +39,22 @@ pub const FLAPPING: &str = "FLAPPING";
 /// Importance of an alert. The most important ones are sent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
-    /// Something is not served, or records are at risk.
+    /// A person should act at once.
     Critical,
-    /// Everything is served, with less protection than configured.
+    /// A person should act on the next working day.
     Warning,
     /// No fault.
     None,
 }
 
 impl Severity {
-    /// Severity of an alert by its code; the same as in `docs/health.md`.
+    /// Severity of an alert by its code.
     pub fn of(code: &str) -> Self {
+        let urgency = || Code::named(code).and_then(Code::alerting).map(|alerting| alerting.urgency);
         match code {
-            "SPU_OFFLINE" | "DISK_FULL" | "VOLUME_STALLED" | "VOLUME_FAILED" | FLAPPING => Self::Critical,
-            "OBJECT_STORE_FAILED" | plimsoll_proto::hold::RUNAWAY_CODE => Self::Critical,
+            FLAPPING => Self::Critical,
             WATCHDOG => Self::None,
+            _ if urgency() == Some(Urgency::Page) => Self::Critical,
             _ => Self::Warning,
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use plimsoll_health::{Code, DELAY_MIN};
 use plimsoll_host::HttpUrl;
 use plimsoll_host::config::Span;
 
@@ -40,7 +41,7 @@ pub struct Receiver {
 
 impl Receiver {
     /// Identifies the receiver in the state of the cluster. Never show it: it has the path.
-    pub(super) fn key(&self) -> &str {
+    pub fn key(&self) -> &str {
         self.url.without_login().expose()
     }
 }
@@ -50,7 +51,7 @@ impl Default for NotifySettings {
         Self {
             alertmanager: Vec::new(),
             webhook: Vec::new(),
-            pending_for: Duration::from_secs(30),
+            pending_for: DELAY_MIN,
             resend_every: Duration::from_secs(60),
             timeout: Duration::from_secs(4),
         }
@@ -61,6 +62,17 @@ impl NotifySettings {
     /// Time after which a receiver takes the watchdog for resolved if it hears no more of it.
     pub fn validity(&self) -> Duration {
         self.resend_every.max(EVALUATION) * 4
+    }
+
+    /// Time for which an alert must last before it is sent. `pending_for` shifts the delays of all codes alike.
+    pub(super) fn delay(&self, code: &str) -> Duration {
+        let delay = Code::named(code).and_then(Code::alerting).map_or(DELAY_MIN, |alerting| alerting.delay);
+        self.pending_for.saturating_add(delay.saturating_sub(DELAY_MIN))
+    }
+
+    /// Time for which a finding must be over before its end is sent. By default 5 minutes, as in the rules for Prometheus.
+    pub fn end_after(&self) -> Duration {
+        self.pending_for.saturating_mul(10)
     }
 
     /// All receivers.

@@ -84,7 +84,7 @@ impl World {
     fn look(&mut self) {
         let (now, state) = (self.now(), &self.cluster.state);
         self.board.look(now, state.alerts(), |alert| state.ended_ms(alert));
-        self.board.tick(now, |alert| state.is_muted(alert, now.date_ms));
+        self.board.tick(now, |alert| state.is_muted(alert, now.date_ms).then_some(Hold::Window));
     }
 
     /// One turn of the receiver's task. Returns false if nothing was due or the request failed.
@@ -291,7 +291,7 @@ fn what_does_not_fit_is_counted_and_never_critical() {
     let critical = (0..300).map(|number| alert("DISK_FULL", number));
     let now = world.now();
     world.board.look(now, warnings.chain(critical).collect(), |_| None);
-    world.board.tick(now, |_| false);
+    world.board.tick(now, |_| None);
     // The watchdog takes a place, too.
     assert_eq!(world.board.listed(now).left_out, 6);
     let batch = world.board.next(ALERTMANAGER, now).unwrap();

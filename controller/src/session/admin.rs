@@ -124,11 +124,13 @@ impl Admin for AdminService {
         &self,
         request: Request<v1::ClusterStatusRequest>,
     ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
-        let answer = match self.shared.current().await {
+        let scope = Permit::of(&request)?.scope();
+        let mut answer = match self.shared.current().await {
             Ok(view) => status::status(&self.shared, &view),
             Err(_) if request.get_ref().stale => status::stale(&self.shared, &self.shared.raft.view()),
             Err(detail) => return Err(detail.into()),
         };
+        super::hidden::hide_groups(&mut answer, &scope);
         Ok(Response::new(answer))
     }
 
@@ -289,7 +291,7 @@ impl Admin for AdminService {
     ) -> Result<Response<v1::ListAlertsResponse>, Status> {
         let (scope, mut listed) = (Permit::of(&request)?.scope(), notify::list(&self.shared)?);
         for alert in listed.alerts.iter_mut().filter_map(|status| status.alert.as_mut()) {
-            hide_topic(alert, |name| scope.sees(name));
+            super::hidden::hide_names(alert, &scope);
         }
         Ok(Response::new(listed))
     }

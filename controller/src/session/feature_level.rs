@@ -1,20 +1,13 @@
 //! Raises the feature level, and keeps out the servers that do not support it.
 
-use std::time::Duration;
-
-use plimsoll_host::ChannelOptions;
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::SpuId;
-use plimsoll_proto::v1::admin_client::AdminClient;
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 
 use super::facts::Heard;
 use super::shared::Shared;
 use crate::cluster::ClusterState;
 use crate::raft_runtime::View;
-
-/// Time limit for another controller to name its highest level.
-const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// Raises the cluster to the newest level of this build.
 pub(super) async fn raise(
@@ -84,10 +77,7 @@ async fn controllers_below(shared: &Shared, view: &View, level: FeatureLevel) ->
 }
 
 async fn highest_of_controller(shared: &Shared, address: &str) -> Option<FeatureLevel> {
-    let mut admin = AdminClient::new(shared.host.network.channel(address, &ChannelOptions::default()).ok()?);
-    let asked = admin.cluster_status(v1::ClusterStatusRequest { stale: true });
-    let status = shared.host.clock.timeout(ANSWER_MAX, asked).await.ok()?.ok()?.into_inner();
-    Some(FeatureLevel::from_wire(status.feature_level_max))
+    Some(FeatureLevel::from_wire(super::judging::status_of(shared, address).await?.feature_level_max))
 }
 
 /// Refuses a storage node that does not support the level of the cluster.

@@ -6,13 +6,16 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use plimsoll_health::{Code, Judgement, Subject};
 use plimsoll_host::{Clock, PostError, Task};
+use plimsoll_proto::feature::Feature;
+use plimsoll_proto::ids::ControllerId;
 use plimsoll_proto::v1::{self, ErrorDetail, entry::Change};
 use tokio::sync::{Notify, watch};
 
 use super::shared::Shared;
 use super::{answer, cluster_time};
-use crate::notify::{self, Batch, Board, EVALUATION, Now, Receiver};
+use crate::notify::{self, Batch, Board, EVALUATION, Hold, Now, OpenFindings, Receiver};
 use crate::raft_runtime::View;
 
 /// Requests to one receiver at the same time. With a single one, 10,000 alerts would take a slow receiver long.
@@ -34,9 +37,18 @@ impl SharedBoard {
     }
 }
 
-/// Progress of the notifications of one controller, for its metrics.
+/// A judgement of health, and the earlier findings that it lacks although they are not known to be over.
+#[derive(Debug)]
+pub struct Judged {
+    pub(crate) judgement: Arc<Judgement>,
+    pub(crate) unconfirmed: Vec<(Code, Subject)>,
+}
+
+/// Findings and progress of the notifications of one controller, for its metrics.
 #[derive(Clone, Debug)]
 pub struct Notices {
+    controller: ControllerId,
+    judged: watch::Receiver<Option<Arc<Judged>>>,
     board: watch::Receiver<Option<SharedBoard>>,
     clock: Clock,
 }
@@ -44,7 +56,21 @@ pub struct Notices {
 impl Notices {
     /// The notifications that [`notify`] sends with the same state.
     pub fn of(shared: &Shared) -> Self {
-        Self { board: shared.board.subscribe(), clock: shared.host.clock.clone() }
+        Self {
+            controller: shared.id,
+            judged: shared.judged.subscribe(),
+            board: shared.board.subscribe(),
+            clock: shared.host.clock.clone(),
+        }
+    }
+
+    pub(crate) fn controller(&self) -> ControllerId {
+        self.controller
+    }
+
+    /// The last judgement; none while this controller does not lead.
+    pub fn judged(&self) -> Option<Arc<Judged>> {
+        self.judged.borrow().clone()
     }
 
     /// Progress of each receiver; none while this controller does not lead.
@@ -68,6 +94,7 @@ pub async fn notify(shared: Shared) {
         };
         lead(&shared, term).await;
         shared.board.send_replace(None);
+        shared.judged.send_replace(None);
     }
 }
 
@@ -85,6 +112,10 @@ async fn lead(shared: &Shared, term: u64) {
     let state = &shared.raft.view().state;
     let random = &shared.host.random;
     let board = Board::new(settings.clone(), receivers.clone(), random, now(shared), state.notified());
+    // The notes of a receiver that is no longer configured never get their end.
+    let is_configured =
+        |note: &&v1::Notified| receivers.iter().any(|receiver| receiver.key() == note.receiver);
+    let findings = OpenFindings::new(settings.end_after(), state.notified().filter(is_configured));
     let board = SharedBoard(Arc::new(Mutex::new(board)));
     shared.board.send_replace(Some(board.clone()));
     // They end when this function returns.
@@ -110,26 +141,51 @@ async fn lead(shared: &Shared, term: u64) {
             (0..REQUESTS).map(send).chain([note])
         })
         .collect();
-    let mut seen = None;
+    follow(shared, term, &board, findings).await;
+}
+
+/// Brings the alerts of the state and of the judgement to the board, until the term ends.
+async fn follow(shared: &Shared, term: u64, board: &SharedBoard, mut findings: OpenFindings) {
     loop {
         let view = shared.raft.view();
         if !leads(&view, term) {
             return;
         }
-        let (now, state) = (now(shared), &view.state);
-        // Every start and end of an alert is an event.
-        let newest = Some(state.newest_event());
-        if seen != newest {
-            let alerts = state.alerts();
-            board.lock().look(now, alerts, |alert| state.ended_ms(alert));
-            seen = newest;
+        let now = now(shared);
+        let state = &view.state;
+        let judgement = shared.judgement.borrow().clone();
+        if let Some(judgement) = judgement.clone() {
+            findings.look(now, &judgement, |id| board.lock().is_firing(id));
+            let unconfirmed = findings.unconfirmed().cloned().collect();
+            shared.judged.send_replace(Some(Arc::new(Judged { judgement, unconfirmed })));
         }
-        board.lock().tick(now, |alert| state.is_muted(alert, now.date_ms));
+        let mut alerts = state.alerts();
+        // A leader of an earlier version would take these alerts for resolved.
+        if state.feature_level().has(Feature::FindingAlerts) {
+            alerts.extend(findings.alerts());
+        }
+        board.lock().look(now, alerts, |alert| state.ended_ms(alert));
+        board.lock().tick(now, |alert| {
+            if findings.holds_back(alert, judgement.as_deref()) {
+                return Some(Hold::Judgement);
+            }
+            state.is_muted(alert, now.date_ms).then_some(Hold::Window)
+        });
         tokio::select! {
             () = shared.stopped() => return,
             () = shared.host.clock.sleep(EVALUATION) => {}
         }
     }
+}
+
+/// The receivers with their last errors, under the names that they have in the metrics.
+pub(super) fn receivers(shared: &Shared) -> Vec<v1::AlertReceiver> {
+    let receiver = |delivery: notify::Delivery| v1::AlertReceiver {
+        receiver: delivery.label(),
+        failure: delivery.failure,
+        ..v1::AlertReceiver::default()
+    };
+    Notices::of(shared).deliveries().receivers.into_iter().map(receiver).collect()
 }
 
 /// Sends to one receiver in one term.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use plimsoll_health::Judgement;
 use plimsoll_host::Host;
 use plimsoll_host::config::Secret;
 use plimsoll_proto::feature::{Feature, FeatureLevel};
@@ -16,7 +17,7 @@ use super::answer;
 use super::cluster_time::{self, ClusterTime};
 use super::facts::FactsTable;
 use super::handover::{self, Urgency};
-use super::notify::SharedBoard;
+use super::notify::{Judged, SharedBoard};
 use super::producer_ids::ProducerIds;
 use super::propagation::{Audience, Propagation};
 use crate::cluster::{ClusterState, Effect, Outcome, rules_of};
@@ -146,6 +147,10 @@ pub struct Shared {
     pub(super) backup_reports: super::backup::Reports,
     /// Alerts and their receivers while this controller leads.
     pub(super) board: watch::Sender<Option<SharedBoard>>,
+    /// The last judgement of health, while this controller leads.
+    pub(super) judgement: watch::Sender<Option<Arc<Judgement>>>,
+    /// The last judgement that the notifications have taken, for the metrics.
+    pub(super) judged: watch::Sender<Option<Arc<Judged>>>,
     /// Term in which this controller leads and its judge tracks every registered node.
     judging: watch::Sender<u64>,
     /// The last plan of moves, while this controller leads.
@@ -190,6 +195,8 @@ impl Shared {
                 access_turn: Arc::default(),
                 backup_reports: super::backup::Reports::default(),
                 board,
+                judgement: watch::Sender::new(None),
+                judged: watch::Sender::new(None),
                 judging,
                 outlook: watch::Sender::new(None),
                 moves_held_until,

@@ -63,23 +63,21 @@ fn controller(shared: &Shared, view: &View, peer: &crate::raft_runtime::PeerStat
             }
             JournalState::Failed(_) | JournalState::OutOfRoom | JournalState::Healthy => String::new(),
         },
-        process: if is_self { own_files(shared) } else { None },
+        process: is_self.then(|| own_process(shared)),
     }
 }
 
-/// Files that this controller has open. `None` if it does not know them.
-fn own_files(shared: &Shared) -> Option<v1::ProcessFacts> {
-    let files = plimsoll_host::OpenFiles::of(&shared.host)?;
-    let open_files_max = files.most.unwrap_or(0);
-    let feature_level_max = FeatureLevel::NEWEST.to_wire();
-    Some(v1::ProcessFacts {
+fn own_process(shared: &Shared) -> v1::ProcessFacts {
+    let files = plimsoll_host::OpenFiles::of(&shared.host).unwrap_or_default();
+    v1::ProcessFacts {
         open_files: files.open,
-        open_files_max,
+        open_files_max: files.most.unwrap_or(0),
         refuses_connections: files.refuses_connections,
-        feature_level_max,
+        feature_level_max: FeatureLevel::NEWEST.to_wire(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
+        certificate: shared.host.network.tls().and_then(|tls| tls.end(shared.host.clock.wall_ms())),
         ..Default::default()
-    })
+    }
 }
 
 fn spus(shared: &Shared, view: &View) -> Vec<v1::SpuStatus> {

@@ -1,0 +1,30 @@
+//! Takes names out of answers that the caller may not see.
+
+use plimsoll_health::Subject;
+use plimsoll_proto::access::{Resource, Scope};
+use plimsoll_proto::v1::{self, Operation};
+
+use crate::cluster::hide_topic;
+use crate::notify::{WATCHDOG, is_finding};
+
+pub(super) fn hide_groups(status: &mut v1::ClusterStatusResponse, scope: &Scope) {
+    let groups = status.spus.iter_mut().flat_map(|spu| &mut spu.volumes).flat_map(|facts| &mut facts.groups);
+    for at_risk in
+        groups.filter(|at_risk| !scope.allows(Operation::Describe, Resource::Group(&at_risk.group)))
+    {
+        at_risk.group.clear();
+    }
+}
+
+/// The reason of a finding may name any topic or group, so only administrators get it.
+pub(super) fn hide_names(alert: &mut v1::Alert, scope: &Scope) {
+    hide_topic(alert, |name| scope.sees(name));
+    if is_finding(alert) && alert.code != WATCHDOG && !scope.allows(Operation::Admin, Resource::Cluster) {
+        alert.reason.clear();
+    }
+    if let Some(Subject::Group(group)) = Subject::parse(&alert.subject)
+        && !scope.allows(Operation::Describe, Resource::Group(&group))
+    {
+        "a group".clone_into(&mut alert.subject);
+    }
+}

@@ -1,0 +1,96 @@
+//! Judges the health of the cluster while this controller leads, with the rules that `cluster health` uses.
+//!
+//! It has a thread of its own, because each look walks all partitions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_health::{Judgement, Picture, take_own_answer};
+use plimsoll_host::ChannelOptions;
+use plimsoll_proto::v1::admin_client::AdminClient;
+use plimsoll_proto::v1::{self, ClusterStatusResponse};
+
+use super::shared::Shared;
+use super::{cluster_time, notify, status};
+use crate::raft_runtime::View;
+
+/// Shortest pause between two looks.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The pause is this many times as long as the last look took, so a large cluster does not keep a core busy.
+const REST_FACTOR: u32 = 20;
+/// Pause between two questions to the other controllers. Only they know their certificates and open files.
+const ASK_EVERY: Duration = Duration::from_secs(10);
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+
+/// Judges while this controller leads, and waits while it does not. Ends when the controller stops.
+pub async fn judge_health(shared: Shared) {
+    let work = async {
+        let mut views = shared.raft.watch();
+        while let Ok(term) = views.wait_for(|view| view.is_leader).await.map(|view| view.term) {
+            lead(&shared, term).await;
+            shared.judgement.send_replace(None);
+        }
+    };
+    tokio::select! {
+        biased;
+        () = shared.stopped() => {}
+        () = work => {}
+    }
+}
+
+async fn lead(shared: &Shared, term: u64) {
+    let clock = &shared.host.clock;
+    let mut answers = BTreeMap::new();
+    let mut ask_at = Duration::ZERO;
+    let mut pause = PAUSE;
+    loop {
+        clock.sleep(pause).await;
+        if clock.now() >= ask_at {
+            answers = ask_others(shared).await;
+            ask_at = clock.now() + ASK_EVERY;
+        }
+        let view = shared.raft.view();
+        if !view.is_leader || view.term != term {
+            return;
+        }
+        let began = clock.now();
+        shared.judgement.send_replace(Some(Arc::new(judge(shared, &view, &answers))));
+        pause = PAUSE.max(clock.now().saturating_sub(began) * REST_FACTOR);
+    }
+}
+
+fn judge(shared: &Shared, view: &View, answers: &BTreeMap<u64, ClusterStatusResponse>) -> Judgement {
+    let mut status = status::status(shared, view);
+    for controller in &mut status.controllers {
+        if let Some(answer) = answers.get(&controller.controller_id) {
+            take_own_answer(controller, answer);
+        }
+    }
+    let topics: Vec<v1::TopicInfo> =
+        view.state.topics().iter().map(|(id, topic)| topic.to_info(*id)).collect();
+    let picture = Picture {
+        status: &status,
+        topics: &topics,
+        events: &[],
+        receivers: &notify::receivers(shared),
+        encrypted: shared.host.network.tls().is_some(),
+        now_ms: cluster_time::date_ms(shared),
+    };
+    Judgement::new(&picture, &view.state.alerts())
+}
+
+/// The answers of the other controllers, by their ids.
+async fn ask_others(shared: &Shared) -> BTreeMap<u64, ClusterStatusResponse> {
+    let view = shared.raft.view();
+    let others = view.peers.iter().filter(|peer| peer.id != shared.id);
+    let asked = others.map(|peer| async { Some((peer.id.0, status_of(shared, &peer.address).await?)) });
+    futures::future::join_all(asked).await.into_iter().flatten().collect()
+}
+
+/// The status as another controller sees it. `None` if it does not answer in time.
+pub(super) async fn status_of(shared: &Shared, address: &str) -> Option<ClusterStatusResponse> {
+    let mut admin = AdminClient::new(shared.host.network.channel(address, &ChannelOptions::default()).ok()?);
+    let asked = admin.cluster_status(v1::ClusterStatusRequest { stale: true });
+    Some(shared.host.clock.timeout(ANSWER_MAX, asked).await.ok()?.ok()?.into_inner())
+}
