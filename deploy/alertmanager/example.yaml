@@ -28,7 +28,7 @@ inhibit_rules:
   # While Prometheus watches a cluster, its rules page for the same faults as the controllers. If Prometheus stops,
   # the alerts of the controllers take over.
   - source_matchers: [alertname="PlimsollWatchdog"]
-    target_matchers: [alertname=~"SPU_OFFLINE|DISK_FULL|VOLUME_STALLED|VOLUME_FAILED|OBJECT_STORE_FAILED|BACKUP_BEHIND|MIRROR_BEHIND|TOPIC_FILLS_DISK|FLAPPING"]
+    target_matchers: [severity=~"critical|warning", alertname!="TEST"]
     equal: [cluster]
 
 receivers:

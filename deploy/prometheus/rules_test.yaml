@@ -1,5 +1,6 @@
 # Tests of the alerts: `promtool test rules rules_test.yaml`.
 # `now` counts all alerts that fire at a time, and `ever` all that have fired until then.
+# The tests of the crate `health` show which findings a fault makes, and which of them need a person.
 rule_files: [rules.yaml]
 evaluation_interval: 1m
 
@@ -9,15 +10,10 @@ tests:
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="DISK_FULL", subject="spu 1 /d"}', values: _x10 1x19 stale }
-      - { series: 'plimsoll_alert{cluster="a", instance="c2", code="DISK_FULL", subject="spu 1 /d"}', values: _x10 1x19 stale }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c2"}', values: 1x90 }
-      - { series: 'plimsoll_replicas_out_of_sync{cluster="a", instance="c1", spu="1", volume="/d"}', values: _x10 120x21 stale }
-      - { series: 'plimsoll_partitions_below_min_in_sync{cluster="a", instance="c1"}', values: 0x9 9x21 0x58 }
-      - { series: 'plimsoll_volume_level{cluster="a", spu="1", volume="/d"}', values: 0x9 3x19 0x60 }
-      - { series: 'plimsoll_volume_reclaim_missing_bytes{cluster="a", spu="1", volume="/d"}', values: 0x9 7x19 0x60 }
-      - { series: 'plimsoll_volume_free_bytes{cluster="a", spu="1", volume="/d"}', values: 900x9 10x19 600x60 }
-      - { series: 'plimsoll_volume_mark_bytes{cluster="a", spu="1", volume="/d", mark="read_only"}', values: 50x90 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="DISK_FULL", subject="spu 1 /d", spu="1", volume="/d"}', values: _x10 1x19 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="RECLAIM_BLOCKED", subject="spu 1 /d", spu="1", volume="/d"}', values: _x10 0x19 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="PARTITION_BELOW_MIN_IN_SYNC"}', values: _x10 0x19 1x1 stale }
     promql_expr_test:
       - expr: &now count by (alertname) (ALERTS{alertstate="firing", kind!="watchdog"})
         eval_time: 20m
@@ -36,43 +32,29 @@ tests:
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="DISK_FULL", subject="spu 1 /d"}', values: _x20 1x9 stale }
-      - { series: 'plimsoll_volume_level{cluster="a", spu="1", volume="/d"}', values: 1x19 3x9 0x60 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="DISK_FULL", subject="spu 1 /d", spu="1", volume="/d"}', values: _x20 1x19 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="DISK_NEARFULL", subject="spu 1 /d", spu="1", volume="/d"}', values: 1x19 0x19 stale }
     promql_expr_test:
       - expr: *now
-        eval_time: 29m
+        eval_time: 39m
         exp_samples:
           - { labels: '{alertname="PlimsollDiskFull"}', value: 1 }
           - { labels: '{alertname="PlimsollDiskNearFull"}', value: 1 }
       - expr: *now
-        eval_time: 45m
+        eval_time: 55m
         exp_samples: []
-
-  - name: a disk that fills is announced hours before, and one that only breathes is not
-    interval: 1m
-    input_series:
-      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_volume_free_bytes{cluster="a", spu="1", volume="/d"}', values: 1000000-3000x90 }
-      - { series: 'plimsoll_volume_mark_bytes{cluster="a", spu="1", volume="/d", mark="read_only"}', values: 50000x90 }
-      - { series: 'plimsoll_volume_free_bytes{cluster="a", spu="2", volume="/b"}', values: 300000-2000x14 300000-2000x14 300000-2000x14 300000-2000x14 300000-2000x14 300000-2000x14 }
-      - { series: 'plimsoll_volume_mark_bytes{cluster="a", spu="2", volume="/b", mark="read_only"}', values: 50000x90 }
-    promql_expr_test:
-      - expr: *now
-        eval_time: 85m
-        exp_samples:
-          - { labels: '{alertname="PlimsollDiskNearFull"}', value: 1 }
 
   - name: a dead node is one page, with all that follows from it
     interval: 1m
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1"}', values: _x10 1x19 stale }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1", spu="1"}', values: _x10 1x19 stale }
       - { series: 'up{cluster="a", job="plimsoll", instance="n1"}', values: 1x9 0x19 1x60 }
-      - { series: 'plimsoll_replicas_out_of_sync{cluster="a", instance="c1", spu="1", volume="/d"}', values: _x10 1x19 stale }
-      - { series: 'plimsoll_partitions_without_leader{cluster="a", instance="c1"}', values: 0x9 1x19 0x60 }
-      - { series: 'plimsoll_partitions_below_min_in_sync{cluster="a", instance="c1"}', values: 0x9 1x19 0x60 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="PARTITION_UNDER_REPLICATED", subject="spu 1 /d", spu="1", volume="/d"}', values: _x10 0x19 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="PARTITION_NO_LEADER"}', values: _x10 0x19 stale }
     promql_expr_test:
       - expr: *now
         eval_time: 20m
@@ -86,113 +68,14 @@ tests:
         exp_samples:
           - { labels: '{alertname="PlimsollSpuOffline"}', value: 1 }
 
-  - name: a dead node does not hide copies that are missing elsewhere
-    interval: 1m
-    input_series:
-      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1"}', values: 1x60 }
-      - { series: 'plimsoll_replicas_out_of_sync{cluster="a", instance="c1", spu="1", volume="/d"}', values: 1x60 }
-      - { series: 'plimsoll_replicas_out_of_sync{cluster="a", instance="c1", spu="2", volume="/d"}', values: _x20 1x40 }
-      - { series: 'plimsoll_partitions_below_min_in_sync{cluster="a", instance="c1"}', values: 0x19 1x40 }
-    promql_expr_test:
-      - expr: *now
-        eval_time: 19m
-        exp_samples:
-          - { labels: '{alertname="PlimsollSpuOffline"}', value: 1 }
-      - expr: *now
-        eval_time: 30m
-        exp_samples:
-          - { labels: '{alertname="PlimsollBelowMinInSync"}', value: 1 }
-          - { labels: '{alertname="PlimsollSpuOffline"}', value: 1 }
-          - { labels: '{alertname="PlimsollUnderReplicated"}', value: 1 }
-
-  - name: partitions without a leader page if no fault explains them
-    interval: 1m
-    input_series:
-      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_partitions_without_leader{cluster="a", instance="c1"}', values: 1x20 }
-      - { series: 'plimsoll_partitions_below_min_in_sync{cluster="a", instance="c1"}', values: 1x20 }
-    promql_expr_test:
-      - expr: *now
-        eval_time: 10m
-        exp_samples:
-          - { labels: '{alertname="PlimsollNoLeader"}', value: 1 }
-
-  - name: a stalled volume of an offline node adds no page, and a failed one elsewhere does
-    interval: 1m
-    input_series:
-      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1"}', values: 1x20 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="VOLUME_STALLED", subject="spu 1 /d"}', values: 1x20 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="VOLUME_FAILED", subject="spu 2 /d"}', values: 1x20 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="VOLUME_STALLED", subject="spu 3 /d"}', values: 1x20 }
-    promql_expr_test:
-      - expr: *now
-        eval_time: 10m
-        exp_samples:
-          - { labels: '{alertname="PlimsollSpuOffline"}', value: 1 }
-          - { labels: '{alertname="PlimsollVolumeFailed"}', value: 1 }
-          - { labels: '{alertname="PlimsollVolumeStalled"}', value: 1 }
-
-  - name: a failed object store is one page
-    interval: 1m
-    input_series:
-      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="OBJECT_STORE_FAILED", subject="the object store"}', values: 1x20 }
-    promql_expr_test:
-      - expr: *now
-        eval_time: 10m
-        exp_samples:
-          - { labels: '{alertname="PlimsollObjectStoreFailed"}', value: 1 }
-
-  - name: a late back-up is one ticket
-    interval: 1m
-    input_series:
-      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="BACKUP_BEHIND", subject="the back-up"}', values: 1x20 }
-    promql_expr_test:
-      - expr: *now
-        eval_time: 10m
-        exp_samples:
-          - { labels: '{alertname="PlimsollBackupBehind"}', value: 1 }
-
-  - name: a late mirror is one ticket
-    interval: 1m
-    input_series:
-      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="MIRROR_BEHIND", subject="the mirror"}', values: 1x20 }
-    promql_expr_test:
-      - expr: *now
-        eval_time: 10m
-        exp_samples:
-          - { labels: '{alertname="PlimsollMirrorBehind"}', value: 1 }
-
-  - name: a topic that fills the disks is one page
-    interval: 1m
-    input_series:
-      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="TOPIC_FILLS_DISK", subject="topic debug"}', values: 1x20 }
-    promql_expr_test:
-      - expr: *now
-        eval_time: 10m
-        exp_samples:
-          - { labels: '{alertname="PlimsollTopicFillsDisk"}', value: 1 }
-
   - name: an alert outlives a short recovery, and a short fault is none
     interval: 1m
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1"}', values: 1x9 stale _x2 1x5 stale }
-      - { series: 'plimsoll_volume_reclaim_missing_bytes{cluster="a", spu="1", volume="/d"}', values: 0x5 7x2 0x40 }
-      - { series: 'plimsoll_volume_level{cluster="a", spu="1", volume="/d"}', values: 0x5 1x2 0x40 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1", spu="1"}', values: 1x9 stale _x2 1x5 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="RECLAIM_BLOCKED", subject="spu 1 /d", spu="1", volume="/d"}', values: _x6 1x2 stale }
     promql_expr_test:
       - expr: *now
         eval_time: 12m
@@ -211,10 +94,9 @@ tests:
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_leads{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_peer_reachable{cluster="a", instance="c1", controller="2"}', values: 1x9 0x19 1x60 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="CONTROLLER_DOWN", controller="2"}', values: _x10 1x19 stale }
       - { series: 'up{cluster="a", job="plimsoll", instance="c2"}', values: 1x9 0x19 1x60 }
-      - { series: 'plimsoll_raft_peer_reachable{cluster="a", instance="c3", controller="4"}', values: 0x90 }
     promql_expr_test:
       - expr: *now
         eval_time: 20m
@@ -233,10 +115,10 @@ tests:
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x9 0x39 1x40 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x9 stale _x39 1x40 }
-      - { series: 'plimsoll_raft_leads{cluster="a", instance="c1"}', values: 1x9 stale _x39 1x40 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1"}', values: 1x9 stale }
-      - { series: 'plimsoll_raft_peer_reachable{cluster="a", instance="c1", controller="2"}', values: 0x9 stale _x39 1x40 }
-      - { series: 'plimsoll_controller_disk_room{cluster="a", instance="c1"}', values: 0x9 stale _x39 1x40 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x9 stale _x39 1x40 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1", spu="1"}', values: 1x9 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="CONTROLLER_DOWN", controller="2"}', values: 1x9 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="CONTROLLER_DISK", subject="controller 1", controller="1"}', values: 1x9 stale }
     promql_expr_test:
       - expr: *now
         eval_time: 49m
@@ -246,28 +128,43 @@ tests:
           - { labels: '{alertname="PlimsollNoQuorum"}', value: 1 }
           - { labels: '{alertname="PlimsollSpuOffline"}', value: 1 }
       - expr: *now
-        eval_time: 57m
+        eval_time: 62m
         exp_samples: []
 
-  - name: controllers without a majority page, and their old state counts for nothing
+  - name: controllers without a majority page, and their old findings count for nothing
     interval: 1m
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x30 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 0x30 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1"}', values: 1x30 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1", spu="1"}', values: 1x30 }
     promql_expr_test:
       - expr: *now
         eval_time: 20m
         exp_samples:
           - { labels: '{alertname="PlimsollNoQuorum"}', value: 1 }
 
+  - name: a leader that shows no findings pages, and resolves nothing
+    interval: 1m
+    input_series:
+      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x40 }
+      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x40 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x9 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1", spu="1"}', values: 1x9 stale }
+    promql_expr_test:
+      - expr: *now
+        eval_time: 30m
+        exp_samples:
+          - { labels: '{alertname="PlimsollNotJudged"}', value: 1 }
+          - { labels: '{alertname="PlimsollSpuOffline"}', value: 1 }
+
   - name: a cluster that vanishes pages once and for good
     interval: 1m
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x9 stale }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x9 stale }
-      - { series: 'plimsoll_memory_level{cluster="a", spu="1"}', values: 2x9 stale }
-      - { series: 'plimsoll_certificate_expires_seconds{cluster="a", instance="c1"}', values: 2764800x9 stale }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x9 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="MEMORY_CRITICAL", subject="spu 1", spu="1"}', values: 1x9 stale }
     promql_expr_test:
       - expr: *now
         eval_time: 90m
@@ -285,6 +182,7 @@ tests:
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
       - { series: 'up{cluster="name-of-a-removed-cluster", job="plimsoll"}', values: 1x9 stale }
     promql_expr_test:
       - expr: *now
@@ -306,11 +204,10 @@ tests:
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_spu_ready{cluster="a", spu="1"}', values: 1x19 stale }
-      - { series: 'plimsoll_spu_online{cluster="a", instance="c1", spu="1"}', values: 1x19 0x29 stale }
-      - { series: 'plimsoll_memory_level{cluster="a", spu="1"}', values: 1x19 stale }
-      - { series: 'plimsoll_replicas_with_lost_records{cluster="a", spu="1", volume="/d"}', values: 1x19 stale }
-      - { series: 'plimsoll_replicas_damaged{cluster="a", spu="1", volume="/d"}', values: 1x19 stale }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_findings_unheard{cluster="a", instance="c1", spu="1"}', values: _x20 1x29 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="MEMORY_LOW", subject="spu 1", spu="1"}', values: 1x19 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="RECORDS_LOST"}', values: 1x19 stale }
     promql_expr_test:
       - expr: *now
         eval_time: 49m
@@ -321,11 +218,30 @@ tests:
         eval_time: 65m
         exp_samples: []
 
+  - name: the alerts of a volume last while its space is not known
+    interval: 1m
+    input_series:
+      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_findings_unheard{cluster="a", instance="c1", spu="1", volume="/d"}', values: _x20 1x29 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="DISK_NEARFULL", subject="spu 1 /d", spu="1", volume="/d"}', values: 1x19 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="MEMORY_LOW", subject="spu 1", spu="1"}', values: 1x19 stale }
+    promql_expr_test:
+      - expr: *now
+        eval_time: 49m
+        exp_samples:
+          - { labels: '{alertname="PlimsollDiskNearFull"}', value: 1 }
+      - expr: *now
+        eval_time: 65m
+        exp_samples: []
+
   - name: a server that runs and is not scraped is a ticket
     interval: 1m
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
       - { series: 'up{cluster="a", job="plimsoll", instance="n1"}', values: 0x19 1x20 }
       - { series: 'plimsoll_spu_online{cluster="a", instance="c1", spu="1"}', values: 1x40 }
       - { series: 'plimsoll_spu_ready{cluster="a", spu="1"}', values: _x20 1x20 }
@@ -340,102 +256,90 @@ tests:
         exp_samples:
           - { labels: '{alertname="PlimsollSpuNotScraped"}', value: 1 }
 
-  - name: damaged, stopped and set-aside records
+  - name: the rules of the last release keep their labels, so an upgrade sends no alert again
     interval: 1m
     input_series:
       - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_replicas_damaged{cluster="a", spu="1", volume="/d"}', values: 1x20 }
-      - { series: 'plimsoll_replicas_with_lost_records{cluster="a", spu="1", volume="/d"}', values: 0x20 }
-      - { series: 'plimsoll_replicas_stopped{cluster="a", spu="1", volume="/d"}', values: 1x20 }
-      - { series: 'plimsoll_records_set_aside{cluster="a", spu="1", volume="/d"}', values: 5x20 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x90 }
+      - { series: 'plimsoll_controller_info{cluster="a", instance="c1", controller="1"}', values: 1x30 }
+      - { series: 'plimsoll_spu_ready{cluster="a", instance="n1", spu="1"}', values: 1x9 stale }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="SPU_OFFLINE", subject="spu 1", spu="1"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="DISK_FULL", subject="spu 1 /d", spu="1", volume="/d"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="VOLUME_STALLED", subject="spu 1 /d", spu="1", volume="/d"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="VOLUME_FAILED", subject="spu 1 /d", spu="1", volume="/d"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="OBJECT_STORE_FAILED", subject="the object store"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="BACKUP_BEHIND", subject="the back-up"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="MIRROR_BEHIND", subject="the mirror"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="TOPIC_FILLS_DISK", subject="topic debug"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="CONTROLLER_DOWN", subject="any", controller="2"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="CONTROLLER_DISK", subject="any", controller="1"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="PARTITION_NO_LEADER", subject="any"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="PARTITION_BELOW_MIN_IN_SYNC", subject="any"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="PARTITION_UNDER_REPLICATED", subject="any", spu="1", volume="/d"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="RECORDS_LOST", subject="any"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="REPLICA_STOPPED", subject="any", spu="1", volume="/d"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="REPLICA_DAMAGED", subject="any", spu="1", volume="/d"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="RECORDS_SET_ASIDE", subject="any", spu="1", volume="/d"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="DISK_NEARFULL", subject="any", spu="1", volume="/d"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="RECLAIM_BLOCKED", subject="any", spu="1", volume="/d"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="OFFSETS_NEARFULL", subject="any", spu="1", volume="/d"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="DISK_HELD", subject="any", spu="1", volume="/d"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="MEMORY_CRITICAL", subject="any", spu="1"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="MEMORY_LOW", subject="any", spu="2"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="OPEN_FILES", subject="any", spu="1"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="CERTIFICATE_EXPIRES", subject="any", spu="1"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="GROUP_LAG", subject="any", group="billing"}', values: 1x30 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="WATCHDOG", subject="any", receiver="am:9093"}', values: 1x30 }
     promql_expr_test:
-      - expr: *now
-        eval_time: 15m
-        exp_samples:
-          - { labels: '{alertname="PlimsollRecordsSetAside"}', value: 1 }
-          - { labels: '{alertname="PlimsollReplicaDamaged"}', value: 1 }
-          - { labels: '{alertname="PlimsollReplicaStopped"}', value: 1 }
-
-  - name: a node without memory pages, and one with little memory is a ticket
-    interval: 1m
-    input_series:
-      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_memory_level{cluster="a", spu="1"}', values: 2x20 }
-      - { series: 'plimsoll_memory_level{cluster="a", spu="2"}', values: 1x20 }
-      - { series: 'plimsoll_memory_level{cluster="a", spu="3"}', values: 0x20 }
-    promql_expr_test:
-      - expr: *now
-        eval_time: 10m
-        exp_samples:
-          - { labels: '{alertname="PlimsollMemoryCritical"}', value: 1 }
-          - { labels: '{alertname="PlimsollMemoryLow"}', value: 1 }
-
-  - name: a server without files pages, and another program does not
-    interval: 1m
-    input_series:
-      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'process_open_fds{cluster="a", job="plimsoll", instance="n1"}', values: 950x9 }
-      - { series: 'process_max_fds{cluster="a", job="plimsoll", instance="n1"}', values: 1000x9 }
-      - { series: 'plimsoll_connections{cluster="a", job="plimsoll", instance="n1"}', values: 700x9 }
-      - { series: 'process_open_fds{cluster="a", job="other", instance="x"}', values: 1000x9 }
-      - { series: 'process_max_fds{cluster="a", job="other", instance="x"}', values: 1000x9 }
-    promql_expr_test:
-      - expr: *now
-        eval_time: 5m
-        exp_samples:
-          - { labels: '{alertname="PlimsollOpenFiles"}', value: 1 }
-
-  - name: certificates, offsets, blocked reclaim, groups, flapping and receivers
-    interval: 1m
-    input_series:
-      - { series: 'up{cluster="a", job="plimsoll", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x90 }
-      - { series: 'plimsoll_certificate_expires_seconds{cluster="a", instance="n1"}', values: 1728000x30 }
-      - { series: 'plimsoll_certificate_expires_seconds{cluster="a", instance="n2"}', values: 2764800x30 }
-      - { series: 'plimsoll_offsets_bytes{cluster="a", spu="1", volume="/d"}', values: 70+1x30 }
-      - { series: 'plimsoll_offsets_limit_bytes{cluster="a", spu="1", volume="/d"}', values: 100x30 }
-      - { series: 'plimsoll_volume_level{cluster="a", spu="2", volume="/b"}', values: 1x30 }
-      - { series: 'plimsoll_volume_reclaim_missing_bytes{cluster="a", spu="2", volume="/b"}', values: 7x30 }
-      - { series: 'plimsoll_group_lag_seconds{cluster="a", group="billing"}', values: 3600x30 }
-      - { series: 'plimsoll_volume_level{cluster="a", spu="1", volume="/d"}', values: 0 3 0 3 0 3 0 3 0 3 0 3 0 3 0 3 0 3 0 3 0 3 0 3 0 3 0 3 0 3 }
-      - { series: 'plimsoll_alert_oldest_waiting_seconds{cluster="a", instance="c1", receiver="am:9093"}', values: 0+60x30 }
-      - { series: 'plimsoll_alert_oldest_waiting_seconds{cluster="a", instance="c1", receiver="chat:80"}', values: 5x30 }
-    promql_expr_test:
-      - expr: *now
-        eval_time: 9m
-        exp_samples:
-          - { labels: '{alertname="PlimsollDiskNearFull"}', value: 1 }
-          - { labels: '{alertname="PlimsollNotificationsWait"}', value: 1 }
-          - { labels: '{alertname="PlimsollReclaimBlocked"}', value: 1 }
-      - expr: *now
+      - expr: max without (alertstate) (ALERTS{alertstate="firing", kind!="watchdog"})
         eval_time: 25m
         exp_samples:
-          - { labels: '{alertname="PlimsollCertificateExpires"}', value: 1 }
-          - { labels: '{alertname="PlimsollDiskNearFull"}', value: 1 }
-          - { labels: '{alertname="PlimsollFlapping"}', value: 1 }
-          - { labels: '{alertname="PlimsollGroupLag"}', value: 1 }
-          - { labels: '{alertname="PlimsollNotificationsWait"}', value: 1 }
-          - { labels: '{alertname="PlimsollOffsetsNearFull"}', value: 1 }
-          - { labels: '{alertname="PlimsollReclaimBlocked"}', value: 1 }
+          - { labels: '{alertname="PlimsollSpuOffline", cluster="a", severity="page", kind="fault", from="controllers", subject="spu 1", spu="1", code="SPU_OFFLINE"}', value: 1 }
+          - { labels: '{alertname="PlimsollDiskFull", cluster="a", severity="page", kind="fault", from="controllers", subject="spu 1 /d", spu="1", volume="/d", code="DISK_FULL"}', value: 1 }
+          - { labels: '{alertname="PlimsollVolumeStalled", cluster="a", severity="page", kind="fault", from="controllers", subject="spu 1 /d", spu="1", volume="/d", code="VOLUME_STALLED"}', value: 1 }
+          - { labels: '{alertname="PlimsollVolumeFailed", cluster="a", severity="page", kind="fault", from="controllers", subject="spu 1 /d", spu="1", volume="/d", code="VOLUME_FAILED"}', value: 1 }
+          - { labels: '{alertname="PlimsollObjectStoreFailed", cluster="a", severity="page", kind="fault", from="controllers", subject="the object store", code="OBJECT_STORE_FAILED"}', value: 1 }
+          - { labels: '{alertname="PlimsollBackupBehind", cluster="a", severity="ticket", kind="fault", from="controllers", subject="the back-up", code="BACKUP_BEHIND"}', value: 1 }
+          - { labels: '{alertname="PlimsollMirrorBehind", cluster="a", severity="ticket", kind="fault", from="controllers", subject="the mirror", code="MIRROR_BEHIND"}', value: 1 }
+          - { labels: '{alertname="PlimsollTopicFillsDisk", cluster="a", severity="page", kind="fault", from="controllers", subject="topic debug", code="TOPIC_FILLS_DISK"}', value: 1 }
+          - { labels: '{alertname="PlimsollControllerDown", cluster="a", severity="page", kind="fault", from="leader", controller="2", code="CONTROLLER_DOWN"}', value: 1 }
+          - { labels: '{alertname="PlimsollControllerDisk", cluster="a", severity="ticket", kind="warning", from="server", instance="c1", code="CONTROLLER_DISK"}', value: 1 }
+          - { labels: '{alertname="PlimsollNoLeader", cluster="a", severity="page", kind="consequence", from="controllers", code="PARTITION_NO_LEADER"}', value: 1 }
+          - { labels: '{alertname="PlimsollBelowMinInSync", cluster="a", severity="page", kind="consequence", from="controllers", code="PARTITION_BELOW_MIN_IN_SYNC"}', value: 1 }
+          - { labels: '{alertname="PlimsollUnderReplicated", cluster="a", severity="ticket", kind="consequence", from="controllers", spu="1", volume="/d", code="PARTITION_UNDER_REPLICATED"}', value: 1 }
+          - { labels: '{alertname="PlimsollRecordsLost", cluster="a", severity="page", kind="fault", from="all", code="RECORDS_LOST"}', value: 1 }
+          - { labels: '{alertname="PlimsollReplicaStopped", cluster="a", severity="page", kind="fault", from="node", spu="1", volume="/d", code="REPLICA_STOPPED"}', value: 1 }
+          - { labels: '{alertname="PlimsollReplicaDamaged", cluster="a", severity="ticket", kind="warning", from="node", spu="1", volume="/d", code="REPLICA_DAMAGED"}', value: 1 }
+          - { labels: '{alertname="PlimsollRecordsSetAside", cluster="a", severity="ticket", kind="warning", from="node", spu="1", volume="/d", code="RECORDS_SET_ASIDE"}', value: 1 }
+          - { labels: '{alertname="PlimsollDiskNearFull", cluster="a", severity="ticket", kind="warning", from="node", spu="1", volume="/d", code="DISK_NEARFULL"}', value: 1 }
+          - { labels: '{alertname="PlimsollReclaimBlocked", cluster="a", severity="ticket", kind="warning", from="node", spu="1", volume="/d", code="RECLAIM_BLOCKED"}', value: 1 }
+          - { labels: '{alertname="PlimsollOffsetsNearFull", cluster="a", severity="ticket", kind="warning", from="node", spu="1", volume="/d", code="OFFSETS_NEARFULL"}', value: 1 }
+          - { labels: '{alertname="PlimsollFlapping", cluster="a", severity="ticket", kind="warning", from="node", spu="1", volume="/d", code="DISK_HELD"}', value: 1 }
+          - { labels: '{alertname="PlimsollMemoryCritical", cluster="a", severity="page", kind="fault", from="node", spu="1", code="MEMORY_CRITICAL"}', value: 1 }
+          - { labels: '{alertname="PlimsollMemoryLow", cluster="a", severity="ticket", kind="warning", from="node", spu="2", code="MEMORY_LOW"}', value: 1 }
+          - { labels: '{alertname="PlimsollOpenFiles", cluster="a", severity="page", kind="fault", from="server", instance="n1", code="OPEN_FILES"}', value: 1 }
+          - { labels: '{alertname="PlimsollCertificateExpires", cluster="a", severity="ticket", kind="warning", from="server", instance="n1"}', value: 1 }
+          - { labels: '{alertname="PlimsollGroupLag", cluster="a", severity="ticket", kind="warning", from="all", group="billing", code="GROUP_LAG"}', value: 1 }
+          - { labels: '{alertname="PlimsollNotificationsWait", cluster="a", severity="ticket", kind="warning", from="leader", receiver="am:9093", code="WATCHDOG"}', value: 1 }
 
   - name: an alert names its subject and the next command, and the watchdog names each cluster by its id
     interval: 1m
     input_series:
       - { series: 'plimsoll_raft_has_leader{cluster="a", instance="c1"}', values: 1x9 }
       - { series: 'plimsoll_cluster_info{cluster="a", instance="c1", cluster_id="4711"}', values: 1x9 }
-      - { series: 'plimsoll_alert{cluster="a", instance="c1", code="DISK_FULL", subject="spu 1 /d"}', values: 1x9 }
+      - { series: 'plimsoll_findings_judged{cluster="a", instance="c1"}', values: 1x9 }
+      - { series: 'plimsoll_finding{cluster="a", instance="c1", code="DISK_FULL", subject="spu 1 /d", spu="1", volume="/d"}', values: 1x9 }
     alert_rule_test:
       - alertname: PlimsollDiskFull
         eval_time: 5m
         exp_alerts:
           - exp_labels: { cluster: a, spu: "1", volume: /d, subject: spu 1 /d, severity: page, kind: fault, code: DISK_FULL, from: controllers }
             exp_annotations:
-              summary: "spu 1 /d is full and refuses producers"
+              summary: "spu 1 /d: A volume has less free space than its read-only mark, or a write failed with ENOSPC"
               remedy: "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The volume recovers automatically within 2 s."
               next: "plimsoll disk plan --spu 1"
+              runbook: "docs/runbooks.md#disk_full"
     promql_expr_test:
       - expr: count by (cluster) (ALERTS{alertname="PlimsollWatchdog", alertstate="firing"})
         eval_time: 0m

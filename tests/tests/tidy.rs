@@ -167,6 +167,7 @@ fn paths_in_code(text: &str) -> Vec<String> {
         "spu",
         "controller",
         "client",
+        "health",
         "advice",
         "console",
         "cli",
@@ -282,9 +283,10 @@ fn the_chart_has_its_own_copy_of_the_alert_rules() {
 
 #[test]
 fn the_manual_names_each_alert_rule() {
-    let [rules, page] = ["deploy/prometheus/rules.yaml", "docs/alerts.md"]
+    let [rules, page] = ["deploy/prometheus/rules.yaml", "docs/runbooks.md"]
         .map(|path| std::fs::read_to_string(root().join(path)).expect(path));
     let names = rules.lines().filter_map(|line| line.trim().strip_prefix("- alert: Plimsoll"));
-    let (named, missing): (Vec<_>, Vec<_>) = names.partition(|name| page.contains(&format!("`{name}`")));
-    assert!(!named.is_empty() && missing.is_empty(), "docs/alerts.md lacks {missing:?}");
+    let (named, missing): (Vec<_>, Vec<_>) =
+        names.partition(|name| page.contains(&format!("`Plimsoll{name}`")));
+    assert!(!named.is_empty() && missing.is_empty(), "docs/runbooks.md lacks {missing:?}");
 }

@@ -34,7 +34,7 @@ fn deployed(file: &str, changes: &[(&str, &str)]) -> anyhow::Result<String> {
 }
 
 fn rules() -> anyhow::Result<String> {
-    let rules = deployed("prometheus/rules.yaml", &[("[1h]", "[2m]"), ("4 * 3600", "4 * 120")])?;
+    let rules = deployed("prometheus/rules.yaml", &[("[1h]", "[2m]")])?;
     Ok(TIMES
         .iter()
         .fold(rules, |rules, (from, to)| rules.replace(&format!("for: {from}\n"), &format!("for: {to}\n"))))
