@@ -5,6 +5,7 @@ mod conclude;
 mod figures;
 mod healed;
 mod waits;
+mod witnessed;
 mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,6 +74,7 @@ pub struct Run {
     applied_before: u64,
     outcome: Outcome,
     recorder: Recorder,
+    health: witnessed::HealthLog,
     screen: Arc<Screen>,
 }
 
@@ -88,6 +90,7 @@ impl Run {
             .collect();
         let recorder = Recorder::start(&host, &client, &show.screen, scenario.name, volumes);
         Ok(Self {
+            health: witnessed::HealthLog::start(&host, &client),
             host,
             cluster,
             client,

@@ -16,7 +16,7 @@
 //! checker verifies that ([`Violation::Reused`]).
 //!
 //! A compacted partition has gaps and loses records by design. A [`KeyedHistory`] has its rules.
-//! An [`AgeHistory`] has the rule for retention by age.
+//! An [`AgeHistory`] has the rule for retention by age. A [`Witness`] checks what health says.
 
 mod ages;
 mod event;
@@ -24,9 +24,11 @@ mod keys;
 mod rules;
 pub mod transactions;
 mod violation;
+mod witness;
 
 pub use ages::{AgeHistory, DeletedEarly};
 pub use event::{Answer, Event, Held, History, Payload, Promise, Regained};
 pub use keys::{KeyViolation, KeyedCopy, KeyedHistory, KeyedRecord};
 pub use rules::{LIVE_WITHIN, check};
 pub use violation::Violation;
+pub use witness::{Said, TOLD_WITHIN, Trouble, Untruth, Victim, Witness};

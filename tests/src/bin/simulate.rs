@@ -32,6 +32,7 @@ Each seed draws its features. With these flags, the runs have only those that ar
   --relocations   replicas move between the volumes of a node, which crashes meanwhile
   --disk-drain    a volume is drained while producers write, and is then taken out of its node
   --memory        a leading node runs out of memory, and gets it back
+  --witness       a group loses records, a replica moves, or a topic stays at its limit; health must say what is so
   --aftermath     in the end some faults stay and the disks are overfilled; partitions with room must go on";
 
 /// Most runs in the search for one situation.

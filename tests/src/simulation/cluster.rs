@@ -44,12 +44,13 @@ const AFTERMATH_LOG_LINES: u64 = 30;
 /// The leading controller logs when a topic is created, spills and gets a replica, and when it stops and resumes on a disk that fills twice.
 const LOG_LINES_PER_TOPIC: u64 = 7;
 /// Kafka clients add two topics, and the settings of two groups. The drain of a disk adds three topics and
-/// two events, and the lack of memory two of each.
-const FEATURE_LOG_LINES: [(Feature, u64); 4] = [
+/// two events, and the lack of memory and the trials of the witness two of each.
+const FEATURE_LOG_LINES: [(Feature, u64); 5] = [
     (Feature::Kafka, 2 * LOG_LINES_PER_TOPIC + 2),
     (Feature::Aging, LOG_LINES_PER_TOPIC),
     (Feature::DiskDrain, 3 * LOG_LINES_PER_TOPIC + 2),
     (Feature::Memory, 2 * LOG_LINES_PER_TOPIC + 2),
+    (Feature::Witness, 2 * LOG_LINES_PER_TOPIC + 2),
 ];
 /// A restart after the faults of the plan counts like a kill and a start among them.
 const LOG_LINES_PER_RESTART: u64 = 2 * LOG_LINES_PER_FAULT;
@@ -340,7 +341,7 @@ async fn beside_kafka_clients(
 fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut u64) -> Result<(), String> {
     let machine = MachineClock::stopped();
     let limit =
-        if [Feature::Aftermath, Feature::Relocations, Feature::Recovery, Feature::DiskDrain, Feature::Memory]
+        if [Feature::Aftermath, Feature::Relocations, Feature::Recovery, Feature::DiskDrain, Feature::Memory, Feature::Witness]
             .into_iter()
             .any(|feature| plan.features.has(feature))
         {

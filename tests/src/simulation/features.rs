@@ -51,12 +51,14 @@ pub enum Feature {
     DiskDrain,
     /// A leading node runs out of memory, and gets it back.
     Memory,
+    /// Without any fault, a group loses records, a replica moves, or a topic stays at its size limit. Health must say what is so.
+    Witness,
 }
 
 impl Feature {
     /// Each feature with its flag, and the number of runs in six that draw it. Add new ones at the end, so that
     /// seeds keep theirs.
-    const ALL: [(Self, &str, u64); 16] = [
+    const ALL: [(Self, &str, u64); 17] = [
         (Self::Compacted, "--compacted", 3),
         (Self::Transactions, "--transactions", 2),
         (Self::ObjectStore, "--object-store", 2),
@@ -73,6 +75,7 @@ impl Feature {
         (Self::Aging, "--aging", 2),
         (Self::DiskDrain, "--disk-drain", 3),
         (Self::Memory, "--memory", 3),
+        (Self::Witness, "--witness", 3),
     ];
 
     /// The feature that a flag of `simulate` names.

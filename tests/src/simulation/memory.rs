@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use plimsoll_client::SpuId;
+use plimsoll_history::{Trouble, Victim};
 use plimsoll_host::Random;
 use plimsoll_host::memory::{GroupTexts, SimulatedMemory, Texts};
 
@@ -13,6 +14,7 @@ use super::faults::Node;
 use super::features::Feature;
 use super::observer::{Observer, Problem};
 use super::relocations::{self, Acknowledged, NODE};
+use super::witness;
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x6d65_6d6f_7279_2e2e;
@@ -66,6 +68,7 @@ async fn run_out_and_recover(
     trio: &Acknowledged,
 ) -> Result<(), Problem> {
     await_records(observer, trio).await?;
+    observer.told.borrow_mut().witness.lasting.insert(Trouble::Resources);
     use_bytes(observer, LIMIT_BYTES);
     observer.wait_for("the node without memory hands over", HANDOVER_MAX, || !leads(observer, TRIO)).await?;
     await_records(observer, trio).await?;
@@ -73,7 +76,9 @@ async fn run_out_and_recover(
     if leads(observer, TRIO) || !leads(observer, LONE) {
         return Err("the node without memory must lead its lone partition, and not the other one".into());
     }
+    witness::await_named(observer, async || vec![Victim::Partition(LONE.to_owned(), 0)]).await?;
     use_bytes(observer, 0);
+    observer.told.borrow_mut().witness.lasting.remove(&Trouble::Resources);
     observer.wait_for("the leadership returns", RETURN_MAX, || leads(observer, TRIO)).await?;
     await_records(observer, trio).await?;
 

@@ -28,6 +28,7 @@
 //! A *mixed* run also draws its [`Features`] from the seed: further kinds of topics and producers, under the same faults, and
 //! sometimes an [upgrade]. Every
 //! run compares all replicas with a fresh copy. Most mixed runs then check progress in an [aftermath] of faults that stay.
+//! A [witness] compares health with the truth all the time.
 
 mod aftermath;
 mod aging;
@@ -71,6 +72,7 @@ mod told;
 mod transactions;
 mod truth;
 mod upgrade;
+mod witness;
 
 pub use cluster::{
     Report, run, run_aloud, run_with_full_follower, run_with_panic, run_with_transactions_on_full_disks,

@@ -25,7 +25,7 @@ use super::told::{Phase, RunFacts, Shared};
 use super::transactions::{OUTPUT, Transacted};
 use super::{
     aftermath, aging, clocks, copies, disk_drain, groups, kafka, memory, mirrors, operators, queues,
-    relocations, tiered, transactions, upgrade,
+    relocations, tiered, transactions, upgrade, witness,
 };
 
 /// The main topic. The producers write to it during the whole run.
@@ -145,9 +145,17 @@ pub(super) async fn observe(
         told.line(host.clock.now(), format!("topic created, {flush:?}"));
     }
     let observer = Observer { host, client, topic, told };
-    let compacted = Compacted::of(&observer);
-    let recovery = Recovery::of(&observer);
-    let (ledger, side_topics) = (Ledger::of(&observer), SideTopic::all(&observer));
+    tokio::select! {
+        biased;
+        result = Box::pin(run_phases(&observer, doomed)) => result,
+        untruth = Box::pin(witness::watch(&observer)) => Err(untruth),
+    }
+}
+
+async fn run_phases(observer: &Observer, doomed: TopicId) -> Result<(), Problem> {
+    let compacted = Compacted::of(observer);
+    let recovery = Recovery::of(observer);
+    let (ledger, side_topics) = (Ledger::of(observer), SideTopic::all(observer));
     let is_still = Cell::new(false);
     let brief_records = Cell::new(0);
     let writers = async {
@@ -155,9 +163,9 @@ pub(super) async fn observe(
         upgrade::await_level(&observer.host, &observer.told, FeatureLevel::NEWEST).await;
         observer.drain().await?;
         observer.read_back().await?;
-        groups::judge(&observer).await?;
-        Box::pin(transactions::judge(&observer)).await?;
-        clocks::judge(&observer, brief_records.get()).await?;
+        groups::judge(observer).await?;
+        Box::pin(transactions::judge(observer)).await?;
+        clocks::judge(observer, brief_records.get()).await?;
         if let Some(compacted) = &compacted {
             compacted.judge().await?;
         }
@@ -168,38 +176,40 @@ pub(super) async fn observe(
         is_still.set(true);
         Ok(())
     };
-    let mirrors = observer.has(Feature::Mirrors).then(|| mirrors::run(&observer, &is_still).boxed_local());
-    let queues = observer.has(Feature::Queues).then(|| queues::run(&observer, &is_still).boxed_local());
-    let kafka = observer.has(Feature::Kafka).then(|| kafka::judge(&observer).boxed_local());
-    let aging = observer.has(Feature::Aging).then(|| aging::run(&observer).boxed_local());
-    let always = [writers.boxed_local(), upgrade::finalise(&observer).boxed_local()];
+    let mirrors = observer.has(Feature::Mirrors).then(|| mirrors::run(observer, &is_still).boxed_local());
+    let queues = observer.has(Feature::Queues).then(|| queues::run(observer, &is_still).boxed_local());
+    let kafka = observer.has(Feature::Kafka).then(|| kafka::judge(observer).boxed_local());
+    let aging = observer.has(Feature::Aging).then(|| aging::run(observer).boxed_local());
+    let always = [writers.boxed_local(), upgrade::finalise(observer).boxed_local()];
     let run = async {
         try_join_all(always.into_iter().chain([mirrors, queues, kafka, aging].into_iter().flatten())).await?;
-        Box::pin(tiered::judge(&observer, doomed)).await?;
+        Box::pin(tiered::judge(observer, doomed)).await?;
         observer.committed_events().await?;
-        aftermath::prepare(&observer).await?;
-        copies::judge(&observer).await?;
+        aftermath::prepare(observer).await?;
+        copies::judge(observer).await?;
         OptionFuture::from(recovery.as_ref().map(|it| Box::pin(it.judge()))).await.unwrap_or(Ok(()))
     };
     tokio::select! {
         biased;
         result = run => result,
         result = observer.delete_when_asked() => result,
-        result = transactions::watch_full_disks(&observer) => result,
-        result = Box::pin(tiered::work(&observer)) => result,
-        () = operators::operate(&observer) => Ok(()),
+        result = transactions::watch_full_disks(observer) => result,
+        result = Box::pin(tiered::work(observer)) => result,
+        () = operators::operate(observer) => Ok(()),
         () = observer.watch() => Ok(()),
-        () = groups::watch(&observer) => Ok(()),
-        () = clocks::produce(&observer, &brief_records) => Ok(()),
+        () = groups::watch(observer) => Ok(()),
+        () = clocks::produce(observer, &brief_records) => Ok(()),
         Some(result) = OptionFuture::from(compacted.as_ref().map(Compacted::work)) => result,
         Some(Err(problem)) = OptionFuture::from(recovery.as_ref().map(|it| Box::pin(it.work()))) => Err(problem),
         Some(()) = OptionFuture::from(ledger.as_ref().map(Ledger::work)) => Ok(()),
         Err(problem) = try_join_all(side_topics.iter().map(SideTopic::work)) => Err(problem),
     }?;
-    Box::pin(memory::judge(&observer)).await?;
-    Box::pin(relocations::judge(&observer)).await?;
-    Box::pin(disk_drain::judge(&observer)).await?;
-    aftermath::judge(&observer).await
+    Box::pin(memory::judge(observer)).await?;
+    Box::pin(relocations::judge(observer)).await?;
+    Box::pin(disk_drain::judge(observer)).await?;
+    Box::pin(witness::trials::judge(observer)).await?;
+    witness::settle(observer).await?;
+    aftermath::judge(observer).await
 }
 
 /// The topics that the parts of this run need. `main` is `plain` with the remote storage of the run.

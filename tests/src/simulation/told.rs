@@ -22,6 +22,7 @@ use super::servers::Machines;
 use super::timeline::Seen;
 use super::transactions::Recorded;
 use super::truth::Truth;
+use super::witness::WitnessFacts;
 
 /// Phase of the run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,6 +65,7 @@ pub(super) struct RunFacts {
     pub(super) transactions: Recorded,
     pub(super) group: GroupFacts,
     pub(super) kafka: KafkaFacts,
+    pub(super) witness: WitnessFacts,
 }
 
 /// A shared handle to the recorded facts.

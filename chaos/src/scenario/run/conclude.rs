@@ -10,6 +10,7 @@ use plimsoll_client::Acks;
 use super::super::Scenario;
 use super::super::report::Outcome;
 use super::super::timeline::{Moment, Timeline};
+use super::healed::Whole;
 use super::{Run, TOPIC};
 use crate::copies;
 use crate::rig::Missing;
@@ -38,6 +39,15 @@ impl Run {
         self.say("reading everything back");
         if let Err(error) = self.read_back().await {
             self.outcome.reasons.push(format!("reading back: {error:#}"));
+        }
+        if let Err(error) = self.check_refusals_were_named() {
+            self.outcome.reasons.push(format!("{error:#}"));
+        }
+        if self.outcome.reasons.is_empty()
+            && !matches!(scenario.whole, Whole::Exempt(_))
+            && let Err(error) = self.await_true_health().await
+        {
+            self.outcome.reasons.push(format!("a minute after the faults: {error:#}"));
         }
         if let Err(error) = self.cluster.check_alive() {
             self.outcome.reasons.push(format!("{error:#}"));

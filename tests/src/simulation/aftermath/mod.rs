@@ -4,8 +4,8 @@
 //!    or not. For a flooded topic without a limit, only the nodes that hold it count. Each replica on such a node is in sync.
 //! 2. If partitions still refuse records, an operator may add a node or volumes. The first check then applies again.
 //! 3. The planner comes to rest, and no topic was stopped unless it was flooded.
-//! 4. If another partition refuses records, health must name a cause. An operator follows its advice, and then all
-//!    partitions must take records.
+//! 4. If another partition refuses records or serves none, health must name it. An operator follows the advice, which deletes
+//!    no more than its dry run says. Then all partitions must take records.
 
 mod events;
 mod oracle;
@@ -17,9 +17,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
+use plimsoll_advice::alter::Alteration;
 use plimsoll_advice::health;
+use plimsoll_advice::loss::loss;
 use plimsoll_advice::moves::MovePlan;
-use plimsoll_client::{Acks, Record, TransactionalProducer};
+use plimsoll_client::{Acks, Record, StartAt, TransactionalProducer};
+use plimsoll_history::{Trouble, Victim};
 use plimsoll_proto::v1::AlterTopicRequest;
 use plimsoll_storage::fs::memory::MemoryDisk;
 
@@ -33,6 +36,7 @@ use super::features::Feature;
 use super::growth;
 use super::observer::{MIN_IN_SYNC, Observer, Problem};
 use super::servers::disk_bytes;
+use super::witness;
 
 /// Longest time until a partition with room takes records. The time in which a volume is held back comes on top.
 const PROGRESS_MAX: Duration = Duration::from_secs(30);
@@ -40,6 +44,8 @@ const PROGRESS_MAX: Duration = Duration::from_secs(30);
 const PROBE_MAX: Duration = Duration::from_secs(2);
 /// Time in which the nodes notice the new sizes of their disks.
 const NOTICED: Duration = Duration::from_millis(1100);
+/// Time in which a full disk deletes what a new size limit allows.
+const DELETED_WITHIN: Duration = Duration::from_secs(2);
 /// Number of the node that an operator may add.
 const ADDED_SPU: u8 = 5;
 /// Longer than any run.
@@ -87,6 +93,7 @@ impl Aftermath<'_> {
         self.observer.client.admin().moves().pause(false).await?;
         let _abandoned = self.abandon_transaction().await?;
         let events = Events::from_now(self.observer);
+        self.observer.told.borrow_mut().witness.lasting.extend([Trouble::SmallDisks, Trouble::Room]);
         let free_bytes = self.begin_faults().await;
         self.flood_limited_topic(free_bytes).await?;
         self.use_keys(free_bytes).await?;
@@ -96,6 +103,8 @@ impl Aftermath<'_> {
             self.oracle.runaway_bytes =
                 write(self.observer, RUNAWAY, Acks::All, records).await?.at_most * (RECORD_BYTES + 100);
         }
+        // From now on the disks show whether they are short of room.
+        self.observer.told.borrow_mut().witness.lasting.remove(&Trouble::Room);
         let mut refusing = self.await_progress().await?;
         if !refusing.is_empty() && self.plan.added != Added::Nothing {
             self.observer.line(format!("room is added for {refusing:?}"));
@@ -105,7 +114,9 @@ impl Aftermath<'_> {
         self.observer.line(format!("every partition with room takes records; refusing: {refusing:?}"));
         Events::from_now(self.observer).await_rest().await?;
         events.check_blame().await?;
-        if refusing.is_empty() { Ok(()) } else { self.follow_advice(refusing).await }
+        witness::await_named(self.observer, async || self.suffering(&refusing).await).await?;
+        self.follow_advice(refusing).await?;
+        witness::settle(self.observer).await
     }
 
     async fn abandon_transaction(&self) -> Result<Option<TransactionalProducer>, Problem> {
@@ -204,13 +215,7 @@ impl Aftermath<'_> {
 impl Aftermath<'_> {
     /// Waits until all partitions with room have taken a record. Returns the others that refuse one.
     async fn await_progress(&self) -> Result<BTreeSet<Target>, Problem> {
-        let image = self.observer.client.metadata();
-        let topics = image.topics.values().filter(|topic| !plimsoll_proto::group::is_internal(&topic.name));
-        let all: BTreeSet<Target> = topics
-            .flat_map(|topic| {
-                topic.partitions.iter().map(|it| Target { topic: topic.name.clone(), index: it.index })
-            })
-            .collect();
+        let all = self.targets();
         let (mut refusing, mut until) = (all.clone(), self.now() + PROGRESS_MAX);
         loop {
             refusing = self.probe(refusing).await;
@@ -220,6 +225,29 @@ impl Aftermath<'_> {
                 return Err(format!("{stuck}; {:?}; {}", self.oracle, self.describe().await).into());
             }
         }
+    }
+
+    fn targets(&self) -> BTreeSet<Target> {
+        let image = self.observer.client.metadata();
+        let topics = image.topics.values().filter(|topic| !plimsoll_proto::group::is_internal(&topic.name));
+        topics
+            .flat_map(|topic| {
+                topic.partitions.iter().map(|info| Target { topic: topic.name.clone(), index: info.index })
+            })
+            .collect()
+    }
+
+    /// The partitions that still refuse records, and those that serve no consumer.
+    async fn suffering(&self, refusing: &BTreeSet<Target>) -> Vec<Victim> {
+        let unserved = self.targets().into_iter().map(async |target| {
+            let reader = self.observer.client.consumer(&target.topic).partitions([target.index]);
+            let reading = async { reader.start(StartAt::Earliest).until_end().build().await.ok()?.next().await.transpose().ok() };
+            let read = self.observer.host.clock.timeout(PROBE_MAX, Box::pin(reading)).await;
+            read.ok().flatten().is_none().then_some(target)
+        });
+        let (refusing, unserved) = tokio::join!(self.probe(refusing.clone()), join_all(unserved));
+        let targets = refusing.into_iter().chain(unserved.into_iter().flatten());
+        targets.map(|Target { topic, index }| Victim::Partition(topic, index)).collect()
     }
 
     /// The volumes and the moves, for the report of a failed run.
@@ -301,8 +329,25 @@ impl Aftermath<'_> {
             Remedy::Limit(name) => {
                 let retention_bytes = Some(workloads::LIMIT_BYTES / 4);
                 let request = AlterTopicRequest { name, retention_bytes, ..Default::default() };
-                self.alter_on_full_controllers(request).await?;
+                Box::pin(self.alter_within_dry_run(request)).await?;
             }
+        }
+        Ok(())
+    }
+
+    /// No producer writes meanwhile, so the dry run must count every record that goes.
+    async fn alter_within_dry_run(&self, request: AlterTopicRequest) -> Result<(), Problem> {
+        let Observer { client, host, .. } = self.observer;
+        let topic = request.name.clone();
+        let dry_run = Alteration::plan(client, host, request.clone()).await?.run(client, true).await?;
+        self.alter_on_full_controllers(request).await?;
+        let Some(said) = dry_run.loss.filter(|loss| loss.lost.partitions_unknown == 0) else { return Ok(()) };
+        host.clock.sleep(DELETED_WITHIN).await;
+        let left = loss(client, host, &topic, None).await;
+        let deleted = said.of_records.saturating_sub(left.of_records);
+        self.observer.line(format!("the advice has deleted {deleted} records, and its dry run said {}", said.lost.records));
+        if left.lost.partitions_unknown == 0 && deleted > said.lost.records {
+            return Err(format!("the limit for {topic} has deleted {deleted} records, but its dry run said {said:?}").into());
         }
         Ok(())
     }

@@ -1,0 +1,135 @@
+//! Three things that happen in a cluster without any fault. The seed picks one. Health must tell of the first, and stay quiet
+//! during the others.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use plimsoll_client::{Offset, Producer, Record, SpuId, TopicConfig};
+use plimsoll_history::{Trouble, Victim};
+use plimsoll_host::Random;
+
+use super::{ask, await_named, note_troubles, served, settle, troubles};
+use crate::simulation::copies::{NEW_SPU, retry};
+use crate::simulation::faults::Node;
+use crate::simulation::features::Feature;
+use crate::simulation::observer::{Observer, Problem};
+
+/// Separates these random numbers from those that the seed itself gives.
+const APART: u64 = 0x7769_746e_6573_732e;
+const TOPIC: &str = "witnessed";
+const GROUP: &str = "forgotten";
+const RECORD_BYTES: usize = 30 << 10;
+const MIB: u64 = 1 << 20;
+/// The steady load: this many records in each second.
+const RECORDS_PER_S: u64 = 12;
+const STEADY_FOR_S: u64 = 15;
+
+/// Runs the phase, if the run has it.
+pub(in crate::simulation) async fn judge(observer: &Observer) -> Result<(), Problem> {
+    if !observer.has(Feature::Witness) {
+        return Ok(());
+    }
+    settle(observer).await?;
+    if observer.told.borrow().witness.witness.said().is_empty() {
+        observer.told.borrow_mut().witness.witness.forget();
+        note_troubles(observer);
+    }
+    let seed = observer.told.borrow().seed;
+    match Random::seeded(seed ^ APART).below(3) {
+        0 => Box::pin(lose_unread_records(observer)).await?,
+        1 => Box::pin(move_replica(observer)).await?,
+        _ => Box::pin(stay_at_size_limit(observer)).await?,
+    }
+    observer.client.admin().delete_topic(TOPIC).await?;
+    settle(observer).await
+}
+
+/// Creates the topic with its only replica on node 1.
+async fn create(observer: &Observer, retention_bytes: u64) -> Result<Producer, Problem> {
+    let config = TopicConfig {
+        partitions: 1,
+        replicas: 1,
+        retention_bytes,
+        segment_bytes: 256 << 10,
+        batch_bytes_max: 128 << 10,
+        ..Default::default()
+    };
+    observer.client.admin().create_topic(TOPIC, config).await?;
+    place(observer, &[1], async || Ok(())).await?;
+    Ok(observer.client.producer(TOPIC).build().await?)
+}
+
+/// Moves the partition to these nodes, and runs `meanwhile` again and again until it is there.
+async fn place(observer: &Observer, nodes: &[u8], meanwhile: impl AsyncFn() -> Result<(), Problem>) -> Result<(), Problem> {
+    let nodes: Vec<SpuId> = nodes.iter().map(|node| SpuId((*node).into())).collect();
+    let admin = observer.client.admin();
+    retry(observer, "move the witnessed topic", async || Ok(admin.reassign(TOPIC, 0, nodes.clone(), false).await?)).await?;
+    loop {
+        meanwhile().await?;
+        let (_, info) = observer.partition_of(TOPIC, 0)?;
+        if info.reassignment.is_none() && info.replicas.iter().map(|replica| SpuId(replica.spu_id)).eq(nodes.iter().copied()) {
+            return Ok(());
+        }
+        observer.host.clock.sleep(Duration::from_millis(20)).await;
+    }
+}
+
+async fn write(producer: &Producer, records: u64) -> Result<(), Problem> {
+    let mut deliveries = Vec::new();
+    for _ in 0..records {
+        deliveries.push(producer.send(Record::new("x".repeat(RECORD_BYTES))).await?);
+    }
+    Ok(try_join_all(deliveries).await.map(drop)?)
+}
+
+/// A consumer has died, and the size limit deletes what it has not read. Its owner then gives the group up, as advised.
+async fn lose_unread_records(observer: &Observer) -> Result<(), Problem> {
+    observer.line("the witness watches a group that loses records");
+    let producer = create(observer, MIB / 2).await?;
+    let (partition, _) = observer.partition_of(TOPIC, 0)?;
+    let group = observer.client.group(GROUP);
+    retry(observer, "commit an offset", async || Ok(group.reset(BTreeMap::from([(partition, Offset::ZERO)])).await?)).await?;
+    observer.told.borrow_mut().witness.lasting.insert(Trouble::Unread);
+    write(&producer, 50).await?;
+    retry(observer, "see the limit delete records", async || {
+        match observer.client.node(SpuId(1)).offsets(partition).await?.log_start {
+            0 => Err("the log has its first record".into()),
+            _ => Ok(()),
+        }
+    })
+    .await?;
+    await_named(observer, async || vec![Victim::Group(GROUP.to_owned())]).await?;
+    group.delete().await?;
+    observer.told.borrow_mut().witness.lasting.remove(&Trouble::Unread);
+    // The finding must end although the topic stays.
+    while observer.told.borrow().witness.witness.is_named(&Victim::Group(GROUP.to_owned())) {
+        observer.host.clock.sleep(Duration::from_secs(1)).await;
+    }
+    Ok(())
+}
+
+/// A move fills a new replica while the old one is in sync.
+async fn move_replica(observer: &Observer) -> Result<(), Problem> {
+    observer.line("the witness watches a move");
+    write(&create(observer, 0).await?, 60).await?;
+    place(observer, &[NEW_SPU], async || ask(observer).await.map(drop)).await
+}
+
+/// A steady load keeps a topic at its size limit, a little below the early mark of reclaim. The disk can't fill.
+async fn stay_at_size_limit(observer: &Observer) -> Result<(), Problem> {
+    observer.line("the witness watches a topic at its size limit");
+    let producer = create(observer, 2 * MIB).await?;
+    let disk = observer.told.borrow().truth.disks()[&Node::Spu(1)].clone();
+    let wanted_free_bytes = troubles::capacity_bytes(&disk) * 3 / 10 + MIB;
+    let taken_bytes = disk.take_bytes(disk.available_bytes().saturating_sub(wanted_free_bytes));
+    let clock = &observer.host.clock;
+    for _ in 0..STEADY_FOR_S {
+        let next = clock.now() + Duration::from_secs(1);
+        let is_taken = clock.timeout(Duration::from_secs(1), write(&producer, RECORDS_PER_S)).await.is_ok_and(|done| done.is_ok());
+        served(observer, Victim::Partition(TOPIC.to_owned(), 0), RECORDS_PER_S, if is_taken { RECORDS_PER_S } else { 0 })?;
+        clock.sleep_until(next).await;
+    }
+    disk.release_bytes(taken_bytes);
+    Ok(())
+}

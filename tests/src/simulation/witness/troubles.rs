@@ -1,0 +1,78 @@
+//! The real troubles of a run, from its faults, its disks and the applied state.
+
+use std::time::Duration;
+
+use plimsoll_history::Trouble;
+use plimsoll_proto::copies::default_replicas;
+use plimsoll_proto::group::OFFSETS_TOPIC;
+use plimsoll_storage::fs::memory::MemoryDisk;
+
+use crate::simulation::faults::{Fault, Node};
+use crate::simulation::features::Feature;
+use crate::simulation::told::{Phase, RunFacts};
+
+/// A disk is short of room below this part of its size. The level reclaim ends at a fifth, and controllers want a quarter.
+const SHORT_PART: u64 = 4;
+
+/// Each present trouble, with its storage node if it has one.
+pub(super) fn present(told: &RunFacts, now: Duration) -> Vec<(Trouble, Option<u32>)> {
+    let has = |feature| told.plan.features.has(feature);
+    let is_store_stopped = told.object_store.as_ref().is_some_and(|store| store.bucket().is_stopped);
+    let anywhere = [
+        (Trouble::Outage, !told.harm.undisturbed_since(now) || !told.machines.ended.is_empty()),
+        (Trouble::Copies, lacks_copies(told)),
+        (Trouble::Store, is_store_stopped || (has(Feature::ObjectStore) && told.phase == Phase::Safety)),
+        // These phases stop and break their own parts at any time.
+        (Trouble::Store, has(Feature::Recovery)),
+        (Trouble::Mirror, has(Feature::Mirrors)),
+    ];
+    let anywhere = anywhere.into_iter().filter_map(|(trouble, is_present)| is_present.then_some(trouble));
+    let anywhere = anywhere.chain(told.witness.lasting.iter().copied()).map(|trouble| (trouble, None));
+    let faults = told.plan.faults.iter().filter(|(at, _)| *at <= now);
+    let of_faults = faults.filter_map(|(_, fault)| of_fault(*fault, told.phase));
+    anywhere.chain(of_faults).chain(short_of_room(told)).collect()
+}
+
+/// Damage lasts for good. Other faults count until the driver undoes them all.
+fn of_fault(fault: Fault, phase: Phase) -> Option<(Trouble, Option<u32>)> {
+    match fault {
+        // A leader that restarts may lack records that it acknowledged with acks=leader.
+        Fault::Damage(..) | Fault::FlipInLedger(..) | Fault::PowerLoss(..) | Fault::SyncFails(_) | Fault::Kill(_) => {
+            Some((Trouble::Damage, None))
+        }
+        _ if phase != Phase::Safety => None,
+        Fault::Fill { node, .. } | Fault::NoInodes(node) | Fault::SpaceLies(node, _) | Fault::SpaceHangs(node) => {
+            Some((Trouble::Room, spu(node)))
+        }
+        Fault::SetClock(..) => Some((Trouble::Clock, None)),
+        _ => None,
+    }
+}
+
+fn short_of_room(told: &RunFacts) -> impl Iterator<Item = (Trouble, Option<u32>)> {
+    let disks = told.truth.disks().iter().chain(&told.machines.second_disks);
+    let short = disks.filter(|(_, disk)| disk.available_bytes() < capacity_bytes(disk) / SHORT_PART).map(|(node, _)| node);
+    // A volume that was full too often refuses records for a while, although it has room.
+    let nodes = told.machines.nodes.iter();
+    let held = nodes.filter(|(_, handle)| handle.volume_facts().iter().any(|facts| facts.hold_ms > 0));
+    short.chain(held.map(|(node, _)| node)).map(|node| (Trouble::Room, spu(*node)))
+}
+
+pub(super) fn capacity_bytes(disk: &MemoryDisk) -> u64 {
+    let mut bytes = 0;
+    disk.resize(|settings| bytes = settings.capacity_bytes);
+    bytes
+}
+
+fn lacks_copies(told: &RunFacts) -> bool {
+    let Some(view) = told.truth.newest() else { return false };
+    let nodes = u32::try_from(view.state.spus().len()).unwrap_or(u32::MAX);
+    view.state.partitions().any(|(_, topic, partition)| {
+        let wanted = if topic.name == OFFSETS_TOPIC { default_replicas(nodes) } else { topic.config.replicas };
+        partition.leader_spu().is_none() || u32::try_from(partition.in_sync.len()).is_ok_and(|copies| copies < wanted)
+    })
+}
+
+fn spu(node: Node) -> Option<u32> {
+    if let Node::Spu(number) = node { Some(number.into()) } else { None }
+}
