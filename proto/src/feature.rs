@@ -176,6 +176,7 @@ features! {
     FloodClients = 15, "naming the clients of a stopped topic in its alert";
     DiskDrain = 15, "draining or removing one disk of a node";
     MemoryHandover = 15, "moving the leaders of a node that lacks memory";
+    KeptChanges = 15, "keeping the record of who changed what longer than routine events";
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@ pub mod buffer_pool;
 pub mod compaction;
 pub mod copies;
 pub mod disk;
+pub mod event;
 pub mod feature;
 pub mod forecast;
 pub mod group;

@@ -14,7 +14,7 @@ use super::feature_level::{RULES_VERSION, level_of};
 use super::node::{Spu, SpuState, VolumeState};
 use super::partition::{Partition, Topic};
 use super::producer_ids::ProducerIdBlock;
-use super::state::{ClusterState, EVENTS_MAX};
+use super::state::ClusterState;
 use crate::election;
 
 /// Result of applying an entry.
@@ -133,13 +133,9 @@ impl ClusterState {
             touched.events_added.insert((event.index, event.ordinal));
             let count = self.event_counts.entry(event.kind.clone()).or_default();
             *count = count.saturating_add(1);
-            self.events.push_back(Arc::new(event.clone()));
+            self.events.push(event.clone());
         }
-        while self.events.len() > EVENTS_MAX {
-            if let Some(oldest) = self.events.pop_front() {
-                touched.events_dropped.insert((oldest.index, oldest.ordinal));
-            }
-        }
+        touched.events_dropped.extend(self.events.drop_excess(self.feature_level));
     }
 }
 

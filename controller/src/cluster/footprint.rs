@@ -114,7 +114,7 @@ pub fn footprint(state: &ClusterState) -> u64 {
         quotas,
         settings,
         access,
-        // A snapshot has no names, and only the events that fit.
+        // A snapshot has no names, and only the events that fit. The notes of dropped events are in `COUNTERS`.
         names: _,
         events: _,
         // Each topic counts its own progress.

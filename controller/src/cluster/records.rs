@@ -15,7 +15,7 @@
 //! ```
 //! A snapshot is `"PLSN"`, a version, the CRC-32C of the rest, then the records in order of their keys.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -29,6 +29,7 @@ use prost::Message;
 
 use super::apply::Touched;
 use super::controllers::Controllers;
+use super::event_log::{DroppedEvents, EventLog};
 use super::feature_level::{RULES_VERSION, level_of, rules_of};
 use super::maintenance::Maintenance;
 use super::node::{Duty, Spu, SpuState, Volume, VolumeState};
@@ -88,6 +89,11 @@ struct CountersRecord {
     object_store: Option<v1::ObjectStoreInfo>,
     #[prost(bool, tag = "12")]
     moves_paused: bool,
+    /// Earlier versions ignore these two notes, and do not write them again; see [`EventLog::infer_dropped`].
+    #[prost(message, optional, tag = "13")]
+    newest_dropped: Option<v1::DroppedEvent>,
+    #[prost(message, optional, tag = "14")]
+    newest_dropped_change: Option<v1::DroppedEvent>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -147,7 +153,7 @@ impl ClusterState {
             self.access_value().map(|value| (access_key(), value)).into_iter().collect();
         records.push((counters_key(), self.counters_value()));
         records.extend(self.deleted.iter().map(|(index, id)| (deletion_key(*index), deletion_value(*id))));
-        records.extend(self.events.iter().map(|e| (event_key(e.index, e.ordinal), value(e.as_ref()))));
+        records.extend(self.events.iter().map(|e| (event_key(e.index, e.ordinal), value(e))));
         records.extend(mirrors_value(self).map(|value| (mirrors_key(), value)));
         records.extend(self.settings_value().map(|value| (settings_key(), value)));
         records.extend(self.quotas_value().map(|value| (quotas_key(), value)));
@@ -185,9 +191,8 @@ impl ClusterState {
             records.push((deletion_key(*index), deleted.map(|(_, id)| deletion_value(*id))));
         }
         for (index, ordinal) in touched.events_added.difference(&touched.events_dropped) {
-            let at = self.events.partition_point(|e| (e.index, e.ordinal) < (*index, *ordinal));
-            if let Some(event) = self.events.get(at) {
-                records.push((event_key(*index, *ordinal), Some(value(event.as_ref()))));
+            if let Some(event) = self.events.get(*index, *ordinal) {
+                records.push((event_key(*index, *ordinal), Some(value(event))));
             }
         }
         for (index, ordinal) in &touched.events_dropped {
@@ -231,7 +236,9 @@ impl ClusterState {
                 _ => return Err(corrupt("unknown kind of key")),
             }
         }
-        state.events = events.into_values().collect();
+        state.events = EventLog::new(events.into_values().collect(), state.events.dropped());
+        let events_ever = state.event_counts.values().copied().fold(0, u64::saturating_add);
+        state.events.infer_dropped(events_ever, state.version);
         state.deleted = deleted.into_iter().collect();
         Ok(state)
     }
@@ -251,15 +258,12 @@ impl ClusterState {
         snapshot
     }
 
-    /// As [`Self::encode_snapshot`], but with only the newest events, within `event_bytes_max`. No entry depends on them.
+    /// As [`Self::encode_snapshot`], but with only the events that fit into `event_bytes_max`. No entry depends on them.
     pub fn encode_snapshot_within(&self, event_bytes_max: u64) -> Vec<u8> {
-        let mut left = usize::try_from(event_bytes_max).ok();
-        let fitting = self.events.iter().rev().take_while(|event| {
-            left = left.and_then(|left| left.checked_sub(EVENT_FRAME_BYTES + event.encoded_len()));
-            left.is_some()
-        });
+        let bytes_max = usize::try_from(event_bytes_max).unwrap_or(usize::MAX);
+        let bytes_of = |event: &v1::ClusterEvent| EVENT_FRAME_BYTES + event.encoded_len();
         let mut shortened = self.clone();
-        shortened.events.drain(..self.events.len() - fitting.count());
+        shortened.events = self.events.within(self.feature_level, bytes_max, bytes_of);
         shortened.encode_snapshot()
     }
 
@@ -307,6 +311,8 @@ impl ClusterState {
             maintenance: self.maintenance.to_wire(),
             object_store: self.object_store.clone(),
             moves_paused: self.moves_paused,
+            newest_dropped: self.events.dropped().newest,
+            newest_dropped_change: self.events.dropped().newest_change,
         })
     }
 
@@ -329,6 +335,9 @@ impl ClusterState {
         self.no_ops = record.no_ops;
         self.object_store = record.object_store;
         self.moves_paused = record.moves_paused;
+        let dropped =
+            DroppedEvents { newest: record.newest_dropped, newest_change: record.newest_dropped_change };
+        self.events = EventLog::new(VecDeque::new(), dropped);
         self.maintenance = Maintenance::from_wire(record.maintenance);
         self.event_counts = record.event_counts.into_iter().map(|count| (count.kind, count.total)).collect();
         Ok(())

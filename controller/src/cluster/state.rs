@@ -10,12 +10,10 @@ use plimsoll_proto::quota::Quotas;
 use plimsoll_proto::v1;
 
 use super::controllers::Controllers;
+use super::event_log::{DroppedEvents, EventLog};
 use super::maintenance::Maintenance;
 use super::node::{Duty, Spu, SpuState, Volume};
 use super::partition::{Partition, Topic};
-
-/// Most events that the state keeps; the oldest are dropped first.
-pub const EVENTS_MAX: usize = 10_000;
 
 /// The state that all controllers agree on.
 ///
@@ -34,7 +32,7 @@ pub struct ClusterState {
     pub(super) topics: BTreeMap<TopicId, Arc<Topic>>,
     /// Topics by name, derived from `topics`.
     pub(super) names: BTreeMap<String, TopicId>,
-    pub(super) events: VecDeque<Arc<v1::ClusterEvent>>,
+    pub(super) events: EventLog,
     /// Number of events of each kind since the cluster exists; `events` keeps only the latest.
     pub(super) event_counts: BTreeMap<String, u64>,
     /// Deleted topics with the index of the entry that deleted each, oldest first. Nodes delete the replicas
@@ -186,13 +184,17 @@ impl ClusterState {
 
     /// Events of entries after `index`, oldest first.
     pub fn events_after(&self, index: u64) -> impl Iterator<Item = &v1::ClusterEvent> {
-        let start = self.events.partition_point(|event| event.index <= index);
-        self.events.range(start..).map(Arc::as_ref)
+        self.events.after(index)
+    }
+
+    /// The newest events that [`Self::events_after`] no longer returns.
+    pub fn dropped_events(&self) -> DroppedEvents {
+        self.events.dropped()
     }
 
     /// Raft index of the entry that made the latest event; 0 if there is none.
     pub fn newest_event(&self) -> u64 {
-        self.events.back().map_or(0, |event| event.index)
+        self.events.iter().next_back().map_or(0, |event| event.index)
     }
 
     /// Number of events of each kind since the cluster exists, in order of kinds.

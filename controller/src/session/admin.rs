@@ -43,7 +43,13 @@ impl AdminService {
         let limit = if request.limit == 0 { EVENTS_MAX } else { request.limit.min(EVENTS_MAX) };
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         let events = whole_entries(events::visible(&view.state, scope, request.after_index), limit);
-        Ok(v1::ListEventsResponse { events })
+        let dropped = view.state.dropped_events();
+        Ok(v1::ListEventsResponse {
+            events,
+            newest_dropped: dropped.newest,
+            newest_dropped_change: dropped.newest_change,
+            newest_index: view.state.newest_event(),
+        })
     }
 }
 

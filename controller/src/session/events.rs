@@ -15,7 +15,8 @@ pub(super) fn visible<'a>(
     scope: &'a Scope,
     after_index: u64,
 ) -> impl Iterator<Item = &'a v1::ClusterEvent> {
-    // The deletion is the last event of a topic. So its name is known as long as any of its events is.
+    // The deletion is the last event of a topic, and the state drops it only after every event before it. So the name
+    // is known as long as any event of the topic is.
     let deletions = state.events_after(after_index).filter(|event| event.kind == "topic_deleted");
     let deleted: BTreeMap<_, _> = deletions.map(|event| (&event.topic_id, &event.from)).collect();
     let sees_all = scope.allows(Operation::Admin, Resource::Cluster);

@@ -6,6 +6,7 @@ use plimsoll_proto::ids::{ControllerId, Incarnation, LeaderEpoch, PartitionEpoch
 use plimsoll_proto::remote::{MANIFEST_NAME_BYTES_MAX, NAME_BYTES_MAX};
 use plimsoll_proto::v1;
 
+use crate::cluster::event_log::{DroppedEvents, EventLog};
 use crate::cluster::testing::{Cluster, TOPIC, volume};
 use crate::cluster::{
     CONTROLLERS_MAX, CacheLoss, ClusterState, MoveCause, Partition, Reassignment, Replica, VolumeState,
@@ -117,6 +118,8 @@ fn the_largest_counters_are_covered() {
     state.controllers.members = ids().take(CONTROLLERS_MAX).map(|id| (id, "a".repeat(256))).collect();
     state.controllers.former = ids().take(500).collect();
     state.event_counts = (0..64).map(|kind| (format!("{kind:32}"), MAX)).collect();
+    let newest = Some(v1::DroppedEvent { index: MAX, time_ms: MAX });
+    state.events = EventLog::new(Default::default(), DroppedEvents { newest, newest_change: newest });
     let fault = Some(v1::ObjectStoreFault { reason: longest_reason(), ..Default::default() });
     let claim = Some(v1::StoreClaim { generation: MAX, random: MAX });
     state.object_store = Some(v1::ObjectStoreInfo {

@@ -4,6 +4,7 @@ mod copies;
 mod deletions;
 mod duties;
 mod eligible;
+mod events;
 mod feature_level;
 mod footprint;
 mod former;
