@@ -1,9 +1,10 @@
 //! Events of the cluster, with names in the place of ids.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use bytes::Bytes;
-use plimsoll_client::{ClusterEvent, MetadataImage};
+use plimsoll_client::{ClusterEvent, DroppedEvent, MetadataImage};
 use serde::Serialize;
 
 use crate::words::hex;
@@ -32,6 +33,40 @@ pub struct Event {
     pub address: Option<String>,
 }
 
+/// The events that a list lacks because the controllers have dropped them.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Gap {
+    /// Index of the newest dropped event.
+    pub index: u64,
+    pub time_ms: u64,
+    /// Index of the newest dropped event that told who changed what. `None` if only routine events are missing.
+    pub change_index: Option<u64>,
+}
+
+impl Gap {
+    /// Returns `None` if no event was dropped.
+    pub fn new(newest: Option<DroppedEvent>, newest_change: Option<DroppedEvent>) -> Option<Self> {
+        let DroppedEvent { index, time_ms } = newest?;
+        Some(Self { index, time_ms, change_index: newest_change.map(|change| change.index) })
+    }
+}
+
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let reach = format!("up to index {} ({})", self.index, utc(self.time_ms));
+        match self.change_index {
+            None => write!(
+                f,
+                "the controllers have dropped routine events {reach}, such as leader changes and deleted records"
+            ),
+            Some(index) => write!(
+                f,
+                "the controllers have dropped events {reach}, and the record of who changed what up to index {index}"
+            ),
+        }
+    }
+}
+
 /// Names for the ids in events.
 #[derive(Debug, Default)]
 pub struct Names {
@@ -56,17 +91,25 @@ impl Names {
     /// Adds names to an event. The name of a deleted topic is known only from the topic's own events, so
     /// events must be passed in order.
     pub fn name(&mut self, event: ClusterEvent) -> Event {
-        let told = match event.kind.as_str() {
-            "topic_created" => Some(&event.to),
-            "topic_deleted" => Some(&event.from),
-            _ => None,
-        };
-        if let Some(name) = told {
-            self.topics.insert(event.topic_id.clone(), name.clone());
-        }
+        self.learn(&event);
         let (topic, volume) = (self.topics.get(&event.topic_id), self.volumes.get(&event.volume_id));
         let (topic, volume) = (topic.cloned(), volume.cloned());
         Event { topic, volume, ..Event::from(event) }
+    }
+
+    /// Adds names to a list of events. A deletion in the list also names the topic of the events before it.
+    pub fn name_all(&mut self, events: Vec<ClusterEvent>) -> Vec<Event> {
+        events.iter().for_each(|event| self.learn(event));
+        events.into_iter().map(|event| self.name(event)).collect()
+    }
+
+    fn learn(&mut self, event: &ClusterEvent) {
+        let name = match event.kind.as_str() {
+            "topic_created" => &event.to,
+            "topic_deleted" => &event.from,
+            _ => return,
+        };
+        self.topics.insert(event.topic_id.clone(), name.clone());
     }
 }
 

@@ -298,7 +298,8 @@ impl Admin {
         }
     }
 
-    /// Returns cluster events after the Raft index `after`, oldest first, at most `limit`.
+    /// Returns cluster events after the Raft index `after`, oldest first, at most `limit`. [`Admin::event_history`]
+    /// reads up to the newest event, and tells if events were dropped.
     ///
     /// # Errors
     /// [`AdminError`]; nothing was changed.

@@ -48,6 +48,7 @@ mod consumer;
 mod defaults;
 mod elections;
 mod error;
+mod events;
 mod feature_level;
 mod group;
 mod health;
@@ -84,6 +85,7 @@ pub use client::{Client, ClientBuilder};
 pub use consumer::{Consumer, ConsumerBuilder, ConsumerEvent, Gap, OnTrimmed, StartAt};
 pub use error::{AdminError, ConnectError, ConsumeError, LastCause, ProduceError, ProduceErrorKind};
 pub use error::{ControllerAttempt, ControllerFailure};
+pub use events::EventHistory;
 pub use group::{
     Group, GroupBuilder, GroupConsumer, GroupError, GroupEvent, GroupRecord, Job, Verdict, Worker,
 };
@@ -113,9 +115,9 @@ pub use words::alerts::{
     TestAnswer,
 };
 pub use words::cluster::{
-    Alert, ClusterEvent, ClusterStatusResponse, ControllerStatus, EventCount, MemoryLevel, MetadataImage,
-    MetricsResponse, ProcessFacts, RaiseFeatureLevelResponse, SpuDuty, SpuInfo, SpuState, SpuStatus,
-    VolumeOutOfSync,
+    Alert, ClusterEvent, ClusterStatusResponse, ControllerStatus, DroppedEvent, EventCount, MemoryLevel,
+    MetadataImage, MetricsResponse, ProcessFacts, RaiseFeatureLevelResponse, SpuDuty, SpuInfo, SpuState,
+    SpuStatus, VolumeOutOfSync,
 };
 pub use words::disks::{
     BorrowRequest, BorrowResponse, CheckObjectStoreResponse, Cleaning, CleaningOfLog, CleaningWait,

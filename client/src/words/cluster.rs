@@ -143,6 +143,19 @@ pub use plimsoll_proto::v1::SpuDuty;
 #[doc(inline)]
 pub use plimsoll_proto::v1::ClusterEvent;
 
+/// An event that the controllers no longer have. Part of an [`EventHistory`](crate::EventHistory).
+///
+/// ```
+/// use plimsoll_client::{DroppedEvent, EventHistory};
+///
+/// fn is_complete_since(history: &EventHistory, time_ms: u64) -> bool {
+///     history.newest_dropped.is_none_or(|dropped: DroppedEvent| dropped.time_ms < time_ms)
+/// }
+/// assert!(is_complete_since(&EventHistory::default(), 0));
+/// ```
+#[doc(inline)]
+pub use plimsoll_proto::v1::DroppedEvent;
+
 /// Counters and alerts of the cluster, returned by [`Admin::metrics`](crate::Admin::metrics).
 ///
 /// ```no_run

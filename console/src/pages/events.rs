@@ -3,7 +3,7 @@
 use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
-use plimsoll_advice::events::{Event, Names, utc};
+use plimsoll_advice::events::{Event, Gap, Names, utc};
 use plimsoll_advice::words::span;
 
 use super::Asked;
@@ -20,10 +20,11 @@ pub(crate) async fn show(visit: Visit, Query(asked): Query<Asked>) -> Response {
 
 async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
     let (client, search) = (&visit.session.client, asked.search.trim().to_lowercase());
-    let mut names = Names::of(&client.metadata());
-    let all = client.admin().list_events(0, 0).await?.into_iter().map(|event| names.name(event));
+    let history = client.admin().event_history(0).await?;
+    let gap = Gap::new(history.newest_dropped, history.newest_dropped_change);
+    let mut events = Names::of(&client.metadata()).name_all(history.events);
     let text = |event: &Event| format!("{} {}", event.kind.replace('_', " "), event.row().join(" "));
-    let mut events: Vec<Event> = all.filter(|event| text(event).to_lowercase().contains(&search)).collect();
+    events.retain(|event| text(event).to_lowercase().contains(&search));
     events.reverse();
     let (shown, pages) = paged(&events, &asked.page, |page| {
         links::to("/events", &[("search", &asked.search), ("page", page)])
@@ -31,6 +32,7 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
     let body = html! {
         h1 { (counted(events.len(), "event")) }
         form.row id="search" role="search" { (field("User, topic or other text", "search", &asked.search, "")) button { "Search" } }
+        @if let Some(gap) = gap { p.dim id="dropped" { "This list is not complete: " (gap.to_string()) "." } }
         (list(shown, visit.now_ms()))
         (pages)
     };
