@@ -7,6 +7,7 @@ mod console;
 mod disks;
 mod documents;
 mod dry_runs;
+mod events;
 mod exports;
 mod feature_level;
 mod interrupted;
