@@ -245,7 +245,7 @@ pub fn why(volume: &Volume) -> String {
     }
     let short = matches!(volume.level, Some("reclaim" | "throttle" | "read-only"));
     if let Some(bytes) =
-        volume.others_bytes.filter(|bytes| short && *bytes > volume.capacity_bytes / OTHERS_PART)
+        volume.others_bytes.filter(|bytes| short && *bytes > volume.capacity_bytes / VolumeFacts::OTHERS_PART)
     {
         parts.push(format!("other files take {}", ByteSize(bytes)));
     }

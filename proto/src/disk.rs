@@ -51,6 +51,9 @@ impl v1::DamagedReplica {
 }
 
 impl v1::VolumeFacts {
+    /// Other files are worth naming if they take more than this part of a volume.
+    pub const OTHERS_PART: u64 = 4;
+
     /// Number of damaged replicas, named or not.
     pub fn count_damaged(&self) -> u32 {
         let whole = self.damaged_replicas.iter().filter(|replica| !replica.lacks_records()).count();

@@ -113,6 +113,8 @@ pub(super) async fn admit_controller(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use plimsoll_proto::ids::Incarnation;
 
     use super::*;

@@ -15,8 +15,6 @@ use crate::{Code, Subject, words};
 const IMMINENT_MS: u64 = 10 * 60_000;
 /// The warning before a volume is full comes early enough to add a disk.
 const FILLS_SOON_MS: u64 = 4 * 3_600_000;
-/// If a volume is short of space, other files are mentioned if they use more than this part of it: a quarter.
-const OTHERS_PART: u64 = 4;
 
 pub(super) fn look(
     picture: &Picture<'_>,
@@ -108,7 +106,7 @@ fn is_short(facts: &VolumeFacts) -> bool {
 
 /// Returns the end of a finding's detail. Empty unless other files take much of the volume.
 fn other_files(facts: &VolumeFacts) -> String {
-    let much = facts.others_bytes().filter(|bytes| *bytes > facts.capacity_bytes / OTHERS_PART);
+    let much = facts.others_bytes().filter(|bytes| *bytes > facts.capacity_bytes / VolumeFacts::OTHERS_PART);
     much.map_or_else(String::new, |bytes| format!("; other files take {}", ByteSize(bytes)))
 }
 

@@ -45,7 +45,9 @@ pub enum Trouble {
 fn troubles_of(code: &str) -> &'static [Trouble] {
     use Trouble::{Clock, Copies, Damage, Mirror, Outage, Resources, Room, SmallDisks, Store, Unread};
     match code {
-        "CONTROLLER_NO_QUORUM" | "CONTROLLER_DOWN" | "SPU_OFFLINE" | "SPU_SUSPECT" | "SPU_STALLED" => &[Outage],
+        "CONTROLLER_NO_QUORUM" | "CONTROLLER_DOWN" | "SPU_OFFLINE" | "SPU_SUSPECT" | "SPU_STALLED" => {
+            &[Outage]
+        }
         "VOLUME_FAILED" | "VOLUME_MISSING" | "VOLUME_STALLED" | "DISK_UNKNOWN" => &[Outage],
         "CONTROLLER_FAILED" => &[Outage, Room, Damage],
         "CONTROLLER_DISK" | "DISK_FULL" | "DISK_INODES" | "DISK_NEARFULL" | "DISK_HELD" => &[Room],
@@ -53,10 +55,16 @@ fn troubles_of(code: &str) -> &'static [Trouble] {
         "CLUSTER_HEADROOM" => &[SmallDisks, Room],
         "MEMORY_LOW" | "MEMORY_CRITICAL" | "OPEN_FILES" => &[Resources],
         "PARTITION_REFUSES" => &[Outage, Room, Resources],
-        "PARTITION_NO_LEADER" | "PARTITION_BELOW_MIN_IN_SYNC" | "PARTITION_UNDER_REPLICATED" => &[Outage, Copies],
+        "PARTITION_NO_LEADER" | "PARTITION_BELOW_MIN_IN_SYNC" | "PARTITION_UNDER_REPLICATED" => {
+            &[Outage, Copies]
+        }
         "OFFSETS_FEW_COPIES" => &[Copies],
         "MOVE_STALLED" | "NO_ROOM_TO_MOVE" => &[Outage, Room, SmallDisks],
-        "REPLICA_STOPPED" | "REPLICA_DAMAGED" | "RECORDS_LOST" | "RECORDS_SET_ASIDE" | "TRANSACTION_UNDECIDED" => &[Damage],
+        "REPLICA_STOPPED"
+        | "REPLICA_DAMAGED"
+        | "RECORDS_LOST"
+        | "RECORDS_SET_ASIDE"
+        | "TRANSACTION_UNDECIDED" => &[Damage],
         "CLOCKS_DIFFER" => &[Clock],
         "OBJECT_STORE_FAILED" | "OBJECTS_LOST" | "BACKUP_BEHIND" => &[Store],
         "MIRROR_BEHIND" => &[Mirror],
@@ -91,9 +99,10 @@ impl Said {
             (Victim::Group(group), code) => code == "UNREAD_RECORDS_DELETED" && self.member == *group,
             (Victim::Partition(..), "CONTROLLER_NO_QUORUM") => true,
             (Victim::Partition(topic, _), "TOPIC_FILLS_DISK") => self.member == *topic,
-            (Victim::Partition(topic, index), "PARTITION_NO_LEADER" | "PARTITION_BELOW_MIN_IN_SYNC" | "PARTITION_REFUSES") => {
-                self.member == format!("{topic}/{index}")
-            }
+            (
+                Victim::Partition(topic, index),
+                "PARTITION_NO_LEADER" | "PARTITION_BELOW_MIN_IN_SYNC" | "PARTITION_REFUSES",
+            ) => self.member == format!("{topic}/{index}"),
             (Victim::Partition(..), _) => false,
         }
     }
@@ -230,7 +239,11 @@ mod tests {
         assert_eq!(objects_at(said("PARTITION_REFUSES", "t/1"), 0), None);
         assert_eq!(objects_at(said("TOPIC_FILLS_DISK", "t"), 0), None);
         assert_eq!(objects_at(said("PARTITION_REFUSES", "t/0"), 0), Some(61));
-        assert_eq!(objects_at(said("PARTITION_UNDER_REPLICATED", "t/1"), 0), Some(61), "that one says it is served");
+        assert_eq!(
+            objects_at(said("PARTITION_UNDER_REPLICATED", "t/1"), 0),
+            Some(61),
+            "that one says it is served"
+        );
     }
 
     #[test]

@@ -340,15 +340,21 @@ async fn beside_kafka_clients(
 
 fn simulate(seed: u64, random: &Random, plan: &Plan, told: &Shared, steps: &mut u64) -> Result<(), String> {
     let machine = MachineClock::stopped();
-    let limit =
-        if [Feature::Aftermath, Feature::Relocations, Feature::Recovery, Feature::DiskDrain, Feature::Memory, Feature::Witness]
-            .into_iter()
-            .any(|feature| plan.features.has(feature))
-        {
-            LIMIT + AFTERMATH_LIMIT
-        } else {
-            LIMIT
-        };
+    let limit = if [
+        Feature::Aftermath,
+        Feature::Relocations,
+        Feature::Recovery,
+        Feature::DiskDrain,
+        Feature::Memory,
+        Feature::Witness,
+    ]
+    .into_iter()
+    .any(|feature| plan.features.has(feature))
+    {
+        LIMIT + AFTERMATH_LIMIT
+    } else {
+        LIMIT
+    };
     let mut sim = turmoil::Builder::new()
         .simulation_duration(limit)
         .tick_duration(Duration::from_millis(1))

@@ -20,8 +20,15 @@ const ANSWERS_MAX: usize = 2_400;
 /// A disk is short of room below this part of its size. The level reclaim ends at a fifth.
 const SHORT_PART: u64 = 4;
 /// A scenario may leave these behind, and the run can't see them from outside.
-const UNSEEN: [Trouble; 7] =
-    [Trouble::SmallDisks, Trouble::Resources, Trouble::Damage, Trouble::Clock, Trouble::Store, Trouble::Mirror, Trouble::Unread];
+const UNSEEN: [Trouble; 7] = [
+    Trouble::SmallDisks,
+    Trouble::Resources,
+    Trouble::Damage,
+    Trouble::Clock,
+    Trouble::Store,
+    Trouble::Mirror,
+    Trouble::Unread,
+];
 
 type Answers = Vec<(Duration, Vec<Said>)>;
 
@@ -43,8 +50,15 @@ async fn ask_always(host: Host, client: Client, answers: Arc<Mutex<Answers>>) {
     for _ in 0..ANSWERS_MAX {
         host.clock.sleep(ASK_EVERY).await;
         // Without an answer, the command fails, which tells the operator enough.
-        let no_quorum = || vec![Said { code: "CONTROLLER_NO_QUORUM".to_owned(), member: String::new(), detail: String::new() }];
-        let said = Box::pin(health::look(&client, &host)).await.map_or_else(|_| no_quorum(), |looked| said(&looked));
+        let no_quorum = || {
+            vec![Said {
+                code: "CONTROLLER_NO_QUORUM".to_owned(),
+                member: String::new(),
+                detail: String::new(),
+            }]
+        };
+        let said =
+            Box::pin(health::look(&client, &host)).await.map_or_else(|_| no_quorum(), |looked| said(&looked));
         answers.lock().unwrap_or_else(PoisonError::into_inner).push((host.clock.now(), said));
     }
 }
@@ -52,7 +66,13 @@ async fn ask_always(host: Host, client: Client, answers: Arc<Mutex<Answers>>) {
 fn said(looked: &Looked) -> Vec<Said> {
     let faults = looked.findings.iter().filter(|finding| finding.severity > Severity::Note);
     let members = faults.flat_map(|finding| finding.members.iter().map(|member| (finding.code, member)));
-    members.map(|(code, member)| Said { code: code.to_owned(), member: member.name.clone(), detail: member.detail.clone() }).collect()
+    members
+        .map(|(code, member)| Said {
+            code: code.to_owned(),
+            member: member.name.clone(),
+            detail: member.detail.clone(),
+        })
+        .collect()
 }
 
 impl Run {
@@ -78,8 +98,12 @@ impl Run {
         for load in &self.loads {
             let victim = |index| Victim::Partition(load.spec().topic.clone(), index);
             load.with_log(|log| {
-                let refused = log.refused.iter().skip(log.refused.partition_point(|refused| refused.at < from));
-                for refused in refused.take_while(|refused| refused.at < to).filter(|refused| refused.reason != Reason::NotLeader) {
+                let refused =
+                    log.refused.iter().skip(log.refused.partition_point(|refused| refused.at < from));
+                for refused in refused
+                    .take_while(|refused| refused.at < to)
+                    .filter(|refused| refused.reason != Reason::NotLeader)
+                {
                     answered.entry(victim(refused.partition)).or_insert(false);
                 }
                 let acks = log.acks.iter().skip(log.acks.partition_point(|ack| ack.at < from));
@@ -96,7 +120,9 @@ impl Run {
             let looked = Box::pin(health::look(&self.client, &self.host)).await.context("health")?;
             let mut witness = Witness::default();
             let now = self.now();
-            self.troubles(&looked).into_iter().for_each(|(trouble, node)| witness.trouble(now, trouble, node));
+            self.troubles(&looked)
+                .into_iter()
+                .for_each(|(trouble, node)| witness.trouble(now, trouble, node));
             match witness.hear(now, said(&looked)) {
                 Ok(()) => return Ok(()),
                 Err(untruth) if now > until => return Err(untruth.into()),
@@ -117,7 +143,10 @@ impl Run {
         let image = self.client.metadata();
         let lacks_copies = image.topics.values().any(|topic| {
             let wanted = topic.config.map_or(0, |config| config.replicas);
-            topic.partitions.iter().any(|partition| u32::try_from(partition.in_sync.len()).is_ok_and(|copies| copies < wanted))
+            topic
+                .partitions
+                .iter()
+                .any(|partition| u32::try_from(partition.in_sync.len()).is_ok_and(|copies| copies < wanted))
         });
         if lacks_copies {
             troubles.push((Trouble::Copies, None));
@@ -128,7 +157,8 @@ impl Run {
                     || facts.free_inodes < facts.capacity_inodes / SHORT_PART
                     || facts.hold_ms > 0
             });
-            troubles.extend(spu.info.iter().filter(|_| is_short).map(|info| (Trouble::Room, Some(info.spu_id))));
+            troubles
+                .extend(spu.info.iter().filter(|_| is_short).map(|info| (Trouble::Room, Some(info.spu_id))));
         }
         troubles
     }

@@ -241,7 +241,9 @@ impl Aftermath<'_> {
     async fn suffering(&self, refusing: &BTreeSet<Target>) -> Vec<Victim> {
         let unserved = self.targets().into_iter().map(async |target| {
             let reader = self.observer.client.consumer(&target.topic).partitions([target.index]);
-            let reading = async { reader.start(StartAt::Earliest).until_end().build().await.ok()?.next().await.transpose().ok() };
+            let reading = async {
+                reader.start(StartAt::Earliest).until_end().build().await.ok()?.next().await.transpose().ok()
+            };
             let read = self.observer.host.clock.timeout(PROBE_MAX, Box::pin(reading)).await;
             read.ok().flatten().is_none().then_some(target)
         });
@@ -345,9 +347,15 @@ impl Aftermath<'_> {
         host.clock.sleep(DELETED_WITHIN).await;
         let left = loss(client, host, &topic, None).await;
         let deleted = said.of_records.saturating_sub(left.of_records);
-        self.observer.line(format!("the advice has deleted {deleted} records, and its dry run said {}", said.lost.records));
+        self.observer.line(format!(
+            "the advice has deleted {deleted} records, and its dry run said {}",
+            said.lost.records
+        ));
         if left.lost.partitions_unknown == 0 && deleted > said.lost.records {
-            return Err(format!("the limit for {topic} has deleted {deleted} records, but its dry run said {said:?}").into());
+            return Err(format!(
+                "the limit for {topic} has deleted {deleted} records, but its dry run said {said:?}"
+            )
+            .into());
         }
         Ok(())
     }

@@ -62,7 +62,11 @@ async fn ask(observer: &Observer) -> Result<bool, Problem> {
     let faults = looked.findings.into_iter().filter(|finding| finding.severity > Severity::Note);
     let said = faults.flat_map(|finding| {
         let code = finding.code;
-        finding.members.into_iter().map(|member| Said { code: code.to_owned(), member: member.name, detail: member.detail })
+        finding.members.into_iter().map(|member| Said {
+            code: code.to_owned(),
+            member: member.name,
+            detail: member.detail,
+        })
     });
     note_troubles(observer);
     observer.told.borrow_mut().witness.witness.hear(observer.host.clock.now(), said.collect())?;
@@ -84,7 +88,10 @@ pub(super) fn served(observer: &Observer, victim: Victim, wanted: u64, got: u64)
 }
 
 /// Waits until health names all clients that suffer. `suffering` asks them anew each time.
-pub(super) async fn await_named(observer: &Observer, suffering: impl AsyncFn() -> Vec<Victim>) -> Result<(), Problem> {
+pub(super) async fn await_named(
+    observer: &Observer,
+    suffering: impl AsyncFn() -> Vec<Victim>,
+) -> Result<(), Problem> {
     loop {
         let victims = suffering().await;
         ask(observer).await?;

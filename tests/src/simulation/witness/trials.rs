@@ -61,14 +61,23 @@ async fn create(observer: &Observer, retention_bytes: u64) -> Result<Producer, P
 }
 
 /// Moves the partition to these nodes, and runs `meanwhile` again and again until it is there.
-async fn place(observer: &Observer, nodes: &[u8], meanwhile: impl AsyncFn() -> Result<(), Problem>) -> Result<(), Problem> {
+async fn place(
+    observer: &Observer,
+    nodes: &[u8],
+    meanwhile: impl AsyncFn() -> Result<(), Problem>,
+) -> Result<(), Problem> {
     let nodes: Vec<SpuId> = nodes.iter().map(|node| SpuId((*node).into())).collect();
     let admin = observer.client.admin();
-    retry(observer, "move the witnessed topic", async || Ok(admin.reassign(TOPIC, 0, nodes.clone(), false).await?)).await?;
+    retry(observer, "move the witnessed topic", async || {
+        Ok(admin.reassign(TOPIC, 0, nodes.clone(), false).await?)
+    })
+    .await?;
     loop {
         meanwhile().await?;
         let (_, info) = observer.partition_of(TOPIC, 0)?;
-        if info.reassignment.is_none() && info.replicas.iter().map(|replica| SpuId(replica.spu_id)).eq(nodes.iter().copied()) {
+        if info.reassignment.is_none()
+            && info.replicas.iter().map(|replica| SpuId(replica.spu_id)).eq(nodes.iter().copied())
+        {
             return Ok(());
         }
         observer.host.clock.sleep(Duration::from_millis(20)).await;
@@ -89,7 +98,10 @@ async fn lose_unread_records(observer: &Observer) -> Result<(), Problem> {
     let producer = create(observer, MIB / 2).await?;
     let (partition, _) = observer.partition_of(TOPIC, 0)?;
     let group = observer.client.group(GROUP);
-    retry(observer, "commit an offset", async || Ok(group.reset(BTreeMap::from([(partition, Offset::ZERO)])).await?)).await?;
+    retry(observer, "commit an offset", async || {
+        Ok(group.reset(BTreeMap::from([(partition, Offset::ZERO)])).await?)
+    })
+    .await?;
     observer.told.borrow_mut().witness.lasting.insert(Trouble::Unread);
     write(&producer, 50).await?;
     retry(observer, "see the limit delete records", async || {
@@ -126,8 +138,16 @@ async fn stay_at_size_limit(observer: &Observer) -> Result<(), Problem> {
     let clock = &observer.host.clock;
     for _ in 0..STEADY_FOR_S {
         let next = clock.now() + Duration::from_secs(1);
-        let is_taken = clock.timeout(Duration::from_secs(1), write(&producer, RECORDS_PER_S)).await.is_ok_and(|done| done.is_ok());
-        served(observer, Victim::Partition(TOPIC.to_owned(), 0), RECORDS_PER_S, if is_taken { RECORDS_PER_S } else { 0 })?;
+        let is_taken = clock
+            .timeout(Duration::from_secs(1), write(&producer, RECORDS_PER_S))
+            .await
+            .is_ok_and(|done| done.is_ok());
+        served(
+            observer,
+            Victim::Partition(TOPIC.to_owned(), 0),
+            RECORDS_PER_S,
+            if is_taken { RECORDS_PER_S } else { 0 },
+        )?;
         clock.sleep_until(next).await;
     }
     disk.release_bytes(taken_bytes);

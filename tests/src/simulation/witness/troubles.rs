@@ -37,13 +37,16 @@ pub(super) fn present(told: &RunFacts, now: Duration) -> Vec<(Trouble, Option<u3
 fn of_fault(fault: Fault, phase: Phase) -> Option<(Trouble, Option<u32>)> {
     match fault {
         // A leader that restarts may lack records that it acknowledged with acks=leader.
-        Fault::Damage(..) | Fault::FlipInLedger(..) | Fault::PowerLoss(..) | Fault::SyncFails(_) | Fault::Kill(_) => {
-            Some((Trouble::Damage, None))
-        }
+        Fault::Damage(..)
+        | Fault::FlipInLedger(..)
+        | Fault::PowerLoss(..)
+        | Fault::SyncFails(_)
+        | Fault::Kill(_) => Some((Trouble::Damage, None)),
         _ if phase != Phase::Safety => None,
-        Fault::Fill { node, .. } | Fault::NoInodes(node) | Fault::SpaceLies(node, _) | Fault::SpaceHangs(node) => {
-            Some((Trouble::Room, spu(node)))
-        }
+        Fault::Fill { node, .. }
+        | Fault::NoInodes(node)
+        | Fault::SpaceLies(node, _)
+        | Fault::SpaceHangs(node) => Some((Trouble::Room, spu(node))),
         Fault::SetClock(..) => Some((Trouble::Clock, None)),
         _ => None,
     }
@@ -51,7 +54,9 @@ fn of_fault(fault: Fault, phase: Phase) -> Option<(Trouble, Option<u32>)> {
 
 fn short_of_room(told: &RunFacts) -> impl Iterator<Item = (Trouble, Option<u32>)> {
     let disks = told.truth.disks().iter().chain(&told.machines.second_disks);
-    let short = disks.filter(|(_, disk)| disk.available_bytes() < capacity_bytes(disk) / SHORT_PART).map(|(node, _)| node);
+    let short = disks
+        .filter(|(_, disk)| disk.available_bytes() < capacity_bytes(disk) / SHORT_PART)
+        .map(|(node, _)| node);
     // A volume that was full too often refuses records for a while, although it has room.
     let nodes = told.machines.nodes.iter();
     let held = nodes.filter(|(_, handle)| handle.volume_facts().iter().any(|facts| facts.hold_ms > 0));
@@ -68,8 +73,10 @@ fn lacks_copies(told: &RunFacts) -> bool {
     let Some(view) = told.truth.newest() else { return false };
     let nodes = u32::try_from(view.state.spus().len()).unwrap_or(u32::MAX);
     view.state.partitions().any(|(_, topic, partition)| {
-        let wanted = if topic.name == OFFSETS_TOPIC { default_replicas(nodes) } else { topic.config.replicas };
-        partition.leader_spu().is_none() || u32::try_from(partition.in_sync.len()).is_ok_and(|copies| copies < wanted)
+        let wanted =
+            if topic.name == OFFSETS_TOPIC { default_replicas(nodes) } else { topic.config.replicas };
+        partition.leader_spu().is_none()
+            || u32::try_from(partition.in_sync.len()).is_ok_and(|copies| copies < wanted)
     })
 }
 
