@@ -66,7 +66,7 @@ async fn last_record(broker: &Broker, job: FetchJob, end: &BatchHeader) -> Optio
     for _ in 0..STEPS_BACK_MAX {
         let from = FetchFrom::Offset(Offset::new(before.get().checked_sub(1)?).ok()?);
         let one = FetchJob { from, bytes_max: 1, wait_max: Duration::ZERO, ..job };
-        let batch = broker.node.fetch(one).await.ok()?.batches;
+        let batch = broker.node.peek(one).await.ok()?.batches;
         let header = first_batch(&batch).ok()?;
         if header.record_count > 0 && !header.control {
             return last_record_up_to(&batch, end).ok().map(Bytes::from);

@@ -60,6 +60,7 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
         takes_empty_batch: version >= super::cleaned::EMPTY_BATCH,
     };
     let (read, share) = reading::read(broker, wanted.iter().filter_map(|one| one.job.ok()), bounds).await;
+    count_traffic(broker, &wanted, &read);
     let mut read = read.into_iter().map(|result| result.map_err(|detail| code(&detail, me)));
     let mut results = wanted.iter().filter_map(|one| match one.job {
         Ok(_) => read.next(),
@@ -75,6 +76,20 @@ pub(crate) async fn answer(broker: &Broker, request: FetchRequest, version: i16)
         name_leaders(broker, &mut response);
     }
     Answer { response: Some(response.into()), share }
+}
+
+/// Counts the records that go into the answer. The reads count nothing, because they may be repeated or discarded.
+fn count_traffic(broker: &Broker, wanted: &[Wanted], read: &[Result<Fetched, ErrorDetail>]) {
+    let jobs = wanted.iter().filter_map(|one| Some((one.job.ok()?, one.nearer)));
+    for ((job, nearer), result) in jobs.zip(read) {
+        if let Ok(fetched) = result
+            && !fetched.batches.is_empty()
+            && nearer.is_none()
+            && !crate::offsets_view::has(broker, job.partition)
+        {
+            broker.node.count_fetched(&job, fetched);
+        }
+    }
 }
 
 /// Names the leaders of the partitions that have moved, so that the client need not ask for them.

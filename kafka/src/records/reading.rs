@@ -222,7 +222,7 @@ async fn wait(
     }
 }
 
-/// Reads as [`plimsoll_spu::runtime::NodeHandle::fetch`], but goes on behind records that no replica has any more.
+/// Reads as [`plimsoll_spu::runtime::NodeHandle::peek`], but goes on behind records that no replica has any more.
 ///
 /// Consumers take the gap for one that compaction left. "Out of range" would send them to the start or to the end of the
 /// log, so that they repeat or skip records that are whole.
@@ -231,7 +231,7 @@ pub(super) async fn fetch(broker: &Broker, mut job: FetchJob) -> Result<Fetched,
         return Box::pin(broker.offsets_view.fetch(broker, job)).await;
     }
     loop {
-        let result = broker.node.fetch(job).await;
+        let result = broker.node.peek(job).await;
         let Some(behind) = result.as_ref().err().and_then(|detail| behind_loss(job.from, detail)) else {
             return result;
         };

@@ -6,9 +6,10 @@ use std::time::Duration;
 use futures::future::{Either, select};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, RequestKind, ResponseKind};
-use plimsoll_proto::batch::{BatchBuilder, Compression, NewRecord, iter_batches};
+use plimsoll_host::metrics::{Format, Page};
+use plimsoll_proto::batch::{BatchBuilder, Compression, NewRecord, first_batch, iter_batches};
 use plimsoll_proto::ids::{Offset, PartitionId};
-use plimsoll_spu::runtime::{FetchFrom, FetchJob, ListOffsetsJob, RepairAnswer};
+use plimsoll_spu::runtime::{FetchFrom, FetchJob, ListOffsetsJob, NodeMetrics, RepairAnswer};
 
 use super::{batch, sample};
 use crate::testing::{TOPIC, TOPIC_ID, TestBroker, Wire};
@@ -97,6 +98,32 @@ async fn a_fetch_waits_until_min_bytes_have_come() {
     };
     write(&broker, 1).await;
     assert_eq!(reading.await, [(4, vec![0, 1, 2, 3])]);
+}
+
+/// The records and the bytes that the metrics count as sent to consumers.
+fn sent(broker: &TestBroker) -> [i32; 2] {
+    let page = Page::new(vec![NodeMetrics::of(&broker.broker.node)]).text(Format::Prometheus);
+    ["plimsoll_topic_out_records_total{", "plimsoll_topic_out_bytes_total{"].map(|name| {
+        let samples = page.lines().filter(|line| line.starts_with(name));
+        samples.filter_map(|line| line.rsplit(' ').next()?.parse::<i32>().ok()).sum()
+    })
+}
+
+#[tokio::test]
+async fn only_the_records_of_an_answer_count_as_sent() {
+    let broker = TestBroker::start().await;
+    let records = i32::try_from(first_batch(&batch()).expect("whole").record_count).expect("small");
+    write(&broker, 1).await;
+    let mut wire = broker.connect();
+    // The first batch is read and put back, and the others are read to end the wait.
+    let reading = fetched(&mut wire, request(&[0], 1 << 20).with_min_bytes(batches(3)));
+    let (read, ()) = futures::join!(reading, write(&broker, 2));
+    assert_eq!(read, [(3, vec![0, 1, 2])]);
+    assert_eq!(sent(&broker), [3 * records, batches(3)]);
+
+    // Only one of these reads finds room in the answer.
+    fetched(&mut wire, request(&[2; 5], 1 << 20).with_max_bytes(batches(1))).await;
+    assert_eq!(sent(&broker), [4 * records, batches(4)]);
 }
 
 #[tokio::test]

@@ -75,7 +75,7 @@ impl Keeper {
             let Some(from) = self.queue.until(|it| it.awaited.is_some()).await.awaited else { continue };
             let job =
                 FetchJob { wait_max: READ_WAIT, ..self.queue.read_at(from, &self.node.metadata().settings) };
-            let read = self.node.fetch(job).await;
+            let read = self.node.peek(job).await;
             if !self.queue.change(|state| reading::note(state, from, &job, &read)) {
                 self.node.clock().sleep(if read.is_err() { AGAIN } else { AGAIN / 20 }).await;
             }

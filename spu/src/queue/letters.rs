@@ -132,7 +132,7 @@ async fn compose(
 /// The records of the batch with this offset; none if it is deleted.
 async fn batch_at(keeper: &Keeper, offset: u64) -> Result<Vec<Record>, ErrorDetail> {
     let job = keeper.queue.read_at(offset, &keeper.node.metadata().settings);
-    match keeper.node.fetch(FetchJob { wait_max: WAIT_MAX, read_committed: false, ..job }).await {
+    match keeper.node.peek(FetchJob { wait_max: WAIT_MAX, read_committed: false, ..job }).await {
         Err(detail) if detail.reason() == Reason::OffsetTrimmed => Ok(Vec::new()),
         read => batch::records(&read?.batches, &Limits::REPLICA).and_then(Iterator::collect).map_err(invalid),
     }

@@ -56,7 +56,7 @@ pub(super) async fn lock(
             bytes_max: wanted.min(bytes_max - bytes),
             ..queue.read_at(from, &node.metadata().settings)
         };
-        let (read, now) = (node.fetch(job).await, node.clock().now());
+        let (read, now) = (node.peek(job).await, node.clock().now());
         queue.change(|state| {
             note(state, from, &job, &read);
             let Ok(fetched) = &read else { return };

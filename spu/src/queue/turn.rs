@@ -180,6 +180,8 @@ impl<'a> Turn<'a> {
             queue.change(|state| state.window.unlock(self.worker, &locked.ranges));
             return None;
         }
+        let records = locked.ranges.iter().map(|range| range.to - range.from).sum();
+        self.queues.node.count_sent(queue.partition, locked.batches.len(), records);
         Some(locked)
     }
 }

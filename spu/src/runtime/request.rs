@@ -147,6 +147,24 @@ pub struct Fetched {
 }
 
 impl Fetched {
+    /// Number of records for a consumer that asked `from` there. Markers and the offsets that cleaning has emptied are none.
+    pub(crate) fn records_from(&self, from: FetchFrom) -> u64 {
+        let from = match from {
+            FetchFrom::Offset(offset) => offset,
+            FetchFrom::Earliest | FetchFrom::Latest => self.log_start,
+        };
+        let mut rest = &self.batches[..];
+        let mut records = 0;
+        while let Ok(header) = plimsoll_proto::batch::first_batch(rest) {
+            if !header.control {
+                records +=
+                    header.end_offset().get().saturating_sub(from.get()).min(header.record_count.into());
+            }
+            rest = &rest[header.size_bytes..];
+        }
+        records
+    }
+
     /// True if the next records exist, but are still on their way from the object store. Ask again, with a wait.
     pub fn awaits_download(&self, read_committed: bool) -> bool {
         let end = if read_committed { self.last_stable_offset } else { self.high_watermark };

@@ -213,11 +213,32 @@ impl NodeHandle {
     /// # Errors
     /// [`ErrorDetail`]; the session ends the stream with it.
     pub async fn fetch(&self, job: FetchJob) -> Result<Fetched, ErrorDetail> {
-        let fetched = self.fetch_uncounted(job).await;
-        fetched.inspect_err(|refused| self.shared().meter.fetch_refused.count(refused))
+        self.peek(job).await.inspect(|fetched| self.count_fetched(&job, fetched))
     }
 
-    async fn fetch_uncounted(&self, job: FetchJob) -> Result<Fetched, ErrorDetail> {
+    /// As [`NodeHandle::fetch`], but the records do not count as traffic to consumers. A caller that sends some of them
+    /// on counts these with [`NodeHandle::count_fetched`].
+    ///
+    /// # Errors
+    /// As [`NodeHandle::fetch`].
+    pub async fn peek(&self, job: FetchJob) -> Result<Fetched, ErrorDetail> {
+        self.read(job).await.inspect_err(|refused| self.shared().meter.fetch_refused.count(refused))
+    }
+
+    /// Counts the result of a read as traffic to consumers.
+    pub fn count_fetched(&self, job: &FetchJob, fetched: &Fetched) {
+        self.count_sent(job.partition, fetched.batches.len(), fetched.records_from(job.from));
+    }
+
+    /// Counts bytes and records as traffic to consumers.
+    pub(crate) fn count_sent(&self, partition: PartitionId, bytes: usize, records: u64) {
+        if bytes > 0 {
+            let bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+            self.shared().meter.topics.gave(partition.topic_id, bytes, records);
+        }
+    }
+
+    async fn read(&self, job: FetchJob) -> Result<Fetched, ErrorDetail> {
         let deadline = self.clock().now() + job.wait_max;
         let worker = self.worker_of(&job.partition)?;
         let (reply, answer) = oneshot::channel();

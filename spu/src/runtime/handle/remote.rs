@@ -123,13 +123,6 @@ impl<'a> RemoteHandle<'a> {
             Some(Err(ReadError::Gap { to })) => return Err(refusal::gap(from, offset(to), log_end)),
             Some(Err(ReadError::Store(error))) => return Err(refusal::remote(error)),
         };
-        let bytes = u64::try_from(records.batches.len()).unwrap_or(u64::MAX);
-        self.node
-            .shared()
-            .meter
-            .topics
-            .of(job.partition.topic_id)
-            .gave(bytes, records.next_offset - from.get());
         let aborted = records.aborted.iter().filter(|_| job.read_committed).map(|it| AbortedTransaction {
             producer: ProducerId(it.producer_id),
             first_offset: offset(it.first_offset),

@@ -53,6 +53,12 @@ impl Topics {
         named.entry(topic).or_default().clone()
     }
 
+    /// Consumers got batches of a topic.
+    pub(crate) fn gave(&self, topic: TopicId, bytes: u64, records: u64) {
+        let named = self.named.lock().unwrap_or_else(PoisonError::into_inner);
+        named.get(&topic).unwrap_or(&self.rest).gave(bytes, records);
+    }
+
     /// Bytes in and bytes out, of all topics together.
     pub(crate) fn bytes(&self) -> (u64, u64) {
         let named = self.named.lock().unwrap_or_else(PoisonError::into_inner);

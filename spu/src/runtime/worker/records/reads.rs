@@ -244,10 +244,6 @@ fn read(state: &mut State, job: &FetchJob, resume: Option<Offset>) -> Outcome {
             if is_undecided {
                 return Outcome::Answer(Err(refusal::undecided(from, next_offset, readable.log.log_end)));
             }
-            if let Some(replica) = state.replicas.get(&job.partition) {
-                let bytes = u64::try_from(batches.len()).unwrap_or(u64::MAX);
-                replica.tracked.traffic.gave(bytes, next_offset.get().saturating_sub(from.get()));
-            }
             Outcome::Answer(Ok(Fetched { batches, aborted, ..readable.nothing_from(next_offset) }))
         }
         Err(ReadError::Damaged { .. } | ReadError::Lost { .. }) if from < readable.remote_end => {
