@@ -17,10 +17,11 @@ const ANSWER_MAX: Duration = Duration::from_secs(2);
 pub struct Lag {
     pub group: String,
     pub topic: String,
-    /// Age of the oldest record that the group has not read, at least.
+    /// Age of the oldest record that the group has not read, within 10 %.
     pub lag_ms: u64,
     pub unread_records: u64,
-    /// Time until retention may delete that record. Absent if the topic does not limit the age of records.
+    /// Time until retention may delete an unread record. Absent if the topic does not limit the age of records, and does
+    /// not grow towards a size limit.
     pub expires_in_ms: Option<u64>,
     /// True if the next deletion takes records that the group has not read.
     pub next_to_go: bool,
@@ -70,7 +71,9 @@ fn summed(lags: impl Iterator<Item = GroupLag>, image: &MetadataImage) -> Vec<La
         sum.lag_ms = sum.lag_ms.max(lag.lag_ms);
         sum.unread_records = sum.unread_records.saturating_add(lag.unread_records);
         sum.next_to_go |= lag.next_to_go && topic.config.is_some_and(ever_deletes);
-        sum.expires_in_ms = (retention_ms > 0).then(|| retention_ms.saturating_sub(sum.lag_ms));
+        // Nodes of older versions tell no time.
+        let by_age = (retention_ms > 0).then(|| retention_ms.saturating_sub(sum.lag_ms));
+        sum.expires_in_ms = [sum.expires_in_ms, lag.expires_in_ms, by_age].into_iter().flatten().min();
     }
     let mut lags: Vec<Lag> = sums.into_values().collect();
     lags.sort_by_key(|lag| Reverse((lag.lag_ms, lag.unread_records)));
@@ -96,6 +99,7 @@ mod tests {
             lag_ms,
             unread_records: 5,
             next_to_go,
+            expires_in_ms: None,
         };
         let lags = [
             lag("near", topic_id, 100, false),
@@ -122,5 +126,22 @@ mod tests {
             !super::summed([lag("far", topic_id, 1, true)].into_iter(), &image)[0].next_to_go,
             "it never deletes"
         );
+    }
+
+    #[test]
+    fn the_earliest_deletion_by_size_or_age_counts() {
+        let topic_id = TopicId([7; 16]);
+        for (retention_ms, expected) in [(0, 400), (10_000, 400), (300, 300)] {
+            let config = TopicConfig { retention_ms, ..TopicConfig::default() };
+            let mut image = MetadataImage::empty();
+            image.topics.insert(topic_id, TopicInfo { config: Some(config), ..TopicInfo::default() });
+            let lag = |expires_in_ms| GroupLag {
+                topic_id: topic_id.to_bytes(),
+                expires_in_ms,
+                ..GroupLag::default()
+            };
+            let lags = [Some(900), Some(400), None].map(lag);
+            assert_eq!(summed(lags.into_iter(), &image)[0].expires_in_ms, Some(expected));
+        }
     }
 }

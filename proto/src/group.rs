@@ -13,6 +13,8 @@ const INTERNAL_IN_KAFKA: [&str; 4] =
     [CONSUMER_OFFSETS, "__transaction_state", "__share_group_state", "__cluster_metadata"];
 /// Longest name of a group in bytes, as in Kafka's protocol.
 pub const GROUP_BYTES_MAX: usize = 32_767;
+/// Time for which a group without members and offsets is still shown, as in Apache Kafka.
+pub const EMPTY_SHOWN_MS: u64 = 600_000;
 /// Longest text that a consumer can keep with an offset, in bytes.
 pub const METADATA_BYTES_MAX: usize = 4096;
 

@@ -119,6 +119,13 @@ pub(super) fn volumes(volumes: &[v1::VolumeFacts]) -> Result<(), ErrorDetail> {
                 "the list of open transactions of a volume is too long, or names no topic",
             ));
         }
+        if volume.groups.len() > v1::VolumeFacts::GROUPS_MAX
+            || volume.groups.iter().any(|named| {
+                named.topic_id.len() != 16 || named.group.len() > plimsoll_proto::group::GROUP_BYTES_MAX
+            })
+        {
+            return Err(answer::invalid("the list of groups at risk of a volume is too long, or malformed"));
+        }
         if !names_topics_well(volume) {
             return Err(answer::invalid(
                 "a list of growing or slowed topics, or of their clients, is malformed",
@@ -214,6 +221,19 @@ fn names_topics_well(volume: &v1::VolumeFacts) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_legal_name_of_a_group_passes_in_a_list_of_limited_length() {
+        let group = "g".repeat(plimsoll_proto::group::GROUP_BYTES_MAX);
+        let named = v1::GroupAtRisk { group, topic_id: vec![1; 16].into(), ..Default::default() };
+        for (count, is_valid) in
+            [(v1::VolumeFacts::GROUPS_MAX, true), (v1::VolumeFacts::GROUPS_MAX + 1, false)]
+        {
+            let groups = vec![named.clone(); count];
+            let volume = v1::VolumeFacts { volume_id: vec![1; 16].into(), groups, ..Default::default() };
+            assert_eq!(volumes(&[volume]).is_ok(), is_valid, "{count}");
+        }
+    }
 
     #[test]
     fn addresses_are_host_and_port() {

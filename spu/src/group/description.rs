@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use plimsoll_proto::group::EMPTY_SHOWN_MS;
 use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_storage::offsets::GroupOffsets;
@@ -11,9 +12,6 @@ use super::assign::Assignor;
 use super::classic::{self, Classic, write_assignment};
 use super::group::{self, Group};
 use super::membership::{CONSUMER, Membership, State};
-
-/// Time for which a group without members and offsets is still shown, as in Apache Kafka.
-const EMPTY_SHOWN_MS: u64 = 600_000;
 
 /// A group of any kind.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -373,11 +373,14 @@ impl Groups {
     /// # Errors
     /// UNKNOWN_GROUP or another [`ErrorDetail`].
     pub async fn describe(&self, group: String) -> Result<v1::DescribeGroupResponse, ErrorDetail> {
-        let (_, kept) = self.kept(&group).await?;
+        let (led, kept) = self.kept(&group).await?;
         let (reply, answer) = oneshot::channel();
         let (_, described) = self.ask(Job::Describe { group: group.clone(), reply }, answer).await??;
         let kept = kept.unwrap_or_default();
-        if described.is_none() && !kept.has_offsets() {
+        // Health may name a group whose members left before their first commit. An operator must find it to delete it.
+        let is_counted =
+            || kept.group.is_some() && self.node.offsets().commits().has_uncommitted(led.partition, &group);
+        if described.is_none() && !kept.has_offsets() && !is_counted() {
             return Err(unknown(&group));
         }
         let (group_epoch, members) = described.unwrap_or_default();

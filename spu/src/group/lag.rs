@@ -60,6 +60,6 @@ async fn fetch(host: &Host, node: &NodeHandle, coordinator: SpuId, channel: Chan
         v1::GroupCommitsRequest { cluster_id: node.cluster_id().to_bytes(), spu_id: node.identity().0.0 };
     let mut client = GroupClient::new(channel);
     if let Ok(Ok(answer)) = host.clock.timeout(ASK_MAX, client.group_commits(request)).await {
-        node.offsets().commits().fetched(coordinator, answer.into_inner().commits);
+        node.offsets().commits().fetched(coordinator, answer.into_inner());
     }
 }

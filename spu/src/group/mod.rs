@@ -13,6 +13,7 @@
 //! gives their partitions to others.
 
 mod assign;
+mod assigned;
 mod classic;
 mod commit_line;
 mod consumer;

@@ -228,9 +228,8 @@ impl Group for GroupService {
     ) -> Result<Response<v1::GroupCommitsResponse>, Status> {
         let (node, asked) = (&self.node, request.into_inner());
         node.check_cluster(&asked.cluster_id)?;
-        let commits =
-            node.offsets().commits().for_node(&node.metadata(), node.identity().0, SpuId(asked.spu_id));
-        Ok(Response::new(v1::GroupCommitsResponse { commits }))
+        let commits = node.offsets().commits();
+        Ok(Response::new(commits.for_node(&node.metadata(), node.identity().0, SpuId(asked.spu_id))))
     }
 
     async fn lower_floors(

@@ -1,5 +1,6 @@
 //! The thread that owns all coordinators of this node. It has its own thread, on which nothing else runs.
 
+use std::cell::LazyCell;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 use plimsoll_storage::offsets::{Change, GroupOffsets, GroupValue};
 use tokio::sync::{mpsc, oneshot};
 
+use super::assigned::assigned;
 use super::coordinator::{Command, CommitOrder, Coordinator};
 use super::description::KafkaGroup;
 use super::expiry::{Expiry, Reading};
@@ -37,6 +39,8 @@ const RETRY: Duration = Duration::from_millis(100);
 const EXPIRED_AT_ONCE: usize = 32;
 /// Pause before the next check, if one could not finish.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
+/// Pause between two looks at the partitions of all members. A group without a commit counts from the first look.
+const ASSIGNMENTS_PAUSE: Duration = Duration::from_millis(500);
 
 type Reply<T> = oneshot::Sender<Result<T, ErrorDetail>>;
 
@@ -130,6 +134,7 @@ pub(super) struct GroupThread {
     next_ticket: Ticket,
     under_way: FuturesUnordered<BoxFuture<'static, Done>>,
     expiry: Expiry,
+    assignments_due: Duration,
 }
 
 /// Starts the thread. It ends when all senders are dropped, or when the node stops.
@@ -146,6 +151,7 @@ pub(super) fn start(host: &Host, node: &NodeHandle, offsets_retention: Duration)
         next_ticket: 0,
         under_way: FuturesUnordered::new(),
         expiry: Expiry::new(offsets_retention, host.clock.now()),
+        assignments_due: Duration::ZERO,
     };
     host.tasks.spawn_thread("groups", move || Box::pin(thread.run(queue)));
     jobs
@@ -320,10 +326,30 @@ impl GroupThread {
         }
     }
 
+    /// Tells the meter which partitions the groups have, if that is due.
+    fn report_assignments(&mut self, now: Duration, image: &MetadataImage) {
+        if now < self.assignments_due {
+            return;
+        }
+        self.assignments_due = now + ASSIGNMENTS_PAUSE;
+        let now_ms = self.node.noted_ms();
+        for (of, here) in &self.led {
+            let Some(coordinator) = &here.coordinator else { continue };
+            for (group, partitions) in assigned(coordinator, image) {
+                let reading = LazyCell::new(|| coordinator.reading(group));
+                let reads = |topic_id| {
+                    image.topics.get(&topic_id).is_some_and(|topic| reading.may_include(&topic.name))
+                };
+                self.node.offsets().commits().assigned(*of, group, &partitions, reads, now_ms);
+            }
+        }
+    }
+
     fn tick(&mut self) {
         let now = self.host.clock.now();
         let image = self.node.metadata();
         self.look_for_expired(now);
+        self.report_assignments(now, &image);
         let mut all = Vec::new();
         for here in self.led.values_mut() {
             if let Some(coordinator) = &mut here.coordinator {

@@ -173,6 +173,7 @@ impl<'a> OrdersHandle<'a> {
             lag_ms: u64::try_from(lag.time.as_millis()).unwrap_or(u64::MAX),
             unread_records: lag.records,
             next_to_go: lag.next_to_go,
+            expires_in_ms: lag.expires_in.map(crate::runtime::convert::millis),
         };
         let mut lags: Vec<v1::GroupLag> = behind.map(lag).filter(is_seen).collect();
         lags.sort_by_key(|lag| Reverse((lag.lag_ms, lag.unread_records)));

@@ -3,14 +3,18 @@
 //! One node counts each partition of a group. That is the coordinator of the group if it has an in-sync replica.
 //! Otherwise it is the leader of the partition, which fetches the offset from the coordinator.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use plimsoll_proto::group::GROUP_BYTES_MAX;
 use plimsoll_proto::ids::{Offset, PartitionId, SpuId, TopicId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::v1;
-use plimsoll_storage::offsets::OffsetsTable;
+use plimsoll_storage::offsets::{GroupOffsets, OffsetsTable};
 use prost::Message as _;
+
+use super::assignments::Assignments;
+use crate::runtime::convert::partition_of;
 
 /// Largest number of offsets that are looked at, for each partition of the offsets topic.
 const OFFSETS_MAX: usize = 20_000;
@@ -18,29 +22,67 @@ const OFFSETS_MAX: usize = 20_000;
 const GROUPS_MAX: usize = 100;
 /// Most bytes of the offsets in one answer to another node.
 const ANSWER_BYTES_MAX: usize = 3 << 20;
+/// Most bytes of one entry in that answer: the name of a group, and a few numbers.
+const ENTRY_BYTES_MAX: usize = GROUP_BYTES_MAX + 64;
 
-/// An offset of a group: its next record to read in a partition.
+/// The place of a group in a partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Position {
+    /// Its next record to read.
+    Committed(Offset),
+    /// It has not committed. It counts from the end of the log at this cluster time.
+    AssignedAt(u64),
+}
+
+/// A group in a partition, as its coordinator knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Commit {
     pub(crate) group: Arc<str>,
     pub(crate) partition: PartitionId,
-    pub(crate) offset: Offset,
+    pub(crate) position: Position,
+    /// True if the group had members, and has none now.
+    pub(crate) is_abandoned: bool,
 }
 
 impl Commit {
-    fn to_wire(&self) -> v1::GroupCommit {
-        v1::GroupCommit {
-            group: self.group.to_string(),
-            topic_id: self.partition.topic_id.to_bytes(),
-            partition: self.partition.index,
-            offset: self.offset.get(),
+    /// Adds this to an answer. Returns the bytes that it takes there.
+    fn add_to(&self, answer: &mut v1::GroupCommitsResponse) -> usize {
+        let group = self.group.to_string();
+        let topic_id = self.partition.topic_id.to_bytes();
+        let partition = self.partition.index;
+        let is_abandoned = self.is_abandoned;
+        match self.position {
+            Position::Committed(offset) => {
+                let wire = v1::GroupCommit { group, topic_id, partition, offset: offset.get(), is_abandoned };
+                let bytes = wire.encoded_len();
+                answer.commits.push(wire);
+                bytes
+            }
+            Position::AssignedAt(assigned_ms) => {
+                let wire = v1::UncommittedPartition { group, topic_id, partition, assigned_ms, is_abandoned };
+                let bytes = wire.encoded_len();
+                answer.uncommitted.push(wire);
+                bytes
+            }
         }
     }
 
-    fn from_wire(wire: v1::GroupCommit) -> Option<Self> {
-        let partition =
-            PartitionId { topic_id: TopicId::from_slice(&wire.topic_id).ok()?, index: wire.partition };
-        Some(Self { group: wire.group.into(), partition, offset: Offset::new(wire.offset).ok()? })
+    fn from_committed(wire: v1::GroupCommit) -> Option<Self> {
+        Some(Self {
+            partition: partition_of(&wire.topic_id, wire.partition)?,
+            group: wire.group.into(),
+            position: Position::Committed(Offset::new(wire.offset).ok()?),
+            is_abandoned: wire.is_abandoned,
+        })
+    }
+
+    fn from_uncommitted(wire: v1::UncommittedPartition) -> Option<Self> {
+        Some(Self {
+            partition: partition_of(&wire.topic_id, wire.partition)?,
+            group: wire.group.into(),
+            position: Position::AssignedAt(wire.assigned_ms),
+            is_abandoned: wire.is_abandoned,
+        })
     }
 }
 
@@ -56,11 +98,13 @@ fn counter_of(image: &MetadataImage, commit: &Commit, coordinator: SpuId) -> Spu
 
 type Kept = Arc<Vec<Commit>>;
 
-/// Shared by the volumes of a node. Locked a few times in 5 s, never by a request.
+/// Shared by the volumes of a node. Locked by surveys and by the thread of the groups, never by a request of a client.
 #[derive(Debug, Default)]
 pub struct Commits {
     /// Groups that this node coordinates, by partition of the offsets topic.
     kept: Mutex<BTreeMap<PartitionId, Kept>>,
+    /// Their partitions, with the same keys.
+    assignments: Mutex<BTreeMap<PartitionId, Assignments>>,
     /// Groups of other coordinators.
     fetched: Mutex<BTreeMap<SpuId, Kept>>,
     unread: Mutex<BTreeMap<Arc<str>, u64>>,
@@ -68,13 +112,53 @@ pub struct Commits {
 
 impl Commits {
     /// Takes the offsets in a partition that this node leads; `None` if it does not lead any more.
-    pub(crate) fn learn(&self, of: PartitionId, table: Option<&OffsetsTable>) {
-        let found = table.map(|table| Arc::new(listed(table)));
+    pub(crate) fn learn(&self, of: PartitionId, table: Option<&OffsetsTable>, now_ms: u64) {
+        let found = table.map(|table| {
+            let mut commits = committed(table);
+            commits.extend(self.uncommitted(of, table, now_ms));
+            Arc::new(commits)
+        });
+        if found.is_none() {
+            self.assignments.lock().unwrap_or_else(PoisonError::into_inner).remove(&of);
+        }
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         match found {
             Some(found) => drop(kept.insert(of, found)),
             None => drop(kept.remove(&of)),
         }
+    }
+
+    fn uncommitted(&self, of: PartitionId, table: &OffsetsTable, now_ms: u64) -> Vec<Commit> {
+        let mut all = self.assignments.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(assignments) = all.get_mut(&of) else { return Vec::new() };
+        assignments.follow(|group| table.group(group), now_ms);
+        let commits = assignments.uncommitted().map(|(group, partition, ms)| Commit {
+            group: group.clone(),
+            partition,
+            position: Position::AssignedAt(ms),
+            is_abandoned: table.group(group).is_some_and(is_abandoned),
+        });
+        commits.collect()
+    }
+
+    /// Takes the partitions that the members of a group have, from its coordinator in the partition `of`. `reads` tells
+    /// whether the group still subscribes to a topic.
+    pub(crate) fn assigned(
+        &self,
+        of: PartitionId,
+        group: &str,
+        partitions: &BTreeSet<PartitionId>,
+        reads: impl Fn(TopicId) -> bool,
+        now_ms: u64,
+    ) {
+        let mut all = self.assignments.lock().unwrap_or_else(PoisonError::into_inner);
+        all.entry(of).or_default().note(group, partitions, reads, now_ms);
+    }
+
+    /// True if a group of the coordinator in the partition `of` counts somewhere without a commit.
+    pub(crate) fn has_uncommitted(&self, of: PartitionId, group: &str) -> bool {
+        let all = self.assignments.lock().unwrap_or_else(PoisonError::into_inner);
+        all.get(&of).is_some_and(|assignments| assignments.uncommitted().any(|(name, ..)| **name == *group))
     }
 
     fn own(&self) -> Vec<Kept> {
@@ -92,20 +176,25 @@ impl Commits {
     }
 
     /// The offsets of this coordinator whose lag the node `asker` counts.
-    pub fn for_node(&self, image: &MetadataImage, me: SpuId, asker: SpuId) -> Vec<v1::GroupCommit> {
-        let (own, mut bytes) = (self.own(), 0);
+    pub fn for_node(&self, image: &MetadataImage, me: SpuId, asker: SpuId) -> v1::GroupCommitsResponse {
+        let own = self.own();
         let commits = own.iter().flat_map(|kept| kept.iter());
-        let wanted = commits.filter(|commit| counter_of(image, commit, me) == asker).map(Commit::to_wire);
-        let fits = |commit: &v1::GroupCommit| {
-            bytes += commit.encoded_len();
-            bytes <= ANSWER_BYTES_MAX
-        };
-        wanted.take_while(fits).collect()
+        let mut answer = v1::GroupCommitsResponse::default();
+        let mut bytes = 0;
+        for commit in commits.filter(|commit| counter_of(image, commit, me) == asker) {
+            if bytes + ENTRY_BYTES_MAX > ANSWER_BYTES_MAX {
+                break;
+            }
+            bytes += commit.add_to(&mut answer);
+        }
+        answer
     }
 
     /// Takes the answer of another coordinator.
-    pub fn fetched(&self, coordinator: SpuId, commits: Vec<v1::GroupCommit>) {
-        let commits = Arc::new(commits.into_iter().filter_map(Commit::from_wire).collect());
+    pub fn fetched(&self, coordinator: SpuId, answer: v1::GroupCommitsResponse) {
+        let committed = answer.commits.into_iter().filter_map(Commit::from_committed);
+        let uncommitted = answer.uncommitted.into_iter().filter_map(Commit::from_uncommitted);
+        let commits = Arc::new(committed.chain(uncommitted).collect());
         self.fetched.lock().unwrap_or_else(PoisonError::into_inner).insert(coordinator, commits);
     }
 
@@ -114,24 +203,15 @@ impl Commits {
         self.fetched.lock().unwrap_or_else(PoisonError::into_inner).retain(|spu, _| wanted(spu));
     }
 
-    /// The node `me` deleted the records from `from` to `to`. Counts those that groups had not read.
-    pub(crate) fn deleted(
-        &self,
-        image: &MetadataImage,
-        me: SpuId,
-        partition: &PartitionId,
-        (from, to): (Offset, Offset),
-    ) {
-        self.each(image, me, |commit| {
-            let unread = to.get().saturating_sub(commit.offset.get().max(from.get()));
-            if commit.partition != *partition || unread == 0 {
-                return;
-            }
-            let mut counts = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
-            if counts.len() < GROUPS_MAX || counts.contains_key(&commit.group) {
-                *counts.entry(commit.group.clone()).or_default() += unread;
-            }
-        });
+    /// Counts records that were deleted before a group read them.
+    pub(crate) fn count_lost(&self, group: &Arc<str>, records: u64) {
+        if records == 0 {
+            return;
+        }
+        let mut counts = self.unread.lock().unwrap_or_else(PoisonError::into_inner);
+        if counts.len() < GROUPS_MAX || counts.contains_key(group) {
+            *counts.entry(group.clone()).or_default() += records;
+        }
     }
 
     /// Unread records that were deleted, by group.
@@ -140,16 +220,21 @@ impl Commits {
     }
 }
 
-fn listed(table: &OffsetsTable) -> Vec<Commit> {
-    let of_group =
-        |(name, group): (&String, &Arc<plimsoll_storage::offsets::GroupOffsets>)| {
-            let name: Arc<str> = name.as_str().into();
-            let commit = |(partition, value): (&PartitionId, &plimsoll_storage::offsets::OffsetValue)| {
-                Commit { group: name.clone(), partition: *partition, offset: value.offset }
-            };
-            group.offsets.iter().map(commit).collect::<Vec<_>>()
-        };
-    table.groups().iter().flat_map(of_group).take(OFFSETS_MAX).collect()
+fn is_abandoned(group: &GroupOffsets) -> bool {
+    group.group.is_some_and(|note| !note.has_members)
+}
+
+fn committed(table: &OffsetsTable) -> Vec<Commit> {
+    let commits = table.groups().iter().flat_map(|(name, group)| {
+        let name: Arc<str> = name.as_str().into();
+        group.offsets.iter().map(move |(partition, value)| Commit {
+            group: name.clone(),
+            partition: *partition,
+            position: Position::Committed(value.offset),
+            is_abandoned: is_abandoned(group),
+        })
+    });
+    commits.take(OFFSETS_MAX).collect()
 }
 
 #[cfg(test)]
@@ -169,7 +254,12 @@ mod tests {
             v1::TopicInfo { partitions: partitions.map(info).to_vec(), ..Default::default() },
         );
         let offset = Offset::new(7).expect("small");
-        let commit = |index| Commit { group: "g".into(), partition: PartitionId { topic_id, index }, offset };
+        let commit = |index| Commit {
+            group: "g".into(),
+            partition: PartitionId { topic_id, index },
+            position: if index == 2 { Position::AssignedAt(9) } else { Position::Committed(offset) },
+            is_abandoned: true,
+        };
         let counted = |commits: &Commits, me| {
             let mut found = Vec::new();
             commits.each(&image, SpuId(me), |commit| found.push(commit.clone()));
@@ -179,6 +269,8 @@ mod tests {
         let kept = Arc::new((0..3).map(commit).collect());
         coordinator.kept.lock().expect("no panic").insert(commit(0).partition, kept);
         assert_eq!(counted(&coordinator, 1), [commit(0)]);
+        let answer = coordinator.for_node(&image, SpuId(1), SpuId(3));
+        assert!(answer.commits.is_empty(), "an older node would take an assignment for a commit");
         for (leader, index) in [(2, 1), (3, 2)] {
             let commits = Commits::default();
             commits.fetched(SpuId(1), coordinator.for_node(&image, SpuId(1), SpuId(leader)));
@@ -189,17 +281,11 @@ mod tests {
     }
 
     #[test]
-    fn only_unread_records_are_counted_and_for_each_group() {
-        let partition = PartitionId { topic_id: TopicId([1; 16]), index: 0 };
-        let at = |offset| Offset::new(offset).expect("small");
-        let commit = |group: &str, offset| Commit { group: group.into(), partition, offset: at(offset) };
+    fn lost_records_are_counted_for_each_group() {
         let commits = Commits::default();
-        let kept = Arc::new(vec![commit("slow", 10), commit("fast", 90)]);
-        commits.kept.lock().expect("no panic").insert(partition, kept);
-        let (image, other) = (MetadataImage::empty(), PartitionId { index: 1, ..partition });
-        for (partition, from, to) in [(partition, 0, 50), (partition, 50, 95), (other, 0, 50)] {
-            commits.deleted(&image, SpuId(1), &partition, (at(from), at(to)));
+        for (group, records) in [("slow", 40), ("fast", 0), ("slow", 45)] {
+            commits.count_lost(&group.into(), records);
         }
-        assert_eq!(commits.unread(), BTreeMap::from([("fast".into(), 5), ("slow".into(), 85)]));
+        assert_eq!(commits.unread(), BTreeMap::from([("slow".into(), 85)]));
     }
 }

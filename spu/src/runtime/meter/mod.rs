@@ -1,8 +1,10 @@
 //! Counts that each request changes: atomics only, and no text is made.
 
+mod assignments;
 pub(crate) mod commits;
 mod free_space;
-mod history;
+pub(crate) mod groups;
+pub(crate) mod history;
 pub(crate) mod survey;
 pub(crate) mod topics;
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use plimsoll_proto::ids::{Offset, TopicId};
 
-use super::history::History;
+use super::groups::at_risk::GroupsAtRisk;
+use super::history::{Extent, History};
 use super::topics::Traffic;
 
 /// A rate that was measured over this time counts as much as all rates before it.
@@ -21,13 +22,22 @@ pub(crate) struct Tracked {
     /// Rate of these bytes.
     fill_bytes_per_s: u64,
     history: History,
+    /// Retention on this node has deleted the records before this offset.
+    pub(crate) expired_to: Offset,
     /// Log start, and the time of the record there in milliseconds since 1970.
     oldest: Option<(Offset, Option<u64>)>,
 }
 
 impl Tracked {
     pub(crate) fn new(traffic: Arc<Traffic>) -> Self {
-        Self { traffic, stored_bytes: 0, fill_bytes_per_s: 0, history: History::default(), oldest: None }
+        Self {
+            traffic,
+            stored_bytes: 0,
+            fill_bytes_per_s: 0,
+            history: History::default(),
+            expired_to: Offset::ZERO,
+            oldest: None,
+        }
     }
 
     pub(crate) fn fill_bytes_per_s(&self) -> u64 {
@@ -42,6 +52,16 @@ impl Tracked {
     /// Age of the record at `offset`, as far as the surveys have seen it.
     pub(crate) fn age(&self, now: Duration, offset: Offset) -> Duration {
         self.history.age(now, offset)
+    }
+
+    /// The end of the log at the last survey before `at`, as far as that is remembered.
+    pub(crate) fn end_at(&self, at: Duration) -> Option<Offset> {
+        self.history.end_at(at)
+    }
+
+    /// Forgets when the records came. The next survey takes all of them for old ones.
+    pub(crate) fn forget_times(&mut self) {
+        self.history = History::default();
     }
 
     /// True if the record at `offset` came before the first survey, so that [`Self::age`] is too low.
@@ -59,8 +79,8 @@ impl Tracked {
     }
 
     /// Takes a survey that comes `since` after the last one.
-    pub(crate) fn surveyed(&mut self, high_watermark: Offset, now: Duration, since: Duration) {
-        self.history.note(now, high_watermark);
+    pub(crate) fn surveyed(&mut self, log: Extent, now: Duration, since: Duration) {
+        self.history.note(now, log);
         self.fill_bytes_per_s = blend(self.fill_bytes_per_s, std::mem::take(&mut self.stored_bytes), since);
     }
 
@@ -89,6 +109,27 @@ pub(crate) struct GroupLag {
     pub(crate) records: u64,
     /// The oldest records of a partition are unread, so the next deletion there takes them.
     pub(crate) next_to_go: bool,
+    /// Time until a limit of age or size may delete an unread record, if the group reads no more.
+    pub(crate) expires_in: Option<Duration>,
+    /// That time, if the group should be warned.
+    pub(crate) loses_in: Option<Duration>,
+    /// Deleted records that the group will skip, or has just skipped.
+    pub(crate) lost_records: u64,
+    /// False if the group counts from its assignment in all these partitions.
+    pub(crate) has_committed: bool,
+}
+
+impl GroupLag {
+    /// Adds the lag in another partition.
+    pub(crate) fn add(&mut self, other: Self) {
+        self.time = self.time.max(other.time);
+        self.records = self.records.saturating_add(other.records);
+        self.next_to_go |= other.next_to_go;
+        self.expires_in = self.expires_in.into_iter().chain(other.expires_in).min();
+        self.loses_in = self.loses_in.into_iter().chain(other.loses_in).min();
+        self.lost_records = self.lost_records.saturating_add(other.lost_records);
+        self.has_committed |= other.has_committed;
+    }
 }
 
 /// Result of one pass.
@@ -97,6 +138,7 @@ pub(crate) struct Survey {
     pub(crate) topics: BTreeMap<TopicId, TopicHere>,
     /// By group and topic.
     pub(crate) groups: BTreeMap<(Arc<str>, TopicId), GroupLag>,
+    pub(crate) at_risk: GroupsAtRisk,
     /// Number of partitions led here, by the size of their in-sync set.
     pub(crate) in_sync: BTreeMap<usize, u32>,
     pub(crate) under_replicated: u32,

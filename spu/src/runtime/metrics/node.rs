@@ -42,7 +42,7 @@ const READABLE: Family = gauge(
 const GROUP_LAG: Family = gauge(
     "plimsoll_group_lag_seconds",
     GROUP,
-    "Least age of the oldest record that a group has not read. Take the `max` of all nodes.",
+    "Age of the oldest record that a group has not read, within 10 %. Take the `max` of all nodes.",
 );
 const GROUP_RECORDS: Family = gauge(
     "plimsoll_group_lag_records",
@@ -371,7 +371,8 @@ mod tests {
         for number in 1..=ALL {
             let topic = TopicId([number; 16]);
             survey.topics.insert(topic, TopicHere { disk_bytes: number.into(), ..TopicHere::default() });
-            let lag = GroupLag { time: Duration::from_secs(number.into()), records: 1, next_to_go: false };
+            let lag =
+                GroupLag { time: Duration::from_secs(number.into()), records: 1, ..GroupLag::default() };
             survey.groups.insert((format!("group-{number}").into(), topic), lag);
         }
         // No topic has a name, as if all were deleted.
@@ -381,7 +382,7 @@ mod tests {
         assert_eq!((topics.len(), topics[0].0, topics[0].1.disk_bytes), (1, REST, sum));
         let groups = furthest_behind(std::iter::once(&survey));
         assert_eq!((groups.len(), groups[0].0), (NAMED_MAX + 1, "group-70"));
-        let rest = GroupLag { time: Duration::from_secs(20), records: 20, next_to_go: false };
+        let rest = GroupLag { time: Duration::from_secs(20), records: 20, ..GroupLag::default() };
         assert_eq!(groups[NAMED_MAX], (REST, rest));
     }
 }

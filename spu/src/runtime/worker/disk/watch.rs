@@ -15,7 +15,6 @@ use super::samples::SampleSeen;
 use super::shortage;
 use super::trim_delay::TrimDelay;
 use super::volume_state::VolumeStateRequests;
-use crate::runtime::convert::offset;
 use crate::runtime::shared::cluster_time::ClusterTime;
 use crate::runtime::worker::repair::Repairs;
 use crate::runtime::worker::replication::trims::{ask_for_trim, review_trim_requests};
@@ -130,11 +129,9 @@ impl DiskWatch {
                 VolumeEvent::Reclaimed { partition, from, to, bytes, reason } => {
                     self.levels.reclaimed(bytes);
                     state.context.meter().reclaimed(reason, bytes);
-                    let (image, me) = (state.context.image(), state.context.spu());
-                    // Uploaded records count when they expire in the object store.
-                    let uploaded_to = state.tiered.logs.get(&partition).map_or(0, |progress| progress.end);
-                    let records = (from.max(offset(uploaded_to)), state.records_end(&partition, to));
-                    state.context.shared.meter.commits.deleted(&image, me, &partition, records);
+                    if let Some(replica) = state.replicas.get_mut(&partition) {
+                        replica.tracked.expired_to = to;
+                    }
                     tracing::debug!(%partition, %from, %to, bytes, ?reason, "the node deleted records");
                 }
                 VolumeEvent::TrimWanted { partition, to } => ask_for_trim(state, &partition, to),

@@ -2,6 +2,8 @@
 
 mod ages;
 mod forecast;
+mod kept_sizes;
+mod lags;
 pub(crate) mod survey;
 
 use std::collections::BTreeMap;
@@ -111,6 +113,8 @@ impl Publisher {
         let replicas = self.walk_replicas(state, &mut shown, now);
         let survey = self.surveyor.survey(state, now);
         shown.open_transactions.clone_from(&survey.open_transactions);
+        shown.groups.clone_from(&survey.at_risk.named);
+        shown.groups_left_out = survey.at_risk.left_out;
         shown.forecast = Some(survey.forecast);
         shown.growth.clone_from(&survey.growth);
         shown.freeable_bytes = self.surveyor.freeable().values().sum();

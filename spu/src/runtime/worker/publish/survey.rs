@@ -5,17 +5,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::ids::{Offset, PartitionId};
 use plimsoll_proto::v1;
 use plimsoll_storage::log::LogView;
 use plimsoll_storage::volume::pause_between_walks;
 
-use super::ages::{OldRecords, timestamp_at};
+use super::ages::timestamp_at;
 use super::forecast::Forecasting;
+use super::lags::Lags;
 use crate::forecast::Outlook;
-use crate::runtime::meter::survey::{GroupLag, Survey};
+use crate::runtime::meter::groups::at_risk::GroupsAtRisk;
+use crate::runtime::meter::history::Extent;
+use crate::runtime::meter::survey::Survey;
 use crate::runtime::worker::state::State;
-use crate::runtime::worker::state::remote::start_of;
 use crate::runtime::worker::state::replica::{Replica, Role};
 
 /// Shortest pause between two surveys.
@@ -35,7 +37,7 @@ pub(crate) struct Surveyor {
     /// Partitions of the offsets topic that this volume led at the last survey.
     offsets_led: BTreeSet<PartitionId>,
     forecasting: Forecasting,
-    old_records: OldRecords,
+    lags: Lags,
 }
 
 impl Surveyor {
@@ -48,9 +50,9 @@ impl Surveyor {
             find_oldest(state);
             let Outlook { forecast, growth } = self.forecasting.look(state, since.unwrap_or_default());
             let survey = look(state, now, since.unwrap_or_default());
-            let groups = lags(state, &mut self.old_records, now);
-            self.old_records.read(state, state.now() + READING_MAX);
-            self.last = Arc::new(Survey { forecast, growth, groups, ..survey });
+            let groups = self.lags.survey(state, now, READING_MAX);
+            let at_risk = GroupsAtRisk::among(&groups);
+            self.last = Arc::new(Survey { forecast, growth, groups, at_risk, ..survey });
         }
         self.last.clone()
     }
@@ -66,7 +68,7 @@ impl Surveyor {
         let stores: BTreeSet<PartitionId> = stores.collect();
         for partition in self.offsets_led.union(&stores) {
             let table = state.volume.offsets(partition).filter(|_| stores.contains(partition));
-            state.context.shared.meter.commits.learn(*partition, table);
+            state.context.shared.meter.commits.learn(*partition, table, state.context.cluster_ms());
         }
         self.offsets_led = stores;
     }
@@ -74,6 +76,8 @@ impl Surveyor {
 
 fn look(state: &mut State, now: Duration, since: Duration) -> Survey {
     let mut survey = Survey::default();
+    let image = state.context.image();
+    let me = state.context.spu();
     for (partition, replica) in &mut state.replicas {
         let Some(log) = state.volume.log(partition) else { continue };
         let high_watermark = match &replica.role {
@@ -81,7 +85,14 @@ fn look(state: &mut State, now: Duration, since: Duration) -> Survey {
             Role::Follows(_) | Role::Idle => log.high_watermark,
         };
         let tracked = &mut replica.tracked;
-        tracked.surveyed(high_watermark, now, since);
+        // A replica that catches up gets old records, so the time of their arrival is not their age.
+        let is_out_of_sync = || image.partition(partition).is_some_and(|info| !info.in_sync.contains(&me.0));
+        if matches!(replica.role, Role::Follows(_)) && is_out_of_sync() {
+            tracked.forget_times();
+        }
+        // Groups also read records that only the object store has.
+        let start = if state.tiered.logs.contains_key(partition) { Offset::ZERO } else { log.log_start };
+        tracked.surveyed(Extent { start, high_watermark, log_end: log.log_end }, now, since);
         let topic = survey.topics.entry(partition.topic_id).or_default();
         topic.replicas += 1;
         topic.disk_bytes += log.bytes + log.preallocated_bytes;
@@ -120,34 +131,6 @@ fn open_transactions(state: &State) -> Vec<v1::OpenTransaction> {
     oldest.sort_by_key(|open| Reverse(open.age_ms));
     oldest.truncate(v1::VolumeFacts::OPEN_TRANSACTIONS_MAX);
     oldest
-}
-
-/// Lag of groups in the partitions of this volume that this node counts.
-fn lags(
-    state: &State,
-    old_records: &mut OldRecords,
-    now: Duration,
-) -> BTreeMap<(Arc<str>, TopicId), GroupLag> {
-    let mut groups: BTreeMap<(Arc<str>, TopicId), GroupLag> = BTreeMap::new();
-    state.context.shared.meter.commits.each(&state.context.image(), state.context.spu(), |commit| {
-        let Some(replica) = state.replicas.get(&commit.partition) else { return };
-        let Some(log) = state.volume.log(&commit.partition) else { return };
-        let lag = groups.entry((commit.group.clone(), commit.partition.topic_id)).or_default();
-        let start = start_of(state, &commit.partition, &log);
-        let next = commit.offset.max(start);
-        let unread =
-            state.records_end(&commit.partition, log.high_watermark).get().saturating_sub(next.get());
-        if unread == 0 {
-            return;
-        }
-        lag.time = lag.time.max(replica.tracked.age(now, next));
-        if replica.tracked.is_before_surveys(next) {
-            lag.time = lag.time.max(old_records.age(state, commit.partition, next).unwrap_or_default());
-        }
-        lag.records += unread;
-        lag.next_to_go |= next == start;
-    });
-    groups
 }
 
 /// Reads the time of the first record of logs whose start has moved.

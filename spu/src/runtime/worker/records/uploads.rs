@@ -13,7 +13,7 @@ use plimsoll_proto::v1;
 use plimsoll_storage::log::ReadError;
 use plimsoll_tier::{BLOCK_BYTES, CopySource, Local, Piece, Retention};
 
-use crate::runtime::convert::{aborted_to_wire, millis, offset};
+use crate::runtime::convert::{aborted_to_wire, millis};
 use crate::runtime::worker::state::remote::{Progress, STALLED_AFTER};
 use crate::runtime::worker::state::replica::Role;
 use crate::runtime::worker::state::{State, spill};
@@ -70,12 +70,8 @@ fn look(
     let (remote, log) = (log_of(image, partition)?, state.volume.log(partition)?);
     let shared = &state.context.shared;
     summary.local_bytes += log.bytes;
-    if let Some(start) = progress.start.filter(|start| *start < remote.start.min(remote.end)) {
-        let expired = (offset(start), offset(remote.start.min(remote.end)));
-        shared.meter.commits.deleted(image, shared.spu, partition, expired);
-    }
     let waited = progress.waits_since.filter(|_| progress.end == remote.end);
-    *progress = Progress { start: Some(remote.start), end: remote.end, waits_since: None };
+    *progress = Progress { end: remote.end, waits_since: None };
 
     let (behind_bytes, behind) = state.volume.uploads(partition, remote.covered_to())?.behind();
     progress.waits_since = (behind_bytes > 0 && !is_paused(image, partition)).then(|| waited.unwrap_or(now));

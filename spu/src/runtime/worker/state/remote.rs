@@ -36,8 +36,6 @@ pub(crate) struct TieredLogs {
 /// The uploaded part of one log at the last look.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
-    /// `None` before the first look.
-    pub(crate) start: Option<u64>,
     pub(crate) end: u64,
     /// The log has had sealed segments to upload since this time, and `end` has not moved.
     pub(crate) waits_since: Option<Duration>,

@@ -1,0 +1,163 @@
+//! Measures the groups in the partitions of one volume: their lag, and the records that they lose.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plimsoll_proto::ids::{Offset, PartitionId, TopicId};
+use plimsoll_storage::log::LogView;
+
+use super::ages::OldRecords;
+use super::kept_sizes::{KeptSizes, bytes_of};
+use crate::runtime::meter::commits::{Commit, Position};
+use crate::runtime::meter::groups::{Backlog, GroupWatch, Sighting};
+use crate::runtime::meter::survey::GroupLag;
+use crate::runtime::worker::state::State;
+use crate::runtime::worker::state::remote::start_of;
+use crate::runtime::worker::state::replica::Replica;
+
+/// A group in one partition, from one survey to the next.
+#[derive(Debug)]
+struct Watched {
+    watch: GroupWatch,
+    position: Position,
+    /// The offset that `position` stands for.
+    offset: Offset,
+    surveyed_at: Duration,
+}
+
+/// The groups in the partitions of one volume that this node counts.
+#[derive(Debug, Default)]
+pub(super) struct Lags {
+    watched: BTreeMap<(PartitionId, Arc<str>), Watched>,
+    old_records: OldRecords,
+}
+
+impl Lags {
+    /// Makes a survey. Reads the times of old records for the next one, for up to `reading_max`.
+    pub(super) fn survey(
+        &mut self,
+        state: &mut State,
+        now: Duration,
+        reading_max: Duration,
+    ) -> BTreeMap<(Arc<str>, TopicId), GroupLag> {
+        let mut groups: BTreeMap<(Arc<str>, TopicId), GroupLag> = BTreeMap::new();
+        let mut sizes = KeptSizes::default();
+        state.context.shared.meter.commits.each(&state.context.image(), state.context.spu(), |commit| {
+            if let Some(lag) = self.measure(state, commit, &mut sizes, now) {
+                groups.entry((commit.group.clone(), commit.partition.topic_id)).or_default().add(lag);
+            }
+        });
+        self.watched.retain(|_, watched| watched.surveyed_at == now);
+        self.old_records.read(state, state.now() + reading_max);
+        groups
+    }
+
+    /// The lag of a group in one partition. `None` if this volume does not have the partition.
+    fn measure(
+        &mut self,
+        state: &State,
+        commit: &Commit,
+        sizes: &mut KeptSizes,
+        now: Duration,
+    ) -> Option<GroupLag> {
+        let partition = &commit.partition;
+        let replica = state.replicas.get(partition)?;
+        let log = state.volume.log(partition)?;
+        let key = (*partition, commit.group.clone());
+        let known = self.watched.get(&key).filter(|watched| watched.position == commit.position);
+        let offset = match (commit.position, known) {
+            (Position::Committed(offset), _) => offset,
+            (Position::AssignedAt(_), _) if state.volume.is_offset_store(partition) => return None,
+            (Position::AssignedAt(_), Some(known)) => known.offset,
+            (Position::AssignedAt(ms), None) => end_at(state, partition, &log, ms, now)?,
+        };
+        let start = start_of(state, partition, &log);
+        let end = state.records_end(partition, log.high_watermark);
+        let next = offset.max(start);
+        let records = end.get().saturating_sub(next.get());
+        let deletes = deletes_records(state, partition, replica);
+
+        let mut backlog = Backlog::default();
+        if records > 0 {
+            backlog.lag = self.age(state, commit, replica, next, now);
+        }
+        if records > 0 && deletes {
+            backlog.idle = idle(state, partition, &log).unwrap_or_default();
+            backlog.fill_bytes_per_s = replica.tracked.fill_bytes_per_s();
+            backlog.age_max = replica.settings.retention_age_max;
+            backlog.bytes_max = sizes.of(state, partition);
+        }
+        if backlog.bytes_max.is_some() {
+            // Records count as equally large.
+            let all = u128::from(log.log_end.get().saturating_sub(start.get()).max(records));
+            let bytes = u128::from(bytes_of(state, partition)) * u128::from(records) / all;
+            backlog.bytes = u64::try_from(bytes).unwrap_or(u64::MAX);
+        }
+        let seen = Sighting {
+            position: offset.get(),
+            deleted_to: if deletes { start.min(end).get() } else { 0 },
+            expired_to: replica.tracked.expired_to.get(),
+            end: end.get(),
+            is_abandoned: commit.is_abandoned,
+            backlog,
+        };
+        let watched = self.watched.entry(key).or_insert_with(|| Watched {
+            watch: GroupWatch::new(&seen, now),
+            position: commit.position,
+            offset,
+            surveyed_at: now,
+        });
+        watched.position = commit.position;
+        watched.offset = offset;
+        watched.surveyed_at = now;
+        let risk = watched.watch.judge(&seen, now);
+        state.context.shared.meter.commits.count_lost(&commit.group, risk.newly_lost_records);
+        Some(GroupLag {
+            time: backlog.lag,
+            records,
+            next_to_go: records > 0 && next == start,
+            expires_in: backlog.expires_in(),
+            loses_in: risk.loses_in,
+            lost_records: risk.lost_records,
+            has_committed: matches!(commit.position, Position::Committed(_)),
+        })
+    }
+
+    fn age(
+        &mut self,
+        state: &State,
+        commit: &Commit,
+        replica: &Replica,
+        next: Offset,
+        now: Duration,
+    ) -> Duration {
+        let surveyed = replica.tracked.age(now, next);
+        if !replica.tracked.is_before_surveys(next) {
+            return surveyed;
+        }
+        surveyed.max(self.old_records.age(state, &commit.group, commit.partition, next).unwrap_or_default())
+    }
+}
+
+/// False for a log that only loses values which newer ones have replaced.
+fn deletes_records(state: &State, partition: &PartitionId, replica: &Replica) -> bool {
+    replica.settings.cleaning.is_none_or(|cleaning| cleaning.deletes)
+        && !state.volume.is_offset_store(partition)
+}
+
+/// Time since the last append.
+fn idle(state: &State, partition: &PartitionId, log: &LogView) -> Option<Duration> {
+    let last = Offset::new(log.log_end.get().checked_sub(1)?).ok()?;
+    let appended_ms = state.volume.appended_ms(partition, last)?;
+    Some(Duration::from_millis(state.context.cluster_ms().saturating_sub(appended_ms)))
+}
+
+/// The end of a log at the cluster time `ms`. If records have come since, it is the end at the survey before that time.
+fn end_at(state: &State, partition: &PartitionId, log: &LogView, ms: u64, now: Duration) -> Option<Offset> {
+    let ago = Duration::from_millis(state.context.cluster_ms().saturating_sub(ms));
+    if idle(state, partition, log).is_some_and(|idle| idle > ago) {
+        return Some(log.log_end);
+    }
+    state.replicas.get(partition)?.tracked.end_at(now.saturating_sub(ago))
+}
