@@ -111,6 +111,7 @@ service!(VolumesService(v1::volumes_client::VolumesClient<Channel>) {
     list_logs(ListLogsRequest) -> ListLogsResponse;
     list_group_lags(ListGroupLagsRequest) -> ListGroupLagsResponse;
     list_free_space(ListFreeSpaceRequest) -> ListFreeSpaceResponse;
+    list_timeline(ListTimelineRequest) -> ListTimelineResponse;
     list_denials(ListDenialsRequest) -> ListDenialsResponse;
     abort_open_transaction(AbortOpenTransactionRequest) -> AbortOpenTransactionResponse;
     check_object_store(CheckObjectStoreRequest) -> CheckObjectStoreResponse;

@@ -106,6 +106,7 @@ pub const GRPC: &[(&str, Needs)] = &[
     ("plimsoll.v1.Volumes/Recover", Needs::Cluster(Admin)),
     ("plimsoll.v1.Volumes/ListFreeSpace", Needs::Cluster(Describe)),
     ("plimsoll.v1.Volumes/ListGroupLags", Needs::Cluster(Describe)),
+    ("plimsoll.v1.Volumes/ListTimeline", Needs::Cluster(Describe)),
     ("plimsoll.v1.Group/GroupHeartbeat", Needs::On(Group)),
     ("plimsoll.v1.Group/CommitOffsets", Needs::On(Group)),
     ("plimsoll.v1.Group/FetchOffsets", Needs::On(Describe)),

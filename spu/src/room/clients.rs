@@ -1,11 +1,11 @@
-//! The clients that write a topic, so that a refusal can name them.
+//! The clients that write a topic, so that a refusal and the console can name them.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use plimsoll_proto::v1::VolumeFacts;
+use plimsoll_proto::v1::{TopicWriter, VolumeFacts};
 
 /// A longer name of a user or a client is cut off.
 const LETTERS_MAX: usize = 64;
@@ -68,6 +68,7 @@ struct Counted {
     /// The bytes that keep its place. They include those of the clients that had the place before.
     rank_bytes: u64,
     own_bytes: u64,
+    wrote_at: Duration,
 }
 
 /// The clients that have written most to one topic lately. Any number of them takes the same memory, and one with more than
@@ -84,12 +85,13 @@ impl TopicClients {
         if let Some(known) = self.places.iter_mut().find(|known| known.client.hash == client.hash) {
             known.rank_bytes += bytes;
             known.own_bytes += bytes;
+            known.wrote_at = now;
             return;
         }
         self.places.sort_by_key(|known| std::cmp::Reverse(known.rank_bytes));
         let ousted = if self.places.len() == PLACES { self.places.pop() } else { None };
         let rank_bytes = ousted.map_or(0, |ousted| ousted.rank_bytes) + bytes;
-        self.places.push(Counted { client: client.clone(), rank_bytes, own_bytes: bytes });
+        self.places.push(Counted { client: client.clone(), rank_bytes, own_bytes: bytes, wrote_at: now });
     }
 
     fn forget(&mut self, now: Duration) {
@@ -108,9 +110,22 @@ impl TopicClients {
 
     /// Their names, the largest writer first.
     pub(super) fn names(&self) -> Vec<String> {
+        self.largest().map(|known| known.client.text.to_string()).collect()
+    }
+
+    /// As [`Self::names`], with the time since the last batch of each.
+    pub(super) fn writers(&self, now: Duration) -> Vec<TopicWriter> {
+        let writer = |known: &Counted| TopicWriter {
+            client: known.client.text.to_string(),
+            idle_ms: u64::try_from(now.saturating_sub(known.wrote_at).as_millis()).unwrap_or(u64::MAX),
+        };
+        self.largest().map(writer).collect()
+    }
+
+    fn largest(&self) -> impl Iterator<Item = &Counted> {
         let mut places: Vec<&Counted> = self.places.iter().collect();
         places.sort_by_key(|known| std::cmp::Reverse(known.own_bytes));
-        places.iter().take(VolumeFacts::CLIENTS_MAX).map(|known| known.client.text.to_string()).collect()
+        places.into_iter().take(VolumeFacts::CLIENTS_MAX)
     }
 }
 
@@ -133,6 +148,7 @@ mod tests {
         }
         let names = clients.names();
         assert_eq!(names[0], "127.0.0.1:2 (user 'shop', client id 'app')");
+        assert_eq!(clients.writers(later + HALF_LIFE)[0].idle_ms, 60_000);
         assert_eq!((names.len(), clients.places.len()), (VolumeFacts::CLIENTS_MAX, PLACES));
     }
 

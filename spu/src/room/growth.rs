@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_proto::ids::{PartitionId, TopicId};
+use plimsoll_proto::v1::TopicWriter;
 
 use super::clients::{ClientName, TopicClients};
 use super::space::VolumeSpace;
@@ -189,6 +190,11 @@ impl GrowthAccount {
     /// The names of the clients that have offered most to the logs of a topic which are led here.
     pub(crate) fn clients_of(&self, topic: TopicId) -> Vec<String> {
         self.topics.get(&topic).map(|topic| topic.clients.names()).unwrap_or_default()
+    }
+
+    /// As [`Self::clients_of`], with the time since the last batch of each.
+    pub(crate) fn writers_of(&self, topic: TopicId, now: Duration) -> Vec<TopicWriter> {
+        self.topics.get(&topic).map(|topic| topic.clients.writers(now)).unwrap_or_default()
     }
 
     pub(super) fn writer_of_topic(&self, topic: TopicId) -> Option<u64> {

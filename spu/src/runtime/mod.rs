@@ -42,6 +42,7 @@ pub use handle::replication::{POSITIONS_MAX, ReplicationHandle};
 pub use handle::subscription::Subscription;
 pub(crate) use handle::throttle::Transfer;
 pub use handle::throttle::{ReplicationThrottle, Side};
+pub(crate) use handle::timeline::TimelineHandle;
 pub use handle::transactions::TransactionsHandle;
 pub(crate) use messages::work::Condition;
 pub use meter::commits::{Commits, lag_counter};

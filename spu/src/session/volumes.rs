@@ -11,7 +11,7 @@ use plimsoll_proto::v1::{self, ErrorDetail, Operation};
 use tonic::{Request, Response, Status};
 
 use super::request::invalid;
-use crate::runtime::NodeHandle;
+use crate::runtime::{NodeHandle, TimelineHandle};
 
 /// Longest time for which a mark may stay lowered.
 const BORROW_MAX: Duration = Duration::from_secs(24 * 3600);
@@ -214,6 +214,30 @@ impl v1::volumes_server::Volumes for VolumesService {
         request: Request<v1::ListFreeSpaceRequest>,
     ) -> Result<Response<v1::ListFreeSpaceResponse>, Status> {
         Ok(Response::new(self.node.orders().free_space(&request.into_inner().volume_id)?))
+    }
+
+    async fn list_timeline(
+        &self,
+        request: Request<v1::ListTimelineRequest>,
+    ) -> Result<Response<v1::ListTimelineResponse>, Status> {
+        let permit = Permit::of(&request)?;
+        let request = request.into_inner();
+        let timeline = TimelineHandle::new(&self.node, request.whole_day);
+        let answer = match (&request.topic_id[..], request.group.as_str()) {
+            ([], "") => timeline.of_node(),
+            ([], group) => {
+                permit.check(Operation::Describe, Resource::Group(group))?;
+                let scope = permit.scope();
+                timeline.of_group(group, |topic| self.node.is_seen(&scope, &topic.0))
+            }
+            (topic_id, "") => {
+                let topic = TopicId::from_slice(topic_id).map_err(|error| invalid(error.to_string()))?;
+                self.node.check_topic(&permit, Operation::Describe, topic)?;
+                timeline.of_topic(topic).await
+            }
+            _ => return Err(invalid("name a topic or a group, not both").into()),
+        };
+        Ok(Response::new(answer))
     }
 
     async fn list_group_lags(

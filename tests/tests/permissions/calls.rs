@@ -152,6 +152,7 @@ pub(crate) const CALLS: &[Call] = &[
     call("plimsoll.v1.Volumes/Recover", ADMINS, nothing),
     call("plimsoll.v1.Volumes/ListFreeSpace", WATCHERS, nothing),
     call("plimsoll.v1.Volumes/ListGroupLags", WATCHERS, nothing),
+    call("plimsoll.v1.Volumes/ListTimeline", WATCHERS, nothing),
     call("plimsoll.v1.Group/GroupHeartbeat", "group admin server", |_| {
         v1::GroupHeartbeatRequest {
             group: group(),

@@ -19,6 +19,7 @@ pub(crate) mod repair;
 pub(crate) mod replication;
 pub(crate) mod subscription;
 pub(crate) mod throttle;
+pub(crate) mod timeline;
 pub(crate) mod transactions;
 
 use std::collections::BTreeMap;
@@ -48,6 +49,7 @@ use super::convert::millis;
 use super::messages::WorkerHandle;
 use super::messages::view::VolumeView;
 use super::messages::work::{Deletion, Work};
+use super::meter::timeline::Timeline;
 use super::refusal;
 use super::request::{ControlRequest, FetchJob, Fetched, ListOffsetsJob, ProduceJob, ProduceResult};
 use super::shared::missing::MissingVolume;
@@ -80,6 +82,7 @@ struct Inner {
     move_rate: move_rate::MoveRate,
     readiness: Readiness,
     quotas: QuotaUse,
+    timeline: Mutex<Timeline>,
 }
 
 impl NodeHandle {
@@ -107,6 +110,7 @@ impl NodeHandle {
                 move_rate: move_rate::MoveRate::default(),
                 readiness: Readiness::default(),
                 quotas: QuotaUse::default(),
+                timeline: Mutex::default(),
             }),
         };
         let inner = handle.inner.clone();
@@ -114,6 +118,8 @@ impl NodeHandle {
             let watched = watch_serving(Arc::downgrade(&inner), worker.view.clone());
             inner.host.tasks.spawn("produce serving", watched).detach();
         }
+        let sampling = timeline::take_samples(Arc::downgrade(&inner), inner.host.clock.clone());
+        inner.host.tasks.spawn("timeline", sampling).detach();
         handle
     }
 

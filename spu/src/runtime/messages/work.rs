@@ -285,6 +285,8 @@ pub(crate) enum Order {
     },
     /// Returns the sizes of logs.
     Logs { topic: Option<TopicId>, after: Option<PartitionId>, reply: Reply<v1::ListLogsResponse> },
+    /// Returns the clients that have lately offered most to a topic.
+    Writers { topic: TopicId, reply: Reply<Vec<v1::TopicWriter>> },
     /// Lowers the mark of ReadOnly. With 0 bytes, restores it.
     Borrow { bytes: u64, ttl: Duration, dry_run: bool, reply: Reply<v1::BorrowResponse> },
     /// Starts a scrub, unless one is running, and returns its progress.

@@ -4,6 +4,7 @@ pub(crate) mod commits;
 mod free_space;
 mod history;
 pub(crate) mod survey;
+pub(crate) mod timeline;
 pub(crate) mod topics;
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use plimsoll_proto::ids::TopicId;
 
-/// Number of topics with a count of their own. All others share one, so a cluster with many topics does not
+/// Number of topics with metrics of their own. All others share theirs, so a cluster with many topics does not
 /// flood its monitoring.
 pub(crate) const TOPICS_MAX: usize = 100;
 
@@ -17,6 +17,8 @@ pub(crate) struct Traffic {
     pub(crate) in_records: AtomicU64,
     pub(crate) out_bytes: AtomicU64,
     pub(crate) out_records: AtomicU64,
+    /// The shared count, if this topic has no metrics of its own.
+    rest: Option<Arc<Traffic>>,
 }
 
 impl Traffic {
@@ -24,12 +26,18 @@ impl Traffic {
     pub(crate) fn took(&self, bytes: u64, records: u64) {
         self.in_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.in_records.fetch_add(records, Ordering::Relaxed);
+        if let Some(rest) = &self.rest {
+            rest.took(bytes, records);
+        }
     }
 
     /// Consumers got batches.
     pub(crate) fn gave(&self, bytes: u64, records: u64) {
         self.out_bytes.fetch_add(bytes, Ordering::Relaxed);
         self.out_records.fetch_add(records, Ordering::Relaxed);
+        if let Some(rest) = &self.rest {
+            rest.gave(bytes, records);
+        }
     }
 }
 
@@ -37,6 +45,8 @@ impl Traffic {
 #[derive(Debug, Default)]
 pub(crate) struct Topics {
     named: Mutex<BTreeMap<TopicId, Arc<Traffic>>>,
+    /// The topics that add to `rest`. Lock `named` first.
+    unnamed: Mutex<BTreeMap<TopicId, Arc<Traffic>>>,
     rest: Arc<Traffic>,
 }
 
@@ -44,10 +54,15 @@ impl Topics {
     /// The counts of a topic. A topic keeps them as long as the node has a replica of it.
     pub(crate) fn of(&self, topic: TopicId) -> Arc<Traffic> {
         let mut named = self.named.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unnamed = self.unnamed.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(traffic) = unnamed.get(&topic).filter(|traffic| Arc::strong_count(traffic) > 1) {
+            return traffic.clone();
+        }
         if !named.contains_key(&topic) && named.len() >= TOPICS_MAX {
             named.retain(|_, traffic| Arc::strong_count(traffic) > 1);
             if named.len() >= TOPICS_MAX {
-                return self.rest.clone();
+                let new = || Arc::new(Traffic { rest: Some(self.rest.clone()), ..Traffic::default() });
+                return unnamed.entry(topic).or_insert_with(new).clone();
             }
         }
         named.entry(topic).or_default().clone()
@@ -61,7 +76,20 @@ impl Topics {
         (taken, all().map(|traffic| traffic.out_bytes.load(Ordering::Relaxed)).sum())
     }
 
-    /// The topics with counts of their own, and the sum of all others.
+    /// Bytes in and bytes out, of each topic. Forgets the unnamed topics that have left the node.
+    pub(crate) fn byte_totals(&self) -> BTreeMap<TopicId, [u64; 2]> {
+        let named = self.named.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unnamed = self.unnamed.lock().unwrap_or_else(PoisonError::into_inner);
+        let bytes = |traffic: &Traffic| {
+            [&traffic.in_bytes, &traffic.out_bytes].map(|count| count.load(Ordering::Relaxed))
+        };
+        let totals =
+            unnamed.iter().chain(named.iter()).map(|(topic, traffic)| (*topic, bytes(traffic))).collect();
+        unnamed.retain(|_, traffic| Arc::strong_count(traffic) > 1);
+        totals
+    }
+
+    /// The topics with metrics of their own, and the sum of all others.
     pub(crate) fn all(&self) -> (Vec<(TopicId, Arc<Traffic>)>, &Traffic) {
         let named = self.named.lock().unwrap_or_else(PoisonError::into_inner);
         (named.iter().map(|(topic, traffic)| (*topic, traffic.clone())).collect(), &self.rest)
@@ -78,11 +106,12 @@ mod tests {
         let id = |n: usize| TopicId([u8::try_from(n).expect("small"); 16]);
         let mut kept: Vec<_> = (0..TOPICS_MAX).map(|n| topics.of(id(n))).collect();
         let (one, two) = (topics.of(id(TOPICS_MAX)), topics.of(id(TOPICS_MAX + 1)));
-        assert!(Arc::ptr_eq(&one, &two));
         one.took(7, 1);
-        assert_eq!(topics.all().1.in_bytes.load(Ordering::Relaxed), 7);
+        two.took(2, 1);
+        assert_eq!(topics.all().1.in_bytes.load(Ordering::Relaxed), 9);
+        assert_eq!(topics.byte_totals()[&id(TOPICS_MAX)], [7, 0]);
         kept.pop();
-        assert!(!Arc::ptr_eq(&topics.of(id(TOPICS_MAX + 1)), &one), "a topic is gone, so there is room");
+        assert!(topics.of(id(TOPICS_MAX + 2)).rest.is_none(), "a topic is gone, so there is room");
         assert!(Arc::ptr_eq(&topics.of(id(0)), &kept[0]));
     }
 }

@@ -43,6 +43,9 @@ pub(crate) fn on_order(state: &mut State, scrubbing: &mut Scrubbing, order: Orde
             let logs = sizes(state, topic, after, LOGS_MAX);
             drop(reply.send(Ok(logs)));
         }
+        Order::Writers { topic, reply } => {
+            drop(reply.send(Ok(state.usage.account().writers_of(topic, state.now()))));
+        }
         Order::Borrow { bytes, ttl, dry_run, reply } => {
             drop(reply.send(borrow(state, bytes, ttl, dry_run)));
         }
