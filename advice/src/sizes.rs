@@ -39,6 +39,8 @@ pub struct Size {
     pub bytes: u64,
     /// Size of all known copies, including preallocated space.
     pub disk_bytes: u64,
+    /// Bytes per second that are written to one copy.
+    pub fill_bytes_per_s: u64,
     /// Absent unless the topic is compacted.
     pub cleaning: Option<Cleaning>,
     /// Absent unless the topic has remote storage.
@@ -112,6 +114,7 @@ impl Sizes {
             high_watermark: log.high_watermark,
             log_end: log.log_end,
             bytes: log.bytes.saturating_add(log.remote.map_or(0, |remote| remote.evicted_bytes)),
+            fill_bytes_per_s: log.fill_bytes_per_s,
             cleaning: log.cleaning,
             remote: log.remote,
             disk_bytes: copies.iter().map(Copy::disk_bytes).sum(),

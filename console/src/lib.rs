@@ -10,6 +10,7 @@
 //! Start at [`Console`].
 
 mod change;
+mod expiry;
 mod figures;
 mod guard;
 mod layout;
@@ -24,6 +25,7 @@ mod sessions;
 mod sign_on;
 mod stock;
 mod text;
+mod timeline;
 mod visit;
 
 use std::sync::Arc;

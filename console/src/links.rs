@@ -50,6 +50,10 @@ pub(crate) fn drain(spu: u32) -> String {
     to("/change/drain", &[("spu", &spu.to_string())])
 }
 
+pub(crate) fn bring_back(spu: u32) -> String {
+    to("/change/bring-back", &[("spu", &spu.to_string())])
+}
+
 pub(crate) fn reset(group: &str) -> String {
     to("/change/reset", &[("group", group)])
 }

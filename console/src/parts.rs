@@ -1,8 +1,6 @@
 //! Small parts that several pages have.
 
 use maud::{Markup, html};
-use plimsoll_advice::lags::Lag;
-use plimsoll_advice::words::span;
 use plimsoll_host::config::ByteSize;
 
 use crate::text::{count, prose};
@@ -133,24 +131,6 @@ pub(crate) fn paged<'a, T>(all: &'a [T], page: &str, link: impl Fn(&str) -> Stri
         }
     };
     (all.chunks(ROWS_MAX).nth(page - 1).unwrap_or_default(), links)
-}
-
-/// Columns of [`lag_cells`].
-pub(crate) const LAG_COLUMNS: [&str; 3] = ["Unread records", "Behind by", "Unread records expire"];
-
-pub(crate) fn lag_cells(lag: &Lag) -> Markup {
-    html! {
-        td { (count(lag.unread_records)) }
-        td { (span(lag.lag_ms)) }
-        td {
-            @match lag.expires_in_ms {
-                None => "not by age",
-                Some(0) => (tag(Tone::Bad, "now")),
-                Some(ms) => { "in " (span(ms)) },
-            }
-            @if lag.next_to_go { " " (tag(Tone::Warn, "first to be deleted")) }
-        }
-    }
 }
 
 /// Numbers with commas between them.

@@ -19,6 +19,7 @@ use crate::problem::Problem;
 use crate::recent::Recent;
 use crate::records::search::Results;
 use crate::stock::Stock;
+use crate::timeline::{Period, Subject, Timeline};
 
 /// A page does not wait longer for coordinators and leaders.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
@@ -65,6 +66,7 @@ pub(crate) struct Session {
     consumers: Recent<Answer<Vec<Described>>>,
     users: Recent<Answer<ChangeAccessResponse>>,
     scope: Recent<Scope>,
+    timelines: Recent<Timeline>,
 }
 
 impl Session {
@@ -86,6 +88,7 @@ impl Session {
             consumers: Recent::new(host),
             users: Recent::new(host),
             scope: Recent::new(host),
+            timelines: Recent::new(host),
         }
     }
 
@@ -95,6 +98,13 @@ impl Session {
 
     pub(crate) async fn stock(&self) -> Arc<Stock> {
         self.stock.get("", |_| Stock::ask(self.client.clone(), self.host.clone())).await
+    }
+
+    pub(crate) async fn timeline(&self, subject: Subject, period: Period) -> Arc<Timeline> {
+        let key = format!("{period:?} {subject:?}");
+        self.timelines
+            .get(&key, |_| Timeline::ask(self.client.clone(), self.host.clone(), subject, period))
+            .await
     }
 
     pub(crate) async fn groups(&self) -> Arc<Answer<Vec<GroupInfo>>> {

@@ -29,11 +29,11 @@ pub(crate) struct Stocked {
     /// False if no node has told a size.
     pub(crate) is_known: bool,
     pub(crate) records: u64,
-    /// Size of one copy.
+    /// Size and rate of one copy.
     pub(crate) bytes: u64,
-    /// Size and rate of all copies.
-    pub(crate) disk_bytes: u64,
     pub(crate) fill_bytes_per_s: u64,
+    /// Size of all copies.
+    pub(crate) disk_bytes: u64,
     /// Absent unless the topic has remote storage.
     pub(crate) remote_bytes: Option<u64>,
     /// Everything since this time can be read, in milliseconds since 1970.
@@ -48,7 +48,6 @@ impl Stock {
         let mut topics: BTreeMap<TopicId, Stocked> = stocked.collect();
         for (partition, copy) in sizes.copies() {
             if let Some(topic) = topics.get_mut(&partition.topic_id) {
-                topic.fill_bytes_per_s = topic.fill_bytes_per_s.saturating_add(copy.fill_bytes_per_s());
                 topic.readable_since_ms = topic.readable_since_ms.max(copy.oldest_ms());
             }
         }
@@ -76,6 +75,7 @@ impl Stocked {
             topic.is_known = true;
             topic.records = topic.records.saturating_add(size.high_watermark.saturating_sub(size.log_start));
             topic.bytes = topic.bytes.saturating_add(size.bytes);
+            topic.fill_bytes_per_s = topic.fill_bytes_per_s.saturating_add(size.fill_bytes_per_s);
             topic.disk_bytes = topic.disk_bytes.saturating_add(size.disk_bytes);
             if let Some(remote) = size.remote {
                 topic.remote_bytes = Some(topic.remote_bytes.unwrap_or(0).saturating_add(remote.bytes));

@@ -28,6 +28,7 @@ pub(crate) enum Kind {
     Delete,
     Reset,
     Drain,
+    BringBack,
     Pause,
     Resume,
 }
@@ -43,7 +44,7 @@ impl Kind {
             Self::Delete => visit.check_may(Operation::Delete, topic),
             Self::Reset => visit.check_may(Operation::Group, group),
             Self::DeleteGroup => visit.check_may(Operation::Delete, group),
-            Self::Reclaim | Self::Drain | Self::Pause | Self::Resume => {
+            Self::Reclaim | Self::Drain | Self::BringBack | Self::Pause | Self::Resume => {
                 visit.check_may(Operation::Admin, Resource::Cluster)
             }
         }
@@ -59,6 +60,7 @@ impl Kind {
             Self::Delete => "Delete the topic",
             Self::Reset => "Reset the group",
             Self::Drain => "Drain the node",
+            Self::BringBack => "Bring the node back",
             Self::Pause => "Pause the moves",
             Self::Resume => "Resume the moves",
         }
@@ -154,6 +156,7 @@ pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer
             (format!("Reset group {}", line(&fields.group)), Some(inputs), links::group(&fields.group))
         }
         Kind::Drain => (format!("Drain node {spu}"), None, "/cluster".to_owned()),
+        Kind::BringBack => (format!("Bring back node {spu}"), None, "/cluster".to_owned()),
         Kind::Pause | Kind::Resume => (kind.verb().to_owned(), None, "/cluster".to_owned()),
     };
     let inputs = html! {

@@ -28,6 +28,7 @@ enum Action {
     Delete(String),
     Reset(Wanted),
     Drain(SpuId),
+    BringBack(SpuId),
     /// False resumes the moves.
     Pause(bool),
 }
@@ -139,6 +140,9 @@ impl Order {
                 (Action::Reset(Wanted { group, topic, partitions, to }), command)
             }
             Kind::Drain => (Action::Drain(SpuId(*spu)), Typed::new("spu drain", &[&spu.to_string()])),
+            Kind::BringBack => {
+                (Action::BringBack(SpuId(*spu)), Typed::new("spu online", &[&spu.to_string()]))
+            }
             Kind::Pause => (Action::Pause(true), Typed::new("partition pause-moves", &[])),
             Kind::Resume => (Action::Pause(false), Typed::new("partition resume-moves", &[])),
         };
@@ -165,6 +169,11 @@ impl Order {
                 Ok(Outcome { told, warnings: Vec::new() })
             }
             Action::Drain(spu) => Box::pin(drain(&session.client, *spu, dry_run)).await,
+            Action::BringBack(spu) => {
+                let told =
+                    Box::pin(duty::set(&session.client, *spu, SpuDuty::Serving, false, dry_run)).await?;
+                Ok(Outcome { told, warnings: Vec::new() })
+            }
             Action::Pause(is_paused) => {
                 let told = Box::pin(moves::pause(&session.client, *is_paused, dry_run)).await?;
                 Ok(Outcome { told, warnings: Vec::new() })

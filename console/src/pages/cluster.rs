@@ -2,11 +2,14 @@
 
 use axum::response::Response;
 use maud::{Markup, html};
+use plimsoll_advice::duty::Left;
 use plimsoll_advice::health::Code;
 use plimsoll_advice::mirrors::{COLUMNS, MirroredTopic};
 use plimsoll_advice::moves::MovePlan;
 use plimsoll_advice::words::{self, hex, span};
-use plimsoll_client::{AlertState, ControllerStatus, ListAlertsResponse, SpuDuty, SpuState};
+use plimsoll_client::{
+    AlertState, ControllerStatus, ListAlertsResponse, ProcessFacts, SpuDuty, SpuId, SpuInfo, SpuState,
+};
 use plimsoll_host::config::ByteSize;
 
 use crate::figures::Figures;
@@ -28,10 +31,11 @@ async fn page(visit: &Visit) -> Answer<Page> {
     let body = html! {
         h1 { "Cluster" }
         p.dim.path { (hex(&figures.status.cluster_id)) " \u{b7} feature level " (figures.status.feature_level.max(1)) }
+        (bootstrap_servers(figures))
         section { h2 { "Storage nodes" } (nodes(visit, figures)) }
         section {
             h2 { "Controllers" }
-            (table("controllers", &["Controller", "Address", "State"], html! {
+            (table("controllers", &["Controller", "Address", "Version", "State"], html! {
                 @for controller in &figures.status.controllers { (controller_row(controller, figures.is_led())) }
             }))
         }
@@ -65,7 +69,7 @@ fn mirrors(topics: &[MirroredTopic]) -> Markup {
 
 fn nodes(visit: &Visit, figures: &Figures) -> Markup {
     let rows = html! {
-        @for info in figures.status.spus.iter().filter_map(|spu| spu.info.as_ref()) {
+        @for (spu, info) in figures.status.spus.iter().filter_map(|spu| Some((spu, spu.info.as_ref()?))) {
             @let volumes: Vec<_> = figures.volumes.iter().filter(|volume| volume.spu == info.spu_id).collect();
             @let tone = match info.state() {
                 _ if !figures.is_led() => Tone::Plain,
@@ -75,21 +79,71 @@ fn nodes(visit: &Visit, figures: &Figures) -> Markup {
             };
             tr id={ "node-" (info.spu_id) } {
                 td { (info.spu_id) }
-                td { (line(&info.address)) }
                 td {
                     (tag(tone, words::spu_state(info.state())))
-                    @if info.duty() != SpuDuty::Serving { " " (tag(Tone::Plain, &format!("duty: {}", words::duty(info.duty())))) }
+                    @if info.duty() != SpuDuty::Serving && info.state() != SpuState::Draining { " " (tag(Tone::Plain, &format!("duty: {}", words::duty(info.duty())))) }
                 }
-                td.name { @if info.rack.is_empty() { (UNKNOWN) } @else { (line(&info.rack)) } }
+                td { (line(&info.address)) }
+                td { (kafka_addresses(info)) }
+                td { (version(spu.process.as_ref())) }
+                td { @if info.rack.is_empty() { (UNKNOWN) } @else { (line(&info.rack)) } }
                 td { (volumes.iter().map(|it| it.leaders).sum::<u32>()) " of " (volumes.iter().map(|it| it.replicas).sum::<u32>()) }
-                td.path { @for volume in volumes { div { a href=(links::volume(volume)) { (line(&volume.path)) } } } }
-                td.end {
-                    @if visit.may_administer() { a href=(links::drain(info.spu_id)) aria-label={ "Drain node " (info.spu_id) } { "Drain" } }
-                }
+                td.path.name { @for volume in volumes { div { a href=(links::volume(volume)) { (line(&volume.path)) } } } }
+                td.end { @if visit.may_administer() { (changes(info)) } }
             }
         }
     };
-    table("nodes", &["Node (spu)", "Address", "State", "Rack", "Leads", "Disks", ""], rows)
+    let image = visit.session.client.metadata();
+    let is_drained =
+        |spu: &SpuId| image.spus[spu].duty() == SpuDuty::Draining && Left::of(&image, *spu).all == 0;
+    html! {
+        (table("nodes", &["Node (spu)", "State", "Address", "Kafka", "Version", "Rack", "Leads", "Disks", ""], rows))
+        @for spu in image.spus.keys().copied().filter(is_drained) {
+            p id={ "drained-" (spu.0) } {
+                "Node " (spu.0) " is drained: it has no replica. To remove it, stop it and run "
+                code { "plimsoll spu remove " (spu.0) (visit.console.settings.cluster_flags) } "."
+            }
+        }
+    }
+}
+
+/// The links to the other duties of a node.
+fn changes(info: &SpuInfo) -> Markup {
+    let spu = info.spu_id;
+    html! {
+        @if info.duty() != SpuDuty::Draining { a href=(links::drain(spu)) aria-label={ "Drain node " (spu) } { "Drain" } }
+        @if info.duty() != SpuDuty::Serving { a href=(links::bring_back(spu)) aria-label={ "Bring back node " (spu) } { "Bring back" } }
+    }
+}
+
+/// The setting with which Kafka clients find the cluster.
+fn bootstrap_servers(figures: &Figures) -> Markup {
+    let nodes = figures.status.spus.iter().filter_map(|spu| spu.info.as_ref());
+    let listening = nodes.filter(|info| !info.kafka_address.is_empty());
+    let addresses: Vec<String> = listening.map(|info| line(&info.kafka_address)).collect();
+    html! {
+        section id="kafka" {
+            h2 { "Address for Kafka clients" }
+            @if addresses.is_empty() {
+                p.dim { "No node listens for Kafka clients." }
+            } @else {
+                pre.command { "bootstrap.servers=" (addresses.join(",")) }
+            }
+        }
+    }
+}
+
+fn kafka_addresses(info: &SpuInfo) -> Markup {
+    html! {
+        @if info.kafka_address.is_empty() { (UNKNOWN) } @else { (line(&info.kafka_address)) }
+        @for (listener, address) in &info.kafka_listeners { div { (line(address)) " " span.dim { (line(listener)) } } }
+    }
+}
+
+/// Earlier versions do not tell theirs, and neither does a server that is down.
+fn version(process: Option<&ProcessFacts>) -> String {
+    let told = process.filter(|process| !process.version.is_empty());
+    told.map_or_else(|| UNKNOWN.to_owned(), |process| line(&process.version))
 }
 
 fn controller_row(controller: &ControllerStatus, is_led: bool) -> Markup {
@@ -104,6 +158,7 @@ fn controller_row(controller: &ControllerStatus, is_led: bool) -> Markup {
         tr id={ "controller-" (controller.controller_id) } {
             td { (controller.controller_id) }
             td { (line(&controller.address)) }
+            td { (version(controller.process.as_ref())) }
             td.name { (tag(tone, state)) @if controller.disk_full { " " (tag(Tone::Warn, "disk full")) } " " (line(&controller.failure)) }
         }
     }

@@ -13,13 +13,14 @@ use plimsoll_client::{GroupInfo, Operation};
 use plimsoll_proto::access::Resource;
 
 use super::Asked;
+use super::past::Past;
+use crate::expiry::{LAG_COLUMNS, RoomLimit, lag_cells};
 use crate::layout::{Page, Section};
 use crate::links;
-use crate::parts::{
-    LAG_COLUMNS, Tone, UNKNOWN, field, figure, lag_cells, paged, table, tag, unread, warning,
-};
+use crate::parts::{Tone, UNKNOWN, field, figure, paged, table, tag, unread, warning};
 use crate::session::Answer;
 use crate::text::{count, counted, line};
+use crate::timeline::Subject;
 use crate::visit::Visit;
 
 /// Number of groups that the list asks one by one.
@@ -41,6 +42,13 @@ fn summed(lags: &[Lag]) -> BTreeMap<&str, Lag> {
         sum.next_to_go |= lag.next_to_go;
     }
     sums
+}
+
+/// The limit that comes soonest among the topics in which a group is behind.
+fn room_limit(visit: &Visit, group: &str) -> RoomLimit {
+    let image = visit.session.client.metadata();
+    let behind = lags(visit).iter().filter(|lag| lag.group == group);
+    behind.map(|lag| RoomLimit::of(&image, &lag.topic)).max().unwrap_or_default()
 }
 
 pub(crate) async fn list(visit: Visit, Query(asked): Query<Asked>) -> Response {
@@ -84,7 +92,7 @@ async fn list_page(visit: &Visit, groups: &[GroupInfo], asked: &Asked) -> Page {
                     td.name { a href=(links::group(&group.group)) { (line(&group.group)) } @if group.is_queue { " " (tag(Tone::Plain, "queue")) } }
                     td { (group.members) }
                     @match (lags.get(group.group.as_str()), uncommitted.get(&group.group)) {
-                        (Some(lag), _) => (lag_cells(lag)),
+                        (Some(lag), _) => (lag_cells(lag, room_limit(visit, &group.group))),
                         (None, Some(unread)) => { td { (unread) } td { (UNKNOWN) } td { (UNKNOWN) } },
                         (None, None) if visit.figures().is_ok() && group.offsets > 0 => td.dim colspan="3" { "no lag reported" },
                         (None, None) => td.dim colspan="3" { "open the group for its lag" },
@@ -101,12 +109,14 @@ async fn list_page(visit: &Visit, groups: &[GroupInfo], asked: &Asked) -> Page {
 }
 
 pub(crate) async fn one(visit: Visit, Query(asked): Query<Asked>) -> Response {
-    let group = visit.session.group(&asked.name).await;
+    let past =
+        Past::ask(&visit, Subject::Group(asked.name.clone()), Resource::Group(&asked.name), &asked.period);
+    let (group, past) = tokio::join!(visit.session.group(&asked.name), past);
     let group: &Answer<Described> = &group;
-    visit.show(group.as_ref().map(|group| page(&visit, group, &asked)).map_err(Clone::clone))
+    visit.show(group.as_ref().map(|group| page(&visit, group, &past, &asked)).map_err(Clone::clone))
 }
 
-fn page(visit: &Visit, group: &Described, asked: &Asked) -> Page {
+fn page(visit: &Visit, group: &Described, past: &Past, asked: &Asked) -> Page {
     let name = group.group.as_str();
     let lags: Vec<&Lag> = lags(visit).iter().filter(|lag| lag.group == name).collect();
     let (shown, pages) =
@@ -134,6 +144,8 @@ fn page(visit: &Visit, group: &Described, asked: &Asked) -> Page {
             (figure("Members", group.members.len()))
             (figure("Coordinator", format!("node {}", group.coordinator)))
         }
+        // The nodes count lags from stored offsets. Without any, the chart would show a false zero.
+        @if group.offsets.iter().any(|read| read.committed.is_some()) { (past.lag(name)) }
         @if !lags.is_empty() {
             section id="behind" {
                 h2 { "Topics in which it is behind" }
@@ -141,7 +153,7 @@ fn page(visit: &Visit, group: &Described, asked: &Asked) -> Page {
                     @for lag in lags {
                         tr id={ "lag-" (lag.topic) } {
                             td.name { a href=(links::topic(&lag.topic)) { (lag.topic) } }
-                            (lag_cells(lag))
+                            (lag_cells(lag, RoomLimit::of(&visit.session.client.metadata(), &lag.topic)))
                         }
                     }
                 }))

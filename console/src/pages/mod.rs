@@ -1,4 +1,5 @@
 //! One module for each page. `disk`, `chart` and `findings` have parts that the overview and the page of a volume share.
+//! `past` and `plot` show traffic and lag over time.
 
 mod chart;
 pub(crate) mod cluster;
@@ -8,6 +9,8 @@ mod findings;
 pub(crate) mod groups;
 pub(crate) mod login;
 pub(crate) mod overview;
+mod past;
+mod plot;
 pub(crate) mod sign_on;
 pub(crate) mod topics;
 pub(crate) mod transactions;
@@ -22,4 +25,5 @@ pub(crate) struct Asked {
     search: String,
     sort: String,
     page: String,
+    period: String,
 }

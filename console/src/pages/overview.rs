@@ -1,13 +1,16 @@
 //! The first page: is all well, and if not, which disk fills, why, and what to do.
 
+use axum::extract::Query;
 use axum::response::Response;
 use maud::{Markup, html};
 use plimsoll_advice::health::{Verdict, verdict};
 use plimsoll_advice::taken::taken;
 use plimsoll_advice::volume::{Volume, why};
 use plimsoll_client::SpuState;
+use plimsoll_proto::access::Resource;
 
-use super::{disk, findings};
+use super::past::Past;
+use super::{Asked, disk, findings};
 use crate::figures::{Figures, Trouble};
 use crate::layout::{Page, Section};
 use crate::links;
@@ -15,16 +18,17 @@ use crate::parts::{Tone, UNKNOWN, figure, rate, size};
 use crate::session::Answer;
 use crate::stock::Stock;
 use crate::text::{count, line};
+use crate::timeline::Subject;
 use crate::visit::Visit;
 
 /// Number of volumes that get a sentence about what fills them. Each costs a pass over all replicas.
 const EXPLAINED_MAX: usize = 4;
 
-pub(crate) async fn show(visit: Visit) -> Response {
-    visit.show(page(&visit).await)
+pub(crate) async fn show(visit: Visit, Query(asked): Query<Asked>) -> Response {
+    visit.show(page(&visit, &asked).await)
 }
 
-async fn page(visit: &Visit) -> Answer<Page> {
+async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
     let figures = visit.figures()?;
     let is_pressing = |volume: &Volume| disk::is_pressing(volume, visit.look.is_old(volume));
     let mut volumes: Vec<&Volume> = figures.volumes.iter().collect();
@@ -34,6 +38,7 @@ async fn page(visit: &Visit) -> Answer<Page> {
         (disk::tone(volume, false) != Tone::Bad, volume.time_to_full_ms.unwrap_or(u64::MAX))
     });
     let stock = if worst.is_some() { Some(visit.session.stock().await) } else { None };
+    let past = Past::ask(visit, Subject::Cluster, Resource::Cluster, &asked.period).await;
     let (tone, word) = match verdict(&figures.findings) {
         _ if matches!(visit.look.trouble, Some(Trouble::Silent(_))) => (Tone::Plain, "Unknown"),
         Verdict::Ok if worst.is_some() => (Tone::Warn, "Filling"),
@@ -60,12 +65,13 @@ async fn page(visit: &Visit) -> Answer<Page> {
                 }
             }
             @if !figures.findings.is_empty() {
-                section id="findings" {
+                section.pressing[tone != Tone::Good] id="findings" {
                     h2 { @if tone == Tone::Good { "Notes" } @else { "What is wrong" } }
                     (findings::list(figures.findings.iter(), &figures.volumes, visit.now_ms()))
                 }
             }
         }
+        (past.traffic("/", ""))
         @if !figures.events.is_empty() {
             section id="recent" {
                 h2 { "Recent events" }

@@ -10,12 +10,13 @@ use plimsoll_advice::groups::{Described, unserved};
 use plimsoll_advice::settings;
 use plimsoll_advice::sizes::Size;
 use plimsoll_advice::words::span;
-use plimsoll_client::{Operation, PartitionId, PartitionInfo, SpuId, TopicId};
+use plimsoll_client::{Operation, PartitionId, PartitionInfo, SpuId, TopicId, TopicInfo};
 use plimsoll_host::config::Span;
 use plimsoll_proto::access::Resource;
 use plimsoll_proto::group::is_internal;
 
 use super::Asked;
+use super::past::Past;
 use crate::layout::{Page, Section};
 use crate::links;
 use crate::parts::{
@@ -26,6 +27,7 @@ use crate::problem::Problem;
 use crate::session::Answer;
 use crate::stock::Stocked;
 use crate::text::{count, counted, line};
+use crate::timeline::Subject;
 use crate::visit::Visit;
 
 const ORDERS: [(&str, &str); 3] = [("", "name"), ("size", "size"), ("growth", "growth")];
@@ -119,7 +121,8 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
     };
     let (shown, pages) =
         paged(&info.partitions, &asked.page, |page| links::to("/topic", &[("name", name), ("page", page)]));
-    let groups = visit.session.consumers(topic_id).await;
+    let past = Past::ask(visit, Subject::Topic(topic_id), Resource::Topic(name), &asked.period);
+    let (groups, past) = tokio::join!(visit.session.consumers(topic_id), past);
     let columns = ["Partition", "Leader", "Replicas", "In sync", "First offset", "Next offset", "Size"];
     let body = html! {
         div.spread id="title" {
@@ -132,6 +135,7 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
                 }
             }
         }
+        (origin(info, visit.now_ms()))
         (warning("missing", &stock.missing))
         dl.card.figures id="sizes" {
             (figure("Size and limit", against_limit(topic)))
@@ -141,6 +145,8 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
             @if let Some(bytes) = topic.remote_bytes { (figure("In the object store", size(bytes))) }
             (figure("Writes", rate(topic.fill_bytes_per_s)))
         }
+        (past.traffic("/topic", name))
+        (past.writers())
         section id="readers" {
             h2 { "Consumer groups" }
             (warning("unserved", &unserved(&stock.image).unwrap_or_default()))
@@ -160,6 +166,25 @@ async fn page(visit: &Visit, asked: &Asked) -> Answer<Page> {
         }
     };
     Ok(Page::live(Section::Topics, name, body))
+}
+
+/// Tells that a mirror fills the topic, or has filled it.
+fn origin(topic: &TopicInfo, now_ms: u64) -> Markup {
+    let Some(mirror) = &topic.mirror else { return html! {} };
+    let source = line(&mirror.source_cluster);
+    html! {
+        @if mirror.promoted_ms == 0 {
+            p.notice.plain id="origin" {
+                strong { "Mirrored topic." } " It is a copy from cluster " code { (source) } ". Producers are refused until you run "
+                code { "plimsoll mirror promote" } "."
+            }
+        } @else {
+            p.dim id="origin" {
+                "A mirror copied this topic from cluster " code { (source) } " until "
+                (span(now_ms.saturating_sub(mirror.promoted_ms))) " ago."
+            }
+        }
+    }
 }
 
 fn consumers(groups: &[Described]) -> Markup {

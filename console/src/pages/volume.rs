@@ -19,10 +19,11 @@ use plimsoll_proto::group::is_internal;
 use serde::Deserialize;
 
 use super::{chart, disk, findings};
+use crate::expiry::{LAG_COLUMNS, RoomLimit, lag_cells};
 use crate::figures::Figures;
 use crate::layout::{Page, Section};
 use crate::links;
-use crate::parts::{LAG_COLUMNS, UNKNOWN, figure, lag_cells, meter, rate, size, table, warning};
+use crate::parts::{UNKNOWN, figure, meter, rate, size, table, warning};
 use crate::problem::Problem;
 use crate::session::{Answer, in_time};
 use crate::stock::Stock;
@@ -116,7 +117,7 @@ async fn page(visit: &Visit, asked: &VolumeQuery) -> Answer<Page> {
         }
         (warning("missing", &stock.sizes.missing(|spu| spu.0 == volume.spu)))
         (fillers(visit, &stock, &topics))
-        (readers(figures, &topics))
+        (readers(figures, &topics, &visit.session.client.metadata()))
         @if !own.is_empty() {
             section id="findings" { h2 { "What is wrong" } (findings::list(own.into_iter(), &figures.volumes, visit.now_ms())) }
         }
@@ -265,7 +266,7 @@ fn fillers(visit: &Visit, stock: &Stock, topics: &[Taken]) -> Markup {
 }
 
 /// Groups that lose records, or hold back a trim, when room is made here.
-fn readers(figures: &Figures, topics: &[Taken]) -> Markup {
+fn readers(figures: &Figures, topics: &[Taken], image: &MetadataImage) -> Markup {
     let is_here = |name: &str| topics.iter().any(|topic| topic.topic == name);
     let lags: Vec<_> = figures.lags.iter().filter(|lag| is_here(&lag.topic)).take(SHOWN).collect();
     html! {
@@ -277,7 +278,7 @@ fn readers(figures: &Figures, topics: &[Taken]) -> Markup {
                         tr id={ "lag-" (links::encoded(&lag.group)) ":" (lag.topic) } {
                             td.name { a href=(links::group(&lag.group)) { (line(&lag.group)) } }
                             td.name { (lag.topic) }
-                            (lag_cells(lag))
+                            (lag_cells(lag, RoomLimit::of(image, &lag.topic)))
                         }
                     }
                 }))
