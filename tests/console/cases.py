@@ -4,6 +4,7 @@ import html
 import http.server
 import json
 import os
+import re
 import signal
 import struct
 import threading
@@ -19,7 +20,7 @@ import registry
 from browser import ENTER, OTHER_NAME, TAB, until
 from rig import Rig
 from testbed import keycloak
-from testbed.cluster import Cluster
+from testbed.cluster import ADMIN, Cluster
 from testbed.disks import fill, give_back
 
 TOPICS = 9000
@@ -68,6 +69,7 @@ def a_disk_fills_and_recovers(rig: Rig) -> None:
     page.wait(".cause", "Topic clicks takes")
     page.wait("#totals", "MiB/s")
     page.wait("#findings", "DISK_NEARFULL")
+    page.look(1200, 1040)
     rig.shot("filling")
     # The node delays the producer more and more, so another program takes the rest.
     page.wait(".level", "throttle")
@@ -238,6 +240,90 @@ def a_mirror_shows_its_lag_and_a_queue_its_backlog(rig: Rig) -> None:
     page.open(f"{rig.url}/cluster")
     page.wait("#mirror-jobs td:nth-child(3)", "777")
     rig.shot("mirror")
+    page.open(f"{rig.url}/topic?name=jobs")
+    page.wait("#origin", "Mirrored topic")
+    rig.shot("mirrored-topic")
+
+
+def shots_at_both_widths(rig: Rig, name: str) -> None:
+    for width in (360, 1200):
+        rig.browser.look(width, 1300)
+        assert rig.browser.run("return document.documentElement.scrollWidth") <= width, name
+        assert rig.browser.run(WEAK_CONTRASTS) == [], name
+        rig.shot(f"{name}-{width}")
+
+
+def kib_per_s(text: str) -> float:
+    """The first rate in the text; 0 if that has another unit."""
+    found = re.search(r"([\d.]+)(\w*B)/s", text)
+    return float(found[1]) if found and found[2] == "KiB" else 0
+
+
+@case
+def traffic_and_lag_have_a_past_and_a_missing_node_is_named(rig: Rig) -> None:
+    page = rig.browser
+    rig.start(spus=3)
+    rig.run("topic create orders quiet --partitions 3 --retention-topic-bytes 256MiB")
+    rig.run("group reset billing --topic orders --to earliest")
+    rig.feed("orders", "x" * 1023, 60_000, 100)
+    rig.run("produce orders", stdin=f"{'x' * 1023}\n" * 500)
+    rig.run("consume orders --from earliest --until-end")
+    # No page is open while the nodes take their first samples.
+    time.sleep(50)
+
+    def drawn(selector: str) -> str:
+        return str(page.run("return document.querySelector(arguments[0]).getAttribute('d')", selector))
+
+    for name, path in (("overview", "/"), ("topic", "/topic?name=orders")):
+        page.open(rig.url + path)
+        assert drawn("#traffic path.first:not(.incomplete)").count("H") >= 3
+        # Three replicas would make it 300.
+        until("the rate of the producer", lambda: 70 < kib_per_s(page.text("#traffic .first strong")) < 140)
+        assert "peak" in page.text("#traffic figcaption .second")
+        assert "is not known" in page.text("#extent") and not page.text("#lacks")
+        shots_at_both_widths(rig, name)
+    assert 0 < kib_per_s(page.text("#sizes div:last-child")) < 140
+    page.wait("#writers", "127.0.0.1:")
+    page.follow("Last day")
+    page.wait("#extent", "6 min")
+    rig.shot("day")
+    page.open(f"{rig.url}/topic?name=quiet")
+    assert page.text("#traffic .first strong") == "0B/s" and not page.text("#writers")
+
+    page.open(f"{rig.url}/group?name=billing")
+    assert int(page.text("#records-behind strong").replace(",", "")) > 1000
+    assert page.text("#time-behind strong") != "0 s"
+    page.wait("#lags", "at the topic's size limit")
+    shots_at_both_widths(rig, "lag")
+
+    page.open(f"{rig.url}/topic?name=orders")
+    rig.cluster.kill("spu-3")
+    page.wait("#lacks", "There is no answer from node 3")
+    assert not drawn("#traffic path.first:not(.incomplete)") and drawn("#traffic path.first.incomplete")
+    assert page.text("#traffic .first strong").startswith("at least")
+    rig.cluster.start_node(2)
+    page.wait("#lacks", "The figures of node 3 begin later")
+    until("a complete step", lambda: drawn("#traffic path.first:not(.incomplete)"))
+    shots_at_both_widths(rig, "restarted")
+
+
+@case
+def the_cluster_page_has_addresses_and_versions_and_brings_a_node_back(rig: Rig) -> None:
+    page = rig.browser
+    rig.start(controllers=3, spus=2)
+    version = rig.json("version")["plimsoll"]
+    page.open(f"{rig.url}/cluster")
+    assert page.text("#kafka pre") == f"bootstrap.servers={rig.cluster.servers}"
+    for server in ("node-1", "node-2", "controller-1", "controller-2", "controller-3"):
+        page.wait(f"#{server}", version)
+    rig.run("spu drain 2")
+    page.wait("#drained-2", "plimsoll spu remove 2")
+    page.wait("#node-2 .end", "Bring back")
+    assert "Drain" not in page.text("#node-2 .end")
+    shots_at_both_widths(rig, "cluster")
+    page.follow("Bring back")
+    page.click("#confirm")
+    page.wait("#done", "Brought back storage node 2")
 
 
 @case
@@ -284,7 +370,7 @@ def markup_and_control_characters_stay_text(rig: Rig) -> None:
     member = Consumer(rig.kafka | {"group.id": name, "client.id": name, "enable.auto.commit": False})
     member.subscribe(["t"])
     until("a record for the member", lambda: member.poll(1) is not None)
-    transactions = Producer(rig.kafka | {"transactional.id": name})
+    transactions = Producer(rig.kafka | {"transactional.id": name, "client.id": name})
     transactions.init_transactions(60)
     transactions.begin_transaction()
     transactions.produce("t", b"open")
@@ -304,6 +390,8 @@ def markup_and_control_characters_stay_text(rig: Rig) -> None:
     check(".value", words=shown)
     page.open(f"{rig.url}/record?topic=t&partition=0&offset=0")
     check("#key", "#value", "#headers", words=shown)
+    page.open(f"{rig.url}/topic?name=t")
+    check("#writers", words="<svg class=injected")
     page.open(f"{rig.url}/transactions")
     check("#transactions")
     page.open(rig.volume_page(1))
@@ -422,6 +510,21 @@ def a_user_sees_only_what_the_servers_allow(rig: Rig) -> None:
     page.open(f"{rig.url}/topics")
     rig.run("user delete ann")
     page.wait("h1", "Log in")
+
+
+@case
+def charts_and_writers_need_their_permissions(rig: Rig) -> None:
+    page = rig.browser
+    rig.start(tls=True)
+    rig.run("topic create orders")
+    rig.run("produce orders", stdin="one\n")
+    rig.add_user("ann", "--topic orders --allow describe")
+    rig.log_in(f"{rig.url}/topic?name=orders", "ann")
+    page.wait("#past", "needs the permission describe on the cluster")
+    assert not page.text("#writing")
+    rig.run("acl add --user ann --allow describe")
+    page.wait("#writers", f"user '{ADMIN}'")
+    page.wait("#traffic", "peak")
 
 
 @case
@@ -637,6 +740,9 @@ def pages_work_by_keyboard_without_script_and_on_a_phone(rig: Rig) -> None:
     rig.run("disk drill --spu 2 --ttl 10min")
     page.open(rig.url)
     page.wait(".level", "read-only")
+    page.wait("#findings", "What is wrong")
+    page.look(360, 640)
+    assert page.run("return document.getElementById('findings').getBoundingClientRect().top") < 640
     paths = [
         "/",
         rig.volume_page(2).removeprefix(rig.url),
