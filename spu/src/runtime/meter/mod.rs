@@ -6,6 +6,7 @@ mod free_space;
 pub(crate) mod groups;
 pub(crate) mod history;
 pub(crate) mod survey;
+pub(crate) mod timeline;
 pub(crate) mod topics;
 
 use std::sync::atomic::{AtomicU64, Ordering};
