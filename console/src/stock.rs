@@ -69,7 +69,7 @@ impl Stocked {
             topic.partitions += 1;
             let is_down = image.is_down(partition);
             topic.down += u64::from(is_down);
-            topic.faulty += u64::from(!is_down && partition.in_sync.len() < partition.replicas.len());
+            topic.faulty += u64::from(!is_down && partition.lacks_copy());
             let id = PartitionId { topic_id, index: partition.index };
             let Some(size) = sizes.of(id, Some(SpuId(partition.leader))) else { continue };
             topic.is_known = true;

@@ -60,6 +60,8 @@ struct Row {
     replicas: Vec<u32>,
     in_sync: Vec<u32>,
     placed_by_hand: bool,
+    #[serde(skip)]
+    lacks_copy: bool,
 }
 
 pub(crate) async fn run(command: PartitionCommand, host: &Host) -> Outcome {
@@ -80,7 +82,7 @@ async fn list(args: ListArgs, host: &Host) -> Outcome {
     let known = known::topics(&args.connect.connect(host).await?, args.topic.as_deref()).await?;
     let mut partitions = Partitions { partitions: known.topics.iter().flat_map(rows).collect() };
     if args.broken {
-        let broken = |row: &Row| row.leader.is_none() || row.in_sync.len() < row.replicas.len();
+        let broken = |row: &Row| row.leader.is_none() || row.lacks_copy;
         partitions.partitions.retain(broken);
     }
     print(args.show, &partitions, |listed| {
@@ -112,6 +114,7 @@ fn rows(topic: &TopicInfo) -> Vec<Row> {
         replicas: partition.replicas.iter().map(|replica| replica.spu_id).collect(),
         in_sync: partition.in_sync.clone(),
         placed_by_hand: partition.is_placed_by_hand,
+        lacks_copy: partition.lacks_copy(),
     };
     topic.partitions.iter().map(row).collect()
 }

@@ -108,7 +108,7 @@ pub use plimsoll_proto::v1::TopicInfo;
 /// use plimsoll_client::{PartitionInfo, ReplicaAssignment};
 ///
 /// fn is_under_replicated(partition: &PartitionInfo) -> bool {
-///     partition.in_sync.len() < partition.replicas.len()
+///     partition.lacks_copy()
 /// }
 /// let at = |spu_id| ReplicaAssignment { spu_id, ..ReplicaAssignment::default() };
 /// let partition =

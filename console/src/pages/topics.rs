@@ -214,7 +214,7 @@ fn partition_row(visit: &Visit, topic: &str, partition: &PartitionInfo, known: O
             td { (listed(partition.replicas.iter().map(|replica| replica.spu_id))) }
             td {
                 (listed(partition.in_sync.iter().copied()))
-                @if partition.in_sync.len() < partition.replicas.len() { " " (tag(Tone::Warn, "lacks a copy")) }
+                @if partition.lacks_copy() { " " (tag(Tone::Warn, "lacks a copy")) }
             }
             @match known {
                 Some(known) => { td { (known.log_start) } td { (known.high_watermark) } td { (size(known.bytes)) } },

@@ -59,6 +59,11 @@ impl Term {
     pub fn other_nodes(&self) -> impl Iterator<Item = SpuId> {
         self.peers.iter().filter(|(_, peer)| !peer.is_future()).map(|(spu, _)| *spu)
     }
+
+    /// Number of replicas, the leader included, without those that a move fills.
+    pub fn settled_copies(&self) -> usize {
+        1 + self.peers.values().filter(|peer| peer.kind == PeerKind::Settled).count()
+    }
 }
 
 impl Peer {

@@ -100,7 +100,8 @@ fn look(state: &mut State, now: Duration, since: Duration) -> Survey {
         if let Role::Leads(leader) = &replica.role {
             let oldest = tracked.oldest_ms();
             topic.readable_since_ms = topic.readable_since_ms.max(oldest);
-            let (in_sync, copies) = (leader.term().in_sync.len(), leader.term().other_nodes().count() + 1);
+            let in_sync = leader.term().in_sync.len();
+            let copies = leader.term().settled_copies();
             *survey.in_sync.entry(in_sync).or_default() += 1;
             survey.under_replicated += u32::from(in_sync < copies);
             survey.replicas_behind += u32::try_from(copies.saturating_sub(in_sync)).unwrap_or(u32::MAX);
