@@ -299,8 +299,9 @@ def traffic_and_lag_have_a_past_and_a_missing_node_is_named(rig: Rig) -> None:
     page.open(f"{rig.url}/topic?name=orders")
     rig.cluster.kill("spu-3")
     page.wait("#lacks", "There is no answer from node 3")
+    # If that node had all the traffic, the figure is not known until the next sample of another leader.
+    page.wait("#traffic .first strong", "at least")
     assert not drawn("#traffic path.first:not(.incomplete)") and drawn("#traffic path.first.incomplete")
-    assert page.text("#traffic .first strong").startswith("at least")
     rig.cluster.start_node(2)
     page.wait("#lacks", "The figures of node 3 begin later")
     until("a complete step", lambda: drawn("#traffic path.first:not(.incomplete)"))
