@@ -45,13 +45,13 @@ pub(crate) fn lag_cells(lag: &Lag, limit: RoomLimit) -> Markup {
     }
 }
 
-fn expiry(by_age_ms: Option<u64>, limit: RoomLimit) -> String {
+fn expiry(in_ms: Option<u64>, limit: RoomLimit) -> String {
     let by_room = match limit {
         RoomLimit::None => None,
         RoomLimit::Disk => Some("when a disk fills"),
         RoomLimit::Size => Some("at the topic's size limit"),
     };
-    match (by_age_ms, by_room) {
+    match (in_ms, by_room) {
         (Some(ms), Some(by_room)) => format!("in {}, or {by_room}", span(ms)),
         (Some(ms), None) => format!("in {}", span(ms)),
         (None, Some(by_room)) => by_room.to_owned(),

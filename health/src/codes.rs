@@ -312,9 +312,9 @@ codes! {
         next "plimsoll group describe GROUP"
         alert ticket(30, Per::Group, Source::AllNodes);
     UnreadRecordsAtRisk "UNREAD_RECORDS_AT_RISK" Note
-        cause "The records that a consumer group has not read take half of what the topic keeps, by size or by age, and the group does not catch up."
-        effect "None yet. The finding says when the first unread records will be deleted."
-        remedy "Start its consumers, or add some, or raise the limits of the topic. If nobody needs the group, delete it (`plimsoll group delete`)."
+        cause "The records that a consumer group has not read take half of what the topic keeps, by size or by age, and the group does not catch up. A group without a commit counts from the time at which it joined."
+        effect "None yet, unless the group has no commit. The finding says when the first unread records will be deleted."
+        remedy "Start its consumers, or add some, or raise the limits of the topic. If they read but never commit, let them commit. If nobody needs the group, delete it (`plimsoll group delete`)."
         next "plimsoll group describe GROUP"
         follows [UnreadRecordsDeleted]
         alert ticket(60, Per::Group, Source::AllNodes);

@@ -14,7 +14,7 @@ use plimsoll_storage::fs::memory::MemoryDisk;
 use serde_json::Value;
 
 /// Crates of the workspace that each crate may use. `tests` may use all of them.
-const ARROWS: [(&str, &[&str]); 17] = [
+const ARROWS: [(&str, &[&str]); 18] = [
     ("proto", &[]),
     ("host", &["proto"]),
     ("storage", &["proto"]),

@@ -160,7 +160,7 @@ fn links(text: &str) -> Vec<String> {
 /// Returns the text in single backquotes that looks like a file of the workspace: it starts with one of the
 /// workspace's directories and contains no placeholders.
 fn paths_in_code(text: &str) -> Vec<String> {
-    const FOLDERS: [&str; 15] = [
+    const FOLDERS: [&str; 16] = [
         "proto",
         "host",
         "storage",

@@ -145,7 +145,7 @@ fn page(visit: &Visit, group: &Described, past: &Past, asked: &Asked) -> Page {
             (figure("Coordinator", format!("node {}", group.coordinator)))
         }
         // The nodes count lags from stored offsets. Without any, the chart would show a false zero.
-        @if group.offsets.iter().any(|read| read.committed.is_some()) { (past.lag(name)) }
+        @if !lags.is_empty() || group.offsets.iter().any(|read| read.committed.is_some()) { (past.lag(name)) }
         @if !lags.is_empty() {
             section id="behind" {
                 h2 { "Topics in which it is behind" }

@@ -61,7 +61,12 @@ fn add(sum: &mut GroupAtRisk, part: &GroupAtRisk) {
 fn problems(group: &GroupAtRisk, topic: &str) -> Vec<(Code, String)> {
     let unread = group.unread_records;
     let mut problems = Vec::new();
-    if group.lost_records > 0 {
+    if group.lost_records > 0 && group.is_uncommitted {
+        // Some consumers read everything and never commit.
+        let detail =
+            format!("it may not have read {} records of {topic} that were deleted", group.lost_records);
+        problems.push((Code::UnreadRecordsAtRisk, detail));
+    } else if group.lost_records > 0 {
         let detail = format!("{} records of {topic} were deleted before it read them", group.lost_records);
         problems.push((Code::UnreadRecordsDeleted, detail));
     } else if let Some(ms) = group.loses_in_ms {
