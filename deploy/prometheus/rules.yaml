@@ -103,6 +103,667 @@ groups:
 
       # A test writes the following rules from the table in health/src/codes.rs.
       # Begin of the rules for findings.
+
+      - alert: PlimsollControllerDown
+        expr: |
+          max by (cluster, controller) (plimsoll:finding{code="CONTROLLER_DOWN"}) == 1
+          or max by (cluster, controller) (plimsoll:finding{code="CONTROLLER_DOWN"} and on (cluster, controller) ALERTS{alertname="PlimsollControllerDown", alertstate="firing"})
+          or max by (cluster, controller) (plimsoll:unconfirmed{alertname="PlimsollControllerDown"})
+        for: 1m
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: CONTROLLER_DOWN, from: leader }
+        annotations:
+          summary: "controller {{ $labels.controller }}: The leading controller has not heard from another controller for two seconds"
+          remedy: "Start that controller, or repair its network. If its data directory is lost, its number can't be used again: start a new controller with another number and --join, and replace the old one with it (`plimsoll controller add ID@HOST:PORT --replaces OLD`)."
+          next: |-
+            plimsoll cluster status
+          runbook: "docs/runbooks.md#controller_down"
+
+      - alert: PlimsollControllerDisk
+        expr: |
+          max by (cluster, instance) (plimsoll:finding_of_server{code="CONTROLLER_DISK"}) == 1
+          or max by (cluster, instance) (plimsoll:finding_of_server{code="CONTROLLER_DISK"} and on (cluster, instance) ALERTS{alertname="PlimsollControllerDisk", alertstate="firing"})
+          or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollControllerDisk"})
+        for: 1m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: CONTROLLER_DISK, from: server }
+        annotations:
+          summary: "{{ $labels.instance }}: The disk of a controller has too little room"
+          remedy: "Make room on the disk of that controller. It recovers automatically."
+          next: |-
+            plimsoll cluster status
+          runbook: "docs/runbooks.md#controller_disk"
+
+      - alert: PlimsollMetadataNearFull
+        expr: |
+          max by (cluster) (plimsoll:finding{code="METADATA_NEARFULL"}) == 1
+          or max by (cluster) (plimsoll:finding{code="METADATA_NEARFULL"} and on (cluster) ALERTS{alertname="PlimsollMetadataNearFull", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollMetadataNearFull"})
+        for: 5m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: METADATA_NEARFULL, from: controllers }
+        annotations:
+          summary: "The metadata takes 90 % or more of its room in the journal of a controller"
+          remedy: "Restart one controller after the other with a larger journal_bytes, or delete topics."
+          next: |-
+            plimsoll cluster status
+          runbook: "docs/runbooks.md#metadata_nearfull"
+
+      - alert: PlimsollSpuOffline
+        expr: |
+          max by (cluster, subject, spu) (plimsoll:finding{code="SPU_OFFLINE"}) == 1
+          or max by (cluster, subject, spu) (plimsoll:finding{code="SPU_OFFLINE"} and on (cluster, subject, spu) ALERTS{alertname="PlimsollSpuOffline", alertstate="firing"})
+          or max by (cluster, subject, spu) (plimsoll:unconfirmed{alertname="PlimsollSpuOffline"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: SPU_OFFLINE, from: controllers }
+        annotations:
+          summary: "{{ $labels.subject }}: A storage node has sent no heartbeat for too long, or its port refuses connections"
+          remedy: "Start the node again. If it will not come back, move its replicas to other nodes (`plimsoll spu drain SPU`). When it has none left, remove it (`plimsoll spu remove SPU`)."
+          next: |-
+            plimsoll spu list
+          runbook: "docs/runbooks.md#spu_offline"
+
+      - alert: PlimsollSpuSuspect
+        expr: |
+          max by (cluster, spu) (plimsoll:finding{code="SPU_SUSPECT"}) == 1
+          or max by (cluster, spu) (plimsoll:finding{code="SPU_SUSPECT"} and on (cluster, spu) ALERTS{alertname="PlimsollSpuSuspect", alertstate="firing"})
+          or max by (cluster, spu) (plimsoll:unconfirmed{alertname="PlimsollSpuSuspect"})
+        for: 5m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: SPU_SUSPECT, from: controllers }
+        annotations:
+          summary: "spu {{ $labels.spu }}: A storage node sends no heartbeats"
+          remedy: "Wait some seconds for the result, then check the node."
+          next: |-
+            plimsoll cluster health
+          runbook: "docs/runbooks.md#spu_suspect"
+
+      - alert: PlimsollMemoryLow
+        expr: |
+          max by (cluster, spu) (plimsoll:finding{code="MEMORY_LOW"}) == 1
+          or max by (cluster, spu) (plimsoll:finding{code="MEMORY_LOW"} and on (cluster, spu) ALERTS{alertname="PlimsollMemoryLow", alertstate="firing"})
+          or max by (cluster, spu) (plimsoll:unconfirmed{alertname="PlimsollMemoryLow"})
+        for: 5m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: MEMORY_LOW, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }}: A storage node has little memory left"
+          remedy: "Raise the limit, or stop other programs on the machine. The node recovers automatically."
+          next: |-
+            plimsoll doctor
+          runbook: "docs/runbooks.md#memory_low"
+
+      - alert: PlimsollMemoryCritical
+        expr: |
+          max by (cluster, spu) (plimsoll:finding{code="MEMORY_CRITICAL"}) == 1
+          or max by (cluster, spu) (plimsoll:finding{code="MEMORY_CRITICAL"} and on (cluster, spu) ALERTS{alertname="PlimsollMemoryCritical", alertstate="firing"})
+          or max by (cluster, spu) (plimsoll:unconfirmed{alertname="PlimsollMemoryCritical"})
+        for: 1m
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: MEMORY_CRITICAL, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }}: A storage node has hardly any memory left"
+          remedy: "Raise the limit, or stop other programs on the machine. The node takes records again automatically."
+          next: |-
+            plimsoll doctor
+          runbook: "docs/runbooks.md#memory_critical"
+
+      - alert: PlimsollOpenFiles
+        expr: |
+          max by (cluster, instance) (plimsoll:finding_of_server{code="OPEN_FILES"}) == 1
+          or max by (cluster, instance) (plimsoll:finding_of_server{code="OPEN_FILES"} and on (cluster, instance) ALERTS{alertname="PlimsollOpenFiles", alertstate="firing"})
+          or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollOpenFiles"})
+        for: 1m
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: OPEN_FILES, from: server }
+        annotations:
+          summary: "{{ $labels.instance }}: A server has nearly all files and connections open that its process may open, or one of its ports has used up its share of them"
+          remedy: "Raise the limit (LimitNOFILE in its unit, or `ulimit -Hn`) and start the server again. Find out which clients open so many connections."
+          next: |-
+            plimsoll doctor
+          runbook: "docs/runbooks.md#open_files"
+
+      - alert: PlimsollCertificateExpires
+        expr: |
+          max by (cluster, instance) (plimsoll:finding_of_server{code="CERTIFICATE_EXPIRES"}) == 1
+          or max by (cluster, instance) (plimsoll:finding_of_server{code="CERTIFICATE_EXPIRES"} and on (cluster, instance) ALERTS{alertname="PlimsollCertificateExpires", alertstate="firing"})
+          or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollCertificateExpires"})
+        for: 10m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, from: server }
+        annotations:
+          summary: "{{ $labels.instance }}: The certificate of a server, or of an authority above it, expires within 30 days and is in the last quarter of its time"
+          remedy: "Renew it, for example with `plimsoll certs server` and --force, and copy it to that server. No restart is needed. The certificate of an authority must be renewed in all files that have it."
+          next: |-
+            plimsoll doctor
+          runbook: "docs/runbooks.md#certificate_expires"
+
+      - alert: PlimsollCertificateEnding
+        expr: |
+          max by (cluster, instance) (plimsoll:finding_of_server{code="CERTIFICATE_ENDING"}) == 1
+          or max by (cluster, instance) (plimsoll:finding_of_server{code="CERTIFICATE_ENDING"} and on (cluster, instance) ALERTS{alertname="PlimsollCertificateEnding", alertstate="firing"})
+          or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollCertificateEnding"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: CERTIFICATE_ENDING, from: server }
+        annotations:
+          summary: "{{ $labels.instance }}: The certificate of a server, or of an authority above it, expires within 3 days and is in the last twelfth of its time, or has expired"
+          remedy: "Renew it now, for example with `plimsoll certs server` and --force, and copy it to that server. No restart is needed. The certificate of an authority must be renewed in all files that have it."
+          next: |-
+            plimsoll doctor
+          runbook: "docs/runbooks.md#certificate_ending"
+
+      - alert: PlimsollVolumeFailed
+        expr: |
+          max by (cluster, subject, spu, volume) (plimsoll:finding{code="VOLUME_FAILED"}) == 1
+          or max by (cluster, subject, spu, volume) (plimsoll:finding{code="VOLUME_FAILED"} and on (cluster, subject, spu, volume) ALERTS{alertname="PlimsollVolumeFailed", alertstate="firing"})
+          or max by (cluster, subject, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollVolumeFailed"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: VOLUME_FAILED, from: controllers }
+        annotations:
+          summary: "{{ $labels.subject }}: A disk returned an IO error, failed an fsync, or is gone"
+          remedy: "The volume recovers automatically when its disk works again. If it does not, replace the disk, start the node with the empty directory and confirm that it is a new disk (`plimsoll disk replace --spu SPU`): its replicas are filled from the other copies. Until you have a new disk, `plimsoll spu drain SPU` moves them to other nodes. To give the disk up, restart the node without its directory: the finding ends when its replicas are rebuilt."
+          next: |-
+            plimsoll disk --spu {{ $labels.spu }}
+          runbook: "docs/runbooks.md#volume_failed"
+
+      - alert: PlimsollVolumeStalled
+        expr: |
+          max by (cluster, subject, spu, volume) (plimsoll:finding{code="VOLUME_STALLED"}) == 1
+          or max by (cluster, subject, spu, volume) (plimsoll:finding{code="VOLUME_STALLED"} and on (cluster, subject, spu, volume) ALERTS{alertname="PlimsollVolumeStalled", alertstate="firing"})
+          or max by (cluster, subject, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollVolumeStalled"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: VOLUME_STALLED, from: controllers }
+        annotations:
+          summary: "{{ $labels.subject }}: A volume has made no progress for seconds, although its node answers"
+          remedy: "Look for stuck IO on that device (dmesg, iostat)."
+          next: |-
+            plimsoll disk --spu {{ $labels.spu }}
+          runbook: "docs/runbooks.md#volume_stalled"
+
+      - alert: PlimsollObjectStoreFailed
+        expr: |
+          max by (cluster, subject) (plimsoll:finding{code="OBJECT_STORE_FAILED"}) == 1
+          or max by (cluster, subject) (plimsoll:finding{code="OBJECT_STORE_FAILED"} and on (cluster, subject) ALERTS{alertname="PlimsollObjectStoreFailed", alertstate="firing"})
+          or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollObjectStoreFailed"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: OBJECT_STORE_FAILED, from: controllers }
+        annotations:
+          summary: "{{ $labels.subject }}: A storage node can't use the object store"
+          remedy: "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically. A cluster that was started from a back-up needs `plimsoll cluster restore`."
+          next: |-
+            plimsoll doctor
+          runbook: "docs/runbooks.md#object_store_failed"
+
+      - alert: PlimsollTieringStopped
+        expr: |
+          max by (cluster, spu) (plimsoll:finding{code="TIERING_STOPPED"}) == 1
+          or max by (cluster, spu) (plimsoll:finding{code="TIERING_STOPPED"} and on (cluster, spu) ALERTS{alertname="PlimsollTieringStopped", alertstate="firing"})
+          or max by (cluster, spu) (plimsoll:unconfirmed{alertname="PlimsollTieringStopped"})
+        for: 1m
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: TIERING_STOPPED, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }}: A storage node was about to delete objects or uploaded records, but found that they do not agree with the metadata"
+          remedy: "If the cluster was started from a back-up, stop it and run `plimsoll cluster restore`. Otherwise put back the objects that were changed, or report a bug. A restart of the node starts the job again."
+          next: |-
+            plimsoll disk
+          runbook: "docs/runbooks.md#tiering_stopped"
+
+      - alert: PlimsollDiskFull
+        expr: |
+          max by (cluster, subject, spu, volume) (plimsoll:finding{code="DISK_FULL"}) == 1
+          or max by (cluster, subject, spu, volume) (plimsoll:finding{code="DISK_FULL"} and on (cluster, subject, spu, volume) ALERTS{alertname="PlimsollDiskFull", alertstate="firing"})
+          or max by (cluster, subject, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollDiskFull"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: DISK_FULL, from: controllers }
+        annotations:
+          summary: "{{ $labels.subject }}: A volume has less free space than its read-only mark, or a write failed with ENOSPC"
+          remedy: "Make room: delete files that do not belong to Plimsoll, shorten retention, delete a topic or grow the filesystem. The volume recovers automatically within 2 s."
+          next: |-
+            plimsoll disk plan --spu {{ $labels.spu }}
+          runbook: "docs/runbooks.md#disk_full"
+
+      - alert: PlimsollTopicFillsDisk
+        expr: |
+          max by (cluster, subject) (plimsoll:finding{code="TOPIC_FILLS_DISK"}) == 1
+          or max by (cluster, subject) (plimsoll:finding{code="TOPIC_FILLS_DISK"} and on (cluster, subject) ALERTS{alertname="PlimsollTopicFillsDisk", alertstate="firing"})
+          or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollTopicFillsDisk"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: TOPIC_FILLS_DISK, from: controllers }
+        annotations:
+          summary: "{{ $labels.subject }}: A topic has caused most of the growth of a volume that is below its throttle mark, and its settings allow no deletion"
+          remedy: "Stop or slow its producers, and give the topic a limit or delete it. Or make room. The topic takes records again automatically."
+          next: |-
+            plimsoll cluster health
+          runbook: "docs/runbooks.md#topic_fills_disk"
+
+      - alert: PlimsollDiskNearFull
+        expr: |
+          max by (cluster, spu, volume) (plimsoll:finding{code="DISK_NEARFULL"}) == 1
+          or max by (cluster, spu, volume) (plimsoll:finding{code="DISK_NEARFULL"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollDiskNearFull", alertstate="firing"})
+          or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollDiskNearFull"})
+        for: 5m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: DISK_NEARFULL, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A volume has passed its mark for reclaim or throttle, or will be full soon at the present rate"
+          remedy: "Make room before the volume reaches its read-only mark."
+          next: |-
+            plimsoll disk plan --spu {{ $labels.spu }}
+          runbook: "docs/runbooks.md#disk_nearfull"
+
+      - alert: PlimsollReclaimBlocked
+        expr: |
+          max by (cluster, spu, volume) (plimsoll:finding{code="RECLAIM_BLOCKED"}) == 1
+          or max by (cluster, spu, volume) (plimsoll:finding{code="RECLAIM_BLOCKED"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollReclaimBlocked", alertstate="firing"})
+          or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollReclaimBlocked"})
+        for: 5m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: RECLAIM_BLOCKED, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A volume is short of space, and retention and the topics do not allow enough records to be deleted"
+          remedy: "Shorten retention, delete a topic, or make room. `plimsoll cluster health` names the records that stay, and the reason."
+          next: |-
+            plimsoll disk plan --spu {{ $labels.spu }}
+          runbook: "docs/runbooks.md#reclaim_blocked"
+
+      - alert: PlimsollFlapping
+        expr: |
+          max by (cluster, spu, volume) (plimsoll:finding{code="DISK_HELD"}) == 1
+          or max by (cluster, spu, volume) (plimsoll:finding{code="DISK_HELD"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollFlapping", alertstate="firing"})
+          or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollFlapping"})
+        for: 30s
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: DISK_HELD, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A volume has room again, but filled and recovered too often recently"
+          remedy: "Wait until the hold ends. Find out why free space goes up and down."
+          next: |-
+            plimsoll disk --spu {{ $labels.spu }}
+          runbook: "docs/runbooks.md#disk_held"
+
+      - alert: PlimsollDiskUnknown
+        expr: |
+          max by (cluster, spu, volume) (plimsoll:finding{code="DISK_UNKNOWN"}) == 1
+          or max by (cluster, spu, volume) (plimsoll:finding{code="DISK_UNKNOWN"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollDiskUnknown", alertstate="firing"})
+          or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollDiskUnknown"})
+        for: 5m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: DISK_UNKNOWN, from: controllers }
+        annotations:
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: The free space of a volume was not measured recently, or a node has sent no heartbeat for seconds"
+          remedy: "Check whether the mount hangs, and whether the node runs."
+          next: |-
+            plimsoll disk --spu {{ $labels.spu }}
+          runbook: "docs/runbooks.md#disk_unknown"
+
+      - alert: PlimsollNoLeader
+        expr: |
+          max by (cluster) (plimsoll:finding{code="PARTITION_NO_LEADER"}) == 1
+          or max by (cluster) (plimsoll:finding{code="PARTITION_NO_LEADER"} and on (cluster) ALERTS{alertname="PlimsollNoLeader", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollNoLeader"})
+        for: 1m
+        keep_firing_for: 5m
+        labels: { severity: page, kind: consequence, code: PARTITION_NO_LEADER, from: controllers }
+        annotations:
+          summary: "No live node has a replica of a partition that is known to be complete"
+          remedy: "Bring back the nodes that hold its replicas. If they will not come back, `plimsoll partition elect PARTITION --dry-run` shows what another leader may lose."
+          next: |-
+            plimsoll cluster health
+          runbook: "docs/runbooks.md#partition_no_leader"
+
+      - alert: PlimsollBelowMinInSync
+        expr: |
+          max by (cluster) (plimsoll:finding{code="PARTITION_BELOW_MIN_IN_SYNC"}) == 1
+          or max by (cluster) (plimsoll:finding{code="PARTITION_BELOW_MIN_IN_SYNC"} and on (cluster) ALERTS{alertname="PlimsollBelowMinInSync", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollBelowMinInSync"})
+        for: 2m
+        keep_firing_for: 5m
+        labels: { severity: page, kind: consequence, code: PARTITION_BELOW_MIN_IN_SYNC, from: controllers }
+        annotations:
+          summary: "A partition has fewer in-sync replicas than its topic requires"
+          remedy: "Bring back the nodes and disks that hold its replicas."
+          next: |-
+            plimsoll cluster health
+          runbook: "docs/runbooks.md#partition_below_min_in_sync"
+
+      - alert: PlimsollPartitionRefuses
+        expr: |
+          max by (cluster) (plimsoll:finding{code="PARTITION_REFUSES"}) == 1
+          or max by (cluster) (plimsoll:finding{code="PARTITION_REFUSES"} and on (cluster) ALERTS{alertname="PlimsollPartitionRefuses", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollPartitionRefuses"})
+        for: 2m
+        keep_firing_for: 5m
+        labels: { severity: page, kind: consequence, code: PARTITION_REFUSES, from: controllers }
+        annotations:
+          summary: "The leader of a partition takes no records, because its volume is full or stalled, or its node lacks memory"
+          remedy: "Make room or memory on the leader, or on a node with another in-sync replica. The partition takes records again automatically."
+          next: |-
+            plimsoll cluster health
+          runbook: "docs/runbooks.md#partition_refuses"
+
+      - alert: PlimsollUnderReplicated
+        expr: |
+          max by (cluster, spu, volume) (plimsoll:finding{code="PARTITION_UNDER_REPLICATED"}) == 1
+          or max by (cluster, spu, volume) (plimsoll:finding{code="PARTITION_UNDER_REPLICATED"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollUnderReplicated", alertstate="firing"})
+          or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollUnderReplicated"})
+        for: 5m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: consequence, code: PARTITION_UNDER_REPLICATED, from: controllers }
+        annotations:
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A partition has fewer in-sync replicas than replicas"
+          remedy: "Bring back the nodes and disks that hold its replicas; the replicas catch up automatically."
+          next: |-
+            plimsoll cluster health
+          runbook: "docs/runbooks.md#partition_under_replicated"
+
+      - alert: PlimsollOffsetsFewCopies
+        expr: |
+          max by (cluster) (plimsoll:finding{code="OFFSETS_FEW_COPIES"}) == 1
+          or max by (cluster) (plimsoll:finding{code="OFFSETS_FEW_COPIES"} and on (cluster) ALERTS{alertname="PlimsollOffsetsFewCopies", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollOffsetsFewCopies"})
+        for: 10m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: OFFSETS_FEW_COPIES, from: controllers }
+        annotations:
+          summary: "The internal topic with the offsets of consumer groups has fewer replicas than the cluster's default: one for each storage node, at most 3"
+          remedy: "Add replicas. Groups keep working meanwhile. An upgraded cluster needs `plimsoll cluster finalize` first."
+          next: |-
+            plimsoll topic add-replicas __offsets
+          runbook: "docs/runbooks.md#offsets_few_copies"
+
+      - alert: PlimsollCleaningStopped
+        expr: |
+          max by (cluster, spu, volume) (plimsoll:finding{code="CLEANING_STOPPED"}) == 1
+          or max by (cluster, spu, volume) (plimsoll:finding{code="CLEANING_STOPPED"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollCleaningStopped", alertstate="firing"})
+          or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollCleaningStopped"})
+        for: 1m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: CLEANING_STOPPED, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: The cleaner of a replica has stopped, because its checks found that it would remove the wrong records"
+          remedy: "Keep a copy of the replica's directory, and report the finding as a defect. A restart of the node lets the cleaner try again. If it stops again, move the replica to another node."
+          next: |-
+            plimsoll spu describe {{ $labels.spu }}
+          runbook: "docs/runbooks.md#cleaning_stopped"
+
+      - alert: PlimsollReplicaStopped
+        expr: |
+          max by (cluster, spu, volume) (plimsoll:finding{code="REPLICA_STOPPED"}) == 1
+          or max by (cluster, spu, volume) (plimsoll:finding{code="REPLICA_STOPPED"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollReplicaStopped", alertstate="firing"})
+          or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollReplicaStopped"})
+        for: 1m
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: REPLICA_STOPPED, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A replica has stopped copying from its leader, because the leader's log lacks records that are committed in the replica"
+          remedy: "Compare the records of the replicas. To keep those of the stopped replica, elect its node with --unclean. To give them up, move the replica to another node with `plimsoll partition reassign`."
+          next: |-
+            plimsoll cluster health
+          runbook: "docs/runbooks.md#replica_stopped"
+
+      - alert: PlimsollRecordsLost
+        expr: |
+          max by (cluster) (plimsoll:finding{code="RECORDS_LOST"}) == 1
+          or max by (cluster) (plimsoll:finding{code="RECORDS_LOST"} and on (cluster) ALERTS{alertname="PlimsollRecordsLost", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollRecordsLost"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: RECORDS_LOST, from: all }
+        annotations:
+          summary: "All replicas of a partition were asked for these offsets, and none has them any more"
+          remedy: "If an old disk or a node that held a replica still exists, bring it back: the records are then fetched automatically. Otherwise write them again from their source. The finding ends when retention has deleted the records around them; until then acknowledge it with `plimsoll health mute RECORDS_LOST --for 30d`."
+          next: |-
+            plimsoll cluster health
+          runbook: "docs/runbooks.md#records_lost"
+
+      - alert: PlimsollObjectsLost
+        expr: |
+          max by (cluster) (plimsoll:finding{code="OBJECTS_LOST"}) == 1
+          or max by (cluster) (plimsoll:finding{code="OBJECTS_LOST"} and on (cluster) ALERTS{alertname="PlimsollObjectsLost", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollObjectsLost"})
+        for: 30s
+        keep_firing_for: 5m
+        labels: { severity: page, kind: fault, code: OBJECTS_LOST, from: controllers }
+        annotations:
+          summary: "Objects are missing or damaged in the object store, and no disk has their records any more"
+          remedy: "The log of the leader names the first object. If the bucket keeps old versions, put the objects back under their names. Make sure that no rule of the bucket expires objects. The finding also ends when retention has deleted these offsets."
+          next: |-
+            plimsoll cluster health
+          runbook: "docs/runbooks.md#objects_lost"
+
+      - alert: PlimsollBackupBehind
+        expr: |
+          max by (cluster, subject) (plimsoll:finding{code="BACKUP_BEHIND"}) == 1
+          or max by (cluster, subject) (plimsoll:finding{code="BACKUP_BEHIND"} and on (cluster, subject) ALERTS{alertname="PlimsollBackupBehind", alertstate="firing"})
+          or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollBackupBehind"})
+        for: 30s
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: fault, code: BACKUP_BEHIND, from: controllers }
+        annotations:
+          summary: "{{ $labels.subject }}: The back-up in the object store is further behind than its interval"
+          remedy: "Look for a failed or slow object store, a partition without a leader, an open transaction, or paused uploads. The first back-up of large topics may take longer than the interval."
+          next: |-
+            plimsoll cluster object-store
+          runbook: "docs/runbooks.md#backup_behind"
+
+      - alert: PlimsollMirrorBehind
+        expr: |
+          max by (cluster, subject) (plimsoll:finding{code="MIRROR_BEHIND"}) == 1
+          or max by (cluster, subject) (plimsoll:finding{code="MIRROR_BEHIND"} and on (cluster, subject) ALERTS{alertname="PlimsollMirrorBehind", alertstate="firing"})
+          or max by (cluster, subject) (plimsoll:unconfirmed{alertname="PlimsollMirrorBehind"})
+        for: 30s
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: fault, code: MIRROR_BEHIND, from: controllers }
+        annotations:
+          summary: "{{ $labels.subject }}: A mirror has stopped a partition, is silent, or is so far behind that its source may soon delete records that are not copied"
+          remedy: "Make room, start the mirror again, or raise the retention in the source. The status names the reason for each topic."
+          next: |-
+            plimsoll mirror status
+          runbook: "docs/runbooks.md#mirror_behind"
+
+      - alert: PlimsollRecordsSetAside
+        expr: |
+          max by (cluster, spu, volume) (plimsoll:finding{code="RECORDS_SET_ASIDE"}) == 1
+          or max by (cluster, spu, volume) (plimsoll:finding{code="RECORDS_SET_ASIDE"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollRecordsSetAside", alertstate="firing"})
+          or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollRecordsSetAside"})
+        for: 1m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: RECORDS_SET_ASIDE, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A replica had records that its leader lacks"
+          remedy: "On that node, read them with `plimsoll log dump DIRECTORY --records`, and put those back that the topic lacks (`plimsoll log export` and `plimsoll topic import`). Then delete the directory, which ends the finding. If no node has lost data or got an old copy of it, and no election was unclean, they were never acknowledged with acks=all."
+          next: |-
+            plimsoll cluster health
+          runbook: "docs/runbooks.md#records_set_aside"
+
+      - alert: PlimsollReplicaDamaged
+        expr: |
+          max by (cluster, spu, volume) (plimsoll:finding{code="REPLICA_DAMAGED"}) == 1
+          or max by (cluster, spu, volume) (plimsoll:finding{code="REPLICA_DAMAGED"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollReplicaDamaged", alertstate="firing"})
+          or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollReplicaDamaged"})
+        for: 10m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: REPLICA_DAMAGED, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: A replica lacks records, because its disk lost a file or changed bytes, and the other replicas can't supply them at the moment"
+          remedy: "Do what the finding says: start the nodes with the other replicas and mount their disks, or make room on the disk. The replica is then filled automatically. If a disk damages records repeatedly, replace it."
+          next: |-
+            plimsoll disk --spu {{ $labels.spu }}
+          runbook: "docs/runbooks.md#replica_damaged"
+
+      - alert: PlimsollUnreadRecordsDeleted
+        expr: |
+          max by (cluster, group) (plimsoll:finding{code="UNREAD_RECORDS_DELETED"}) == 1
+          or max by (cluster, group) (plimsoll:finding{code="UNREAD_RECORDS_DELETED"} and on (cluster, group) ALERTS{alertname="PlimsollUnreadRecordsDeleted", alertstate="firing"})
+          or max by (cluster, group) (plimsoll:unconfirmed{alertname="PlimsollUnreadRecordsDeleted"})
+        for: 30s
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: UNREAD_RECORDS_DELETED, from: all }
+        annotations:
+          summary: "group {{ $labels.group }}: Records were deleted before a consumer group read them: by a limit of size or age, for lack of room, or by a client"
+          remedy: "Start its consumers, or add some, and raise the limits of the topic. Write the records again from their source if they matter. If nobody needs the group, delete it (`plimsoll group delete`). The finding ends within a minute after the group reads on without a loss."
+          next: |-
+            plimsoll group describe -- '{{ $labels.group | reReplaceAll "'" "'\\''" }}'
+          runbook: "docs/runbooks.md#unread_records_deleted"
+
+      - alert: PlimsollUnreadRecordsAtRisk
+        expr: |
+          max by (cluster, group) (plimsoll:finding{code="UNREAD_RECORDS_AT_RISK"}) == 1
+          or max by (cluster, group) (plimsoll:finding{code="UNREAD_RECORDS_AT_RISK"} and on (cluster, group) ALERTS{alertname="PlimsollUnreadRecordsAtRisk", alertstate="firing"})
+          or max by (cluster, group) (plimsoll:unconfirmed{alertname="PlimsollUnreadRecordsAtRisk"})
+        for: 1m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: UNREAD_RECORDS_AT_RISK, from: all }
+        annotations:
+          summary: "group {{ $labels.group }}: The records that a consumer group has not read take half of what the topic keeps, by size or by age, and the group does not catch up"
+          remedy: "Start its consumers, or add some, or raise the limits of the topic. If they read but never commit, let them commit. If nobody needs the group, delete it (`plimsoll group delete`)."
+          next: |-
+            plimsoll group describe -- '{{ $labels.group | reReplaceAll "'" "'\\''" }}'
+          runbook: "docs/runbooks.md#unread_records_at_risk"
+
+      - alert: PlimsollGroupLag
+        expr: |
+          max by (cluster, group) (plimsoll:finding{code="GROUP_LAG"}) == 1
+          or max by (cluster, group) (plimsoll:finding{code="GROUP_LAG"} and on (cluster, group) ALERTS{alertname="PlimsollGroupLag", alertstate="firing"})
+          or max by (cluster, group) (plimsoll:unconfirmed{alertname="PlimsollGroupLag"})
+        for: 10m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: GROUP_LAG, from: all }
+        annotations:
+          summary: "group {{ $labels.group }}: A consumer group has not read records that are older than 15 minutes"
+          remedy: "Check that its consumers run and keep up. Add consumers, or partitions."
+          next: |-
+            plimsoll group describe -- '{{ $labels.group | reReplaceAll "'" "'\\''" }}'
+          runbook: "docs/runbooks.md#group_lag"
+
+      - alert: PlimsollOffsetsNearFull
+        expr: |
+          max by (cluster, spu, volume) (plimsoll:finding{code="OFFSETS_NEARFULL"}) == 1
+          or max by (cluster, spu, volume) (plimsoll:finding{code="OFFSETS_NEARFULL"} and on (cluster, spu, volume) ALERTS{alertname="PlimsollOffsetsNearFull", alertstate="firing"})
+          or max by (cluster, spu, volume) (plimsoll:unconfirmed{alertname="PlimsollOffsetsNearFull"})
+        for: 1m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: OFFSETS_NEARFULL, from: node }
+        annotations:
+          summary: "spu {{ $labels.spu }} {{ $labels.volume }}: The offsets of consumer groups take 80 % or more of the room that they can get on a volume"
+          remedy: "Make room on the volume: the store then grows automatically, to 1/16 of the volume and at most 64 MiB for each partition of `__offsets`. After an upgrade it grows only after `plimsoll cluster finalize`. Otherwise delete groups that are not needed (`plimsoll group delete`), or shorten offsets_retention."
+          next: |-
+            plimsoll group list
+          runbook: "docs/runbooks.md#offsets_nearfull"
+
+      - alert: PlimsollTransactionOld
+        expr: |
+          max by (cluster) (plimsoll:finding{code="TRANSACTION_OLD"}) == 1
+          or max by (cluster) (plimsoll:finding{code="TRANSACTION_OLD"} and on (cluster) ALERTS{alertname="PlimsollTransactionOld", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollTransactionOld"})
+        for: 1m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: TRANSACTION_OLD, from: all }
+        annotations:
+          summary: "A transaction has been open in a partition for 15 minutes or more"
+          remedy: "Find its producer in the list of transactions, and start that program again. Otherwise abort it with `plimsoll transaction abort ID`; a Flink job then loses the records of that checkpoint. If the list lacks it, use `--hanging TOPIC/INDEX`."
+          next: |-
+            plimsoll transaction list
+          runbook: "docs/runbooks.md#transaction_old"
+
+      - alert: PlimsollNotificationsWait
+        expr: |
+          max by (cluster, receiver) (plimsoll:finding{code="WATCHDOG"}) == 1
+          or max by (cluster, receiver) (plimsoll:finding{code="WATCHDOG"} and on (cluster, receiver) ALERTS{alertname="PlimsollNotificationsWait", alertstate="firing"})
+          or max by (cluster, receiver) (plimsoll:unconfirmed{alertname="PlimsollNotificationsWait"})
+        for: 2m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: WATCHDOG, from: leader }
+        annotations:
+          summary: "{{ $labels.receiver }}: A receiver does not take notifications"
+          remedy: "Repair the receiver, or correct its URL in the settings of the controllers. Then run `plimsoll alert test`."
+          next: |-
+            plimsoll alert list
+          runbook: "docs/runbooks.md#watchdog"
+
+      - alert: PlimsollClusterHeadroom
+        expr: |
+          max by (cluster) (plimsoll:finding{code="CLUSTER_HEADROOM"}) == 1
+          or max by (cluster) (plimsoll:finding{code="CLUSTER_HEADROOM"} and on (cluster) ALERTS{alertname="PlimsollClusterHeadroom", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollClusterHeadroom"})
+        for: 30m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: CLUSTER_HEADROOM, from: all }
+        annotations:
+          summary: "If the fullest storage node were lost, the others could not take its records and stay above their throttle marks"
+          remedy: "Add a node or disks, or shorten retention."
+          next: |-
+            plimsoll disk
+          runbook: "docs/runbooks.md#cluster_headroom"
+
+      - alert: PlimsollMoveStalled
+        expr: |
+          max by (cluster) (plimsoll:finding{code="MOVE_STALLED"}) == 1
+          or max by (cluster) (plimsoll:finding{code="MOVE_STALLED"} and on (cluster) ALERTS{alertname="PlimsollMoveStalled", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollMoveStalled"})
+        for: 10m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: MOVE_STALLED, from: leader }
+        annotations:
+          summary: "A move of replicas has copied nothing for 30 s"
+          remedy: "Start the target or make room on it, or cancel the move (`plimsoll partition reassign TOPIC/INDEX --cancel`)."
+          next: |-
+            plimsoll partition moves
+          runbook: "docs/runbooks.md#move_stalled"
+
+      - alert: PlimsollNoRoomToMove
+        expr: |
+          max by (cluster, spu) (plimsoll:finding{code="NO_ROOM_TO_MOVE"}) == 1
+          or max by (cluster, spu) (plimsoll:finding{code="NO_ROOM_TO_MOVE"} and on (cluster, spu) ALERTS{alertname="PlimsollNoRoomToMove", alertstate="firing"})
+          or max by (cluster, spu) (plimsoll:unconfirmed{alertname="PlimsollNoRoomToMove"})
+        for: 10m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: NO_ROOM_TO_MOVE, from: leader }
+        annotations:
+          summary: "spu {{ $labels.spu }}: Replicas should leave a drained or lost node, but no other node can take them: it has the partition already, or would come too near to its marks"
+          remedy: "Add a node or a disk, or shorten retention. The moves then go on by themselves."
+          next: |-
+            plimsoll partition moves
+          runbook: "docs/runbooks.md#no_room_to_move"
+
+      - alert: PlimsollRackShared
+        expr: |
+          max by (cluster) (plimsoll:finding{code="RACK_SHARED"}) == 1
+          or max by (cluster) (plimsoll:finding{code="RACK_SHARED"} and on (cluster) ALERTS{alertname="PlimsollRackShared", alertstate="firing"})
+          or max by (cluster) (plimsoll:unconfirmed{alertname="PlimsollRackShared"})
+        for: 30m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: RACK_SHARED, from: controllers }
+        annotations:
+          summary: "Two replicas of a partition are in one rack, although another rack has none"
+          remedy: "The controllers move one of them as soon as the other rack has a node with room. If somebody has chosen the nodes, move it by hand, or release the partition (`plimsoll partition release TOPIC/INDEX`)."
+          next: |-
+            plimsoll partition moves
+          runbook: "docs/runbooks.md#rack_shared"
+
+      - alert: PlimsollClocksDiffer
+        expr: |
+          max by (cluster, instance) (plimsoll:finding_of_server{code="CLOCKS_DIFFER"}) == 1
+          or max by (cluster, instance) (plimsoll:finding_of_server{code="CLOCKS_DIFFER"} and on (cluster, instance) ALERTS{alertname="PlimsollClocksDiffer", alertstate="firing"})
+          or max by (cluster, instance) (plimsoll:unconfirmed{alertname="PlimsollClocksDiffer"})
+        for: 10m
+        keep_firing_for: 10m
+        labels: { severity: ticket, kind: warning, code: CLOCKS_DIFFER, from: server }
+        annotations:
+          summary: "{{ $labels.instance }}: The wall clock of a machine differs by more than 5 minutes from most others"
+          remedy: "Set the clock of that machine, and keep it synchronised (`timedatectl set-ntp true`). No restart is needed."
+          next: |-
+            plimsoll cluster health
+          runbook: "docs/runbooks.md#clocks_differ"
+
       # End of the rules for findings.
 
       # More servers are silent than the cluster itself misses.

@@ -531,12 +531,11 @@ impl CertificateName {
         }
     }
 }
-/// A storage node or a volume that is out of service. Each fault causes one alert.
+/// A finding of health that needs a person. Each fault causes one alert.
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Alert {
-    /// Identifies the alert for as long as the fault lasts, on every controller. Made from the code, the subject
-    /// and `index`.
+    /// Identifies the alert for as long as the fault lasts, on every controller. It begins with the code.
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
     /// One of the documented health codes.
@@ -550,10 +549,10 @@ pub struct Alert {
     /// Empty when the alert concerns the whole node.
     #[prost(bytes = "bytes", tag = "5")]
     pub volume_id: ::prost::bytes::Bytes,
-    /// Raft index of the entry that raised the alert.
+    /// Raft index of the entry that raised the alert; 0 if the leading controller has found it in the reports of the servers.
     #[prost(uint64, tag = "6")]
     pub index: u64,
-    /// Time of that entry, in milliseconds since 1970.
+    /// Begin of the fault, in milliseconds since 1970.
     #[prost(uint64, tag = "7")]
     pub since_ms: u64,
     #[prost(string, tag = "8")]
@@ -742,7 +741,7 @@ pub enum AlertState {
     Pending = 1,
     /// A maintenance window holds it back.
     Muted = 2,
-    /// Its subject has had too many notifications lately, so that only "flapping" is sent.
+    /// The alert of its cause says enough, its servers are silent, or its subject is "flapping".
     Held = 3,
     Firing = 4,
     Resolved = 5,
@@ -1799,13 +1798,35 @@ pub struct GroupCommit {
     pub partition: u32,
     #[prost(uint64, tag = "4")]
     pub offset: u64,
+    /// True if the group had members, and has none now.
+    #[prost(bool, tag = "5")]
+    pub is_abandoned: bool,
+}
+/// A partition that was assigned to a member of a group, and in which the group has committed no offset.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UncommittedPartition {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "3")]
+    pub partition: u32,
+    /// Cluster time of the first assignment.
+    #[prost(uint64, tag = "4")]
+    pub assigned_ms: u64,
+    /// True if the group has no members now.
+    #[prost(bool, tag = "5")]
+    pub is_abandoned: bool,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupCommitsResponse {
-    /// At most 3 MiB, and at most 5 s old.
+    /// Both lists together have at most 3 MiB, and are at most 5 s old.
     #[prost(message, repeated, tag = "1")]
     pub commits: ::prost::alloc::vec::Vec<GroupCommit>,
+    #[prost(message, repeated, tag = "2")]
+    pub uncommitted: ::prost::alloc::vec::Vec<UncommittedPartition>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3565,6 +3586,36 @@ pub struct VolumeFacts {
     /// The clients of the topics that are led here, and that this volume or that of a follower stops or slows; at most 16.
     #[prost(message, repeated, tag = "204")]
     pub clients: ::prost::alloc::vec::Vec<TopicClients>,
+    /// The groups that lose unread records here, will soon, or are more than 15 minutes behind, in this order; at most 32.
+    #[prost(message, repeated, tag = "205")]
+    pub groups: ::prost::alloc::vec::Vec<GroupAtRisk>,
+    /// Number of such entries beyond that limit.
+    #[prost(uint32, tag = "206")]
+    pub groups_left_out: u32,
+}
+/// A consumer group and a topic, in the partitions of one volume. Each partition of a group is counted by one node.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GroupAtRisk {
+    /// Empty if the caller may not describe the group.
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub topic_id: ::prost::bytes::Bytes,
+    /// Age of the oldest record that the group has not read.
+    #[prost(uint64, tag = "3")]
+    pub lag_ms: u64,
+    #[prost(uint64, tag = "4")]
+    pub unread_records: u64,
+    /// Time until a limit of size or age deletes an unread record. Absent unless the group should be warned.
+    #[prost(uint64, optional, tag = "5")]
+    pub loses_in_ms: ::core::option::Option<u64>,
+    /// Records that were deleted before the group read them: those that it will skip, and those that it has just skipped.
+    #[prost(uint64, tag = "6")]
+    pub lost_records: u64,
+    /// True if the group has committed no offset in these partitions. It then counts from the time at which it joined.
+    #[prost(bool, tag = "7")]
+    pub is_uncommitted: bool,
 }
 /// The future of a volume, from the limits of its topics and the rhythm of their writes.
 #[allow(clippy::all)]
@@ -3956,6 +4007,26 @@ pub struct ProcessFacts {
     /// Leaders to which the followers of this storage node get no connection; at most 64.
     #[prost(uint32, repeated, tag = "8")]
     pub unreachable_leaders: ::prost::alloc::vec::Vec<u32>,
+    /// Version of the build, such as "0.3.0". Empty from earlier versions.
+    #[prost(string, tag = "9")]
+    pub version: ::prost::alloc::string::String,
+    /// Absent if the server has no certificate.
+    #[prost(message, optional, tag = "10")]
+    pub certificate: ::core::option::Option<CertificateEnd>,
+}
+/// The end of a server's certificate, or of an authority above it if that comes first.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CertificateEnd {
+    /// Time that is left by the clock of the server; 0 once it has expired.
+    #[prost(uint64, tag = "1")]
+    pub left_ms: u64,
+    /// True if an authority expires before the server's own certificate.
+    #[prost(bool, tag = "2")]
+    pub is_authority: bool,
+    /// The whole time for which that certificate is valid.
+    #[prost(uint64, tag = "3")]
+    pub lifetime_ms: u64,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -5366,6 +5437,24 @@ pub struct NoteActionsResponse {}
 pub struct ListEventsResponse {
     #[prost(message, repeated, tag = "1")]
     pub events: ::prost::alloc::vec::Vec<ClusterEvent>,
+    /// The newest event that this controller no longer has. If its index is above `after_index`, the list lacks events.
+    #[prost(message, optional, tag = "2")]
+    pub newest_dropped: ::core::option::Option<DroppedEvent>,
+    /// The same among the events that tell who changed what. From feature level 15 on, the controllers keep these longer.
+    #[prost(message, optional, tag = "3")]
+    pub newest_dropped_change: ::core::option::Option<DroppedEvent>,
+    /// Raft index of the newest event, even if the limit left it out or the caller may not see it.
+    #[prost(uint64, tag = "4")]
+    pub newest_index: u64,
+}
+/// An event that the controllers no longer have.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DroppedEvent {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
 }
 #[allow(clippy::all)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -7894,6 +7983,69 @@ pub struct ListFreeSpaceResponse {
     #[prost(message, repeated, tag = "1")]
     pub samples: ::prost::alloc::vec::Vec<FreeSpace>,
 }
+/// Names a topic or a group, which the caller must be allowed to describe. Without both, asks for the traffic of all topics.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListTimelineRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub topic_id: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub group: ::prost::alloc::string::String,
+    /// Return the last day instead of the last hour.
+    #[prost(bool, tag = "3")]
+    pub whole_day: bool,
+}
+/// Mean rates of one step. Copies between replicas do not count.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TrafficPoint {
+    #[prost(uint64, tag = "1")]
+    pub in_bytes_per_s: u64,
+    #[prost(uint64, tag = "2")]
+    pub out_bytes_per_s: u64,
+}
+/// Mean lag of a group during one step, in the topics that the caller may see. Add up the records of all nodes, and take
+/// the largest of their times.
+#[allow(clippy::all)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LagPoint {
+    #[prost(uint64, tag = "1")]
+    pub unread_records: u64,
+    #[prost(uint64, tag = "2")]
+    pub lag_ms: u64,
+}
+/// One of the connections that have lately offered most bytes to a topic.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TopicWriter {
+    /// Address, user and client id, as a line for people.
+    #[prost(string, tag = "1")]
+    pub client: ::prost::alloc::string::String,
+    /// Time since its last batch.
+    #[prost(uint64, tag = "2")]
+    pub idle_ms: u64,
+}
+/// Points have no gaps; the oldest comes first, and the last one ends with the latest sample. The time before the first
+/// point is not known: the node keeps the points in memory, so they begin anew when it starts.
+#[allow(clippy::all)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListTimelineResponse {
+    /// The time for which one point stands.
+    #[prost(uint64, tag = "1")]
+    pub step_ms: u64,
+    /// Empty for a group.
+    #[prost(message, repeated, tag = "2")]
+    pub traffic: ::prost::alloc::vec::Vec<TrafficPoint>,
+    /// Only for a group.
+    #[prost(message, repeated, tag = "3")]
+    pub lags: ::prost::alloc::vec::Vec<LagPoint>,
+    /// True if figures of this period may be missing, because the node keeps only those of its 500 largest topics and lags.
+    #[prost(bool, tag = "4")]
+    pub has_dropped: bool,
+    /// Only for a topic; at most three for each volume that answers.
+    #[prost(message, repeated, tag = "5")]
+    pub writers: ::prost::alloc::vec::Vec<TopicWriter>,
+}
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListGroupLagsRequest {
@@ -7908,7 +8060,7 @@ pub struct GroupLag {
     pub group: ::prost::alloc::string::String,
     #[prost(bytes = "bytes", tag = "2")]
     pub topic_id: ::prost::bytes::Bytes,
-    /// Age of the oldest record that the group has not read, at least.
+    /// Age of the oldest record that the group has not read, within 10 %.
     #[prost(uint64, tag = "3")]
     pub lag_ms: u64,
     #[prost(uint64, tag = "4")]
@@ -7917,6 +8069,9 @@ pub struct GroupLag {
     /// unread records.
     #[prost(bool, tag = "5")]
     pub next_to_go: bool,
+    /// Time until a limit of age or size may delete an unread record, if the group reads no more. Absent if none will.
+    #[prost(uint64, optional, tag = "6")]
+    pub expires_in_ms: ::core::option::Option<u64>,
 }
 #[allow(clippy::all)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -8692,6 +8847,32 @@ pub mod volumes_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("plimsoll.v1.Volumes", "ListFreeSpace"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns the traffic of this node or of a topic, or the lag of a group, during the last hour or day. Answers also while
+        /// a disk hangs.
+        pub async fn list_timeline(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListTimelineRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListTimelineResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/plimsoll.v1.Volumes/ListTimeline",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("plimsoll.v1.Volumes", "ListTimeline"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the requests to this node that no permission allows.
