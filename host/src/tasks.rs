@@ -115,6 +115,18 @@ impl Tasks {
         self.spawn_thread_at(name, 0, make)
     }
 
+    /// Runs work that may block on its own thread. In a simulation, a task that serves a request can call this, but not
+    /// [`Tasks::spawn_thread`].
+    ///
+    /// # Panics
+    /// As [`Tasks::spawn_thread`].
+    pub fn spawn_blocking(&self, name: &'static str, work: impl FnOnce() + Send + 'static) {
+        match self.mode {
+            Mode::Threads => drop(self.spawn_thread(name, move || Box::pin(async move { work() }))),
+            Mode::OneThread => self.spawn(name, async move { work() }).detach(),
+        }
+    }
+
     /// As [`Tasks::spawn_thread`], for work that gets a processor only when no other work needs it.
     ///
     /// # Panics

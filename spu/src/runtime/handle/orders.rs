@@ -65,12 +65,10 @@ impl<'a> OrdersHandle<'a> {
             let BegunDryRun { local, uploaded, evicted } =
                 self.order(volume_id, |reply| Order::Retention { topic, config, floors, reply }).await?;
             let (tell, told) = oneshot::channel();
-            self.node.host().tasks.spawn_thread("dry run", move || {
-                Box::pin(async move {
-                    // Sending fails if the caller no longer waits.
-                    drop(tell.send(local.finish()));
-                    drop(turn);
-                })
+            self.node.host().tasks.spawn_blocking("dry run", move || {
+                // Sending fails if the caller no longer waits.
+                drop(tell.send(local.finish()));
+                drop(turn);
             });
             let losses = told.await.map_err(|_| late())?;
             let logs =
