@@ -120,6 +120,13 @@ codes! {
         remedy "Repair the store, the way to it, or the credentials. The nodes keep trying, and go on automatically. A cluster that was started from a back-up needs `plimsoll cluster restore`."
         next "plimsoll doctor"
         alert page(30, Per::Cluster, Source::Entry);
+    OldRecordsWait "OLD_RECORDS_WAIT" Degraded
+        cause "A partition with remote storage has records in the object store, and its leader can't use that store."
+        effect "Consumers wait for those of its records that are no longer on a disk. Newer records are served as usual."
+        remedy "Repair the object store: see OBJECT_STORE_FAILED."
+        next "plimsoll topic describe TOPIC"
+        follows [ObjectStoreFailed]
+        alert Alert::As(Code::ObjectStoreFailed);
     TieringStopped "TIERING_STOPPED" Critical
         cause "A storage node was about to delete objects or uploaded records, but found that they do not agree with the metadata. The finding names the job and the rule."
         effect "The job has deleted nothing, and has stopped. Records or objects stay, so a disk or the object store may fill. The node serves as before."

@@ -1,7 +1,7 @@
 //! A cluster that has no room to rebuild its fullest node.
 
 use plimsoll_host::config::ByteSize;
-use plimsoll_proto::v1::{DiskLevel, SpuState, VolumeFacts};
+use plimsoll_proto::v1::{DiskLevel, SpuState, SpuStatus, VolumeFacts};
 
 use super::Picture;
 use crate::Code;
@@ -13,9 +13,17 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
         // The findings of these volumes already report the lack of space.
         return;
     }
+    let is_unheard = |spu: &SpuStatus| {
+        let is_online = spu.info.as_ref().is_some_and(|info| info.state() == SpuState::Online);
+        is_online && (spu.volumes.is_empty() || spu.volumes.iter().any(|facts| facts.capacity_bytes == 0))
+    };
+    if picture.status.spus.iter().any(is_unheard) {
+        // A new leading controller has no figures yet. That is no lack of room.
+        return;
+    }
     let online = picture.status.spus.iter().filter(|spu| {
         let info = spu.info.clone().unwrap_or_default();
-        info.state() == SpuState::Online && spu.volumes.iter().all(|facts| facts.capacity_bytes > 0)
+        info.state() == SpuState::Online
     });
     // (id, bytes of records, bytes free above the throttle marks)
     let nodes: Vec<(u32, u64, u64)> = online

@@ -81,6 +81,7 @@ pub(crate) fn occurrences(picture: &Picture<'_>) -> Occurrences {
     mirror::look(picture, &mut found);
     object_store::look_at_content(picture, &mut found);
     picture.status.spus.iter().for_each(|spu| look_at_node(picture, spu, &mut found));
+    object_store::unread_objects(picture, &mut found);
     holds::runaways(picture, &mut found);
     copies::lost(picture, &mut found);
     partitions::look(picture, &mut found);

@@ -1,6 +1,8 @@
 //! Storage nodes that can't use the object store, or have stopped a job for it; lost objects; a late back-up.
 
-use plimsoll_proto::v1::{SpuState, SpuStatus};
+use std::collections::BTreeSet;
+
+use plimsoll_proto::v1::{SpuState, SpuStatus, VolumeFacts};
 
 use super::Picture;
 use crate::finding::{Member, Occurrences};
@@ -27,6 +29,29 @@ pub(super) fn look(spu: &SpuStatus, found: &mut Occurrences) {
             member(&remote.stopped_job),
             Vec::new(),
         );
+    }
+}
+
+/// Adds the partitions whose leaders can't read their uploaded records.
+pub(super) fn unread_objects(picture: &Picture<'_>, found: &mut Occurrences) {
+    let fails = |facts: &VolumeFacts| facts.remote.as_ref().is_some_and(|remote| !remote.failure.is_empty());
+    let cut_off: BTreeSet<u32> =
+        picture.volumes().filter(|(_, facts)| fails(facts)).map(|(spu, _)| spu).collect();
+    for topic in
+        picture.topics.iter().filter(|topic| topic.config.is_some_and(|config| config.remote_storage))
+    {
+        for partition in topic.partitions.iter().filter(|partition| cut_off.contains(&partition.leader)) {
+            let Some(log) = partition.remote.as_ref().filter(|log| !log.is_empty()) else { continue };
+            let name = format!("{}/{}", topic.name, partition.index);
+            let detail = format!("its offsets before {} may be only in the store", log.end);
+            let member = Member { name, detail, since_ms: None };
+            found.add_at(
+                Subject::ObjectStore,
+                Code::OldRecordsWait,
+                member,
+                vec![("TOPIC", topic.name.clone())],
+            );
+        }
     }
 }
 

@@ -66,7 +66,7 @@ fn troubles_of(code: &str) -> &'static [Trouble] {
         | "RECORDS_SET_ASIDE"
         | "TRANSACTION_UNDECIDED" => &[Damage],
         "CLOCKS_DIFFER" => &[Clock],
-        "OBJECT_STORE_FAILED" | "OBJECTS_LOST" | "BACKUP_BEHIND" => &[Store],
+        "OBJECT_STORE_FAILED" | "OLD_RECORDS_WAIT" | "OBJECTS_LOST" | "BACKUP_BEHIND" => &[Store],
         "MIRROR_BEHIND" => &[Mirror],
         "UNREAD_RECORDS_DELETED" => &[Unread],
         _ => &[],
@@ -101,7 +101,10 @@ impl Said {
             (Victim::Partition(topic, _), "TOPIC_FILLS_DISK") => self.member == *topic,
             (
                 Victim::Partition(topic, index),
-                "PARTITION_NO_LEADER" | "PARTITION_BELOW_MIN_IN_SYNC" | "PARTITION_REFUSES",
+                "PARTITION_NO_LEADER"
+                | "PARTITION_BELOW_MIN_IN_SYNC"
+                | "PARTITION_REFUSES"
+                | "OLD_RECORDS_WAIT",
             ) => self.member == format!("{topic}/{index}"),
             (Victim::Partition(..), _) => false,
         }

@@ -113,7 +113,8 @@ fn a_replica_that_a_move_adds_is_no_missing_copy() {
     let mut world = well();
     let from = world.partition().replicas.clone();
     world.partition().replicas.push(ReplicaAssignment { spu_id: 3, ..Default::default() });
-    world.partition().reassignment = Some(Reassignment { from, ..Default::default() });
+    let to = world.partition().replicas.clone();
+    world.partition().reassignment = Some(Reassignment { from, to, ..Default::default() });
     assert_eq!(world.findings(), []);
     world.partition().in_sync = vec![1];
     assert_eq!(world.findings()[0].summary, "orders/0: 1 of 2 replicas in sync (spu 1)");
@@ -129,6 +130,13 @@ fn a_raised_level_is_no_finding_while_the_volume_has_room() {
         world.facts().forecast.get_or_insert_default().read_only_in_ms = Some(60_000);
         assert_eq!(shown(&world), [["DISK_NEARFULL", "RECLAIM_CANNOT_KEEP_UP"]]);
     }
+}
+
+#[test]
+fn a_node_that_is_not_heard_yet_does_not_count_as_full() {
+    let mut world = well();
+    world.status.spus[1].volumes.clear();
+    assert_eq!(world.findings(), []);
 }
 
 #[test]

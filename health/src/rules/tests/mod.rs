@@ -238,6 +238,12 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             w.info().volumes[0].state = VolumeState::Stalled.into();
         }),
         (Code::ObjectStoreFailed, |w| w.facts().remote.get_or_insert_default().failure = "503".to_owned()),
+        (Code::OldRecordsWait, |w| {
+            w.facts().remote.get_or_insert_default().failure = "503".to_owned();
+            w.topics[0].config.get_or_insert_default().remote_storage = true;
+            w.partition().remote.get_or_insert_default().end = 1;
+            w.partition().leader = 1;
+        }),
         (Code::TieringStopped, |w| w.facts().remote.get_or_insert_default().stopped_job = "x".to_owned()),
         (Code::DiskFull, |w| level(w, DiskLevel::ReadOnly, DiskCause::Bytes, GIB)),
         (Code::TopicFillsDisk, |w| w.facts().runaways.push(runaway())),
@@ -358,6 +364,7 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
             Code::ReclaimBlocked | Code::ReclaimCannotKeepUp => vec!["DISK_NEARFULL"],
             Code::TransactionUndecided => vec!["RECORDS_LOST"],
             Code::SpuStalled => vec!["VOLUME_STALLED"],
+            Code::OldRecordsWait => vec!["OBJECT_STORE_FAILED"],
             Code::PartitionRefuses => vec!["DISK_FULL"],
             _ => Vec::new(),
         };
