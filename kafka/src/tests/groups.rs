@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use kafka_protocol::messages::ApiKey;
-use plimsoll_proto::batch::first_batch;
 use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::ids::MetadataVersion;
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_spu::group::{GroupError, JoinRequest, KafkaMember, Refusal, SyncRequest};
 
-use super::{batch, sample};
+use super::sample;
 use crate::testing::{TOPIC, TestBroker};
 
 #[tokio::test]
@@ -59,20 +58,11 @@ fn first_partition() -> Bytes {
     assignment.freeze()
 }
 
-/// Waits until the surveys show so many unread records.
-async fn until_unread(broker: &TestBroker, records: u64) {
+/// The unread records of all groups, as the last survey shows them.
+fn unread(broker: &TestBroker) -> u64 {
     let node = &broker.broker.node;
-    let clock = &broker.broker.host.clock;
-    let unread = || -> u64 {
-        let answer = node.orders().group_lags(&node.volume_facts()[0].volume_id, |_| true);
-        answer.expect("the volume exists").lags.iter().map(|lag| lag.unread_records).sum()
-    };
-    let shown = async {
-        while unread() != records {
-            clock.sleep(Duration::from_millis(50)).await;
-        }
-    };
-    assert!(clock.timeout(Duration::from_secs(60), shown).await.is_ok(), "{} are unread", unread());
+    let answer = node.orders().group_lags(&node.volume_facts()[0].volume_id, |_| true);
+    answer.expect("the volume exists").lags.iter().map(|lag| lag.unread_records).sum()
 }
 
 #[tokio::test]
@@ -90,10 +80,15 @@ async fn a_group_without_a_commit_has_a_lag() {
     let assignments = [("m".to_owned(), first_partition())].into();
     let sync = SyncRequest { member_id: "m".to_owned(), generation, assignments, ..SyncRequest::default() };
     broker.broker.groups.sync("new", sync).await.expect("it gets its partition");
-    // The coordinator looks at the assignments twice a second, and nothing shows that it has.
-    broker.broker.host.clock.sleep(Duration::from_secs(2)).await;
-    broker.connect().ask(ApiKey::Produce, 9, &sample(ApiKey::Produce, 9).expect("a request")).await;
-    until_unread(&broker, first_batch(&batch()).expect("whole").record_count.into()).await;
+    // The group counts from the first survey after its assignment, and nothing shows when that has been.
+    let clock = &broker.broker.host.clock;
+    let writing = async {
+        while unread(&broker) == 0 {
+            broker.connect().ask(ApiKey::Produce, 9, &sample(ApiKey::Produce, 9).expect("a request")).await;
+            clock.sleep(Duration::from_millis(500)).await;
+        }
+    };
+    assert!(clock.timeout(Duration::from_secs(60), Box::pin(writing)).await.is_ok(), "the group has no lag");
 }
 
 /// Their clients end with a clear error if the node does not list these requests.

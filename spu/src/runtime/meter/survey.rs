@@ -111,7 +111,7 @@ pub(crate) struct GroupLag {
     pub(crate) next_to_go: bool,
     /// Time until a limit of age or size may delete an unread record, if the group reads no more.
     pub(crate) expires_in: Option<Duration>,
-    /// That time, if the group should be warned.
+    /// The same time, if the group should be warned.
     pub(crate) loses_in: Option<Duration>,
     /// Deleted records that the group will skip, or has just skipped.
     pub(crate) lost_records: u64,

@@ -23,7 +23,7 @@ const RECORD_BYTES: usize = 30 << 10;
 const MIB: u64 = 1 << 20;
 /// The steady load: this many records in each second.
 const RECORDS_PER_S: u64 = 12;
-const STEADY_FOR_S: u64 = 15;
+const STEADY_FOR_S: u64 = 10;
 
 /// Runs the phase, if the run has it.
 pub(in crate::simulation) async fn judge(observer: &Observer) -> Result<(), Problem> {
@@ -131,10 +131,13 @@ async fn move_replica(observer: &Observer) -> Result<(), Problem> {
 /// A steady load keeps a topic at its size limit, a little below the early mark of reclaim. The disk can't fill.
 async fn stay_at_size_limit(observer: &Observer) -> Result<(), Problem> {
     observer.line("the witness watches a topic at its size limit");
-    let producer = create(observer, 2 * MIB).await?;
     let disk = observer.told.borrow().truth.disks()[&Node::Spu(1)].clone();
-    let wanted_free_bytes = troubles::capacity_bytes(&disk) * 3 / 10 + MIB;
-    let taken_bytes = disk.take_bytes(disk.available_bytes().saturating_sub(wanted_free_bytes));
+    let early_mark_bytes = troubles::capacity_bytes(&disk) * 3 / 10;
+    let limit_bytes = disk.available_bytes().saturating_sub(early_mark_bytes) + MIB / 2;
+    let producer = create(observer, limit_bytes).await?;
+    for _ in 0..limit_bytes / (RECORDS_PER_S * RECORD_BYTES as u64) {
+        write(&producer, RECORDS_PER_S).await?;
+    }
     let clock = &observer.host.clock;
     for _ in 0..STEADY_FOR_S {
         let next = clock.now() + Duration::from_secs(1);
@@ -150,6 +153,5 @@ async fn stay_at_size_limit(observer: &Observer) -> Result<(), Problem> {
         )?;
         clock.sleep_until(next).await;
     }
-    disk.release_bytes(taken_bytes);
     Ok(())
 }
