@@ -178,6 +178,21 @@ mod long_seeds {
         }
     }
 
+    #[test]
+    fn health_is_true_in_each_trial_of_the_witness() {
+        let mut trials = std::collections::BTreeSet::new();
+        for seed in 1..=30 {
+            let lines = whole_with(seed, &Features::of([Feature::Witness])).lines;
+            trials.extend(
+                lines.iter().filter_map(|line| Some(line.split_once("the witness watches")?.1.to_owned())),
+            );
+            if trials.len() == 3 {
+                return;
+            }
+        }
+        panic!("only {trials:?}");
+    }
+
     /// Compares a run with operators, relief and a consumer group in this process and in another one.
     #[test]
     fn one_seed_twice_is_the_same_run() {

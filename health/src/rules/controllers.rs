@@ -40,7 +40,8 @@ pub(super) fn look(picture: &Picture<'_>, found: &mut Occurrences) {
                 Vec::new(),
             );
         }
-        if controller.disk_full {
+        // The last report of a silent controller says nothing about its present state.
+        if controller.disk_full && controller.reachable {
             found.add_at(
                 subject.clone(),
                 Code::ControllerDisk,

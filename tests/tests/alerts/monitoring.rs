@@ -80,7 +80,7 @@ impl Monitoring {
         let mut changes = vec![
             ("15s", "2s"),
             ("alerts.example:9093", self.manager.url.trim_start_matches("http://")),
-            (r#""controller-1.example:7201", "node-1.example:7201""#, &listed),
+            (r#""controller-1.example:7022", "node-1.example:7201""#, &listed),
         ];
         match &ca {
             Some(ca) => changes.push(("/etc/prometheus/plimsoll-ca.pem", ca)),

@@ -140,6 +140,14 @@ fn a_node_that_is_not_heard_yet_does_not_count_as_full() {
 }
 
 #[test]
+fn a_dead_controller_is_not_also_a_full_one() {
+    let mut world = well();
+    world.status.controllers[1].disk_full = true;
+    world.status.controllers[1].reachable = false;
+    assert_eq!(shown(&world), [["CONTROLLER_DOWN"]]);
+}
+
+#[test]
 fn the_volumes_of_a_group_are_one_member_and_its_lag_stands_beneath_its_loss() {
     let mut world = well();
     let lost = GroupAtRisk { lost_records: 40, lag_ms: 900_001, ..group(&mut world).clone() };

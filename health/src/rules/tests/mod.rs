@@ -370,7 +370,13 @@ fn every_code_comes_from_the_least_that_makes_it_and_alone() {
         };
         let others: Vec<&str> = found.into_iter().filter(|found| *found != code.name()).collect();
         assert_eq!(others, with, "{code:?}");
-        let expected = match code.page().severity {
+        let worst = with
+            .iter()
+            .filter_map(|name| Code::named(name))
+            .chain([code])
+            .map(|code| code.page().severity)
+            .max();
+        let expected = match worst.expect("it has its own") {
             Severity::Note => Verdict::Ok,
             Severity::Degraded => Verdict::Degraded,
             Severity::Critical => Verdict::Critical,
