@@ -128,14 +128,16 @@ async fn move_replica(observer: &Observer) -> Result<(), Problem> {
     place(observer, &[NEW_SPU], async || ask(observer).await.map(drop)).await
 }
 
-/// A steady load keeps a topic at its size limit, a little below the early mark of reclaim. The disk can't fill.
+/// A steady load keeps a topic at its size limit, near the early mark of reclaim. The disk can't fill.
 async fn stay_at_size_limit(observer: &Observer) -> Result<(), Problem> {
     observer.line("the witness watches a topic at its size limit");
     let disk = observer.told.borrow().truth.disks()[&Node::Spu(1)].clone();
     let early_mark_bytes = troubles::capacity_bytes(&disk) * 3 / 10;
-    let limit_bytes = disk.available_bytes().saturating_sub(early_mark_bytes) + MIB / 2;
+    let to_mark_bytes = disk.available_bytes().saturating_sub(early_mark_bytes);
+    // A log exceeds its limit by up to a sixteenth, so the free space swings around the mark.
+    let limit_bytes = (to_mark_bytes - to_mark_bytes / 32).max(MIB);
     let producer = create(observer, limit_bytes).await?;
-    for _ in 0..limit_bytes / (RECORDS_PER_S * RECORD_BYTES as u64) {
+    for _ in 0..to_mark_bytes / (RECORDS_PER_S * RECORD_BYTES as u64) {
         write(&producer, RECORDS_PER_S).await?;
     }
     let clock = &observer.host.clock;
