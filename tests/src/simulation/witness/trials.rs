@@ -8,12 +8,14 @@ use futures::future::try_join_all;
 use plimsoll_client::{Offset, Producer, Record, SpuId, TopicConfig};
 use plimsoll_history::{Trouble, Victim};
 use plimsoll_host::Random;
+use plimsoll_storage::volume::read_identity;
 
 use super::{ask, await_named, note_troubles, served, settle, troubles};
 use crate::simulation::copies::{NEW_SPU, retry};
 use crate::simulation::faults::Node;
 use crate::simulation::features::Feature;
 use crate::simulation::observer::{Observer, Problem};
+use crate::simulation::relocations;
 
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x7769_746e_6573_732e;
@@ -45,8 +47,8 @@ pub(in crate::simulation) async fn judge(observer: &Observer) -> Result<(), Prob
     settle(observer).await
 }
 
-/// Creates the topic with its only replica on node 1.
-async fn create(observer: &Observer, retention_bytes: u64) -> Result<Producer, Problem> {
+/// Creates the topic with its only replica on this node.
+async fn create(observer: &Observer, node: u8, retention_bytes: u64) -> Result<Producer, Problem> {
     let config = TopicConfig {
         partitions: 1,
         replicas: 1,
@@ -56,7 +58,7 @@ async fn create(observer: &Observer, retention_bytes: u64) -> Result<Producer, P
         ..Default::default()
     };
     observer.client.admin().create_topic(TOPIC, config).await?;
-    place(observer, &[1], async || Ok(())).await?;
+    place(observer, &[node], async || Ok(())).await?;
     Ok(observer.client.producer(TOPIC).build().await?)
 }
 
@@ -95,7 +97,7 @@ async fn write(producer: &Producer, records: u64) -> Result<(), Problem> {
 /// A consumer has died, and the size limit deletes what it has not read. Its owner then gives the group up, as advised.
 async fn lose_unread_records(observer: &Observer) -> Result<(), Problem> {
     observer.line("the witness watches a group that loses records");
-    let producer = create(observer, MIB / 2).await?;
+    let producer = create(observer, 1, MIB / 2).await?;
     let (partition, _) = observer.partition_of(TOPIC, 0)?;
     let group = observer.client.group(GROUP);
     retry(observer, "commit an offset", async || {
@@ -124,19 +126,22 @@ async fn lose_unread_records(observer: &Observer) -> Result<(), Problem> {
 /// A move fills a new replica while the old one is in sync.
 async fn move_replica(observer: &Observer) -> Result<(), Problem> {
     observer.line("the witness watches a move");
-    write(&create(observer, 0).await?, 60).await?;
+    write(&create(observer, 1, 0).await?, 60).await?;
     place(observer, &[NEW_SPU], async || ask(observer).await.map(drop)).await
 }
 
 /// A steady load keeps a topic at its size limit, near the early mark of reclaim. The disk can't fill.
 async fn stay_at_size_limit(observer: &Observer) -> Result<(), Problem> {
     observer.line("the witness watches a topic at its size limit");
-    let disk = observer.told.borrow().truth.disks()[&Node::Spu(1)].clone();
+    // On the other nodes, topics without a limit have grown until a moment ago. Their disks might really fill.
+    let disk = observer.told.borrow().truth.disks()[&Node::Spu(NEW_SPU)].clone();
     let early_mark_bytes = troubles::capacity_bytes(&disk) * 3 / 10;
     let to_mark_bytes = disk.available_bytes().saturating_sub(early_mark_bytes);
     // A log exceeds its limit by up to a sixteenth, so the free space swings around the mark.
     let limit_bytes = (to_mark_bytes - to_mark_bytes / 32).max(MIB);
-    let producer = create(observer, limit_bytes).await?;
+    let producer = create(observer, NEW_SPU, limit_bytes).await?;
+    relocations::relocate(observer, TOPIC, read_identity(&disk)?.ok_or("the disk has no volume")?.volume_id)
+        .await?;
     for _ in 0..to_mark_bytes / (RECORDS_PER_S * RECORD_BYTES as u64) {
         write(&producer, RECORDS_PER_S).await?;
     }
