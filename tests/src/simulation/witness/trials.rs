@@ -136,12 +136,16 @@ async fn stay_at_size_limit(observer: &Observer) -> Result<(), Problem> {
     // On the other nodes, topics without a limit have grown until a moment ago. Their disks might really fill.
     let disk = observer.told.borrow().truth.disks()[&Node::Spu(NEW_SPU)].clone();
     let early_mark_bytes = troubles::capacity_bytes(&disk) * 3 / 10;
-    let to_mark_bytes = disk.available_bytes().saturating_sub(early_mark_bytes);
+    let volume = read_identity(&disk)?.ok_or("the disk has no volume")?.volume_id;
+    // The node counts the blocks as free that it has allocated and not used.
+    let facts = observer.told.borrow().machines.nodes[&Node::Spu(NEW_SPU)].volume_facts();
+    let facts =
+        facts.iter().find(|facts| facts.volume_id == volume.to_bytes()).ok_or("the volume is gone")?;
+    let to_mark_bytes = facts.free_bytes.saturating_sub(early_mark_bytes);
     // A log exceeds its limit by up to a sixteenth, so the free space swings around the mark.
-    let limit_bytes = (to_mark_bytes - to_mark_bytes / 32).max(MIB);
+    let limit_bytes = (to_mark_bytes - to_mark_bytes / 64).max(MIB);
     let producer = create(observer, NEW_SPU, limit_bytes).await?;
-    relocations::relocate(observer, TOPIC, read_identity(&disk)?.ok_or("the disk has no volume")?.volume_id)
-        .await?;
+    relocations::relocate(observer, TOPIC, volume).await?;
     for _ in 0..to_mark_bytes / (RECORDS_PER_S * RECORD_BYTES as u64) {
         write(&producer, RECORDS_PER_S).await?;
     }

@@ -11,8 +11,10 @@ use crate::simulation::faults::{Fault, Node};
 use crate::simulation::features::Feature;
 use crate::simulation::told::{Phase, RunFacts};
 
-/// A disk is short of room below this part of its size. The level reclaim ends at a fifth, and controllers want a quarter.
-const SHORT_PART: u64 = 4;
+/// The disk of a node is short of room below this part of its size, at which the level reclaim ends.
+const SHORT_PART: u64 = 5;
+/// The same for controllers, and for disks that are so small that a few records fill them.
+const SHORT_PART_OF_SMALL: u64 = 4;
 
 /// Each present trouble, with its storage node if it has one.
 pub(super) fn present(told: &RunFacts, now: Duration) -> Vec<(Trouble, Option<u32>)> {
@@ -54,8 +56,11 @@ fn of_fault(fault: Fault, phase: Phase) -> Option<(Trouble, Option<u32>)> {
 
 fn short_of_room(told: &RunFacts) -> impl Iterator<Item = (Trouble, Option<u32>)> {
     let disks = told.truth.disks().iter().chain(&told.machines.second_disks);
+    let are_small = told.witness.lasting.contains(&Trouble::SmallDisks);
+    let part =
+        move |node: Node| if are_small || spu(node).is_none() { SHORT_PART_OF_SMALL } else { SHORT_PART };
     let short = disks
-        .filter(|(_, disk)| disk.available_bytes() < capacity_bytes(disk) / SHORT_PART)
+        .filter(move |(node, disk)| disk.available_bytes() < capacity_bytes(disk) / part(**node))
         .map(|(node, _)| node);
     // A volume that was full too often refuses records for a while, although it has room.
     let nodes = told.machines.nodes.iter();
