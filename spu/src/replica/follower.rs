@@ -25,6 +25,8 @@ pub struct Follower {
     pub surplus_from: Option<Offset>,
     /// Set while it asks the leader to delete old records.
     pub trim: Option<TrimRequest>,
+    /// End of the last lost offsets that this leader has told it to skip.
+    pub skipped_to: Option<Offset>,
 }
 
 /// Reason for which a follower stops following its leader.
@@ -127,6 +129,7 @@ impl Follower {
             has_more: false,
             surplus_from: None,
             trim: None,
+            skipped_to: None,
         }
     }
 
@@ -134,6 +137,12 @@ impl Follower {
     #[must_use]
     pub fn after_loss(self, lossy_epoch: LeaderEpoch) -> Self {
         Self { lossy_epoch, ..self }
+    }
+
+    /// The epoch by which the leader compares the logs. There is none right after a skip: the leader has compared all records
+    /// before it, and the skipped offsets may belong to a later epoch than the last record.
+    pub fn compared_epoch(&self, own: LogTip) -> Option<LeaderEpoch> {
+        own.last_epoch.filter(|_| self.skipped_to != Some(own.log_end))
     }
 
     /// Returns the step that follows from an answer of the leader. `lookup` gives the [`EpochEnd`] of the
@@ -146,7 +155,9 @@ impl Follower {
         leader_log_start: Offset,
         lookup: impl Fn(LeaderEpoch) -> Option<EpochEnd>,
     ) -> Option<FollowerStep> {
-        if self.stopped.is_some() || (asked.log_end, asked.last_epoch) != (own.log_end, own.last_epoch) {
+        let tip = LogTip { log_end: own.log_end, last_epoch: own.last_epoch };
+        let is_current = asked == tip || asked == LogTip { last_epoch: self.compared_epoch(tip), ..tip };
+        if self.stopped.is_some() || !is_current {
             return None;
         }
         match answer {
@@ -158,7 +169,11 @@ impl Follower {
             LeaderAnswer::Afresh(dropped_to) => {
                 Some(FollowerStep::Afresh { at: leader_log_start, dropped_to })
             }
-            LeaderAnswer::Lost(to) => (to > own.log_end).then_some(FollowerStep::Skip(to)),
+            LeaderAnswer::Lost(to) if to > own.log_end => {
+                self.skipped_to = Some(to);
+                Some(FollowerStep::Skip(to))
+            }
+            LeaderAnswer::Lost(_) => None,
         }
     }
 
@@ -318,6 +333,32 @@ mod tests {
             2 | 3 => Some(EpochEnd { epoch: LeaderEpoch(2), end: at(10) }),
             _ => Some(EpochEnd { epoch: LeaderEpoch(4), end: at(20) }),
         }
+    }
+
+    #[test]
+    fn a_follower_goes_on_behind_lost_offsets_of_a_later_epoch() {
+        use crate::replica::Position;
+        // The leader has epoch 4 in [0, 20), and epoch 5 in [20, 40). It has lost [20, 30).
+        let of_leader =
+            |epoch: LeaderEpoch| Some(EpochEnd { epoch, end: at(if epoch.0 == 4 { 20 } else { 40 }) });
+        let position = |epoch| Position::of(at(30), epoch, (at(0), at(40)), of_leader);
+        let tip = |end| LogTip { log_end: at(end), last_epoch: Some(LeaderEpoch(4)) };
+        let mut follower = Follower::new(SpuId(1), LeaderEpoch(6));
+        assert_ne!(
+            position(follower.compared_epoch(tip(30))),
+            Position::Continues,
+            "it has not skipped them"
+        );
+        let step = follower.on_answer(own(0, 0, 20), tip(20), LeaderAnswer::Lost(at(30)), at(0), lookup);
+        assert_eq!(step, Some(FollowerStep::Skip(at(30))));
+        let asked = LogTip { last_epoch: follower.compared_epoch(tip(30)), ..tip(30) };
+        assert_eq!(position(asked.last_epoch), Position::Continues);
+        let batches = LeaderAnswer::Batches(Bytes::from_static(b"x"));
+        assert!(matches!(
+            follower.on_answer(own(0, 0, 30), asked, batches, at(0), lookup),
+            Some(FollowerStep::Append(_))
+        ));
+        assert_eq!(follower.compared_epoch(tip(31)), Some(LeaderEpoch(4)));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use plimsoll_proto::v1;
 use super::surplus::followed_log;
 use super::tombstones::stuck_bytes;
 use super::trims::waits_for_trim;
+use crate::replica::LogTip;
 use crate::replica::{Follower, cleaned_to_wire};
 use crate::runtime::worker::state::replica::{Replica, Role};
 use crate::runtime::worker::state::{State, usage};
@@ -115,6 +116,7 @@ fn position(
     let is_full = replica.paused_until > now || waits_for_trim(state, trim);
     let store = state.volume.offsets_room(partition).map(|room| room.size);
     let room = usage::room_of_follower(state, partition);
+    let tip = LogTip { log_end: log.log_end, last_epoch: state.last_record_epoch(partition, &log) };
     Some(v1::ReplicaPosition {
         room: room.into(),
         arrival: replica.arrival.into(),
@@ -126,7 +128,7 @@ fn position(
         leader_epoch: follower.epoch.0,
         log_end: log.log_end.get(),
         durable_end: log.durable_end.get(),
-        last_epoch: state.last_record_epoch(partition, &log).map_or(0, |epoch| epoch.0),
+        last_epoch: follower.compared_epoch(tip).map_or(0, |epoch| epoch.0),
         awaits_sync: state.awaits_sync(partition),
         level: 0,
         paused: is_full || is_completing || is_lent,
