@@ -1,4 +1,4 @@
-//! Shortening a log: trim its head, truncate its tail, delete it. None of this needs free space.
+//! Shortening a log: trim its head, truncate its tail, delete it. None of this needs free space where overwriting needs none.
 
 use plimsoll_proto::ids::{Offset, ProducerId};
 
@@ -118,7 +118,8 @@ impl PartitionLog {
     /// If the cut removes records in whose favour cleaning has removed others, it removes all records.
     ///
     /// # Errors
-    /// The error of the disk. Only a part may be cut then, but never more than requested.
+    /// The error of the disk. Only a part may be cut then, but never more than requested. `OutOfSpace` if a full
+    /// filesystem that copies on write keeps a checkpoint that names the records: a start would call them lost.
     pub(crate) fn truncate_tail(&mut self, env: &mut Env<'_>, to: Offset) -> Result<(), DiskError> {
         let to = to.max(self.log_start);
         if to >= self.log_end() {
@@ -133,7 +134,10 @@ impl PartitionLog {
         // lies beyond them.
         let was_durable_to = self.durability.end();
         self.lower_ends(to);
-        unless_full(self.write_checkpoint_ending(env, to))?;
+        match self.write_checkpoint_ending(env, to) {
+            Err(DiskError::OutOfSpace { .. }) if !self.checkpoint.file().reaches_beyond(env.disk, to)? => {}
+            written => written?,
+        }
         self.checkpoint.outdate();
         let truncated = self.segments.truncate(env, to, self.start());
         self.transactions.truncate_tail(self.log_end());

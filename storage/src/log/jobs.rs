@@ -213,6 +213,13 @@ impl CheckpointFile {
         }
     }
 
+    /// True if the stored checkpoint names records at or above `end`.
+    pub(super) fn reaches_beyond(&self, disk: &dyn Disk, end: Offset) -> Result<bool, DiskError> {
+        let payload = self.lock().slots.read(disk)?;
+        let stored = payload.and_then(|bytes| Checkpoint::decode(&bytes, usize::MAX));
+        Ok(stored.is_some_and(|stored| stored.written_end > end))
+    }
+
     /// Returns the job that writes a new checkpoint.
     pub(crate) fn begin(&self, whole: Vec<u8>, short: Vec<u8>, index: Option<IndexUpdate>) -> LogJob {
         let mut numbered = self.lock();

@@ -120,6 +120,11 @@ impl SlotFile {
         }
     }
 
+    /// Reads the content that the next start would find.
+    pub(crate) fn read(&self, disk: &dyn Disk) -> Result<Option<Vec<u8>>, DiskError> {
+        Self::open_or_absent(disk, &self.path, self.magic).map(|(_, payload)| payload)
+    }
+
     /// True if the file still has the content of the last write, or if nothing was written yet.
     pub(crate) fn is_readable(&self, disk: &dyn Disk) -> bool {
         self.current.is_none()

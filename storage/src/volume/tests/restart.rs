@@ -5,7 +5,8 @@ use plimsoll_proto::ids::LeaderEpoch;
 
 use super::soon::{LOG, S, after_power_loss, busy};
 use super::world::*;
-use crate::fs::memory::MemoryDisk;
+use crate::fs::DiskError;
+use crate::fs::memory::{MemoryDisk, PowerLoss};
 use crate::log::AppendError;
 use crate::volume::{Driver, LogChange};
 
@@ -78,6 +79,27 @@ fn write_around_a_checkpoint() -> (MemoryDisk, Driver) {
         send(&mut volume, id, sequence).unwrap();
     }
     (disk, volume)
+}
+
+#[test]
+fn a_truncation_without_room_for_a_checkpoint_leaves_no_false_loss() {
+    // The checkpoint ends at offset 1.
+    for (to, end) in [(2, 2), (1, 1), (0, 4)] {
+        let (disk, mut copy) = write_around_a_checkpoint();
+        copy.sync(&partition(LOG)).unwrap();
+        disk.set_greedy(true);
+        let truncated = copy.truncate_tail(&partition(LOG), offset(to));
+        assert_eq!(matches!(truncated, Err(DiskError::OutOfSpace { .. })), to < end, "{truncated:?}");
+        drop(copy);
+        disk.power_loss(PowerLoss::Tears { seed: to });
+        disk.set_greedy(false);
+        disk.release();
+        let (mut copy, report) = open(shared(&disk), S);
+        assert_eq!(report.damaged, [], "{to}");
+        assert_eq!(copy.log(&partition(LOG)).unwrap().log_end, offset(end));
+        copy.truncate_tail(&partition(LOG), offset(to)).unwrap();
+        assert_eq!(copy.log(&partition(LOG)).unwrap().log_end, offset(to));
+    }
 }
 
 #[test]
