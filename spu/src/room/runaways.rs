@@ -2,7 +2,7 @@
 //!
 //! 1. A volume knows who has caused its latest growth, over about as many bytes as it has room left ([`Shares`]).
 //! 2. In its last room it stops the [topics that lead](leading_topics) in that growth and still do, once they have more than half of it.
-//! 3. It stops nobody if deletions can make the room, or if no topic would be left.
+//! 3. It stops nobody if deletions or their own uploads can make the room, or if no topic would be left.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,8 +26,8 @@ const SHRUNK_PARTS: u64 = 2;
 pub trait Prospects {
     /// False if all logs of the topic have reached a limit.
     fn needs_room(&self, topic: TopicId) -> bool;
-    /// True if deletions can free this many bytes.
-    fn can_free(&self, bytes: u64) -> bool;
+    /// True if deletions can free this many bytes, together with the uploads of these topics that are under way.
+    fn can_free(&self, bytes: u64, floods: &BTreeSet<TopicId>) -> bool;
 }
 
 /// The growth that a forecast expects, in bytes.
@@ -103,7 +103,7 @@ impl Runaways {
             // Their growth has ended. The next review judges the others without it.
             return self.shares.retain(|topic| !at_limit.contains(&topic));
         }
-        self.awaits_reclaim = prospects.can_free(space.lacking_bytes());
+        self.awaits_reclaim = prospects.can_free(space.lacking_bytes(), &blamed);
         if !self.awaits_reclaim {
             self.stopped.extend(blamed.into_iter().map(|topic| (topic, account.bytes_of(topic))));
         }

@@ -1,5 +1,7 @@
 //! A volume with default marks, and topics that grow in given proportions until they are stopped.
 
+use std::collections::BTreeSet;
+
 use plimsoll_proto::ids::{PartitionId, TopicId};
 
 use super::{ExpectedGrowth, GrowthAccount, LogSize, Prospects, Runaways, VolumeSpace};
@@ -20,7 +22,7 @@ impl Prospects for Limits {
         self.reached_by.is_none_or(|index| log(index).topic_id != topic)
     }
 
-    fn can_free(&self, _bytes: u64) -> bool {
+    fn can_free(&self, _bytes: u64, _floods: &BTreeSet<TopicId>) -> bool {
         self.can_reclaim
     }
 }

@@ -21,7 +21,7 @@ impl Prospects for Freeable {
         true
     }
 
-    fn can_free(&self, bytes: u64) -> bool {
+    fn can_free(&self, bytes: u64, _floods: &BTreeSet<TopicId>) -> bool {
         self.0 >= bytes
     }
 }

@@ -10,7 +10,7 @@ use plimsoll_proto::v1;
 
 use super::replica::Role;
 use super::usage::{is_at_limit, space};
-use super::{State, holds};
+use super::{State, holds, spill};
 use crate::replica::Leader;
 use crate::room::{
     ExpectedGrowth, GrowthAccount, Prospects, Runaways, SLOWING_MAX, VolumeSpace, WriteBudget,
@@ -142,8 +142,9 @@ impl Prospects for State {
         self.usage.account().logs_of(topic).any(|log| !is_at_limit(self, &log, 0))
     }
 
-    fn can_free(&self, bytes: u64) -> bool {
-        self.volume.facts().pending_bytes + holds::freeable_bytes(self) >= bytes
+    fn can_free(&self, bytes: u64, floods: &BTreeSet<TopicId>) -> bool {
+        let is_leaving = |log: &PartitionId| floods.contains(&log.topic_id) && spill::is_uploading(self, log);
+        self.volume.facts().pending_bytes + holds::freeable_bytes(self, is_leaving) >= bytes
     }
 }
 

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
+use plimsoll_proto::ids::PartitionId;
 use plimsoll_proto::v1;
+use plimsoll_storage::space::Account;
 use plimsoll_storage::volume::pause_between_walks;
 
 use super::State;
@@ -72,7 +74,11 @@ pub(crate) fn largest(state: &State, most: usize) -> Vec<v1::HeldSpace> {
     sums
 }
 
-/// Bytes that a reclaim can free now.
-pub(super) fn freeable_bytes(state: &State) -> u64 {
-    state.volume.retention().accounts(&guards(state)).iter().map(|(_, account)| account.freeable_bytes).sum()
+/// Bytes that a reclaim can free now, and all bytes of the logs whose records are leaving the volume.
+pub(super) fn freeable_bytes(state: &State, is_leaving: impl Fn(&PartitionId) -> bool) -> u64 {
+    let freeable = |(partition, account): &(PartitionId, Account)| {
+        let leaving_bytes: u64 = if is_leaving(partition) { account.held_bytes.values().sum() } else { 0 };
+        account.freeable_bytes + leaving_bytes
+    };
+    state.volume.retention().accounts(&guards(state)).iter().map(freeable).sum()
 }

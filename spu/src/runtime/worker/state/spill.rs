@@ -93,6 +93,15 @@ pub(super) fn spares(state: &State, partition: &PartitionId, now: Duration) -> b
     }
 }
 
+/// True while the store takes the records of a log, or is about to. The volume can soon evict them.
+pub(super) fn is_uploading(state: &State, partition: &PartitionId) -> bool {
+    let now = state.now();
+    let waits_since = state.tiered.logs.get(partition).and_then(|progress| progress.waits_since);
+    let makes_progress = waits_since.is_some_and(|since| now < since + STALLED_AFTER);
+    state.context.shared.remote.failure.borrow().is_none()
+        && (makes_progress || spares(state, partition, now))
+}
+
 fn can_upload(state: &State, partition: &PartitionId) -> bool {
     let image = state.context.image();
     let Some(topic) = image.topics.get(&partition.topic_id) else { return false };
