@@ -92,7 +92,8 @@ fn with_trims(state: &State, partition: &PartitionId, batches: Bytes) -> Option<
     // On a small volume, one batch may be larger than the room. Without it, no pressure would ever begin.
     let fitting = first_batches(batches, room);
     let left = free.saturating_sub(size(&fitting));
-    (left >= throttle.enter && left + holds::freeable_bytes(state) >= reclaim.exit).then_some(fitting)
+    (left >= throttle.enter && left + holds::freeable_bytes(state, |_| false) >= reclaim.exit)
+        .then_some(fitting)
 }
 
 fn size(batches: &Bytes) -> u64 {
