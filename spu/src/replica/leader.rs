@@ -135,9 +135,9 @@ impl Leader {
 
     /// End of committed records, for reads from the latest offset. `None` until the high watermark has
     /// reached the start of this leader's epoch, because a former leader may have acknowledged records up to
-    /// there.
+    /// there. Also `None` while the log may be an old copy: clients would take its end for a truncation.
     pub fn latest(&self) -> Option<Offset> {
-        (self.high_watermark >= self.epoch_start).then_some(self.high_watermark)
+        (self.high_watermark >= self.epoch_start && !self.may_lack_records()).then_some(self.high_watermark)
     }
 
     /// Takes changed metadata of the same epoch. Returns whether the high watermark moved.

@@ -489,3 +489,16 @@ fn a_restarted_leader_may_lack_records_until_each_member_has_fetched_or_left() {
     fetch(&mut leader, 3, 10, DiskLevel::Normal, now);
     assert!(!leader.may_lack_records() && !without_it.may_lack_records());
 }
+
+#[test]
+fn a_restarted_leader_tells_no_end_while_it_may_lack_records() {
+    let mut proven = leader(&[1, 2], 2);
+    fetch(&mut proven, 2, 10, DiskLevel::Normal, Duration::ZERO);
+    proven.on_term(term(2, &[1, 2, 3], 2), Duration::ZERO);
+    assert_eq!(proven.latest(), Some(at(10)));
+
+    let mut restarted = proven.unproven(true);
+    assert_eq!((restarted.high_watermark(), restarted.latest()), (at(10), None));
+    fetch(&mut restarted, 3, 10, DiskLevel::Normal, Duration::ZERO);
+    assert_eq!(restarted.latest(), Some(at(10)));
+}
