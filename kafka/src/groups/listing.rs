@@ -20,7 +20,7 @@ use plimsoll_proto::v1::Operation;
 use plimsoll_spu::group::{ClassicGroup, ClassicGroupMember, ConsumerGroup, ConsumerGroupMember, KafkaGroup};
 use uuid::Uuid;
 
-use super::with;
+use super::{when_loaded, with};
 use crate::broker::Broker;
 use crate::wire::codes;
 use crate::wire::text::{signed, text, topic as name_of};
@@ -39,7 +39,7 @@ const NOT_ASKED: i32 = i32::MIN;
 
 /// The groups that this node coordinates. Kafka's tools ask every node.
 pub(crate) async fn list(broker: &Broker, request: ListGroupsRequest, version: i16) -> ListGroupsResponse {
-    let groups = match with(broker, |groups| async move { groups.list_kafka().await }).await {
+    let groups = match when_loaded(broker, || async { Ok(broker.groups.list_kafka().await?) }).await {
         Ok(groups) => groups,
         Err(error) => return ListGroupsResponse::default().with_error_code(codes::group_error(&error)),
     };

@@ -164,11 +164,12 @@ impl Groups {
     /// Describes all groups that this node coordinates for Kafka's tools.
     ///
     /// # Errors
+    /// NO_LEADER while one of its coordinators is not ready, because Kafka's answer can't say that it lacks groups. Or another
     /// [`ErrorDetail`].
     pub async fn list_kafka(&self) -> Result<BTreeMap<String, KafkaGroup>, ErrorDetail> {
         let (reply, answer) = oneshot::channel();
         let mut all = BTreeMap::new();
-        for (led, in_memory) in self.ask(Job::KafkaGroups { reply }, answer).await? {
+        for (led, in_memory) in self.ask(Job::KafkaGroups { reply }, answer).await?? {
             let (kept, now_ms) =
                 (self.node.offsets().read_offsets(led, None, READ_MAX).await?, self.node.noted_ms());
             let stored = kept

@@ -221,6 +221,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_node_lists_no_groups_while_one_of_its_coordinators_is_not_ready() {
+        let (mut cluster, _service, participant) = start().await;
+        assert_eq!(commit(&participant, &Committer::Anyone, async { 1 }).await, Ok(()));
+        assert_eq!(participant.groups.list_kafka().await.expect("a list").len(), 1);
+        cluster.change(|partition| partition.leader_incarnation -= 1);
+        let refusal = participant.groups.list_kafka().await.expect_err("an earlier run of the node leads");
+        assert_eq!(refusal.reason(), v1::Reason::NoLeader);
+    }
+
+    #[tokio::test]
     async fn a_pending_offset_delays_the_expiry_and_goes_with_its_topic() {
         let (mut cluster, _service, participant) = start().await;
         let topic =

@@ -98,9 +98,9 @@ pub(super) enum Job {
         group: String,
         job: KafkaJob,
     },
-    /// Lists all partitions that are coordinated here, with the groups that are in memory.
+    /// Lists all partitions that are coordinated here, with the groups that are in memory. Fails unless all are ready.
     KafkaGroups {
-        reply: oneshot::Sender<Vec<(LedOffsets, BTreeMap<String, KafkaGroup>)>>,
+        reply: Reply<Vec<(LedOffsets, BTreeMap<String, KafkaGroup>)>>,
     },
 }
 
@@ -397,13 +397,18 @@ impl GroupThread {
         let (me, _) = self.node.identity();
         match self.led.get_mut(&partition) {
             Some(Led { led, coordinator: Some(coordinator), .. }) => Ok((*led, coordinator)),
-            Some(_) => Err(ErrorDetail::not_written(
-                Reason::NoLeader,
-                "the new coordinator of the group is not ready yet",
-            )
-            .retry_after(RETRY)),
+            Some(_) => Err(not_ready()),
             None => Err(elsewhere(&image, &partition, me, "group")),
         }
+    }
+
+    /// Checks that each partition has its coordinator, if clients see this node as its leader.
+    fn check_all_ready(&self) -> Result<(), ErrorDetail> {
+        let (me, _) = self.node.identity();
+        let partitions = self.image.topic_by_name(OFFSETS_TOPIC).map_or(&[][..], |topic| &topic.partitions);
+        let named = partitions.iter().filter(|info| info.leader == me.0).count();
+        let ready = self.led.values().filter(|here| here.coordinator.is_some()).count();
+        if ready < named { Err(not_ready()) } else { Ok(()) }
     }
 
     pub(super) fn ticket(&mut self) -> Ticket {
@@ -478,10 +483,19 @@ impl GroupThread {
                         |name: &str| Some((name.to_owned(), coordinator.describe_kafka(name, &self.image)?));
                     Some((here.led, coordinator.members().into_keys().filter_map(one).collect()))
                 };
-                drop(reply.send(self.led.values().filter_map(groups).collect()));
+                drop(
+                    reply.send(
+                        self.check_all_ready().map(|()| self.led.values().filter_map(groups).collect()),
+                    ),
+                );
             }
         }
     }
+}
+
+fn not_ready() -> ErrorDetail {
+    ErrorDetail::not_written(Reason::NoLeader, "the new coordinator of the group is not ready yet")
+        .retry_after(RETRY)
 }
 
 /// Writes the note of a group, with its members if there is room. A note alone deletes the stored members.
