@@ -6,12 +6,13 @@ use futures::future::try_join_all;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as AskedGroup;
+use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{
     DescribeShareGroupOffsetsRequest, GroupId, ListGroupsRequest, OffsetFetchRequest,
 };
 use plimsoll_proto::queue::QueueState;
 
-use super::{Layout, Source, check};
+use super::{Layout, Leader, Source, check};
 use crate::{MirrorError, Selection};
 
 /// First version of OffsetFetch that tells of offsets in open transactions.
@@ -46,24 +47,57 @@ pub(crate) async fn read(
     selection: &Selection,
     shows_pending: bool,
 ) -> Result<SourceGroups, MirrorError> {
-    if !layout.lists_all_groups {
-        return Err(MirrorError::Source("some groups have no coordinator".to_owned()));
+    let asked: Vec<_> = layout.brokers.iter().map(|address| Listing::read(source, layout, address)).collect();
+    let listings = try_join_all(asked).await?;
+    if !cover_all(&listings, layout.coordinators.len()) {
+        return Err(MirrorError::Source(
+            "some groups have no coordinator, or are getting another one".to_owned(),
+        ));
     }
     let asked: Vec<_> =
-        layout.brokers.iter().map(|address| of_broker(source, address, selection, shows_pending)).collect();
+        listings.into_iter().map(|listing| of_broker(source, listing, selection, shows_pending)).collect();
     Ok(try_join_all(asked).await?.into_iter().flatten().collect())
+}
+
+/// The groups that one broker lists, and the coordinators that it knew before and after that.
+#[derive(Default)]
+struct Listing<'a> {
+    address: &'a str,
+    groups: Vec<ListedGroup>,
+    before: Vec<Leader>,
+    after: Vec<Leader>,
+}
+
+impl<'a> Listing<'a> {
+    async fn read(source: &Source, layout: &Layout, address: &'a str) -> Result<Self, MirrorError> {
+        let coordinators = || async {
+            if layout.coordinators.is_empty() { Ok(Vec::new()) } else { source.coordinators(address).await }
+        };
+        let before = coordinators().await?;
+        let listed = source.call(address, |_| ListGroupsRequest::default()).await?;
+        check(listed.error_code, "listing groups")?;
+        Ok(Self { address, groups: listed.groups, before, after: coordinators().await? })
+    }
+
+    fn covers(&self, partition: usize) -> bool {
+        let before = self.before.get(partition);
+        before.is_some_and(|leader| leader.address == self.address) && before == self.after.get(partition)
+    }
+}
+
+/// A group whose coordinator moves meanwhile may be in no list, and Kafka's answers do not say so.
+fn cover_all(listings: &[Listing<'_>], partitions: usize) -> bool {
+    (0..partitions).all(|partition| listings.iter().any(|listing| listing.covers(partition)))
 }
 
 async fn of_broker(
     source: &Source,
-    address: &str,
+    Listing { address, groups, .. }: Listing<'_>,
     selection: &Selection,
     shows_pending: bool,
 ) -> Result<SourceGroups, MirrorError> {
-    let listed = source.call(address, |_| ListGroupsRequest::default()).await?;
-    check(listed.error_code, "listing groups")?;
     let mut asked = Vec::new();
-    for listed in listed.groups.into_iter().filter(|listed| selection.has_group(&listed.group_id)) {
+    for listed in groups.into_iter().filter(|listed| selection.has_group(&listed.group_id)) {
         asked.push(async move {
             let mut group = SourceGroup {
                 has_members: !["", "Empty", "Dead"].contains(&listed.group_state.as_str()),
@@ -164,5 +198,32 @@ impl SourceGroup {
             );
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lists_are_whole_only_if_each_partition_had_one_coordinator_throughout() {
+        let leader =
+            |(address, epoch): (&str, u32)| vec![Leader { address: address.to_owned(), epoch: Some(epoch) }];
+        let listing = |address, [before, after]: [(&str, u32); 2]| Listing {
+            address,
+            before: leader(before),
+            after: leader(after),
+            ..Listing::default()
+        };
+        for (case, of_a, of_b, is_whole) in [
+            ("nothing moves", [("a", 1), ("a", 1)], [("a", 1), ("a", 1)], true),
+            ("the old one has not heard of the move", [("a", 1), ("a", 1)], [("b", 2), ("b", 2)], true),
+            ("the new one has not heard of it", [("b", 2), ("b", 2)], [("a", 1), ("a", 1)], false),
+            ("it moves meanwhile", [("a", 1), ("b", 2)], [("a", 1), ("b", 2)], false),
+            ("it moves there and back", [("a", 1), ("a", 3)], [("a", 1), ("a", 3)], false),
+            ("nobody leads", [("", 2), ("", 2)], [("", 2), ("", 2)], false),
+        ] {
+            assert_eq!(cover_all(&[listing("a", of_a), listing("b", of_b)], 1), is_whole, "{case}");
+        }
     }
 }

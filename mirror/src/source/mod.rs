@@ -12,6 +12,7 @@ use std::sync::{Mutex, MutexGuard, OnceLock};
 use connection::Throttled;
 pub(crate) use connection::{Connection, check};
 use kafka_protocol::ResponseError as Code;
+use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::Request;
 use plimsoll_host::Host;
@@ -61,8 +62,8 @@ pub(crate) struct Layout {
     pub(crate) topics: BTreeMap<String, SourceTopic>,
     /// Topics of applications whose names only our own topics may have.
     pub(crate) reserved: Vec<String>,
-    /// False if some groups have no coordinator, and so are not listed.
-    pub(crate) lists_all_groups: bool,
+    /// The leaders of `__consumer_offsets`. Empty if the source has no groups yet, or hides the topic.
+    pub(crate) coordinators: Vec<Leader>,
 }
 
 pub(crate) struct SourceTopic {
@@ -188,6 +189,14 @@ impl Source {
         Err(error)
     }
 
+    /// The coordinators of groups, as this broker knows them.
+    async fn coordinators(&self, address: &str) -> Result<Vec<Leader>, MirrorError> {
+        let name = kafka_protocol::messages::TopicName(CONSUMER_OFFSETS.into());
+        let topics = vec![MetadataRequestTopic::default().with_name(Some(name))];
+        let answer = self.call(address, |_| metadata_request().with_topics(Some(topics))).await?;
+        Ok(self.read(answer)?.coordinators)
+    }
+
     fn read(&self, answer: MetadataResponse) -> Result<Layout, MirrorError> {
         let address = |host: &str, port| {
             if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
@@ -202,7 +211,7 @@ impl Source {
         }
         let mut topics = BTreeMap::new();
         let mut reserved = Vec::new();
-        let mut lists_all_groups = true;
+        let mut coordinators = Vec::new();
         for mut topic in answer.topics {
             let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
             topic.partitions.sort_by_key(|partition| partition.partition_index);
@@ -218,8 +227,9 @@ impl Source {
                 epoch: partition.leader_epoch.try_into().ok(),
             });
             let leaders: Vec<_> = leaders.collect();
-            lists_all_groups &=
-                name != CONSUMER_OFFSETS || leaders.iter().all(|leader| !leader.address.is_empty());
+            if name == CONSUMER_OFFSETS {
+                coordinators.clone_from(&leaders);
+            }
             if leaders.is_empty() && Code::try_from_code(topic.error_code) == Some(Code::LeaderNotAvailable) {
                 return Err(MirrorError::Source(format!("it does not tell the partitions of {name} yet")));
             }
@@ -233,12 +243,6 @@ impl Source {
             }
         }
         let cluster_id = self.cluster_id.get().cloned().unwrap_or_default();
-        Ok(Layout {
-            cluster_id,
-            brokers: brokers.into_values().collect(),
-            topics,
-            reserved,
-            lists_all_groups,
-        })
+        Ok(Layout { cluster_id, brokers: brokers.into_values().collect(), topics, reserved, coordinators })
     }
 }
