@@ -34,6 +34,21 @@ pub(crate) fn within(groups: &SourceGroups, pairs: &[Pair]) -> Commits {
     all
 }
 
+/// Forgets what groups have committed in a partition since `earlier`. That goes by the topic's name, because the topic may not have
+/// existed here at that time.
+pub(crate) fn lower_to(commits: &mut Commits, id: PartitionId, topic: &str, earlier: &SourceGroups) {
+    let key = (topic.to_owned(), id.index);
+    for (group, commits) in commits {
+        let Some(commit) = commits.get_mut(&id) else { continue };
+        match earlier.get(group).and_then(|before| before.commits.get(&key)) {
+            Some(Some(before)) => commit.offset = commit.offset.min(before.offset),
+            // A transaction has hidden the earlier commit.
+            Some(None) => {}
+            None => drop(commits.remove(&id)),
+        }
+    }
+}
+
 /// Moves each commit within these offsets to their end. They have no records, and the log will soon begin behind them.
 pub(crate) fn pass_empty_starts(commits: &mut Commits, empty: &BTreeMap<PartitionId, std::ops::Range<u64>>) {
     for (id, commit) in commits.values_mut().flatten() {
@@ -86,4 +101,37 @@ async fn store_one(
             .map_err(|error| format!("group {group:.200}: {error}"))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::ids::TopicId;
+
+    use super::*;
+    use crate::source::groups::SourceGroup;
+
+    #[test]
+    fn only_what_a_group_has_committed_since_an_earlier_view_is_forgotten() {
+        let id = PartitionId { topic_id: TopicId([1; 16]), index: 2 };
+        let at = |offset| Commit { offset, text: String::new() };
+        for (topic, index, before, expected) in [
+            ("t", 2, Some(4), Some(4)),
+            ("t", 2, Some(12), Some(9)),
+            ("t", 2, None, Some(9)),
+            ("t", 1, Some(4), None),
+            ("other", 2, Some(4), None),
+        ] {
+            let group = SourceGroup {
+                commits: [((topic.to_owned(), index), before.map(at))].into(),
+                ..Default::default()
+            };
+            let mut commits = Commits::from([("g".to_owned(), [(id, at(9))].into())]);
+            lower_to(&mut commits, id, "t", &[("g".to_owned(), group)].into());
+            assert_eq!(
+                commits["g"].get(&id).map(|commit| commit.offset),
+                expected,
+                "{topic}/{index} at {before:?}"
+            );
+        }
+    }
 }

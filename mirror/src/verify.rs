@@ -35,13 +35,18 @@ pub struct Verification {
 }
 
 pub(crate) async fn verify(mirror: &Mirror) -> Result<Verification, MirrorError> {
-    let view = SourceView::read_patiently(mirror, false).await?;
+    let mut view = SourceView::read_patiently(mirror, false).await?;
     let mut extras = Extras::default();
     // The comparison decides doubts about keys, so they are no reason to wait.
     for pair in &view.topics.mirrored {
         extras.checked.insert(pair.id, Checked::Equal(0));
     }
     account::settle(mirror, &view, &extras).await?;
+    if !view.topics.missing.is_empty() {
+        // The mirror may have created them meanwhile.
+        view = SourceView::read_patiently(mirror, false).await?;
+    }
+    let mut extras = Extras { needs_checks: true, ..Extras::default() };
     let mut all = Verification::default();
     for (id, compared) in compare_all(mirror, &view.topics.pairs()).await? {
         if let Checked::Equal(records) = compared.checked {

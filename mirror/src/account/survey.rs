@@ -42,11 +42,20 @@ pub(crate) struct SourceView {
 pub(crate) struct Extras {
     pub(crate) depth: Depth,
     pub(crate) checked: BTreeMap<PartitionId, Checked>,
+    /// True if a partition whose records nobody has compared is a shortfall.
+    pub(crate) needs_checks: bool,
     pub(crate) limit_losses: BTreeMap<PartitionId, LimitLoss>,
     /// Commits that our coordinators have got. They stand in for those of the mirrored topics.
     pub(crate) offered: Option<Commits>,
     /// Present in a running mirror, which knows its own stops: true if it copies ACLs.
     pub(crate) run_copies_acls: Option<bool>,
+}
+
+impl Extras {
+    fn checked_of(&self, id: PartitionId) -> Option<Checked> {
+        let late = || Checked::Unknown("the partition was not here when the comparison began".to_owned());
+        self.checked.get(&id).cloned().or_else(|| self.needs_checks.then(late))
+    }
 }
 
 impl SourceView {
@@ -91,17 +100,11 @@ impl SourceView {
 
     /// Forgets what the mirrored topics have got since the `earlier` view. The copy of a busy source never has the newest records.
     fn lower_to(&mut self, earlier: &Self) {
-        for Pair { id, .. } in &self.topics.mirrored {
+        for Pair { id, name, .. } in &self.topics.mirrored {
             if let (Some(Ok(ends)), Some(Ok(before))) = (self.ends.get_mut(id), earlier.ends.get(id)) {
                 ends.end = ends.end.min(before.end);
             }
-            for (group, commits) in &mut self.commits {
-                let Some(commit) = commits.get_mut(id) else { continue };
-                match earlier.commits.get(group).and_then(|before| before.get(id)) {
-                    Some(before) => commit.offset = commit.offset.min(before.offset),
-                    None => drop(commits.remove(id)),
-                }
-            }
+            commits::lower_to(&mut self.commits, *id, name, &earlier.groups);
         }
     }
 }
@@ -196,7 +199,7 @@ async fn partition_facts(
         logs,
         stage,
         flaws: notes.flaws(pair.id).copied().collect(),
-        checked: extras.checked.get(&pair.id).cloned(),
+        checked: extras.checked_of(pair.id),
         limit_loss: extras.limit_losses.get(&pair.id).cloned(),
     };
     let mut all = Vec::new();
@@ -295,5 +298,22 @@ async fn add_commits(facts: &mut Facts, mirror: &Mirror, view: &SourceView, extr
                 },
             });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use plimsoll_proto::ids::TopicId;
+
+    use super::*;
+
+    #[test]
+    fn a_partition_that_came_after_the_comparison_does_not_count_as_compared() {
+        let [early, late] = [0, 1].map(|index| PartitionId { topic_id: TopicId([1; 16]), index });
+        let mut extras = Extras { checked: [(early, Checked::Equal(3))].into(), ..Extras::default() };
+        assert_eq!(extras.checked_of(late), None);
+        extras.needs_checks = true;
+        assert_eq!(extras.checked_of(early), Some(Checked::Equal(3)));
+        assert!(matches!(extras.checked_of(late), Some(Checked::Unknown(_))));
     }
 }
