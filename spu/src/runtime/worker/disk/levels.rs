@@ -69,7 +69,7 @@ impl LevelLog {
         self.reclaimed_bytes = self.reclaimed_bytes.saturating_add(bytes);
     }
 
-    /// Called in each turn, with the level and the total number of refusals. Returns the line to log now, if
+    /// Takes the level and the total number of refusals. Returns the line to log now, if
     /// any. A change to ReadOnly or Failed does not wait for further changes, but it keeps the pause after
     /// the last line.
     pub(crate) fn observe(&mut self, level: DiskLevel, refused: u64, now: Duration) -> Option<LevelLine> {
