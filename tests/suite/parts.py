@@ -171,7 +171,7 @@ PARTS: Sequence[Part] = (
         of_kind(kinds.LONG_SEEDS, Build.OPTIMISED, "--test", "simulation"),
         EVERY_CHANGE,
     ),
-    Part("counts", 3, "no record costs a tenth more than before", counts, EVERY_CHANGE),
+    Part("counts", 7, "no record costs a tenth more than before", counts, EVERY_CHANGE),
     Part("seeds-new", 30, f"the mixed simulation with {NEW_SEEDS} new seeds", new_seeds, EVERY_CHANGE),
     Part(
         "object-store",

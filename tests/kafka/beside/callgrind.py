@@ -60,11 +60,11 @@ class CountedCluster(Cluster):
         The profiles stay in the folder, under this label.
         """
         nodes = {name: process.pid for name, process in self.running.items() if self.wrapper(name)}
+        total, ended = Counts(), time.monotonic()
         for pid in nodes.values():
             subprocess.run(
                 ["vgdb", f"--pid={pid}", "dump"], check=True, capture_output=True, timeout=DUMP_MAX_S
             )
-        total, ended = Counts(), time.monotonic()
         for name in nodes:
             [dump] = self.folder.glob(f"{name}.counts.*")
             total += counts_in(dump.read_text())

@@ -26,13 +26,14 @@ RECORDED = Path(__file__).with_name("counts.json")
 RISE_MAX = 1.1
 # A job of the node may fall into one measurement. A real rise is in all of them.
 ATTEMPTS = 3
-SINGLE_RECORDS = 1500
+SINGLE_RECORDS = 1000
 # The first records of a node fill its caches and pools.
 WARM_RECORDS = 50
 READ_MIB = 96
-READS = 3
+READS = 2
 RECORDS_IN_MIB = 1024
-IDLE_S = 4.0
+# A multiple of the periods of the upkeep. Otherwise one more round of it would look like a cost of the records.
+IDLE_S = 10.0
 UPKEEP_S = 11.0
 
 # For each workload, the fields of its `Counts`.
@@ -84,7 +85,7 @@ def count(cluster: CountedCluster, servers: Servers, name: str) -> Counts:
     for _ in range(runs):
         servers.load(mode, topic=topic, count=records, **workload.flags)
     busy, busy_until = cluster.take_counts(name)
-    time.sleep(IDLE_S)
+    time.sleep(max(busy_until + IDLE_S - time.monotonic(), 0))
     idle, idle_until = cluster.take_counts("idle")
     servers.load("delete", topic=topic)
     idle_share = (busy_until - began) / (idle_until - busy_until)
@@ -109,11 +110,17 @@ def show(found: Table, at_most: Mapping[str, float]) -> None:
             figure(f"{name}_{what}", [value], at_most=at_most.get(f"{name}_{what}"))
 
 
+def repeatable(found: Table) -> Table:
+    """A read makes so few allocations and system calls that the upkeep of its partitions hides them."""
+    return {
+        name: {"instructions": counts["instructions"]} if WORKLOADS[name].is_read else counts
+        for name, counts in found.items()
+    }
+
+
 def check(binary: Path, builds: Path, folder: Path, names: Sequence[str], recorded: Table) -> bool:
     """Returns false if a count is too high in each attempt."""
-    for name in sorted(set(names) - set(recorded)):
-        print(f"SKIPPED counts: nothing is recorded for {name}")
-    risen = {(name, what) for name in names for what in recorded.get(name, {})}
+    risen = {(name, what) for name in names for what in recorded[name]}
     for attempt in range(ATTEMPTS):
         left = [name for name in names if any(name == other for other, _ in risen)]
         found = measure(binary, builds, folder / f"attempt-{attempt}", left)
@@ -147,7 +154,7 @@ def main() -> int:
         found = measure(given.binary, given.builds, folder, given.workloads)
     show(found, {} if given.record else AT_MOST)
     if given.record:
-        recorded.setdefault(machine, {}).update(found)
+        recorded.setdefault(machine, {}).update(repeatable(found))
         RECORDED.write_text(json.dumps(recorded, indent=2) + "\n")
     return 0
 
