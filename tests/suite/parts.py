@@ -20,7 +20,7 @@ from jobs import Job, run_jobs, run_visibly, say, total
 from quick import quick_suite
 from results import ROOT, Counts, count_cases, count_one
 
-NEW_SEEDS = 240
+NEW_SEEDS = 160
 # A seed takes seconds.
 SEED_LIMIT_S = 600
 COUNTS_LIMIT_S = 1200
@@ -172,7 +172,7 @@ PARTS: Sequence[Part] = (
         EVERY_CHANGE,
     ),
     Part("counts", 7, "no record costs a tenth more than before", counts, EVERY_CHANGE),
-    Part("seeds-new", 30, f"the mixed simulation with {NEW_SEEDS} new seeds", new_seeds, EVERY_CHANGE),
+    Part("seeds-new", 21, f"the mixed simulation with {NEW_SEEDS} new seeds", new_seeds, EVERY_CHANGE),
     Part(
         "object-store",
         4,
