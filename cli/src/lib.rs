@@ -381,7 +381,7 @@ mod tests {
     ];
 
     /// Flags whose values are free text. A wrong value is noticed only later, when it is used.
-    const FREE_TEXT: [&str; 73] = [
+    const FREE_TEXT: [&str; 74] = [
         "advertise",
         "allow-host",
         "audience",
@@ -401,6 +401,7 @@ mod tests {
         "fallback-user-claim",
         "file",
         "group",
+        "groups",
         "groups-claim",
         "groups-separator",
         "http-listen",
@@ -525,6 +526,10 @@ mod tests {
     mod long {
         use super::*;
 
+        /// For these flags, `-1` means one record back.
+        const COUNT_BACK: [(&str, &str); 2] =
+            [("plimsoll consume", "from"), ("plimsoll group reset", "shift-by")];
+
         #[test]
         fn nonsense_in_any_flag_is_an_error_and_never_a_panic() {
             use clap::error::ErrorKind::{InvalidValue, TooManyValues, ValueValidation};
@@ -539,8 +544,7 @@ mod tests {
                     for nonsense in ["10XB", "-1", "", "\u{1}", "99999999999999999999999", "two words"] {
                         let found = parsed(words, &format!("--{flag}"), &format!("--{flag}={nonsense}"));
                         let refused = matches!(found, Err(InvalidValue | TooManyValues | ValueValidation));
-                        // `-1` is valid here: it means the last record.
-                        let meant = (words.as_str(), flag, nonsense) == ("plimsoll consume", "from", "-1");
+                        let meant = nonsense == "-1" && COUNT_BACK.contains(&(words.as_str(), flag));
                         if !(refused || meant || FREE_TEXT.contains(&flag)) {
                             taken.push(format!("{words} --{flag}={nonsense}: {found:?}"));
                         }
