@@ -144,16 +144,16 @@ fn section(code: Code) -> String {
             format!("{} after {}, in Prometheus `{}`", urgency(own), delay(own), rule_name(code))
         }
     };
+    // It may change something, so it is no way to confirm a finding.
+    let next = match page.next {
+        "plimsoll cluster health" => String::new(),
+        command => format!("- **Next command:** `{command}`.\n"),
+    };
     format!(
-        "\n### {}\n\n{}\n\n- **Users notice:** {}\n- **Confirm:** `plimsoll cluster health`{}\n- **Do:** {}\n- **Severity:** {}; {alert}.\n",
+        "\n### {}\n\n{}\n\n- **Users notice:** {}\n- **Confirm:** `plimsoll cluster health`.\n- **Do:** {}\n{next}- **Severity:** {}; {alert}.\n",
         page.code,
         page.cause,
         page.effect,
-        if page.next == "plimsoll cluster health" {
-            ".".to_owned()
-        } else {
-            format!(", then `{}`.", page.next)
-        },
         page.remedy,
         page.severity.name(),
     )
