@@ -115,27 +115,6 @@ fn pinned(half: u64) {
 }
 
 #[test]
-fn all_features_work_side_by_side() {
-    let lines = whole_with(QUIET_OS, &Features::all()).lines;
-    for sign in [
-        "fold alike everywhere",
-        "of the ledger hold",
-        "the store has",
-        "the recovered cluster has",
-        "mirrored records of inbound/0",
-        "mirrored records of t/1",
-        "the queue is worked off",
-        "Kafka clients have copied each record once",
-        "aged records were deleted, none early",
-        "the drained volume is gone",
-        "the leadership is back after the lack of memory",
-        "fresh copies of 18 partitions agree",
-    ] {
-        assert!(lines.iter().any(|line| line.contains(sign)), "no check has said {sign:?}");
-    }
-}
-
-#[test]
 fn a_blackout_changes_no_transaction() {
     whole_with(3, &Features::of([Feature::Transactions, Feature::Blackout]));
 }
@@ -156,6 +135,27 @@ fn kafka_clients_live_through_an_upgrade_from_the_first_level() {
 
 mod long_seeds {
     use super::*;
+
+    #[test]
+    fn all_features_work_side_by_side() {
+        let lines = whole_with(QUIET_OS, &Features::all()).lines;
+        for sign in [
+            "fold alike everywhere",
+            "of the ledger hold",
+            "the store has",
+            "the recovered cluster has",
+            "mirrored records of inbound/0",
+            "mirrored records of t/1",
+            "the queue is worked off",
+            "Kafka clients have copied each record once",
+            "aged records were deleted, none early",
+            "the drained volume is gone",
+            "the leadership is back after the lack of memory",
+            "fresh copies of 18 partitions agree",
+        ] {
+            assert!(lines.iter().any(|line| line.contains(sign)), "no check has said {sign:?}");
+        }
+    }
 
     // The next three tests are for mutants. If a change shifts their runs and a mutant survives, try other seeds with that mutant.
 
