@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 
 use clap::builder::PossibleValuesParser;
-use clap::{Args, Subcommand};
+use clap::{Arg, Args, Subcommand};
 use plimsoll_advice::settings::{exact, readable, typed, with_flags};
 use plimsoll_host::Host;
-use plimsoll_proto::settings::table::CLEANUP_POLICY;
 use plimsoll_proto::settings::{Kind, TopicSetting};
 use serde::Serialize;
 
@@ -22,7 +21,7 @@ pub(crate) enum DefaultsCommand {
     /// Lists the defaults of the cluster
     List(QueryArgs),
     /// Sets defaults; existing topics do not change
-    #[command(mut_arg(CLEANUP_POLICY.field, |flag| flag.hide(true)))]
+    #[command(mut_args(hide_unless_it_has_a_default))]
     Set(Box<SetArgs>),
     /// Removes defaults; existing topics do not change
     Unset(UnsetArgs),
@@ -47,6 +46,13 @@ pub(crate) struct UnsetArgs {
     connect: ConnectArgs,
     #[command(flatten)]
     change: ChangeArgs,
+}
+
+/// The controllers refuse a hidden flag, and say why.
+fn hide_unless_it_has_a_default(flag: Arg) -> Arg {
+    let has_none =
+        with_flags().any(|(_, setting)| flag.get_id() == setting.field && !setting.has_cluster_default());
+    if has_none { flag.hide(true) } else { flag }
 }
 
 fn flags() -> PossibleValuesParser {
