@@ -37,7 +37,7 @@ pub(crate) struct ConsumeArgs {
     /// Ends after this many records
     #[arg(long)]
     count: Option<u64>,
-    /// Ends at the last record committed now; with --group when its members have read that far
+    /// Ends at the last record committed now; with --group when this member has read its partitions that far
     #[arg(long)]
     until_end: bool,
     /// Leaves out the records of aborted transactions, and waits for open ones
