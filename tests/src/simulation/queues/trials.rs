@@ -143,7 +143,12 @@ async fn reject_on_full_disk(observer: &Observer, rejected: BTreeSet<u64>) -> Re
             .collect()
     };
     Box::pin(begin(observer)).await?;
-    disks.iter().for_each(|disk| _ = disk.take_all_bytes());
+    // Other topics may spill. The letters would get that room, and would not wait.
+    let may_spill = observer.client.metadata().object_store.is_some();
+    for disk in &disks {
+        disk.take_all_bytes();
+        disk.set_greedy(may_spill);
+    }
     witness::await_named(observer, async || vec![Victim::Partition(LETTERS.to_owned(), 0)]).await?;
     let verdict = |offset| if rejected.contains(&offset) { Verdict::Reject } else { Verdict::Accept };
     Box::pin(work_off(observer, verdict)).await?;
@@ -155,7 +160,10 @@ async fn reject_on_full_disk(observer: &Observer, rejected: BTreeSet<u64>) -> Re
     .await?;
     witness::await_named(observer, async || vec![Victim::Letters(GROUP.to_owned())]).await?;
 
-    disks.iter().for_each(MemoryDisk::release);
+    for disk in &disks {
+        disk.set_greedy(false);
+        disk.release();
+    }
     let expected: BTreeSet<_> = rejected.iter().map(|offset| Some(value_of(*offset).into())).collect();
     retry(observer, "get the dead letters that have waited", async || {
         let letters = copies::read_all(observer, LETTERS, 0).await?.swap_remove(0).records;
