@@ -32,7 +32,7 @@ WARM_RECORDS = 50
 READ_MIB = 96
 READS = 2
 RECORDS_IN_MIB = 1024
-# A multiple of the periods of the upkeep. Otherwise one more round of it would look like a cost of the records.
+# A multiple of the periods of the upkeep. Otherwise one more round of it would count for the records.
 IDLE_S = 10.0
 UPKEEP_S = 11.0
 
