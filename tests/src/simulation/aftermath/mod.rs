@@ -1,7 +1,8 @@
 //! The last phase of a run checks progress: some faults stay for good, producers overfill the disks, and nobody makes room.
 //!
 //! 1. Within [`PROGRESS_MAX`], each partition takes a record if enough nodes [truly have room](oracle), whether they hold it
-//!    or not. For a flooded topic without a limit, only the nodes that hold it count. Each replica on such a node is in sync.
+//!    or not. For a flooded topic without a limit, only the nodes that hold it count. Each replica on such a node is in sync,
+//!    unless the node has stopped it with another flood.
 //! 2. If partitions still refuse records, an operator may add a node or volumes. The first check then applies again.
 //! 3. The planner comes to rest, and no topic was stopped unless it was flooded.
 //! 4. If another partition refuses records or serves none, health must name it. An operator follows the advice, which deletes
@@ -287,10 +288,25 @@ impl Aftermath<'_> {
                 "{topic}/{index} takes no record, although the nodes {with_room:?} have room: {info:?}"
             ));
         }
-        let mut nodes = info.replicas.iter().map(|replica| replica.spu_id);
+        let nodes = info.replicas.iter().map(|replica| replica.spu_id);
+        let mut nodes = nodes.filter(|node| !(topic == CAPPED && self.has_met_both_floods(*node)));
         let behind =
             nodes.find(|node| self.oracle.has_room(*node, is_runaway) && !info.in_sync.contains(node))?;
         Some(format!("{topic}/{index} is not in sync on s{behind}, although that has room"))
+    }
+
+    /// True if this follower was still copying the limited topic when the runaway topic came, and has stopped both. The rule for floods
+    /// counts such a copy as growth (`docs/rfcs/0050-runaway-topics.md`).
+    fn has_met_both_floods(&self, node: u32) -> bool {
+        let told = self.observer.told.borrow();
+        let handle = u8::try_from(node).ok().and_then(|node| told.machines.nodes.get(&Node::Spu(node)));
+        let stopped: Vec<_> =
+            handle.iter().flat_map(|it| it.volume_facts()).flat_map(|it| it.runaways).collect();
+        let is_stopped = |topic| {
+            let id = self.observer.client.topic_id(topic);
+            id.is_some_and(|id| stopped.iter().any(|it| it.topic_id == id.to_bytes()))
+        };
+        self.plan.obstacle == Obstacle::AbsentFollowers && is_stopped(CAPPED) && is_stopped(RUNAWAY)
     }
 
     async fn follow_advice(&self, mut refusing: BTreeSet<Target>) -> Result<(), Problem> {
