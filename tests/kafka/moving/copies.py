@@ -76,17 +76,13 @@ def an_emptied_partition_keeps_its_end_and_its_commit(it: Move) -> None:
 
 def on_full_disks_an_alert_comes_before_the_loss(shared: Move) -> None:
     with shared.elsewhere() as it:
-
-        def alerts() -> int:
-            return it.cluster.plimsoll("alert", "list").count("MIRROR_BEHIND")
-
         it.begin(10, {"retention.bytes": str(1000 * MIB)})
         with it.running():
             it.await_copy()
             drill(it.cluster)
-            expect(alerts(), 0)
+            expect(it.has_alert(), False)
             it.source.write(it.topic, range(90))
-            until("the alert", lambda: alerts() > 0)
+            until("the alert", it.has_alert)
             expect((it.status()["lag_records"], it.status()["stopped_partitions"]), (90, 0))
             until("the metric", lambda: "mirror_lag_records 90" in it.cluster.plimsoll("cluster", "metrics"))
             it.source.delete_records(it.topic, 50)
@@ -95,7 +91,7 @@ def on_full_disks_an_alert_comes_before_the_loss(shared: Move) -> None:
             until("a report of the new run", lambda: it.status()["stopped_partitions"] == 0)
             drill(it.cluster, ends=True)
             it.await_copy()
-            until("the end of the alert", lambda: alerts() == 0)
+            until("the end of the alert", lambda: not it.has_alert())
         it.expect_equal()
         expect(
             [one["to"] for one in shown(it.cluster, "events")["events"] if one["kind"] == "mirror_state"],

@@ -107,10 +107,10 @@ def an_open_transaction_that_freezes_the_copy_raises_the_alert(shared: Move) -> 
         job.init_transactions(WAIT_S)
         job.begin_transaction()
         it.source.write(it.topic, "a", job)
-        until("the alert", lambda: "MIRROR_BEHIND" in it.cluster.plimsoll("alert", "list"))
+        until("the alert", it.has_alert)
         expect(it.status()["state"], "stands still")
         job.commit_transaction(WAIT_S)
-        until("its end", lambda: "MIRROR_BEHIND" not in it.cluster.plimsoll("alert", "list"))
+        until("its end", lambda: not it.has_alert())
 
 
 def records_beyond_the_retention_stay_while_kafka_has_them(it: Move) -> None:

@@ -73,6 +73,11 @@ class Move:
         topics = json.loads(self.outcome("status")[1])["topics"]
         return next((it for it in topics if it["topic"] == self.topic), {})
 
+    def has_alert(self) -> bool:
+        """An alert that has fired stays in the list for a while after its end."""
+        alerts = shown(self.cluster, "alert", "list")["alerts"]
+        return any(it["code"] == "MIRROR_BEHIND" and it["state"] != "resolved" for it in alerts)
+
     def await_copy(self) -> None:
         """Waits as long as the copy makes progress, so that a slow machine is no failure."""
         copied = None

@@ -58,19 +58,15 @@ def a_drill_is_named_and_its_records_are_saved(it: Move) -> None:
 
 def a_shortfall_of_a_running_mirror_raises_the_alert(shared: Move) -> None:
     with shared.elsewhere() as it:
-
-        def has_alert() -> bool:
-            return "MIRROR_BEHIND" in it.cluster.plimsoll("alert", "list")
-
         taken = f"{it.topic}-taken"
         it.begin(1)
         for side in (it.source, it.here):
             side.create(taken, 1)
         with it.running():
-            until("the alert", has_alert)
+            until("the alert", it.has_alert)
             expect(it.shortfalls("status"), (1, {f"name-taken:{taken}"}))
         with it.running(f"--accept=name-taken:{taken}"):
-            until("the end of the alert", lambda: not has_alert())
+            until("the end of the alert", lambda: not it.has_alert())
             expect(it.shortfalls("status"), (0, set()))
 
 
