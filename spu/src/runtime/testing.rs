@@ -398,10 +398,14 @@ pub(crate) async fn produce(node: &TestNode, job: ProduceJob) -> ProduceResult {
 
 /// Produces and waits for the answer. Retries until the node knows that it leads.
 pub(crate) async fn produce_when_led(node: &TestNode, job: ProduceJob) -> ProduceResult {
+    let clock = plimsoll_host::Clock::real();
     loop {
         match produce(node, job.clone()).await {
             ProduceResult::Error(detail)
-                if matches!(detail.reason(), v1::Reason::NoLeader | v1::Reason::StaleLeaderEpoch) => {}
+                if matches!(detail.reason(), v1::Reason::NoLeader | v1::Reason::StaleLeaderEpoch) =>
+            {
+                assert!(clock.now() < LIMIT, "the node does not lead: {detail:?}");
+            }
             answer => return answer,
         }
     }

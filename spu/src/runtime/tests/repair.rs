@@ -87,7 +87,9 @@ async fn facts_until(node: &TestNode, told: impl Fn(&VolumeFacts) -> bool) {
 async fn all(node: &TestNode) -> Vec<String> {
     let mut from = Offset::ZERO;
     let mut all = Vec::new();
+    let clock = plimsoll_host::Clock::real();
     while from.get() < RECORDS {
+        assert!(clock.now() < LIMIT, "the node serves nothing from offset {from} on");
         let fetched = read(node, FetchFrom::Offset(from), true).await.expect("it can be read");
         all.extend(values(&fetched));
         from = fetched.next_offset;
@@ -137,6 +139,7 @@ async fn nobody_deletes_what_a_damaged_leader_lacks() {
     }
     facts_until(cluster.node(1), |facts| facts.damaged_replicas.iter().any(|at| at.leads && !at.lost)).await;
     repair(&cluster, 1).await;
+    cluster.replicate_until(|| high_watermark(cluster.node(1)) == RECORDS).await;
     assert_eq!(all(cluster.node(1)).await, whole);
 }
 
