@@ -8,7 +8,7 @@ from typing import Any
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from cases import until
+from cases import WAIT_S, until
 from oracle.wire import Connection, Fields
 
 
@@ -35,7 +35,7 @@ class Observer:
         until(f"topic {topic}", lambda: len(self.partitions(topic)) == partitions)
 
     def partitions(self, topic: str) -> list[int]:
-        found = self.admin.list_topics().topics.get(topic)
+        found = self.admin.list_topics(timeout=WAIT_S).topics.get(topic)
         return sorted(found.partitions) if found else []
 
     def coordinator(self, group: str) -> Fields | None:

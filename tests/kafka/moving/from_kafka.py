@@ -185,7 +185,8 @@ def logins_work_and_acls_come(shared: Move) -> None:
         listed = it.cluster.plimsoll("acl", "list")
         later = dataclasses.replace(it, topic=f"{it.topic}-later")
         later.begin(1)
-        later.copy_once()
+        with later.running():
+            until("the later copy", lambda: later.status().get("complete_age_ms") is not None)
         expect(it.cluster.plimsoll("acl", "list"), listed)
         assert "it was removed here" in it.cluster.plimsoll(*later.words("verify"))
 
