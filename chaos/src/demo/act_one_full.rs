@@ -25,7 +25,8 @@ pub(super) const FILL_SETTLED: Duration = Duration::from_millis(400);
 /// Number of refusals that the client without backoff collects.
 const HAMMER_REFUSALS: u64 = 55_000;
 const HAMMER_WINDOW: usize = 128;
-const HAMMER_LIMIT: Duration = Duration::from_secs(35);
+/// The client gives up if this time brings less than a tenth of them.
+const HAMMER_ROUND: Duration = Duration::from_secs(35);
 /// Time that the disk stays full at the end of the act.
 const FULL_LASTS: Duration = Duration::from_secs(8);
 const WAIT: Duration = Duration::from_secs(20);
@@ -164,8 +165,7 @@ impl Story {
     ) -> anyhow::Result<()> {
         let (done, hammered) = oneshot::channel();
         let _hammer = self.host.tasks.spawn("hammer", async move {
-            let told = hammer::hammer(target.window(HAMMER_WINDOW), HAMMER_REFUSALS, HAMMER_LIMIT).await;
-            drop(done.send(told));
+            drop(done.send(collect_refusals(target.window(HAMMER_WINDOW)).await));
         });
         self.rerouted(spu, moved, first.at).await?;
         self.kill_leading_controller().await?;
@@ -336,5 +336,18 @@ async fn hold_full(clock: &plimsoll_host::Clock, filler: &mut Filler) -> anyhow:
     loop {
         filler.take(1 << 20)?;
         clock.sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// A slow machine needs several rounds.
+async fn collect_refusals(target: RawProducer) -> anyhow::Result<RawReport> {
+    let mut total = RawReport::default();
+    loop {
+        let round = hammer::hammer(target.clone(), HAMMER_REFUSALS - total.refused, HAMMER_ROUND).await?;
+        let has_stalled = round.refused < HAMMER_REFUSALS / 10;
+        total.add(round);
+        if has_stalled || total.refused >= HAMMER_REFUSALS {
+            return Ok(total);
+        }
     }
 }

@@ -37,8 +37,16 @@ impl Story {
         let from = self.now();
         let flood = self.load(LoadSpec::new("debug", FLOOD_PER_S, FLOOD_RECORD_BYTES)).await?;
         let refusal = || flood.with_log(|log| log.disk_full.clone());
-        board.until(STOP_LIMIT, || refusal().is_some()).await;
-        let Some(refusal) = refusal() else { bail!("the flood was not refused in {STOP_LIMIT:?}") };
+        // A slow machine needs longer to fill the disks. Their size bounds this wait.
+        let refusal = loop {
+            let before = flood.acked();
+            board.until(STOP_LIMIT, || refusal().is_some()).await;
+            match refusal() {
+                Some(refusal) => break refusal,
+                None if flood.acked() >= before + u64::from(FLOOD_PER_S) => {}
+                None => bail!("the flood has stalled for {STOP_LIMIT:?} without a refusal"),
+            }
+        };
         self.say("the producer of debug is refused:");
         board.screen.detail(&refusal.message);
         if refusal.disk.is_none_or(|disk| disk.topic != "debug") {
