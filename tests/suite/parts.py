@@ -159,20 +159,20 @@ PARTS: Sequence[Part] = (
     Part("quick", 15, "the quick suite", quick_suite, EVERY_CHANGE),
     Part(
         "long",
-        3,
+        5,
         "tests that are too slow for the quick suite",
         of_kind(kinds.LONG, Build.PLAIN, "--tests"),
         EVERY_CHANGE,
     ),
     Part(
         "seeds-pinned",
-        8,
+        5,
         "the simulation with fixed seeds",
         of_kind(kinds.LONG_SEEDS, Build.OPTIMISED, "--test", "simulation"),
         EVERY_CHANGE,
     ),
     Part("counts", 7, "no record costs a tenth more than before", counts, EVERY_CHANGE),
-    Part("seeds-new", 21, f"the mixed simulation with {NEW_SEEDS} new seeds", new_seeds, EVERY_CHANGE),
+    Part("seeds-new", 25, f"the mixed simulation with {NEW_SEEDS} new seeds", new_seeds, EVERY_CHANGE),
     Part(
         "object-store",
         4,
