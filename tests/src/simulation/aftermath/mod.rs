@@ -298,15 +298,17 @@ impl Aftermath<'_> {
     /// True if this follower was still copying the limited topic when the runaway topic came, and has stopped both. The rule for floods
     /// counts such a copy as growth (`docs/rfcs/0050-runaway-topics.md`).
     fn has_met_both_floods(&self, node: u32) -> bool {
+        let is_absent = self.plan.obstacle == Obstacle::AbsentFollowers;
+        is_absent && self.has_stopped(node, CAPPED) && self.has_stopped(node, RUNAWAY)
+    }
+
+    fn has_stopped(&self, node: u32, topic: &str) -> bool {
         let told = self.observer.told.borrow();
-        let handle = u8::try_from(node).ok().and_then(|node| told.machines.nodes.get(&Node::Spu(node)));
-        let stopped: Vec<_> =
-            handle.iter().flat_map(|it| it.volume_facts()).flat_map(|it| it.runaways).collect();
-        let is_stopped = |topic| {
-            let id = self.observer.client.topic_id(topic);
-            id.is_some_and(|id| stopped.iter().any(|it| it.topic_id == id.to_bytes()))
-        };
-        self.plan.obstacle == Obstacle::AbsentFollowers && is_stopped(CAPPED) && is_stopped(RUNAWAY)
+        let Ok(node) = u8::try_from(node) else { return false };
+        let Some(handle) = told.machines.nodes.get(&Node::Spu(node)) else { return false };
+        let Some(topic_id) = self.observer.client.topic_id(topic) else { return false };
+        let mut stopped = handle.volume_facts().into_iter().flat_map(|volume| volume.runaways);
+        stopped.any(|runaway| runaway.topic_id == topic_id.to_bytes())
     }
 
     async fn follow_advice(&self, mut refusing: BTreeSet<Target>) -> Result<(), Problem> {
