@@ -181,6 +181,43 @@ async fn no_topic_is_blamed_for_the_files_of_another_program() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_backlog_of_a_flood_does_not_keep_a_follower_read_only() {
+    simulate(config(2, 1), async |mut world| {
+        world.followers_fetch = false;
+        world.cluster.change(|partition| partition.in_sync = vec![1]);
+        for _ in 0..DISK_RECORDS / 4 {
+            assert_eq!(world.write(PARTITION, RECORD_BYTES).await, Ok(()));
+        }
+        // A volume that was full too often is held back. So its follower has the time to take the new room.
+        let disk = world.cluster.node(2).disk.clone();
+        for _ in 0..20 {
+            disk.take_all_bytes();
+            world.steps(30).await;
+            disk.release();
+            disk.take_bytes(DISK_BYTES * 3 / 4);
+            world.steps(30).await;
+            if world.facts(2).hold_ms > 0 {
+                break;
+            }
+        }
+        let held = world.facts(2);
+        assert!(held.hold_ms > 0, "{held:?}");
+        world.followers_fetch = true;
+        world.steps(60).await;
+        assert!(
+            world.facts(2).used_bytes > held.used_bytes + DISK_BYTES / 20,
+            "the follower uses spare room"
+        );
+
+        // The first hold lasts for 200 steps.
+        world.steps(240).await;
+        let facts = world.facts(2);
+        assert_eq!((facts.level(), facts.runaways.len()), (DiskLevel::Throttle, 1), "{facts:?}");
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_former_run_of_a_follower_stops_no_topic() {
     simulate(config(2, 2), async |mut world| {
         world.followers_fetch = false;

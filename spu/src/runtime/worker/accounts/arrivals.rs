@@ -1,8 +1,8 @@
-//! Limits the records that a follower copies at once, so that neither a move nor one fetch takes the last room.
+//! Limits the records that a follower copies at once, so that it takes neither the last room nor the room for a recovery.
 
 use bytes::Bytes;
 use plimsoll_proto::batch::iter_batches;
-use plimsoll_proto::disk::DiskLevel;
+use plimsoll_proto::disk::{DiskCause, DiskLevel};
 use plimsoll_proto::ids::{PartitionId, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
 use plimsoll_proto::numbers::saturate;
@@ -19,7 +19,7 @@ const PLANNED_MOVE_LEAVES_ONE_IN: u64 = 2;
 const OPERATOR_LEAVES_ONE_IN: u64 = 16;
 
 /// The first of these batches, as many as a follower should copy at once, and at least one. It fetches the others again.
-/// `None` if a move fills this log, and the first batch would take the volume to a mark.
+/// `None` if the copy can wait, and its first batch would take the volume to a mark.
 pub(crate) fn fitting_batches(
     logs: &LocalLogs,
     spill: &Spill,
@@ -32,6 +32,9 @@ pub(crate) fn fitting_batches(
     if is_arriving(logs, partition) {
         return above_reclaim_mark(logs, partition, batches.clone())
             .or_else(|| with_trims(logs, spill, partition, batches));
+    }
+    if is_about_to_recover(logs) && is_out_of_sync(logs, partition) {
+        return above_throttle_exit(logs, batches);
     }
     // A full volume takes only what fits into room that the log holds.
     let is_full = logs.volume.level().level >= DiskLevel::ReadOnly;
@@ -74,6 +77,27 @@ fn is_arriving(logs: &LocalLogs, partition: &PartitionId) -> bool {
     logs.replicas.get(partition).is_some_and(|replica| replica.arrival != v1::Arrival::None)
 }
 
+/// True if the volume is read-only for lack of bytes, and has enough of them again.
+fn is_about_to_recover(logs: &LocalLogs) -> bool {
+    let view = logs.volume.level();
+    let is_by_bytes = matches!(view.disk_cause(), DiskCause::Bytes | DiskCause::Limit | DiskCause::Hold);
+    view.level == DiskLevel::ReadOnly
+        && is_by_bytes
+        && logs.volume.space().free_bytes() >= view.recovery_bytes
+}
+
+fn is_out_of_sync(logs: &LocalLogs, partition: &PartitionId) -> bool {
+    let me = logs.context.place.spu;
+    logs.context.image().partition(partition).is_some_and(|info| !info.in_sync.contains(&me.0))
+}
+
+/// The batches that leave a volume the room to recover. The rule for floods stops a topic only below that, so the backlog of
+/// a flood would keep the volume read-only for all topics.
+fn above_throttle_exit(logs: &LocalLogs, batches: Bytes) -> Option<Bytes> {
+    let space = space(&logs.volume);
+    batches_within(batches, space.free_bytes.saturating_sub(space.slow_below))
+}
+
 /// The batches that cause no pressure.
 fn above_reclaim_mark(logs: &LocalLogs, partition: &PartitionId, batches: Bytes) -> Option<Bytes> {
     let mark = logs.volume.space().marks().bytes(DiskLevel::Reclaim);
@@ -84,8 +108,7 @@ fn above_reclaim_mark(logs: &LocalLogs, partition: &PartitionId, batches: Bytes)
     };
     let room =
         logs.volume.space().free_bytes().saturating_sub(mark.enter + (mark.exit - mark.enter) / one_in);
-    let fitting = first_batches(batches, room);
-    (size(&fitting) <= room).then_some(fitting)
+    batches_within(batches, room)
 }
 
 /// The batches that may take the volume below the reclaim mark, because pressure will then free their room. The copy waits
@@ -115,6 +138,12 @@ fn is_moved_by_operator(logs: &LocalLogs, partition: &PartitionId) -> bool {
     moving.is_some_and(|moving| moving.cause() == v1::MoveCause::Asked)
 }
 
+fn batches_within(batches: Bytes, bytes_max: u64) -> Option<Bytes> {
+    let first = first_batches(batches, bytes_max);
+    (size(&first) <= bytes_max).then_some(first)
+}
+
+/// At least one batch, however large it is.
 fn first_batches(batches: Bytes, bytes_max: u64) -> Bytes {
     let bytes_max = saturate::<usize>(bytes_max);
     if batches.len() <= bytes_max {
