@@ -18,6 +18,12 @@ mod full_disk;
 #[path = "../../../tests/compat/programs/producer.rs"]
 #[allow(dead_code, reason = "its main is for people")]
 mod producer;
+#[path = "../../../tests/compat/programs/0.2/first_steps.rs"]
+#[allow(dead_code, reason = "that it compiles is enough; the example of today runs")]
+mod topic_settings;
+#[path = "../../../tests/compat/programs/0.2/worker.rs"]
+#[allow(dead_code, reason = "that it compiles is enough; the example of today runs")]
+mod worker;
 
 #[tokio::test]
 async fn programs_of_earlier_versions_go_on_working() {
