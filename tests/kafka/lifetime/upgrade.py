@@ -1,4 +1,4 @@
-"""A rolling upgrade with all kinds of topics, the way back, and the earlier command line.
+"""A rolling upgrade under a mixed load, the way back, and the earlier command line.
 
 Usage: python -m lifetime.upgrade EARLIER PRESENT. tests/compat/upgrade starts it.
 """
@@ -6,13 +6,16 @@ Usage: python -m lifetime.upgrade EARLIER PRESENT. tests/compat/upgrade starts i
 import shutil
 import sys
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from cases import expect
 from side import Side, shown
 from testbed.cluster import Cluster
 
-from .load import KEYS, Load, three_machines
+from .companions import Mirror, Worker, await_backup
+from .load import KEYS, Load, Stream, three_machines
 
 LISTINGS = (
     "cluster status",
@@ -32,6 +35,25 @@ LISTINGS = (
     "acl list",
     "quota list",
 )
+
+
+class Users:
+    """All programs that use the cluster."""
+
+    def __init__(self, cluster: Cluster, source: Cluster) -> None:
+        cluster.plimsoll("cluster", "object-store", "--backup-interval", "10s")
+        Side(source.servers).create("mirrored", 1)
+        mirrored = Stream(Side(source.servers), "mirrored")
+        self.load = Load(Side(cluster.servers), limits={})
+        self._worker = Worker(cluster, self.load.streams[0])
+        self._mirror = Mirror(cluster, source, mirrored)
+        self.load.streams.append(mirrored)
+
+    @contextmanager
+    def busy(self) -> Iterator[None]:
+        """The streams end first, so that the worker and the mirror can catch up."""
+        with self._mirror.copying(), self._worker.working(), self.load.flowing():
+            yield
 
 
 def may_restart(cluster: Cluster) -> None:
@@ -70,28 +92,30 @@ def main() -> None:
     earlier, present = map(Path, sys.argv[1:])
     folder = Path(tempfile.mkdtemp(prefix="plimsoll-upgrade-"))
     print(f"upgrade: after a failure, the logs stay in {folder}", flush=True)
-    with three_machines(earlier, folder) as cluster:
-        load = Load(Side(cluster.servers), limits={})
-        with load.flowing():
-            load.advance(3 * KEYS)
+    with three_machines(earlier, folder) as cluster, Cluster(earlier, folder / "source", 1) as source:
+        users = Users(cluster, source)
+        with users.busy():
+            users.load.advance(3 * KEYS)
         for step, binary, kinds in (
             ("up", present, ("spu", "controller")),
             ("back", earlier, ("controller", "spu")),
             ("up again", present, ("spu", "controller")),
         ):
-            with load.flowing():
-                roll(cluster, load, binary, kinds)
-            check(cluster, load, step, (earlier, present))
-        with load.flowing():
+            with users.busy():
+                roll(cluster, users.load, binary, kinds)
+            check(cluster, users.load, step, (earlier, present))
+            cluster.binary = binary
+        with users.busy():
             cluster.plimsoll("cluster", "finalize")
-            load.advance(3 * KEYS)
-        check(cluster, load, "finalized", (earlier, present))
+            users.load.advance(3 * KEYS)
+        check(cluster, users.load, "finalized", (earlier, present))
     shutil.rmtree(folder)
 
 
 def check(cluster: Cluster, load: Load, step: str, command_lines: tuple[Path, Path]) -> None:
     uploaded = sum(file.stat().st_size for file in (cluster.folder / "bucket").rglob("*") if file.is_file())
     assert uploaded > 100_000, "no records are in the object store"
+    await_backup(cluster)
     for stream in load.streams:
         stream.check_whole()
     for binary in command_lines:
