@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::net::TcpListener;
 use std::process::Stdio;
 
-use crate::process::{Folder, command, free_addresses, plimsoll, terminate};
+use crate::process::{Folder, command, free_addresses, free_cluster_port, plimsoll, terminate};
 
 #[test]
 fn usage_is_code_2_and_help_is_0() {
@@ -190,9 +190,9 @@ fn standalone_serves_what_the_commands_ask() {
 #[test]
 fn a_dry_start_makes_nothing() {
     let folder = Folder::new("dry");
-    let dir = folder.path("cluster");
+    let (dir, port) = (folder.path("cluster"), free_cluster_port().to_string());
     let (code, out, err) =
-        plimsoll(&["cluster", "start", "--local", "--dir", &dir, "--port", "42001", "--dry-run"]);
+        plimsoll(&["cluster", "start", "--local", "--dir", &dir, "--port", &port, "--dry-run"]);
     assert_eq!((code, err.as_str()), (0, ""));
     assert!(out.contains("would start") && out.contains("undo: plimsoll cluster stop"), "{out}");
     assert!(!folder.0.join("cluster").exists());
