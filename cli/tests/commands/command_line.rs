@@ -190,7 +190,8 @@ fn standalone_serves_what_the_commands_ask() {
 #[test]
 fn a_dry_start_makes_nothing() {
     let folder = Folder::new("dry");
-    let (dir, port) = (folder.path("cluster"), free_cluster_port().to_string());
+    let dir = folder.path("cluster");
+    let port = free_cluster_port().to_string();
     let (code, out, err) =
         plimsoll(&["cluster", "start", "--local", "--dir", &dir, "--port", &port, "--dry-run"]);
     assert_eq!((code, err.as_str()), (0, ""));
