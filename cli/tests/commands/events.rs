@@ -5,6 +5,7 @@
 use std::io::{BufRead as _, BufReader, Read};
 use std::process::Stdio;
 
+use plimsoll_host::process::freeze;
 use plimsoll_host::{ChannelOptions, Host};
 use plimsoll_proto::action::{ACTIONS_MAX, Action};
 use plimsoll_proto::v1::{self, admin_client::AdminClient};
@@ -136,7 +137,7 @@ fn following_events_goes_on_after_an_outage_and_tells_of_dropped_ones() {
     assert!(kept.starts_with(&followed), "{followed:?} is not the start of {kept:?}");
 
     let pid = Pid::from_child(&follower.0);
-    kill_process(pid, Signal::STOP).unwrap();
+    freeze(pid);
     flood_with_routine_events(&cluster);
     kill_process(pid, Signal::CONT).unwrap();
     lines_until(&mut err, "dropped routine events");

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test")]
 
 use plimsoll_host::Host;
+use plimsoll_host::process::freeze;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -14,7 +15,7 @@ struct Paused(Pid);
 
 impl Paused {
     fn new(pid: Pid) -> Self {
-        kill_process(pid, Signal::STOP).unwrap();
+        freeze(pid);
         Self(pid)
     }
 }

@@ -4,6 +4,7 @@
 //! of the SDK, tests, chaos runs and benchmarks describe their cluster in a [`ClusterPlan`], and get its [`Servers`].
 
 mod certificates;
+mod freeze;
 mod plan;
 mod ports;
 mod server;
@@ -15,6 +16,7 @@ use std::io;
 use std::path::PathBuf;
 
 pub use certificates::Certificates;
+pub use freeze::freeze;
 pub use plan::{ClusterPlan, ServerPlace, ServerPlan};
 pub use ports::{free_address, free_port, free_ports};
 pub use server::{Ended, Server, last_lines};

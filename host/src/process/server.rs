@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
 
-use super::spawner;
+use super::{freeze, spawner};
 use crate::clock::Clock;
 
 /// Exit code of a server whose port is in use. The exit codes of the command line are stable.
@@ -159,9 +159,11 @@ impl Server {
         self.signal(Signal::TERM);
     }
 
-    /// Freezes the process: its connections stay open, and it does not answer.
+    /// Freezes the process: its connections stay open, and it does not answer. Returns when it stands still.
     pub fn pause(&self) {
-        self.signal(Signal::STOP);
+        if let Some(pid) = self.process() {
+            freeze(pid);
+        }
     }
 
     /// Ends [`Server::pause`].
@@ -169,9 +171,12 @@ impl Server {
         self.signal(Signal::CONT);
     }
 
+    fn process(&self) -> Option<Pid> {
+        self.child.as_ref().map(Pid::from_child)
+    }
+
     fn signal(&self, signal: Signal) {
-        let pid = self.pid().and_then(|pid| i32::try_from(pid).ok()).and_then(Pid::from_raw);
-        if let Some(pid) = pid {
+        if let Some(pid) = self.process() {
             // An error means that it is gone already.
             let _gone = rustix::process::kill_process(pid, signal);
         }

@@ -10,6 +10,7 @@ from confluent_kafka.admin import NewPartitions
 
 from cases import WAIT_S, expect, until
 from side import CLEANED, drill, move_leader, shown
+from testbed.processes import freeze
 
 from .move import Move, fails
 
@@ -124,7 +125,7 @@ def a_topic_that_is_made_again_stops(it: Move) -> None:
     it.begin(5)
     with it.running() as mirror:
         it.await_copy()
-        mirror.send_signal(signal.SIGSTOP)
+        freeze(mirror)
         it.source.make_again(it.topic)
         it.source.write(it.topic, range(9))
         mirror.send_signal(signal.SIGCONT)
@@ -151,7 +152,7 @@ def a_frozen_mirror_changes_nothing_after_the_promotion(it: Move) -> None:
     it.source.commit(it.topic, 2)
     with it.running() as frozen, it.running():
         it.await_copy()
-        frozen.send_signal(signal.SIGSTOP)
+        freeze(frozen)
         it.source.commit(it.topic, 4)
         it.ask("promote")
         it.source.write(it.topic, range(5))

@@ -11,6 +11,7 @@ from oracle.queues import FETCH, REJECT, RELEASE, deliveries
 from oracle.session import until
 from side import CLEANED, await_disk, drill, move_leader, shown
 from testbed import disks
+from testbed.processes import freeze
 
 from .shop import JOBS, Shop, peek, settle
 
@@ -105,7 +106,7 @@ def a_new_queue_starts_by_the_newest_setting(it: Shop) -> None:
     it.side.write(JOBS, "ab")
     it.side.configure("group", JOBS, {"share.auto.offset.reset": "by_duration:PT1H"})
     worker, controller = it.worker(), it.cluster.running["controller-1"]
-    controller.send_signal(signal.SIGSTOP)
+    freeze(controller)
     early = peek(worker)
     controller.send_signal(signal.SIGCONT)
     expect(early, [])
