@@ -20,7 +20,7 @@ impl FeatureLevel {
     /// The highest level that this build supports. It supports all lower ones, too.
     pub const NEWEST: Self = Self(15);
     /// The highest level of the last release. The features of a level above it may still change.
-    pub const RELEASED: Self = Self(14);
+    pub const RELEASED: Self = Self(15);
 
     /// Reads a level from a message or a file. Servers that know no levels leave the field at 0.
     pub const fn from_wire(level: u32) -> Self {

@@ -12,9 +12,9 @@ use super::mirrors::INBOUND;
 use super::observer::{COMPARED, MIN_IN_SYNC, Observer, Problem};
 use super::told::Shared;
 
-/// The highest level of each earlier release.
-pub(super) const RELEASED_LEVELS: [FeatureLevel; 3] =
-    [FeatureLevel::FIRST, FeatureLevel::from_wire(6), FeatureLevel::RELEASED];
+/// The highest level of each release. A run that begins at the newest level has nothing to finalise.
+pub(super) const RELEASED_LEVELS: [FeatureLevel; 4] =
+    [FeatureLevel::FIRST, FeatureLevel::from_wire(6), FeatureLevel::from_wire(14), FeatureLevel::RELEASED];
 /// Separates these random numbers from those that the seed itself gives.
 const APART: u64 = 0x7570_6772_6164_652e;
 const CALL_MAX: Duration = Duration::from_secs(3);
