@@ -81,7 +81,11 @@ def retries_and_transactions(session: Session) -> None:
     producer.init()
     producer.begin(topic)
     for name in ("compressed in a transaction", "repeated compressed batch"):
-        session.probe(name, "Produce", producer.records(topic, 0), leader, [11])
+        answer = session.ask("Produce", producer.records(topic, 0), leader, 11)
+        [result] = answer["responses"][0]["partition_responses"]
+        # Kafka answers a repeat with the time of its batch, which differs in each run.
+        result["log_append_time_ms"] = min(result["log_append_time_ms"], TIME_MS)
+        session.note(f"Produce: {name}", 11, answer)
     producer.end(commit=True)
     until("the marker", lambda: len(stored(session, topic, leader)["batches"]) > 1)
     session.note("Fetch: compressed transaction", 12, stored(session, topic, leader))
