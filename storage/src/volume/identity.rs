@@ -219,13 +219,15 @@ pub(crate) struct RunRecord {
     state: RunState,
     /// The file has `state`. Logs are not written before that.
     is_written: bool,
+    /// The device failed in this run. `state.failed` also stays set after an earlier one, for as long as a log is idle.
+    has_failed: bool,
     /// The device refused the record of its failure; the next attempt is due at this time.
     retry_at: Duration,
 }
 
 impl RunRecord {
     pub(super) fn begin(file: IdentityFile, state: RunState) -> Self {
-        Self { file, state, is_written: false, retry_at: Duration::ZERO }
+        Self { file, state, is_written: false, has_failed: false, retry_at: Duration::ZERO }
     }
 
     pub(super) fn state(&self) -> &RunState {
@@ -260,6 +262,7 @@ impl RunRecord {
     /// While the device refuses, a call tries again only after `pause`. If the device never accepts, it also refuses the
     /// record of the next run, and nothing is appended then.
     pub(crate) fn write_failure(&mut self, disk: &dyn Disk, now: Duration, pause: Duration) -> bool {
+        self.has_failed = true;
         if !self.state.failed || (!self.is_written && now >= self.retry_at) {
             self.state.failed = true;
             self.retry_at = now + pause;
@@ -292,13 +295,17 @@ impl RunRecord {
         (self.state.mount, self.is_written) = (mount, false);
     }
 
+    /// Until the run is recorded, the file must keep its account of the former run. A failed device gets only the note of its failure.
+    fn may_rewrite(&self) -> bool {
+        self.is_written && !self.has_failed
+    }
+
     pub(crate) fn raise_feature_level(
         &mut self,
         disk: &dyn Disk,
         level: FeatureLevel,
     ) -> Result<(), DiskError> {
-        // Until the run is recorded, the file must keep its account of the former run.
-        if level > self.state.feature_level && level.is_supported() && self.is_written && !self.state.failed {
+        if level > self.state.feature_level && level.is_supported() && self.may_rewrite() {
             let raised = RunState { feature_level: level, ..self.state.clone() };
             self.file.write(disk, &raised)?;
             self.state = raised;
@@ -317,7 +324,7 @@ impl RunRecord {
         stopped: &BTreeMap<TopicId, u64>,
     ) -> Result<(), DiskError> {
         self.state.stopped.clone_from(stopped);
-        if self.is_written && !self.state.failed { self.file.write(disk, &self.state) } else { Ok(()) }
+        if self.may_rewrite() { self.file.write(disk, &self.state) } else { Ok(()) }
     }
 
     /// Records the end of the run.

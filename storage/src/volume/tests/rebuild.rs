@@ -1,9 +1,11 @@
 //! A failed volume that recovers without a restart of the process.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
-use plimsoll_proto::ids::LeaderEpoch;
+use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::ids::{LeaderEpoch, TopicId};
 
 use super::world::*;
 use crate::fs::memory::{MemoryDisk, MemoryDiskSettings, PowerLoss};
@@ -75,6 +77,26 @@ fn what_was_uncertain_is_durable_after_the_next_sync() {
     let (mut volume, _) = open(shared(&disk), LATER);
     assert_eq!(volume.log(&partition(0)).unwrap().log_end, offset(16));
     promises.check(&mut volume, "after a power loss");
+}
+
+#[test]
+fn an_idle_log_with_uncertain_records_keeps_neither_the_feature_level_nor_a_stop_from_the_disk() {
+    let (disk, mut volume, _) = failed();
+    disk.set_sync_fails(false);
+    volume.raise_feature_level(FeatureLevel::NEWEST).unwrap();
+    assert_eq!(volume.feature_level(), FeatureLevel::FIRST, "a failed volume stores nothing");
+    volume.rebuild(LATER, WALL_MS).unwrap();
+    volume.tick(LATER, WALL_MS, &ReplicaGuards::new());
+
+    let stopped = BTreeMap::from([(TopicId([7; 16]), 1000)]);
+    volume.raise_feature_level(FeatureLevel::NEWEST).unwrap();
+    volume.store_stopped_topics(&stopped).unwrap();
+    drop(volume);
+
+    let (volume, report) = open(shared(&disk), LATER);
+    assert_eq!(volume.feature_level(), FeatureLevel::NEWEST);
+    assert_eq!(volume.stopped_topics(), &stopped);
+    assert!(report.device_failed, "the records are still uncertain");
 }
 
 #[test]
