@@ -230,13 +230,20 @@ fn refused_batch(error: &BatchError, batch: &Bytes) -> Refused {
     Refused::ByNode(Box::new(ErrorDetail::not_written(reason, error.to_string())))
 }
 
-/// True if the log misses a sequence because the batch before this one was refused.
+/// The words for the client, if the log misses a sequence that may still come.
 ///
 /// The client must not get the code for a gap then. librdkafka would take a new epoch for all its partitions, and a log would
 /// no longer recognise the retry of a batch that it has. If another node has the batch before by now, the producer would end.
-fn came_too_early(detail: &ErrorDetail, place: Option<Place>) -> bool {
-    matches!(detail.reason(), Reason::OutOfOrderSequence | Reason::UnknownProducer)
-        && place.is_some_and(|place| place.if_unknown != IfUnknown::AcceptAny)
+fn came_too_early(detail: &ErrorDetail, place: Option<Place>) -> Option<&'static str> {
+    match (place?.if_unknown, detail.reason()) {
+        (IfUnknown::AcceptFirst, Reason::OutOfOrderSequence | Reason::UnknownProducer) => {
+            Some("the batch before this one was refused; send both again in order")
+        }
+        (IfUnknown::AcceptFirstOrTell, Reason::UnknownProducer) => {
+            Some("the partition does not know this producer; send the open batches again, the oldest first")
+        }
+        _ => None,
+    }
 }
 
 async fn outcome(begun: Begun, sequences: &Sequences) -> Outcome {
@@ -247,10 +254,10 @@ async fn outcome(begun: Begun, sequences: &Sequences) -> Outcome {
                 place.into_iter().for_each(|place| sequences.acknowledged(place));
                 Ok(ack)
             }
-            Ok(ProduceResult::Error(detail)) if came_too_early(&detail, place) => {
-                Err(Refused::ByDoor(RETRY, "the batch before this one was refused; send both again in order"))
-            }
-            Ok(ProduceResult::Error(detail)) => Err(Refused::ByNode(Box::new(detail))),
+            Ok(ProduceResult::Error(detail)) => match came_too_early(&detail, place) {
+                Some(why) => Err(Refused::ByDoor(RETRY, why)),
+                None => Err(Refused::ByNode(Box::new(detail))),
+            },
             // The node dropped the batch and its answer. It may be in the log.
             Err(_) => {
                 let detail =

@@ -65,6 +65,23 @@ async fn an_unknown_producer_may_begin_anywhere_but_overtakes_no_refused_batch()
 }
 
 #[tokio::test]
+async fn a_batch_does_not_overtake_those_that_went_to_the_former_leader() {
+    let node = TestBroker::start().await;
+    let mut wire = node.connect();
+    let new = |base| sequenced(7, base, 1);
+    let forgotten = |base| sequenced(8, base, 1);
+    for (batches, expected) in [
+        (vec![new(2)], vec![(6, -1)]),
+        (vec![new(0), new(1), new(2)], vec![(0, 0), (0, 1), (0, 2)]),
+        (vec![forgotten(51)], vec![(6, -1)]),
+        (vec![forgotten(50), forgotten(51)], vec![(6, -1), (6, -1)]),
+        (vec![forgotten(50), forgotten(51)], vec![(0, 3), (0, 4)]),
+    ] {
+        assert_eq!(results(&produce(&mut wire, 9, batches).await), expected);
+    }
+}
+
+#[tokio::test]
 async fn batches_behind_a_refused_one_are_told_to_retry_and_not_of_a_gap() {
     let node = TestBroker::start().await;
     let mut wire = node.connect();

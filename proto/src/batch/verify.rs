@@ -133,6 +133,8 @@ pub enum IfUnknown {
     AcceptFirst,
     /// As `AcceptFirst`, but only if the log can't have forgotten the producer. An earlier attempt may have written the batch.
     AcceptFirstOfNew,
+    /// As `AcceptFirst`, but always name the unknown producer as the reason. The caller can tell that from a gap.
+    AcceptFirstOrTell,
     /// Accept any sequence. The caller knows of no earlier batch that is still to be written.
     AcceptAny,
 }

@@ -27,14 +27,14 @@ def returning(session: Session) -> None:
     session.write("returning", leader, [b"a", b"b"], producer_id=first, epoch=0, sequence=0)
     topics = [{"name": "returning", "partitions": [{"partition_index": 0, "offset": 2}]}]
     session.ask("DeleteRecords", {"topics": topics, "timeout_ms": 10_000}, leader)
-    for name, producer_id, sequence in [
-        ("producer returns to an emptied log", first, 2),
-        ("unknown producer on an emptied log", second, 5),
-        ("unknown producer repeats its batch", second, 5),
-        ("unknown producer leaves a gap", second, 9),
-    ]:
-        records = batch([b"a"], producer_id=producer_id, epoch=0, sequence=sequence)
-        session.probe_once(name, "Produce", produce("returning", records), leader)
+
+    def request(producer_id: int, sequence: int) -> Fields:
+        return produce("returning", batch([b"a"], producer_id=producer_id, epoch=0, sequence=sequence))
+
+    session.probe_once("producer returns to an emptied log", "Produce", request(first, 2), leader)
+    session.probe_batch("unknown producer on an emptied log", request(second, 5), leader)
+    session.probe_once("unknown producer repeats its batch", "Produce", request(second, 5), leader)
+    session.probe_once("unknown producer leaves a gap", "Produce", request(second, 9), leader)
     session.probe("empty transactional id", "InitProducerId", {**fields, "transactional_id": ""})
 
 

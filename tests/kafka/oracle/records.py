@@ -31,9 +31,9 @@ def producers(session: Session) -> None:
         until("a producer id", lambda: session.ask("InitProducerId", fields)["error_code"] == 0)
         return int(session.ask("InitProducerId", fields)["producer_id"])
 
-    def send(name: str, producer_id: int, epoch: int, sequence: int) -> None:
+    def request(producer_id: int, epoch: int, sequence: int) -> Fields:
         records = batch([b"a", b"b"], producer_id=producer_id, epoch=epoch, sequence=sequence)
-        session.probe_once(name, "Produce", produce("sequences", records), leader)
+        return produce("sequences", records)
 
     [leader] = session.create("sequences")
     first = new_producer()
@@ -49,13 +49,17 @@ def producers(session: Session) -> None:
         ("new epoch from 0", 1, 0),
         ("former epoch", 0, 4),
     ]:
-        send(name, first, epoch, sequence)
+        session.probe_once(name, "Produce", request(first, epoch, sequence), leader)
     second = new_producer()
-    send("unknown producer in the middle", second, 0, 5)
-    send("unknown producer goes on", second, 0, 7)
+    session.probe_batch("unknown producer in the middle", request(second, 0, 5), leader)
+    session.probe_once("unknown producer goes on", "Produce", request(second, 0, 7), leader)
     session.delete("sequences")
     [leader] = session.create("sequences")
-    send("producer returns to a topic that was made again", first, 1, 2)
+    session.probe_batch("producer returns to a topic that was made again", request(first, 1, 2), leader)
+    answer = session.ask("Produce", request(second, 0, 9), leader)
+    code = answer["responses"][0]["partition_responses"][0]["error_code"]
+    version = session.versions("Produce")[-1]
+    session.note("Produce: first attempt of an unknown producer", version, {"error_code": code})
 
 
 def fetch(topic: str, *partitions: Fields, **more: int) -> Fields:

@@ -11,6 +11,7 @@ from .wire import Connection, Fields, batch, message_class
 WAIT_MAX_S = 60
 # The first versions that have the ids of topics in the place of their names.
 WITH_IDS = {"Produce": 13, "Fetch": 13, "OffsetCommit": 10, "OffsetFetch": 10, "TxnOffsetCommit": 6}
+NOT_LEADER = 6
 UNKNOWN_ID = uuid.UUID(int=7)
 
 Versions = dict[int, range]
@@ -95,6 +96,13 @@ class Session:
     def probe_once(self, name: str, api: str, fields: Fields, node: int = 1) -> Fields:
         """As `probe`, at the newest version only: for a request that changes its own next answer."""
         return self.probe(name, api, fields, node, self.versions(api)[-1:])
+
+    def probe_batch(self, name: str, fields: Fields, node: int) -> None:
+        """Sends one batch at the newest version. Repeats it once if the node asks for that, as a client does."""
+        answer = self.ask("Produce", fields, node)
+        if answer["responses"][0]["partition_responses"][0]["error_code"] == NOT_LEADER:
+            answer = self.ask("Produce", fields, node)
+        self.note(f"Produce: {name}", self.versions("Produce")[-1], answer)
 
     def partitions(self, topic: str, node: int = 1) -> list[Fields]:
         found = self.ask("Metadata", {"topics": [{"name": topic}], "allow_auto_topic_creation": False}, node)

@@ -234,9 +234,11 @@ impl Producers {
             let may_be_forgotten = self.knowledge.may_have_written(batch.id)
                 || known.is_some_and(|known| known.earlier != Earlier::None);
             return match (if_unknown, batch.base) {
-                (IfUnknown::AcceptAny, _) | (IfUnknown::AcceptFirst, Sequence::ZERO) => {
+                (IfUnknown::AcceptAny, _)
+                | (IfUnknown::AcceptFirst | IfUnknown::AcceptFirstOrTell, Sequence::ZERO) => {
                     Ok(SequenceCheck::Next)
                 }
+                (IfUnknown::AcceptFirstOrTell, _) => Err(AppendError::UnknownProducer),
                 _ if may_be_forgotten => Err(AppendError::UnknownProducer),
                 (IfUnknown::AcceptFirstOfNew, Sequence::ZERO) => Ok(SequenceCheck::Next),
                 _ => Err(AppendError::OutOfOrderSequence { expected: Sequence::ZERO }),
@@ -525,6 +527,9 @@ mod tests {
             ("a forgotten one returns", batch(1, 0, 1), IfUnknown::AcceptAny, &next),
             ("a new one in the middle", batch(3, 0, 5), IfUnknown::AcceptAny, &next),
             ("a known one with a gap", batch(2, 0, 5), IfUnknown::AcceptAny, &expected(1)),
+            ("a first attempt at the start", batch(1, 0, 0), IfUnknown::AcceptFirstOrTell, &next),
+            ("a first attempt in the middle", batch(3, 0, 5), IfUnknown::AcceptFirstOrTell, &unknown),
+            ("a first attempt with a gap", batch(2, 0, 5), IfUnknown::AcceptFirstOrTell, &expected(1)),
         ] {
             assert_eq!(&producers.check(&given, 1, rule), wanted, "{name}");
         }
