@@ -5,6 +5,7 @@ use std::time::Duration;
 use plimsoll_client::{AlterTopicRequest, TopicConfig};
 use plimsoll_proto::hold::RUNAWAY_CODE;
 use plimsoll_proto::numbers::millis;
+use plimsoll_proto::v1::{Alert, AlertState};
 
 use super::Scenario;
 use super::bars::{Bar, EVERY_PARTITION, Without};
@@ -57,14 +58,14 @@ async fn flood(run: &mut Run) -> anyhow::Result<()> {
     let from = run.now();
     let much = LoadSpec { partitions: vec![0, 1, 2], ..LoadSpec::new(FLOOD, 500, 16 << 10) };
     run.kafka_load(Library::Librdkafka, much)?;
-    let alerts = first_alerts(run).await?;
+    let alerts = first_decided_alerts(run).await?;
     run.expect(alerts == [format!("{RUNAWAY_CODE} topic {FLOOD}")], || format!("the alerts are {alerts:?}"));
     run.pause(2.0).await;
     let stopped_at = flood_records(run).await?;
     run.pause(8.0).await;
     let (stored, taken) = (flood_records(run).await?, run.loads[FLOODING].acked());
     run.expect(stored == stopped_at, || format!("the flood goes on from {stopped_at} to {stored} records"));
-    let later = first_alerts(run).await?;
+    let later: Vec<String> = alerts_on_their_way(run).await?.iter().map(name_of).collect();
     run.expect(later == alerts, || format!("the alerts became {later:?}"));
     judge_small_topic(run, from);
 
@@ -96,20 +97,29 @@ async fn flood_records(run: &Run) -> anyhow::Result<u64> {
     Ok(records)
 }
 
-/// Waits for the alert of a fault. Returns the code and the subject of each.
-async fn first_alerts(run: &Run) -> anyhow::Result<Vec<String>> {
+/// Waits for an alert that a Raft entry raises. The warnings of a disk that fills come before it.
+async fn first_decided_alerts(run: &Run) -> anyhow::Result<Vec<String>> {
     let deadline = run.now() + Duration::from_secs(90);
     loop {
-        let listed =
-            run.client.admin().list_alerts().await?.alerts.into_iter().filter_map(|status| status.alert);
-        let faults = listed.filter(|alert| alert.code != "WATCHDOG");
-        let alerts: Vec<String> = faults.map(|alert| format!("{} {}", alert.code, alert.subject)).collect();
-        if !alerts.is_empty() || run.now() > deadline {
-            return Ok(alerts);
+        let alerts = alerts_on_their_way(run).await?;
+        let decided: Vec<String> = alerts.iter().filter(|alert| alert.index > 0).map(name_of).collect();
+        if !decided.is_empty() || run.now() > deadline {
+            return Ok(decided);
         }
         run.poll_logs();
         run.pause(0.1).await;
     }
+}
+
+/// The alerts of faults that have been sent, or will be if their faults last.
+async fn alerts_on_their_way(run: &Run) -> anyhow::Result<Vec<Alert>> {
+    let listed = run.client.admin().list_alerts().await?.alerts;
+    let not_held = listed.into_iter().filter(|status| status.state() != AlertState::Held);
+    Ok(not_held.filter_map(|status| status.alert).filter(|alert| alert.code != "WATCHDOG").collect())
+}
+
+fn name_of(alert: &Alert) -> String {
+    format!("{} {}", alert.code, alert.subject)
 }
 
 fn judge_small_topic(run: &mut Run, from: Duration) {
