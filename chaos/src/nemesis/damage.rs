@@ -93,15 +93,35 @@ impl Damage {
 
 /// The files with the batches of a replica, oldest first. Empty if the folder is missing.
 pub fn logs(folder: &Path) -> Vec<PathBuf> {
+    let mut logs = segments(folder);
+    logs.retain(|log| length(log) > 0);
+    logs
+}
+
+/// Bytes of all batches of a replica.
+pub fn log_bytes(folder: &Path) -> u64 {
+    segments(folder).iter().map(|log| length(log)).sum()
+}
+
+/// Bytes of the batches before the active segment.
+pub fn sealed_bytes(folder: &Path) -> u64 {
+    segments(folder).iter().rev().skip(1).map(|log| length(log)).sum()
+}
+
+/// As [`logs`], but with an active segment that is still empty.
+fn segments(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let mut logs: Vec<PathBuf> = entries
-        .filter(|entry| entry.metadata().is_ok_and(|found| found.len() > 0))
         .map(|entry| entry.path())
         .filter(|path| path.extension().is_some_and(|extension| extension == "log"))
         .collect();
     // The names are first offsets with leading zeros, so this is the order of offsets.
     logs.sort();
     logs
+}
+
+fn length(file: &Path) -> u64 {
+    std::fs::metadata(file).map_or(0, |found| found.len())
 }
 
 fn log_of(folder: &Path, segment: Segment) -> anyhow::Result<PathBuf> {

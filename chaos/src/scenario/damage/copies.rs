@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
 use plimsoll_proto::ids::PartitionId;
 
 use super::NODES;
-use crate::nemesis::damage::{Damage, logs};
+use crate::nemesis::damage::{Damage, log_bytes, logs, sealed_bytes};
 use crate::scenario::run::{Run, TOPIC};
 
 /// The folders of the copies of the judged topic.
@@ -54,15 +54,25 @@ impl Copies {
 
     /// Length that all copies of each partition have in common. A copy that is behind has only the beginning.
     pub(super) fn bytes_in_common(&self) -> Vec<u64> {
-        let bytes = |folder: PathBuf| -> u64 {
-            logs(&folder).iter().filter_map(|log| std::fs::metadata(log).ok()).map(|found| found.len()).sum()
-        };
-        (0..self.partitions).map(|index| self.of_partition(index).map(bytes).min().unwrap_or(0)).collect()
+        (0..self.partitions).map(|index| self.shortest(index)).collect()
     }
 
-    /// Applies each row of the table to another partition, and each time to other nodes.
+    fn shortest(&self, index: u32) -> u64 {
+        self.of_partition(index).map(|folder| log_bytes(&folder)).min().unwrap_or(0)
+    }
+
+    /// True if a sealed segment has records that another copy still lacks. Damage to it could take their only copy.
+    pub(super) fn is_uneven(&self, index: u32) -> bool {
+        let sealed = self.of_partition(index).map(|folder| sealed_bytes(&folder)).max().unwrap_or(0);
+        sealed > self.shortest(index)
+    }
+
+    /// Applies each row of the table to another partition, and each time to other nodes. It spares the uneven partitions.
     pub(super) fn strike_all(&self, table: &[[Damage; 3]]) -> anyhow::Result<()> {
-        for index in 0..self.partitions {
+        let (uneven, even): (Vec<u32>, Vec<u32>) =
+            (0..self.partitions).partition(|index| self.is_uneven(*index));
+        ensure!(uneven.len() < even.len(), "followers lack sealed records of the partitions {uneven:?}");
+        for index in even {
             let at = usize::try_from(index)?;
             let row = table[at % table.len()];
             for (node, folder) in self.of_partition(index).enumerate() {

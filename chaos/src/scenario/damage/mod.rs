@@ -30,9 +30,9 @@ use crate::rig::{VolumeSpec, program};
 
 /// Damage for a single copy. It is applied to a partition that the node leads, and to one that it follows.
 const ON_ONE: [Damage; 11] = [
-    Lost(First),
-    Lost(Middle),
     Lost(Last),
+    Lost(Middle),
+    Lost(First),
     Garbled(First),
     Zeroed(Middle),
     Index(Middle),
@@ -202,10 +202,12 @@ async fn damaged_copies(run: &mut Run, ways: &[Damage], full: bool) -> anyhow::R
     let led = run.led_by(TOPIC, spu);
     let followed: Vec<u32> = (0..PARTITIONS).filter(|index| !led.contains(index)).collect();
     let before = copies.stop_all(run)?;
-    for partitions in [&led, &followed] {
+    for mut partitions in [led.clone(), followed] {
         if partitions.len() < ways.len() {
             bail!("spu {spu} leads {} of {PARTITIONS} partitions", led.len());
         }
+        // The ways that take the newest sealed records come first in the tables.
+        partitions.sort_by_key(|index| copies.is_uneven(*index));
         for (index, damage) in partitions.iter().zip(ways) {
             damage.strike(&copies.folder(spu, *index))?;
         }
