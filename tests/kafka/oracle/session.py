@@ -98,7 +98,7 @@ class Session:
         return self.probe(name, api, fields, node, self.versions(api)[-1:])
 
     def probe_batch(self, name: str, fields: Fields, node: int) -> None:
-        """Sends one batch at the newest version. Repeats it once if the node asks for that, as a client does."""
+        """Sends one batch at the newest version. As a client does, it repeats it if the node asks."""
         answer = self.ask("Produce", fields, node)
         if answer["responses"][0]["partition_responses"][0]["error_code"] == NOT_LEADER:
             answer = self.ask("Produce", fields, node)
