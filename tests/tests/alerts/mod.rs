@@ -245,14 +245,17 @@ mod long_proof {
             let (began_ms, wanted) = (host.clock.wall_ms(), usize::try_from(COUNT)?);
             // After a minute, each alert is repeated.
             host.clock.sleep(seconds(if whole() { 300 } else { 100 })).await;
-            let arrivals = slow.arrivals();
+            // So many alerts take most of the journal, which has an alert of its own after five minutes.
+            let is_counted = |id: &String| !id.starts_with("METADATA_NEARFULL/");
+            let mut arrivals = slow.arrivals();
+            arrivals.retain(|id, _| is_counted(id));
             let repeated = arrivals.values().filter(|of_one| of_one.len() > 1).count();
             ensure!(repeated == wanted, "{} arrived, {repeated} of them again", arrivals.len());
             let last_ms = arrivals.values().filter_map(|of_one| of_one.first()).copied().max();
             let took_ms = last_ms.unwrap_or(0).saturating_sub(began_ms);
             let pause_ms = pause_ms(&arrivals).context("no alert was repeated")?;
-            let (active, left_out) =
-                (manager.active().await?.len(), client.admin().list_alerts().await?.left_out);
+            let active = starts(&manager).await?.into_keys().filter(is_counted).count();
+            let left_out = client.admin().list_alerts().await?.left_out;
             let figures =
                 format!("active={active} all_active_ms={took_ms} pause_ms={pause_ms} left_out={left_out}");
             ensure!(took_ms <= 25_000 && pause_ms <= 90_000, "{figures}");
