@@ -268,7 +268,7 @@ PARTS: Sequence[Part] = (
     Part("many-topics", 8, "the web console with 9,000 topics", console("nine_thousand"), CONSOLE),
     Part(
         "monitoring",
-        17,
+        21,
         "a real Prometheus and a real Alertmanager",
         proof("alerts"),
         ("controller/src/notify", "deploy/prometheus", "deploy/alertmanager", "tests/tests/alerts"),

@@ -273,11 +273,7 @@ mod long_proof {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_dead_receiver_delays_no_other_and_one_that_comes_back_learns_the_present() {
         const COUNT: u32 = 1_000;
-        if !proves() {
-            return skip("alerts-dead-receiver", &"judged by the clock, only in scripts/prove alerts");
-        }
-        // Its limits leave room for other cases.
-        prove("dead-receiver", async |host: Host, scratch: Scratch| {
+        prove_alone("dead-receiver", async |host: Host, scratch: Scratch| {
             let mut manager = Alertmanager::start(&scratch.folder("am")?, None).await?;
             let hole = host.network.bind("127.0.0.1:0").await?;
             let dead = format!("http://{}", hole.local_addr()?);
