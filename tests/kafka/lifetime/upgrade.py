@@ -92,7 +92,9 @@ def main() -> None:
     earlier, present = map(Path, sys.argv[1:])
     folder = Path(tempfile.mkdtemp(prefix="plimsoll-upgrade-"))
     print(f"upgrade: after a failure, the logs stay in {folder}", flush=True)
-    with three_machines(earlier, folder) as cluster, Cluster(earlier, folder / "source", 1) as source:
+    # The earlier version has no flag against rebalancing.
+    source = Cluster(earlier, folder / "source", 1, rebalances=True)
+    with three_machines(earlier, folder) as cluster, source:
         users = Users(cluster, source)
         with users.busy():
             users.load.advance(3 * KEYS)
