@@ -16,6 +16,8 @@ use crate::cluster::{ClusterState, Partition, Topic};
 
 /// In an empty cluster, this many replicas count as a full volume. So their numbers decide until there are bytes.
 const EMPTY_REPLICAS_PER_VOLUME: u64 = 1000;
+/// A replica exceeds its limit by some batches. If it has more than this many times its limit, the limit does not hold.
+const OVER_LIMIT_MAX: u64 = 2;
 
 /// The position of a volume in a [`Layout`].
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -69,6 +71,8 @@ pub(super) struct PlacedPartition {
     pub(super) is_stopped: bool,
     /// True if a volume has stopped its topic as a flood.
     pub(super) is_flood: bool,
+    /// True if it has a size limit, and is not far above it.
+    pub(super) keeps_limit: bool,
     pub(super) is_moving: bool,
     pub(super) is_placed_by_hand: bool,
     /// An offset store works on full volumes, too, and frees no room when it leaves.
@@ -146,7 +150,10 @@ impl Layout {
         for (id, topic, partition) in state.partitions() {
             let size = size_of(&reports, id, topic, partition, largest);
             let placed = layout.place(state, &reports, id, topic, partition, size);
-            layout.partitions.push(PlacedPartition { is_flood: floods.contains(&id.topic_id), ..placed });
+            let is_flood = floods.contains(&id.topic_id);
+            let limit = size_limit(&topic.acting_config(), largest);
+            let keeps_limit = limit.is_some_and(|limit| size.bytes / OVER_LIMIT_MAX <= limit);
+            layout.partitions.push(PlacedPartition { is_flood, keeps_limit, ..placed });
         }
         let sum = |of: fn(&Volume) -> u64| layout.volumes.iter().map(of).fold(0, u64::saturating_add);
         let average = sum(|volume| volume.bytes) / sum(|volume| volume.replicas).max(1);
@@ -208,6 +215,7 @@ impl Layout {
             is_stopped: before.iter().filter(|(spu, volume)| state.takes_part(*spu, *volume)).count()
                 < min_in_sync,
             is_flood: false,
+            keeps_limit: false,
             is_moving: moving.is_some(),
             is_placed_by_hand: partition.is_placed_by_hand,
             is_offset_store: topic.config.offsets_area_bytes > 0,

@@ -9,7 +9,7 @@ use super::NodeVolume;
 use super::balance::{Band, balance};
 use super::draft::{Departure, Draft, Plan, StepAim, Withheld};
 use super::layout::{Layout, PartitionIndex, VolumeIndex};
-use super::outages::end_outages;
+use super::outages::{end_outages, move_limited_floods};
 use super::outlook::LISTED_MAX;
 use super::relief::{foresee, relieve};
 use super::rules::Hindrance;
@@ -42,6 +42,7 @@ pub fn plan(layout: Layout, aims: &Aims) -> Plan {
     if heals {
         planning.rebuild();
         has_outage = !end_outages(&mut planning);
+        move_limited_floods(&mut planning);
     }
     planning.empty(StepAim::Drain, |volume| volume.is_drained);
     if heals {
