@@ -65,6 +65,13 @@ fn mark(disk: &dyn Disk, dir: &str, base_offset: Offset, to: Offset) -> Result<(
     }
 }
 
+/// Syncs the last trace below `to`, which covers all earlier ones.
+pub(crate) fn sync_last(disk: &dyn Disk, dir: &str, to: Offset) -> Result<(), DiskError> {
+    let traces = find(disk, dir, &disk.list(dir)?, to)?;
+    let Some((base, _)) = traces.last() else { return Ok(()) };
+    disk.open(&path_of(dir, *base, FileKind::TimeIndex), OpenMode::Write)?.sync_data()
+}
+
 /// Finds the traces below `to` among the `entries` of a directory, in the order of their offsets.
 ///
 /// An empty time index is no trace while the other index exists. A crash can leave that while the segment is created.

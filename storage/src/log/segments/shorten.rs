@@ -73,6 +73,7 @@ impl Segments {
         let leaves_trace = start.leaves_traces && base < to && to <= start.offset;
         if leaves_trace {
             trace::leave(env.disk, self.dir.path(), base, to)?;
+            trace::sync_last(env.disk, self.dir.path(), to)?;
         }
         if self.active.is_absent() {
             self.active = ActiveSegment::absent(to, env.wall_ms);
@@ -93,6 +94,10 @@ impl Segments {
         self.active = fresh;
         self.must_roll = false;
         self.hints.clear();
+        if leaves_trace {
+            // Only the name tells the end of the log now. An emptied file with its old name would give out offsets again.
+            self.dir.sync(env.disk)?;
+        }
         let file = self.active.file(env.disk, self.dir.path())?;
         self.active.give_back(&*file)?;
         for (kind, index) in [(FileKind::Index, IndexKind::Offsets), (FileKind::TimeIndex, IndexKind::Times)]

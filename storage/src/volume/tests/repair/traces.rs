@@ -151,6 +151,20 @@ fn a_log_that_was_emptied_on_a_full_disk_lacks_nothing() {
 }
 
 #[test]
+fn a_log_that_was_emptied_on_a_full_disk_keeps_its_end_through_a_power_loss() {
+    let losses = (0..40).map(|seed| PowerLoss::Tears { seed }).chain([PowerLoss::LosesAllUnsynced]);
+    for (loss, end) in losses.flat_map(|loss| [RECORDS, RECORDS + 10].map(|end| (loss, offset(end)))) {
+        let (disk, _) = copy_and_bases();
+        trim_while_full(&disk, &[end]);
+        disk.power_loss(loss);
+        let (volume, _) = open(shared(&disk), NOW);
+        let log = volume.log(&partition(0)).unwrap();
+        assert_eq!((log.log_start, log.log_end), (end, end), "{loss:?}");
+        assert_eq!(damaged(&volume), [], "{loss:?}");
+    }
+}
+
+#[test]
 fn the_empty_trace_of_an_earlier_build_counts_where_checkpoints_need_room() {
     for copy_on_write in [false, true] {
         let (disk, _) = with_empty_index(copy_on_write);
