@@ -119,6 +119,20 @@ impl Producer {
         });
     }
 
+    /// Takes the older batches of a state that ends with the same batch. Their records are deleted, but they tell the next
+    /// sequence if a truncation takes the newer ones.
+    fn adopt_older_batches(&mut self, former: &Self) {
+        let mut pairs = former.batches.iter().zip(former.batches.iter().skip(1));
+        let has_no_gap = pairs.all(|(older, newer)| older.next_sequence() == newer.base_sequence);
+        if has_no_gap
+            && self.batches.back() == former.batches.back()
+            && self.batches.len() < former.batches.len()
+        {
+            self.batches.clone_from(&former.batches);
+            self.earlier = former.earlier;
+        }
+    }
+
     /// Forgets the batches and the marker that end beyond `to`. Returns true if it had such a marker.
     fn truncate_tail(&mut self, to: Offset) -> bool {
         self.batches.retain(|batch| batch.end_offset() <= to);
@@ -388,10 +402,11 @@ impl Producers {
         Self::knowing(self.producers_max, self.knowledge)
     }
 
-    /// Ends the reading: copies the producers of the former state that it has not found.
+    /// Ends the reading: copies the producers and the batches of the former state that it has not found.
     pub(crate) fn adopt_missing(&mut self, former: &Self) {
         for (id, producer) in &former.known {
-            self.known.entry(*id).or_insert_with(|| producer.clone());
+            let found = self.known.entry(*id).or_insert_with(|| producer.clone());
+            found.adopt_older_batches(producer);
         }
         self.count_bytes();
         self.bound();
@@ -510,6 +525,19 @@ mod tests {
         assert_eq!(producers.truncate_tail(Offset::ZERO), [ProducerId(1)]);
         producers.miss_unless_found(&[ProducerId(1)]);
         assert_eq!(producers.check(&batch(1, 0, 1), 1, FIRST), Err(AppendError::UnknownProducer));
+    }
+
+    #[test]
+    fn reading_the_log_again_keeps_the_batches_before_its_start() {
+        let (deleted, readable) = (header(batch(1, 0, 0), 0, 1), header(batch(1, 0, 1), 1, 1));
+        let mut former = Producers::new(10);
+        former.record(&deleted);
+        former.record(&readable);
+        let mut found = former.emptied();
+        found.record(&readable);
+        found.adopt_missing(&former);
+        assert!(found.truncate_tail(Offset::new(1).unwrap()).is_empty());
+        assert_eq!(found.check(&batch(1, 0, 1), 1, FIRST), Ok(SequenceCheck::Next));
     }
 
     #[test]
