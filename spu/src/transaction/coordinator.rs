@@ -213,6 +213,12 @@ impl Coordinator {
         commands
     }
 
+    /// Cluster time has replaced the node's own clock, which may have been wrong by any amount. So all ages begin anew.
+    pub(super) fn on_cluster_time(&mut self, now_ms: u64) -> Vec<Command> {
+        let ids: Vec<String> = self.slots.keys().cloned().collect();
+        ids.iter().flat_map(|id| self.change(id, now_ms, |slot, _| slot.begin_ages_at(now_ms))).collect()
+    }
+
     /// Time of the next [`Coordinator::tick`] that has something to do.
     pub(super) fn next_tick_ms(&self) -> Option<u64> {
         self.timers.first().map(|(at_ms, _)| *at_ms)
@@ -259,6 +265,17 @@ impl Slot {
         matches!(self.work, Work::Idle)
             && self.save_at_ms.is_none()
             && self.entry.as_ref().is_some_and(|entry| !entry.is_open())
+    }
+
+    fn begin_ages_at(&mut self, now_ms: u64) {
+        let (next, cause) = match &mut self.work {
+            Work::Storing { next, cause, .. } => (next.as_mut(), cause.as_mut()),
+            Work::Idle | Work::Telling | Work::FetchingId => (None, None),
+        };
+        self.entry.iter_mut().chain(next).for_each(|entry| entry.set_times(|_| now_ms));
+        self.waiting.iter_mut().chain(cause).for_each(|waiting| waiting.until_ms = now_ms + WAIT_MS_MAX);
+        self.save_at_ms = self.save_at_ms.map(|_| now_ms + SAVE_AFTER_MS);
+        self.paused_until_ms = 0;
     }
 
     fn go_on(&mut self, id: &str, now_ms: u64, commands: &mut Vec<Command>) {

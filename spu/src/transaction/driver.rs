@@ -68,6 +68,8 @@ struct Driver {
     around: Surroundings,
     led: LedOffsets,
     coordinator: Coordinator,
+    /// False while the coordinator measures ages with the node's own clock.
+    is_cluster_time: bool,
     replies: BTreeMap<Ticket, Reply<Answer>>,
     last_ticket: Ticket,
     under_way: FuturesUnordered<BoxFuture<'static, (String, Done)>>,
@@ -80,11 +82,11 @@ pub(super) async fn run(around: Surroundings, led: LedOffsets, mut queue: mpsc::
     entries.iter_mut().for_each(|(_, entry)| entry.take_over(now_ms, is_cluster_time));
     let (coordinator, commands) = Coordinator::new(entries, now_ms);
     let (clock, replies, under_way) = (around.host.clock.clone(), BTreeMap::new(), FuturesUnordered::new());
-    let mut driver = Driver { around, led, coordinator, replies, last_ticket: 0, under_way };
+    let mut driver = Driver { around, led, coordinator, is_cluster_time, replies, last_ticket: 0, under_way };
     driver.obey(commands);
     let mut ticked_at = clock.now();
     loop {
-        let (now, now_ms) = (clock.now(), driver.around.node.noted_ms());
+        let (now, now_ms) = (clock.now(), driver.now_ms());
         let due_in =
             driver.coordinator.next_tick_ms().map_or(TICK_MS.1, |at_ms| at_ms.saturating_sub(now_ms));
         let tick_at = (now + Duration::from_millis(due_in.min(TICK_MS.1)))
@@ -128,7 +130,19 @@ async fn load(
 }
 
 impl Driver {
+    /// Returns the time for the coordinator, and tells it when that has become cluster time.
+    fn now_ms(&mut self) -> u64 {
+        let estimate_ms = self.around.node.noted_ms();
+        let Some(now_ms) = self.around.node.cluster_ms() else { return estimate_ms };
+        if !std::mem::replace(&mut self.is_cluster_time, true) {
+            let commands = self.coordinator.on_cluster_time(now_ms);
+            self.obey(commands);
+        }
+        now_ms
+    }
+
     fn take(&mut self, job: Job) {
+        let now_ms = self.now_ms();
         let node = &self.around.node;
         // Answers come from memory. Without the lease, another node may coordinate by now.
         if !node.offsets().has_lease() {
@@ -143,7 +157,7 @@ impl Driver {
             Job::Request(id, request, reply) => {
                 self.last_ticket += 1;
                 self.replies.insert(self.last_ticket, reply);
-                let commands = self.coordinator.request(&id, request, self.last_ticket, node.noted_ms());
+                let commands = self.coordinator.request(&id, request, self.last_ticket, now_ms);
                 self.obey(commands);
             }
             Job::Describe(id, reply) => {
@@ -159,13 +173,14 @@ impl Driver {
 
     /// Returns the time of the tick.
     fn tick(&mut self) -> Duration {
-        let commands = self.coordinator.tick(self.around.node.noted_ms());
+        let now_ms = self.now_ms();
+        let commands = self.coordinator.tick(now_ms);
         self.obey(commands);
         self.around.host.clock.now()
     }
 
     fn done(&mut self, id: &str, done: Done) {
-        let now_ms = self.around.node.noted_ms();
+        let now_ms = self.now_ms();
         let commands = match done {
             Done::Stored(result) => self.coordinator.stored(id, result, now_ms),
             Done::Told => self.coordinator.told(id, now_ms),

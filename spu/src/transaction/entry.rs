@@ -82,7 +82,10 @@ impl Entry {
 
     /// Adapts the times to a new coordinator. While that one has only its own clock, which may be wrong, ages begin anew.
     pub(super) fn take_over(&mut self, now_ms: u64, is_cluster_time: bool) {
-        let adapted = |at_ms: u64| if is_cluster_time { at_ms.min(now_ms) } else { at_ms.max(now_ms) };
+        self.set_times(|at_ms| if is_cluster_time { at_ms.min(now_ms) } else { at_ms.max(now_ms) });
+    }
+
+    pub(super) fn set_times(&mut self, adapted: impl Fn(u64) -> u64) {
         self.changed_ms = adapted(self.changed_ms);
         if self.state == State::Ongoing {
             self.began_ms = adapted(self.began_ms);

@@ -239,6 +239,22 @@ fn a_wrong_clock_at_a_takeover_neither_shortens_a_timeout_nor_stops_it() {
 }
 
 #[test]
+fn a_wrong_clock_before_cluster_time_neither_shortens_a_timeout_nor_stops_it() {
+    let year_ms = 52 * IDLE_MS_MAX;
+    for (own_ms, cluster_ms) in [(0, year_ms), (year_ms, 0)] {
+        let mut node = Node { now_ms: own_ms, ..Node::default() };
+        assert_eq!(node.init(None).and(node.add((1, 0))).and(node.init_named("idle")), Ok((2, 0)));
+        node.now_ms = cluster_ms;
+        let commands = node.coordinator.on_cluster_time(cluster_ms);
+        node.obey(commands);
+        node.pass(u64::from(TIMEOUT_MS) - 1);
+        assert_eq!((node.store.len(), node.markers.len()), (2, 0));
+        node.pass(1);
+        assert_eq!(node.markers, [(1, 1, Abort)]);
+    }
+}
+
+#[test]
 fn an_operator_aborts_only_an_open_transaction_and_its_producer_stays_fenced() {
     let mut node = Node::with(0);
     assert_eq!([node.ask(Request::Abort), node.add((1, 0))], [Ok((1, 0)); 2]);
