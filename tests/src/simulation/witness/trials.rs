@@ -147,6 +147,9 @@ async fn stay_at_size_limit(observer: &Observer) -> Result<(), Problem> {
     let limit_bytes = (to_mark_bytes - to_mark_bytes / 64).max(MIB);
     let producer = create(observer, NEW_SPU, limit_bytes).await?;
     relocations::relocate(observer, TOPIC, volume).await?;
+    // The topic grows so fast that the planner could take it for a small one, and move it to another node.
+    let moves = observer.client.admin().moves();
+    moves.pause(true).await?;
     for _ in 0..to_mark_bytes / (RECORDS_PER_S * RECORD_BYTES as u64) {
         write(&producer, RECORDS_PER_S).await?;
     }
@@ -165,5 +168,5 @@ async fn stay_at_size_limit(observer: &Observer) -> Result<(), Problem> {
         )?;
         clock.sleep_until(next).await;
     }
-    Ok(())
+    Ok(moves.pause(false).await.map(drop)?)
 }
