@@ -235,9 +235,12 @@ impl Injector {
         }
         self.disks[&node].set_sync_fails(false);
         {
-            let mut told = self.told.borrow_mut();
+            let told = &mut *self.told.borrow_mut();
             told.machines.damaged.remove(&node);
             told.machines.ended.remove(&node);
+            for partition in told.forgetting.on_start(node, &told.truth) {
+                told.line(sim.elapsed(), format!("  it forgets the producers of {partition}"));
+            }
         }
         sim.bounce(node.to_string());
     }

@@ -42,6 +42,7 @@ mod disaster;
 mod disk_drain;
 mod faults;
 mod features;
+mod forgetting;
 mod groups;
 mod growth;
 mod healing;

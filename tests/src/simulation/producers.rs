@@ -280,8 +280,9 @@ impl Producing<'_> {
         if matches!(error.kind, ProduceErrorKind::Refused(_)) && error.reason() == Some(Reason::Unspecified) {
             told.broken(at, format!("{who}: a refusal without a reason"));
         }
-        // The patient producers must never fail, because every fault ends before their deadline.
-        if !matches!(self.habit, Habit::Hasty) {
+        let is_forgotten = told.forgetting.excuses((self.habit.number(), partition), error, at);
+        // Otherwise the patient producers must never fail, because every fault ends before their deadline.
+        if !is_forgotten && !matches!(self.habit, Habit::Hasty) {
             told.broken(at, format!("{who}: given up although faults end: {error}"));
         }
         told.main.events.push(Event::Answered { partition, payload, answer });

@@ -86,9 +86,11 @@ impl<'a> SideTopic<'a> {
             host.clock.sleep(PACE).await;
         }
         while let Some((payload, result)) = waiting.next().await {
-            let answer = match result {
+            let is_forgotten =
+                |error| told.borrow_mut().forgetting.excuses((number, partition), error, host.clock.now());
+            let answer = match &result {
                 Ok(delivered) => Answer::Acked { offset: delivered.offset.unwrap_or_default(), promise },
-                Err(error) if promise == Promise::Replicated => {
+                Err(error) if promise == Promise::Replicated && !is_forgotten(error) => {
                     return Err(format!("topic {}: given up although faults end: {error}", self.name).into());
                 }
                 Err(error) if error.outcome() == Outcome::NotWritten => Answer::Refused,

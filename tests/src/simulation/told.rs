@@ -10,6 +10,7 @@ use plimsoll_proto::ids::{Incarnation, LeaderEpoch, Offset, PartitionId, SpuId, 
 use plimsoll_spu::runtime::NodeHandle;
 
 use super::faults::{Fault, Node, Plan};
+use super::forgetting::Forgetting;
 use super::groups::GroupFacts;
 use super::healing::Healing;
 use super::injector::Harm;
@@ -61,6 +62,7 @@ pub(super) struct RunFacts {
 
     pub(super) main: MainTopic,
     pub(super) answers: Answers,
+    pub(super) forgetting: Forgetting,
     pub(super) healing: Healing,
     pub(super) transactions: Recorded,
     pub(super) group: GroupFacts,
