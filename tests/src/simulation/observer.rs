@@ -304,6 +304,8 @@ impl Observer {
         loop {
             let image = images.borrow_and_update().clone();
             let now = self.note(&image);
+            // A replica may return to its in-sync set before the witness looks again.
+            witness::note_troubles(self);
             if now != before {
                 self.line(format!("metadata {now}"));
                 before = now;

@@ -48,7 +48,7 @@ pub(super) async fn watch(observer: &Observer) -> Problem {
     }
 }
 
-fn note_troubles(observer: &Observer) {
+pub(super) fn note_troubles(observer: &Observer) {
     let now = observer.host.clock.now();
     let mut told = observer.told.borrow_mut();
     for (trouble, node) in troubles::present(&told, now) {
