@@ -1,16 +1,11 @@
-//! Compares logs with their limits of size and age, and cuts the segments that lie partly beyond a size limit.
+//! Compares logs with their limits of size and age.
 
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::feature::Feature;
-use plimsoll_proto::ids::PartitionId;
 
-use crate::fs::{Disk, DiskError};
-use crate::log::{Fit, HeadSearch};
+use crate::log::Fit;
 use crate::volume::context::Context;
-use crate::volume::jobs::{JobKind, Task};
-use crate::volume::logs::trim::{delete_segments, reclaimed};
 use crate::volume::logs::{Entry, Logs};
-use crate::volume::{ReplicaGuards, Volume};
 
 /// The meaning of the limits at one moment.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +25,10 @@ impl Limits {
             _ => Fit::Loose,
         };
         Self { fit: cx.run.feature_level().has(Feature::CutSegments).then_some(fit), now_ms: cx.time.ms() }
+    }
+
+    pub(super) fn fit(self) -> Option<Fit> {
+        self.fit
     }
 
     /// True if retention has work in this log.
@@ -58,75 +57,5 @@ impl Limits {
         let due = limited().filter(|entry| self.are_passed_by(entry));
         let pending = if limited().any(Entry::is_being_trimmed) { pending_bytes } else { 0 };
         due.map(|entry| entry.log().overrun().surplus_bytes()).sum::<u64>() + pending
-    }
-}
-
-/// Begins the cuts that size limits ask for, in at most `most` logs, the largest first.
-pub(super) fn cut_heads(
-    logs: &mut Logs,
-    scope: &[PartitionId],
-    guards: &ReplicaGuards,
-    most: usize,
-    cx: &mut Context,
-) {
-    let Some(fit) = Limits::of(cx).fit else { return };
-    let mut due: Vec<(u64, PartitionId)> = scope
-        .iter()
-        .filter_map(|id| Some((id, logs.get(id)?)))
-        .filter(|(_, entry)| (entry.log().wants_cut(fit) || entry.log().must_free_cut()) && entry.may_trim())
-        .map(|(partition, entry)| (entry.log().overrun().surplus_bytes(), *partition))
-        .collect();
-    due.sort_unstable();
-    for (_, partition) in due.into_iter().rev().take(most) {
-        let Some(entry) = logs.get_mut(&partition) else { continue };
-        let replicated_to = guards.get(&partition).and_then(|guard| guard.replicated_to);
-        if let Some(search) = entry.log().begin_search(fit, replicated_to) {
-            entry.begin_removal();
-            cx.jobs.push(FindCut(search));
-        } else if let Some(Err(error)) = logs.with(&partition, cx, |log, env| log.free_cut(env, 0)) {
-            cx.failed(&error);
-        }
-    }
-}
-
-/// Finds the first batch that a size limit leaves in a segment.
-struct FindCut(HeadSearch);
-
-impl Task for FindCut {
-    fn kind(&self) -> JobKind {
-        JobKind::Remove
-    }
-
-    fn run(&mut self, disk: &dyn Disk) -> Result<(), DiskError> {
-        self.0.run(disk)
-    }
-
-    fn finish(self: Box<Self>, volume: &mut Volume, result: Result<(), DiskError>) -> Result<(), DiskError> {
-        cut(&mut volume.partitions.logs, &self.0, &mut volume.cx);
-        result
-    }
-}
-
-/// Deletes the batches that a search has found. If the log is busy, the next tick searches again.
-fn cut(logs: &mut Logs, search: &HeadSearch, cx: &mut Context) {
-    let partition = search.partition();
-    let Some(entry) = logs.get_mut(&partition).filter(|entry| search.is_of(entry.log().checkpoint_file()))
-    else {
-        return;
-    };
-    entry.end_removal();
-    if entry.is_locked() || cx.space.level() == DiskLevel::Failed {
-        return;
-    }
-    let Some(segment_end) = entry.log_mut().and_then(|log| log.end_search(search)) else { return };
-    let deletion = search.deletion();
-    if deletion.end_offset == segment_end {
-        delete_segments(logs, &[deletion], None, cx);
-    } else {
-        let cut = logs.with(&partition, cx, |log, env| log.cut_head(env, search));
-        cx.events.push(reclaimed(&deletion));
-        if let Some(Err(error)) = cut {
-            cx.failed(&error);
-        }
     }
 }

@@ -4,6 +4,7 @@
 //! short of room, they wait.
 
 mod account;
+mod cuts;
 pub(crate) mod evictions;
 pub(crate) mod followers;
 mod limits;
@@ -28,6 +29,7 @@ use crate::space::admission::RECLAIM_WAIT_MAX;
 use crate::space::holds::Shrinking;
 use crate::space::reclaim::{Deletion, Pressure, ReclaimReason};
 use crate::space::{ReclaimPlan, ReplicaFacts, Want, reclaim};
+use cuts::Cuts;
 use evictions::{Evictions, evictable_bytes};
 use limits::Limits;
 
@@ -60,6 +62,7 @@ pub(crate) struct Retention {
     /// Appends have waited since this time, and the volume's count of deletions has not changed.
     stuck_since: Option<(Duration, u64)>,
     evictions: Evictions,
+    cuts: Cuts,
 }
 
 impl Retention {
@@ -73,6 +76,7 @@ impl Retention {
             passed: BTreeSet::new(),
             stuck_since: None,
             evictions: Evictions::default(),
+            cuts: Cuts::default(),
         }
     }
 
@@ -199,7 +203,7 @@ impl Retention {
             self.missing_bytes = plan.missing_bytes;
         }
         let Progress { freed, segments, has_more } = carry_out(&plan, logs, pressed_by, cx);
-        limits::cut_heads(logs, &scope, guards, TRIMS_A_TICK, cx);
+        self.cuts.run(logs, &scope, guards, cx);
         if has_more && of_all {
             // The next tick continues. Retention then goes on even if the pressure ends, and the rest of the
             // wanted space is freed.

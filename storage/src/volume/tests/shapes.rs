@@ -139,3 +139,19 @@ fn limits_hold_for_batches_nearly_as_large_as_they_are_and_a_slow_disk() {
     };
     shape.live(&mut Dice::new(0), "large batches");
 }
+
+/// A search for a cut frees nothing itself, and the job that does waits behind the searches of all other logs.
+#[test]
+fn limits_hold_while_the_searches_of_many_logs_keep_a_slow_disk_busy() {
+    let shape = Shape {
+        capacity: 96 * MIB,
+        partitions: 365,
+        record_bytes: 300_000,
+        batch_bytes: 0,
+        burst: 5 * MIB,
+        pause: TICK,
+        skew: 0,
+        removals_a_tick: 3,
+    };
+    shape.live(&mut Dice::new(0), "many searches");
+}
