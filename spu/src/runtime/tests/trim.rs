@@ -247,7 +247,11 @@ fn assignments(cluster: &TestCluster, nodes: &[u32]) -> Vec<v1::ReplicaAssignmen
 
 /// Three nodes. Only the first two have the partition.
 async fn with_a_spare_node(config: v1::TopicConfig) -> TestCluster {
-    let mut cluster = TestCluster::on(simulated(), 3, DISK_BYTES, config, VolumeTuning::default()).await;
+    tuned_with_a_spare_node(config, VolumeTuning::default()).await
+}
+
+async fn tuned_with_a_spare_node(config: v1::TopicConfig, tuning: VolumeTuning) -> TestCluster {
+    let mut cluster = TestCluster::on(simulated(), 3, DISK_BYTES, config, tuning).await;
     cluster.image.feature_level = FeatureLevel::NEWEST;
     cluster.image.spus.values_mut().for_each(|node| node.set_duty(v1::SpuDuty::Serving));
     cluster.change(|partition| {
@@ -296,6 +300,8 @@ async fn only_a_move_that_cannot_wait_makes_its_target_trim() {
             );
             assert!(start < RECORDS, "{cause:?} has trimmed up to {start}");
             if !trims {
+                let target = facts(&cluster, 3);
+                assert!(target.free_bytes > target.reclaim_enter_bytes, "{cause:?}: {target:?}");
                 cluster.node(3).disk.take_bytes(DISK_BYTES / 20);
                 steps(&cluster, 200).await;
                 assert_eq!(ends(&cluster, 1, PARTITION).await.0, 0, "{cause:?}: pressure on the target");
@@ -303,6 +309,24 @@ async fn only_a_move_that_cannot_wait_makes_its_target_trim() {
         })
         .await;
     }
+}
+
+/// A fast copy causes pressure above the reclaim mark, by the early mark. A slow one must pass the mark for that.
+#[tokio::test(start_paused = true)]
+async fn a_rebuild_passes_the_reclaim_mark_if_no_early_mark_causes_pressure() {
+    simulate(async {
+        let mut tuning = VolumeTuning::default();
+        tuning.marks.reclaim_soon.percent = tuning.marks.reclaim.percent + 1;
+        tuning.marks.throttle_soon.percent = tuning.marks.throttle.percent + 1;
+        let mut cluster = tuned_with_a_spare_node(trimmed(2, 2), tuning).await;
+        write(&cluster, (1, PARTITION), 2 * RECORDS).await;
+        cluster.node(3).disk.take_bytes(DISK_BYTES * 2 / 5);
+        begin_move(&mut cluster, v1::MoveCause::Rebuild);
+        steps(&cluster, 200).await;
+        let (start, end) = ends(&cluster, 3, PARTITION).await;
+        assert!(start > 0 && end == 2 * RECORDS, "the target has {start} to {end}");
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
