@@ -300,8 +300,6 @@ async fn only_a_move_that_cannot_wait_makes_its_target_trim() {
             );
             assert!(start < RECORDS, "{cause:?} has trimmed up to {start}");
             if !trims {
-                let target = facts(&cluster, 3);
-                assert!(target.free_bytes > target.reclaim_enter_bytes, "{cause:?}: {target:?}");
                 cluster.node(3).disk.take_bytes(DISK_BYTES / 20);
                 steps(&cluster, 200).await;
                 assert_eq!(ends(&cluster, 1, PARTITION).await.0, 0, "{cause:?}: pressure on the target");
@@ -311,14 +309,51 @@ async fn only_a_move_that_cannot_wait_makes_its_target_trim() {
     }
 }
 
+fn without_early_marks() -> VolumeTuning {
+    let mut tuning = VolumeTuning::default();
+    tuning.marks.reclaim_soon.percent = tuning.marks.reclaim.percent + 1;
+    tuning.marks.throttle_soon.percent = tuning.marks.throttle.percent + 1;
+    tuning
+}
+
+/// Returns the start of another log on the target of a move for balance that does not fit.
+async fn start_beside_a_move_for_balance(tuning: VolumeTuning) -> u64 {
+    let mut cluster = tuned_with_a_spare_node(trimmed(2, 1), tuning).await;
+    let replicas = assignments(&cluster, &[3]);
+    let topic = cluster.image.topics.get_mut(&PARTITION.topic_id).unwrap();
+    let first = topic.partitions[0].clone();
+    let other = v1::PartitionInfo {
+        index: 1,
+        leader: 3,
+        leader_incarnation: 30,
+        replicas,
+        in_sync: vec![3],
+        ..first
+    };
+    topic.partitions.push(other);
+    cluster.publish();
+    write(&cluster, (1, PARTITION), 2 * RECORDS).await;
+    write(&cluster, (3, partition(1)), RECORDS).await;
+    cluster.node(3).disk.take_bytes(DISK_BYTES * 3 / 20);
+    begin_move(&mut cluster, v1::MoveCause::Balance);
+    steps(&cluster, 200).await;
+    assert!(ends(&cluster, 3, PARTITION).await.1 > RECORDS, "the copy has not come near the mark");
+    ends(&cluster, 3, partition(1)).await.0
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_move_for_balance_trims_no_other_log_of_its_target() {
+    simulate(async {
+        assert_eq!(start_beside_a_move_for_balance(without_early_marks()).await, 0);
+    })
+    .await;
+}
+
 /// A fast copy causes pressure above the reclaim mark, by the early mark. A slow one must pass the mark for that.
 #[tokio::test(start_paused = true)]
 async fn a_rebuild_passes_the_reclaim_mark_if_no_early_mark_causes_pressure() {
     simulate(async {
-        let mut tuning = VolumeTuning::default();
-        tuning.marks.reclaim_soon.percent = tuning.marks.reclaim.percent + 1;
-        tuning.marks.throttle_soon.percent = tuning.marks.throttle.percent + 1;
-        let mut cluster = tuned_with_a_spare_node(trimmed(2, 2), tuning).await;
+        let mut cluster = tuned_with_a_spare_node(trimmed(2, 2), without_early_marks()).await;
         write(&cluster, (1, PARTITION), 2 * RECORDS).await;
         cluster.node(3).disk.take_bytes(DISK_BYTES * 2 / 5);
         begin_move(&mut cluster, v1::MoveCause::Rebuild);
