@@ -4,11 +4,12 @@ import re
 import subprocess
 import time
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import astuple, dataclass
 
 from testbed.cluster import Cluster
 
 ALLOCATORS = ("malloc", "calloc", "realloc", "posix_memalign")
+WAITS = ("epoll_wait", "epoll_pwait")
 DUMP_MAX_S = 60
 
 
@@ -19,16 +20,19 @@ class Counts:
     instructions: float = 0
     allocations: float = 0
     system_calls: float = 0
+    # A node that is quicker than its client waits for each request. A slower one finds several at once.
+    system_calls_without_waits: float = 0
 
     def __add__(self, other: "Counts") -> "Counts":
         return Counts(
             self.instructions + other.instructions,
             self.allocations + other.allocations,
             self.system_calls + other.system_calls,
+            self.system_calls_without_waits + other.system_calls_without_waits,
         )
 
     def __mul__(self, factor: float) -> "Counts":
-        return Counts(self.instructions * factor, self.allocations * factor, self.system_calls * factor)
+        return Counts(*(count * factor for count in astuple(self)))
 
 
 def counts_in(dump: str) -> Counts:
@@ -42,7 +46,8 @@ def counts_in(dump: str) -> Counts:
     totals = dict(zip(line("events"), map(int, line("totals")), strict=False))
     # Only under valgrind, a look at the clock is a system call.
     system_calls = totals["sysCount"] - calls("clock_gettime")
-    return Counts(totals["Ir"], sum(map(calls, ALLOCATORS)), system_calls)
+    waits = sum(map(calls, WAITS))
+    return Counts(totals["Ir"], sum(map(calls, ALLOCATORS)), system_calls, system_calls - waits)
 
 
 class CountedCluster(Cluster):

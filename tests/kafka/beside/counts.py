@@ -112,8 +112,9 @@ def show(found: Table, at_most: Mapping[str, float]) -> None:
 
 def repeatable(found: Table) -> Table:
     """A read makes so few allocations and system calls that the upkeep of its partitions hides them."""
+    of_writes = ("instructions", "allocations", "system_calls_without_waits")
     return {
-        name: {"instructions": counts["instructions"]} if WORKLOADS[name].is_read else counts
+        name: {what: counts[what] for what in (("instructions",) if WORKLOADS[name].is_read else of_writes)}
         for name, counts in found.items()
     }
 
