@@ -244,6 +244,11 @@ impl Leader {
         self.term.in_sync.contains(&spu) || proposed
     }
 
+    /// True if each follower that [counts](Self::counts) has shown in this epoch that it has no record which this leader lacks.
+    pub fn members_follow(&self) -> bool {
+        self.followers.iter().all(|(spu, progress)| progress.fetched.is_some() || !self.counts(*spu))
+    }
+
     /// Number of the last answer that had records for the follower; 0 if there was none.
     pub fn served(&self, spu: SpuId) -> u64 {
         self.followers.get(&spu).map_or(0, |progress| progress.served)

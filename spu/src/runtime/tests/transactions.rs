@@ -334,6 +334,26 @@ simulation! {
 }
 
 simulation! {
+    async fn a_transaction_ends_without_a_marker_only_after_each_member_has_dropped_its_uncommitted_batch() {
+        let mut setup = Setup::new(2, 2).await;
+        let _unanswered = setup.send((1, 0, 0)).await;
+        setup.question().await.answer.send(Ok(1)).unwrap();
+        setup.cluster.host.clock.sleep(STEP).await;
+        setup.cluster.nodes.iter().for_each(|node| node.disk.set_greedy(true));
+        setup.cluster.lead(2);
+        setup.cluster.host.clock.sleep(40 * STEP).await;
+        let former_end = async |setup: &Setup| setup.cluster.node(1).handle.replication().replica_state(&PARTITION).await.unwrap().log_end;
+        assert_eq!(former_end(&setup).await, 1);
+
+        let abort = marker(1, 1, Decision::Abort, 1);
+        assert_eq!(setup.ending(abort).await, Err(Reason::NotEnoughInSync));
+        setup.run(setup.cluster.host.clock.sleep(4 * STEP)).await;
+        assert!(setup.ending(abort).await.unwrap().is_some());
+        assert_eq!(former_end(&setup).await, 0);
+    }
+}
+
+simulation! {
     async fn a_transaction_that_hangs_is_reported_and_an_operator_aborts_it() {
         let mut setup = Setup::new(1, 1).await;
         setup.leader().control().hear_time(TimeHeard::Agreed(setup.cluster.host.clock.wall_ms()));

@@ -209,7 +209,8 @@ impl Verifier {
         }
         let leader = leader_of(logs, partition, epoch)?;
         // A replica outside a set that is too small may have become the leader.
-        if !leader.acknowledges() || doubts::is_uncertain(logs, partition) {
+        // A member that has not truncated its log yet may have a batch of the transaction, and may become the leader.
+        if !leader.acknowledges() || !leader.members_follow() || doubts::is_uncertain(logs, partition) {
             let why = "too few replicas can confirm that the transaction has no records in this partition";
             return Err(ErrorDetail::not_written(Reason::NotEnoughInSync, why).retry_after(RETRY_AFTER));
         }
