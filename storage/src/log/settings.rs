@@ -69,6 +69,8 @@ pub struct LogSettings {
     pub min_retention: Duration,
     /// Data that may be deleted for lack of space.
     pub on_pressure: OnPressure,
+    /// True if the writer stops before the mark of Reclaim. Its growth then makes no level begin early. Default false.
+    pub stops_before_reclaim: bool,
     /// If set, the log is an offset store of this size in bytes; see [`crate::offsets`]. Default none: an
     /// ordinary log.
     pub offsets_area_bytes: Option<u64>,
@@ -133,6 +135,7 @@ impl Default for LogSettings {
             retention_age_max: Some(7 * DAY),
             min_retention: Duration::from_secs(60 * 60),
             on_pressure: OnPressure::Refuse,
+            stops_before_reclaim: false,
             offsets_area_bytes: None,
             cleaning: None,
             tiering: None,

@@ -195,6 +195,11 @@ impl Sensor {
         self.renew_marks(self.marks.shape());
     }
 
+    /// See [`Trend::note_bounded`].
+    pub fn note_bounded(&mut self, bytes: i128) {
+        self.trend.note_bounded(bytes);
+    }
+
     /// Starts or ends a drill. Takes effect with the next sample.
     pub fn drill(&mut self, drill: Option<Drill>) {
         self.operator.drill = drill;

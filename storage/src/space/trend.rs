@@ -13,6 +13,10 @@ pub struct Trend {
     last: Option<Point>,
     own: i64,
     foreign: i64,
+    /// The part of `own` that [stops by itself](Self::note_bounded).
+    bounded: i64,
+    /// Its bytes since the last sample.
+    bounded_bytes: i128,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +40,13 @@ impl Trend {
         let total = i128::from(last.free) - i128::from(free);
         self.own = blend(self.own, own, elapsed);
         self.foreign = blend(self.foreign, total - own, elapsed);
+        self.bounded = blend(self.bounded, std::mem::take(&mut self.bounded_bytes), elapsed);
+    }
+
+    /// Notes that a log which stops before the mark of Reclaim has grown by these bytes. It can't fill the volume, so it does
+    /// not count for [`Self::time_to_full`].
+    pub fn note_bounded(&mut self, bytes: i128) {
+        self.bounded_bytes += bytes;
     }
 
     /// Forgets all samples, for example after a change of the capacity.
@@ -55,7 +66,7 @@ impl Trend {
 
     /// Time until nothing is free at the current rate. `None` while the volume does not fill.
     pub fn time_to_full(&self, free: u64) -> Option<Duration> {
-        let rate = i128::from(self.own) + i128::from(self.foreign);
+        let rate = i128::from(self.own) + i128::from(self.foreign) - i128::from(self.bounded);
         let rate = u128::try_from(rate).ok().filter(|rate| *rate > 0)?;
         let millis = u128::from(free) * 1000 / rate;
         Some(Duration::from_millis(saturate::<u64>(millis)))
@@ -89,6 +100,15 @@ mod tests {
         assert!((1990..=2000).contains(&trend.foreign_rate()), "{trend:?}");
         let left = trend.time_to_full(300_000).unwrap();
         assert!((Duration::from_secs(100)..Duration::from_secs(102)).contains(&left), "{left:?}");
+    }
+
+    #[test]
+    fn a_bounded_writer_counts_for_the_rate_but_only_the_others_fill_the_volume() {
+        let mut trend = Trend::default();
+        trend.observe(1_000_000, 0, Duration::ZERO);
+        trend.note_bounded(54_000);
+        trend.observe(940_000, 60_000, S);
+        assert_eq!((trend.own_rate(), trend.time_to_full(100_000)), (10_000, Some(100 * S)));
     }
 
     #[test]

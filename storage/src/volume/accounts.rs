@@ -34,6 +34,10 @@ impl Usage {
     pub(crate) const fn unwritten(bytes: u64) -> Self {
         Self { disk_bytes: bytes, preallocated: bytes }
     }
+
+    fn written_bytes(self) -> i128 {
+        i128::from(self.disk_bytes) - i128::from(self.preallocated)
+    }
 }
 
 impl std::ops::Add for Usage {
@@ -171,9 +175,7 @@ impl SpaceAccounts {
 
     /// Rises with all that files take beside batches, such as indexes and the rest of each last block.
     fn overhead(&self) -> i128 {
-        i128::from(self.usage.disk_bytes)
-            - i128::from(self.usage.preallocated)
-            - i128::from(self.written_total)
+        self.usage.written_bytes() - i128::from(self.written_total)
     }
 
     pub(crate) fn usage(&self) -> Usage {
@@ -214,6 +216,11 @@ impl SpaceAccounts {
             preallocated: sum.preallocated.saturating_sub(before.preallocated),
         };
         self.update_meter();
+    }
+
+    /// Notes, beside [`Self::account`], that the files belong to a log which stops before the mark of Reclaim.
+    pub(crate) fn note_bounded(&mut self, before: Usage, after: Usage) {
+        self.sensor.note_bounded(after.written_bytes() - before.written_bytes());
     }
 
     pub(crate) fn set_logs(&mut self, logs: usize) {

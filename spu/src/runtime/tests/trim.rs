@@ -335,6 +335,8 @@ async fn start_beside_a_move_for_balance(tuning: VolumeTuning) -> u64 {
     write(&cluster, (1, PARTITION), 2 * RECORDS).await;
     write(&cluster, (3, partition(1)), RECORDS).await;
     cluster.node(3).disk.take_bytes(DISK_BYTES * 3 / 20);
+    // The trend of the target forgets these writes, so that only the copy counts.
+    steps(&cluster, 1200).await;
     begin_move(&mut cluster, v1::MoveCause::Balance);
     steps(&cluster, 200).await;
     assert!(ends(&cluster, 3, PARTITION).await.1 > RECORDS, "the copy has not come near the mark");
@@ -345,6 +347,14 @@ async fn start_beside_a_move_for_balance(tuning: VolumeTuning) -> u64 {
 async fn a_move_for_balance_trims_no_other_log_of_its_target() {
     simulate(async {
         assert_eq!(start_beside_a_move_for_balance(without_early_marks()).await, 0);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fast_move_for_balance_causes_no_trims_through_the_early_marks() {
+    simulate(async {
+        assert_eq!(start_beside_a_move_for_balance(VolumeTuning::default()).await, 0);
     })
     .await;
 }

@@ -12,6 +12,7 @@ use plimsoll_storage::log::{AppendError, FlushPolicy, LogSettings};
 use plimsoll_storage::volume::{OpenReport, Progress, pause_between_walks};
 
 use super::accounts::RoomAccounts;
+use super::accounts::arrivals::may_trim_for;
 use super::backup::copied::CopiedLogs;
 use super::backup::refills::Refills;
 use super::logs::LocalLogs;
@@ -314,7 +315,11 @@ impl Reconcile<'_> {
         settings: LogSettings,
     ) -> bool {
         let (partition, info, now) = (&wanted.partition, wanted.info, self.logs.now());
-        let settings = self.shares.limited(partition.topic_id, settings);
+        let arrival =
+            if image.feature_level.has(Feature::SelfHealing) { wanted.arrival } else { v1::Arrival::None };
+        let stops_before_reclaim = arrival != v1::Arrival::None && !may_trim_for(image, partition);
+        let settings =
+            LogSettings { stops_before_reclaim, ..self.shares.limited(partition.topic_id, settings) };
         let capacity_bytes = self.logs.volume.level().capacity_bytes;
         let settings =
             self.logs.tiered.with_tiering(image, partition, &wanted.config, capacity_bytes, settings);
@@ -380,8 +385,7 @@ impl Reconcile<'_> {
         };
         let replica = self.logs.replicas.entry(*partition).or_insert_with(new);
         replica.settings = settings;
-        replica.arrival =
-            if image.feature_level.has(Feature::SelfHealing) { wanted.arrival } else { v1::Arrival::None };
+        replica.arrival = arrival;
         if replica.flush_ack() && wanted.always_synced && !damaged {
             self.logs.doubts.was_synced(&mut self.logs.volume, partition);
         }

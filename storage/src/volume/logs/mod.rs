@@ -219,7 +219,11 @@ impl Logs {
             removals: &mut removals,
         };
         let result = work(entry, &mut env);
-        cx.space.account(before, usage_of(entry.log()) + self.pool.usage());
+        let after = usage_of(entry.log()) + self.pool.usage();
+        cx.space.account(before, after);
+        if entry.log().settings().stops_before_reclaim {
+            cx.space.note_bounded(before, after);
+        }
         self.pool.hand_out_renames(&mut cx.jobs);
         for removal in removals {
             entry.begin_removal();

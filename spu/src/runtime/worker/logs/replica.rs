@@ -168,6 +168,7 @@ pub(crate) fn log_settings(config: &v1::TopicConfig) -> LogSettings {
             v1::OnPressure::Trim => OnPressure::Trim,
             v1::OnPressure::TrimPastGroups => OnPressure::TrimPastActiveGroups,
         },
+        stops_before_reclaim: false,
         offsets_area_bytes: (config.offsets_area_bytes > 0).then_some(config.offsets_area_bytes),
         cleaning: compaction::is_cleaned(config).then(|| cleaning_policy(config)),
         tiering: None,
