@@ -1,6 +1,6 @@
 """Counts what each record costs the storage nodes. `scripts/bench counts` starts it.
 
-Run it on a quiet machine. Under load, the counts of three nodes are higher.
+Run it on a quiet machine. Under load, the counts of writes are higher, and those of reads are lower.
 """
 
 import argparse
@@ -35,6 +35,8 @@ RECORDS_IN_MIB = 1024
 # A multiple of the periods of the upkeep. Otherwise one more round of it would count for the records.
 IDLE_S = 10.0
 UPKEEP_S = 11.0
+# A node that waits for a processor does less upkeep than an idle one. So a long subtraction takes too much.
+SUBTRACTED_MAX = 1 / 3
 
 # For each workload, the fields of its `Counts`.
 Table = dict[str, dict[str, float]]
@@ -89,6 +91,8 @@ def count(cluster: CountedCluster, servers: Servers, name: str) -> Counts:
     idle, idle_until = cluster.take_counts("idle")
     servers.load("delete", topic=topic)
     idle_share = (busy_until - began) / (idle_until - busy_until)
+    if idle.instructions * idle_share > busy.instructions * SUBTRACTED_MAX:
+        raise Missing(f"{name} took {busy_until - began:.0f} s, so the upkeep hides it; use a quiet machine")
     return (busy + idle * -idle_share) * (1 / units)
 
 
