@@ -137,7 +137,11 @@ impl Said {
         }
     }
 
+    /// The node at which the trouble must be. Findings about room for a node's replicas name that node, but others lack the room.
     fn node(&self) -> Option<u32> {
+        if ["NO_ROOM_TO_MOVE", "CLUSTER_HEADROOM"].contains(&&*self.code) {
+            return None;
+        }
         self.member.strip_prefix("spu ")?.split(' ').next()?.parse().ok()
     }
 }
@@ -274,6 +278,16 @@ mod tests {
             Some(61),
             "that one says it is served"
         );
+    }
+
+    #[test]
+    fn the_replicas_of_a_node_may_lack_room_because_another_node_is_full() {
+        for code in ["NO_ROOM_TO_MOVE", "CLUSTER_HEADROOM"] {
+            let mut witness = Witness::default();
+            assert!(witness.hear(s(0), said(code, "spu 1")).is_err());
+            witness.trouble(s(0), Trouble::Room, Some(2));
+            assert_eq!(witness.hear(s(1), said(code, "spu 1")), Ok(()));
+        }
     }
 
     #[test]
