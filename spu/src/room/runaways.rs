@@ -66,6 +66,11 @@ impl Runaways {
         self.awaits_reclaim
     }
 
+    /// The topics that have caused most of the latest growth, and still grow. None if other files have caused it.
+    pub fn leading(&self, account: &GrowthAccount) -> BTreeSet<TopicId> {
+        with_most(account, self.shares.present(), self.shares.latest()).unwrap_or_default()
+    }
+
     /// True if a review should not wait for the next tick. A flood can take the last room in less time.
     pub fn is_due(account: &GrowthAccount, space: VolumeSpace) -> bool {
         account.unreviewed_bytes() > space.window() / REVIEWS_A_WINDOW
@@ -114,20 +119,15 @@ impl Runaways {
         }
     }
 
-    /// The topics that lead in the `shares` and in the `present` growth, if they have most of the shares.
+    /// The topics [`with_most`] of the growth, if their stop leaves another topic.
     fn blame(
         &self,
         account: &GrowthAccount,
         present: &BTreeMap<TopicId, f64>,
         shares: &BTreeMap<TopicId, f64>,
     ) -> Option<BTreeSet<TopicId>> {
-        if shares.values().sum::<f64>() <= MOST {
-            return None;
-        }
-        let leading =
-            &leading_topics(account, shares, LEADS_WITHIN) & &leading_topics(account, present, ALIKE);
-        let leaves_a_topic = self.stopped.len() + leading.len() < account.topic_count();
-        (leaves_a_topic && sum_of(&leading, shares) > MOST).then_some(leading)
+        with_most(account, present, shares)
+            .filter(|leading| self.stopped.len() + leading.len() < account.topic_count())
     }
 
     /// Bytes that the volume takes until its next stop, if it grows like this. `None` if it will be read-only before.
@@ -151,6 +151,19 @@ impl Runaways {
         let at_stop = free_bytes_at(space, (position(space, free_bytes) - windows).min(0.0));
         (at_stop > space.read_only_below as f64).then(|| (free_bytes - at_stop).max(0.0))
     }
+}
+
+/// The topics that lead in the `shares` and in the `present` growth, if they have most of the shares.
+fn with_most(
+    account: &GrowthAccount,
+    present: &BTreeMap<TopicId, f64>,
+    shares: &BTreeMap<TopicId, f64>,
+) -> Option<BTreeSet<TopicId>> {
+    if shares.values().sum::<f64>() <= MOST {
+        return None;
+    }
+    let leading = &leading_topics(account, shares, LEADS_WITHIN) & &leading_topics(account, present, ALIKE);
+    (sum_of(&leading, shares) > MOST).then_some(leading)
 }
 
 fn sum_of(topics: &BTreeSet<TopicId>, growth: &BTreeMap<TopicId, f64>) -> f64 {

@@ -119,6 +119,26 @@ async fn producers_wait_for_absent_followers_and_go_on_when_they_are_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_flood_spills_and_waits_although_the_upload_of_a_larger_topic_would_make_the_room() {
+    simulate(config(1, 1), async |mut world| {
+        for _ in 0..DISK_RECORDS / 2 {
+            assert_eq!(world.write(SMALL, RECORD_BYTES).await, Ok(()));
+        }
+        world.cluster.image.object_store = Some(v1::ObjectStoreInfo { spills: true, ..Default::default() });
+        world.cluster.publish();
+        let clock = &world.cluster.host.clock;
+        while let Ok(written) = clock.timeout(100 * STEP, world.write(PARTITION, RECORD_BYTES)).await {
+            assert_eq!(written, Ok(()));
+        }
+        let facts = world.facts(1);
+        assert!(facts.free_bytes > facts.reclaim_enter_bytes, "{facts:?}");
+        let named = facts.remote.unwrap().spilling_topic_ids;
+        assert_eq!(named, [SMALL.topic_id.to_bytes(), PARTITION.topic_id.to_bytes()]);
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_flood_stops_only_its_topic_also_where_it_fills_a_follower() {
     for fullest in [1, 2] {
         simulate(config(2, 2), async |mut world| {

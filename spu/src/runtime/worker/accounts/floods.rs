@@ -103,6 +103,11 @@ impl Floods {
         self.runaways.stopped()
     }
 
+    /// See [`Runaways::leading`].
+    pub(super) fn leading(&self, account: &GrowthAccount) -> BTreeSet<TopicId> {
+        self.runaways.leading(account)
+    }
+
     /// Counts the growth of a topic. Returns true if a review of the budget is due.
     pub(super) fn charge(
         &mut self,

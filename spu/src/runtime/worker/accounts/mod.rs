@@ -124,6 +124,7 @@ impl RoomAccounts {
 
     fn review_stops(&mut self, logs: &mut LocalLogs) {
         let changed = self.floods.review_stops(logs, &mut self.usage, &self.spill);
+        self.spill.name_floods(logs, || self.floods.leading(self.usage.account()));
         self.tell_leaders(logs, changed);
         if let Err(error) = logs.volume.store_stopped_topics(self.floods.stopped()) {
             logs.context.report_disk_error("the node can't store which topics it has stopped", &error);

@@ -1,7 +1,7 @@
 //! Finds the topics that fill a volume and should get remote storage (`docs/rfcs/0057-spilling.md`).
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use plimsoll_proto::disk::DiskLevel;
@@ -34,12 +34,28 @@ impl Spill {
     /// Chooses the topics again, and returns those for the next heartbeat.
     pub(crate) fn review(&mut self, logs: &LocalLogs, image: &MetadataImage, now: Duration) -> Vec<TopicId> {
         let store = image.object_store.as_ref().filter(|store| store.spills);
-        let mut chosen = if store.is_some() { choose(logs, image) } else { Vec::new() };
+        let mut chosen = Vec::new();
+        if let Some(lacking_bytes) = store.and_then(|_| lack(logs, goal_bytes(logs))) {
+            chosen = choose(logs, image, lacking_bytes);
+            // A topic stays named when another one overtakes it. Otherwise its producers would go on.
+            let largest = BTreeSet::from_iter(chosen.clone());
+            chosen.extend(self.wanted.keys().filter(|id| !largest.contains(id) && can_spill(image, **id)));
+        }
         let since = |topic| self.wanted.get(topic).copied().unwrap_or(now);
         let wanted = chosen.iter().map(|topic| (*topic, since(topic))).collect();
         *self = Self { is_on: store.is_some_and(|store| store.fault.is_none()), wanted };
         chosen.truncate(SPILLING_TOPICS_MAX);
         chosen
+    }
+
+    /// Names the topics that grow most, if they outrun the uploads of the largest ones. This can't wait for the next review.
+    pub(super) fn name_floods(&mut self, logs: &LocalLogs, floods: impl FnOnce() -> BTreeSet<TopicId>) {
+        if self.is_on && lack(logs, logs.volume.space().marks().bytes(DiskLevel::Reclaim).exit).is_some() {
+            let image = logs.context.image();
+            for topic in floods().into_iter().filter(|topic| can_spill(&image, *topic)) {
+                self.wanted.entry(topic).or_insert(logs.now());
+            }
+        }
     }
 
     /// True while the records that a full disk would trim are on their way to the store.
@@ -68,16 +84,28 @@ impl Spill {
     }
 }
 
-/// The largest topics, until their eviction would give the volume its room.
-fn choose(logs: &LocalLogs, image: &MetadataImage) -> Vec<TopicId> {
-    let facts = logs.volume.facts();
+/// The free bytes below which topics spill.
+fn goal_bytes(logs: &LocalLogs) -> u64 {
     let marks = logs.volume.space().marks();
-    let goal = marks.close_fit_bytes() / 4 * 5 + marks.base_bytes() / MARGIN_SHARE;
-    let mut room = facts.free_bytes + facts.pending_bytes;
+    marks.close_fit_bytes() / 4 * 5 + marks.base_bytes() / MARGIN_SHARE
+}
+
+/// The bytes by which the volume stays below a mark after the deletions that are under way, if it does.
+fn lack(logs: &LocalLogs, mark_bytes: u64) -> Option<u64> {
+    let facts = logs.volume.facts();
+    let lacking_bytes = mark_bytes.saturating_sub(facts.free_bytes + facts.pending_bytes);
     // A drill only pretends that room is short.
-    if room >= goal || facts.drill.is_some() {
-        return Vec::new();
-    }
+    (lacking_bytes > 0 && facts.drill.is_none()).then_some(lacking_bytes)
+}
+
+fn can_spill(image: &MetadataImage, topic: TopicId) -> bool {
+    let topic = image.topics.get(&topic);
+    topic.is_some_and(|topic| topic.config.is_some_and(|config| may_spill(&config, &topic.kafka_settings)))
+}
+
+/// The largest topics, until their eviction would cover the lack.
+fn choose(logs: &LocalLogs, image: &MetadataImage, lacking_bytes: u64) -> Vec<TopicId> {
+    let mut room = 0;
     let mut sizes = BTreeMap::<TopicId, u64>::new();
     for partition in logs.replicas.keys() {
         *sizes.entry(partition.topic_id).or_default() +=
@@ -98,7 +126,7 @@ fn choose(logs: &LocalLogs, image: &MetadataImage) -> Vec<TopicId> {
     candidates.sort_unstable();
     let needed = candidates.into_iter().take_while(|(Reverse(bytes), _)| {
         room += bytes;
-        room - bytes < goal
+        room - bytes < lacking_bytes
     });
     needed.map(|(_, id)| id).collect()
 }
