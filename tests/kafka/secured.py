@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from oracle.session import until
 from testbed.cluster import ADMIN, NODE_BYTES, Cluster
 
 WAIT_S = 60
@@ -192,11 +193,11 @@ def wrong_password(given: Given) -> None:
 def no_permission(given: Given) -> None:
     """A user who may only read can't write. The log of the node tells where the client is."""
     expect_refusal(given, given.cluster.login("reader"), "topic authorization failed")
-    log = (given.cluster.folder / "spu-1.log").read_text().splitlines()
-    refusals = [line for line in log if "refused: " in line]
-    if not any("'reader' may not" in line for line in refusals) or any(
-        "127.0.0.1:" not in line for line in refusals
-    ):
+    log = given.cluster.folder / "spu-1.log"
+    # A thread of its own writes the log, so the line may come after the answer.
+    until("the refusal in the log", lambda: "refused: user 'reader' may not" in log.read_text())
+    refusals = [line for line in log.read_text().splitlines() if "refused: " in line]
+    if any("127.0.0.1:" not in line for line in refusals):
         raise AssertionError(f"the log has {refusals}")
 
 
