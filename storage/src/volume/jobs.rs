@@ -33,6 +33,11 @@ pub enum Progress {
 pub(crate) trait Task: Send {
     fn kind(&self) -> JobKind;
 
+    /// See [`Job::lane`].
+    fn lane(&self) -> usize {
+        0
+    }
+
     /// Does the work, on any thread. Blocks for as long as the disk takes.
     fn run(&mut self, disk: &dyn Disk) -> Result<(), DiskError>;
 
@@ -44,7 +49,7 @@ pub(crate) trait Task: Send {
 
 macro_rules! kinds {
     ($($(#[$doc:meta])* $kind:ident = $name:literal,)*) => {
-        /// Jobs of one kind must run in order. They should not wait for jobs of another kind.
+        /// Jobs of one kind and [lane](Job::lane) must run in order. They should not wait for other jobs.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum JobKind {
             $($(#[$doc])* $kind,)*
@@ -76,6 +81,13 @@ kinds! {
     Clean = "cleans",
     /// Tells the page cache what to write and what to forget.
     Advise = "page cache",
+}
+
+impl JobKind {
+    /// Number of jobs of this kind that may run side by side.
+    pub fn lanes(self) -> usize {
+        if self == Self::Flush { super::flush::LANES } else { 1 }
+    }
 }
 
 /// The end of work that the owner of a volume has asked for.
@@ -116,9 +128,14 @@ impl Job {
         Some(JobDone { task, result })
     }
 
-    /// Tells the thread for this job.
+    /// Tells the thread for this job, together with its lane.
     pub fn kind(&self) -> JobKind {
         self.task.kind()
+    }
+
+    /// A number below [`JobKind::lanes`].
+    pub fn lane(&self) -> usize {
+        self.task.lane()
     }
 }
 

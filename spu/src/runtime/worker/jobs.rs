@@ -16,7 +16,7 @@ const QUEUE: usize = 64;
 /// If no job ends for this long, the disk is stuck, even if its page cache still accepts writes.
 const STUCK_AFTER: Duration = Duration::from_secs(20);
 
-/// The way to the thread for one kind of job.
+/// The way to the thread for one lane of a kind of job.
 #[derive(Debug)]
 struct JobThread {
     queue: mpsc::Sender<Job>,
@@ -27,14 +27,14 @@ struct JobThread {
 /// The worker's side of its jobs.
 #[derive(Debug)]
 pub(crate) struct BackgroundJobs {
-    threads: BTreeMap<JobKind, JobThread>,
+    threads: BTreeMap<(JobKind, usize), JobThread>,
     under_way: usize,
     /// Time at which the last job ended, or at which the first one began.
     moved_at: Duration,
 }
 
 impl BackgroundJobs {
-    /// Starts one thread for each kind of job. The threads end with the worker. The one for flushes may stay awake
+    /// Starts the threads for all kinds of jobs. They end with the worker. The first one for flushes may stay awake
     /// while sessions have migrated to the worker, which is `polls_for`.
     pub(crate) fn start(
         host: &Host,
@@ -42,16 +42,19 @@ impl BackgroundJobs {
         activity: &Activity,
         polls_for: Option<&MigrationTarget>,
     ) -> Self {
-        let thread = |kind, name| {
+        let thread = |kind, lane, name| {
             let (queue, jobs) = mpsc::channel(QUEUE);
             // The worker ends when its queue has no sender left. This weak sender does not keep it alive.
             let worker = worker.downgrade();
             let (clock, activity) = (host.clock.clone(), activity.clone());
-            let polls_for = polls_for.filter(|_| kind == JobKind::Flush).cloned();
+            let polls_for = polls_for.filter(|_| kind == JobKind::Flush && lane == 0).cloned();
             host.tasks.spawn_thread(name, move || Box::pin(run(jobs, worker, clock, activity, polls_for)));
             JobThread { queue, later: VecDeque::new() }
         };
-        let threads = JobKind::ALL.iter().map(|(kind, name)| (*kind, thread(*kind, name))).collect();
+        let mut threads = BTreeMap::new();
+        for &(kind, name) in JobKind::ALL {
+            threads.extend((0..kind.lanes()).map(|lane| ((kind, lane), thread(kind, lane, name))));
+        }
         Self { threads, under_way: 0, moved_at: Duration::ZERO }
     }
 
@@ -66,7 +69,8 @@ impl BackgroundJobs {
     /// Gives jobs to their threads, after those that wait already.
     pub(crate) fn hand_out(&mut self, jobs: impl IntoIterator<Item = Job>, now: Duration) {
         for job in jobs {
-            self.threads.get_mut(&job.kind()).expect("each kind has a thread").later.push_back(job);
+            let thread = self.threads.get_mut(&(job.kind(), job.lane())).expect("each lane has a thread");
+            thread.later.push_back(job);
             if self.under_way == 0 {
                 self.moved_at = now;
             }

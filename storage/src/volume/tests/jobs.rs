@@ -54,6 +54,30 @@ fn pooled_files(disk: &MemoryDisk) -> Vec<usize> {
 }
 
 #[test]
+fn logs_sync_side_by_side_and_one_sync_covers_all_records_that_waited() {
+    let settings = LogSettings { flush: FlushPolicy::Ack, ..LogSettings::default() };
+    let (_disk, mut volume) = helped(settings.clone());
+    volume.create_partition(partition(1), settings, S).unwrap();
+    let flushes = |volume: &mut Driver, index| {
+        let one = batch(&[b"v"], None);
+        volume.append_as_leader(&partition(index), one, LeaderEpoch(1), S, WALL_MS).unwrap();
+        let _ = volume.flush(&partition(index)).unwrap();
+        volume.take_jobs().into_iter().filter(|job| job.kind() == JobKind::Flush).collect::<Vec<_>>()
+    };
+    let slow = flushes(&mut volume, 0).remove(0);
+    let other = flushes(&mut volume, 1).remove(0);
+    assert_ne!(slow.lane(), other.lane());
+    volume.job_done(other.run().unwrap());
+    assert_eq!((durable(&volume), volume.log(&partition(1)).unwrap().durable_end.get()), (0, 1));
+
+    assert!(flushes(&mut volume, 0).is_empty() && flushes(&mut volume, 0).is_empty());
+    volume.job_done(slow.run().unwrap());
+    let next = volume.take_jobs().remove(0);
+    volume.job_done(next.run().unwrap());
+    assert_eq!(durable(&volume), 3);
+}
+
+#[test]
 fn nothing_counts_as_durable_before_the_volume_has_heard_that_it_is() {
     let (disk, mut volume) =
         helped(LogSettings { flush: FlushPolicy::Interval(S), ..LogSettings::default() });
