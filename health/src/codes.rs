@@ -288,7 +288,7 @@ codes! {
         next "plimsoll topic add-replicas __offsets"
         alert ticket(600, Per::Cluster, Source::State);
     TopicFewCopies "TOPIC_FEW_COPIES" Note
-        cause "A topic has fewer replicas than the cluster's default: one for each storage node, at most 3. Its creator asked for fewer, or the cluster has grown, or an earlier version created it while disks were full."
+        cause "A topic has fewer replicas than the cluster's default: one for each storage node, at most 3. Its creator asked for fewer, or no node has room for another, or an earlier version created it while disks were full."
         effect "Fewer full disks or lost nodes than usual stop the topic, or lose its records."
         remedy "Unless the number is intended, add replicas: to one topic, or to all such topics with --all. The disks need room for the new copies."
         next "plimsoll topic add-replicas TOPIC --dry-run"

@@ -6,6 +6,9 @@ use crate::v1::{SpuDuty, SpuInfo, TopicInfo};
 /// Default number of replicas in a cluster with at least as many storage nodes.
 pub const DEFAULT_MAX: u32 = 3;
 
+/// The key among the inherited defaults of a topic whose creator gave no number of replicas.
+pub const LEFT_TO_CLUSTER: &str = "replicas";
+
 /// Replicas of a topic that leaves the number to a cluster with this many [`members`].
 pub fn default_replicas(members: u32) -> u32 {
     members.clamp(1, DEFAULT_MAX)

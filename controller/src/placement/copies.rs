@@ -109,6 +109,34 @@ pub fn additions(
     total: u32,
 ) -> Result<Vec<v1::PartitionPlacement>, NoPlacement> {
     let mut draft = Draft::of(layout);
+    added_to(&mut draft, topic_id, topic, total, true).ok_or_else(|| NoPlacement {
+        wanted: total,
+        available: nodes(&draft.layout),
+        excluded: draft.layout.excluded,
+    })
+}
+
+/// As [`additions`], but only if all partitions can be copied now, to volumes with room for them.
+pub fn additions_with_room(
+    layout: Layout,
+    topic_id: TopicId,
+    topic: &Topic,
+    total: u32,
+) -> Option<Vec<v1::PartitionPlacement>> {
+    let mut of_topic = layout.partitions().iter().filter(|partition| partition.id.topic_id == topic_id);
+    if !of_topic.all(|partition| partition.can_be_copied && !partition.is_moving) {
+        return None;
+    }
+    added_to(&mut Draft::of(layout), topic_id, topic, total, false)
+}
+
+fn added_to(
+    draft: &mut Draft,
+    topic_id: TopicId,
+    topic: &Topic,
+    total: u32,
+    may_wait: bool,
+) -> Option<Vec<v1::PartitionPlacement>> {
     let mut placed = Vec::new();
     for (index, partition) in (0..).zip(&topic.partitions) {
         let size = draft.layout.size_of(PartitionId { topic_id, index });
@@ -117,17 +145,14 @@ pub fn additions(
         let had = chosen.len();
         for _ in 0..partition.lacks(total) {
             let fits = |volume: &Volume| volume.has_room(size.bytes);
-            if !add(&mut draft, &mut chosen, size, fits) && !add(&mut draft, &mut chosen, size, |_| true) {
-                return Err(NoPlacement {
-                    wanted: total,
-                    available: nodes(&draft.layout),
-                    excluded: draft.layout.excluded,
-                });
+            if !(add(draft, &mut chosen, size, fits) || (may_wait && add(draft, &mut chosen, size, |_| true)))
+            {
+                return None;
             }
         }
-        placed.push(placement(&draft, &chosen[had..]));
+        placed.push(placement(draft, &chosen[had..]));
     }
-    Ok(placed)
+    Some(placed)
 }
 
 /// Adds the best `allowed` volume to the `chosen` ones, if there is one.

@@ -11,7 +11,7 @@ use plimsoll_proto::v1::{self, entry::Change};
 use super::requested_moves;
 use super::shared::Shared;
 use super::{cluster_time, copies};
-use crate::cluster::{ClusterState, Duty, Partition, may_call_off};
+use crate::cluster::{ClusterState, Duty, Partition, may_call_off, moves_are_paused};
 use crate::placement::{Facts, Planner, Sight};
 
 /// Pause between two reviews while something moves, or a volume is in trouble.
@@ -50,7 +50,12 @@ async fn lead(shared: &Shared, term: u64) {
         let (state, facts) =
             (&view.state, shared.facts.volumes(now.saturating_sub(shared.settings.facts_fresh)));
         let mut changes = finished(shared, state);
-        changes.extend(copies::due_minimums(state).filter(|_| shared.room_to_grow().is_ok()));
+        if shared.room_to_grow().is_ok() {
+            changes.extend(copies::due_minimums(state));
+            if shared.settings.moves.moves_max > 0 && !moves_are_paused(state) {
+                changes.extend(copies::due_growth(state, || shared.layout(state)));
+            }
+        }
         if now >= calm_until || is_troubled(state, &facts) {
             let (sizes, date_ms) = (shared.facts.sizes(), cluster_time::date_ms(shared));
             let decisions = planner.review(&Sight {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use plimsoll_proto::copies::default_replicas;
+use plimsoll_proto::copies::{LEFT_TO_CLUSTER, default_replicas};
 use plimsoll_proto::feature::{Feature, RAISE_COMMAND};
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::ids::{SpuId, TopicId};
@@ -11,8 +11,8 @@ use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 
 use super::shared::Shared;
 use super::{alter, answer, topics};
-use crate::cluster::{ClusterState, Duty, Mismatch, Outcome, REPLICAS_MAX, SpuState, Topic};
-use crate::placement::{self, Facts, NoPlacement};
+use crate::cluster::{ClusterState, Duty, Mismatch, Outcome, Partition, REPLICAS_MAX, SpuState, Topic};
+use crate::placement::{self, Facts, Layout, NoPlacement};
 
 /// The number that a request gives, or the cluster's default for 0.
 pub(super) fn or_default(state: &ClusterState, replicas: u32) -> u32 {
@@ -102,6 +102,39 @@ fn none_moves(topic: &Topic, total: u32) -> Result<(), ErrorDetail> {
             ),
         )),
     }
+}
+
+/// True if nobody has chosen the number or the nodes of the topic's replicas.
+fn is_left_to_cluster(topic: &Topic) -> bool {
+    let has_no_number =
+        topic.inherited.as_ref().is_some_and(|defaults| defaults.values.contains_key(LEFT_TO_CLUSTER));
+    (has_no_number || topic.name == OFFSETS_TOPIC)
+        && !topic.partitions.iter().any(|partition| partition.is_placed_by_hand)
+}
+
+/// Returns the entry that gives the default number of replicas to a topic that has fewer, and whose number nobody chose.
+///
+/// Topics grow one after the other, because a replica that is still empty claims no room in the layout.
+pub(super) fn due_growth(state: &ClusterState, layout: impl FnOnce() -> Layout) -> Option<Change> {
+    let total = or_default(state, 0);
+    let topics = || state.topics().iter().filter(|(_, topic)| is_left_to_cluster(topic));
+    let mut few = topics().filter(|(_, topic)| topic.config.replicas < total).peekable();
+    let is_copying = |partition: &Partition| {
+        let mut outside =
+            partition.replicas.iter().filter(|replica| !partition.in_sync.contains(&replica.spu));
+        outside.any(|replica| state.takes_part(replica.spu, replica.volume))
+    };
+    if few.peek().is_none()
+        || !state.feature_level().has(Feature::SelfHealing)
+        || topics().any(|(_, topic)| topic.partitions.iter().any(is_copying))
+    {
+        return None;
+    }
+    let layout = layout();
+    few.find_map(|(id, topic)| {
+        let added = placement::additions_with_room(layout.clone(), *id, topic, total)?;
+        Some(Change::AddReplicas(v1::AddReplicasEntry { topic_id: id.to_bytes(), total, added }))
+    })
 }
 
 /// Returns the entry that raises `min_in_sync` of the internal topic after it got more replicas. Users can't alter that

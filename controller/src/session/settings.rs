@@ -2,6 +2,7 @@
 
 use plimsoll_host::Permit;
 use plimsoll_proto::access::{Caller, Resource};
+use plimsoll_proto::copies::{DEFAULT_MAX, LEFT_TO_CLUSTER};
 use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::settings::{group, letters, minimum};
 use plimsoll_proto::topic::KafkaSettings;
@@ -92,7 +93,10 @@ impl NewSettings {
     pub(super) fn inherit(&mut self, state: &ClusterState) {
         if state.feature_level().has(Feature::ClusterSettings) {
             minimum::note(&mut self.kafka, self.config.min_in_sync);
-            let inherited = state.settings().defaults().fill(&mut self.config);
+            let mut inherited = state.settings().defaults().fill(&mut self.config);
+            if self.config.replicas == 0 {
+                inherited.values.insert(LEFT_TO_CLUSTER.to_owned(), DEFAULT_MAX.into());
+            }
             if self.config.min_in_sync == 0 {
                 let replicas = super::copies::or_default(state, self.config.replicas);
                 self.config.min_in_sync = minimum::acting(minimum::chosen(&self.kafka, &inherited), replicas);

@@ -4,6 +4,7 @@ use plimsoll_proto::feature::FeatureLevel;
 use plimsoll_proto::v1::{self, entry::Change};
 
 use crate::cluster::MoveCause;
+use crate::placement::additions_with_room;
 use crate::placement::testing::World;
 
 /// Three full nodes with twelve partitions.
@@ -164,4 +165,18 @@ fn below_its_feature_level_a_cluster_only_drains_and_relieves() {
     world.disks.get_mut(&1).unwrap().foreign = 520;
     world.settle();
     assert!(world.replicas_on(4) > 0 && world.replicas_on(101) == 0, "{:?}", world.places());
+}
+
+#[test]
+fn a_topic_grows_only_if_all_its_new_replicas_have_room() {
+    let mut world = World::of(&[1000, 1000, 300]);
+    let [small, large] = [20, 150].map(|bytes| world.topic(&[&[1], &[1]], bytes));
+    let added = |world: &mut World, id| {
+        let layout = world.layout();
+        let topic = world.cluster.state.topic(id).unwrap();
+        additions_with_room(layout, id, topic, 3).map(|placed| placed[1].replicas.len())
+    };
+    assert_eq!([added(&mut world, small), added(&mut world, large)], [Some(2), None]);
+    world.cluster.offline(2);
+    assert_eq!(added(&mut world, small), None);
 }
