@@ -63,8 +63,11 @@ impl Stock {
 
 impl Stocked {
     fn new(topic_id: TopicId, info: &TopicInfo, sizes: &Sizes, image: &MetadataImage) -> Self {
-        let mut topic =
-            Self { name: info.name.clone(), config: info.config.unwrap_or_default(), ..Self::default() };
+        let mut topic = Self {
+            name: info.name.clone(),
+            config: info.shown_config().unwrap_or_default(),
+            ..Self::default()
+        };
         for partition in &info.partitions {
             topic.partitions += 1;
             let is_down = image.is_down(partition);

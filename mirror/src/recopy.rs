@@ -144,8 +144,11 @@ impl<'a> Saver<'a> {
         let mut names =
             (1..).map(|number| if number == 1 { stem.clone() } else { format!("{stem}-{number}") });
         let name = names.find(|name| image.topic_by_name(name).is_none()).expect("the numbers do not end");
-        let unlimited =
-            TopicSettings::new().retention(None).retention_bytes(None).retention_topic_bytes(None);
+        let unlimited = TopicSettings::new()
+            .retention(None)
+            .retention_bytes(None)
+            .retention_topic_bytes(None)
+            .timestamp_after_max(None);
         let TopicConfig { partitions, batch_bytes_max, .. } = topic.config.unwrap_or_default();
         let config =
             TopicConfig { partitions, batch_bytes_max, ..unlimited.on_pressure(OnPressure::Refuse).build() };

@@ -92,7 +92,7 @@ pub fn default_min_in_sync(replicas: u32) -> u32 {
 }
 
 /// Fills in the defaults: 1 partition; one replica for each of `spus` nodes, at most 3; `min_in_sync` one
-/// less than the replicas, at least 1; flushed by the operating system; writes refused under pressure;
+/// less than the replicas, at least 1; the flush policy in its [stored form](settings::flush); writes refused under pressure;
 /// batches up to 1 MiB.
 ///
 /// # Errors
@@ -101,16 +101,13 @@ pub fn with_defaults(config: v1::TopicConfig, spus: u32) -> Result<v1::TopicConf
     FlushPolicy::try_from(config.flush).map_err(|_| ConfigError::UnknownPolicy)?;
     OnPressure::try_from(config.on_pressure).map_err(|_| ConfigError::UnknownPolicy)?;
     v1::TopicCompression::try_from(config.compression).map_err(|_| ConfigError::UnknownPolicy)?;
-    let mut full = v1::TopicConfig { kept_empty: 0, ..config };
+    let mut full = settings::flush::stored(v1::TopicConfig { kept_empty: 0, ..config });
     let or = |value: u32, default: u32| if value == 0 { default } else { value };
     full.partitions = or(config.partitions, 1);
     full.replicas = or(config.replicas, copies::default_replicas(spus));
     full.min_in_sync = or(config.min_in_sync, default_min_in_sync(full.replicas));
     full.batch_bytes_max = or(config.batch_bytes_max, BATCH_BYTES_DEFAULT);
     full.needs_keys |= compaction::is_cleaned(&config);
-    if config.flush() == FlushPolicy::Unspecified {
-        full.set_flush(FlushPolicy::Os);
-    }
     if config.on_pressure() == OnPressure::Unspecified {
         full.set_on_pressure(OnPressure::Refuse);
     }

@@ -174,7 +174,7 @@ pub(crate) async fn add_partitions(args: AddPartitionsArgs, host: &Host) -> Outc
         admin.add_partitions(args.name.clone(), args.to).await?;
         let image = client.metadata();
         if let Some(grown) = image.topic_by_name(&args.name) {
-            topic::copies::tell(&image, grown, before);
+            topic::copies::tell(grown, before);
         }
         warn(limits::warnings(&client, &[(args.name.clone(), topic.config.unwrap_or_default())]).await);
     } else if saturate::<usize>(args.to) < before {

@@ -21,7 +21,7 @@ pub enum AckMeaning {
     /// The record was sent. No server confirmed that it was written ([`Acks::None`](crate::Acks::None)).
     Sent,
     /// The leader has written the record. It may be lost with that node
-    /// ([`Acks::Leader`](crate::Acks::Leader)). For a topic with `flush = ack` this is `Synced(1)` instead.
+    /// ([`Acks::Leader`](crate::Acks::Leader)). With `flush = ack`, and by default while the leader is alone in sync, this is `Synced(1)` instead.
     Leader,
     /// All members of the in-sync set have written the record: this many copies, the leader included. It
     /// survives the loss of all copies but one, but not a power failure of all nodes at once.

@@ -48,6 +48,8 @@ pub use plimsoll_proto::v1::AlterTopicRequest;
 
 /// Tells when the records of a topic are flushed to disk. Part of [`TopicConfig`](crate::TopicConfig).
 ///
+/// `Unspecified` is the default, `auto`: a record is acknowledged when two nodes have it, or when one has synced it.
+///
 /// ```
 /// use std::time::Duration;
 ///

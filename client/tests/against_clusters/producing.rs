@@ -108,7 +108,7 @@ async fn flush_does_not_wait_for_company_and_close_leaves_nothing() {
 #[tokio::test]
 async fn an_acknowledgement_says_what_it_means() {
     for (flush, all, leader) in [
-        (FlushPolicy::Os, AckMeaning::Replicated(3), AckMeaning::Leader),
+        (FlushPolicy::Unspecified, AckMeaning::Replicated(3), AckMeaning::Leader),
         (FlushPolicy::Ack, AckMeaning::Synced(3), AckMeaning::Synced(1)),
     ] {
         let config = TopicConfig {

@@ -117,8 +117,12 @@ pub(super) struct ChangeForm {
 
 pub(super) fn form(kind: Kind, fields: &Fields, image: &MetadataImage) -> Answer<ChangeForm> {
     let Fields { topic, spu, volume, .. } = fields;
-    let config =
-        || image.topic_by_name(topic).map(|it| it.config.unwrap_or_default()).ok_or_else(Problem::no_topic);
+    let config = || {
+        image
+            .topic_by_name(topic)
+            .map(|it| it.shown_config().unwrap_or_default())
+            .ok_or_else(Problem::no_topic)
+    };
     let hidden = |name: &str, value: &str| html! { input type="hidden" name=(name) value=(value); };
     let (title, inputs, back) = match kind {
         Kind::Create => {

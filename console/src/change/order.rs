@@ -259,7 +259,9 @@ async fn check_supported(client: &Client, config: &TopicConfig) -> Answer<()> {
 async fn limit(session: &Session, request: &AlterTopicRequest, dry_run: bool) -> Answer<Outcome> {
     let Session { client, host, .. } = session;
     // The controllers would refuse it only after the dry run.
-    if let Some(config) = client.metadata().topic_by_name(&request.name).and_then(|topic| topic.config) {
+    if let Some(config) =
+        client.metadata().topic_by_name(&request.name).and_then(|topic| topic.shown_config())
+    {
         altered(&config, request).map_err(|why| Problem::wrong(why.to_string()))?;
     }
     check_supported(client, &with_request(&TopicConfig::default(), request)).await?;

@@ -257,6 +257,12 @@ impl Topic {
         self.config.flush() == v1::FlushPolicy::Ack && !self.was_not_synced
     }
 
+    /// The topic as users see it.
+    pub fn describe(&self, id: TopicId) -> v1::TopicInfo {
+        let info = self.to_info(id);
+        v1::TopicInfo { config: info.shown_config(), ..info }
+    }
+
     /// Converts the topic to the form in which metadata shows it.
     pub fn to_info(&self, id: TopicId) -> v1::TopicInfo {
         v1::TopicInfo {

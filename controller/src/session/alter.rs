@@ -3,7 +3,7 @@
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::protection;
-use plimsoll_proto::settings::minimum;
+use plimsoll_proto::settings::{flush, minimum};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason, entry::Change};
 
 use super::shared::Shared;
@@ -36,10 +36,20 @@ pub(super) async fn alter(
         if request.kafka_settings.is_none() && view.state.feature_level().has(Feature::FollowingMinimum) {
             minimum::note(&mut wanted, request.min_in_sync());
         }
+        let gives_flush = request.kafka_settings.is_none() && request.flush.is_some();
+        if gives_flush && view.state.feature_level().has(Feature::KafkaSettings) {
+            flush::note(&mut wanted, request.flush());
+        }
         kafka_settings::check(&view.state, &wanted)?;
+        let after = v1::TopicInfo {
+            config: Some(config),
+            kafka_settings: wanted.clone(),
+            inherited: topic.inherited.clone(),
+            ..Default::default()
+        };
         if config == topic.config && wanted == topic.kafka_settings {
             let version = view.state.version().0;
-            return Ok(v1::AlterTopicResponse { config: Some(config), version });
+            return Ok(v1::AlterTopicResponse { config: after.shown_config(), version });
         }
         let entry = v1::AlterTopicEntry {
             topic_id: id.to_bytes(),
@@ -53,7 +63,7 @@ pub(super) async fn alter(
         let proposed = shared.propose(Change::AlterTopic(entry)).await?;
         match proposed.applied {
             Outcome::Changed(_) => {
-                return Ok(v1::AlterTopicResponse { config: Some(config), version: proposed.index });
+                return Ok(v1::AlterTopicResponse { config: after.shown_config(), version: proposed.index });
             }
             Outcome::NoOp(Mismatch::OtherConfig) => {}
             Outcome::NoOp(Mismatch::UnknownPartition) => return Err(topics::unknown(&name)),

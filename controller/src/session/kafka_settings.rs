@@ -5,7 +5,7 @@
 
 use plimsoll_proto::compaction::LIMITS;
 use plimsoll_proto::feature::Feature;
-use plimsoll_proto::settings::{self, kafka};
+use plimsoll_proto::settings::{self, flush, kafka};
 use plimsoll_proto::topic::{KafkaSettings, keeps_everything};
 use plimsoll_proto::v1::{self, ErrorDetail, Reason};
 
@@ -36,7 +36,7 @@ pub(super) fn check(state: &ClusterState, settings: &KafkaSettings) -> Result<()
 
 /// Checks that the topic still is as the sender of the request saw it.
 pub(super) fn expect(topic: &Topic, request: &v1::AlterTopicRequest) -> Result<(), ErrorDetail> {
-    let same_config = request.expected.is_none_or(|expected| expected == topic.config);
+    let same_config = request.expected.is_none_or(|expected| flush::stored(expected) == topic.config);
     let same_settings = request.kafka_settings.as_ref().is_none_or(|it| it.expected == topic.kafka_settings);
     if same_config && same_settings {
         return Ok(());

@@ -96,7 +96,7 @@ pub(super) fn topic(
     }
     let store = object_store(state).filter(|store| !store.recovering_from.is_empty());
     let store = store.ok_or_else(|| answer::invalid("no recovery has begun"))?;
-    let mut config = topic.config.unwrap_or_default();
+    let mut config = plimsoll_proto::settings::flush::stored(topic.config.unwrap_or_default());
     if store.is_read_only {
         // One machine is enough for a rehearsal.
         config.replicas = config.replicas.min(state.members());

@@ -4,7 +4,8 @@ use plimsoll_host::Permit;
 use plimsoll_proto::access::{Caller, Resource};
 use plimsoll_proto::copies::{DEFAULT_MAX, LEFT_TO_CLUSTER};
 use plimsoll_proto::feature::{Feature, FeatureLevel};
-use plimsoll_proto::settings::{group, letters, minimum};
+use plimsoll_proto::settings::table::FLUSH;
+use plimsoll_proto::settings::{flush, group, letters, minimum};
 use plimsoll_proto::topic::KafkaSettings;
 use plimsoll_proto::v1::{self, ErrorDetail, Operation, entry::Change};
 
@@ -52,6 +53,10 @@ pub(super) async fn change(
 ) -> Result<v1::ChangeSettingsResponse, ErrorDetail> {
     let mut changes = request.changes.unwrap_or_default();
     check_resources(permit, &changes)?;
+    // `auto` needs no default, and controllers of version 0.3 would refuse this one.
+    for change in changes.topic_defaults.iter_mut().filter(|change| change.field == FLUSH.field) {
+        change.value = change.value.filter(|policy| *policy != FLUSH.default);
+    }
     let state = &shared.current().await?.state;
     changes.groups.iter_mut().try_for_each(|change| sign(permit, change, state.feature_level()))?;
     let changed = state.settings().changed(&changes).map_err(|error| answer::invalid(error.to_string()))?;
@@ -89,11 +94,18 @@ pub(super) struct NewSettings {
 }
 
 impl NewSettings {
-    /// Adds the defaults of the cluster to the settings that a user gave.
-    pub(super) fn inherit(&mut self, state: &ClusterState) {
+    /// Adds the defaults of the cluster to the settings that a user gave. The settings of a mirrored topic are those of its source.
+    pub(super) fn inherit(&mut self, state: &ClusterState, is_mirrored: bool) {
+        if state.feature_level().has(Feature::KafkaSettings) && FLUSH.is_given(&self.config) {
+            flush::note(&mut self.kafka, self.config.flush());
+        }
         if state.feature_level().has(Feature::ClusterSettings) {
             minimum::note(&mut self.kafka, self.config.min_in_sync);
-            let mut inherited = state.settings().defaults().fill(&mut self.config);
+            let mut defaults = state.settings().defaults();
+            if !is_mirrored {
+                defaults.limit_future_times();
+            }
+            let mut inherited = defaults.fill(&mut self.config);
             if self.config.replicas == 0 {
                 inherited.values.insert(LEFT_TO_CLUSTER.to_owned(), DEFAULT_MAX.into());
             }

@@ -49,7 +49,7 @@ pub(super) async fn create(
         let mut new = NewSettings { config: wanted, kafka: request.kafka_settings.clone(), inherited: None };
         if !internal {
             check_level(&view.state, &request)?;
-            new.inherit(&view.state);
+            new.inherit(&view.state, request.mirror.is_some());
             super::remote::allow(shared, &new.config).await?;
         }
         if view.state.topic_by_name(name.as_str()).is_some() {
@@ -271,7 +271,7 @@ pub(super) fn list(
             answer.more = true;
             break;
         }
-        let info = topic.to_info(*id);
+        let info = topic.describe(*id);
         bytes += info.encoded_len();
         answer.topics.push(info);
     }

@@ -153,7 +153,8 @@ async fn queue(
     if let Err(code) = topic_ids::check(&image, &topic.name, topic.id) {
         return Begun::Refused(Refused::ByDoor(code, UNKNOWN_ID));
     }
-    match job(&sender.seat, &image, &topic.name, records, acks, timeout, broker.host.clock.wall_ms()).await {
+    let rules_of = |config: &TopicConfig| broker.node.topic_rules(Some(config));
+    match job(&sender.seat, &image, &topic.name, records, acks, timeout, rules_of).await {
         Ok(job) if job.batch.header().transactional && transaction.is_none() => {
             let why = "a batch of a transaction needs a transactional id";
             Begun::Refused(Refused::ByDoor(Code::TransactionalIdAuthorizationFailed, why))
@@ -175,11 +176,11 @@ async fn job(
     records: Records,
     acks: Acks,
     timeout: Duration,
-    now_ms: u64,
+    rules_of: impl FnOnce(&TopicConfig) -> TopicRules,
 ) -> Result<ProduceJob, Refused> {
     let (partition, topic, known) =
         super::find(image, topic, records.partition).map_err(|detail| Refused::ByNode(Box::new(detail)))?;
-    let rules = TopicRules::of(topic.config.as_ref(), now_ms).at(image.feature_level);
+    let rules = rules_of(&topic.config.unwrap_or_default()).at(image.feature_level);
     let batch =
         seat.check(&records.batch, rules).await.map_err(|error| refused_batch(&error, &records.batch))?;
     Ok(ProduceJob {
@@ -470,7 +471,9 @@ mod tests {
         let job = |policy| {
             let image = image("cleanup.policy", policy);
             let seat = Seat::default();
-            let job = job(&seat, &image, TOPIC, records.clone(), Acks::All, TIMEOUT_DEFAULT, 0);
+            let job = job(&seat, &image, TOPIC, records.clone(), Acks::All, TIMEOUT_DEFAULT, |config| {
+                TopicRules::of(Some(config), 0)
+            });
             futures::FutureExt::now_or_never(job).expect("no thread is left")
         };
         job("delete").expect("other topics need no keys");

@@ -115,6 +115,15 @@ impl TopicRules {
         }
     }
 
+    /// Moves the limit for times in the future by `behind_ms`, for a wall clock that is known to be so far behind.
+    #[must_use]
+    pub fn with_slow_clock(mut self, behind_ms: u64) -> Self {
+        if let Timestamps::Created { latest_ms, .. } = &mut self.timestamps {
+            *latest_ms = latest_ms.saturating_add_unsigned(behind_ms);
+        }
+        self
+    }
+
     /// Narrows the rules to batches that every server of this level can read.
     #[must_use]
     pub fn at(self, level: FeatureLevel) -> Self {

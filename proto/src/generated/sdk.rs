@@ -1634,6 +1634,8 @@ impl CleaningWait {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum FlushPolicy {
+    /// The default, `auto`: a record is acknowledged when two nodes have it, or when one has synced it. Metadata updates
+    /// have OS in its place; the answers of the service Admin tell the two apart.
     Unspecified = 0,
     Os = 1,
     Interval = 2,

@@ -1,10 +1,13 @@
 //! The defaults of a cluster for new topics (`docs/rfcs/0054-defaults.md`). Pure.
 
-use super::table::{CLEANUP_POLICY, IS_PROTECTED, MIN_IN_SYNC, NEEDS_KEYS, ON_PRESSURE};
+use super::table::{CLEANUP_POLICY, IS_PROTECTED, MIN_IN_SYNC, NEEDS_KEYS, ON_PRESSURE, TIMESTAMP_AFTER_MAX};
 use super::{ALL, TopicSetting};
 use crate::compaction::LIMITS;
 use crate::topic::{REPLICAS_MAX, keeps_everything, with_defaults, with_request};
 use crate::v1::{AlterTopicRequest, TopicConfig, TopicDefaults};
+
+/// New topics refuse times that are further ahead, as in Kafka 4. One such record would spoil every search by time.
+const TIMESTAMP_AFTER_MS_DEFAULT: u64 = 3_600_000;
 
 /// The configuration for a new topic with these settings. Those that say "no limit" or "off" win over the defaults of the
 /// cluster, too.
@@ -30,7 +33,8 @@ impl TopicSetting {
         }
     }
 
-    fn is_given(&self, config: &TopicConfig) -> bool {
+    /// True if the creator of a topic has chosen its value.
+    pub fn is_given(&self, config: &TopicConfig) -> bool {
         self.own_value(config).is_some() || config.kept_empty & self.bit() != 0
     }
 
@@ -48,6 +52,11 @@ impl TopicDefaults {
     /// The settings that have a default, in the order of the table.
     pub fn iter(&self) -> impl Iterator<Item = (&'static TopicSetting, u64)> {
         ALL.iter().filter_map(|setting| Some((*setting, self.get(setting)?)))
+    }
+
+    /// Adds the limit for times in the future, unless the cluster has its own.
+    pub fn limit_future_times(&mut self) {
+        self.values.entry(TIMESTAMP_AFTER_MAX.field.to_owned()).or_insert(TIMESTAMP_AFTER_MS_DEFAULT);
     }
 
     /// A configuration that has only these values.

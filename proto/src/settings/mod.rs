@@ -13,6 +13,7 @@ mod builder;
 mod cluster;
 mod defaults;
 mod field;
+pub mod flush;
 pub mod group;
 pub mod kafka;
 pub mod letters;

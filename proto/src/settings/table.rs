@@ -84,7 +84,7 @@ settings! {
     FLUSH = flush, flush(FlushPolicy), Kind::Choice(FLUSH_POLICIES),
         "Time at which records are synced to the disk. Transactions are always synced",
         .flag("flush")
-        .default(FlushPolicy::Os as u64);
+        .default_in_words("auto");
 
     FLUSH_INTERVAL = flush_interval_ms, flush_interval(Duration), Kind::Time(Zero::Default),
         "Pause between two syncs, with `--flush interval`",
@@ -142,10 +142,11 @@ settings! {
         .feature(Feature::TimestampRules);
 
     TIMESTAMP_AFTER_MAX = timestamp_after_ms_max, timestamp_after_max(Option<Duration>), Kind::Time(Zero::NoLimit),
-        "Refuses records whose time is more than this after the leader's clock",
+        "Refuses records whose time is more than this after the leader's clock and the cluster's",
         .flag("timestamp-after-max")
         .kafka("message.timestamp.after.max.ms", NEVER, Values::Long(0))
         .kafka_default("log.message.timestamp.after.max.ms")
+        .default_in_words("1h")
         .feature(Feature::TimestampRules);
 
     CLEANUP_POLICY = cleanup_policy, cleanup_policy(CleanupPolicy), Kind::Choice(CLEANUP_POLICIES),
@@ -253,6 +254,11 @@ const fn choice(name: &'static str, value: u64, about: &'static str) -> Choice {
 }
 
 const FLUSH_POLICIES: &[Choice] = &[
+    choice(
+        "auto",
+        FlushPolicy::Unspecified as u64,
+        "Before each acknowledgement, unless two nodes have the record",
+    ),
     choice("os", FlushPolicy::Os as u64, "When the operating system decides to"),
     choice("interval", FlushPolicy::Interval as u64, "Every --flush-interval"),
     choice("ack", FlushPolicy::Ack as u64, "Before each acknowledgement"),

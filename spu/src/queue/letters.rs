@@ -272,7 +272,7 @@ pub(super) async fn append(
     batch: Bytes,
 ) -> Result<(), ErrorDetail> {
     let config = node.metadata().topics.get(&partition.topic_id).and_then(|topic| topic.config);
-    let batch = CheckedBatch::for_topic(batch, TopicRules::of(config.as_ref(), node.clock().wall_ms()))
+    let batch = CheckedBatch::for_topic(batch, node.topic_rules(config.as_ref()))
         .map_err(|error| ErrorDetail::not_written(Reason::InvalidArgument, error.to_string()))?;
     let job = ProduceJob {
         partition,

@@ -310,11 +310,19 @@ impl Leader {
         self.term.in_sync.len() >= self.term.min_in_sync
     }
 
+    /// True if only the synced records of this leader count.
+    pub fn syncs(&self) -> bool {
+        let is_alone = || !self.term.other_nodes().any(|spu| self.term.in_sync.contains(&spu));
+        self.term.flush_ack || (self.term.syncs_alone && is_alone())
+    }
+
     /// Number of replicas, including the leader, that have all records below `end`.
     pub fn copies(&self, end: Offset) -> u32 {
         let followers = self.term.other_nodes().filter_map(|spu| self.followers.get(&spu)?.fetched);
-        let having = followers.filter(|fetch| self.counted_end(fetch.ends) >= end).count();
-        saturate::<u32>(having).saturating_add(u32::from(self.counted_end(self.own_ends()) >= end))
+        let counted_end =
+            |ends: LogEnds| if self.syncs() { ends.durable_end } else { self.counted_end(ends) };
+        let having = followers.filter(|fetch| counted_end(fetch.ends) >= end).count();
+        saturate::<u32>(having).saturating_add(u32::from(self.own_counted_end() >= end))
     }
 
     /// End of the records that at least `min_in_sync` replicas have. Records beyond it must not be reclaimed.
@@ -501,6 +509,11 @@ impl Leader {
         self.followers.get(&spu).is_some_and(|progress| progress.level >= barred) || self.is_stopped(spu)
     }
 
+    fn own_counted_end(&self) -> Offset {
+        let ends = self.own_ends();
+        if self.syncs() { ends.durable_end } else { self.counted_end(ends) }
+    }
+
     fn counted_end(&self, ends: LogEnds) -> Offset {
         if self.term.flush_ack || ends.awaits_sync { ends.durable_end } else { ends.log_end }
     }
@@ -520,7 +533,7 @@ impl Leader {
         let proposed = self.proposed.iter().flat_map(|p| &p.proposal.in_sync);
         let ends = self.term.in_sync.iter().chain(proposed).map(|spu| {
             if *spu == self.term.me {
-                return self.counted_end(self.own_ends());
+                return self.own_counted_end();
             }
             let fetched = self.followers.get(spu).and_then(|progress| progress.fetched);
             fetched.map_or(Offset::ZERO, |fetch| self.counted_end(fetch.ends))

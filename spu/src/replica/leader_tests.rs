@@ -34,6 +34,7 @@ pub(super) fn term(partition_epoch: u32, in_sync: &[u32], min_in_sync: usize) ->
         peers: BTreeMap::from([(SpuId(2), peer), (SpuId(3), peer)]),
         min_in_sync,
         flush_ack: false,
+        syncs_alone: false,
         in_reserve: false,
     }
 }
@@ -128,6 +129,29 @@ fn an_unproven_leader_invites_a_follower_that_has_more_until_it_has_committed() 
         let mut leader = Leader::new(synced, ends(10), at(6), s(3), s(0)).unproven(true);
         assert_eq!(invited(&mut leader, unfit), None, "{unfit:?}");
     }
+}
+
+#[test]
+fn by_default_a_record_commits_when_two_nodes_have_it_or_one_has_synced_it() {
+    let auto = |version, in_sync: &[u32]| Term { syncs_alone: true, ..term(version, in_sync, 1) };
+    let own = |log_end, durable_end| LogEnds { durable_end: at(durable_end), ..ends(log_end) };
+    let mut leader = Leader::new(auto(1, &[1, 2]), own(10, 0), at(0), s(3), s(0));
+    fetch(&mut leader, 2, 10, DiskLevel::Normal, s(0));
+    assert_eq!((leader.syncs(), leader.high_watermark()), (false, at(10)));
+
+    leader.on_own_log(own(12, 0));
+    leader.on_term(auto(2, &[1]), s(0));
+    fetch(&mut leader, 2, 12, DiskLevel::Normal, s(0));
+    assert_eq!(
+        (leader.syncs(), leader.high_watermark()),
+        (true, at(10)),
+        "a copy outside the set does not count"
+    );
+    leader.on_own_log(own(12, 11));
+    assert_eq!(leader.high_watermark(), at(11));
+
+    leader.on_term(auto(3, &[1, 2]), s(0));
+    assert_eq!((leader.syncs(), leader.high_watermark()), (false, at(12)));
 }
 
 #[test]

@@ -489,6 +489,7 @@ impl World {
             min_in_sync: MIN_IN_SYNC,
             in_reserve: false,
             flush_ack: false,
+            syncs_alone: false,
         };
         match &mut node.role {
             Role::Leads(leader) if node.epoch == meta.epoch => {

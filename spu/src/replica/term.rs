@@ -24,6 +24,8 @@ pub struct Term {
     pub min_in_sync: usize,
     /// True if only synced records count.
     pub flush_ack: bool,
+    /// True if only the leader's synced records count while no other node is in the in-sync set.
+    pub syncs_alone: bool,
     /// True if the replicas may use the physical reserve of their volumes. Then a full volume is as good as
     /// others.
     pub in_reserve: bool,

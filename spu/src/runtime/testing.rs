@@ -99,6 +99,7 @@ impl TestCluster {
             topic_id: PARTITION.topic_id.to_bytes(),
             name: "t".to_owned(),
             config: Some(config),
+            kafka_settings: chosen_flush(&config),
             partitions: vec![partition],
             ..v1::TopicInfo::default()
         };
@@ -319,6 +320,7 @@ impl TwoVolumes {
             topic_id: PARTITION.topic_id.to_bytes(),
             name: "t".to_owned(),
             config: Some(config),
+            kafka_settings: chosen_flush(&config),
             partitions: partitions.collect(),
             ..v1::TopicInfo::default()
         };
@@ -352,8 +354,16 @@ pub(crate) fn config(replicas: u32, min_in_sync: u32) -> v1::TopicConfig {
         replicas,
         min_in_sync,
         segment_bytes: 1 << 20,
+        flush: v1::FlushPolicy::Os.into(),
         ..v1::TopicConfig::default()
     }
+}
+
+/// The settings of a topic whose creator chose the flush policy of `config`.
+pub(crate) fn chosen_flush(config: &v1::TopicConfig) -> plimsoll_proto::topic::KafkaSettings {
+    let mut settings = Default::default();
+    plimsoll_proto::settings::flush::note(&mut settings, config.flush());
+    settings
 }
 
 /// One batch with one record.

@@ -182,7 +182,7 @@ impl Reader {
     }
 
     fn rules(&self, request: &v1::ProduceRequest) -> TopicRules {
-        request::rules(&self.node.metadata(), &request.topic_id, self.clock.wall_ms())
+        request::rules(&self.node.metadata(), &request.topic_id, |config| self.node.topic_rules(config))
     }
 
     /// Counts a batch against the quota of its client, or refuses it. Either way, sets the pause for the client.

@@ -63,9 +63,13 @@ fn transaction(id: &str) -> Result<TransactionName, ErrorDetail> {
 }
 
 /// Rules of the topic for batches. The defaults if this node does not know the topic yet.
-pub(super) fn rules(image: &MetadataImage, topic_id: &[u8], now_ms: u64) -> TopicRules {
+pub(super) fn rules(
+    image: &MetadataImage,
+    topic_id: &[u8],
+    rules_of: impl FnOnce(Option<&v1::TopicConfig>) -> TopicRules,
+) -> TopicRules {
     let topic = TopicId::from_slice(topic_id).ok().and_then(|id| image.topics.get(&id));
-    TopicRules::of(topic.and_then(|topic| topic.config.as_ref()), now_ms).at(image.feature_level)
+    rules_of(topic.and_then(|topic| topic.config.as_ref())).at(image.feature_level)
 }
 
 /// A checked message that opens a fetch stream.
@@ -336,7 +340,7 @@ mod tests {
             (&[3; 16], RULES),
             (&[3], RULES),
         ] {
-            assert_eq!(rules(&image, id, 0), expected);
+            assert_eq!(rules(&image, id, |config| TopicRules::of(config, 0)), expected);
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use plimsoll_client::{Offset, PartitionId, SpuState, VolumeState};
+use plimsoll_client::{AckMeaning, Offset, PartitionId, SpuState, VolumeState};
+use plimsoll_host::Host;
 use plimsoll_proto::group::OFFSETS_TOPIC;
 
 use super::*;
@@ -87,6 +88,75 @@ async fn replicas_wait_for_a_full_disk_and_a_dead_node_and_join_by_themselves() 
     kill(&mut cluster, &client, 1).await;
     assert_eq!(t.consume().await, (0..100).collect::<Vec<u32>>());
     assert_eq!(client.group("g").committed().await.expect("read"), committed);
+}
+
+#[tokio::test]
+async fn a_topic_whose_number_nobody_gave_grows_to_three_replicas_when_they_have_room() {
+    let (cluster, client) = started(1, 3).await;
+    notes(&cluster, "spu cordon 2").await;
+    notes(&cluster, "spu cordon 3").await;
+    notes(&cluster, "topic create chosen --replicas 1").await;
+    notes(&cluster, "topic create t --partitions 2").await;
+    has(&client, "t", 1, &[1]).await;
+    let t = Recorded::of(&client, "t").await;
+    t.produce(0, 100).await;
+    let committed = commit(&client, 7).await;
+
+    notes(&cluster, "spu online 2").await;
+    has(&client, "t", 2, &[1, 2]).await;
+    notes(&cluster, "spu online 3").await;
+    has(&client, "t", 3, &[1, 2, 3]).await;
+    has(&client, OFFSETS_TOPIC, 3, &[1, 2, 3]).await;
+    let needs_two = client.wait_metadata(PATIENCE, |image| {
+        image.topic_by_name("t").and_then(|topic| topic.config).is_some_and(|config| config.min_in_sync == 2)
+    });
+    assert!(needs_two.await);
+    has(&client, "chosen", 1, &[1]).await;
+    t.judge().await;
+    assert_eq!(client.group("g").committed().await.expect("read"), committed);
+}
+
+#[tokio::test]
+async fn a_single_replica_syncs_unless_somebody_chose_os() {
+    let (cluster, client) = started(1, 1).await;
+    let has_policy = async |name: &str, policy: &str| {
+        let described = json(&cluster, &["topic", "describe", name]).await;
+        assert_eq!(described["topic"]["flush"], policy, "{described}");
+        let producer = client.producer(name).build().await.expect("built");
+        let delivered = producer.send(Record::new("x")).await.expect("accepted").await.expect("acknowledged");
+        let meaning = if policy == "os" { AckMeaning::Replicated(1) } else { AckMeaning::Synced(1) };
+        assert_eq!(delivered.meaning, meaning, "{name}");
+    };
+    for (command, name, policy) in [
+        ("topic create t", "t", "auto"),
+        ("topic alter t --flush os", "t", "os"),
+        ("topic alter t --retention 1d", "t", "os"),
+        ("topic alter t --flush auto", "t", "auto"),
+        ("topic create chosen --flush os", "chosen", "os"),
+        ("topic defaults set --flush os", "t", "auto"),
+        ("topic create inherited", "inherited", "os"),
+        ("topic alter inherited --flush auto", "inherited", "auto"),
+        ("topic create own --flush auto", "own", "auto"),
+        ("topic defaults set --flush auto", "chosen", "os"),
+        ("topic create later", "later", "auto"),
+    ] {
+        notes(&cluster, command).await;
+        has_policy(name, policy).await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_topic_refuses_a_time_that_is_more_than_an_hour_ahead() {
+    let (cluster, client) = started(1, 1).await;
+    notes(&cluster, "topic create t").await;
+    notes(&cluster, "topic create any --timestamp-after-max forever").await;
+    let now_ms = Host::real().clock.wall_ms().cast_signed();
+    for (name, ahead_minutes, is_taken) in [("t", 50, true), ("t", 70, false), ("any", 70, true)] {
+        let producer = client.producer(name).build().await.expect("built");
+        let record = Record::new("x").timestamp_ms(now_ms + ahead_minutes * 60_000);
+        let answer = producer.send(record).await.expect("accepted").await;
+        assert_eq!(answer.is_ok(), is_taken, "{name}, {ahead_minutes}: {answer:?}");
+    }
 }
 
 #[tokio::test]

@@ -96,7 +96,7 @@ async fn a_topic_changes_while_it_is_in_use() {
     )
     .await;
     let undo = altered["undo"].as_str().expect("a command that takes it back");
-    assert!(undo.contains("--retention-bytes forever") && undo.contains("--flush os"), "{undo}");
+    assert!(undo.contains("--retention-bytes forever") && undo.contains("--flush auto"), "{undo}");
     // The new limits apply to all new records. No restart is needed.
     t.produce(100, 100).await;
     let config = client.admin().describe_topic("t").await.expect("described").config.expect("one");

@@ -8,8 +8,6 @@ use plimsoll_host::Host;
 use plimsoll_proto::copies::{default_replicas, fewest, members};
 use plimsoll_proto::feature::Feature;
 use plimsoll_proto::group::is_internal;
-use plimsoll_proto::image::MetadataImage;
-use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::settings::minimum;
 use serde::Serialize;
 
@@ -127,15 +125,7 @@ fn low_minimum(raised: &Raised, config: TopicConfig, change: ChangeArgs) -> Opti
 }
 
 /// Says which replicas of new partitions wait, and what clients get meanwhile. The first `old` partitions are not new.
-pub(crate) fn tell(image: &MetadataImage, topic: &TopicInfo, old: usize) {
-    let default = default_replicas(members(image.spus.values()));
-    let of_all_nodes = default_replicas(saturate::<u32>(image.spus.len()));
-    if old == 0 && default < of_all_nodes && fewest(topic) == default {
-        say(format!(
-            "plimsoll: topic {} has {default} replicas, and nodes that are cordoned, drained or out of service get none; when they are back, run `plimsoll topic add-replicas --all`",
-            topic.name
-        ));
-    }
+pub(crate) fn tell(topic: &TopicInfo, old: usize) {
     for note in waiting(topic, old) {
         say(format!("plimsoll: {note}"));
     }

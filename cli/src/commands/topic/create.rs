@@ -79,7 +79,7 @@ pub(super) async fn create(args: CreateArgs, host: &Host) -> Outcome {
         let topic =
             client.admin().describe_topic(name.clone()).await.map_err(|error| failed(error, &created))?;
         if is_created {
-            copies::tell(&client.metadata(), &topic, 0);
+            copies::tell(&topic, 0);
             replicas = topic.config.unwrap_or_default().replicas;
             created.push(name.clone());
         }
@@ -123,13 +123,6 @@ async fn tell_settings(client: &Client, config: TopicConfig) -> Result<TopicConf
     let inherited = Inherited::of(client, config).await?;
     if let Some(note) = &inherited.note {
         say(format!("plimsoll: {note}"));
-    }
-    let image = client.metadata();
-    let full = planned_replicas(&image, config)
-        .ok()
-        .and_then(|replicas| with_defaults(inherited.config, replicas).ok());
-    if let Some(warning) = full.and_then(|full| super::power_loss::warning(&full, image.feature_level)) {
-        say(&warning);
     }
     Ok(inherited.config)
 }

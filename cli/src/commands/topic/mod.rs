@@ -5,7 +5,6 @@ pub(crate) mod copies;
 mod create;
 mod defaults;
 mod delete;
-mod power_loss;
 mod remote;
 pub(crate) mod settings;
 mod trim;

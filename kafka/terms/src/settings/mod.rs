@@ -13,8 +13,10 @@ use plimsoll_proto::feature::{Feature, FeatureLevel};
 use plimsoll_proto::group::OFFSETS_TOPIC;
 use plimsoll_proto::numbers::saturate;
 use plimsoll_proto::settings::kafka::{KafkaSetting, items, parse_limit};
-use plimsoll_proto::settings::table::{CLEANUP_POLICY, FLUSH, IS_PROTECTED, MIN_IN_SYNC};
-use plimsoll_proto::settings::{self, TopicSetting, minimum};
+use plimsoll_proto::settings::table::{
+    CLEANUP_POLICY, FLUSH, IS_PROTECTED, MIN_IN_SYNC, TIMESTAMP_AFTER_MAX,
+};
+use plimsoll_proto::settings::{self, TopicSetting, flush, minimum};
 use plimsoll_proto::topic::{
     self, BATCH_BYTES, BATCH_BYTES_DEFAULT, ConfigError, FLUSH_INTERVAL_MS, KEPT_FOR_EVER_MS, KafkaSettings,
     keeps_everything,
@@ -140,8 +142,9 @@ impl Settings {
 
     /// Gives every setting its default, except the protection. Only a request that names it lifts it.
     pub fn without_own(mut self) -> Self {
-        self.given
-            .retain(|name, value| settings::kafka::named(name) == Some(IS_PROTECTED) && value == "true");
+        self.given.retain(|name, value| {
+            name == flush::CHOICE || (settings::kafka::named(name) == Some(IS_PROTECTED) && value == "true")
+        });
         Self { is_policy_set: false, ..self }
     }
 
@@ -163,8 +166,11 @@ impl Settings {
             for setting in settings::ALL.iter().filter(|setting| setting.given_in(&self.given).is_some()) {
                 setting.mark_given(&mut config);
             }
-            if self.get("flush.messages").or(self.get("flush.ms")).is_none() {
-                FLUSH.clear(&mut config);
+            if self.get("flush.messages").or(self.get("flush.ms")).is_some() {
+                FLUSH.mark_given(&mut config);
+            }
+            if self.get("message.timestamp.difference.max.ms").is_some() {
+                TIMESTAMP_AFTER_MAX.mark_given(&mut config);
             }
             // The controllers take it from the Kafka settings, where it may exceed the replicas.
             config.min_in_sync = 0;
@@ -323,13 +329,13 @@ impl Settings {
         }
         // A topic syncs at least as often as each of the two settings asks.
         let (flush, flush_interval_ms) = match (self.limit("flush.messages"), self.limit("flush.ms")) {
-            (0, 0) => (FlushPolicy::Os, 0),
+            (0, 0) => (FlushPolicy::Unspecified, 0),
             (0, _) if self.number("flush.ms") == Some(0) => (FlushPolicy::Ack, 0),
             (0, ms) => (FlushPolicy::Interval, ms.min(*FLUSH_INTERVAL_MS.end())),
             (1.., _) => (FlushPolicy::Ack, 0),
         };
         // Kafka 3 has one setting for both directions.
-        for setting in [settings::table::TIMESTAMP_BEFORE_MAX, settings::table::TIMESTAMP_AFTER_MAX] {
+        for setting in [settings::table::TIMESTAMP_BEFORE_MAX, TIMESTAMP_AFTER_MAX] {
             if self.value_of(setting).is_none() {
                 setting.set(&mut config, self.limit("message.timestamp.difference.max.ms"));
             }

@@ -64,9 +64,6 @@ impl Leader {
         }
         let end_of =
             |progress: &Progress| Some(self.counted_end(progress.fetched.filter(|it| !it.incomplete)?.ends));
-        self.followers
-            .values()
-            .map(end_of)
-            .try_fold(self.counted_end(self.own_ends()), |all, end| Some(all.min(end?)))
+        self.followers.values().map(end_of).try_fold(self.own_counted_end(), |all, end| Some(all.min(end?)))
     }
 }

@@ -31,6 +31,7 @@ use std::time::Duration;
 
 use plimsoll_host::memory::MemoryLevel;
 use plimsoll_host::{Clock, Host, MigrationTarget};
+use plimsoll_proto::batch::TopicRules;
 use plimsoll_proto::disk::DiskLevel;
 use plimsoll_proto::ids::{Incarnation, Offset, PartitionId, SpuId, VolumeId};
 use plimsoll_proto::image::MetadataImage;
@@ -424,6 +425,12 @@ impl NodeHandle {
     /// when somebody sets a clock, so it can measure ages.
     pub fn cluster_ms(&self) -> Option<u64> {
         self.shared().time.borrow().ms_at(self.clock().now())
+    }
+
+    /// The rules for the batches of a topic now. A wall clock that is behind the cluster time refuses no punctual record.
+    pub fn topic_rules(&self, config: Option<&v1::TopicConfig>) -> TopicRules {
+        let wall_ms = self.clock().wall_ms();
+        TopicRules::of(config, wall_ms).with_slow_clock(self.noted_ms().saturating_sub(wall_ms))
     }
 
     /// Time for entries that are written now and expire later. An estimate while the cluster time is unknown.

@@ -13,7 +13,7 @@ use tokio::task::unconstrained;
 
 use crate::peer::tests::serve;
 use crate::runtime::testing::{
-    LIMIT, PARTITION, TestCluster, batch, config, job, logs_of, produce_when_led, read, values,
+    LIMIT, PARTITION, TestCluster, batch, chosen_flush, config, job, logs_of, produce_when_led, read, values,
 };
 use crate::runtime::{
     FetchFrom, FetchJob, ListOffsetsJob, ProduceJob, ProduceResult, RepairAnswer, VolumeTuning,
@@ -27,6 +27,7 @@ pub(super) fn add_topic(cluster: &mut TestCluster, partition: PartitionId) {
     let mut topic = cluster.image.topics[&PARTITION.topic_id].clone();
     (topic.topic_id, topic.name) = (partition.topic_id.to_bytes(), partition.to_string());
     topic.config.as_mut().unwrap().set_flush(v1::FlushPolicy::Os);
+    topic.kafka_settings = chosen_flush(&topic.config.unwrap());
     cluster.image.topics.insert(partition.topic_id, topic);
     cluster.publish();
 }
@@ -62,7 +63,7 @@ pub(super) async fn two_topics(nodes: u32) -> TestCluster {
     cluster
 }
 
-async fn answer(cluster: &TestCluster, mut waiting: Receiver<ProduceResult>) -> ProduceResult {
+pub(super) async fn answer(cluster: &TestCluster, mut waiting: Receiver<ProduceResult>) -> ProduceResult {
     let until = cluster.host.clock.now() + LIMIT;
     loop {
         cluster.replicate_round().await;

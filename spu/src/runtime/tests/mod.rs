@@ -11,6 +11,7 @@ mod idle;
 mod jobs;
 mod kept;
 mod late;
+mod lone_leader;
 mod many_partitions;
 mod memory;
 mod offsets;

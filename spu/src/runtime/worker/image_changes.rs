@@ -13,8 +13,8 @@ pub(super) fn changed_partitions(before: &MetadataImage, after: &MetadataImage) 
     let mut changed = Vec::new();
     for (id, topic) in &after.topics {
         let old = before.topics.get(id)?;
-        if (old.config, old.is_mirrored(), old.was_not_synced, old.partitions.len())
-            != (topic.config, topic.is_mirrored(), topic.was_not_synced, topic.partitions.len())
+        if (old.shown_config(), old.is_mirrored(), old.was_not_synced, old.partitions.len())
+            != (topic.shown_config(), topic.is_mirrored(), topic.was_not_synced, topic.partitions.len())
         {
             return None;
         }

@@ -98,7 +98,8 @@ impl<'a> Desired<'a> {
             |at: &v1::ReplicaAssignment| at.spu_id == me.0 && at.volume_id.as_ref() == volume.0.as_slice();
         let arrival = info.arrival(me, volume);
         let is_wanted = arrival == v1::Arrival::Future || info.replicas.iter().any(is_here);
-        let config = is_wanted.then(|| topic.acting_config())??;
+        let mut config = is_wanted.then(|| topic.acting_config())??;
+        config.set_flush(topic.flush_of(info));
         let partition = PartitionId { topic_id, index: info.index };
         Some(Self { partition, info, config, always_synced: !topic.was_not_synced, arrival })
     }
@@ -464,6 +465,10 @@ impl Reconcile<'_> {
                 let term = term(image, info, &wanted.config, me, flush_ack);
                 if *leader.term() != term {
                     leader.on_term(term, now);
+                    if leader.syncs() {
+                        // The leader may have become the only member, also for the records that it has already.
+                        self.logs.due.settle(partition);
+                    }
                     // The leader may need new reports, for example from a follower that has left the in-sync set.
                     replica.waiting_followers.wake(partition);
                     self.logs.volume.watchlist().watch(partition);

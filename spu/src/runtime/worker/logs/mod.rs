@@ -112,7 +112,7 @@ impl LocalLogs {
 
     /// True if only the synced records of a replica count at the moment.
     pub(crate) fn counts_only_synced(&self, partition: &PartitionId) -> bool {
-        self.replicas.get(partition).is_some_and(Replica::flush_ack) || self.awaits_sync(partition)
+        self.replicas.get(partition).is_some_and(Replica::syncs) || self.awaits_sync(partition)
     }
 
     /// Syncs a log, now or by a job. Returns false if that has failed.

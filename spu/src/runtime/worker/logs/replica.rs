@@ -87,13 +87,19 @@ impl Replica {
         }
     }
 
+    /// True if the topic asks every replica to sync its records.
     pub(crate) fn flush_ack(&self) -> bool {
         self.settings.flush == FlushPolicy::Ack
     }
 
+    /// True if only the synced records of this replica count at the moment.
+    pub(crate) fn syncs(&self) -> bool {
+        self.flush_ack() || matches!(&self.role, Role::Leads(leader) if leader.syncs())
+    }
+
     /// Producers may still wait for a sync after the topic got another flush policy.
     pub(crate) fn needs_sync(&self) -> bool {
-        self.flush_ack() || !self.waiting_syncs.is_empty()
+        self.syncs() || !self.waiting_syncs.is_empty()
     }
 
     /// If the replica is stopped, returns its follower and the reason.

@@ -113,8 +113,7 @@ fn acknowledge_reached(logs: &mut LocalLogs, partition: &PartitionId) {
     if !leader.acknowledges() {
         return;
     }
-    let flush_ack = leader.term().flush_ack;
-    let meaning = if flush_ack { v1::AckMeaning::Synced } else { v1::AckMeaning::Replicated };
+    let meaning = if leader.syncs() { v1::AckMeaning::Synced } else { v1::AckMeaning::Replicated };
     let reached = replica.waiting_acks.take_reached(leader.high_watermark());
     let reached: Vec<_> = reached.into_iter().map(|token| (leader.copies(token.end), token)).collect();
     for (copies, token) in reached {

@@ -323,7 +323,7 @@ impl Appends {
         }
         match wanted {
             Acks::All | Acks::Unspecified => acks.await_in_sync(logs, job.partition, deadline, token),
-            Acks::Leader if replica.flush_ack() => replica.waiting_syncs.push(token),
+            Acks::Leader if replica.syncs() => replica.waiting_syncs.push(token),
             Acks::Leader => acknowledge(logs, &job.partition, token, v1::AckMeaning::Leader, 1),
             Acks::None => acknowledge(logs, &job.partition, token, v1::AckMeaning::None, 0),
         }

@@ -53,6 +53,7 @@ pub(crate) fn term(
         peers: peers.collect(),
         min_in_sync: saturate::<usize>(config.min_in_sync).max(1),
         flush_ack,
+        syncs_alone: config.flush() == v1::FlushPolicy::Unspecified,
         in_reserve,
     }
 }
