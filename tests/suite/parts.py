@@ -88,6 +88,10 @@ def new_seeds(logs: Path) -> Counts:
     say(f"{len(seeds)} seeds from {first} on")
     simulate = [str(PROGRAM.with_name("simulate")), "--seeds", "1", "--seed"]
     jobs = [Job(f"seed {seed}", [*simulate, str(seed)], limit_s=SEED_LIMIT_S) for seed in seeds]
+    jobs += [
+        Job(f"seed {seed} on one machine", [*simulate, str(seed), "--one-machine"], limit_s=SEED_LIMIT_S)
+        for seed in seeds
+    ]
     return total(run_jobs(jobs, machine.cores(), logs))
 
 

@@ -9,8 +9,9 @@ mod transactions;
 use std::process::{Command, Output};
 
 use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::v1::FlushPolicy;
 use plimsoll_tests::simulation::pins::{Pins, Search, possible, situations};
-use plimsoll_tests::simulation::{Feature, Features, Report, run};
+use plimsoll_tests::simulation::{Feature, Features, Report, run, run_one_machine};
 
 /// Seeds of two runs without operators and groups. The first run uses flush=ack, the second does not.
 const QUIET_ACK: u64 = 9;
@@ -112,6 +113,21 @@ fn pinned(half: u64) {
     let pins = pins.into_iter().filter(|(_, seed)| seed % 2 == half);
     let lost = pins.filter(|(name, seed)| !search.reaches(*seed, name));
     assert_none_lost(&lost.map(|(name, _)| name).collect::<Vec<_>>());
+}
+
+#[test]
+fn one_machine_with_default_settings_loses_no_acknowledged_record() {
+    for seed in [1, 2] {
+        let report = run_one_machine(seed, FlushPolicy::Unspecified);
+        assert_eq!(report.violation, None, "seed {seed}: {:#?}", report.lines);
+        assert!(report.acked > 100, "seed {seed}: only {} acknowledged", report.acked);
+    }
+}
+
+#[test]
+fn one_machine_that_does_not_sync_is_caught_losing_records() {
+    let violation = run_one_machine(1, FlushPolicy::Os).violation;
+    assert!(violation.as_ref().is_some_and(|text| text.contains("missing")), "{violation:?}");
 }
 
 #[test]

@@ -4,14 +4,19 @@
 use std::process::ExitCode;
 
 use plimsoll_proto::feature::FeatureLevel;
+use plimsoll_proto::v1::FlushPolicy;
 use plimsoll_tests::simulation::pins::{Pins, Search, situations};
-use plimsoll_tests::simulation::{Feature, Features, Report, run, run_aloud, run_with_panic};
+use plimsoll_tests::simulation::{
+    Feature, Features, Report, run, run_aloud, run_one_machine, run_with_panic,
+};
 
 const USAGE: &str = "usage: simulate --seeds N --seed S [--plain | FEATURE...] [--from-level L] [--panic]
+       simulate --seeds N --seed S --one-machine
        simulate --repin [SITUATION...] [--seed S]
   --seeds N  how many seeds to run (default 1); with 1 the history of the run is printed
   --seed S   the first of them (default 1)
   --from-level L  the cluster begins at feature level L, and is finalised during the faults
+  --one-machine  a cluster of one node with default settings, through power cuts, failed syncs and wrong clocks
   --panic    a server of each run panics: shows what is told of a run that fails
   --repin    runs the pinned seed of each situation, or of these. If it no longer reaches its situation, searches
              from S on for one that does, prints its line, and writes it to tests/suite/seeds.txt
@@ -54,6 +59,7 @@ fn main() -> ExitCode {
             eprintln!("simulate: {problem}");
             ExitCode::FAILURE
         }),
+        Ok(wanted) if wanted.is_one_machine => simulate_one_machine(&wanted),
         Ok(wanted) => simulate(&wanted),
         Err(problem) => {
             eprintln!("simulate: {problem}\n{USAGE}");
@@ -66,6 +72,7 @@ struct Wanted {
     seeds: u64,
     first: u64,
     panic: bool,
+    is_one_machine: bool,
     /// `None` if each seed draws its own.
     features: Option<Vec<Feature>>,
     from_level: Option<FeatureLevel>,
@@ -74,8 +81,15 @@ struct Wanted {
 }
 
 fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> {
-    let mut wanted =
-        Wanted { seeds: 1, first: 1, panic: false, features: None, from_level: None, repin: None };
+    let mut wanted = Wanted {
+        seeds: 1,
+        first: 1,
+        panic: false,
+        is_one_machine: false,
+        features: None,
+        from_level: None,
+        repin: None,
+    };
     while let Some(name) = given.next() {
         let feature = Feature::of_flag(&name);
         if feature.is_some() || name == "--plain" {
@@ -96,6 +110,10 @@ fn arguments(mut given: impl Iterator<Item = String>) -> Result<Wanted, String> 
             }
             "--panic" => {
                 wanted.panic = true;
+                continue;
+            }
+            "--one-machine" => {
+                wanted.is_one_machine = true;
                 continue;
             }
             "--repin" => {
@@ -147,6 +165,26 @@ fn simulate(wanted: &Wanted) -> ExitCode {
         "{excused} of {seeds} runs were whole later than in 10 s because volumes or nodes were held back"
     );
     println!("SIMULATION seeds={seeds} failed={failed} steps={steps} faults={faults}");
+    if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+fn simulate_one_machine(wanted: &Wanted) -> ExitCode {
+    let mut failed = 0;
+    for seed in wanted.first..wanted.first.saturating_add(wanted.seeds) {
+        let report = run_one_machine(seed, FlushPolicy::Unspecified);
+        if wanted.seeds == 1 {
+            println!("{}", report.lines.join("\n"));
+        }
+        match report.violation {
+            None => println!("seed {seed}: ok, {} acknowledged", report.acked),
+            Some(violation) => {
+                failed += 1;
+                println!("seed {seed}: FAILED, {violation}");
+                println!("  replay with: scripts/simulate --seeds 1 --seed {seed} --one-machine");
+            }
+        }
+    }
+    println!("SIMULATION seeds={} failed={failed}", wanted.seeds);
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 

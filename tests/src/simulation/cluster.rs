@@ -176,16 +176,23 @@ pub fn run_aloud(seed: u64, features: &Features) -> Report {
 type Planner<'a> = &'a (dyn Fn(&Random) -> Plan + Sync);
 
 fn run_and(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Report {
+    alone(|| run_here(seed, plan, aloud, plant_panic))
+}
+
+/// Does a run while no other one runs, so that it can be repeated.
+pub(super) fn alone<T: Send>(run: impl FnOnce() -> T + Send) -> T {
     let _alone = ONE_AT_A_TIME.lock().ignore_poison();
     // Each run has its own thread. Libraries keep some state per thread, for example the date of the last
     // response, and this state must end with the run.
-    let run = || run_here(seed, plan, aloud, plant_panic);
+    let run = || {
+        align_task_ids();
+        run()
+    };
     let ended = std::thread::scope(|threads| threads.spawn(run).join());
     ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 fn run_here(seed: u64, plan: Planner<'_>, aloud: bool, plant_panic: bool) -> Report {
-    align_task_ids();
     let random = Random::seeded(seed);
     let plan = plan(&random);
     let told: Shared = Rc::new(RefCell::new(RunFacts::default()));

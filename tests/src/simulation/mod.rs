@@ -29,6 +29,8 @@
 //! sometimes an [upgrade]. Every
 //! run compares all replicas with a fresh copy. Most mixed runs then check progress in an [aftermath] of faults that stay.
 //! A [witness] compares health with the truth all the time.
+//!
+//! [`run_one_machine`] runs a cluster of one node instead.
 
 mod aftermath;
 mod aging;
@@ -57,6 +59,7 @@ mod mirrors;
 pub mod network;
 mod object_store;
 mod observer;
+mod one_machine;
 mod operators;
 mod panics;
 pub mod pins;
@@ -81,3 +84,4 @@ pub use cluster::{
     Report, run, run_aloud, run_with_full_follower, run_with_panic, run_with_transactions_on_full_disks,
 };
 pub use features::{Feature, Features};
+pub use one_machine::{OneMachineReport, run_one_machine};

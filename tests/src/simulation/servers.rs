@@ -98,7 +98,7 @@ pub(super) fn host(seed: u64) -> Host {
 }
 
 /// Like [`host`], with a wall clock that can be set.
-fn host_with(seed: u64, clock: &WallSteps) -> Host {
+pub(super) fn host_with(seed: u64, clock: &WallSteps) -> Host {
     let elapsed = turmoil::sim_elapsed().unwrap_or_default();
     let wall_ms = EPOCH_MS + u64::try_from(elapsed.as_millis()).unwrap_or(0);
     Host {
